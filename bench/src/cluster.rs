@@ -108,7 +108,8 @@ impl Cluster {
 
     /// Creates a volume with one copy per host, up to three.
     pub fn create_volume(&mut self, name: &str, mib: u64) -> Result<(), BenchError> {
-        let (size, copies) = (format!("{mib}M"), self.size().min(3).to_string());
+        let size = format!("{mib}M");
+        let copies = self.size().min(3).to_string();
         self.cli(1, &["volume", "create", name, "--size", &size, "--copies", &copies])?;
         self.wait("every copy is in sync", |c| c.is_in_sync(name))
     }
@@ -125,7 +126,8 @@ impl Cluster {
         let folder = self.folder.path();
         let n = self.hosts.len() + 1;
         let dir = folder.join(format!("host{n}"));
-        let (address, dir_text) = (self.address(n), dir.to_string_lossy().into_owned());
+        let address = self.address(n);
+        let dir_text = dir.to_string_lossy().into_owned();
         let file = folder.join(format!("disk{n}"));
         let small = |i: u8| SparseDisk::with_size(&file.with_extension(i.to_string()), SMALL_DISK_BYTES);
         let (plain, sparse) = match disks {
@@ -256,11 +258,13 @@ impl Cluster {
 
     /// Waits until the daemons have stopped writing to their sparse disks.
     pub fn wait_for_writeback(&mut self) -> Result<(), BenchError> {
-        let (mut seen, mut since) = (0, Instant::now());
+        let mut seen = 0;
+        let mut since = Instant::now();
         self.wait("writeback ends", |c| {
             let writes: u64 = c.hosts.iter().flat_map(|n| &n.sparse).filter_map(SparseDisk::writes).sum();
             if writes != seen {
-                (seen, since) = (writes, Instant::now());
+                seen = writes;
+                since = Instant::now();
             }
             since.elapsed() >= QUIET_TIME
         })

@@ -20,8 +20,10 @@ pub fn run(program: &str, arguments: &[&str]) -> Result<String, BenchError> {
     let mut command = interrupt::child(program);
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(start)?;
-    let (out, errors) = (child.stdout.take(), child.stderr.take());
-    let (out, errors) = (thread::spawn(|| read_output(out)), thread::spawn(|| read_output(errors)));
+    let out = child.stdout.take();
+    let errors = child.stderr.take();
+    let out = thread::spawn(|| read_output(out));
+    let errors = thread::spawn(|| read_output(errors));
     let status = loop {
         if let Some(status) = child.try_wait().map_err(start)? {
             break status;
@@ -33,7 +35,8 @@ pub fn run(program: &str, arguments: &[&str]) -> Result<String, BenchError> {
         }
         thread::sleep(POLL_INTERVAL);
     };
-    let (out, errors) = (out.join().unwrap_or_default(), errors.join().unwrap_or_default());
+    let out = out.join().unwrap_or_default();
+    let errors = errors.join().unwrap_or_default();
     if status.success() {
         return Ok(out);
     }

@@ -51,7 +51,8 @@ impl Side {
     }
 
     fn cells(&self, row: &str, program: &str) -> Vec<String> {
-        let (iops, cpu) = (format!("{:.0}", self.median(IOPS)), format!("{:.1}", self.median(CPU)));
+        let iops = format!("{:.0}", self.median(IOPS));
+        let cpu = format!("{:.1}", self.median(CPU));
         [[row.to_owned(), program.to_owned(), iops, cpu], self.counts.cells()].concat()
     }
 
@@ -116,7 +117,8 @@ mod tests {
             rounds: iops.map(|iops| Round { iops, cpu_us: 800.0 / iops }).to_vec(),
             counts: Counts::default(),
         };
-        let (old, new) = (side([400.0, 400.0, 100.0]), side([800.0, 200.0, 200.0]));
+        let old = side([400.0, 400.0, 100.0]);
+        let new = side([800.0, 200.0, 200.0]);
         let all = [Comparison { section: "NBD".to_owned(), row: Row::ALL[0], old, new }];
         assert!(table(&all).contains("2.00 (0.50-2.00)"));
         assert_eq!(json(&all)[0]["rows"][0]["cpu_ratio"], 0.5);

@@ -96,7 +96,8 @@ impl DiskCounts {
     /// Pairs each submission, which has the operation, with its completion, which has the length. Returns
     /// `None` if events were lost, or if the daemons did not use io_uring.
     fn parse(events: &str, requests: f64) -> Option<DiskCounts> {
-        let (mut pending, mut sum) = (HashMap::new(), DiskCounts::default());
+        let mut pending = HashMap::new();
+        let mut sum = DiskCounts::default();
         for line in events.lines() {
             let field = |name| line.split(", ").find_map(|field| field.strip_prefix(name));
             let Some(request) = field("req ") else { continue };

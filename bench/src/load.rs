@@ -28,7 +28,8 @@ fn pass(target: &[&str], direction: &str, volume: Volume, scale: Scale) -> Resul
     let job = match volume {
         Volume::Filled => format!("--size={mib}M --rw={direction} --bs=1M --iodepth=4"),
         Volume::Sparse { stride_kib, .. } => {
-            let (gap, total) = (stride_kib - 4, (mib << 10) / stride_kib * 4);
+            let gap = stride_kib - 4;
+            let total = (mib << 10) / stride_kib * 4;
             format!("--size={mib}M --rw={direction}:{gap}k --bs=4k --iodepth=32 --io_size={total}k")
         }
     };
@@ -50,14 +51,16 @@ pub fn raw(file: &str, row: Row, scale: Scale) -> Result<Measurement, BenchError
 /// Measures the baseline for durable writes: `row.depth` writers access `file` directly, and each flushes
 /// after every write.
 pub fn raw_flushed(file: &str, row: Row, scale: Scale) -> Result<Measurement, BenchError> {
-    let (file, jobs) = (format!("--filename={file}"), format!("--numjobs={}", row.depth));
+    let file = format!("--filename={file}");
+    let jobs = format!("--numjobs={}", row.depth);
     let more = ["--direct=1", "--ioengine=psync", "--fdatasync=1", "--group_reporting", &jobs, &file];
     fio(row, scale.raw_seconds, scale, &more)
 }
 
 /// Runs a workload over NBD.
 pub fn nbd(url: &str, row: Row, scale: Scale) -> Result<Measurement, BenchError> {
-    let (uri, depth) = (format!("--uri={url}"), format!("--iodepth={}", row.depth));
+    let uri = format!("--uri={url}");
+    let depth = format!("--iodepth={}", row.depth);
     fio(row, scale.seconds, scale, &["--ioengine=nbd", &uri, &depth])
 }
 
@@ -75,7 +78,8 @@ pub fn nbd_together(
 }
 
 fn fio(row: Row, seconds: u64, scale: Scale, more: &[&str]) -> Result<Measurement, BenchError> {
-    let (size, block) = (format!("--size={}k", row.span_kib(scale)), format!("--bs={}k", row.kib));
+    let size = format!("--size={}k", row.span_kib(scale));
+    let block = format!("--bs={}k", row.kib);
     let time = format!("--runtime={seconds}");
     let job = ["--name=row", row.pattern(), &block, &size, &time, "--time_based", "--output-format=json"];
     let places: &[&str] = match row.volume {
@@ -93,7 +97,8 @@ fn parse_fio_report(report: &Value, write: bool, flushed: bool) -> Option<Measur
     let job = report["jobs"].get(0)?;
     let side = &job[if write { "write" } else { "read" }];
     let at = |times: &Value, share: &str| times["percentile"][share].as_f64().unwrap_or(0.0) / 1e3;
-    let (done, flush) = (&side["clat_ns"], &job["sync"]["lat_ns"]);
+    let done = &side["clat_ns"];
+    let flush = &job["sync"]["lat_ns"];
     let flush_time = |of: f64| if flushed { of } else { 0.0 };
     let mean = |times: &Value| times["mean"].as_f64().unwrap_or(0.0) / 1e3;
     Some(Measurement {

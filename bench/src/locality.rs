@@ -118,10 +118,12 @@ fn sides(cluster: &Cluster) -> Result<[usize; 2], BenchError> {
 }
 
 fn round(cluster: &Cluster, host: usize, row: Row, scale: Scale) -> Result<Round, BenchError> {
-    let (sent, used) = (sent_bytes()?, cluster.cpu());
+    let sent = sent_bytes()?;
+    let used = cluster.cpu();
     let measured = load::nbd(&cluster.nbd(host), row, scale)?;
     let cpu_us = cluster.cpu().saturating_sub(used).as_secs_f64() * 1e6;
-    let (bytes, count) = (sent_bytes()? - sent, measured.count.max(1) as f64);
+    let bytes = sent_bytes()? - sent;
+    let count = measured.count.max(1) as f64;
     Ok([measured.iops, measured.p50_us, measured.p99_us, cpu_us / count, bytes / count])
 }
 

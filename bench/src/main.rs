@@ -238,7 +238,9 @@ fn measure(arguments: &Arguments) -> Result<String, BenchError> {
     if let Some(shards) = arguments.shards {
         return measure_shards(arguments, shards);
     }
-    let (binary, old, folder) = (binary()?, arguments.old()?, arguments.folder()?);
+    let binary = binary()?;
+    let old = arguments.old()?;
+    let folder = arguments.folder()?;
     let mut skipped = Skipped::new();
     let setups = arguments.setups(&arguments.rows(folder.path(), &mut skipped));
     let mut can_count = !arguments.no_counts;

@@ -65,8 +65,8 @@ impl RemoteStages {
     /// is subtracted.
     fn between(writes: f64, own_journal_us: f64, grown: impl Fn(&str) -> f64) -> Option<RemoteStages> {
         let acknowledged = grown("holdfast_write_acknowledgements_total");
-        let (records, journal_us) =
-            (grown("holdfast_records_total"), grown("holdfast_record_journal_seconds_total") * 1e6);
+        let records = grown("holdfast_records_total");
+        let journal_us = grown("holdfast_record_journal_seconds_total") * 1e6;
         if acknowledged <= 0.0 || records <= writes {
             return None;
         }
@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn stages_are_averages_of_what_was_written_between_two_readings() {
-        let (mut before, mut after) = (Counters::new(), Counters::new());
+        let mut before = Counters::new();
+        let mut after = Counters::new();
         add(&mut before, "# HELP x\nholdfast_writes_total 10\nholdfast_write_queue_seconds_total 1.0\n");
         let later = "holdfast_writes_total 15\nholdfast_write_queue_seconds_total 1.001\n\
                      holdfast_write_own_journal_seconds_total 0.002\nholdfast_write_quorum_seconds_total 0.003\n";

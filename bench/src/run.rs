@@ -101,7 +101,8 @@ impl Run<'_> {
         sections: &mut [Section],
     ) -> Result<(), BenchError> {
         let on_file = Row { volume: Volume::Filled, ..row };
-        let (mut around, mut results) = (vec![load::raw(file, on_file, self.scale)?], Vec::new());
+        let mut around = vec![load::raw(file, on_file, self.scale)?];
+        let mut results = Vec::new();
         for (&protocol, section) in protocols.iter().zip(&mut *sections) {
             self.progress.inc(1);
             self.show(&section.name, row);
@@ -116,7 +117,8 @@ impl Run<'_> {
         }
         let raw_flushed =
             (row.write && row.depth > 1).then(|| load::raw_flushed(file, on_file, self.scale)).transpose()?;
-        let (raw_spread, raw) = (spread(&around), median(around));
+        let raw_spread = spread(&around);
+        let raw = median(around);
         for (section, (measured, cpu_us, stages, counts)) in sections.iter_mut().zip(results) {
             section.lines.push(RowResult {
                 row,
@@ -158,7 +160,8 @@ impl Run<'_> {
                     self.show(&setup.name(protocol), row);
                     // The order alternates, so that a machine that speeds up or slows down favours neither.
                     for (round, i) in part.clone().flat_map(|r| [(r, r % 2), (r, 1 - r % 2)]) {
-                        let (cluster, side) = (&mut clusters[usize::from(i)], &mut sides[usize::from(i)]);
+                        let cluster = &mut clusters[usize::from(i)];
+                        let side = &mut sides[usize::from(i)];
                         let (measured, cpu_us) = self.time(cluster, protocol, row)?;
                         side.rounds.push(Round { iops: measured.iops, cpu_us });
                         if round + 1 == rounds {

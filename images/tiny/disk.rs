@@ -81,7 +81,8 @@ impl Layout {
     /// blocks are detected. The line includes the disk size, so that blocks from before a resize are not
     /// accepted. A disk that has grown has different slot positions, and counting starts over.
     fn encode(&self, slot: u64, record: &Record) -> Vec<u8> {
-        let (disk_bytes, Record { count, generation, name }) = (self.disk_bytes, record);
+        let disk_bytes = self.disk_bytes;
+        let Record { count, generation, name } = record;
         let mut block = format!("{MAGIC} {disk_bytes} {slot} {count} {generation} {name}\n").into_bytes();
         // Hash with FNV-1a to seed xorshift. The seed must not be 0.
         let hash = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
@@ -107,7 +108,8 @@ impl Layout {
         if words.next() != Some(MAGIC) || words.next() != Some(&self.disk_bytes.to_string()) {
             return Err("a block that is no slot's of this disk".into());
         }
-        let (found_slot, count) = (words.next(), words.next().and_then(|count| count.parse().ok()));
+        let found_slot = words.next();
+        let count = words.next().and_then(|count| count.parse().ok());
         let (Some(count), Some(generation), Some(name)) = (count, words.next(), words.next()) else {
             return Err("a damaged block".into());
         };
@@ -245,7 +247,9 @@ impl Witness {
         let layout = Layout::new(image_bytes(disk.read(0)), disk_bytes);
         let count = count_of(disk.read(layout.status_at()));
         let held = vec![None; SLOTS as usize];
-        let (wrong, status, is_status_wrong) = (0, Vec::new(), false);
+        let wrong = 0;
+        let status = Vec::new();
+        let is_status_wrong = false;
         let mut witness =
             Witness { disk, layout, generation, name, count: 0, wrong, held, status, is_status_wrong };
         match count {
@@ -461,10 +465,13 @@ mod tests {
     fn the_image_is_as_large_as_its_file_system_says() {
         let mut block = [0; BLOCK];
         assert_eq!(image_bytes(&block), None);
-        (block[12], block[510], block[511]) = (2, 0x55, 0xaa);
+        block[12] = 2;
+        block[510] = 0x55;
+        block[511] = 0xaa;
         block[33] = 0xa0;
         assert_eq!(image_bytes(&block), Some(20 << 20));
-        (block[19], block[20]) = (0, 0x40);
+        block[19] = 0;
+        block[20] = 0x40;
         assert_eq!(image_bytes(&block), Some(8 << 20));
     }
 }

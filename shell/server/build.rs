@@ -23,7 +23,9 @@ fn main() -> io::Result<()> {
     paths.sort();
     let mut first_view = BTreeSet::new();
     collect_imports(&console.join("dist/main.js"), &mut first_view)?;
-    let (mut hasher, mut files, mut preload) = (DefaultHasher::new(), String::new(), String::new());
+    let mut hasher = DefaultHasher::new();
+    let mut files = String::new();
+    let mut preload = String::new();
     for (number, path) in paths.iter().enumerate() {
         let Some(kind) = content_type(path) else { continue };
         let content = fs::read(console.join(path))?;

@@ -44,7 +44,8 @@ impl Cluster {
     pub fn deaths_seen_by(&self, observer: usize) -> Vec<Death> {
         let events =
             self.json(observer, &["events", "--last", "1000", "--recorded-by", &observer.to_string()]);
-        let (mut deaths, mut open) = (Vec::<Death>::new(), BTreeMap::new());
+        let mut deaths = Vec::<Death>::new();
+        let mut open = BTreeMap::new();
         for event in events.as_array().expect("a list").iter().filter(|event| event["kind"] == "liveness") {
             let host = event["subjects"]["host"].as_str().and_then(|host| host.parse().ok()).expect("a host");
             if event["subjects"]["liveness"] == "dead" {
@@ -69,7 +70,8 @@ impl Cluster {
         });
         for death in deaths {
             let (from, to) = death.silence();
-            let (silent, waited) = (to.duration_since(from).unwrap_or_default(), waits.between(from, to));
+            let silent = to.duration_since(from).unwrap_or_default();
+            let waited = waits.between(from, to);
             let what =
                 format!("host {observer} did not hear host {host} for {silent:?}; CPU waits were {waited:?}");
             println!("{what}");

@@ -73,7 +73,8 @@ impl DiskImage {
 
     /// Flips a bit in the header of the journal batch that holds this content.
     pub fn flip_bit_in_batch_header(&self, content: &[u8]) {
-        let (end, mut header) = (self.find_offsets(0, content)[0], None);
+        let end = self.find_offsets(0, content)[0];
+        let mut header = None;
         self.each_block(HEADER, |offset, block| {
             if offset < end && block.starts_with(b"HFJOURNL") {
                 header = Some((offset, block.to_vec()));
@@ -123,13 +124,15 @@ impl DiskImage {
     /// Returns the byte offsets of the newest metadata page of `extent` in the first segment. Each page has
     /// two slots on disk, and a page that was never rewritten occupies both. The daemon may be running.
     pub fn newest_page(&self, extent: u32) -> Vec<u64> {
-        let (mut newest, mut places) = (0, Vec::new());
+        let mut newest = 0;
+        let mut places = Vec::new();
         self.each_block(self.journal_end(), |offset, block| {
             let is_page = block.starts_with(b"HFEXTENT");
             let sequence = u64::from_le_bytes(block[24..32].try_into().expect("eight bytes"));
             if is_page && block[40..44] == [0; 4] && block[56..60] == extent.to_le_bytes() {
                 if sequence > newest {
-                    (newest, places) = (sequence, Vec::new());
+                    newest = sequence;
+                    places = Vec::new();
                 }
                 if sequence == newest {
                     places.push(offset);
@@ -190,7 +193,8 @@ impl DiskImage {
     }
 
     fn each_block(&self, from: u64, mut see: impl FnMut(u64, &[u8])) {
-        let (mut buffer, zeros) = (vec![0; STEP as usize], [0; BLOCK]);
+        let mut buffer = vec![0; STEP as usize];
+        let zeros = [0; BLOCK];
         for start in (from..self.size).step_by(STEP as usize) {
             // Skip holes: most of the disk was never written.
             match seek(&self.file, SeekFrom::Data(start)) {

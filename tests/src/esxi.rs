@@ -84,10 +84,12 @@ impl Esxi {
         let line = Arc::new(Line { budget: i64::MAX.into(), must_break: false.into() });
         let server =
             Self { folder: folder.into(), address: listener.local_addr().expect("it is bound"), line };
-        let (folder, line) = (server.folder.clone(), Arc::downgrade(&server.line));
+        let folder = server.folder.clone();
+        let line = Arc::downgrade(&server.line);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let (folder, line) = (folder.clone(), line.clone());
+                let folder = folder.clone();
+                let line = line.clone();
                 std::thread::spawn(move || {
                     serve(&folder, &stream, &line);
                     _ = stream.shutdown(Shutdown::Both);
@@ -142,9 +144,11 @@ fn serve(folder: &Path, mut stream: &TcpStream, line: &Weak<Line>) -> Option<()>
     command.arg("serve").current_dir(folder).stdin(Stdio::piped());
     let mut server = ChildGuard(command.stdout(Stdio::piped()).spawn().ok()?);
     // sshd would make a shared socket non-blocking.
-    let (mut from, mut to) = (stream.try_clone().ok()?, server.0.stdin.take()?);
+    let mut from = stream.try_clone().ok()?;
+    let mut to = server.0.stdin.take()?;
     std::thread::spawn(move || std::io::copy(&mut from as &mut dyn Read, &mut to));
-    let (mut output, mut buffer) = (server.0.stdout.take()?, vec![0; 1 << 16]);
+    let mut output = server.0.stdout.take()?;
+    let mut buffer = vec![0; 1 << 16];
     loop {
         let count = output.read(&mut buffer).ok().filter(|count| *count > 0)?;
         line.upgrade()?.budget.fetch_sub(count as i64, SeqCst);

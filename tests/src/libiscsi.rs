@@ -226,7 +226,9 @@ impl Session {
         isid: Option<u32>,
     ) -> Result<Session, String> {
         let text = |s: &str| CString::new(s).map_err(|e| e.to_string());
-        let (initiator, portal, target) = (text(initiator)?, text(portal)?, text(target)?);
+        let initiator = text(initiator)?;
+        let portal = text(portal)?;
+        let target = text(target)?;
         // SAFETY: the strings outlive the calls, and libiscsi copies them.
         let context = unsafe { iscsi_create_context(initiator.as_ptr()) };
         if context.is_null() {
@@ -257,7 +259,8 @@ impl Session {
         self.allocate_slots(load.depth)?;
         self.data = vec![0xa5; load.bytes as usize];
         let mut times = Vec::new();
-        let (mut random, mut count) = (RandomState::new().hash_one(start) | 1, 0);
+        let mut random = RandomState::new().hash_one(start) | 1;
+        let mut count = 0;
         let places = load.span / u64::from(load.bytes);
         let end = Instant::now() + load.time;
         loop {
@@ -304,7 +307,8 @@ impl Session {
     pub fn read(&mut self, offset: u64, len: usize, limit: Duration) -> Result<Vec<u8>, String> {
         self.allocate_slots(1)?;
         self.data = vec![0; len];
-        let (bytes, span) = (len as u32, len as u64);
+        let bytes = len as u32;
+        let span = len as u64;
         let load = Load { write: false, random: false, bytes, depth: 1, span, time: Duration::ZERO };
         let task = self.submit(load, offset / SECTOR, 0)?;
         // SAFETY: the task is in flight. The session owns the buffer, which does not move until the task
@@ -320,7 +324,8 @@ impl Session {
     pub fn begin_write(&mut self, offset: u64, data: &[u8]) -> Result<Task, String> {
         self.allocate_slots(1)?;
         self.data = data.to_vec();
-        let (bytes, span) = (data.len() as u32, data.len() as u64);
+        let bytes = data.len() as u32;
+        let span = data.len() as u64;
         let load = Load { write: true, random: false, bytes, depth: 1, span, time: Duration::ZERO };
         let task = self.submit(load, offset / SECTOR, 0)?;
         self.send_queued()?;
@@ -340,7 +345,8 @@ impl Session {
         let add_buffer =
             if direction == 1 { scsi_task_add_data_in_buffer } else { scsi_task_add_data_out_buffer };
         self.slots[0] = Slot::InFlight { start: Instant::now() };
-        let (slot, len) = (self.slots.as_mut_ptr().cast(), self.data.len() as c_int);
+        let slot = self.slots.as_mut_ptr().cast();
+        let len = self.data.len() as c_int;
         // SAFETY: libiscsi copies the command. The session owns the data and the slot, which do not move until the
         // task completes.
         let failed = unsafe {
@@ -496,7 +502,8 @@ impl Session {
     /// Sends `count` reads at offset 0 without reading any response.
     pub fn begin_reads(&mut self, count: usize, bytes: u32) -> Result<(), String> {
         self.allocate_slots(count)?;
-        let (depth, span) = (count, u64::from(bytes));
+        let depth = count;
+        let span = u64::from(bytes);
         let load = Load { write: false, random: false, bytes, depth, span, time: Duration::ZERO };
         (0..count).try_for_each(|slot| self.submit(load, 0, slot).map(drop))?;
         self.send_queued()

@@ -92,7 +92,8 @@ impl Namespaces {
             succeed("ip", &["-n", SWITCH, "link", "set", "bridge", "up"]);
         }
         self.count += 1;
-        let (host, port) = (name(self.count), format!("port{}", self.count));
+        let host = name(self.count);
+        let port = format!("port{}", self.count);
         succeed("ip", &["netns", "add", &host]);
         let peer = ["peer", "name", &port, "netns", SWITCH];
         succeed("ip", &[&["link", "add", "net", "netns", &host, "type", "veth"][..], &peer].concat());

@@ -109,7 +109,8 @@ impl Client {
         loop {
             let mut head = [0; 20];
             self.receive(&mut head)?;
-            let (kind, len) = (be32(&head[12..]), be32(&head[16..]));
+            let kind = be32(&head[12..]);
+            let len = be32(&head[16..]);
             if head[..8] != OPTION_REPLY_MAGIC.to_be_bytes() || len > OPTION_MAX {
                 return Err(io::Error::other("an option reply is malformed"));
             }

@@ -20,7 +20,8 @@ pub fn run(first: u64, count: u64, version: u64) -> Vec<u8> {
     let mut block = first;
     while block < first + count && version != 0 {
         let mut state = block.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ version.rotate_left(32) | 1;
-        (words[0], words[1]) = (block.to_le(), version.to_le());
+        words[0] = block.to_le();
+        words[1] = version.to_le();
         let mut word = 2;
         while word < words.len() {
             state = next(state);

@@ -70,7 +70,8 @@ impl WebServer {
     /// Starts a server on `ip`, which may include a namespace as returned by [`crate::namespaces::loopback`].
     pub fn start(ip: &str) -> Self {
         let posts = Arc::<Mutex<Vec<Post>>>::default();
-        let (kept, ip) = (posts.clone(), ip.to_owned());
+        let kept = posts.clone();
+        let ip = ip.to_owned();
         let (tell, told) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             let listener =
@@ -95,7 +96,8 @@ impl WebServer {
 
 fn receive_post(mut stream: TcpStream) -> Option<Post> {
     let mut reader = BufReader::new(stream.try_clone().ok()?);
-    let (mut first, mut head) = (String::new(), String::new());
+    let mut first = String::new();
+    let mut head = String::new();
     reader.read_line(&mut first).ok()?;
     loop {
         let mut line = String::new();

@@ -27,8 +27,8 @@ impl FaultyDisks {
         let folder =
             TempDir::with_prefix_in("power", clusters_dir()).expect("the target folder can be written");
         let power = |n: usize| {
-            let (mount, backing) =
-                (folder.path().join(format!("mount{n}")), folder.path().join(format!("backing{n}")));
+            let mount = folder.path().join(format!("mount{n}"));
+            let backing = folder.path().join(format!("backing{n}"));
             std::fs::create_dir(&mount)
                 .and_then(|()| std::fs::create_dir(&backing))
                 .expect("folders can be made");

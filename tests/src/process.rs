@@ -211,7 +211,8 @@ impl CpuWaits {
             |pid| PathBuf::from(format!("/proc/{pid}/task/{}/schedstat", thread_named(pid, "liveness")));
         let files: Vec<PathBuf> = pids.into_iter().map(schedstat).collect();
         let samples = Arc::new(Mutex::new(vec![Self::sample(&files)]));
-        let (shared, sampled) = (Arc::downgrade(&samples), files.clone());
+        let shared = Arc::downgrade(&samples);
+        let sampled = files.clone();
         std::thread::spawn(move || {
             while let Some(samples) = shared.upgrade() {
                 samples.lock().expect("nobody panics with it").push(Self::sample(&sampled));

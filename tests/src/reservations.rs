@@ -45,8 +45,8 @@ impl Member {
     /// Works like [`Member::log_in`] for the host with this address.
     pub fn log_in_at(address: &str, volume: &str, key: u64) -> Member {
         let portal = format!("{address}:3260");
-        let (name, target) =
-            (format!("iqn.2026-11.test:{key:x}"), format!("iqn.2026-11.io.holdfast:{volume}"));
+        let name = format!("iqn.2026-11.test:{key:x}");
+        let target = format!("iqn.2026-11.io.holdfast:{volume}");
         Member {
             session: Session::login_with(&name, &portal, &target, Some(1)).expect("the login succeeds"),
             key,

@@ -51,7 +51,8 @@ impl SystemdHost {
         let host = SystemdHost::boot(host_id, folder);
         let token = cluster.json(1, &["join-token", "create"]);
         let token = token["token"].as_str().expect("a token is text");
-        let (address, disk) = (namespaces::address(host.host), format!("/{DISK}:1G"));
+        let address = namespaces::address(host.host);
+        let disk = format!("/{DISK}:1G");
         host.succeed(&["holdfast", "join", token, "--addr", &address, "--disk", &disk]);
         host.succeed(&["systemctl", "enable", "--now", "holdfast.socket", "holdfast.service"]);
         until("the new host has opened its disk", LIMIT, || {
@@ -66,7 +67,8 @@ impl SystemdHost {
     /// Kills every process of the host, calls `meanwhile` with its root folder, and boots it again.
     #[must_use]
     pub fn crash(self, meanwhile: impl FnOnce(&Path)) -> SystemdHost {
-        let (host, folder) = (self.host, self.folder.clone());
+        let host = self.host;
+        let folder = self.folder.clone();
         drop(self);
         meanwhile(&folder.join("root"));
         // The killed container has left its mounts' bookkeeping behind.

@@ -32,7 +32,8 @@ impl GuestHeartbeat {
         let text = String::from_utf8_lossy(block);
         let mut lines = text.lines();
         let mut first = lines.next()?.split(' ').skip(1).map(str::parse);
-        let (generation, count) = (first.next()?.ok()?, first.next()?.ok()?);
+        let generation = first.next()?.ok()?;
+        let count = first.next()?.ok()?;
         let wrong = lines.next()?.strip_prefix("wrong ")?.trim().parse().ok()?;
         Some(GuestHeartbeat { generation, count, corrupt_blocks: wrong })
     }
@@ -177,7 +178,8 @@ impl Cluster {
 
     /// Adds an image of 1 MiB whose boot sector has this code.
     pub fn add_boot_sector(&self, name: &str, code: &[u8]) {
-        let (file, mut disk) = (self.folder().join(format!("{name}.img")), vec![0; 1 << 20]);
+        let file = self.folder().join(format!("{name}.img"));
+        let mut disk = vec![0; 1 << 20];
         disk[..code.len()].copy_from_slice(code);
         disk[510..512].copy_from_slice(&[0x55, 0xaa]);
         std::fs::write(&file, disk).expect("the folder is writable");

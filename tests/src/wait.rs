@@ -32,7 +32,8 @@ pub fn assert_in_time(holds: bool, what: impl Display) {
 
 /// Polls the closure until it returns `Some`. Returns `None` on timeout.
 fn poll<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
-    let (start, mut pause) = (Instant::now(), FIRST_POLL);
+    let start = Instant::now();
+    let mut pause = FIRST_POLL;
     loop {
         if let Some(found) = look() {
             return Some(found);

@@ -148,7 +148,8 @@ impl Writer {
     pub fn start(plan: WritePlan) -> Writer {
         let shared = Arc::new(Shared::default());
         let spawn = |w| {
-            let (plan, shared) = (plan.clone(), shared.clone());
+            let plan = plan.clone();
+            let shared = shared.clone();
             std::thread::spawn(move || Worker::new(w, plan, shared).run())
         };
         Writer { workers: (0..WORKERS).map(spawn).collect(), shared, start: Instant::now() }

@@ -73,10 +73,8 @@ impl Cluster {
             change(Command::Host(HostCommand::Started { host, boot_nonce: 1, address: address(host.0) }));
             change(Command::Host(HostCommand::SetCapabilities { host, facts: capabilities.clone().into() }));
             for n in 0..DISKS_PER_HOST {
-                let (disk, path) = (
-                    DiskId(u128::MAX / 1000 * u128::from(host.0) + u128::from(n)),
-                    format!("/dev/nvme{n}n1"),
-                );
+                let disk = DiskId(u128::MAX / 1000 * u128::from(host.0) + u128::from(n));
+                let path = format!("/dev/nvme{n}n1");
                 change(Command::Disk(DiskCommand::Add {
                     disk,
                     host,
@@ -152,7 +150,8 @@ impl Cluster {
     fn activate_grants(&mut self) {
         let granted = self.map.unsettled_segments().filter(|info| info.active.epoch != info.granted.epoch);
         let activate = |info: &Arc<SegmentInfo>| {
-            let (segment, epoch) = (info.key, info.granted.epoch);
+            let segment = info.key;
+            let epoch = info.granted.epoch;
             let tail = LogPosition::new(epoch, info.active.tail.lsn.next());
             SingleCommand::Segment(SegmentCommand::Activated { segment, epoch, tail })
         };
@@ -172,7 +171,8 @@ impl Cluster {
 
     /// Reports all disks as half full, and adds an empty one.
     pub fn add_empty_disk(&mut self) {
-        let (size, free) = (DISK_BYTES, DISK_BYTES / 2);
+        let size = DISK_BYTES;
+        let free = DISK_BYTES / 2;
         self.commit(
             self.map
                 .clone()
@@ -180,7 +180,10 @@ impl Cluster {
                 .keys()
                 .map(|&disk| SingleCommand::Disk(DiskCommand::Free { disk, size, free })),
         );
-        let (disk, host, path, pool) = (DiskId(1), HostId(1), "/dev/new".into(), POOL.into());
+        let disk = DiskId(1);
+        let host = HostId(1);
+        let path = "/dev/new".into();
+        let pool = POOL.into();
         self.commit([SingleCommand::Disk(DiskCommand::Add { disk, host, size, path, pool, boot_nonce: 1 })]);
     }
 
@@ -209,7 +212,8 @@ impl Cluster {
 
     /// Restarts all daemons, which then report that their VMs are gone.
     pub fn cut_power(&mut self) {
-        let (map, at) = (self.map.clone(), self.clock());
+        let map = self.map.clone();
+        let at = self.clock();
         let started = |host: &HostId| {
             SingleCommand::Host(HostCommand::Started { host: *host, boot_nonce: 2, address: address(host.0) })
         };

@@ -102,7 +102,9 @@ fn cut_power(mut cluster: Cluster) -> [String; 3] {
     cluster.now += Duration::from_secs(3600);
     cluster.cut_power();
     let began = cluster.now;
-    let (mut longest, mut started, mut served) = (Duration::ZERO, None, None);
+    let mut longest = Duration::ZERO;
+    let mut started = None;
+    let mut served = None;
     while started.is_none() || served.is_none() {
         longest = longest.max(cluster.step());
         started = started.or(cluster.all_vms_run().then_some(cluster.now - began));

@@ -43,7 +43,8 @@ pub fn alarm_check(cluster: &Cluster) -> Duration {
 
 /// Measures building the state of an open console, and finding out what to send.
 pub fn console_update(cluster: &Cluster) -> Duration {
-    let (map, mut reports) = (&cluster.map, Reports::new());
+    let map = &cluster.map;
+    let mut reports = Reports::new();
     for (vm, run) in map.vms.values().filter_map(|vm| Some((vm, vm.run?))) {
         let report = ProcessReport {
             plugged: Plugged::of(&launch(map, &HostFeatures::default(), vm, run.process)),
@@ -55,9 +56,13 @@ pub fn console_update(cluster: &Cluster) -> Duration {
         reports.entry(run.host).or_default().push(report);
     }
     let objects = || -> Objects {
-        let ((segments, problems), leader) = (health(cluster), Some(ME));
+        let (segments, problems) = health(cluster);
+        let leader = Some(ME);
         let summary = view::cluster_summary(map, &segments, leader, None, ME, problems);
-        let (segments, reports, progress, clock) = (&segments, &reports, BTreeMap::new(), cluster.clock());
+        let segments = &segments;
+        let reports = &reports;
+        let progress = BTreeMap::new();
+        let clock = cluster.clock();
         WatchedState { map, segments, summary, leader, voters: Vec::new(), reports, progress, clock }
             .objects()
     };

@@ -75,7 +75,8 @@ impl Guests {
         &mut self,
         meanwhile: impl FnOnce(&Self) -> Result<T, BenchError>,
     ) -> Result<(f64, T), BenchError> {
-        let (cluster, to) = (&self.cluster, &(3 - self.host).to_string());
+        let cluster = &self.cluster;
+        let to = &(3 - self.host).to_string();
         let folders = self.process_folders(self.host);
         let mut monitors = folders.iter().map(|it| Monitor::connect(it)).collect::<Result<Vec<_>, _>>()?;
         let mut times = |status| {
@@ -90,7 +91,8 @@ impl Guests {
             let commands = Vec::from_iter(self.names.iter().map(start));
             let during = times("active").and_then(|[first, ..]| Ok((first, meanwhile(self)?)));
             commands.into_iter().flat_map(|command| command.join()).try_for_each(|ended| ended.map(drop))?;
-            let ((first, result), [.., last]) = (during?, times("completed")?);
+            let (first, result) = during?;
+            let [.., last] = times("completed")?;
             Ok::<_, BenchError>((last - first, result))
         })?;
         qemu::wait_for("the old processes end", || self.process_folders(self.host).is_empty().then_some(()))?;
@@ -122,7 +124,8 @@ pub fn measure(options: Options, binary: &Path, folder: &Path, as_json: bool) ->
 /// Returns each row as JSON and as text.
 fn compare(options: Options, binary: &Path, folder: &Path) -> Result<Vec<(Value, String)>, BenchError> {
     let mut guests = Guests::boot(binary, folder, &["a"], options.memory)?;
-    let (mut plain, mut rounds) = (Plain::boot(folder, options.memory)?, Vec::new());
+    let mut plain = Plain::boot(folder, options.memory)?;
+    let mut rounds = Vec::new();
     for _ in 0..=options.rounds {
         rounds.push([guests.migrate(|_| Ok(()))?.0, plain.migrate(1)?, plain.migrate(STREAMS)?]);
     }

@@ -47,9 +47,12 @@ pub fn measure(mbit: u32, binary: &Path, folder: &Path) -> Result<Vec<(Value, St
     let mut rows = Vec::new();
     for (name, limit) in [("no limit", 100_000), ("half the link", mbit / 2)] {
         guests.cluster.json(1, &["cluster", "set", "--migration-rate", &format!("{limit}M")])?;
-        let (alone, (seconds, (small, large))) = (write(&guests)?, guests.migrate(write)?);
+        let alone = write(&guests)?;
+        let (seconds, (small, large)) = guests.migrate(write)?;
         let share = f64::from(2 * mib) * f64::from(8 << 20) / 1e6 / seconds / f64::from(mbit);
-        let (of_small, of_large, p99) = (small.iops / alone.0.iops, large.iops / alone.1.iops, small.p99_us);
+        let of_small = small.iops / alone.0.iops;
+        let of_large = large.iops / alone.1.iops;
+        let p99 = small.p99_us;
         rows.push((
             json!({
                 "name": name, "link_share": share, "write_1_ratio": of_small, "seq_write_8_ratio": of_large,

@@ -50,7 +50,8 @@ impl ThrottledDisk {
     /// Creates the folder `mount`, and mounts a disk of `size` bytes on it. Its content goes to a sparse file beneath.
     pub fn mount(mount: &Path, size: u64) -> std::io::Result<Self> {
         std::fs::create_dir(mount)?;
-        let (content, state) = (tempfile::tempfile_in(mount)?, Arc::<Mutex<State>>::default());
+        let content = tempfile::tempfile_in(mount)?;
+        let state = Arc::<Mutex<State>>::default();
         content.set_len(size)?;
         let (replies, due) = mpsc::sync_channel::<Reply>(QUEUE_DEPTH.into());
         std::thread::spawn(move || {
@@ -84,7 +85,8 @@ struct Server {
 impl Server {
     /// Calls `reply` when a transfer of `bytes` is complete. Its argument is false if the disk is broken.
     fn transfer(&self, bytes: usize, reply: impl FnOnce(bool) + Send + 'static) {
-        let (now, mut state) = (Instant::now(), self.state.lock());
+        let now = Instant::now();
+        let mut state = self.state.lock();
         if state.is_broken {
             state.refused_at.get_or_insert(now);
             return reply(false);
@@ -177,7 +179,8 @@ impl Filesystem for Server {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let (written, len) = (self.content.write_all_at(data, offset), data.len());
+        let written = self.content.write_all_at(data, offset);
+        let len = data.len();
         self.transfer(len, move |works| match written {
             Ok(()) if works => reply.written(len as u32),
             _ => reply.error(Errno::EIO),

@@ -61,7 +61,8 @@ impl Rig {
             Cluster::start_empty(binary, folder, NETWORK, paths.len(), Disks::Given(&paths), None)?;
         cluster.create_volume(VOLUME, options.copies * hosts / 3 * SEGMENT_BYTES / MIB)?;
         let mut rig = Self { cluster, disks, options };
-        let (mut client, data) = (rig.client()?, vec![0x5a; MIB as usize]);
+        let mut client = rig.client()?;
+        let data = vec![0x5a; MIB as usize];
         for start in (0..client.size()).step_by(SEGMENT_BYTES as usize) {
             (0..options.copy_mib)
                 .try_for_each(|n| client.write(start + n * MIB, &data))
@@ -99,7 +100,8 @@ impl Rig {
         };
         let hit = volume["segments"].as_array().into_iter().flatten().filter(is_hit);
         let hit: Vec<u64> = hit.filter_map(|segment| segment["index"].as_u64()).collect();
-        let (mut client, disk) = (self.client()?, &self.disks[host - 1]);
+        let mut client = self.client()?;
+        let disk = &self.disks[host - 1];
         disk.state().is_broken = true;
         client
             .write(hit.first().unwrap_or(&0) * SEGMENT_BYTES, &[1; BLOCK_BYTES])
@@ -121,7 +123,8 @@ impl Rig {
     fn rebuild_idle(&mut self) -> Result<Value, BenchError> {
         let (began, copies) = self.break_disk(self.disks.len())?;
         let used = self.cluster.cpu();
-        let (took, mib) = (self.wait_for_health()? - began, copies * self.options.copy_mib);
+        let took = self.wait_for_health()? - began;
+        let mib = copies * self.options.copy_mib;
         Ok(json!({
             "lost_mib": mib,
             "seconds": took.as_secs_f64(),
@@ -133,8 +136,11 @@ impl Rig {
 
     /// Reads and writes random blocks in turn, one at a time. Returns the latencies.
     fn load(&self, seconds: u64) -> Result<Value, BenchError> {
-        let (mut client, random) = (self.client()?, RandomState::new());
-        let (began, before, mut times) = (Instant::now(), self.transferred(), [Vec::new(), Vec::new()]);
+        let mut client = self.client()?;
+        let random = RandomState::new();
+        let began = Instant::now();
+        let before = self.transferred();
+        let mut times = [Vec::new(), Vec::new()];
         let goes_on = || began.elapsed().as_secs() < seconds && !crate::interrupt::is_requested();
         for n in (0..).take_while(|n: &usize| *n < 2 || goes_on()) {
             let at = random.hash_one(n) % client.size() / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
@@ -182,8 +188,9 @@ impl Rig {
 pub fn measure(options: Options, binary: &Path, folder: &Path, as_json: bool) -> Result<String, BenchError> {
     let four = Rig::start(options, binary, folder, 4)?.rebuild_idle()?;
     let mut rig = Rig::start(options, binary, folder, 8)?;
-    let (eight, alone, beside) =
-        (rig.rebuild_idle()?, rig.load(options.client_seconds)?, rig.load_during_rebuild()?);
+    let eight = rig.rebuild_idle()?;
+    let alone = rig.load(options.client_seconds)?;
+    let beside = rig.load_during_rebuild()?;
     let idle: &[_] = &[
         ("lost_mib", "lost data, MiB"),
         ("seconds", "seconds"),
@@ -199,7 +206,8 @@ pub fn measure(options: Options, binary: &Path, folder: &Path, as_json: bool) ->
         ("write_p99_ms", "write, 99th percentile, ms"),
         ("disk_share", "used share of the disks' speed"),
     ];
-    let (mut report, mut tables) = (json!({}), Vec::new());
+    let mut report = json!({});
+    let mut tables = Vec::new();
     for (name, rows, [(first, a), (second, b)]) in [
         ("idle", idle, [("four_hosts", four), ("eight_hosts", eight)]),
         ("client", client, [("no_rebuild", alone), ("rebuild", beside)]),

@@ -58,8 +58,10 @@ impl Client {
         if self.handshake_left > 0 || volumes != self.volumes {
             return None;
         }
-        let (len, region) = (u64::from(row.kib) << 10, volumes.region_bytes());
-        let (span, payload) = (region * volumes.segments, if row.write { len as usize } else { 0 });
+        let len = u64::from(row.kib) << 10;
+        let region = volumes.region_bytes();
+        let span = region * volumes.segments;
+        let payload = if row.write { len as usize } else { 0 };
         let mut bytes = Vec::with_capacity((row.depth - self.in_flight) * (REQUEST_BYTES + payload));
         while self.in_flight < row.depth && (row.random || self.filled < span) {
             let at =

@@ -48,8 +48,8 @@ impl Daemons {
         for volumes in plan.volumes() {
             for name in volumes.names() {
                 cluster.create_volume(&name, volumes.size() >> 20)?;
-                let (found, wanted) =
-                    (cluster.disks_of(&name)?, volumes.segments as usize * cluster.size().min(3));
+                let found = cluster.disks_of(&name)?;
+                let wanted = volumes.segments as usize * cluster.size().min(3);
                 if found != wanted {
                     return Err(BenchError::Placement { volume: name, found, wanted });
                 }
@@ -57,7 +57,8 @@ impl Daemons {
         }
         let mut daemons = Self { threads: data_threads(&cluster)?, cluster };
         for volumes in plan.volumes() {
-            let (region, all) = (volumes.region_bytes(), volumes.region_bytes() * volumes.segments);
+            let region = volumes.region_bytes();
+            let all = volumes.region_bytes() * volumes.segments;
             daemons.fio(volumes, true, &format!("--rw=write --bs=1M --zonesize={region} --io_size={all}"))?;
             if daemons.cluster.size() > 1 {
                 daemons.round(volumes, ROWS[0], WARM_UP)?;
@@ -68,7 +69,8 @@ impl Daemons {
 
     /// Runs a job on each volume, through the hosts in turn. A job goes to the next segment after `--zonesize` bytes.
     fn fio(&mut self, volumes: Volumes, write: bool, job: &str) -> Result<Measurement, BenchError> {
-        let (region, gap) = (volumes.region_bytes(), SEGMENT_BYTES - volumes.region_bytes());
+        let region = volumes.region_bytes();
+        let gap = SEGMENT_BYTES - volumes.region_bytes();
         let job = format!(
             "{job} --size={} --zonemode=strided --zonerange={region} --zoneskip={gap}",
             volumes.size()
@@ -86,11 +88,15 @@ impl Daemons {
 
 impl Subject for Daemons {
     fn round(&mut self, volumes: Volumes, row: Row, time: Duration) -> Result<Round, BenchError> {
-        let (pattern, kib, depth, ms) = (row.pattern(), row.kib, row.depth, time.as_millis());
+        let pattern = row.pattern();
+        let kib = row.kib;
+        let depth = row.depth;
+        let ms = time.as_millis();
         let job = format!(
             "{pattern} --bs={kib}k --zonesize={kib}k --iodepth={depth} --time_based --runtime={ms}ms"
         );
-        let (before, used) = (self.times()?, self.cluster.cpu());
+        let before = self.times()?;
+        let used = self.cluster.cpu();
         let measured = self.fio(volumes, row.write, &job)?;
         // The stores of many disks can postpone the writeback of a whole round, which is part of its cost.
         if row.write {

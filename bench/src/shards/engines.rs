@@ -81,13 +81,18 @@ impl Host {
             .collect();
         let dispatcher = Dispatcher::new(HOST, plan.shards);
         let mut control = Control { map: ClusterMap::default(), dispatcher, mailboxes };
-        let (cluster, host, boot_nonce, address) = (ClusterId(1), HOST, 1, "192.0.2.1:7400".to_owned());
+        let cluster = ClusterId(1);
+        let host = HOST;
+        let boot_nonce = 1;
+        let address = "192.0.2.1:7400".to_owned();
         let first = NewHost { name: "host".into(), address: address.clone(), key: KeyHash([1; 32]) };
         control.commit(Command::Bootstrap { cluster, name: "bench".into(), first })?;
         control.commit(Command::Host(HostCommand::Started { host, boot_nonce, address }))?;
         control.dispatch(Input::Started(control.map.hosts[&host].incarnation));
         for disk in (1..=plan.disks.into()).map(DiskId) {
-            let (size, path, pool) = (DISK_BYTES, format!("/dev/null{}", disk.0), POOL.into());
+            let size = DISK_BYTES;
+            let path = format!("/dev/null{}", disk.0);
+            let pool = POOL.into();
             control.commit(Command::Disk(DiskCommand::Add { disk, host, size, path, pool, boot_nonce }))?;
             let incarnation = control.map.disks[&disk].incarnation;
             let open = DiskOpen::Format(DiskIdentity { cluster, host, disk, incarnation, boot_nonce });
@@ -115,7 +120,9 @@ fn create_and_connect(
     name: String,
     connection: ConnectionId,
 ) -> Result<ShardId, BenchError> {
-    let (size, pool, created) = (volumes.size(), POOL.into(), UnixSeconds(0));
+    let size = volumes.size();
+    let pool = POOL.into();
+    let created = UnixSeconds(0);
     control.commit(Command::Volume(VolumeCommand::Create {
         name: name.clone(),
         size,
@@ -126,12 +133,14 @@ fn create_and_connect(
     let volume = control.map.volumes.values().find(|volume| volume.name == name).expect("it was created").id;
     let disks: BTreeSet<_> =
         control.map.segments_of(volume).flat_map(|info| &info.members).map(|copy| copy.disk).collect();
-    let (found, wanted) = (disks.len(), volumes.segments as usize);
+    let found = disks.len();
+    let wanted = volumes.segments as usize;
     if found != wanted {
         return Err(BenchError::Placement { volume: name, found, wanted });
     }
     let shard = control.dispatcher.layout().of_volume(volume).expect("the map was dispatched");
-    let (kind, client) = (FrontEndKind::Nbd, ClientKind::Initiator);
+    let kind = FrontEndKind::Nbd;
+    let client = ClientKind::Initiator;
     let opening = ConnectionInfo { kind, client, portal: String::new(), entropy: [0; 32] };
     control.post(shard, Input::SessionOpened { connection, opening });
     control.post(shard, Input::SessionBytes { connection, bytes: Client::login(&name) });
@@ -140,7 +149,8 @@ fn create_and_connect(
 
 impl Subject for Host {
     fn round(&mut self, volumes: Volumes, row: Row, time: Duration) -> Result<Round, BenchError> {
-        let (start, busy) = (Instant::now(), AtomicUsize::new(self.shards.len()));
+        let start = Instant::now();
+        let busy = AtomicUsize::new(self.shards.len());
         let load = &Load { volumes, row, end: start + time, busy, control: &self.control };
         let results: Result<Vec<_>, _> = std::thread::scope(|scope| {
             let run = |shard: &mut Shard| shard.run(load).inspect_err(|_| load.busy.store(0, Relaxed));
@@ -202,7 +212,8 @@ impl Shard {
 
     /// Runs a round on a new thread. Returns the number of replies and the thread's CPU time.
     fn run(&mut self, load: &Load) -> Result<(u64, Duration), BenchError> {
-        let (mut outputs, mut is_busy) = (Vec::new(), true);
+        let mut outputs = Vec::new();
+        let mut is_busy = true;
         while load.busy.load(Relaxed) > 0 {
             let clock = Instant::now();
             if clock > load.end + TIMEOUT {

@@ -19,11 +19,13 @@ pub(super) fn run(
     let reader = repository.reader(backup, report_progress)?;
     let sizes = disks.iter().map(|(position, _)| Ok(reader.disk(*position)?.size));
     let sizes: Vec<u64> = sizes.collect::<Result<_, Error>>()?;
-    let (mut point, mut due) = (state.point.clone(), Instant::now());
+    let mut point = state.point.clone();
+    let mut due = Instant::now();
     // If the daemon is gone, the closed input ends this process.
     let report = |point: &RestorePoint| _ = send(&Report::Restored(point.clone()));
     while let Some((position, export)) = disks.get(point.disk) {
-        let (disk, mut volume) = (reader.disk(*position)?, Nbd::connect(export).map_err(volume_error)?);
+        let disk = reader.disk(*position)?;
+        let mut volume = Nbd::connect(export).map_err(volume_error)?;
         let read = reader.read_disk(*position, point.offset, |piece| {
             if !state.accept_loss {
                 piece.check_whole(&disk.name).map_err(|error| Error {
@@ -53,7 +55,8 @@ pub(super) fn run(
         read.inspect_err(|_| report(&point))?;
         // The volume may have grown since the backup.
         clear(disk.size..volume.size, &mut volume).map_err(volume_error)?;
-        (point.disk, point.offset) = (point.disk + 1, 0);
+        point.disk = point.disk + 1;
+        point.offset = 0;
     }
     Ok(point)
 }

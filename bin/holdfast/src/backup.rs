@@ -197,7 +197,9 @@ fn has_name(backup: &backups::Backup, text: &str) -> bool {
 }
 
 fn describe(backup: &backups::Backup) -> String {
-    let (id, noun, time) = (&backup.id, backup.subject_type.object_type(), output::time(backup.created_ms));
+    let id = &backup.id;
+    let noun = backup.subject_type.object_type();
+    let time = output::time(backup.created_ms);
     let which = if backup.name_reused { "an earlier " } else { "" };
     output::printable(&format!("Backup {id:.SHORT_ID$} of {which}{noun} {} from {time}", backup.name))
 }
@@ -233,7 +235,8 @@ async fn report<T: DeserializeOwned + Default>(
 
 impl Backup {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let (client, json) = (&context.client()?, context.json());
+        let client = &context.client()?;
+        let json = context.json();
         match self {
             Backup::Target(target) => target.run(context),
             Backup::Create { name, target } => context.block_on(create(client, &name, target, json)),
@@ -282,7 +285,8 @@ async fn create(client: &Client, name: &str, target: TargetOption, json: bool) -
         client.send(&CREATE_BACKUP, &target.one(client).await?, &CreateBackup { name: name.into() }).await?;
     let done: BackupReport =
         report(client, task.id, json, "the next attempt continues where this one stopped").await?;
-    let (read, added) = (show(done.read_bytes), show(done.added_bytes));
+    let read = show(done.read_bytes);
+    let added = show(done.added_bytes);
     let mut text = format!("{} is stored: {read} read, {added} added.", describe(&done.backup));
 
     if done.backup.missing_bytes > 0 {
@@ -304,7 +308,8 @@ async fn verify(
         }
         None => target.all(client).await?.into_iter().map(|target| (target, None)).collect(),
     };
-    let (mut all, mut lines) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut lines = Vec::new();
     for (target, backup) in chosen {
         let task = client.send(&VERIFY_BACKUP, &target, &VerifyBackup { backup }).await?;
         let done: Option<VerifyReport> =
@@ -367,7 +372,8 @@ async fn list(
 const COLUMNS: [&str; 8] = ["ID", "TYPE", "NAME", "CREATED", "SIZE", "KIND", "TARGET", "WARNING"];
 
 fn row(b: backups::Backup) -> [String; 8] {
-    let (id, kind) = (format!("{:.SHORT_ID$}", b.id), if b.scheduled { "scheduled" } else { "manual" });
+    let id = format!("{:.SHORT_ID$}", b.id);
+    let kind = if b.scheduled { "scheduled" } else { "manual" };
     [
         id,
         b.subject_type.command().into(),

@@ -89,7 +89,8 @@ fn describe(status: &CertificateStatus) -> String {
 
 /// Reads one byte more than the limit, so that the host refuses a long file and does not accept a part of it.
 pub fn read_pem(path: PathBuf) -> Result<String, Failure> {
-    let (mut bytes, limit) = (Vec::new(), MAX_PEM_BYTES as u64 + 1);
+    let mut bytes = Vec::new();
+    let limit = MAX_PEM_BYTES as u64 + 1;
     let read = match path.as_os_str() == "-" {
         true => std::io::stdin().take(limit).read_to_end(&mut bytes),
         false => File::open(&path).and_then(|file| file.take(limit).read_to_end(&mut bytes)),

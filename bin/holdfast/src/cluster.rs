@@ -105,7 +105,8 @@ impl Cluster {
                 return output::done(context.json(), &context.ask(&RESUME_CLUSTER, ())?, text);
             }
         };
-        let (client, id) = (context.client()?, context.send(&TEST_CLUSTER, (), &request)?.id);
+        let client = context.client()?;
+        let id = context.send(&TEST_CLUSTER, (), &request)?.id;
         let task = context.block_on(async {
             tokio::select! {
                 task = follow(&client, id, context.json()) => task,

@@ -42,8 +42,8 @@ pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failur
         let answers = futures::stream::iter(&hosts).map(|host| async {
             (&host.name, client.query(&LOGS, &host.id.to_string(), &IncidentQuery { at_ms }).await)
         });
-        let (mut answers, mut logs) =
-            (answers.buffer_unordered(HOSTS_AT_ONCE).enumerate(), ClusterLogs::default());
+        let mut answers = answers.buffer_unordered(HOSTS_AT_ONCE).enumerate();
+        let mut logs = ClusterLogs::default();
         let mut errors = Vec::new();
         // The conclusion is about all hosts. If it fails, the logs are still worth reading.
         if !arguments.contains_id("host") {

@@ -168,7 +168,8 @@ impl Disk {
 }
 
 fn evacuation_text(d: &disks::Disk, dry_run: bool) -> String {
-    let (id, copies) = (&d.id, d.copies);
+    let id = &d.id;
+    let copies = d.copies;
     let outcome = match (d.evacuation, dry_run) {
         (None, true) => "would accept new copies. Nothing was changed.".to_owned(),
         (None, false) => "is not being evacuated, and accepts new copies.".to_owned(),

@@ -94,7 +94,8 @@ impl Events {
 
 fn text(e: &Event) -> String {
     let why = if e.reason.is_empty() { String::new() } else { format!(" ({})", e.reason) };
-    let (time, level) = (fixed_width_time(e.time_ms), output::api_name(&e.level));
+    let time = fixed_width_time(e.time_ms);
+    let level = output::api_name(&e.level);
     output::printable(&format!("{time}  {}  {level:7}  {}: {}{why}", e.host_name, e.actor, e.message))
 }
 

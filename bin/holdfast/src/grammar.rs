@@ -84,7 +84,8 @@ pub fn suggestion(root: &Command, error: &clap::Error, words: &[String]) -> Opti
         return detail(error, ContextKind::SuggestedArg).map(|option| format!("did you mean `{option}`?"));
     }
     let wrong = detail(error, ContextKind::InvalidSubcommand)?;
-    let (mut noun, mut path) = (root, root.get_name().to_owned());
+    let mut noun = root;
+    let mut path = root.get_name().to_owned();
     for word in words {
         match noun.find_subcommand(word) {
             Some(child) => (noun, path) = (child, format!("{path} {word}")),

@@ -281,8 +281,8 @@ impl Host {
                 output::done(context.json(), &done, &said)
             }
             Host::Set { name, failure_domain } => {
-                let (said, request) =
-                    (format!("Host {name} is changed."), hosts::ChangeHost { failure_domain });
+                let said = format!("Host {name} is changed.");
+                let request = hosts::ChangeHost { failure_domain };
                 let done = context.send(&CHANGE_HOST, &name, &request)?;
                 output::done(context.json(), &done, &said)
             }
@@ -365,8 +365,8 @@ fn text(detail: &hosts::HostDetail, names: &HostNames) -> String {
             (qemu, true) => format!("KVM, QEMU {qemu}"),
             (qemu, false) => format!("emulated without KVM, QEMU {qemu}"),
         };
-        let (cpu, memory) =
-            (format!("{} x {}", host.cpus, host.processor), holdfast_api::size::show(host.memory));
+        let cpu = format!("{} x {}", host.cpus, host.processor);
+        let memory = holdfast_api::size::show(host.memory);
         text += &(output::fields(9, &[("cpu", cpu), ("memory", memory), ("guests", guests)]) + "\n");
     }
     if let Some(live) = &detail.live {

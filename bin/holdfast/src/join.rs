@@ -55,7 +55,8 @@ impl Join {
         let done = done?;
         let dir = options.dir.display().to_string();
         if context.json() {
-            let (cluster, name) = (done.cluster.to_string(), done.cluster_name);
+            let cluster = done.cluster.to_string();
+            let name = done.cluster_name;
             return output::json(&JoinReport { cluster, name, host: done.host.0, dir });
         }
         let role = if self.tie_breaker { ", a tie-breaker" } else { "" };

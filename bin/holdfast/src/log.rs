@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn a_lasting_fault_is_logged_a_few_times_a_minute_and_hides_no_other() {
-        let (limit, began) = (RepeatLimit::default(), Instant::now());
+        let limit = RepeatLimit::default();
+        let began = Instant::now();
         let times = (0..120).map(|second| began + Duration::from_secs(second));
         assert_eq!(times.filter(|now| limit.admits(*now, "no majority".into())).count(), 6);
         assert!(limit.admits(began + Duration::from_secs(119), "another".into()));

@@ -30,7 +30,8 @@ pub fn run(
     return_vms: bool,
     dry_run: bool,
 ) -> Result<(), Failure> {
-    let (client, on) = (context.client()?, switch == Switch::On);
+    let client = context.client()?;
+    let on = switch == Switch::On;
     let names = context.host_names()?;
     let mut now = context.dry_run(dry_run).send(&MAINTAIN, host, &SetMaintenance { on, return_vms })?;
     if return_vms {

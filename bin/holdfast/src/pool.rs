@@ -197,8 +197,9 @@ pub fn rows(pools: &[pools::Pool]) -> Vec<[String; 10]> {
 
 fn row(p: &pools::Pool) -> [String; 10] {
     let [size, used, free, provisioned] = [p.size, p.used, p.free, p.provisioned].map(show);
-    let (disks, volumes, balance) =
-        (p.disks.to_string(), p.volumes.to_string(), output::api_name(&p.balance));
+    let disks = p.disks.to_string();
+    let volumes = p.volumes.to_string();
+    let balance = output::api_name(&p.balance);
     let full = output::or_dash(p.full_ms.map(|ms| format!("{:.10}", output::time(ms))));
     [p.name.clone(), disks, size, used, free, provisioned, volumes, balance, reclaim_text(p), full]
 }

@@ -184,8 +184,8 @@ fn print_saved(context: &Context, rule: &PlacementRule, outcome: &str, dry_run: 
 
 fn row(rule: &PlacementRule) -> [String; 6] {
     let names = |all: &[String]| output::or_dash((!all.is_empty()).then(|| name_some(all, LISTED_NAMES)));
-    let (strict, state) =
-        (if rule.strict { "yes" } else { "no" }, if rule.broken.is_some() { "broken" } else { "kept" });
+    let strict = if rule.strict { "yes" } else { "no" };
+    let state = if rule.broken.is_some() { "broken" } else { "kept" };
     [
         rule.name.clone(),
         output::api_name(&rule.kind),

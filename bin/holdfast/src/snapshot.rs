@@ -33,7 +33,8 @@ pub struct Take {
 
 impl Take {
     pub fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
-        let (name, noun) = (&self.name, of.object_type());
+        let name = &self.name;
+        let noun = of.object_type();
         let request = CreateSnapshot { name: self.snapshot, description: self.description };
         let taken = context.send(&of.endpoints().create, name, &request)?;
         let frozen = if taken.frozen { ", with its file systems frozen" } else { "" };
@@ -95,7 +96,8 @@ impl One {
     }
 
     fn remove(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
-        let (Self { name, snapshot }, noun) = (self, of.object_type());
+        let Self { name, snapshot } = self;
+        let noun = of.object_type();
         let done = context.ask(&of.endpoints().delete, (name.clone(), snapshot.clone()))?;
         let held = crate::bin::deleted_text(&done);
         output::done(
@@ -127,8 +129,8 @@ fn notes(snapshot: &Snapshot) -> String {
     let doubtful = snapshot.doubtful.then(|| "may be inconsistent after a salvage or recovery".into());
     let disks =
         |what: &str, names: &[String]| (!names.is_empty()).then(|| format!("{what} {}", names.join(" and ")));
-    let (detached, missing) =
-        (disks("includes detached", &snapshot.detached), disks("lacks", &snapshot.missing));
+    let detached = disks("includes detached", &snapshot.detached);
+    let missing = disks("lacks", &snapshot.missing);
     let notes = [snapshot.description.clone(), frozen, clones, doubtful, detached, missing];
     notes.into_iter().flatten().collect::<Vec<String>>().join(", ")
 }
@@ -154,7 +156,8 @@ impl Rollback {
         of: SubjectType,
         (restart, partial): (bool, bool),
     ) -> Result<(), Failure> {
-        let (Self { name, snapshot, force }, client) = (self, context.client()?);
+        let Self { name, snapshot, force } = self;
+        let client = context.client()?;
         context.block_on(async {
             let begun = client
                 .send(

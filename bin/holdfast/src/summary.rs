@@ -26,7 +26,8 @@ pub fn load_text(load: Load, cpus: u64, memory: u64) -> String {
 
 pub fn text(summary: &Summary) -> String {
     let load = summary.total.as_ref().map_or("not measured yet".into(), |total| {
-        let (text, all) = (load_text(total.load, total.cpus, total.memory), summary.hosts.len());
+        let text = load_text(total.load, total.cpus, total.memory);
+        let all = summary.hosts.len();
         if total.hosts == all { text } else { format!("{text} (measured on {} of {all} hosts)", total.hosts) }
     });
     let mut rows = vec![("load", load), ("failover", failover_text(&summary.ha))];

@@ -68,7 +68,8 @@ pub async fn attach(console: Console) -> Result<(), Failure> {
     let raw = ModeGuard::enter(Termios::make_raw)?;
     let (mut shown, mut typed) = tokio::io::split(console);
     let showing = async {
-        let (mut out, mut piece) = (tokio::io::stdout(), vec![0; 16 << 10]);
+        let mut out = tokio::io::stdout();
+        let mut piece = vec![0; 16 << 10];
         let mut filter = filter::Filter::default();
         while let Ok(count @ 1..) = shown.read(&mut piece).await {
             out.write_all(&filter.pass(&piece[..count])).await?;
@@ -77,7 +78,8 @@ pub async fn attach(console: Console) -> Result<(), Failure> {
         io::Result::Ok(())
     };
     let typing = async {
-        let (mut input, mut piece) = (tokio::io::stdin(), vec![0; 1024]);
+        let mut input = tokio::io::stdin();
+        let mut piece = vec![0; 1024];
         while let Ok(count @ 1..) = input.read(&mut piece).await {
             let keys = &piece[..count];
             let left = keys.iter().position(|key| *key == DETACH_KEY);

@@ -106,8 +106,8 @@ impl User {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Self::Add { name, role, tag, password_file } => {
-                let (role, password) =
-                    (role.map(Into::into).unwrap_or_default(), new_password(password_file)?);
+                let role = role.map(Into::into).unwrap_or_default();
+                let password = new_password(password_file)?;
                 add(context, &AddUser { name, password, role, tag })
             }
             Self::Ls => {
@@ -168,7 +168,8 @@ fn add(context: &Context, request: &AddUser) -> Result<(), Failure> {
 fn enable_totp(context: &Context, password_file: Option<PathBuf>) -> Result<(), Failure> {
     let new = context.ask(&CREATE_TOTP_SECRET, ())?;
     let password = secret(password_file, "Password", "--password-file")?;
-    let (picture, typed) = (crate::console::render_qr_code(&new.url), output::printable(&new.secret));
+    let picture = crate::console::render_qr_code(&new.url);
+    let typed = output::printable(&new.secret);
     writeln!(stderr(), "{picture}\nScan this with your authenticator app, or enter the secret {typed}")
         .map_err(Failure::Output)?;
     let codes =

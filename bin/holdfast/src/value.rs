@@ -49,7 +49,8 @@ pub fn separate(
     option: &str,
     max_plain: usize,
 ) -> Result<(Vec<String>, BTreeMap<String, String>), ApiError> {
-    let (mut plain, mut pairs) = (Vec::new(), BTreeMap::new());
+    let mut plain = Vec::new();
+    let mut pairs = BTreeMap::new();
     for (old, new) in given {
         let earlier = match old {
             Some(old) => pairs.insert(old, new.clone()),

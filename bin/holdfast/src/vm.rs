@@ -302,10 +302,8 @@ impl Vm {
             Vm::Freeze { name, time } => {
                 let request = FreezeVm { seconds: time.unwrap_or_default().as_secs() };
                 let frozen = context.send(&FREEZE_VM, &name, &request)?;
-                let (count, time) = (
-                    frozen.file_systems,
-                    time.map_or(holdfast_api::defaults::freeze_seconds(), |time| time.as_secs()),
-                );
+                let count = frozen.file_systems;
+                let time = time.map_or(holdfast_api::defaults::freeze_seconds(), |time| time.as_secs());
                 output::done(
                     context.json(),
                     &frozen,
@@ -372,8 +370,8 @@ fn remove(context: &Context, name: &str, request: vms::DeleteVm) -> Result<(), F
             disks.iter().filter(|d| d.outlives_vm == kept).map(|d| d.volume.as_str()).collect();
         if names.is_empty() { String::new() } else { format!(" {heading}: {}.", names.join(", ")) }
     };
-    let (doomed, kept) =
-        (volumes("Volumes to delete with all their data", false), volumes("Volumes kept", true));
+    let doomed = volumes("Volumes to delete with all their data", false);
+    let kept = volumes("Volumes kept", true);
     let what = format!("This deletes virtual machine {name}.{doomed}{kept}");
     let asked = name.to_owned();
     let done = context.about(name, &what).query(&DELETE_VM, &asked, &request)?;
@@ -468,8 +466,8 @@ fn text(vm: &vms::Vm) -> String {
         _ => "",
     };
     rows.extend(vm.disks.iter().map(|disk| {
-        let (pending, read_only) =
-            (pending_text(disk.pending_bus), if disk.read_only { ", read-only" } else { "" });
+        let pending = pending_text(disk.pending_bus);
+        let read_only = if disk.read_only { ", read-only" } else { "" };
         let bus = if disk.bus == DiskBus::Virtio { String::new() } else { format!(", {}", disk.bus.name()) };
         (
             "disk",

@@ -295,7 +295,9 @@ fn changed(context: &Context, volume: &volumes::Volume, what: &str) -> Result<()
     if context.json() {
         return output::json(volume);
     }
-    let (name, size, copies) = (&volume.name, show(volume.size), copies_text(volume.copies));
+    let name = &volume.name;
+    let size = show(volume.size);
+    let copies = copies_text(volume.copies);
     output::line(&format!(
         "Volume {name} {what}: {size}, {copies}. `holdfast volume show {name}` lists its URLs."
     ))

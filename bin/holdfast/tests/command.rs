@@ -371,7 +371,8 @@ fn a_check_with_findings_prints_them_and_fails() {
     let cluster = Cluster::recorded("check with findings");
     let output = run(&cluster.dir(), "volume check bad");
     assert_eq!(output.status.code(), Some(1));
-    let (out, err) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
+    let out = String::from_utf8(output.stdout).unwrap();
+    let err = String::from_utf8(output.stderr).unwrap();
     assert!(out.contains("wrong checksum"), "{out}");
     assert!(out.ends_with("3 more blocks differ and are not listed.\n"), "{out}");
     assert!(err.starts_with("holdfast: 4 findings in volume bad"), "{err}");

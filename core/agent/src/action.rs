@@ -65,7 +65,8 @@ impl Step {
     /// Returns the command that a report proposes, or `None` for other actions. A report is done when the local map
     /// includes its command.
     pub fn command(&self, host: HostId, now: UnixSeconds) -> Option<Command> {
-        let (vm, process) = (self.vm?, self.process);
+        let vm = self.vm?;
+        let process = self.process;
         Some(match self.action.clone() {
             Action::ReportDetached(device) => Command::Vm(VmCommand::DeviceGone { vm, device, process }),
             Action::ReportReady(daemon) => Command::Vm(VmCommand::Ready { vm, process, daemon }),

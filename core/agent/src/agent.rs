@@ -117,10 +117,12 @@ impl Agent {
             processes.iter().map(|p| (ProcessId(p.launch.process), p)).collect();
         let all: BTreeSet<ProcessId> = existing.keys().chain(assigned.keys()).copied().collect();
         self.histories.retain(|id, history| all.contains(id) || !history.running.is_empty());
-        let (graph, is_first) = (StartGraph::new(map), !core::mem::replace(&mut self.has_planned, true));
+        let graph = StartGraph::new(map);
+        let is_first = !core::mem::replace(&mut self.has_planned, true);
         let mut steps = Vec::new();
         for id in all {
-            let (process, (role, vm)) = (existing.get(&id).copied(), assigned.get(&id).copied().unzip());
+            let process = existing.get(&id).copied();
+            let (role, vm) = assigned.get(&id).copied().unzip();
             let case = Case {
                 role,
                 life: process.map(|process| &process.life),

@@ -41,7 +41,8 @@ pub(crate) fn medium(map: &ClusterMap, vm: &Vm, drive: usize) -> Medium {
 
 /// Builds the launch parameters for one of the VM's processes.
 pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId) -> Launch {
-    let (incoming, process) = (vm.run.is_none_or(|run| run.process != process), process.0);
+    let incoming = vm.run.is_none_or(|run| run.process != process);
+    let process = process.0;
     // The export has the ID of the volume, because its name may change while the process runs.
     let export = |volume: VolumeId| format!("={}@{}.{process}", volume.0, vm.name);
     // Omit devices that are being detached, unless this process is a migration target. The migrating guest

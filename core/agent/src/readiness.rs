@@ -14,7 +14,8 @@ pub(crate) struct Signs {
 impl Signs {
     /// Returns the next action for the start order. Call it only while the guest runs.
     pub fn action(&mut self, now: Time, map: &ClusterMap, graph: &StartGraph, vm: &Vm) -> Option<Action> {
-        let (ran, progress) = (*self.ran.get_or_insert(now), &vm.start_progress);
+        let ran = *self.ran.get_or_insert(now);
+        let progress = &vm.start_progress;
         let stamp @ (_, daemon) = map.readiness_stamp(vm.run?)?;
         if progress.wait.is_some() {
             return Some(Action::ReportSurvived);

@@ -114,7 +114,8 @@ fn a_stop_waits_for_no_other_action_and_is_not_undone_by_a_start() {
 #[test]
 fn a_process_that_cannot_start_is_reported_and_not_started_again() {
     let mut host = Host::new();
-    (host.agent, host.processes) = (Agent::new(HOST, HostFeatures::default()), Vec::new());
+    host.agent = Agent::new(HOST, HostFeatures::default());
+    host.processes = Vec::new();
     let refused = Action::ReportExit(VmExitKind::Refused, "no firmware".into());
     assert_eq!(host.run(10..20, Outcome::Failed("no firmware".into())), [(10, Action::Start), (11, refused)]);
 }
@@ -142,7 +143,8 @@ fn an_isolated_host_holds_its_guest_although_qemu_does_not_confirm_the_pause() {
     let again = host.plan(23).expect("the request is repeated");
     assert!(again.is_repeat, "it is not logged again");
     host.agent.finish(at(23), &again, Outcome::TimedOut);
-    (host.hears_others, host.processes[0].life) = (true, Lifecycle::Paused(PauseReason::ByUs));
+    host.hears_others = true;
+    host.processes[0].life = Lifecycle::Paused(PauseReason::ByUs);
     assert_eq!(host.run(24..25, Outcome::Done), [(24, Action::Resume)]);
     assert!(!host.agent.holds_paused(process));
     host.processes[0].life = Lifecycle::Running;
@@ -171,7 +173,8 @@ fn a_migration_fences_nothing_before_its_handover() {
 #[test]
 fn a_lease_ends_without_its_daemon_unless_its_vm_is_pinned_and_heartbeats_do_not_revive_it() {
     let Host { mut map, .. } = Host::new();
-    let (mut leases, contact) = (holdfast_agent::Leases::new(HOST), common::contact(3, 1..=3));
+    let mut leases = holdfast_agent::Leases::new(HOST);
+    let contact = common::contact(3, 1..=3);
     let process = map.vms[&VM].run.expect("it runs").process;
     leases.grant(at(0), &map);
     assert_eq!((leases.renew(at(1), &map, &contact), leases.end(process)), (false, Some(at(8))));
@@ -186,7 +189,8 @@ fn a_lease_ends_without_its_daemon_unless_its_vm_is_pinned_and_heartbeats_do_not
 fn a_predecessor_is_ready_a_while_after_its_guest_agent_has_answered() {
     let mut host = Host::new();
     let vm = host.map.vms.get_mut(&VM).unwrap().make_mut();
-    (vm.start_order.ready, vm.start_order.ready_delay_seconds) = (holdfast_cluster::Readiness::Agent, 20);
+    vm.start_order.ready = holdfast_cluster::Readiness::Agent;
+    vm.start_order.ready_delay_seconds = 20;
     assert_eq!(host.run(3..5, Outcome::Done), [], "nothing starts after it");
     host.add_order(VM, VmId(2));
     assert_eq!(host.run(5..50, Outcome::TimedOut).pop(), Some((49, Action::PingAgent)));
@@ -198,7 +202,8 @@ fn a_predecessor_is_ready_a_while_after_its_guest_agent_has_answered() {
 fn a_new_daemon_leaves_the_start_of_a_vm_with_predecessors_to_the_leader() {
     let mut host = Host::new();
     host.add_order(VmId(2), VM);
-    (host.agent, host.processes) = (Agent::new(HOST, HostFeatures::default()), Vec::new());
+    host.agent = Agent::new(HOST, HostFeatures::default());
+    host.processes = Vec::new();
     assert!(matches!(host.run(3..9, Outcome::Done)[..], [(3, Action::ReportExit(VmExitKind::Stopped, _))]));
     must_apply(&mut host.map, Command::Vm(VmCommand::Start { vm: VM, expect: None, host: HOST, now: CLOCK }));
     assert_eq!(host.run(9..10, Outcome::Done), [(9, Action::Start)]);

@@ -54,7 +54,8 @@ fn the_action_for_every_case_matches_the_snapshot() {
 #[test]
 fn a_migration_target_that_hung_reports_why_it_was_stopped() {
     let life = Lifecycle::Ended(ExitReason::Hung);
-    let (role, wanted) = (Some(Role::Incoming), Running);
+    let role = Some(Role::Incoming);
+    let wanted = Running;
     let case = Case { role, life: Some(&life), wanted, is_cut_off: false, is_unresponsive: true };
     assert!(format!("{:?}", case.action()).contains("QEMU did not answer"));
 }

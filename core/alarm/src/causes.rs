@@ -22,8 +22,8 @@ impl<'a> From<&'a Problem> for Fault<'a> {
 /// Returns true if `effect` may be listed under `cause`. Only a critical cause stands for a critical effect, because
 /// some operators see no others.
 pub(crate) fn stands_for<'a>(cause: impl Into<Fault<'a>>, effect: impl Into<Fault<'a>>) -> bool {
-    let (Fault(cause, cause_severity, cause_subject), Fault(effect, severity, subject)) =
-        (cause.into(), effect.into());
+    let Fault(cause, cause_severity, cause_subject) = cause.into();
+    let Fault(effect, severity, subject) = effect.into();
     let is_on_other_host = matches!(effect, Code::VmDown | Code::VmFrozen)
         && cause_subject.object_type == subject.object_type
         && cause_subject != subject;

@@ -40,7 +40,8 @@ impl Serialize for Code {
 
 impl<'d> Deserialize<'d> for Code {
     fn deserialize<D: Deserializer<'d>>(d: D) -> Result<Self, D::Error> {
-        let (name, mut bytes) = (String::deserialize(d)?, [0; MAX_NAME_BYTES]);
+        let name = String::deserialize(d)?;
+        let mut bytes = [0; MAX_NAME_BYTES];
         let too_long = || D::Error::custom(format_args!("a problem code has at most {MAX_NAME_BYTES} bytes"));
         bytes.get_mut(..name.len()).ok_or_else(too_long)?.copy_from_slice(name.as_bytes());
         Ok(Code::named(&name).unwrap_or(Code::Unknown(UnknownCode { bytes, len: name.len() as u8 })))

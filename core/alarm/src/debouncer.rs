@@ -44,7 +44,8 @@ impl Debouncer {
         // Iterate in reverse, so that the first of several problems with the same key wins.
         let by_key: BTreeMap<_, _> = problems.iter().rev().map(|problem| (problem.key(), problem)).collect();
         let active: Vec<&Alarm> = book.active().collect();
-        let (mut changed, mut ended) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut ended = Vec::new();
         for alarm in &active {
             // This build cannot tell whether the problem of an unknown code has cleared. An acknowledgement
             // releases the alarm, which would otherwise stay forever after a downgrade.
@@ -104,7 +105,9 @@ mod tests {
     /// Evaluates the problems once per second and applies the changes. Returns the times when alarms were
     /// raised and ended.
     fn watch(seconds: core::ops::Range<u64>, wrong: impl Fn(u64) -> bool) -> Vec<String> {
-        let (mut watchman, mut book, mut said) = (Debouncer::default(), AlarmRegistry::default(), Vec::new());
+        let mut watchman = Debouncer::default();
+        let mut book = AlarmRegistry::default();
+        let mut said = Vec::new();
         for second in seconds {
             let problems = if wrong(second) { Vec::from([down(2)]) } else { Vec::new() };
             let Some(change) = watchman.evaluate(UnixSeconds(second), &problems, &book) else { continue };
@@ -127,8 +130,9 @@ mod tests {
 
     #[test]
     fn a_spread_below_an_old_peak_is_sent() {
-        let (mut debouncer, mut book, mut sent) =
-            (Debouncer::default(), AlarmRegistry::default(), Vec::new());
+        let mut debouncer = Debouncer::default();
+        let mut book = AlarmRegistry::default();
+        let mut sent = Vec::new();
         for minute in 0..100 {
             let count = match minute {
                 0..10 => 5,
@@ -150,7 +154,8 @@ mod tests {
 
     #[test]
     fn an_alarm_ends_although_the_clock_was_set_back() {
-        let (mut watchman, mut book) = (Debouncer::default(), AlarmRegistry::default());
+        let mut watchman = Debouncer::default();
+        let mut book = AlarmRegistry::default();
         let mut look = |now, problems: &[Problem]| {
             let change = watchman.evaluate(UnixSeconds(now), problems, &book);
             change.into_iter().for_each(|change| assert_eq!(book.apply(change), Ok(true)));
@@ -163,7 +168,8 @@ mod tests {
     #[test]
     fn an_alarm_with_an_unknown_code_ends_only_after_it_is_acknowledged() {
         let code = serde_json::from_str(r#""fan-broken""#).expect("any name is a code");
-        let (mut debouncer, mut book) = (Debouncer::default(), AlarmRegistry::default());
+        let mut debouncer = Debouncer::default();
+        let mut book = AlarmRegistry::default();
         let raised = debouncer.evaluate(UnixSeconds(0), &[Problem { code, ..down(2) }], &book);
         assert_eq!(book.apply(raised.expect("it is raised")), Ok(true));
         let mut ends = |book: &AlarmRegistry, from: u64| {
@@ -177,7 +183,8 @@ mod tests {
 
     #[test]
     fn a_new_leader_keeps_the_existing_alarms() {
-        let (mut first, mut book) = (Debouncer::default(), AlarmRegistry::default());
+        let mut first = Debouncer::default();
+        let mut book = AlarmRegistry::default();
         for second in 0..=20 {
             first.evaluate(UnixSeconds(second), &[down(2)], &book).into_iter().for_each(|change| {
                 assert_eq!(book.apply(change), Ok(true));

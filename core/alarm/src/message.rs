@@ -178,13 +178,16 @@ mod tests {
         book.apply(AlarmChange::Notified { alarms: [1].into(), now: UnixSeconds(103) }).unwrap();
         let changed =
             [(1, Problem { severity: Severity::Critical, ..problem(Code::HostChanged, "1") })].into();
-        let (raised, ended, now) = (Vec::new(), Vec::new(), UnixSeconds(200));
+        let raised = Vec::new();
+        let ended = Vec::new();
+        let now = UnixSeconds(200);
         book.apply(AlarmChange::Evaluated { raised, changed, ended, now }).unwrap();
         assert_eq!(due_messages(&book, now)[0].kind, MessageKind::Raised);
     }
 
     fn raise(book: &mut AlarmRegistry, now: u64, problems: &[Problem]) {
-        let (changed, ended) = (Vec::new(), Vec::new());
+        let changed = Vec::new();
+        let ended = Vec::new();
         let change =
             AlarmChange::Evaluated { raised: problems.to_vec(), changed, ended, now: UnixSeconds(now) };
         assert_eq!(book.apply(change), Ok(true));
@@ -238,7 +241,8 @@ mod tests {
 
     /// Returns the messages about a fault that is present and absent in turn, for these numbers of seconds.
     fn flap(code: Code, phases: &[u64]) -> Vec<MessageKind> {
-        let (mut debouncer, mut book) = (crate::Debouncer::default(), AlarmRegistry::default());
+        let mut debouncer = crate::Debouncer::default();
+        let mut book = AlarmRegistry::default();
         let seconds =
             phases.iter().enumerate().flat_map(|(n, seconds)| (0..*seconds).map(move |_| n % 2 == 0));
         let mut told = Vec::new();
@@ -272,7 +276,9 @@ mod tests {
         let mut book = AlarmRegistry::default();
         raise(&mut book, 100, &[problem(Code::HostDown, "2")]);
         assert_eq!(deliver(&mut book, 100..150).len(), 1);
-        let (raised, changed, now) = (Vec::new(), Vec::new(), UnixSeconds(150));
+        let raised = Vec::new();
+        let changed = Vec::new();
+        let now = UnixSeconds(150);
         book.apply(AlarmChange::Evaluated { raised, changed, ended: [1].into(), now }).unwrap();
         raise(&mut book, 180, &[problem(Code::HostDown, "2")]);
         assert_eq!(deliver(&mut book, 180..250), []);
@@ -346,7 +352,9 @@ mod tests {
             [(MessageKind::Raised, Vec::from([Code::WritesBlocked]), 0)]
         );
         for (at, volumes, messages) in [(500, 1, 0), (600, 2, 0), (700, 3, 1)] {
-            let (raised, changed, ended) = (Vec::new(), [(2, blocked(volumes))].into(), Vec::new());
+            let raised = Vec::new();
+            let changed = [(2, blocked(volumes))].into();
+            let ended = Vec::new();
             book.apply(AlarmChange::Evaluated { raised, changed, ended, now: UnixSeconds(at) }).unwrap();
             assert_eq!(deliver(&mut book, at..at + 100).len(), messages, "{volumes} volumes");
         }
@@ -389,7 +397,8 @@ mod tests {
             deliver(&mut book, 87_000..88_000),
             [(MessageKind::Reminder, Vec::from([Code::HostDown]), 0)]
         );
-        let (alarm, who) = (book.active().next().map_or(0, |alarm| alarm.id), "ops".to_string());
+        let alarm = book.active().next().map_or(0, |alarm| alarm.id);
+        let who = "ops".to_string();
         assert_eq!(book.apply(AlarmChange::Acknowledge { alarm, who, now: UnixSeconds(88_000) }), Ok(true));
         assert_eq!(deliver(&mut book, 180_000..181_000), []);
     }

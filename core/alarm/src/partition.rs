@@ -38,7 +38,8 @@ impl PartitionAlarms {
         has_quorum: bool,
     ) -> Option<AlarmChange> {
         let own = &mut self.registry;
-        (own.targets, own.mutes) = (cluster.targets.clone(), cluster.mutes.clone());
+        own.targets = cluster.targets.clone();
+        own.mutes = cluster.mutes.clone();
         own.last_id = own.last_id.max(cluster.last_id);
         let told = BTreeSet::from_iter(cluster.active().filter(|alarm| alarm.was_sent()).map(Alarm::key));
         own.alarms.retain(|_, alarm| !told.contains(&alarm.key()));
@@ -76,7 +77,8 @@ mod tests {
         let down =
             Alarm { notified: UnixSeconds(1), ..Alarm::new(1, problem(Code::HostDown), UnixSeconds(1)) };
         cluster.alarms.insert(1, down.into());
-        let (mut own, mut told) = (PartitionAlarms::default(), Vec::new());
+        let mut own = PartitionAlarms::default();
+        let mut told = Vec::new();
         for now in (2..3000).map(UnixSeconds) {
             let is_cut = now.0 < 2000 && now.0 % 100 < 45;
             own.evaluate(now, Vec::from_iter(is_cut.then(|| problem(Code::NoQuorum))), &cluster, !is_cut);

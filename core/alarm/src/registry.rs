@@ -284,7 +284,9 @@ impl AlarmRegistry {
                         continue;
                     };
                     let alarm = alarm.make_mut();
-                    (alarm.notified, alarm.end_notified, is_news) = (now, alarm.ended.is_some(), true);
+                    alarm.notified = now;
+                    alarm.end_notified = alarm.ended.is_some();
+                    is_news = true;
                     alarm.worsened = None;
                 }
                 Ok(is_news)
@@ -294,7 +296,8 @@ impl AlarmRegistry {
                 Some(alarm) if !alarm.acknowledged_by.is_empty() => Ok(false),
                 Some(alarm) => {
                     let alarm = alarm.make_mut();
-                    (alarm.acknowledged_by, alarm.acknowledged) = (who, now);
+                    alarm.acknowledged_by = who;
+                    alarm.acknowledged = now;
                     Ok(true)
                 }
             },
@@ -346,13 +349,15 @@ impl AlarmRegistry {
             let alarm = alarm.make_mut();
             if alarm.is_exceeded_by(&problem) {
                 // This is news also to whoever has acknowledged the alarm.
-                (alarm.worsened, alarm.acknowledged_by) = (Some(now), String::new());
+                alarm.worsened = Some(now);
+                alarm.acknowledged_by = String::new();
                 alarm.affected = alarm.affected.max(problem.affected);
             } else if alarm.has_receded_to(&problem, now) {
                 alarm.affected = problem.affected;
             }
-            (alarm.severity, alarm.summary, alarm.advice) =
-                (problem.severity, problem.summary, problem.advice);
+            alarm.severity = problem.severity;
+            alarm.summary = problem.summary;
+            alarm.advice = problem.advice;
         }
         for problem in raised {
             if self.active().any(|alarm| alarm.key() == problem.key()) {

@@ -111,7 +111,8 @@ impl Reading {
             Self::Slice { from, bytes_max, .. } => (from, bytes_max),
             Self::Nothing | Self::Everything => (0, None),
         };
-        let (mut chosen, mut bytes) = (Vec::new(), 0);
+        let mut chosen = Vec::new();
+        let mut bytes = 0;
         for (start, size, pack) in packs.filter(|(start, ..)| self.is_due(*start)) {
             bytes += size;
             if bytes_max.is_some_and(|max| bytes > max) && !chosen.is_empty() && start > from {

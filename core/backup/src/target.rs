@@ -74,7 +74,8 @@ impl Options {
         let is_chunk =
             |bytes: &u64| bytes.is_power_of_two() && (CHUNK_BYTES_MIN..=PART_BYTES).contains(bytes);
         let message = if let Some(bytes) = self.chunk_bytes.filter(|bytes| !is_chunk(bytes)) {
-            let (min, max) = (CHUNK_BYTES_MIN >> 10, PART_BYTES >> 20);
+            let min = CHUNK_BYTES_MIN >> 10;
+            let max = PART_BYTES >> 20;
             format!("a chunk cannot have {bytes} bytes; choose a power of two from {min}K to {max}M")
         } else if let Some(rate) = self.bytes_per_second.filter(|rate| *rate < BYTES_PER_SECOND_MIN) {
             format!("{rate} bytes per second are too slow; allow at least {}K", BYTES_PER_SECOND_MIN >> 10)

@@ -158,7 +158,8 @@ mod tests {
             postcard::to_allocvec(&registry).expect("it can be written")
         };
         let change = postcard::to_allocvec(&change).expect("it can be written");
-        let (known, unknown) = (stored_after(&change), stored_after(&renamed(change)));
+        let known = stored_after(&change);
+        let unknown = stored_after(&renamed(change));
         assert_ne!(unknown, known);
         assert_eq!(unknown, renamed(known));
     }
@@ -207,8 +208,8 @@ mod tests {
 
     #[test]
     fn raising_the_format_locks_out_builds_that_lack_it() {
-        let (to, other) =
-            (Format(Format::KNOWN.0 + 1), SingleCommand::Host(HostCommand::Remove { host: HostId(1) }));
+        let to = Format(Format::KNOWN.0 + 1);
+        let other = SingleCommand::Host(HostCommand::Remove { host: HostId(1) });
         assert_eq!(Command::Batch(vec![other.clone()]).format(), Format::FIRST);
         let raising = Command::Batch(vec![other, SingleCommand::RaiseFormat { to }]);
         assert_eq!(raising.format(), to);

@@ -132,7 +132,8 @@ fn begin(map: &mut ClusterMap, order: ShutdownOrder, now: UnixSeconds) {
     const REASON: &str = "the cluster shuts down";
     map.stop_update("a shutdown of the cluster has interrupted it");
     let shutdown = map.shutdown.make_mut();
-    (shutdown.number, shutdown.wait_seconds) = (order.number, order.wait_seconds);
+    shutdown.number = order.number;
+    shutdown.wait_seconds = order.wait_seconds;
     let trials = [map.running_rehearsal().map(|task| task.id), map.cluster_test().map(|task| task.id)];
     for task in trials.into_iter().flatten() {
         // This fails only for an unknown task.

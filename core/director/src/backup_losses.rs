@@ -71,7 +71,8 @@ impl<'a> Comparison<'a> {
 
     /// Returns a sentence for each policy that gains a subject, in a target that cannot be listed for this `reason`.
     pub fn takeovers(&self, reason: &str) -> Vec<String> {
-        let (target, mut gaining) = (self.target, BTreeSet::new());
+        let target = self.target;
+        let mut gaining = BTreeSet::new();
         for owner in self.after.backup_subjects().map(Owner::Existing).chain([Owner::DeletedVm]) {
             let [old, new] = [self.before, self.after].map(|map| self.plans(map, owner));
             gaining.extend(new.iter().map(|it| it.name).filter(|name| old.iter().all(|it| it.name != *name)));
@@ -109,7 +110,8 @@ impl<'a> Comparison<'a> {
         if !deletes(map, self.target) {
             return BTreeSet::new();
         }
-        let (now, plans) = (map.moment(self.now), self.plans(map, owner));
+        let now = map.moment(self.now);
+        let plans = self.plans(map, owner);
         let mut all: Vec<_> = history
             .iter()
             .enumerate()
@@ -155,7 +157,8 @@ pub fn describe(
     after: &ClusterMap,
     deletions: &BTreeMap<&str, Deletions>,
 ) -> Vec<String> {
-    let (mut all, mut shortened) = (Vec::new(), BTreeSet::new());
+    let mut all = Vec::new();
+    let mut shortened = BTreeSet::new();
     for (name, old) in &before.backup_policies {
         let new = after.backup_policies.get(name);
         let rules = new.map(|new| shorter_rules(&old.schedule, &new.schedule)).unwrap_or_default();
@@ -227,12 +230,14 @@ fn deleted(map: &ClusterMap, target: &str, counts: &[(Subject, usize)]) -> Optio
 
 /// Describes the subjects and the disks that future backups lack.
 fn left_out(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
-    let (mut dropped, mut disks) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut dropped = BTreeMap::<_, Vec<_>>::new();
+    let mut disks = BTreeMap::<_, Vec<_>>::new();
     let mut unprotected = Vec::new();
     for subject in before.backup_subjects() {
         let plans =
             |map| BTreeSet::from_iter(ClusterMap::backup_plans(map, subject).map(|it| (it.name, it.target)));
-        let (old, new) = (plans(before), plans(after));
+        let old = plans(before);
+        let new = plans(after);
         for plan in old.difference(&new) {
             dropped.entry(*plan).or_default().push(before.describe(subject));
         }

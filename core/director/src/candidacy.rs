@@ -84,7 +84,9 @@ impl Candidacy {
 
     /// Records that the leader is dead. The host that `is_first` in line need not wait for its random timeout.
     pub fn leader_died(&mut self, is_first: bool) {
-        (self.is_urgent, self.leader_flushes_until, self.must_probe_disk) = (is_first, Time(0), false);
+        self.is_urgent = is_first;
+        self.leader_flushes_until = Time(0);
+        self.must_probe_disk = false;
     }
 
     pub fn set_abstains(&mut self, abstains: bool) {

@@ -160,7 +160,8 @@ pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSecon
 
 /// Returns the map as it will be when the VMs that wait for their disks or their turn have started.
 fn with_waiting_vms_started(map: &ClusterMap, clock: UnixSeconds) -> ClusterMap {
-    let (mut hosts, mut next) = (HostIndex::new(map), map.clone());
+    let mut hosts = HostIndex::new(map);
+    let mut next = map.clone();
     for vm in map.real_vms().filter(|vm| vm.wanted == DesiredState::Running && vm.run.is_none()) {
         let mut ready = Vm { creation_task: None, ..Vm::clone(vm) };
         ready.ended.iter_mut().for_each(|ended| ended.crashes = 0);

@@ -149,7 +149,8 @@ impl<'a> HostIndex<'a> {
         let has_strict_group = wishes.group.is_some_and(|(_, is_strict)| is_strict);
         for host in candidates {
             let copies = copies.get_or_insert_with(|| self.copies_by_host(vm))[usize::from(host.host.0)];
-            let (verdict, network) = (wishes.at(host.host), network(host.host));
+            let verdict = wishes.at(host.host);
+            let network = network(host.host);
             let rank = |suits_group: bool| {
                 Some((
                     Some(host.host) != refused,
@@ -218,7 +219,8 @@ impl<'a> HostIndex<'a> {
     /// Checks the host for the UEFI firmware, TPM emulator and networks that the VM needs. Returns the first missing
     /// requirement.
     pub(crate) fn missing_requirement(&self, vm: &Vm, host: &HostLoad) -> Option<PendingReason> {
-        let (host_id, high_availability) = (host.host, vm.spec.settings.high_availability);
+        let host_id = host.host;
+        let high_availability = vm.spec.settings.high_availability;
         if (vm.spec.settings.uefi || vm.settings_at_start().uefi) && !host.capabilities.uefi {
             return Some(PendingReason::Uefi { high_availability, host: host_id });
         }

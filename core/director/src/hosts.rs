@@ -64,7 +64,8 @@ impl HostJudge {
         let most_serve = 2 * hosts.iter().filter(serves).count() > hosts.len();
         let mut decision = Decision::default();
         for (host, service) in hosts {
-            let (id, incarnation) = (host.id, host.incarnation);
+            let id = host.id;
+            let incarnation = host.incarnation;
             if service != host.service {
                 decision.commands.push(SingleCommand::Host(HostCommand::SetService {
                     host: id,
@@ -101,7 +102,8 @@ impl HostJudge {
         host: &Host,
         seen: &BTreeMap<HostId, HostObservation>,
     ) -> HostService {
-        let (known, behind) = (host.service, self.behind.remove(&host.id));
+        let known = host.service;
+        let behind = self.behind.remove(&host.id);
         let crash_loop = known.fault.filter(|fault| *fault == HostFault::CrashLoop);
         if seen.get(&host.id).is_some_and(|it| it.liveness == Liveness::Dead) {
             return HostService { fault: crash_loop, ..known };

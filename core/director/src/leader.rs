@@ -105,7 +105,8 @@ impl Leader {
             // Reset the activation timer, so that the segment's next owner gets the full timeout.
             self.unactivated.remove(id);
         }
-        (decision.waiting, decision.is_partial) = (grants.waiting, grants.is_partial);
+        decision.waiting = grants.waiting;
+        decision.is_partial = grants.is_partial;
         decision.commands.extend(grants.grants);
         if next.is_shut_down() {
             decision.commands.extend(self.vms.lost_migrations(now, clock, &next));

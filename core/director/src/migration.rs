@@ -116,7 +116,8 @@ impl<'a> HostIndex<'a> {
     ) -> Result<(), Obstacle> {
         self.can_run(vm, to)?;
         let source = self.source_of(vm);
-        let (here, there) = (source.map(|host| wishes.at(host)).unwrap_or_default(), wishes.at(to));
+        let here = source.map(|host| wishes.at(host)).unwrap_or_default();
+        let there = wishes.at(to);
         let must_leave = motive == Motive::Evacuation
             || here.forbidden_by.is_some()
             || source.is_some_and(|host| self.map.is_in_maintenance(host));
@@ -140,7 +141,8 @@ impl<'a> HostIndex<'a> {
         to: HostId,
         motive: Motive,
     ) -> Option<Vec<&'w Vm>> {
-        let (free, mut needed) = (self.host(to)?.free_mib(), needed_mib(vm.spec.settings.memory_mib()));
+        let free = self.host(to)?.free_mib();
+        let mut needed = needed_mib(vm.spec.settings.memory_mib());
         let running = wishes.companions.iter().filter_map(|(other, at)| Some((*other, (*at)?)));
         let rest = running.filter(|(other, at)| at.host != to && other.should_run()).map(|(other, at)| {
             needed += needed_mib(other.spec.settings.memory_mib());
@@ -167,7 +169,8 @@ impl<'a> HostIndex<'a> {
 
     /// Checks that the host can run the guest as it is, whatever the rules say.
     fn can_run(&self, vm: &Vm, host_id: HostId) -> Result<(), Obstacle> {
-        let (map, source) = (self.map, self.source_of(vm));
+        let map = self.map;
+        let source = self.source_of(vm);
         if source == Some(host_id) {
             return Err(Obstacle::SameHost);
         }
@@ -204,7 +207,8 @@ impl<'a> HostIndex<'a> {
             return Err(Obstacle::Qemu { has: host.qemu.clone(), needs: needs.clone() });
         }
         host.cpu.can_run(&vm.cpu).map_err(Obstacle::Cpu)?;
-        let (free, needs) = (load.free_mib(), needed_mib(vm.spec.settings.memory_mib()));
+        let free = load.free_mib();
+        let needs = needed_mib(vm.spec.settings.memory_mib());
         if free < needs {
             return Err(Obstacle::Memory { free, needs });
         }

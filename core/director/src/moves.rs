@@ -185,7 +185,8 @@ impl<'a> Plan<'a> {
         if self.home(vm).is_none() && self.hosts.rules.of(vm.id).next().is_none() {
             return None;
         }
-        let (from, wishes) = (self.source(vm)?.host, self.hosts.wishes(vm));
+        let from = self.source(vm)?.host;
+        let wishes = self.hosts.wishes(vm);
         let now = self.share(vm, &wishes, from);
         let is_split = wishes.companions.iter().any(|(_, at)| at.is_some_and(|at| at.host != from));
         if now.0 == (0, 0) && !now.1 && !is_split {
@@ -233,7 +234,8 @@ impl<'a> Plan<'a> {
                 &targets[..targets.partition_point(|to| fill(to, 0) + TOLERANCE_PER_MILLE < fill(from, 0))];
             let mut best = None;
             for vm in vms.into_iter().take_while(|_| !emptier.is_empty()) {
-                let (wishes, mib) = (self.hosts.wishes(vm), size(vm));
+                let wishes = self.hosts.wishes(vm);
+                let mib = size(vm);
                 let now = self.share(vm, &wishes, from.host);
                 for to in emptier {
                     let gap = fill(from, -(mib as i64)).saturating_sub(fill(to, mib as i64));

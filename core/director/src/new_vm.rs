@@ -54,13 +54,15 @@ pub fn build(
     disks: Vec<(NewDisk, Option<u32>)>,
     first_boot: Option<&FirstBoot>,
 ) -> Result<(NewVm, Vec<Option<u16>>), SeedError> {
-    let (mut all, mut earlier) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut earlier = 0;
     for (position, (mut disk, rank)) in (0..).zip(disks) {
         disk.name = volume_name(&new.name, disk.role, earlier);
         earlier += usize::from(disk.role == DiskRole::Disk);
         let seed = first_boot.filter(|_| disk.role == DiskRole::Seed).map(|given| seed(&new, given));
         if let Some(seed) = &seed {
-            (disk.size, disk.read_only) = (seed.image()?.len() as u64, true);
+            disk.size = seed.image()?.len() as u64;
+            disk.read_only = true;
             disk.content = Some(DiskContent::Seed(seed.to_json()));
         }
         all.push((disk, rank, seed.is_none().then_some(position)));
@@ -102,7 +104,8 @@ fn seed(new: &NewVm, given: &FirstBoot) -> Seed {
     let dhcp = |mac| SeedInterface { mac, address: SeedAddress::Dhcp, nameservers: Vec::new() };
     let mut network = Vec::from_iter(new.spec.interfaces.iter().map(|interface| dhcp(interface.mac)));
     if let Some(first) = network.first_mut() {
-        (first.address, first.nameservers) = (address, name_servers);
+        first.address = address;
+        first.nameservers = name_servers;
     }
     // Without a configuration, cloud-init uses DHCP on the first interface.
     if matches!(&network[..], [only] if *only == dhcp(only.mac)) {

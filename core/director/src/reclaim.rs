@@ -85,6 +85,8 @@ fn deletion(map: &ClusterMap, point: &RecoveryPoint, disk: &Disk) -> Option<(Sin
         RecoveryPoint::BinEntry(entry) => SingleCommand::Bin(BinCommand::Delete { entry: *entry }),
         _ => SingleCommand::Snapshot(SnapshotCommand::Delete { snapshots: map.snapshots_in(point) }),
     };
-    let (what, path, host) = (map.describe_point(point)?, &disk.path, map.host_name(disk.host));
+    let what = map.describe_point(point)?;
+    let path = &disk.path;
+    let host = map.host_name(disk.host);
     Some((command, format!("{what} was deleted, because disk {path} of {host} is short of space")))
 }

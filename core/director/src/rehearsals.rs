@@ -86,7 +86,8 @@ pub fn begin(
     asker: NewTask,
     now: UnixSeconds,
 ) -> Result<BackupCommand, String> {
-    let (map, host) = (hosts.map, hosts.rehearsal_host(vm)?);
+    let map = hosts.map;
+    let host = hosts.rehearsal_host(vm)?;
     let planned = map.rehearsal_plan(Subject::Vm(vm.id), target).map(|plan| plan.wait_seconds);
     let wait_seconds = wait_seconds.or(planned).unwrap_or(RehearsalPlan::DEFAULT_WAIT_SECONDS);
     let description = format!("rehearse the backup of virtual machine {} in target {target}", vm.name);
@@ -149,8 +150,9 @@ fn obstacle(map: &ClusterMap, task: &Task, starts: &[PlannedStart]) -> Option<St
     if !map.vms.contains_key(&task.work.rehearsal()?.original) {
         return Some("the original was deleted".into());
     }
-    let (copy, mut hosts, name) =
-        (map.rehearsal_copy(task.id)?, HostIndex::new(map), map.host_name(task.host));
+    let copy = map.rehearsal_copy(task.id)?;
+    let mut hosts = HostIndex::new(map);
+    let name = map.host_name(task.host);
     for start in starts {
         if let SingleCommand::Vm(VmCommand::Start { vm, .. }) = &start.command {
             hosts.start(&map.vms[vm], start.host);

@@ -156,7 +156,8 @@ impl<'a> HostIndex<'a> {
         }
         let run = vm.run?;
         let is_up = |host: &HostId| self.failed != Some(*host) && self.map.is_responsive(*host);
-        let (owner, other) = (Some(run.host).filter(is_up), vm.migration.map(|it| it.host).filter(is_up));
+        let owner = Some(run.host).filter(is_up);
+        let other = vm.migration.map(|it| it.host).filter(is_up);
         let (source, target) = if run.loading_memory { (other, owner) } else { (owner, owner.and(other)) };
         Some(Position { host: target.or(source)?, leaves: target.and(source) })
     }

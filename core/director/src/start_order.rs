@@ -73,7 +73,9 @@ impl StartGate {
         is_due: impl Fn(&Vm) -> bool,
         has_room: impl Fn(&Vm) -> bool,
     ) -> Option<SingleCommand> {
-        let (graph, mut waits, mut is_needed) = (StartGraph::new(map), Vec::new(), false);
+        let graph = StartGraph::new(map);
+        let mut waits = Vec::new();
+        let mut is_needed = false;
         for vm in map.real_vms().filter(|vm| vm.should_run() && may_wait(vm)) {
             let Some(known) = vm.start_progress.wait else {
                 if self.holds(map, &graph, vm) && vm.creation_task.is_none() && is_due(vm) {

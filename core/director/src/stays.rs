@@ -15,7 +15,8 @@ pub(crate) struct Stays {
 impl Stays {
     /// Returns the VMs whose process was first seen at least `time` ago, and that are not about to leave.
     pub fn lasting<'a>(&mut self, now: Time, map: &'a ClusterMap, time: Duration) -> Vec<&'a Vm> {
-        let (mut seen, mut lasting) = (Vec::new(), Vec::new());
+        let mut seen = Vec::new();
+        let mut lasting = Vec::new();
         for (vm, run) in map.real_vms().filter_map(|vm| Some((&**vm, vm.run?))) {
             let since = self.first_seen.get(&run.process).copied().unwrap_or(now);
             seen.push((run.process, since));

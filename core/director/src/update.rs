@@ -85,7 +85,8 @@ impl Updater {
         if self.attempt != update.attempt {
             self.follow(now, facts.map);
         }
-        let (obstructed_since, stable_since) = (self.obstructed_since.take(), self.stable_since.take());
+        let obstructed_since = self.obstructed_since.take();
+        let stable_since = self.stable_since.take();
         let delay = match facts.next(turn) {
             Ok(change)
                 if update.step == UpdateStep::Settling
@@ -143,7 +144,9 @@ impl UpdateFacts<'_> {
     fn next(&self, turn: &UpdateTurn) -> Result<UpdateChange, Delay> {
         use UpdateChange::{End, Enter, Stop};
         use UpdateStep::*;
-        let (map, update, host) = (self.map, &self.map.update, turn.host);
+        let map = self.map;
+        let update = &self.map.update;
+        let host = turn.host;
         let will_reboot = match update.terms.reboot {
             RebootPolicy::IfNeeded => turn.needs_reboot,
             RebootPolicy::Always => turn.needs_reboot || !turn.has_rebooted,

@@ -263,7 +263,8 @@ impl VmScheduler {
         if due.is_empty() {
             return Vec::new();
         }
-        let (mut hosts, mut just_started) = (HostIndex::new(map), just_started(map, clock));
+        let mut hosts = HostIndex::new(map);
+        let mut just_started = just_started(map, clock);
         // After a shutdown, a VM gets its old place before one whose host stays away, or one that did not run.
         let claim = |vm: &Vm| vm.resumes_on().map(|host| map.is_responsive(host));
         due.sort_by_cached_key(|vm| (Reverse((vm.spec.settings.priority, claim(vm))), hosts.turn(vm)));

@@ -248,8 +248,10 @@ impl VmEvent {
             .by("control")
             .because(format!("it cannot migrate there by itself; try `holdfast vm migrate {vm} --to HOST`")),
             Self::Migrated { to, took, downtime } => {
-                let (source, target) = (hosts.own_name(), hosts.name(to));
-                let (seconds, ms) = (took.as_secs_f64(), downtime.as_millis());
+                let source = hosts.own_name();
+                let target = hosts.name(to);
+                let seconds = took.as_secs_f64();
+                let ms = downtime.as_millis();
                 info("vm-migrated", format!("virtual machine {vm} migrated from {source} to {target}"))
                     .by("agent")
                     .because(format!("took {seconds:.1} s, with {ms} ms of downtime"))

@@ -61,7 +61,8 @@ impl Flood {
             Flood::Udp => sent(|it| it.udp_datagrams),
             Flood::Connections => sent(|it| it.connections),
             Flood::Raw => {
-                let (requests, transmits) = (sent(|it| it.requests), sent(|it| it.transmits));
+                let requests = sent(|it| it.requests);
+                let transmits = sent(|it| it.transmits);
                 // With segmentation offload, TCP counts more segments than IP counts packets.
                 let known = sent(|it| it.tcp_segments + it.udp_datagrams + it.icmp_messages);
                 let other =

@@ -161,16 +161,21 @@ impl FileHistory {
                 let is_unclaimed = last.authors.is_empty() && last.source != Source::Baseline;
                 let is_same_write = last.is_partial || is_unclaimed && is_same_moment(last.at, at);
                 if is_same_write && !authors.is_empty() {
-                    (last.authors, last.is_partial, last.collided) = (authors, is_partial, collided);
+                    last.authors = authors;
+                    last.is_partial = is_partial;
+                    last.collided = collided;
                 }
                 if source == Source::Unrepaired && last.is_partial {
-                    (last.source, last.is_partial) = (source, false);
+                    last.source = source;
+                    last.is_partial = false;
                 }
                 // A later version of Holdfast may read the same content differently.
-                (last.facts, last.stock) = (facts, stock);
+                last.facts = facts;
+                last.stock = stock;
             }
             last => {
-                let (number, file) = (last.map_or(1, |last| last.number + 1), file.cloned());
+                let number = last.map_or(1, |last| last.number + 1);
+                let file = file.cloned();
                 self.0.push(Version {
                     number,
                     at,

@@ -150,7 +150,8 @@ fn hash(
     let (tag, [key, approval]) = kind.parts();
     let [previous, key, approval] =
         [previous, key, approval].map(|part| part.map_or(&[][..], Fingerprint::as_bytes));
-    let (number, at) = (number.to_le_bytes(), at.0.to_le_bytes());
+    let number = number.to_le_bytes();
+    let at = at.0.to_le_bytes();
     Fingerprint::of(&[
         &number,
         previous,
@@ -176,7 +177,8 @@ pub struct JournalPolicy {
 impl JournalPolicy {
     /// Continues a journal with these entries. An acceptance whose entry has been dropped is written again.
     pub fn new(entries: &[Entry]) -> JournalPolicy {
-        let (mut acceptances, mut approvals) = (BTreeMap::new(), BTreeSet::new());
+        let mut acceptances = BTreeMap::new();
+        let mut approvals = BTreeSet::new();
         for Entry { record, .. } in entries {
             match &record.kind {
                 RecordKind::Acceptance { key, .. } => _ = acceptances.insert(key.clone(), record.clone()),
@@ -217,7 +219,9 @@ impl JournalPolicy {
     pub fn follow_approvals(&mut self, at: UnixSeconds, approvals: &[Approval]) -> Vec<Record> {
         let before = core::mem::replace(&mut self.approvals, approvals.iter().map(approval_key).collect());
         let record = |(key, approval): (Fingerprint, &Approval)| {
-            let (id, minutes, approver) = (key.id(), approval.seconds.div_ceil(60), &approval.approver);
+            let id = key.id();
+            let minutes = approval.seconds.div_ceil(60);
+            let approver = &approval.approver;
             let text =
                 format!("approval {id} covers, for at most {minutes} min, {approval}; given by {approver}");
             Record::new(RecordKind::Approval(key), at, "/", &text)
@@ -233,8 +237,8 @@ impl JournalPolicy {
     /// Returns a record for each acceptance that has come or gone, however the list was changed.
     pub fn follow_acceptances(&mut self, at: UnixSeconds, accepted: &Accepted) -> Vec<Record> {
         let present = BTreeMap::from_iter(accepted.iter().map(|(fact, acceptance)| {
-            let (covers, version) =
-                (Fingerprint::of_all(&acceptance.covers), acceptance.version.to_le_bytes());
+            let covers = Fingerprint::of_all(&acceptance.covers);
+            let version = acceptance.version.to_le_bytes();
             let key = Fingerprint::of(&[
                 fact.as_bytes(),
                 covers.as_bytes(),

@@ -179,7 +179,8 @@ impl ProcessTable {
     pub fn settle(&mut self, at: Time) {
         let is_recent = |then: &Time| at.since(*then) < KEEP_EXITED;
         self.entries.retain(|_, entry| entry.exited.as_ref().is_none_or(is_recent));
-        (self.settled, self.lost) = (at, self.lost.filter(is_recent));
+        self.settled = at;
+        self.lost = self.lost.filter(is_recent);
     }
 
     /// Returns a process with all its parents.

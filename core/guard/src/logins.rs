@@ -23,7 +23,8 @@ pub struct LoginAttempt {
 /// Returns each successful attempt that came after a burst from its address, with the number of failures. The
 /// attempts are in the order of time.
 pub fn logins_after_failures(attempts: &[LoginAttempt]) -> Vec<(&LoginAttempt, usize)> {
-    let (mut failures, mut logins) = (BTreeMap::<&str, VecDeque<u64>>::new(), Vec::new());
+    let mut failures = BTreeMap::<&str, VecDeque<u64>>::new();
+    let mut logins = Vec::new();
     for attempt in attempts {
         let recent = failures.entry(&attempt.address).or_default();
         while recent.pop_front_if(|at| *at + BURST_SECONDS < attempt.at.0).is_some() {}

@@ -71,10 +71,8 @@ pub(crate) fn rank_stories(findings: &mut [Finding], accepted: &Accepted) {
         let deeds = chosen.filter_map(|(at, it)| Some((at, it.actor()?, it.since?)));
         Vec::from_iter(deeds.filter(|(_, actor, _)| !is_colleague(actor)))
     };
-    let (access, code) = (
-        deeds(&[AccessUnexplained]),
-        deeds(&[AutostartUnexplained, ProgramChanged, ListenerUnexplained, ProcessUnexplained]),
-    );
+    let access = deeds(&[AccessUnexplained]);
+    let code = deeds(&[AutostartUnexplained, ProgramChanged, ListenerUnexplained, ProcessUnexplained]);
     for (deeds, others, what) in [(&access, &code, "code that runs"), (&code, &access, "a way in")] {
         for (at, actor, since) in deeds {
             let other = others

@@ -258,7 +258,8 @@ impl Judge<'_> {
         can_restore: bool,
     ) -> Finding {
         let mut covers = Vec::from_iter(facts.iter().map(|fact| fact.fingerprint.clone()));
-        let (mut fact, mut details) = (facts.remove(0), Vec::new());
+        let mut fact = facts.remove(0);
+        let mut details = Vec::new();
         if facts.is_empty() {
             covers.clear();
         } else {
@@ -275,7 +276,8 @@ impl Judge<'_> {
             }));
         }
         let authors = origin.map(|origin| authors(&file.history, origin, fact.code)).unwrap_or_default();
-        let (path, source) = (quoted(&file.path), origin.map(|origin| origin.source));
+        let path = quoted(&file.path);
+        let source = origin.map(|origin| origin.source);
         let accept = format!("`holdfast guard accept {} --reason TEXT`", fact.fingerprint.id());
         let advice = match (can_restore, fact.code.is_damage()) {
             _ if fact.remedy.is_some() => remedy(&fact),
@@ -443,7 +445,8 @@ fn authors(history: &FileHistory, origin: &Version, code: FindingCode) -> Vec<Au
 }
 
 fn remedy(fact: &Fact) -> String {
-    let (remedy, id) = (fact.remedy.as_deref().unwrap_or("look for the cause"), fact.fingerprint.id());
+    let remedy = fact.remedy.as_deref().unwrap_or("look for the cause");
+    let id = fact.fingerprint.id();
     match fact.code.can_be_accepted() {
         true => format!("{remedy}; if it is intended, run `holdfast guard accept {id} --reason TEXT`"),
         false => remedy.into(),

@@ -41,11 +41,10 @@ const REWRITTEN: &str = "journal-rewritten";
 /// They are the hosts that joined just before the host, so that nobody can displace them by adding hosts. The first two
 /// hosts take those that joined next. Substitutes follow until two are up. The only host of a cluster witnesses itself.
 pub fn witnesses_of(host: HostId, hosts: &[(HostId, bool)]) -> Vec<HostId> {
-    let (older, newer) = (
-        hosts.iter().rev().filter(|(host_id, _)| *host_id < host),
-        hosts.iter().filter(|(host_id, _)| *host_id > host),
-    );
-    let (mut witnesses, mut running) = (Vec::new(), 0);
+    let older = hosts.iter().rev().filter(|(host_id, _)| *host_id < host);
+    let newer = hosts.iter().filter(|(host_id, _)| *host_id > host);
+    let mut witnesses = Vec::new();
+    let mut running = 0;
     for (host_id, is_up) in older.chain(newer) {
         if running == WITNESSES {
             break;
@@ -199,7 +198,8 @@ impl Witness {
             };
             if let Some(text) = text {
                 self.note_rewrite(now, at, text);
-                (self.memory.head, self.memory.has_caught_up) = (None, false);
+                self.memory.head = None;
+                self.memory.has_caught_up = false;
                 return Vec::new();
             }
             page.remove(0);
@@ -387,7 +387,8 @@ impl Witness {
     }
 
     fn finding(&self, code: &str, text: &str, advice: &str, since: Option<UnixSeconds>) -> GuardFinding {
-        let (alarm, severity) = (Code::GuardSilent, Severity::Critical);
+        let alarm = Code::GuardSilent;
+        let severity = Severity::Critical;
         GuardFinding { id: self.id(code), alarm, severity, text: text.into(), advice: advice.into(), since }
     }
 

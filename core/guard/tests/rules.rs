@@ -51,7 +51,8 @@ fn a_reused_id_or_lost_records_make_an_author_only_probable() {
 
 #[test]
 fn a_link_change_goes_to_the_new_sample_or_to_the_common_ancestor() {
-    let (mut table, mut links) = (table(), LinkAuthors::default());
+    let mut table = table();
+    let mut links = LinkAuthors::default();
     start(&mut table, at(0), 2, 1, "job");
     let [first, second, third] = [3, 4, 5].map(|pid| start(&mut table, at(0), pid, 2, &format!("ip{pid}")));
     links.sampled(at(10), 3, first.clone());
@@ -71,7 +72,8 @@ fn a_link_change_goes_to_the_new_sample_or_to_the_common_ancestor() {
 
 #[test]
 fn a_file_that_is_being_written_is_read_again_and_never_counts_as_whole() {
-    let (mut table, mut pending) = (table(), PendingWrites::default());
+    let mut table = table();
+    let mut pending = PendingWrites::default();
     let writer = start(&mut table, at(0), 2, 1, "cp");
     pending.touch(at(0), "/f");
     // The write begins while the guard reads.
@@ -85,7 +87,8 @@ fn a_file_that_is_being_written_is_read_again_and_never_counts_as_whole() {
 
 #[test]
 fn commands_that_share_their_shells_descriptor_do_not_collide() {
-    let (mut table, mut pending) = (table(), PendingWrites::default());
+    let mut table = table();
+    let mut pending = PendingWrites::default();
     let shell = start(&mut table, at(0), 2, 1, "sh");
     let [a, b] = [3, 4].map(|pid| start(&mut table, at(0), pid, 2, "cat"));
     for (write, pid, author) in [
@@ -117,10 +120,11 @@ fn record(file: &mut ExaminedFile, facts: &[Fact], writers: Writers) {
         size: 1,
         ..FileState::default()
     };
-    let (at, source) =
-        (UnixSeconds(60 * u64::from(number)), if number == 0 { Source::Baseline } else { Source::Changed });
+    let at = UnixSeconds(60 * u64::from(number));
+    let source = if number == 0 { Source::Baseline } else { Source::Changed };
     file.history.record(Change { at, source, file: Some(&state), facts, writers });
-    (file.file, file.facts) = (Some(state), facts.to_vec());
+    file.file = Some(state);
+    file.facts = facts.to_vec();
     let keep = with_judge(|judge| judge.good_version(file).map(|version| version.number));
     file.history.trim(keep);
 }
@@ -136,7 +140,8 @@ fn with_judge<T>(ask: impl FnOnce(Judge<'_>) -> T) -> T {
 
 #[test]
 fn a_flood_of_versions_erases_neither_the_good_one_nor_the_intruders_name() {
-    let (mut file, intruder) = (ExaminedFile::default(), start(&mut table(), at(0), 2, 1, "intruder"));
+    let mut file = ExaminedFile::default();
+    let intruder = start(&mut table(), at(0), 2, 1, "intruder");
     (0..3).for_each(|_| record(&mut file, &[], Writers::default()));
     record(&mut file, &[], Writers { is_partial: true, ..Writers::default() });
     record(&mut file, &[job("foreign")], Writers { authors: vec![intruder.clone()], ..Writers::default() });
@@ -167,7 +172,8 @@ fn a_repair_tells_an_edit_of_a_damaged_file_from_its_damage() {
         (["a\nnew\n", "\0\0"], true, false),
         (["a\nb\nc\n\0", "a\nc\n\0"], true, true),
     ] {
-        let (whole, contents) = (b"a\nb\nc\n", later.map(Vec::from));
+        let whole = b"a\nb\nc\n";
+        let contents = later.map(Vec::from);
         assert_eq!(
             (has_later_edit(whole, &contents), has_later_deletion(whole, &contents)),
             (is_edit, is_deletion),
@@ -186,7 +192,8 @@ fn a_process_that_has_just_replaced_its_program_is_only_a_probable_author() {
 
 #[test]
 fn other_activity_does_not_hide_a_job_that_raises_a_link() {
-    let (mut table, mut links) = (table(), LinkAuthors::default());
+    let mut table = table();
+    let mut links = LinkAuthors::default();
     links.sampled(at(1), 2, start(&mut table, at(0), 2, 9, "networkd"));
     links.sampled(at(2), 3, start(&mut table, at(0), 3, 1, "ip"));
     assert_eq!(links.credit(at(3)).to_string(), "ip < cron (probably)");
@@ -194,7 +201,8 @@ fn other_activity_does_not_hide_a_job_that_raises_a_link() {
 
 #[test]
 fn a_link_finding_ends_by_itself_and_its_acceptance_covers_one_interface() {
-    let (mut links, job) = (LinkLog::default(), start(&mut table(), at(0), 2, 1, "ip"));
+    let mut links = LinkLog::default();
+    let job = start(&mut table(), at(0), 2, 1, "ip");
     ["a", "b"].into_iter().for_each(|link| links.record(UnixSeconds(1), link.into(), true, job.clone()));
     let findings = |accepted: &Accepted, now| {
         Judge { now: UnixSeconds(now), accepted, links: &links, conditions: &[] }.findings(&[])
@@ -220,8 +228,11 @@ fn similar_lines_are_one_finding_and_its_acceptance_covers_each_of_them() {
 fn the_package_manager_explains_only_the_effects_that_it_has_added() {
     let mut file = ExaminedFile::default();
     record(&mut file, &[job("foreign")], Writers::default());
-    let (state, facts) = (FileState::default(), [job("foreign"), job("generated")]);
-    let (at, source, writers) = (UnixSeconds(9), Source::Installed, Writers::default());
+    let state = FileState::default();
+    let facts = [job("foreign"), job("generated")];
+    let at = UnixSeconds(9);
+    let source = Source::Installed;
+    let writers = Writers::default();
     file.history.record(Change { at, source, file: Some(&state), facts: &facts, writers });
     (0..100).for_each(|_| record(&mut file, &facts, Writers::default()));
     let open = with_judge(|judge| judge.findings(&[&file]));
@@ -245,10 +256,13 @@ fn only_a_burst_from_the_same_address_makes_a_login_suspicious() {
 
 #[test]
 fn an_approved_command_covers_neither_a_server_that_it_started_nor_a_crowd_with_a_stranger() {
-    let (mut table, mut pending) = (table(), PendingWrites::default());
+    let mut table = table();
+    let mut pending = PendingWrites::default();
     start(&mut table, at(5), 2, 1, "holdfast-guard");
     let command = Some(holdfast_alarm::ApprovedCommand { pid: 2, started_ms: 5 });
-    let (reason, approver, from) = ("planned".into(), String::new(), UnixSeconds(10));
+    let reason = "planned".into();
+    let approver = String::new();
+    let from = UnixSeconds(10);
     let approval =
         &holdfast_alarm::Approval { reason, approver, login: None, command, from, seconds: 60, ended: None };
     let covers =

@@ -88,8 +88,10 @@ fn each_silence_needs_its_own_notice() {
 fn an_acceptance_is_announced_once_each_time_that_it_comes_into_force() {
     let accepted = r#"{"00000000000000000000000000000000":
         {"at": 0, "path": "/", "text": "", "reason": "", "is_critical": true, "version": 1, "covers": []}}"#;
-    let (accepted, none): (Accepted, _) = (serde_json::from_str(accepted).unwrap(), Accepted::new());
-    let (mut journal, mut witness) = (Vec::new(), new_witness());
+    let accepted: Accepted = serde_json::from_str(accepted).unwrap();
+    let none: _ = Accepted::new();
+    let mut journal = Vec::new();
+    let mut witness = new_witness();
     fetch(&mut witness, 0, &journal);
     // The guard restarts before each step. Once it finds that the entry has been dropped from its journal.
     for (list, is_dropped, notices) in
@@ -123,7 +125,8 @@ fn silence_counts_only_while_the_host_is_up_and_a_restart_does_not_reset_it() {
 
 #[test]
 fn a_shorter_forked_or_skipping_journal_is_a_rewrite_and_a_forged_page_is_silence() {
-    let (mut journal, change) = (Vec::new(), record(RecordKind::Change, "changed"));
+    let mut journal = Vec::new();
+    let change = record(RecordKind::Change, "changed");
     extend(&mut journal, 9, &change);
     let mut forked = journal[..2].to_vec();
     extend(&mut forked, 7, &record(RecordKind::Change, "innocent"));
@@ -142,7 +145,8 @@ fn a_shorter_forked_or_skipping_journal_is_a_rewrite_and_a_forged_page_is_silenc
 
 #[test]
 fn only_a_new_witness_skips_old_acceptances() {
-    let (mut journal, mut witness) = (Vec::new(), new_witness());
+    let mut journal = Vec::new();
+    let mut witness = new_witness();
     let accept = |journal: &mut Vec<Entry>| {
         let key = Fingerprint::of(&[&journal.len().to_le_bytes()]);
         extend(
@@ -167,7 +171,8 @@ fn only_a_new_witness_skips_old_acceptances() {
 
 #[test]
 fn a_flood_of_entries_is_reported_and_taken_slowly() {
-    let (mut journal, mut witness) = (Vec::new(), new_witness());
+    let mut journal = Vec::new();
+    let mut witness = new_witness();
     extend(&mut journal, 10_000, &record(RecordKind::Change, &"x".repeat(900)));
     let kept: usize = (0..100).map(|round| fetch(&mut witness, 5 * round, &journal)).sum();
     assert!((7000..8500).contains(&kept), "{kept}");
@@ -176,7 +181,8 @@ fn a_flood_of_entries_is_reported_and_taken_slowly() {
 
 #[test]
 fn an_ordinary_user_cannot_crowd_root_out_of_the_journal() {
-    let (mut policy, change) = (JournalPolicy::new(&[]), record(RecordKind::Change, "changed"));
+    let mut policy = JournalPolicy::new(&[]);
+    let change = record(RecordKind::Change, "changed");
     let admitted: usize = (0..100_000).map(|_| policy.admit(at(1), 1000, change.clone()).len()).sum();
     assert!(admitted < 4000 && !policy.is_overrun(at(1)));
     assert_eq!(policy.admit(at(1), 0, change.clone()).len(), 1);
@@ -240,7 +246,8 @@ fn lost_events_are_a_finding_only_while_they_last() {
 #[test]
 fn an_unpackaged_program_is_reported_once_it_is_a_service() {
     let level = |origin, age_seconds| {
-        let (program, listeners) = ("hash".into(), [].into());
+        let program = "hash".into();
+        let listeners = [].into();
         Some(
             ObservedProcess { origin, program, uid: 0, age_seconds, listeners, quarantine: None }
                 .fact()?

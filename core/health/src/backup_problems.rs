@@ -13,7 +13,8 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
             if matches!(subject, cluster::Subject::Vm(_)) { ObjectType::Vm } else { ObjectType::Volume };
         Problem::new(code, Subject::new(kind, map.name_of(subject).unwrap_or_default()), what)
     };
-    let (now, mut found) = (map.moment(now), Vec::new());
+    let now = map.moment(now);
+    let mut found = Vec::new();
     for (&subject, schedule) in &map.snapshot_schedules {
         if schedule.is_overdue(now) && !is_catching_up(map, Code::SnapshotOverdue, schedule, now.date) {
             let what = format!("the scheduled snapshot of {} is overdue", map.describe(subject));

@@ -53,7 +53,8 @@ impl ClientWatch {
         guest: impl Fn(ProcessId) -> GuestState,
     ) -> ClientReport {
         let graph = StartGraph::new(map);
-        let (before, mut frozen) = (core::mem::take(&mut self.0), Vec::new());
+        let before = core::mem::take(&mut self.0);
+        let mut frozen = Vec::new();
         for vm in map.real_vms().filter(|vm| vm.run.map_or(leads, |run| run.host == me)) {
             match vm.run.map_or(GuestState::Down, |run| guest(run.process)) {
                 GuestState::Frozen => frozen.push(vm.id),
@@ -92,7 +93,8 @@ fn should_run(map: &ClusterMap, graph: &StartGraph, vm: &Vm) -> bool {
 
 /// Returns the problems of guests and clients. A VM that has one of the `known` problems gets no second one.
 pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec<Problem> {
-    let (map, mut found) = (facts.map, Vec::new());
+    let map = facts.map;
+    let mut found = Vec::new();
     let waiting = facts.clients.values().flat_map(|report| &report.waiting);
     let volumes = BTreeSet::from_iter(waiting.filter_map(|volume| map.export_name(*volume)));
     if !volumes.is_empty() {

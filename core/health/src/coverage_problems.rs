@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn a_missing_backup_is_reported_unless_the_vm_is_new_or_excepted_or_there_is_no_target() {
-        let (mut map, now) = (ClusterMap::default(), UnixSeconds(FIRST_BACKUP_SECONDS));
+        let mut map = ClusterMap::default();
+        let now = UnixSeconds(FIRST_BACKUP_SECONDS);
         map.cluster = holdfast_types::ClusterId(1);
         for (id, name, created) in [(1, "web", 0), (2, "scratch", 0), (3, "new", now.0 - 60)] {
             let spec = VmSpec { disks: [VmDisk::default().into()].into(), ..VmSpec::default() }.into();

@@ -344,7 +344,9 @@ mod tests {
 
     #[test]
     fn copies_without_room_are_reported_with_the_bytes_needed_and_free() {
-        let (disk, needed, free) = ("disk /dev/sdb of n2".into(), 9 << 30, 5 << 30);
+        let disk = "disk /dev/sdb of n2".into();
+        let needed = 9 << 30;
+        let free = 5 << 30;
         let shortage =
             Some(holdfast_cluster::Shortage { disk, needed, free, reserve: 1 << 30, promised: 2 << 30 });
         assert_eq!(

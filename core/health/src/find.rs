@@ -359,7 +359,8 @@ fn raft_write_problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
 fn unwritable_majority(facts: &HealthFacts<'_>) -> Option<Problem> {
     let heard = facts.voters.iter().filter(|voter| facts.clients.contains_key(voter));
     let can_write = |voter: &&HostId| facts.write_failures.iter().all(|(host, _)| host != *voter);
-    let (writing, of) = (heard.clone().filter(can_write).count(), facts.voters.len());
+    let writing = heard.clone().filter(can_write).count();
+    let of = facts.voters.len();
     let is_reported = matches!(facts.isolation, Some(Isolation::NoQuorum { .. }));
     (!is_reported && 2 * heard.count() > of && 2 * writing <= of).then(|| {
         let what =
@@ -381,8 +382,10 @@ mod tests {
         let mut map = ClusterMap::default();
         for (i, state) in states.iter().enumerate() {
             let id = HostId(i as u16 + 1);
-            let (incarnation, key) = (ProcessIncarnation(1), KeyHash::default());
-            let (name, address) = (format!("n{}", id.0), String::new());
+            let incarnation = ProcessIncarnation(1);
+            let key = KeyHash::default();
+            let name = format!("n{}", id.0);
+            let address = String::new();
             let host = Host {
                 id,
                 name,
@@ -444,7 +447,8 @@ mod tests {
 
     #[test]
     fn a_voter_that_cannot_write_does_not_count_for_the_majority() {
-        let (map, voters) = (map(&[HostState::Up; 3]), [1, 2, 3].map(HostId));
+        let map = map(&[HostState::Up; 3]);
+        let voters = [1, 2, 3].map(HostId);
         for (heard, failing, is_lost) in [(3, 1, false), (3, 2, true), (2, 0, false), (2, 1, true)] {
             let found = problems(&HealthFacts {
                 voters: &voters,
@@ -519,9 +523,12 @@ mod tests {
         for (before, after, attempt, stalled) in
             [(2, 3, 1, 0), (3, 2, 1, 0), (2, 3, 2, 1), (3, 3, 1, 0), (3, 3, 2, 1), (1, 1, 1, 1), (4, 3, 1, 1)]
         {
-            let (mut info, mut counts) = (SegmentInfo::default(), crate::UnhealthySegments::default());
-            (info.active.set, info.granted.set) = (copies[..before].into(), copies[..after].into());
-            (info.granted.owner, info.granted.epoch.0) = (HostId(1), attempt);
+            let mut info = SegmentInfo::default();
+            let mut counts = crate::UnhealthySegments::default();
+            info.active.set = copies[..before].into();
+            info.granted.set = copies[..after].into();
+            info.granted.owner = HostId(1);
+            info.granted.epoch.0 = attempt;
             info.granted.owner_incarnation = ProcessIncarnation(1);
             counts.add(&map, &info, 2);
             assert_eq!(counts.stalled, stalled, "attempt {attempt} to go from {before} to {after} copies");

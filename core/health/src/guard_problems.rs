@@ -19,7 +19,8 @@ pub fn witness_findings(map: &ClusterMap, host: HostId) -> Vec<&GuardFinding> {
 fn witnessed(map: &ClusterMap) -> impl Iterator<Item = (HostId, &GuardFinding)> {
     let all = map.hosts.values().flat_map(|member| {
         // A witness that is down cannot see a guard return, so the host's own word counts then.
-        let (report, is_up) = (&member.witness, member.state.is_responsive());
+        let report = &member.witness;
+        let is_up = member.state.is_responsive();
         let is_back = |host: &HostId| map.guard(*host).is_some_and(|guard| guard.is_running);
         report.stopped.iter().filter(move |(host, _)| is_up || !is_back(host)).chain(&report.journals)
     });
@@ -71,8 +72,8 @@ fn problem(map: &ClusterMap, mut instances: Vec<(HostId, &GuardFinding)>) -> Opt
         1..=MAX_NAMED_HOSTS => format!("; also on {named}"),
         count => format!("; also on {count} other hosts"),
     };
-    let (subject, summary) =
-        (Subject::new(ObjectType::Finding, &finding.id), format!("{host}: {}{also}", finding.text));
+    let subject = Subject::new(ObjectType::Finding, &finding.id);
+    let summary = format!("{host}: {}{also}", finding.text);
     let advice = format!("on {host}: {}", finding.advice);
     Some(Problem {
         severity: finding.severity,
@@ -105,7 +106,8 @@ mod tests {
             advice: "look".into(),
             since: None,
         };
-        let (a, b) = (("a", Severity::Warning), ("b", Severity::Warning));
+        let a = ("a", Severity::Warning);
+        let b = ("b", Severity::Warning);
         let mut map = ClusterMap::default();
         for (host, found) in [(1, &[a, b][..]), (2, &[("a", Severity::Critical)]), (3, &[a])] {
             let findings = found.iter().map(finding).collect();
@@ -119,7 +121,8 @@ mod tests {
         assert_eq!(problems[0].affected, 3, "a further host must cause a notification");
 
         // Newer findings push "b" off host 1's list after its alarm was raised.
-        let (mut registry, now) = (AlarmRegistry::default(), holdfast_types::UnixSeconds(1));
+        let mut registry = AlarmRegistry::default();
+        let now = holdfast_types::UnixSeconds(1);
         registry
             .apply(AlarmChange::Evaluated { raised: problems, changed: Vec::new(), ended: Vec::new(), now })
             .unwrap();

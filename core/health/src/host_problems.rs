@@ -86,7 +86,8 @@ pub fn hosts(map: &ClusterMap, hosts: &[HostFacts], now: UnixSeconds) -> Vec<Pro
         },
     );
     let logins = hosts.iter().filter_map(|host| {
-        let (name, last) = (map.host_name(host.host), host.failed_login.as_ref()?);
+        let name = map.host_name(host.host);
+        let last = host.failed_login.as_ref()?;
         let what = format!("many logins have failed on {name}, the last {last}");
         Some(Problem::new(Code::LoginsFailing, of(host.host), what))
     });

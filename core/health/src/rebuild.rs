@@ -26,7 +26,8 @@ pub struct Backlog {
 impl Backlog {
     /// Adds a segment that should have `copies` copies.
     pub(crate) fn add(&mut self, map: &ClusterMap, info: &SegmentInfo, copies: u8) {
-        let (mut in_sync, mut learners) = (0, 0);
+        let mut in_sync = 0;
+        let mut learners = 0;
         for copy in info.members.iter().filter(|copy| map.reachable(copy) && !map.is_evacuating(copy.disk)) {
             match info.active.set.contains(copy) {
                 true => in_sync += 1,
@@ -122,8 +123,8 @@ mod tests {
             (1200, 0, 0, Outlook::Waiting, "all is done"),
             (1300, 50, 4, Outlook::Starting, "the old rate is forgotten"),
         ] {
-            let (now, backlog) =
-                (Time(0) + Duration::from_secs(second), Backlog { copies, bytes: copies << 30, running });
+            let now = Time(0) + Duration::from_secs(second);
+            let backlog = Backlog { copies, bytes: copies << 30, running };
             forecast.observe(now, backlog);
             assert_eq!(forecast.outlook(now, backlog), expected, "{why}");
         }

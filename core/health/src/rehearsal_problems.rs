@@ -61,7 +61,8 @@ mod tests {
 
     #[test]
     fn a_rehearsal_without_a_host_is_overdue_after_its_interval() {
-        let (mut map, week) = (ClusterMap::default(), 7 * 24 * 3600);
+        let mut map = ClusterMap::default();
+        let week = 7 * 24 * 3600;
         map.vms.insert(VmId(1), Vm { name: "erp".into(), ..Vm::default() }.into());
         let rehearsal = Some(RehearsalPlan { every_seconds: week, wait_seconds: 1 });
         let policy = BackupPolicy {
@@ -73,7 +74,8 @@ mod tests {
         map.backup_policies.insert("nightly".into(), policy.into());
         let state =
             map.backups.entry((holdfast_cluster::Subject::Vm(VmId(1)), "nas".into())).or_default().make_mut();
-        (state.last, state.rehearsals.make_mut().planned_since) = (Some(Default::default()), Some(Uptime(1)));
+        state.last = Some(Default::default());
+        state.rehearsals.make_mut().planned_since = Some(Uptime(1));
         map.uptime = Uptime(week);
         assert!(overdue(&map).is_none());
         map.uptime = Uptime(week + 1);

@@ -90,7 +90,8 @@ fn is_routine_change(map: &ClusterMap, info: &SegmentInfo) -> bool {
 impl SegmentHealth {
     pub fn new(map: &ClusterMap) -> Self {
         let mut by_volume = Vec::new();
-        let (mut copies, mut backlog) = (0, Backlog::default());
+        let mut copies = 0;
+        let mut backlog = Backlog::default();
         for info in map.segments_to_check() {
             let volume = info.key.segment.volume;
             if by_volume.last().is_none_or(|(last, _)| *last != volume) {

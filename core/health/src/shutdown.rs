@@ -62,7 +62,8 @@ mod tests {
     }
 
     fn with_alarm(code: Code) -> ClusterMap {
-        let (mut book, raised) = (AlarmRegistry::default(), [problem(code)].into());
+        let mut book = AlarmRegistry::default();
+        let raised = [problem(code)].into();
         book.apply(AlarmChange::Evaluated {
             raised,
             changed: Vec::new(),
@@ -86,8 +87,8 @@ mod tests {
 
     #[test]
     fn a_schedule_gets_its_usual_time_after_a_shutdown_unless_it_was_overdue_before() {
-        let (mut map, schedule) =
-            (with_alarm(Code::SnapshotOverdue), Schedule { every_seconds: 3600, ..Schedule::default() });
+        let mut map = with_alarm(Code::SnapshotOverdue);
+        let schedule = Schedule { every_seconds: 3600, ..Schedule::default() };
         map.shutdown.make_mut().resumed = Some(UnixSeconds(1000));
         let cases = [(Code::BackupOverdue, 2799), (Code::BackupOverdue, 2800), (Code::SnapshotOverdue, 1000)];
         assert_eq!(

@@ -13,7 +13,8 @@ type StaleVolumes = BTreeMap<VolumeId, StaleVolume>;
 pub(crate) fn stale_problem(map: &ClusterMap, stale: &StaleVolumes) -> Option<Problem> {
     let volumes = names(map, stale, |_| true)?;
     let current = BTreeSet::from_iter(stale.values().flat_map(|it| it.current_hosts.iter().copied()));
-    let (has, lacks) = (map.host_names(current.iter().copied()), stale_hosts(map, stale));
+    let has = map.host_names(current.iter().copied());
+    let lacks = stale_hosts(map, stale);
     let what =
         format!("I/O to {volumes} waits: the latest writes are on {has} only, and {lacks} had not caught up");
     let salvage = "`holdfast volume salvage --all`, which first says what is lost";

@@ -89,11 +89,12 @@ pub(crate) fn excuse(map: &ClusterMap, problems: &mut [Problem]) {
 /// Returns the problem of a stopped update. It is critical while its host is away, because maintenance hides that.
 /// It then also outlasts a cancellation, and an attempt to resume.
 pub(crate) fn stopped(map: &ClusterMap) -> Option<Problem> {
-    let (update, turn) = (&map.update, map.update.turn()?);
+    let update = &map.update;
+    let turn = map.update.turn()?;
     let is_away =
         map.is_in_maintenance(turn.host) && !map.is_responsive(turn.host) && !map.is_lost(turn.host);
-    let (name, new) =
-        (map.host_name(turn.host), |what| Problem::new(Code::UpdateStopped, Subject::cluster(), what));
+    let name = map.host_name(turn.host);
+    let new = |what| Problem::new(Code::UpdateStopped, Subject::cluster(), what);
     let problem = match (update.phase, update.step) {
         (UpdatePhase::Stopped, _) => {
             new(format!("the update has stopped at {name}: {}", update.reason.as_ref()?))
@@ -153,12 +154,14 @@ mod tests {
 
     #[test]
     fn a_reboot_is_quiet_until_the_update_stops() {
-        let (mut map, host) = (ClusterMap::default(), HostId(1));
+        let mut map = ClusterMap::default();
+        let host = HostId(1);
         let new = NewHost { name: "n1".into(), address: String::new(), key: Default::default() };
         map.hosts.insert(host, Host { maintenance_since: Some(UnixSeconds(0)), ..Host::new(host, new) });
         let update = map.update.make_mut();
         update.turns.push(UpdateTurn { host, holds_maintenance: true, ..UpdateTurn::default() }.into());
-        (update.step, update.reason) = (UpdateStep::Rebooting, Some("it is late".into()));
+        update.step = UpdateStep::Rebooting;
+        update.reason = Some("it is late".into());
         for (phase, of_copies, of_update) in [
             (UpdatePhase::Running, Severity::Info, None),
             (UpdatePhase::Stopped, Severity::Warning, Some(Severity::Critical)),

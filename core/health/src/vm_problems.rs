@@ -72,7 +72,9 @@ pub fn unfit_hosts(map: &ClusterMap) -> impl Iterator<Item = Problem> {
 
 /// Returns a problem if the VM's host is up and has reported that the guest makes no progress.
 fn stall(map: &ClusterMap, vm: &Vm) -> Option<Problem> {
-    let (stall, host, name) = (vm.stall?, vm.run?.host, &vm.name);
+    let stall = vm.stall?;
+    let host = vm.run?.host;
+    let name = &vm.name;
     let (code, what) = match stall {
         VmStall::Unresponsive => {
             (Code::VmUnresponsive, format!("the QEMU of virtual machine {name} does not answer"))
@@ -96,7 +98,9 @@ fn stall(map: &ClusterMap, vm: &Vm) -> Option<Problem> {
 
 /// Returns a problem if the VM has started before a predecessor that is still not ready, or has done so recently.
 fn early_start(map: &ClusterMap, vm: &Vm, now: UnixSeconds) -> Option<Problem> {
-    let (missed, run, name) = (vm.start_progress.started_before.as_ref()?, vm.run?, &vm.name);
+    let missed = vm.start_progress.started_before.as_ref()?;
+    let run = vm.run?;
+    let name = &vm.name;
     let is_needed = |other: &Vm| vm.start_order.after.contains(&other.history) && map.holds_others_up(other);
     let unready = missed.iter().filter_map(|id| map.vms.get(id)).filter(|other| is_needed(other));
     let state = match Vec::from_iter(unready.map(|other| other.name.as_str()))[..] {
@@ -166,8 +170,10 @@ mod tests {
     #[test]
     fn a_restart_is_a_problem_while_its_guest_keeps_running() {
         let codes = |is_restarting| {
-            let (wanted, run) = (DesiredState::Running, Some(Default::default()));
-            let (mut map, vm) = (ClusterMap::default(), Vm { wanted, run, is_restarting, ..Vm::default() });
+            let wanted = DesiredState::Running;
+            let run = Some(Default::default());
+            let mut map = ClusterMap::default();
+            let vm = Vm { wanted, run, is_restarting, ..Vm::default() };
             map.vms.insert(vm.id, vm.into());
             Vec::from_iter(check_vms(&map, UnixSeconds(1)).iter().map(|problem| problem.code))
         };

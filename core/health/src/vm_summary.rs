@@ -86,7 +86,8 @@ mod tests {
     #[test]
     fn a_backup_is_current_only_while_a_policy_renews_it_in_time() {
         let spec = VmSpec { disks: [VmDisk::default().into()].into(), ..VmSpec::default() }.into();
-        let (mut map, vm) = (ClusterMap::default(), Vm { spec, ..Vm::default() });
+        let mut map = ClusterMap::default();
+        let vm = Vm { spec, ..Vm::default() };
         map.vms.insert(vm.id, vm.clone().into());
         map.backup_targets.entry("nas".into()).or_default();
         let at = |map: &ClusterMap, seconds| protection(map, &vm, map.moment(UnixSeconds(seconds)));

@@ -26,7 +26,8 @@ pub struct Manifest(BTreeMap<FileName, Checksum>);
 impl Manifest {
     /// Refuses any line that it does not understand, because its file would go unchecked.
     pub fn parse(bytes: &[u8]) -> Result<Self, Refusal> {
-        let (text, mut files) = (text::decode(bytes)?, BTreeMap::new());
+        let text = text::decode(bytes)?;
+        let mut files = BTreeMap::new();
         let lines = (1..).zip(text.trim_end_matches('\0').lines());
         for (number, line) in lines.filter(|(_, line)| !line.trim().is_empty()) {
             let (name, checksum) = entry(line).ok_or_else(|| {

@@ -84,7 +84,8 @@ fn index<'a>(
 fn start_order(system: Node<'_>) -> Option<String> {
     let item =
         entries(system.parent()?, "StartupSection", "Item").find(|it| own(*it, "id") == own(system, "id"))?;
-    let (order, delay) = (own(item, "order")?, own(item, "startDelay").unwrap_or("0"));
+    let order = own(item, "order")?;
+    let delay = own(item, "startDelay").unwrap_or("0");
     Some(format!("its place {order} in the start order, and the delay of {delay} s after it"))
 }
 

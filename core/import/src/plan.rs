@@ -177,7 +177,8 @@ impl Choices {
 
 /// States the firmware and the TPM even if they are off, because a new Windows VM would get them by default.
 fn settings(vm: &Description, chosen: &VmSettingsPatch) -> VmSettingsPatch {
-    let (cpus, uefi) = (chosen.cpus.unwrap_or(vm.cpus), chosen.uefi.unwrap_or(vm.uefi));
+    let cpus = chosen.cpus.unwrap_or(vm.cpus);
+    let uefi = chosen.uefi.unwrap_or(vm.uefi);
     // A single socket is stated as 0, so that the number of CPUs can change later.
     let has_sockets = vm.cores_per_socket < vm.cpus && cpus.is_multiple_of(vm.cores_per_socket);
     VmSettingsPatch {

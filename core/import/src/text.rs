@@ -72,7 +72,9 @@ fn hex_byte(digits: &[u8]) -> Option<u8> {
 
 /// Replaces each `mark` that two hexadecimal digits follow by their byte.
 pub(crate) fn unescape(text: &str, mark: u8, encoding: &'static Encoding) -> String {
-    let (mut result, mut escaped, mut rest) = (String::new(), Vec::new(), text);
+    let mut result = String::new();
+    let mut escaped = Vec::new();
+    let mut rest = text;
     while !rest.is_empty() {
         while let Some(byte) = rest.as_bytes().strip_prefix(&[mark]).and_then(|it| hex_byte(it.get(..2)?)) {
             escaped.push(byte);

@@ -143,7 +143,8 @@ impl Vmx {
         if devices.len() > MAX_DEVICES {
             return Err(Refusal::too_many_devices());
         }
-        let (mut disks, mut interfaces) = (Vec::new(), Vec::new());
+        let mut disks = Vec::new();
+        let mut interfaces = Vec::new();
         for device in devices {
             let controller = device.split(':').next().unwrap_or_default();
             if !self.is_on(&format!("{device}.present")) || self.is_off(controller, "present") {

@@ -82,7 +82,9 @@ fn from_base64(text: &str) -> Option<Vec<u8>> {
     if text.len() > 2 * RESPONSE_BYTES {
         return None;
     }
-    let (mut bits, mut count, mut bytes) = (0u32, 0, Vec::new());
+    let mut bits = 0u32;
+    let mut count = 0;
+    let mut bytes = Vec::new();
     for c in text.bytes() {
         let digit = match c {
             b'A'..=b'Z' => c - b'A',

@@ -379,7 +379,8 @@ impl FullFeature {
     ) -> Option<u64> {
         let target = self.target.as_ref()?;
         self.tasks.last_tag += 1;
-        let (tag, volume) = (self.tasks.last_tag, target.volume);
+        let tag = self.tasks.last_tag;
+        let volume = target.volume;
         let abandonable = matches!(work, Work::Block(_));
         self.tasks
             .requests

@@ -73,7 +73,8 @@ impl FullFeature {
         out: &mut Vec<SessionOutput>,
     ) {
         let mut pieces = Pieces { rest: response.data.into_iter(), current: Bytes::new() };
-        let (mut offset, mut sn) = (0, 0u32);
+        let mut offset = 0;
+        let mut sn = 0u32;
         let burst = self.params.max_burst as usize;
         while offset < total {
             // A Data-In sequence ends after `MaxBurstLength` bytes.

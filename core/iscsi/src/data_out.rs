@@ -91,7 +91,8 @@ impl Receiving {
     /// Validates a Data-Out PDU and stores its data. Returns the number of bytes that the caller must add to
     /// the session's in-flight total.
     fn data_out(&mut self, pdu: Pdu, most_unsolicited: u32) -> Result<usize, Sense> {
-        let (sn, offset) = (pdu.header.u32(36), pdu.header.u32(40));
+        let sn = pdu.header.u32(36);
+        let offset = pdu.header.u32(40);
         let len = pdu.header.data_bytes() as u32;
         let last = pdu.header.is_final();
         if offset != self.received {

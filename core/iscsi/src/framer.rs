@@ -44,7 +44,8 @@ impl Framer {
         }
         let mut header = Header([0; BHS_BYTES]);
         self.peek(&mut header.0);
-        let (ahs, data) = (header.ahs_bytes(), header.data_bytes());
+        let ahs = header.ahs_bytes();
+        let data = header.data_bytes();
         let header_digest = if digests.header { DIGEST_BYTES } else { 0 };
         let whole_header = BHS_BYTES + ahs + header_digest;
         if self.buffered < whole_header {

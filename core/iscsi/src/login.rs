@@ -199,8 +199,10 @@ impl Login {
 
     fn decide(&mut self, pdu: &Pdu, exports: &Exports) -> Result<Decision, Refusal> {
         let flags = pdu.header.flags();
-        let (transit, more) = (flags & FINAL != 0, flags & CONTINUE != 0);
-        let (stage, next) = ((flags >> 2) & 3, flags & 3);
+        let transit = flags & FINAL != 0;
+        let more = flags & CONTINUE != 0;
+        let stage = (flags >> 2) & 3;
+        let next = flags & 3;
         self.requests += 1;
         if self.requests > MAX_REQUESTS || (transit && more) {
             return Err(Refusal::InitiatorError);

@@ -85,7 +85,8 @@ fn qemu_img_copies_an_image_in_and_out_unchanged() {
     let server = Server::start(16 * MIB, None);
     let directory = std::env::temp_dir().join(format!("holdfast-iscsi-{}", std::process::id()));
     std::fs::create_dir_all(&directory).expect("a temporary directory");
-    let (image, copy) = (directory.join("in.raw"), directory.join("out.raw"));
+    let image = directory.join("in.raw");
+    let copy = directory.join("out.raw");
     let mut state = 1u32;
     let content: Vec<u8> = (0..16 * MIB)
         .map(|at| {
@@ -96,7 +97,8 @@ fn qemu_img_copies_an_image_in_and_out_unchanged() {
     std::fs::write(&image, &content).expect("room for an image");
     let url = server.url();
     let package = "qemu-utils and qemu-block-extra";
-    let (from, to) = (image.display().to_string(), copy.display().to_string());
+    let from = image.display().to_string();
+    let to = copy.display().to_string();
     run(package, "qemu-img", &["convert", "-n", "-f", "raw", "-O", "raw", &from, &url]);
     run(package, "qemu-img", &["convert", "-f", "raw", "-O", "raw", &url, &to]);
     let same = std::fs::read(&copy).expect("the copy") == content;

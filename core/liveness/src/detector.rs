@@ -92,7 +92,8 @@ impl Detector {
         now: Time,
         hosts: impl IntoIterator<Item = (HostId, ProcessIncarnation)>,
     ) -> Vec<LivenessChange> {
-        let (mut kept, mut verdicts) = (BTreeMap::new(), Vec::new());
+        let mut kept = BTreeMap::new();
+        let mut verdicts = Vec::new();
         for (host, run) in hosts {
             let fresh = Peer { run, last_heartbeat: now, refused: None, liveness: Liveness::Alive };
             let known = self.peers.get(&host).copied();

@@ -353,7 +353,8 @@ mod tests {
         span: core::ops::RangeInclusive<u64>,
         heard: impl Fn(u64) -> Vec<(PeerPath, bool)>,
     ) -> Seen {
-        let (mut relayed, mut changes) = (vec![], vec![]);
+        let mut relayed = vec![];
+        let mut changes = vec![];
         for t in span.step_by(100) {
             for (path, deaf) in heard(t) {
                 p.record_heartbeat(ms(t), B, path, deaf, vec![]);
@@ -482,12 +483,14 @@ mod tests {
     }
 
     fn relayed(host: HostId) -> PathEvent {
-        let (was, path) = (Some(PeerPath::Direct), Some(PeerPath::Relayed));
+        let was = Some(PeerPath::Direct);
+        let path = Some(PeerPath::Relayed);
         PathEvent::Changed(PathChange { host, was, path, fault: Some(PathFault::Lossy) })
     }
 
     fn direct_again(host: HostId) -> PathEvent {
-        let (was, path) = (Some(PeerPath::Relayed), Some(PeerPath::Direct));
+        let was = Some(PeerPath::Relayed);
+        let path = Some(PeerPath::Direct);
         PathEvent::Changed(PathChange { host, was, path, fault: None })
     }
 

@@ -127,7 +127,8 @@ impl Transmission {
     }
 
     fn submit(&mut self, header: Header, data: Vec<Bytes>, out: &mut Vec<SessionOutput>) {
-        let (offset, len) = (header.offset, header.len);
+        let offset = header.offset;
+        let len = header.len;
         let request = match header.kind {
             request::READ => BlockRequest::Read { offset, len },
             request::WRITE => BlockRequest::Write { offset, data },

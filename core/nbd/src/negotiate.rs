@@ -181,7 +181,8 @@ impl Negotiation {
 
     fn agreement(&self, found: &ResolvedExport<'_>) -> Agreement {
         let allocation = self.structured && self.allocation_of.as_deref() == Some(found.name);
-        let (volume, process) = (found.export.volume, found.process);
+        let volume = found.export.volume;
+        let process = found.process;
         Agreement { name: found.name.into(), volume, process, structured: self.structured, allocation }
     }
 

@@ -64,7 +64,8 @@ impl Session {
     /// Creates the session for a newly accepted connection.
     pub fn new(now: Time, id: SessionId, config: SessionConfig) -> Self {
         let deadline = now + config.handshake_timeout;
-        let (input, held) = (Input::default(), None);
+        let input = Input::default();
+        let held = None;
         Self {
             id,
             for_vms: config.for_vms,
@@ -239,7 +240,8 @@ impl Session {
             self.close(CloseReason::Protocol("expected an option"), out);
             return false;
         }
-        let (number, len) = (header.get_u32(), header.get_u32() as usize);
+        let number = header.get_u32();
+        let len = header.get_u32() as usize;
         if len > wire::MAX_OPTION_BYTES {
             self.close(CloseReason::Protocol("an option is too long"), out);
             return false;
@@ -264,8 +266,10 @@ impl Session {
             Step::Stay => {}
             Step::Close(reason) => self.close(reason, out),
             Step::Transmit(agreed) => {
-                let (initiator, nexus) = (String::new(), String::new());
-                let (volume, process) = (Some(agreed.volume), agreed.process);
+                let initiator = String::new();
+                let nexus = String::new();
+                let volume = Some(agreed.volume);
+                let process = agreed.process;
                 let login = SessionLogin { initiator, nexus, volume, process };
                 out.push(SessionOutput::LoggedIn(login));
                 self.phase = Phase::Commands(Transmission::new(agreed));

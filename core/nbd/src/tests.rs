@@ -38,7 +38,8 @@ struct Client {
 impl Client {
     fn new(exports: Exports) -> Client {
         let session = Session::new(NOW, SessionId(1), SessionConfig::default());
-        let (submitted, received) = (Vec::new(), Vec::new());
+        let submitted = Vec::new();
+        let received = Vec::new();
         Client { session, exports, submitted, closed: None, logged_in: None, received, knows_newest: true }
     }
 
@@ -400,7 +401,8 @@ fn a_write_keeps_its_payload_as_slices_of_the_input() {
     let mut client = Client::on_demo(true);
     let payload: Vec<u8> = (0..4096).map(|i| (i % 251) as u8).collect();
     let input = Bytes::from([command(1, 1, 9, 8192, 4096), payload.clone()].concat());
-    let (first, second) = (input.slice(..2000), input.slice(2000..));
+    let first = input.slice(..2000);
+    let second = input.slice(2000..);
     let mut out = Vec::new();
     client.session.received(NOW, first.clone(), &client.exports, &mut out);
     assert!(out.is_empty());

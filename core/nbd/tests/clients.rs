@@ -39,9 +39,11 @@ impl Memory {
                 Ok(BlockReply::Done)
             }
             BlockRequest::Zero { offset, len } => {
-                let (start, end) = (offset as usize, (offset + len) as usize);
+                let start = offset as usize;
+                let end = (offset + len) as usize;
                 self.bytes[start..end].fill(0);
-                let (first, last) = (start.div_ceil(BLOCK), end / BLOCK);
+                let first = start.div_ceil(BLOCK);
+                let last = end / BLOCK;
                 if first < last {
                     self.allocated[first..last].fill(false);
                 }
@@ -108,7 +110,8 @@ fn server() -> (String, Arc<Mutex<Memory>>) {
     let shared = memory.clone();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let (memory, exports) = (shared.clone(), exports.clone());
+            let memory = shared.clone();
+            let exports = exports.clone();
             std::thread::spawn(move || serve(stream, &memory, &exports));
         }
     });
@@ -148,7 +151,8 @@ fn noise(len: usize) -> Vec<u8> {
 fn qemu_img_converts_in_and_out() {
     let (url, memory) = server();
     let folder = tempfile::tempdir().unwrap();
-    let (source, back) = (folder.path().join("in"), folder.path().join("out"));
+    let source = folder.path().join("in");
+    let back = folder.path().join("out");
     let mut content = noise(SIZE);
     content[4 << 20..12 << 20].fill(0);
     std::fs::write(&source, &content).unwrap();
@@ -228,7 +232,8 @@ fn nbdinfo_sees_what_is_offered() {
 fn nbdcopy_over_several_connections_copies_in_and_out() {
     let (url, memory) = server();
     let folder = tempfile::tempdir().unwrap();
-    let (source, back) = (folder.path().join("in"), folder.path().join("out"));
+    let source = folder.path().join("in");
+    let back = folder.path().join("out");
     let mut content = noise(SIZE);
     content[16 << 20..20 << 20].fill(0);
     std::fs::write(&source, &content).unwrap();

@@ -26,7 +26,8 @@ pub(crate) fn blame(
     for (a, b) in
         tested.iter().filter(|(a, b)| !failing.contains_key(&(*a, *b)) && !failing.contains_key(&(*b, *a)))
     {
-        let (kept, merged) = (groups[a], groups[b]);
+        let kept = groups[a];
+        let merged = groups[b];
         if kept != merged {
             groups.values_mut().filter(|group| **group == merged).for_each(|group| *group = kept);
         }
@@ -34,7 +35,8 @@ pub(crate) fn blame(
     let mut weights: BTreeMap<HostId, (usize, usize)> = BTreeMap::new();
     for (host, group) in &groups {
         let (size, unsuspected) = weights.entry(*group).or_default();
-        (*size, *unsuspected) = (*size + 1, *unsuspected + usize::from(!suspects.contains(host)));
+        *size = *size + 1;
+        *unsuspected = *unsuspected + usize::from(!suspects.contains(host));
     }
     let most = weights.values().max();
     let largest = Vec::from_iter(weights.keys().filter(|group| weights.get(group) == most));

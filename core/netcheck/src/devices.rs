@@ -136,7 +136,8 @@ impl DeviceWatch {
 
     /// Returns true if every way from `bridge` to the wire has a device that is down or lacks a carrier.
     pub fn is_unplugged(&self, bridge: &str) -> bool {
-        let (mut seen, mut due) = (BTreeSet::new(), Vec::from([bridge]));
+        let mut seen = BTreeSet::new();
+        let mut due = Vec::from([bridge]);
         while let Some(name) = due.pop() {
             let Some(History { device, .. }) = self.devices.get(name) else { return false };
             // The bridges and bonds of Open vSwitch forward without being up.
@@ -152,7 +153,8 @@ impl DeviceWatch {
 
     /// Returns the networks that use each device.
     fn scopes<'a>(&'a self, roots: &[(Scope, &'a str)]) -> BTreeMap<&'a str, BTreeSet<Scope>> {
-        let (mut scopes, mut due) = (BTreeMap::<_, BTreeSet<_>>::new(), roots.to_vec());
+        let mut scopes = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut due = roots.to_vec();
         while let Some((scope, name)) = due.pop() {
             if let Some(history) = self.devices.get(name)
                 && scopes.entry(name).or_default().insert(scope)

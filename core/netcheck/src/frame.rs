@@ -30,7 +30,8 @@ pub struct Pattern {
 
 /// Returns the locally administered address of a host's probe tap. `cluster` keeps two clusters on one network apart.
 pub fn probe_mac(cluster: &Key, network: u64, host: HostId) -> Mac {
-    let (salt, [high, low]) = (cluster.tag(&[b"mac", &network.to_be_bytes()]), host.0.to_be_bytes());
+    let salt = cluster.tag(&[b"mac", &network.to_be_bytes()]);
+    let [high, low] = host.0.to_be_bytes();
     [0x06, salt[0], salt[1], salt[2], high, low]
 }
 
@@ -80,7 +81,8 @@ impl Prober {
     }
 
     fn mac_of(&self, host: HostId) -> Mac {
-        let ([a, b, c, d, ..], [high, low]) = (self.mac, host.0.to_be_bytes());
+        let [a, b, c, d, ..] = self.mac;
+        let [high, low] = host.0.to_be_bytes();
         [a, b, c, d, high, low]
     }
 
@@ -105,7 +107,8 @@ fn probes(order: &Order) -> impl Iterator<Item = (Vlan, HostId)> {
 
 /// Cuts a received frame to the form of [`Prober::body`]. A switch may have set a priority, which is dropped.
 fn body_of(frame: &[u8]) -> Option<Vec<u8>> {
-    let (mut body, mut rest) = (frame.get(6..12)?.to_vec(), frame.get(12..)?);
+    let mut body = frame.get(6..12)?.to_vec();
+    let mut rest = frame.get(12..)?;
     if let Some([high, low, inner @ ..]) = rest.strip_prefix(&VLAN_TYPE) {
         let vlan = [high & 0x0f, *low];
         if vlan != [0, 0] {

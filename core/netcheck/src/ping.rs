@@ -73,7 +73,8 @@ impl Pinger {
 
     /// Sets the device that has this host's address, and the machine that has the address too.
     pub fn describe(&mut self, device: String, rival: Option<Mac>) {
-        (self.device, self.rival) = (device, rival);
+        self.device = device;
+        self.rival = rival;
     }
 
     /// Begins a round with a number that was not used before. Takes the MTU of the route to each peer, and returns the
@@ -87,7 +88,8 @@ impl Pinger {
             peer.end_round();
             // Large pings to dead hosts would wait for ARP, and fill the socket's buffer.
             let largest = if peer.answered > 0 { SMALL_BYTES.max(*mtu) } else { SMALL_BYTES };
-            (peer.sent, peer.answered) = (largest, 0);
+            peer.sent = largest;
+            peer.answered = 0;
             let usual = USUAL_MTUS.into_iter().filter(|_| peer.failing.is_some());
             let smaller = usual.chain([SMALL_BYTES]).filter(|size| *size < largest);
             pings.extend([largest].into_iter().chain(smaller).map(|size| (*host, size)));
@@ -100,7 +102,9 @@ impl Pinger {
         let (tag, rest) = datagram.split_first_chunk::<TAG_BYTES>()?;
         let body = rest.first_chunk::<BODY_BYTES>()?;
         let number = |at: usize| u16::from_be_bytes([body[at], body[at + 1]]);
-        let (from, to, size) = (HostId(number(1)), HostId(number(3)), number(13));
+        let from = HostId(number(1));
+        let to = HostId(number(3));
+        let size = number(13);
         let round = u64::from_be_bytes(*body[5..].first_chunk()?);
         let is_genuine = u128::from_be_bytes(*tag) == u128::from_be_bytes(self.key.tag(&[body]));
         let peer = self.peers.get_mut(&from).filter(|_| is_genuine && to == self.me)?;

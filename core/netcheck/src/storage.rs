@@ -46,7 +46,8 @@ pub(crate) fn faults(
     let failing = paths.iter().map(|(direction, path)| (*direction, path.streak)).collect();
     for ((culprit, lost), directions) in blame(&Vec::from_iter(tested), &failing, suspects) {
         let Some(&(from, to)) = directions.first() else { continue };
-        let (path, mut hosts) = (paths[&(from, to)], ends(&directions));
+        let path = paths[&(from, to)];
+        let mut hosts = ends(&directions);
         let (subject, place) = match culprit {
             Some(host) => (Subject::new(ObjectType::Host, host), place(host)),
             None if hosts.len() == 2 => {

@@ -169,7 +169,8 @@ fn many_dead_vlans_of_one_host_hide_no_fault_of_another() {
 
 #[test]
 fn replayed_and_retagged_frames_hide_no_fault() {
-    let (mut world, mut old) = (World::new(3, [10, 20]), Vec::new());
+    let mut world = World::new(3, [10, 20]);
+    let mut old = Vec::new();
     world.probe_with(1, |_, _, frame| {
         old.push(frame.clone());
         vec![frame]
@@ -203,7 +204,8 @@ fn pings_name_the_fault_of_a_host_that_cannot_report() {
     assert_eq!(world().ping(true, |_, to, _| to == 3), NONE, "a firewall blocks only UDP");
     assert_eq!(world().ping(false, |from, to, _| from == 3 || to == 3), NONE, "the host is dead");
     for (key, expected) in [(0, &["address-duplicate 3"][..]), (1, &NONE)] {
-        let (mut world, mut pinger) = (world(), Pinger::new(Key::new([key; 32]), HostId(3), true));
+        let mut world = world();
+        let mut pinger = Pinger::new(Key::new([key; 32]), HostId(3), true);
         pinger.describe("eth0".into(), Some([2; 6]));
         world.pingers.insert(HostId(3), pinger);
         assert_eq!(world.ping(false, |_, to, _| to == 3), expected);
@@ -212,7 +214,8 @@ fn pings_name_the_fault_of_a_host_that_cannot_report() {
 
 /// Returns the codes that a bond of `eth0` and `eth1` shows over time, while `eth1` works at the given seconds.
 fn bond_codes(works: impl Fn(u64) -> bool) -> Vec<Code> {
-    let (mut watch, mut codes) = (DeviceWatch::default(), BTreeSet::new());
+    let mut watch = DeviceWatch::default();
+    let mut codes = BTreeSet::new();
     for second in (0..300).step_by(5) {
         let link = |is_working| Device { is_working, ..Device::default() };
         let bond =
@@ -245,7 +248,8 @@ fn a_member_of_a_bond_is_either_lost_or_flapping() {
 #[test]
 fn the_alarm_of_a_bond_whose_card_has_vanished_outlasts_a_restart() {
     let faults = |members: &[&str], has_alarm| {
-        let (mut watch, link) = (DeviceWatch::default(), Device { is_working: true, ..Device::default() });
+        let mut watch = DeviceWatch::default();
+        let link = Device { is_working: true, ..Device::default() };
         let lower = members.iter().map(|name| (*name).into()).collect();
         let bond = ("bond0".into(), Device { kind: DeviceKind::Bond, lower, ..link.clone() });
         let links = members.iter().map(|name| ((*name).into(), link.clone()));

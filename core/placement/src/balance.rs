@@ -129,7 +129,8 @@ pub fn balance(
         segment.copies.iter().for_each(|copy| on_disk.entry(copy.disk).or_default().push(segment));
     }
     let mut disks: Vec<Estimate> = disks.iter().map(Estimate::new).collect();
-    let (mut moves, mut refusals) = (Vec::new(), 0);
+    let mut moves = Vec::new();
+    let mut refusals = 0;
     while moves.len() < limit
         && refusals < MAX_REFUSALS
         && let Some((segment, from, to)) =
@@ -177,7 +178,8 @@ fn next_move<'a>(
         let search = |stays_on: fn(&MovableSegment, HostId) -> bool| {
             let mut emptier = targets.iter().map_while(|target| Some((target, source.gap_to(target, goal)?)));
             emptier.find_map(|(target, gap)| {
-                let (to, smaller) = (target.disk.replica, target.disk.size.min(source.disk.size));
+                let to = target.disk.replica;
+                let smaller = target.disk.size.min(source.disk.size);
                 let fits = |segment: &&&MovableSegment| {
                     (to.host == from.host || !stays_on(segment, from.host))
                         && segment.copies.iter().all(|copy| *copy == from || copy.host != to.host)

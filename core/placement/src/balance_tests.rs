@@ -43,7 +43,8 @@ fn check(disks: &[Row], segments: &[&[u16]], expected: &str) {
 
 #[test]
 fn the_copy_on_the_host_of_a_vm_leaves_last_and_not_because_others_are_busy() {
-    let (disks, copies) = ([(10, 100, 60), (30, 100, 0)].map(|row| usage(&row)), [copy(10), copy(20)]);
+    let disks = [(10, 100, 60), (30, 100, 0)].map(|row| usage(&row));
+    let copies = [copy(10), copy(20)];
     let segments = [(0, 2, 1), (1, 1, 2), (2, 2, 2)].map(|(index, owner, user)| MovableSegment {
         key: SegmentKey { segment: SegmentId { volume: VolumeId(1), index }, ..SegmentKey::default() },
         max_bytes: 1 << 30,

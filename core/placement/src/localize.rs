@@ -18,10 +18,13 @@ const BAND: u64 = TOLERANCE - 2 * NOISE;
 /// at most one move. Earlier entries of `segments` are preferred.
 pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment]) -> Vec<BalanceMove> {
     let fills = || disks.iter().map(|disk| fill(disk.used, disk.size));
-    let (mut lowest, mut highest) = (fills().min().unwrap_or(0), fills().max().unwrap_or(0));
+    let mut lowest = fills().min().unwrap_or(0);
+    let mut highest = fills().max().unwrap_or(0);
     let mut idle: BTreeMap<HostId, Vec<&DiskUsage>> = BTreeMap::new();
     disks.iter().for_each(|disk| idle.entry(disk.replica.host).or_default().push(disk));
-    let (mut receivers, mut senders, mut moves) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let mut receivers = BTreeSet::new();
+    let mut senders = BTreeSet::new();
+    let mut moves = Vec::new();
     for &MovableSegment { key, max_bytes, owner, user, copies } in segments {
         let Some(user) = user.filter(|user| copies.iter().all(|copy| copy.host != *user)) else { continue };
         if receivers.contains(&user) || senders.contains(&owner) {
@@ -44,7 +47,8 @@ pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment]) -> Vec<Balance
         let Some((_, lowered, from)) = ranked.filter(|(_, lowered, _)| top < lowered + BAND).max() else {
             continue;
         };
-        (lowest, highest) = (lowest.min(lowered), top);
+        lowest = lowest.min(lowered);
+        highest = top;
         for busy in [from, to] {
             idle.entry(busy.host).or_default().retain(|disk| disk.replica != busy);
         }

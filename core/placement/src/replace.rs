@@ -33,7 +33,8 @@ pub fn replacement<'a>(
     let class = |c: &Candidate| usize::from(c.slow) * 2 + usize::from(c.replica.host != lost.host);
     let shares = [0, 1, 2, 3].map(|n| Shares::new(disks.iter().copied().filter(|c| class(c) == n)));
     let ranked = disks.into_iter().filter(|c| shares[class(c)].allow_another_copy(c)).map(|c| {
-        let (work, leaves) = (work(c.replica), c.replica.host != lost.host);
+        let work = work(c.replica);
+        let leaves = c.replica.host != lost.host;
         ((c.slow, is_urgent && work.is_none(), leaves, work.unwrap_or(usize::MAX)), c)
     });
     // Ties go to the lower ID, so the result does not depend on input order.
@@ -105,7 +106,8 @@ mod tests {
     fn a_disk_is_not_its_own_replacement_and_the_order_does_not_matter() {
         let lost = copy(1, 10);
         assert_eq!(replacement(&[disk(1, 10, 0)], &lost, &[]), None);
-        let (a, b) = (disk(2, 20, 1), disk(3, 30, 1));
+        let a = disk(2, 20, 1);
+        let b = disk(3, 30, 1);
         assert_eq!(replacement(&[a, b], &lost, &[]), Some(copy(2, 20)));
         assert_eq!(replacement(&[b, a], &lost, &[]), Some(copy(2, 20)));
     }

@@ -97,7 +97,8 @@ fn a_grant_that_can_be_activated_is_left_alone_until_it_is_stuck() {
 fn after_a_stuck_owner_every_host_gets_its_turn() {
     let stuck = |states: &str, owner| {
         let mut standing = active(states, owner, true);
-        (standing.activated, standing.stuck) = (false, true);
+        standing.activated = false;
+        standing.stuck = true;
         drawn(&standing)
     };
     assert_eq!(stuck("uuu", 1), "Takeover 2 {1,2,3}");

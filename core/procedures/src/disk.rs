@@ -174,7 +174,8 @@ enum State {
 
 impl AcceptDisk {
     pub fn new(report: &OpenReport, nonces: OpenNonces) -> Self {
-        let (identity, previous_nonce) = (report.identity, report.previous_boot_nonce);
+        let identity = report.identity;
+        let previous_nonce = report.previous_boot_nonce;
         Self { identity, previous_nonce, nonces, has_reported: false, state: State::ReadingMap }
     }
 
@@ -192,7 +193,9 @@ impl AcceptDisk {
         if !is_half_formatted || segments_needing_disk(map, disk) > 0 {
             return None;
         }
-        let (cluster, host, boot_nonce) = (map.cluster, map.disks.get(&disk)?.host, *nonces.tried.last()?);
+        let cluster = map.cluster;
+        let host = map.disks.get(&disk)?.host;
+        let boot_nonce = *nonces.tried.last()?;
         // No disk has the nonce or the incarnation zero, so this one gets a new incarnation like any outdated disk.
         let identity = DiskIdentity { cluster, host, disk, incarnation: DiskIncarnation(0), boot_nonce };
         Some(Self { identity, previous_nonce: 0, nonces, has_reported: false, state: State::ReadingMap })

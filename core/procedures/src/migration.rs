@@ -120,7 +120,8 @@ impl Procedure for SendVm {
     type Outcome = Result<Migrated, MigrationError>;
 
     fn advance(&mut self, cx: &mut Context<'_, MigrationAction>) -> Poll<Self::Outcome> {
-        let (migration, now) = (&self.migration, cx.now);
+        let migration = &self.migration;
+        let now = cx.now;
         Poll::Ready(loop {
             self.state = match &mut self.state {
                 State::Thawing => {

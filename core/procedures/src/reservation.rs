@@ -106,7 +106,8 @@ impl Settlement {
 
     /// Waits until the host's map shows the change as settled.
     fn advance(&mut self, cx: &mut Context<'_, Notify>) -> Poll<()> {
-        let (volume, fence) = (self.volume, self.fence);
+        let volume = self.volume;
+        let fence = self.fence;
         if cx.map.pending_reservation_fence(volume) != Some(fence) {
             return Poll::Ready(());
         }
@@ -140,7 +141,8 @@ enum State {
 
 impl ServeReservations {
     pub fn new(now: Time, from: Requester, request: ReservationRequest) -> Self {
-        let (read_until, expected) = (now + READ_TIMEOUT, holdfast_scsi::Outcome::default());
+        let read_until = now + READ_TIMEOUT;
+        let expected = holdfast_scsi::Outcome::default();
         Self { from, request, read_until, expected, is_applied: false, state: State::Reading }
     }
 
@@ -160,7 +162,8 @@ impl ServeReservations {
     }
 
     fn answer(&self, cx: &Context<'_, Notify>, result: Result<(), ReservationError>) -> State {
-        let (own, volume) = (self.from.gateway.host, self.from.key.volume);
+        let own = self.from.gateway.host;
+        let volume = self.from.key.volume;
         let mut delivery = match (self.request, result) {
             (ReservationRequest::Change(_), Ok(())) => Delivery::to_gateways(cx, own, volume),
             _ => Delivery::to_own_host(cx, own, volume),
@@ -175,7 +178,8 @@ impl ServeReservations {
 
     /// Returns the next state, or `None` if the session is gone.
     fn judge(&mut self, cx: &mut Context<'_, Notify>) -> Poll<Option<State>> {
-        let (own, volume) = (self.from.gateway.host, self.from.key.volume);
+        let own = self.from.gateway.host;
+        let volume = self.from.key.volume;
         let Some(change) = self.change(cx.map) else {
             // A report should not contradict the conflicts that a pending change already causes.
             if cx.map.pending_reservation_fence(volume).is_some() {
@@ -186,7 +190,8 @@ impl ServeReservations {
         Poll::Ready(match cx.map.judge_change(&self.from, change) {
             ChangeVerdict::Accepted(_, outcome) => {
                 self.expected = outcome;
-                let (from, version) = (self.from.clone(), cx.map.reservations_version(volume));
+                let from = self.from.clone();
+                let version = cx.map.reservations_version(volume);
                 Some(State::Proposing(ReservationCommand::Change { from, change, version }))
             }
             ChangeVerdict::AlreadyApplied => {

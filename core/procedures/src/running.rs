@@ -150,7 +150,8 @@ impl<A: Clone + PartialEq> Context<'_, A> {
         if let Some(accepted) = accept(ready!(self.ask(&make))) {
             return Poll::Ready(accepted);
         }
-        let (order, at) = (make(Reply(NO_TICKET, PhantomData)), self.now + RETRY_DELAY);
+        let order = make(Reply(NO_TICKET, PhantomData));
+        let at = self.now + RETRY_DELAY;
         self.calls.push(Call { order, state: CallState::DueAt(at), is_awaited: true });
         self.timer = self.timer.min(at);
         Poll::Pending
@@ -211,7 +212,9 @@ mod tests {
 
     #[test]
     fn an_order_starts_once_and_its_answer_is_ignored_after_it_was_cancelled() {
-        let (mut running, map, mut out) = (Running::new(TryTwice), ClusterMap::default(), Vec::new());
+        let mut running = Running::new(TryTwice);
+        let map = ClusterMap::default();
+        let mut out = Vec::new();
         for (now, timer) in [(0, Some(10)), (5, Some(10)), (10, Some(20)), (20, None)] {
             assert_eq!(running.handle(Time(now), &map, None, &mut out), None);
             assert_eq!(running.next_timer(), timer.map(Time));

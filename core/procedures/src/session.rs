@@ -85,8 +85,8 @@ struct Sibling {
 
 impl RegisterSession {
     pub fn new(now: Time, connection: ConnectionId, registration: Registration) -> Self {
-        let (state, answer_login_at) =
-            (State::Proposing { seen: registration.seen }, Some(now + LOGIN_DELAY));
+        let state = State::Proposing { seen: registration.seen };
+        let answer_login_at = Some(now + LOGIN_DELAY);
         Self { connection, registration, answer_login_at, predecessors: Vec::new(), stale: Vec::new(), state }
     }
 

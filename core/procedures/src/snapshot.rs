@@ -267,7 +267,8 @@ impl Procedure for TakeSnapshot {
                     Err(error) => State::Aborting(error),
                 },
                 State::Finishing => {
-                    let (subject, snapshots) = (self.new.subject, self.snapshots.clone());
+                    let subject = self.new.subject;
+                    let snapshots = self.snapshots.clone();
                     let finish = SnapshotCommand::Finish { subject, snapshots, was_frozen: self.was_frozen };
                     let finished = ready!(cx.propose(Command::Snapshot(finish)));
                     break match finished {
@@ -307,7 +308,8 @@ impl Procedure for RestoreBoundary {
 
     fn advance(&mut self, cx: &mut Context<'_, Infallible>) -> Poll<()> {
         if self.fencing.is_none() {
-            let (map, volume) = (ready!(cx.newest_map()), self.volume);
+            let map = ready!(cx.newest_map());
+            let volume = self.volume;
             let last = map
                 .lineages
                 .get(&volume)

@@ -119,7 +119,8 @@ impl Procedure for PlannedStop {
     type Outcome = StopOutcome;
 
     fn advance(&mut self, cx: &mut Context<'_, StopAction>) -> Poll<StopOutcome> {
-        let (host, now) = (self.host, cx.now);
+        let host = self.host;
+        let now = cx.now;
         let clean = StopOutcome { timed_out: false, tried_handover: self.tries_handover };
         while !cx.has_passed(self.deadline) {
             self.state = match &mut self.state {

@@ -120,7 +120,8 @@ impl LogIndex {
         let low = self.trim.lsn.max(other.trim.lsn);
         let mut high = self.last.lsn.min(other.last.lsn);
         while high >= low {
-            let (mine, theirs) = (self.epoch_at(high)?, other.epoch_at(high)?);
+            let mine = self.epoch_at(high)?;
+            let theirs = other.epoch_at(high)?;
             if mine == theirs {
                 return Some(LogPosition { epoch: mine, lsn: high });
             }

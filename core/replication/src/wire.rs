@@ -357,7 +357,8 @@ impl PayloadReader {
         Ok(piece)
     }
     fn finish(self) -> Result<(), WireError> {
-        let (announced, found) = (self.at as u64, self.payload.len() as u64);
+        let announced = self.at as u64;
+        let found = self.payload.len() as u64;
         if announced == found { Ok(()) } else { Err(WireError::Length { announced, found }) }
     }
 }
@@ -472,7 +473,8 @@ fn op_of(head: OpHead, data: &mut PayloadReader) -> Result<SegmentOp, WireError>
         }
         OpHead::Zero { offset, len } => SegmentOp::Zero { offset, len },
         OpHead::CompareAndWrite { offset, len } => {
-            let (compare, data) = (data.take(len as usize)?, data.take(len as usize)?);
+            let compare = data.take(len as usize)?;
+            let data = data.take(len as usize)?;
             SegmentOp::CompareAndWrite { offset, compare, data }
         }
         OpHead::Status { offset, len } => SegmentOp::Status { offset, len },

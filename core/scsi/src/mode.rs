@@ -63,7 +63,9 @@ fn descriptor(blocks: u64, long: bool) -> Vec<u8> {
 /// Handles MODE SENSE (6) and (10).
 pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let six = cdb.opcode() == MODE_SENSE_6;
-    let (control, code, subpage) = (cdb.byte(2) >> 6, cdb.byte(2) & 0x3f, cdb.byte(3));
+    let control = cdb.byte(2) >> 6;
+    let code = cdb.byte(2) & 0x3f;
+    let subpage = cdb.byte(3);
     if control == SAVED {
         return Err(Sense::illegal(SenseCode::SAVING_NOT_SUPPORTED));
     }

@@ -145,7 +145,8 @@ const TIMEOUTS: [u8; 12] = [0, 0x0a, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 /// Handles REPORT SUPPORTED OPERATION CODES.
 fn report_opcodes(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     let timeouts = cdb.bits(2, 0x80);
-    let (opcode, action) = (cdb.byte(3), cdb.u16(4));
+    let opcode = cdb.byte(3);
+    let action = cdb.u16(4);
     let allocation = cdb.u32(6) as usize;
     let mut named = COMMANDS.iter().filter(|c| c.opcode == opcode).peekable();
     let has_actions = named.peek().is_some_and(|c| c.action.is_some());

@@ -312,7 +312,8 @@ impl fmt::Display for StoreEvent {
                 write!(f, "answers again, after {} ms", after.0 / 1_000_000)
             }
             StoreEvent::DiskSlow { journal, reads } => {
-                let (journal, reads) = (journal.0 / 1_000_000, reads.0 / 1_000_000);
+                let journal = journal.0 / 1_000_000;
+                let reads = reads.0 / 1_000_000;
                 write!(f, "is slow: a journal write takes {journal} ms, a read {reads} ms; ")?;
                 f.write_str("its segments move to other owners")
             }

@@ -238,7 +238,8 @@ impl Disk {
     }
 
     pub(crate) fn usage(&self) -> Usage {
-        let (space, is_backing_full) = (self.space.usage(), self.device.is_backing_full());
+        let space = self.space.usage();
+        let is_backing_full = self.device.is_backing_full();
         let (journal_bytes, journal_used, journal) = self.journal.usage();
         let (copies, journal_fill) = self.journal.fill();
         Usage {

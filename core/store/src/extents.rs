@@ -99,7 +99,8 @@ impl Group {
             self.rows.reserve_exact(old.members.count_ones() as usize * self.row_bytes());
             old.extents().for_each(|extent| self.write(extent, old.read(extent)));
         }
-        let (mut at, len) = (self.offset(extent), self.row_bytes());
+        let mut at = self.offset(extent);
+        let len = self.row_bytes();
         if !self.has(extent) {
             self.members |= self.bit(extent);
             self.rows.reserve_exact(len);
@@ -212,7 +213,8 @@ impl ExtentTable {
     }
 
     pub(crate) fn remove(&mut self, extent: u32) -> Option<ExtentEntry> {
-        let (old, at) = (self.get(extent)?, self.position(extent).ok()?);
+        let old = self.get(extent)?;
+        let at = self.position(extent).ok()?;
         self.groups[at].remove(extent);
         self.tally.update(extent, Some(old), None);
         if self.groups[at].members == 0 {
@@ -240,7 +242,8 @@ mod tests {
     fn the_table_behaves_like_a_map_for_values_of_any_size() {
         let mut rng = Rng(1);
         for span in [1, 3, 70, 300, 1 << 23].repeat(8) {
-            let (mut table, mut map) = (ExtentTable::default(), BTreeMap::new());
+            let mut table = ExtentTable::default();
+            let mut map = BTreeMap::new();
             for step in 0..256 {
                 let [a, b, c, d, e] = [(); 5].map(|()| rng.draw() >> rng.below(64).max(63 - step / 4));
                 let entry = ExtentEntry {
@@ -273,7 +276,8 @@ mod tests {
     #[test]
     fn an_extent_takes_28_bytes_on_an_old_disk_and_75_if_it_has_no_neighbours() {
         // The disk has 16 TB, and has taken a million writes a second for eight years.
-        let (last, writes) = (15_000_000, (1 << 48) - 1);
+        let last = 15_000_000;
+        let writes = (1 << 48) - 1;
         let entry =
             ExtentEntry { present: EXTENT_BLOCKS, ..from_row([last, last, 0, writes, writes, writes]) };
         for (step, most) in [(1, 28), (8, 33), (64, 75), (1024, 75)] {

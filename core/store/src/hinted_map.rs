@@ -155,7 +155,9 @@ mod tests {
 
     #[test]
     fn the_map_answers_like_a_tree() {
-        let (mut map, mut tree, mut rng) = (HintedMap::default(), BTreeMap::new(), Rng(1));
+        let mut map = HintedMap::default();
+        let mut tree = BTreeMap::new();
+        let mut rng = Rng(1);
         for step in 0..10_000 {
             let key = rng.below(100);
             match rng.below(4) {

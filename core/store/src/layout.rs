@@ -261,7 +261,8 @@ mod tests {
         let before = l.clone();
         assert!(!l.grow((1 << 30) + GROWTH_MIN_BYTES - 1) && l == before, "a little is left alone");
         for (n, size) in [2 << 30, (2 << 30) + GROWTH_MIN_BYTES, 900 << 30].into_iter().enumerate() {
-            let (pages, extents) = (l.pages(), l.extent_count());
+            let pages = l.pages();
+            let extents = l.extent_count();
             assert!(l.grow(size) && l.is_sound() && l.grown.len() == n + 1);
             assert!(l.pages() - pages >= l.extent_count() - extents, "a page for each extent");
             let last = l.extent_offset(l.extent_count() - 1) + EXTENT;

@@ -116,7 +116,8 @@ impl Disk {
     fn cut(&mut self, key: SegmentKey, after: Lsn) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         assert!(after >= s.commit, "a committed record is never cut");
-        let (life, marked) = (s.life, s.marked);
+        let life = s.life;
+        let marked = s.marked;
         s.durable = s.durable.min(after);
         let keep = (after.0 - s.trim.lsn.0) as usize;
         let gone: Vec<LogEntry> = s.log.drain(keep..).collect();
@@ -166,7 +167,9 @@ impl Disk {
 
     fn reset(&mut self, key: SegmentKey, token: OrderToken, base: LogPosition, sealed: Epoch) {
         let Some(s) = self.segments.get_mut(&key) else { return };
-        let (life, marked, settled) = (s.life, s.marked, s.settled);
+        let life = s.life;
+        let marked = s.marked;
+        let settled = s.settled;
         self.space.forget_log(key, s);
         self.writeback.forget_log(key);
         let gone: Vec<LogEntry> = s.log.drain(..).collect();
@@ -174,7 +177,10 @@ impl Disk {
         let since = s.incomplete_since.unwrap_or(settled);
         s.incomplete_since = Some(since);
         s.trim = base;
-        (s.commit, s.durable, s.settled, s.marked) = (base.lsn, base.lsn, base.lsn, base.lsn);
+        s.commit = base.lsn;
+        s.durable = base.lsn;
+        s.settled = base.lsn;
+        s.marked = base.lsn;
         s.repeats = DedupState::default();
         s.versions.open_gap(base.lsn);
         // Discard committed data that is not written back, since a crash would lose it together with its

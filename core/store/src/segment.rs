@@ -263,7 +263,8 @@ impl Segment {
         let committed = lsn <= self.commit;
         let Some(entry) = self.entry_mut(lsn) else { return 0 };
         let RecordBody::Write(w) = &mut entry.record.body else { return 0 };
-        let (range, freed) = (w.range, core::mem::take(&mut w.data).len() as u64);
+        let range = w.range;
+        let freed = core::mem::take(&mut w.data).len() as u64;
         if committed && freed > 0 {
             // The overlay shares the data of a committed record, so evict it there too. Blocks that have
             // since been overwritten or written back are skipped.

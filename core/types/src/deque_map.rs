@@ -143,7 +143,8 @@ mod tests {
 
     #[test]
     fn it_agrees_with_a_tree_and_frees_its_memory_when_it_is_empty() {
-        let (mut map, mut tree) = (DequeMap::default(), BTreeMap::new());
+        let mut map = DequeMap::default();
+        let mut tree = BTreeMap::new();
         for step in 0..2000_u32 {
             let key = step * step % 101;
             match step % 7 {

@@ -249,7 +249,9 @@ pub struct ImageBlock {
 /// The content that stands in for a damaged block in an image. It is stored with the checksum of the original
 /// content, so reads fail on the new copy as they do on the old one.
 pub static LOST_BLOCK: [u8; crate::BLOCK_BYTES] = {
-    let (text, mut block, mut at) = (b"holdfast: lost block\n", [0; crate::BLOCK_BYTES], 0);
+    let text = b"holdfast: lost block\n";
+    let mut block = [0; crate::BLOCK_BYTES];
+    let mut at = 0;
     while at < block.len() {
         block[at] = text[at % text.len()];
         at += 1;

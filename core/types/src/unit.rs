@@ -104,7 +104,8 @@ impl BlockRange {
     }
     /// Splits the range at the borders of extents.
     pub fn by_extent(self) -> impl Iterator<Item = (ExtentIndex, BlockRange)> {
-        let (mut at, end) = (self.start.0, self.end().0);
+        let mut at = self.start.0;
+        let end = self.end().0;
         core::iter::from_fn(move || {
             if at >= end {
                 return None;

@@ -185,7 +185,8 @@ pub fn own_controller(disk: &LaunchDisk) -> Option<(String, Value)> {
 
 /// Returns the `device_add` arguments for a disk.
 pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
-    let (slot, node) = (disk.slot, node_name(disk));
+    let slot = disk.slot;
+    let node = node_name(disk);
     let (driver, bus) = match (disk.bus, additional_sata_port(slot)) {
         (DiskBus::Sata, None) => ("ide-hd", format!("ide.{slot}")),
         (DiskBus::Sata, Some((controller, port))) => ("ide-hd", format!("sata{controller}.{port}")),
@@ -412,7 +413,8 @@ impl Arguments {
 
     /// Adds a hot-plug port for one device. The port reserves no I/O port space, which is scarce on a PC.
     fn port(&mut self, kind: &str, number: u8, place: u8) {
-        let (device, function) = (FIRST_PORT_DEVICE + place / 8, place % 8);
+        let device = FIRST_PORT_DEVICE + place / 8;
+        let function = place % 8;
         self.device(format!(
             "pcie-root-port,id={kind}-port{number},chassis={chassis},port={place},bus=pcie.0,\
              addr={device:#x}.{function},multifunction=on,io-reserve=0",
@@ -441,7 +443,8 @@ impl Arguments {
 
     /// Adds a CD-ROM drive. Its read errors go to the guest, which an ejected medium must not pause.
     fn cdrom(&mut self, drive: usize, medium: &Medium, boot_index: Option<usize>) {
-        let (bus, node) = (format!("ide.{}", usize::from(BOARD_SATA_DISKS) + drive), cdrom_node_name(drive));
+        let bus = format!("ide.{}", usize::from(BOARD_SATA_DISKS) + drive);
+        let node = cdrom_node_name(drive);
         let mut device = json!({ "driver": "ide-cd", "id": cdrom_id(drive), "bus": bus, "serial": node });
         if let Medium::Image { export, .. } = medium {
             self.add("-blockdev", cdrom_node(drive, export).to_string());

@@ -110,8 +110,9 @@ struct Record {
 impl Record {
     fn new(vendor: Guid, name: &str, attributes: u32, value: &[u8]) -> Self {
         let name = Vec::from_iter(name.encode_utf16().chain([0]).flat_map(u16::to_le_bytes));
-        let (counter, time, key_index) =
-            ([0; 8], if attributes == SIGNED { KEY_TIME } else { [0; 16] }, [0; 4]);
+        let counter = [0; 8];
+        let time = if attributes == SIGNED { KEY_TIME } else { [0; 16] };
+        let key_index = [0; 4];
         let head =
             [&RECORD_MAGIC[..], &[COMPLETE, 0], &attributes.to_le_bytes(), &counter, &time, &key_index]
                 .concat();
@@ -133,9 +134,11 @@ impl Record {
 fn read(file: &[u8]) -> Option<(Range<usize>, Vec<Record>)> {
     let header = file.get(STORE_AT..)?.strip_prefix(&AUTHENTICATED_STORE)?;
     let area = STORE_AT + STORE_HEADER_BYTES..STORE_AT + length_at(header, 0)?;
-    let (mut rest, mut records) = (file.get(area.clone())?, Vec::new());
+    let mut rest = file.get(area.clone())?;
+    let mut records = Vec::new();
     while rest.starts_with(&RECORD_MAGIC) {
-        let (state, mut end) = (*rest.get(STATE_AT)?, NAME_AT);
+        let state = *rest.get(STATE_AT)?;
+        let mut end = NAME_AT;
         // The lengths in a header that a power cut has interrupted do not count.
         if state != ERASED {
             let value_at = NAME_AT + length_at(rest, NAME_LENGTH_AT)?;

@@ -100,7 +100,8 @@ fn only_the_firmware_can_write_the_variables_of_secure_boot() {
 #[test]
 fn the_windows_arguments_match_their_snapshot() {
     let others = |base: Launch| {
-        let (usual, windows) = (lines(&base), lines(&Launch { windows: true, ..base }));
+        let usual = lines(&base);
+        let windows = lines(&Launch { windows: true, ..base });
         windows.lines().filter(|line| !usual.lines().any(|same| same == *line)).collect::<Vec<_>>().join("\n")
     };
     insta::assert_snapshot!(format!("with KVM:\n{}\nemulated:\n{}", others(large()), others(small())));
@@ -131,7 +132,8 @@ fn removing_a_disk_moves_no_other() {
 
 #[test]
 fn device_changes_converge_one_step_at_a_time() {
-    let (mut has, mut wanted) = (large(), large());
+    let mut has = large();
+    let mut wanted = large();
     // Replace a disk with another in the same slot.
     wanted.disks[1] = LaunchDisk { serial: "another".into(), ..disk(9, "another@web.7") };
     wanted.disks.remove(3);
@@ -154,7 +156,8 @@ fn device_changes_converge_one_step_at_a_time() {
 
 #[test]
 fn an_interface_changes_in_place_unless_it_needs_another_backend() {
-    let (has, mut wanted) = (large(), large());
+    let has = large();
+    let mut wanted = large();
     let change =
         |wanted: &Launch| DeviceChange::for_interface(&has.interfaces[1], Some(&wanted.interfaces[1]));
     assert_eq!(change(&wanted), None);
@@ -168,7 +171,8 @@ fn an_interface_changes_in_place_unless_it_needs_another_backend() {
 
 #[test]
 fn an_adapter_that_is_wanted_again_is_still_unplugged_and_then_returns() {
-    let (mut has, wanted) = (large(), large());
+    let mut has = large();
+    let wanted = large();
     has.interfaces[1].is_unplugging = true;
     for step in [
         DeviceChange::RemoveInterface(has.interfaces[1].clone()),
@@ -242,7 +246,8 @@ const GREETING: &[u8] = br#"{"QMP": {"version": {"qemu": {"micro": 22, "minor": 
 
 /// Returns a connection that is ready for commands.
 fn ready() -> Qmp {
-    let (mut qmp, mut out) = (Qmp::new(), Vec::new());
+    let mut qmp = Qmp::new();
+    let mut out = Vec::new();
     qmp.received(&[GREETING, b"\r\n"].concat(), &mut out).unwrap();
     let hello = b"{\"arguments\":{\"enable\":[\"oob\"]},\"execute\":\"qmp_capabilities\",\"id\":1}\n";
     assert_eq!(out, [QmpOutput::Send(hello.to_vec())]);
@@ -295,7 +300,9 @@ fn invalid_qmp_input_is_an_error() {
 proptest! {
     #[test]
     fn arbitrary_bytes_cause_no_panic(pieces in proptest::collection::vec("[{}\\[\\]\",:a-z0-9\n]{0,20}", 0..20)) {
-        let (mut fresh, mut used, mut out) = (Qmp::new(), ready(), Vec::new());
+        let mut fresh = Qmp::new();
+        let mut used = ready();
+        let mut out = Vec::new();
         for piece in &pieces {
             let _ = fresh.received(piece.as_bytes(), &mut out);
             let _ = used.received(piece.as_bytes(), &mut out);
@@ -312,7 +319,8 @@ proptest! {
 
 #[test]
 fn an_interrupted_cdrom_change_is_repeated_even_for_the_old_medium() {
-    let (mut has, wanted) = (large(), large());
+    let mut has = large();
+    let wanted = large();
     assert_eq!(DeviceChange::for_cdroms(&has, &wanted).count(), 0);
     DeviceChange::SetMedium(0, Medium::Changing).apply(&mut has);
     let changes: Vec<_> = DeviceChange::for_cdroms(&has, &wanted).collect();

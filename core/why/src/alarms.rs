@@ -25,7 +25,8 @@ pub struct KnownProblem {
 
 impl KnownProblem {
     pub(crate) fn claim(&self, facts: &AccountFacts) -> Claim {
-        let (host, info) = (facts.asked.0, self.problem.code.entry());
+        let host = facts.asked.0;
+        let info = self.problem.code.entry();
         let text =
             self.alarm.map_or(format!("problem {}", info.word), |id| format!("alarm {id}, {}", info.word));
         let evidence =

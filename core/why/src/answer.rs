@@ -101,7 +101,8 @@ pub struct MissingEvidence {
 pub fn format_utc(ms: u64) -> String {
     let time = i64::try_from(ms / 1000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
     let Some(time) = time else { return format!("{ms} ms after 1970") };
-    let (date, (hour, minute, second)) = (time.date(), time.to_hms());
+    let date = time.date();
+    let (hour, minute, second) = time.to_hms();
     let (year, month, day) = date.to_calendar_date();
     format!("{year}-{:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC", u8::from(month))
 }

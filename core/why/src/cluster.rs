@@ -71,7 +71,8 @@ pub(crate) fn incident_time(facts: &AccountFacts, period: Period) -> Option<u64>
 pub(crate) fn account(facts: &AccountFacts, period: Period) -> Explanation {
     let outages = outages::find(facts);
     let all = faults(facts, &outages, period);
-    let (mut roots, mut accounts) = (roots(facts, &all), Vec::new());
+    let mut roots = roots(facts, &all);
+    let mut accounts = Vec::new();
     while !roots.is_empty() && accounts.len() <= MAX_OTHER_FAULTS {
         let root = roots.remove(0);
         let mut account = root.account(facts, &all);
@@ -107,7 +108,8 @@ fn faults<'a>(facts: &'a AccountFacts, outages: &'a [Outage<'a>], period: Period
         None if period.since_ms.is_some() => (0, u64::MAX),
         None => (period.until_ms.unwrap_or(facts.asked.1).saturating_sub(DAY_MS), u64::MAX),
     };
-    let (from, to) = (from.max(period.since_ms.unwrap_or(0)), to.min(period.until_ms.unwrap_or(u64::MAX)));
+    let from = from.max(period.since_ms.unwrap_or(0));
+    let to = to.min(period.until_ms.unwrap_or(u64::MAX));
     let all = (outages.iter().copied().filter(|outage| outage.kind != Kind::Planned).map(Fault::of_outage))
         .chain(
             outages::without_majority(facts, outages)
@@ -212,7 +214,9 @@ impl<'a> Fault<'a> {
     }
 
     fn of_lost_majority(outages: &'a [Outage<'a>], (since_ms, ended_ms): (u64, Option<u64>)) -> Self {
-        let (code, subject, severity) = (Code::NoQuorum, Subject::cluster(), Severity::Critical);
+        let code = Code::NoQuorum;
+        let subject = Subject::cluster();
+        let severity = Severity::Critical;
         Self {
             sign: Sign::NoMajority(outages),
             code,
@@ -423,8 +427,9 @@ impl<'a> Fault<'a> {
                     return Explanation { headline, ..account };
                 }
                 let subject = self.subject.describe(|host| facts.name(host.0));
-                let (name, at, text) =
-                    (facts.name(event.host), format_utc(event.at_ms), event.evidence(facts).text);
+                let name = facts.name(event.host);
+                let at = format_utc(event.at_ms);
+                let text = event.evidence(facts).text;
                 (
                     format!("Host {name} reported a fault of {subject} at {at}: {text}."),
                     facts.claim(event),
@@ -432,7 +437,8 @@ impl<'a> Fault<'a> {
                 )
             }
             Sign::Problem(known) => {
-                let (claim, since) = (known.claim(facts), format_utc(self.since_ms));
+                let claim = known.claim(facts);
+                let since = format_utc(self.since_ms);
                 let time = match (known.alarm, self.ended_ms) {
                     (_, Some(ended)) => format!("Alarm from {since} until {}", format_utc(ended)),
                     (Some(_), None) => format!("Alarm since {since}"),
@@ -461,7 +467,8 @@ impl<'a> Fault<'a> {
     /// Moves the outages that have the same time and cause as this one from `roots` into its account.
     fn absorb_alike(&self, facts: &AccountFacts, roots: &mut Vec<&Fault>, account: &mut Explanation) {
         let Sign::Outage(own) = self.sign else { return };
-        let (cause, mut hosts) = (fate(facts, own.host, self.since_ms).cause, BTreeSet::new());
+        let cause = fate(facts, own.host, self.since_ms).cause;
+        let mut hosts = BTreeSet::new();
         roots.retain(|other| match other.sign {
             Sign::Outage(Outage { host, .. })
                 if other.since_ms.abs_diff(self.since_ms) <= TOGETHER_MS

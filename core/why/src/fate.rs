@@ -268,7 +268,9 @@ impl Fate {
         before: &RecordedPeriod,
         after: &RecordedPeriod,
     ) {
-        let (host_id, name, end) = (host.host, &host.name, before.to_ms);
+        let host_id = host.host;
+        let name = &host.name;
+        let end = before.to_ms;
         let at = format_utc(end);
         let mut evidence = vec![
             host.recorder_evidence(
@@ -343,7 +345,8 @@ impl Fate {
 
     fn conclude(&mut self, name: &str, (cause, text): (Cause, String), evidence: Vec<Evidence>) {
         self.claims.push(Claim::new(format!("Host {name} {text}."), evidence));
-        (self.cause, self.text) = (Some(cause), text);
+        self.cause = Some(cause);
+        self.text = text;
     }
 
     /// Handles a host that recorded without a gap. It kept running, but its heartbeats did not arrive.

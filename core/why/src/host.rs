@@ -13,7 +13,8 @@ const LIVENESS_LOOKBACK_MS: u64 = 60_000;
 /// Returns the start of the outage at the asked time. Otherwise, returns the latest event in which the host went out or
 /// was expelled, or its daemon started or stopped.
 fn last<'a>(facts: &'a AccountFacts, host: &HostNow) -> Option<&'a Record> {
-    let (is_down, host) = (!host.is_up && facts.at_ms.is_none(), host.host);
+    let is_down = !host.is_up && facts.at_ms.is_none();
+    let host = host.host;
     let mut outages = outages::find(facts);
     outages.retain(|outage| outage.host == host);
     if let Some(outage) = outages.iter().find(|outage| facts.at_ms.is_some_and(|at| outage.covers(at))) {
@@ -57,7 +58,8 @@ pub(crate) fn account(facts: &AccountFacts, host: &HostNow) -> Explanation {
 
 /// Explains the outage that `event` belongs to.
 pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Explanation {
-    let (number, name) = (host.host, facts.name(host.host));
+    let number = host.host;
+    let name = facts.name(host.host);
     let is_start = |event: &Record| event.is_start_of(number);
     // Find the daemon start that ended the outage. A host can provide its records of a failure only once its
     // daemon runs again.

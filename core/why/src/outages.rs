@@ -69,7 +69,9 @@ pub(crate) fn without_majority(facts: &AccountFacts, outages: &[Outage]) -> Vec<
             *changes.entry(ended_ms).or_default() += 1;
         }
     }
-    let (mut present, mut since, mut times) = (facts.hosts.len(), None, Vec::new());
+    let mut present = facts.hosts.len();
+    let mut since = None;
+    let mut times = Vec::new();
     for (at_ms, change) in changes {
         present = present.saturating_add_signed(change);
         if (1..=facts.hosts.len() / 2).contains(&present) {
@@ -84,7 +86,8 @@ pub(crate) fn without_majority(facts: &AccountFacts, outages: &[Outage]) -> Vec<
 
 /// Returns the times in which a host had no daemon: it stopped or fell silent, and its next record is a start.
 fn downtimes(host: u16, events: &[&Record]) -> Vec<Range<u64>> {
-    let (mut times, mut since) = (Vec::new(), None);
+    let mut times = Vec::new();
+    let mut since = None;
     for event in events {
         if event.is_start_of(host) {
             times.extend(since.take().map(|since| since..event.at_ms));
@@ -109,12 +112,14 @@ fn of_host<'a>(
             .filter(|(id, down)| **id != host_id && !down.iter().any(|it| it.contains(&at_ms)));
         2 * running.clone().filter(|(id, _)| accusers.contains(id)).count() > running.count()
     };
-    let (mut outages, mut accusers) = (Vec::new(), BTreeSet::new());
+    let mut outages = Vec::new();
+    let mut accusers = BTreeSet::new();
     let mut add = |kind, event: &'a Record, ended_ms| {
         let kind = host.announced_stop(event.at_ms, ended_ms).map_or(kind, |_| Kind::Planned);
         outages.push(Outage { host: host_id, kind, event, ended_ms });
     };
-    let (mut death, mut stop) = (None::<&Record>, None);
+    let mut death = None::<&Record>;
+    let mut stop = None;
     let starts = BTreeSet::from_iter(events.iter().filter(|it| it.is_start_of(host_id)).map(|it| it.at_ms));
     // A host that joins is declared dead until its first run begins.
     let is_first_run =
@@ -124,7 +129,8 @@ fn of_host<'a>(
         let now = event.at_ms;
         let is_over = match event.clue {
             _ if event.is_stop_of(host_id) => {
-                (should_run, stop) = (false, Some(event));
+                should_run = false;
+                stop = Some(event);
                 true
             }
             _ if event.is_start_of(host_id) => {

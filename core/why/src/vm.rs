@@ -60,7 +60,8 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
         let reason = vm.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let now = format!("Virtual machine {name} is {} now{reason}.", vm.state);
         account.headline = format!("{now} {}", account.headline);
-        let ((host, at_ms), text) = (facts.asked, format!("{}{reason}", vm.state));
+        let (host, at_ms) = facts.asked;
+        let text = format!("{}{reason}", vm.state);
         let evidence = vec![Evidence { host, host_name: facts.name(host), at_ms, source: Source::Map, text }];
         account.causes.push(Claim::new(now, evidence));
     }
@@ -82,7 +83,8 @@ fn wait_before<'a>(
 
 /// Tells the latest stall of the VM's volumes and its latest freeze, if they followed its last incident.
 fn held_up(facts: &AccountFacts, vm: &VmNow) -> Explanation {
-    let (since_ms, mut account) = (incident_time(facts, vm), Explanation::default());
+    let since_ms = incident_time(facts, vm);
+    let mut account = Explanation::default();
     let volumes = vm.volumes.iter().cloned().map(|(id, name)| VolumeNow { id, name, ..VolumeNow::default() });
     let stalls = volumes.filter_map(|volume| Some((volume::last(facts, &volume)?, volume)));
     if let Some((stall, volume)) = stalls.max_by_key(|(stall, _)| stall.at_ms)
@@ -95,7 +97,8 @@ fn held_up(facts: &AccountFacts, vm: &VmNow) -> Explanation {
     if let Some(freeze) = facts.latest(|event| event.of_vm(&vm.name) == Some(&VmEvent::Frozen))
         && Some(freeze.at_ms) > since_ms
     {
-        let (name, at) = (facts.name(freeze.host), format_utc(freeze.at_ms));
+        let name = facts.name(freeze.host);
+        let at = format_utc(freeze.at_ms);
         account.headline += &format!(" Host {name} reported it frozen at {at}, because its lease had ended.");
         account.timeline.push(facts.claim(freeze));
         account.at_ms.get_or_insert(freeze.at_ms);
@@ -137,7 +140,8 @@ fn paused(facts: &AccountFacts, pause: &Record) -> Explanation {
     if 2 * (running.len() + 1) > facts.hosts.len() {
         return from_single_event(facts, pause, format!("{what}, which was cut off from the others,"));
     }
-    let (mut account, mut reasons) = (from_single_event(facts, pause, what), Vec::new());
+    let mut account = from_single_event(facts, pause, what);
+    let mut reasons = Vec::new();
     for host in absent {
         let fate = fate(facts, host.host, pause.at_ms);
         reasons.push(format!("{} {}", host.name, fate.text));
@@ -299,7 +303,8 @@ fn why_ended(
 /// Returns evidence that the kernel's out-of-memory killer killed the process whose PID is in the exit event
 /// `end`.
 fn oom_evidence(host: Option<&HostRecords>, end: &Record, pid: Option<u32>) -> Option<Evidence> {
-    let (host, pid) = (host?, pid?);
+    let host = host?;
+    let pid = pid?;
     let message = find_oom_kill(
         host,
         end.at_ms.saturating_sub(OOM_WINDOW_MS),
@@ -317,7 +322,8 @@ fn migrated(facts: &AccountFacts, name: &str, moved: &Record, to: u16) -> Explan
         }
         _ => false,
     });
-    let (from, to) = (facts.name(moved.host), facts.name(to));
+    let from = facts.name(moved.host);
+    let to = facts.name(to);
     // Check whether the source host was in maintenance. Search back without a time limit, because evacuating
     // a host can take a long time.
     let is_about_it = |event: &Record| match event.clue {

@@ -107,7 +107,8 @@ fn why_explains_a_vm_whose_host_was_lost() {
     let killed = KernelMessage::new(at(7), "Out of memory: Killed process 99 (holdfast) total-vm:1".into());
     let no_carrier = LinkChange { at_ms: at(7), name: "eth0".into(), up: false };
     let heard_none = Silence { host: 2, since_ms: at(7), until_ms: None };
-    let (before, boot) = (stretch(1, 0, 0, 7), stretch(2, 0, 80, 600));
+    let before = stretch(1, 0, 0, 7);
+    let boot = stretch(2, 0, 80, 600);
     let cases: Vec<(RecorderHistory, Verdict, &str)> = vec![
         (recorded(&[before, boot]), Verdict::CauseFound, "was reset or lost power at"),
         (

@@ -136,7 +136,8 @@ pub fn escape(bytes: &[u8]) -> String {
 /// Reverses [`escape`]. Any other backslash stands for itself.
 pub fn unescape(text: &str) -> Vec<u8> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let (mut rest, mut bytes) = (text.as_bytes(), Vec::new());
+    let mut rest = text.as_bytes();
+    let mut bytes = Vec::new();
     while let [first, after @ ..] = rest {
         if let [b'\\', b'x', high, low, after @ ..] = rest
             && let Some((high, low)) = digit(high).zip(digit(low))

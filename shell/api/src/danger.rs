@@ -120,7 +120,8 @@ mod tests {
     use serde_json::json;
 
     fn risk<P, Q, B, A>(route: &Endpoint<P, Q, B, A>, query: &str, body: Value) -> Risk {
-        let (dangers, template) = (route.dangers.unwrap(), route.path);
+        let dangers = route.dangers.unwrap();
+        let template = route.path;
         Risk { dangers, template, names: vec!["web".into()], query: query.into(), body }
     }
 

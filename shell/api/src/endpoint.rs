@@ -139,7 +139,10 @@ pub struct Endpoint<P, Q, B, A> {
 
 impl<P, Q, B, A> Endpoint<P, Q, B, A> {
     const fn new(verb: Verb, path: &'static str, role: Role, what: &'static str) -> Self {
-        let (has_dry_run, has_if_match, location, types) = (false, false, None, PhantomData);
+        let has_dry_run = false;
+        let has_if_match = false;
+        let location = None;
+        let types = PhantomData;
         Self {
             verb,
             path,

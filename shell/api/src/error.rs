@@ -220,7 +220,8 @@ struct Written {
 impl From<ApiError> for Written {
     fn from(error: ApiError) -> Self {
         let ApiError { kind, code, message: detail, hint, field, see } = error;
-        let (page, title) = (format!("/docs/errors/{}", kind.word()), kind.title().to_owned());
+        let page = format!("/docs/errors/{}", kind.word());
+        let title = kind.title().to_owned();
         Self { page, title, status: kind.status(), kind, code: Some(code), detail, hint, field, see }
     }
 }

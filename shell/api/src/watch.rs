@@ -112,7 +112,8 @@ impl Objects {
 
     /// Returns the keys of the objects that were added, changed or removed since `before`.
     pub fn changed_since(&self, before: &Objects) -> Vec<ObjectKey> {
-        let (mut changed, mut old) = (Vec::new(), before.keys.iter().peekable());
+        let mut changed = Vec::new();
+        let mut old = before.keys.iter().peekable();
         for (key, at) in &self.keys {
             changed.extend(iter::from_fn(|| old.next_if(|(was, _)| was < key)).map(|(was, _)| was.clone()));
             let was = old.next_if(|(was, _)| was == key).map(|(_, at)| &before.objects[*at]);

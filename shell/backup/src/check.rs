@@ -24,7 +24,8 @@ impl Repository {
     ) -> std::result::Result<Findings, Error> {
         self.operation_on_copies(|| {
             self.drop_copies(reading)?;
-            let (done, total) = (Cell::new(0), Cell::new(0));
+            let done = Cell::new(0);
+            let total = Cell::new(0);
             let tick = || progress(done.get(), total.get());
             let mut survey = Survey::new(self, &tick)?.for_reading();
             survey.review_bad_packs()?;
@@ -42,7 +43,8 @@ impl Repository {
             // The reading may have taken hours. The backups of that time must be examined too.
             let Snapshots { readable, wrong, .. } = self.snapshots()?.complete()?;
             survey.refresh()?;
-            let (mut backups, mut others) = (Vec::new(), wrong);
+            let mut backups = Vec::new();
+            let mut others = wrong;
             for snapshot in incomplete(&mut survey, readable)? {
                 match layout::backup_of(&snapshot) {
                     Some(backup) => backups.push(backup.id),

@@ -122,7 +122,8 @@ fn requests(mut wanted: Vec<(usize, (Id, Place))>) -> Vec<Request> {
     wanted.sort_by_key(|(_, (pack, place))| (*pack, place.offset));
     let mut all: Vec<Request> = Vec::new();
     for (position, (pack, place)) in wanted {
-        let (start, end) = (place.offset, place.offset + place.length);
+        let start = place.offset;
+        let end = place.offset + place.length;
         match all.last_mut().filter(|last| last.pack == pack) {
             Some(last)
                 if start.saturating_sub(last.end) <= GAP_BYTES_MAX
@@ -173,9 +174,11 @@ impl<'a> Chunks<'a> {
 
     /// Loads the index files that can be read. `progress` receives the finished and the total bytes.
     pub(crate) fn load(repository: &'a Repository, progress: &dyn Fn(u64, u64)) -> Result<Self> {
-        let (chunks, mut index) = (Self::without_index(repository)?, Index::default());
+        let chunks = Self::without_index(repository)?;
+        let mut index = Index::default();
         let files = chunks.unless_away(repository.list_files(FileType::Index))?.unwrap_or_default();
-        let (total, mut done) = (files.iter().map(|(_, size)| u64::from(*size)).sum(), 0);
+        let total = files.iter().map(|(_, size)| u64::from(*size)).sum();
+        let mut done = 0;
         let fetch = |(id, size)| Ok((chunks.index_file((id, size))?, size));
         in_order(files, PARALLEL_FILES, fetch, |(file, size)| {
             if let Some(IndexFile { packs, packs_to_delete }) = file {
@@ -340,9 +343,11 @@ impl<'a> Chunks<'a> {
 }
 
 fn parse_header(mut rest: &[u8]) -> Option<Vec<Blob>> {
-    let (mut blobs, mut offset) = (Vec::new(), 0_u32);
+    let mut blobs = Vec::new();
+    let mut offset = 0_u32;
     while let Ok(kind) = rest.try_get_u8() {
-        let (length, mut id) = (rest.try_get_u32_le().ok()?, [0; 32]);
+        let length = rest.try_get_u32_le().ok()?;
+        let mut id = [0; 32];
         let uncompressed_length =
             (kind >= COMPRESSED_TYPE).then(|| rest.try_get_u32_le()).transpose().ok()?;
         rest.try_copy_to_slice(&mut id).ok()?;
@@ -359,7 +364,8 @@ pub(crate) fn in_order<I: Send, T: Send>(
     fetch: impl Fn(I) -> Result<T> + Sync,
     mut consume: impl FnMut(T) -> Result<()>,
 ) -> Result<()> {
-    let (mut items, fetch) = (items.into_iter().fuse(), &fetch);
+    let mut items = items.into_iter().fuse();
+    let fetch = &fetch;
     if items.size_hint().1 == Some(1) {
         return items.try_for_each(|item| consume(fetch(item)?));
     }

@@ -35,7 +35,8 @@ impl Folder {
 
     /// Resolves `path` without following links in the repository. `work` gets a name that nobody can redirect.
     fn pinned<T>(&self, path: &Path, work: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
-        let (flags, mode) = (OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+        let flags = OFlags::PATH | OFlags::CLOEXEC;
+        let mode = Mode::empty();
         let root = rustix::fs::open(&self.0, flags | OFlags::DIRECTORY, mode)?;
         let rest = Path::new(".").join(path.strip_prefix(&self.0).map_err(io::Error::other)?);
         let found = rustix::fs::openat2(root, rest, flags, mode, ResolveFlags::NO_SYMLINKS)?;
@@ -79,7 +80,8 @@ impl Transport for Folder {
         let path = self.path(kind, id);
         let read = |path: &Path| {
             let Some((offset, length)) = range else { return fs::read(path) };
-            let (mut file, mut data) = (File::open(path)?, Vec::new());
+            let mut file = File::open(path)?;
+            let mut data = Vec::new();
             file.seek(SeekFrom::Start(offset.into()))?;
             file.take(length.into()).read_to_end(&mut data)?;
             Ok(data)

@@ -32,7 +32,8 @@ pub(crate) struct Gate {
 
 impl Gate {
     pub(crate) fn connect(target: &Target) -> Result<Arc<Self>> {
-        let (location, options) = (Location::parse(&target.location)?, target.options.clone());
+        let location = Location::parse(&target.location)?;
+        let options = target.options.clone();
         options.check()?;
         // Restic's REST server stores only the kinds of files that it knows.
         let keeps_reserve = !options.is_append_only && !matches!(location, Location::Rest { .. });

@@ -67,7 +67,8 @@ impl Repository {
             return work();
         }
         *self.gate.lock() = Some(Lock::take(self.gate.transport(), self.opened()?.key(), access)?);
-        let (gate, interval) = (&self.gate, self.settings.refresh_locks);
+        let gate = &self.gate;
+        let interval = self.settings.refresh_locks;
         std::thread::scope(|scope| {
             let (_working, ended) = mpsc::channel::<()>();
             scope.spawn(move || {
@@ -128,7 +129,8 @@ impl Lock {
 
     /// Fails unless the lock is held. It trusts a confirmation from `within` this time.
     pub(crate) fn confirm(&mut self, within: Duration) -> Result<()> {
-        let (own, began) = (self.own.clone()?, Instant::now());
+        let own = self.own.clone()?;
+        let began = Instant::now();
         if self.confirmed.elapsed() < within {
             return Ok(());
         }

@@ -35,10 +35,12 @@ impl<'a> RandomAccess<'a> {
     pub fn read(&mut self, disk: usize, range: Range<u64>) -> Result<Vec<u8>, Error> {
         self.reader.disk(disk)?.check_present(range.clone())?;
 
-        let (mut data, mut at) = (Vec::new(), range.start);
+        let mut data = Vec::new();
+        let mut at = range.start;
         while at < range.end {
             let (part, stored) = self.parts_from(disk, at)?[0].clone();
-            let (start, end) = (part.start, part.end.min(range.end));
+            let start = part.start;
+            let end = part.end.min(range.end);
             let piece = self.parts.get((disk, start), || self.reader.piece(part, &stored))?;
             if let Some(lost) = piece.lost.iter().find(|lost| lost.start < end && at < lost.end) {
                 let name = &self.reader.disk(disk)?.name;
@@ -70,8 +72,10 @@ impl<'a> RandomAccess<'a> {
 
     /// Returns the part that has `offset`, and the rest of its group.
     fn parts_from(&mut self, disk: usize, offset: u64) -> Result<&[(Range<u64>, Stored)], Error> {
-        let (reader, part) = (self.reader, offset / PART_BYTES);
-        let (size, group) = (reader.disk(disk)?.size, part / GROUP_PARTS);
+        let reader = self.reader;
+        let part = offset / PART_BYTES;
+        let size = reader.disk(disk)?.size;
+        let group = part / GROUP_PARTS;
         if offset >= size {
             return Err(Error::new(ErrorKind::Invalid, format!("offset {offset} is beyond the disk's end")));
         }

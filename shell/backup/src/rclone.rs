@@ -138,7 +138,8 @@ impl Rclone {
 
         let log = Arc::new(Mutex::new(String::new()));
         let stderr = process.0.stderr.take().expect("the standard error is piped");
-        let (latest, cleaner) = (log.clone(), remote.clone());
+        let latest = log.clone();
+        let cleaner = remote.clone();
         std::thread::Builder::new().name("rclone-log".into()).spawn(move || {
             cleaner.each_complaint(BufReader::new(stderr), |complaint| {
                 *latest.lock() = complaint;
@@ -185,7 +186,8 @@ impl Rclone {
     }
 
     fn failure(&self, method: &Method, path: &str, cause: &str) -> Error {
-        let (location, advice) = (&self.remote.location, advice(method));
+        let location = &self.remote.location;
+        let advice = advice(method);
         Error::new(ErrorKind::Storage, format!("{method} {path} failed at {location}: {cause}; {advice}"))
     }
 

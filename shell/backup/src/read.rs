@@ -87,7 +87,8 @@ impl Repository {
             if backup.file(layout::ZEROS)? != vec![0; PART_BYTES as usize] {
                 return Err(Error::damaged("the file `zeros` has other content"));
             }
-            let (total, mut done) = (disks.iter().map(|disk| disk.size).sum(), 0);
+            let total = disks.iter().map(|disk| disk.size).sum();
+            let mut done = 0;
             for (index, disk) in disks.iter().enumerate() {
                 backup.read_disk(index, 0, |piece| {
                     piece.check_whole(&disk.name)?;
@@ -223,7 +224,8 @@ fn first_difference(
         let compare = |at| first_difference(reader, at, PART_BYTES.min(offset + length - at), None);
         return parts.find_map(|at| compare(at).transpose()).transpose();
     }
-    let (mut expected, zeros) = (vec![0; length as usize], vec![0; length as usize]);
+    let mut expected = vec![0; length as usize];
+    let zeros = vec![0; length as usize];
     reader.read_at(offset, &mut expected)?;
     let stored = stored.unwrap_or(&zeros);
     if stored == expected {

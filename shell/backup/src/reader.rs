@@ -167,7 +167,8 @@ impl<'a> Reader<'a> {
     pub(crate) fn group(&self, groups: &Entries, size: u64, group: u64) -> Result<Vec<(Range<u64>, Stored)>> {
         let entries = self.folder(groups, &layout::group_name(group))?;
         let part = |part| {
-            let (start, length) = (part * PART_BYTES, layout::part_length(size, part));
+            let start = part * PART_BYTES;
+            let length = layout::part_length(size, part);
             let stored = match entries.get(&layout::part_name(part)) {
                 Some(node) if layout::is_hole(node) && length == PART_BYTES => Stored::Hole,
                 Some(node) if node.meta.size == length => Stored::Chunks(chunk_ids(node)),
@@ -252,13 +253,15 @@ fn assemble(range: Range<u64>, mut chunks: Vec<Option<Vec<u8>>>, fixed: Option<u
         chunks.drain(first..last);
     }
     let mut missing = length.saturating_sub(chunks.iter().flatten().map(Vec::len).sum());
-    let (mut data, mut lost) = (Vec::with_capacity(length), Vec::new());
+    let mut data = Vec::with_capacity(length);
+    let mut lost = Vec::new();
     for chunk in chunks {
         if let Some(chunk) = chunk {
             data.extend_from_slice(&chunk);
             continue;
         }
-        let (start, bytes) = (range.start + data.len() as u64, fixed.unwrap_or(missing).min(missing));
+        let start = range.start + data.len() as u64;
+        let bytes = fixed.unwrap_or(missing).min(missing);
         append(&mut lost, start..start + bytes as u64);
         data.resize(data.len() + bytes, 0);
         missing -= bytes;

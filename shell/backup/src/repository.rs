@@ -236,8 +236,9 @@ impl Repository {
 
     /// Reads all snapshot files.
     pub(crate) fn snapshots(&self) -> Result<Snapshots> {
-        let (chunks, mut all, mut wrong) =
-            (Chunks::without_index(self)?, Snapshots::default(), BTreeSet::new());
+        let chunks = Chunks::without_index(self)?;
+        let mut all = Snapshots::default();
+        let mut wrong = BTreeSet::new();
         let fetch = |file| Ok((file, self.read_listed(FileType::Snapshot, file)?));
         let listed = BTreeSet::from_iter(self.list_files(FileType::Snapshot)?);
         let total = listed.len();

@@ -34,7 +34,8 @@ impl ReadSource for Source {
     }
 
     fn entries(&self) -> Self::Iter {
-        let (Self(text, time), top) = (self, Path::new(layout::SITE));
+        let Self(text, time) = self;
+        let top = Path::new(layout::SITE);
         let only = file(top.join(FILE), text.len() as u64, *time, Cursor::new(text.clone()));
         [Ok(folder(top.into())), Ok(only)].into_iter()
     }
@@ -93,8 +94,8 @@ impl Repository {
     /// Stores a description, unless its cluster's latest one has the same text. Deletes those that have expired.
     pub fn store_site(&self, site: &StoredSite) -> std::result::Result<(), Error> {
         self.operation(|| {
-            let (snapshots, hash) =
-                (self.snapshots_to_change()?.readable, layout::hash(site.text.as_bytes()).to_hex());
+            let snapshots = self.snapshots_to_change()?.readable;
+            let hash = layout::hash(site.text.as_bytes()).to_hex();
             let mut own = sites(&snapshots);
             own.retain(|(old, _)| old.cluster == site.cluster);
             if own.first().is_some_and(|(old, latest)| {
@@ -130,8 +131,10 @@ impl Repository {
             ..SnapshotFile::default()
         };
         let mut options = BackupOptions::default();
-        (options.no_scan, options.parent_opts.force) = (true, true);
-        let (source, paths) = (Source(text, time), [Path::new("/").join(layout::SITE)]);
+        options.no_scan = true;
+        options.parent_opts.force = true;
+        let source = Source(text, time);
+        let paths = [Path::new("/").join(layout::SITE)];
         let empty = self.explain(survey::view::open(self, BTreeMap::new())?.to_indexed())?;
         self.explain(empty.archive(&options, &source, snapshot, &paths)).map(drop)
     }
@@ -154,9 +157,11 @@ impl Repository {
         avoided: &BTreeSet<String>,
     ) -> std::result::Result<Inventory, Error> {
         self.operation(|| {
-            let (all, mut reader) = (self.snapshots()?, None);
+            let all = self.snapshots()?;
+            let mut reader = None;
             let mut unreadable: Vec<_> = all.wrong.iter().chain(all.withheld.keys()).copied().collect();
-            let (mut found, mut last_adoption) = (BTreeMap::new(), 0);
+            let mut found = BTreeMap::new();
+            let mut last_adoption = 0;
             for (site, snapshot) in sites(&all.readable) {
                 last_adoption = site.adoption.max(last_adoption);
                 if site.created >= before || found.contains_key(&site.cluster) {

@@ -27,7 +27,8 @@ impl Repository {
     /// Adapts the reserve to the repository's size, and returns the bytes that both use.
     pub fn measure(&self) -> std::result::Result<u64, Error> {
         self.operation(|| {
-            let (index, data) = (self.bytes_of(Kind::Content(FileType::Index))?, self.bytes_of(Kind::PACK)?);
+            let index = self.bytes_of(Kind::Content(FileType::Index))?;
+            let data = self.bytes_of(Kind::PACK)?;
             let content = index + data + self.bytes_of(Kind::Content(FileType::Snapshot))?;
             if !self.gate.keeps_reserve() {
                 return Ok(content);
@@ -131,7 +132,8 @@ impl Repository {
 
     fn fill_reserve(&self, wanted: u64) -> Result<()> {
         self.shrink_reserve(2 * wanted)?;
-        let (key, mut missing) = (self.opened()?.key(), wanted.saturating_sub(self.bytes_of(Kind::Reserve)?));
+        let key = self.opened()?.key();
+        let mut missing = wanted.saturating_sub(self.bytes_of(Kind::Reserve)?);
         while missing > 0 {
             let length = (missing / 2).clamp(FILLER_BYTES_MIN, FILLER_BYTES_MAX);
             // No file system can compress encrypted zeros.
@@ -144,7 +146,8 @@ impl Repository {
 
     /// Deletes the part of the reserve that exceeds `limit`, and returns its size.
     fn shrink_reserve(&self, mut limit: u64) -> Result<u64> {
-        let (transport, mut freed) = (self.gate.transport(), 0);
+        let transport = self.gate.transport();
+        let mut freed = 0;
         let files = if self.gate.keeps_reserve() { transport.list(Kind::Reserve)? } else { Vec::new() };
         for (id, size) in files {
             match limit.checked_sub(size.into()) {

@@ -98,8 +98,8 @@ impl Repository {
             tick();
         };
         let mut survey = Survey::for_backup(self, &tick)?;
-        let ((mut trees, unusable), mut loaded) =
-            (self.examine_bases(&mut survey, parent, &checkpoints)?, Instant::now());
+        let (mut trees, unusable) = self.examine_bases(&mut survey, parent, &checkpoints)?;
+        let mut loaded = Instant::now();
         let parent = parent.filter(|parent| !unusable.contains(&parent.id));
         checkpoints.retain(|checkpoint| !unusable.contains(&checkpoint.id));
         let plan = plan(&trees, &request, parent, &checkpoints)?;
@@ -121,7 +121,8 @@ impl Repository {
             if number == early_rounds || loaded.elapsed() > INDEX_AGE_MAX {
                 drop(trees);
                 survey.refresh()?;
-                (trees, loaded) = (Trees { repository: self, index: survey.index()? }, Instant::now());
+                trees = Trees { repository: self, index: survey.index()? };
+                loaded = Instant::now();
             }
         }
         let parent = parent.map(|parent| parent.id);
@@ -304,13 +305,16 @@ impl ReadSource for Source {
     }
 
     fn entries(&self) -> Self::Iter {
-        let (job, reads) = (self.job.clone(), self.reads.clone());
+        let job = self.job.clone();
+        let reads = self.reads.clone();
         let top = PathBuf::from(&job.request.name);
-        let (first, mut last) = ([folder(top.clone())], Vec::new());
+        let first = [folder(top.clone())];
+        let mut last = Vec::new();
         let places: Box<dyn Iterator<Item = Place> + Send> = match self.only.clone() {
             Some(places) => Box::new(places.into_iter()),
             None => {
-                let (length, manifest) = (job.manifest.len() as u64, Content::Manifest(job.clone()));
+                let length = job.manifest.len() as u64;
+                let manifest = Content::Manifest(job.clone());
                 last.push(file(top.join(layout::MANIFEST), length, job.stamp, manifest));
                 let zeros = Content::Zeros(PART_BYTES);
                 last.push(file(top.join(layout::ZEROS), PART_BYTES, Timestamp::UNIX_EPOCH, zeros));
@@ -346,7 +350,8 @@ impl ReadSourceOpen for Content {
             Self::Part(job, place, reads) => (job, place, reads),
         };
         if job.failure.get().is_none() {
-            let (disk, offset) = (&job.request.disks[disk], part * PART_BYTES);
+            let disk = &job.request.disks[disk];
+            let offset = part * PART_BYTES;
             let mut data = vec![0; job.length(place) as usize];
             let present = ranges::gaps(&disk.missing, offset..offset + job.length(place));
             let read = present.into_iter().try_for_each(|Range { start, end }| {
@@ -405,7 +410,9 @@ pub(crate) fn folder<C>(path: PathBuf) -> Entry<C> {
 
 pub(crate) fn file<C>(path: PathBuf, size: u64, stamp: Timestamp, content: C) -> Entry<C> {
     let mut file = entry(path, NodeType::File, FILE_MODE);
-    (file.node.meta.size, file.node.meta.mtime, file.open) = (size, Some(stamp), Some(content));
+    file.node.meta.size = size;
+    file.node.meta.mtime = Some(stamp);
+    file.open = Some(content);
     file
 }
 

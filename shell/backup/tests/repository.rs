@@ -362,7 +362,8 @@ fn an_interrupted_incremental_backup_resumes_from_its_checkpoints() {
     assert_eq!((old.take_read(), snapshot_count(&folder)), (6 * PART, 1));
 
     // A panic ends the round without a checkpoint, as the death of the process does.
-    let (new, changed) = (old.with(PART, 5 * PART, 2), [PART..6 * PART]);
+    let new = old.with(PART, 5 * PART, 2);
+    let changed = [PART..6 * PART];
     let hook = |offset| if offset == 3 * PART { panic!("interrupted on purpose") } else { Ok(()) };
     let dying = Image { before_read: Some(Arc::new(hook)), ..new.clone() };
     repository.backup(incremental(&first, &dying, &changed), |_, _| {}).unwrap_err();
@@ -464,7 +465,8 @@ fn a_share_that_vanishes_during_a_verification_is_no_damage() {
     let (folder, repository) = new_repository();
     let image = Image::full(10 * PART, 1);
     let backup = back_up(&repository, request(1, &[&image]));
-    let (from, away) = (folder.path().to_owned(), TempDir::new().unwrap());
+    let from = folder.path().to_owned();
+    let away = TempDir::new().unwrap();
     let to = away.path().join("share");
     let hook = move |offset| if offset == 0 { fs::rename(&from, &to) } else { Ok(()) };
     let expected = Arc::new(Image { before_read: Some(Arc::new(hook)), ..image });
@@ -474,7 +476,8 @@ fn a_share_that_vanishes_during_a_verification_is_no_damage() {
 
 #[test]
 fn another_repository_with_the_same_password_is_refused() {
-    let ((folder, repository), (other, _)) = (new_repository(), new_repository());
+    let (folder, repository) = new_repository();
+    let (other, _) = new_repository();
     let open = |at: &TempDir| {
         Repository::open(&Target { repository: Some(repository.id.clone()), ..in_folder(at.path()) })
     };
@@ -517,13 +520,15 @@ fn a_damaged_snapshot_hides_no_other_backup_and_stops_pruning() {
 
 #[test]
 fn pruning_frees_forgotten_backups_and_old_checkpoints_but_no_foreign_snapshot() {
-    let (folder, foreign) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let folder = TempDir::new().unwrap();
+    let foreign = TempDir::new().unwrap();
     fs::write(foreign.path().join("notes"), "not ours").unwrap();
     run(restic(folder.path()).arg("init"));
     run(restic(folder.path()).arg("backup").arg(foreign.path()));
     let foreign_id = run(restic(folder.path()).args(["list", "snapshots", "--quiet"]));
     let mut repository = Repository::open(&in_folder(folder.path())).unwrap();
-    let (old, new) = (Image::full(PART, 1), Image::full(PART, 2));
+    let old = Image::full(PART, 1);
+    let new = Image::full(PART, 2);
     let first = back_up(&repository, request(1, &[&old]));
     let second = back_up(&repository, request(2, &[&new]));
     repository.backup(request(3, &[&Image::full(2 * PART, 3).failing_at(PART)]), |_, _| {}).unwrap_err();
@@ -535,8 +540,8 @@ fn pruning_frees_forgotten_backups_and_old_checkpoints_but_no_foreign_snapshot()
     assert!(stored_bytes(&folder) > before - PART / 2, "data was deleted before its time");
     assert_eq!(snapshot_count(&folder), 3);
 
-    (repository.settings.keep_unused, repository.settings.keep_checkpoints) =
-        (Duration::ZERO, Duration::ZERO);
+    repository.settings.keep_unused = Duration::ZERO;
+    repository.settings.keep_checkpoints = Duration::ZERO;
     (0..2).for_each(|_| repository.prune().unwrap());
     assert!(stored_bytes(&folder) < PART + PART / 2);
     assert_eq!(snapshot_count(&folder), 2);
@@ -642,9 +647,11 @@ fn exercise(target: &Target) {
 
 #[test]
 fn backups_work_over_sftp_and_an_interrupted_upload_is_no_damage() {
-    let (folder, far_port) = (TempDir::new().unwrap(), free_port());
+    let folder = TempDir::new().unwrap();
+    let far_port = free_port();
     // The line may die before any packet. It would leave the files that the server has opened and not yet filled.
-    let (root, (begun, debris)) = (folder.path().join("repository"), std::sync::mpsc::channel());
+    let root = folder.path().join("repository");
+    let (begun, debris) = std::sync::mpsc::channel();
     let watched = ["snapshots", "index", "unfinished"].map(|name| root.join(name));
     let port = servers::relay(far_port, move |_| {
         let files = watched.iter().flat_map(fs::read_dir).flatten().flatten();

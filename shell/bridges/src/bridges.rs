@@ -81,7 +81,8 @@ impl Bridges {
     ///
     /// After an error the tap is not on its former network, and reconciliation tries again until [`Self::remove`].
     pub async fn connect(&self, port: &Port, group: Option<&str>, is_multi_queue: bool) -> io::Result<()> {
-        let (name, mut state) = (&port.name, self.state.lock().await);
+        let name = &port.name;
+        let mut state = self.state.lock().await;
         state.touched.insert(name.clone());
         if !links::all().await?.iter().any(|link| link.name == *name) {
             ports::create(name, group, is_multi_queue).await?;
@@ -152,7 +153,8 @@ impl Bridges {
             .map_err(|e| io::Error::other(format!("guests' frames cannot be filtered with nftables: {e}")))?;
         self.drops.send_replace(state.filters.count(&tables));
         let (links, missing) = state.provide_bridges(&tables, owner, needed).await?;
-        let (ports, uses_open_vswitch) = (state.ports.clone(), state.uses_open_vswitch);
+        let ports = state.ports.clone();
+        let uses_open_vswitch = state.uses_open_vswitch;
         // A port that times out ends the pass, so it must not come first again.
         let mut names = Vec::from_iter(ports.keys());
         names.sort_by_key(|name| state.failing.get(*name).map(|kind| *kind == io::ErrorKind::TimedOut));

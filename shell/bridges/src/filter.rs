@@ -138,8 +138,10 @@ pub(crate) fn closed(device: &str) -> String {
 
 /// Returns the chains of a port.
 pub(crate) fn of_port(port: &Port, relay: Option<&Relay>, survey: &Survey) -> String {
-    let (tap, settings) = (&port.name, &port.settings);
-    let (mut sent, mut received) = (wrong_vlan(&port.vlans), wrong_vlan_received(&port.vlans));
+    let tap = &port.name;
+    let settings = &port.settings;
+    let mut sent = wrong_vlan(&port.vlans);
+    let mut received = wrong_vlan_received(&port.vlans);
     sent.extend(forbidden(port, survey));
     if let Some(rate) = settings.rate {
         let over =
@@ -195,8 +197,10 @@ fn wrong_vlan_received(vlans: &Vlans) -> Vec<Rule> {
 }
 
 fn forbidden(port: &Port, survey: &Survey) -> Vec<Rule> {
-    let (mac, at) = (mac_text(port.mac), type_position(&port.vlans));
-    let (payload, llc) = (format!("@ll,{at},16"), at + 16);
+    let mac = mac_text(port.mac);
+    let at = type_position(&port.vlans);
+    let payload = format!("@ll,{at},16");
+    let llc = at + 16;
     // A bridge hands frames for these addresses to the host, whatever they contain (IEEE 802.1Q, table 8-1).
     let mut rules =
         vec![(format!("@ll,0,48 0x0180c2000000-0x0180c200000f {payload} >= 0x600"), "link-local")];

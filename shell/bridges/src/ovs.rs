@@ -116,8 +116,9 @@ pub fn members(cell: &Value) -> &[Value] {
 /// Puts `device` on the bridge and into the VLANs of `port`. It must be on no bridge.
 pub(crate) async fn attach(device: &str, port: &Port) -> io::Result<()> {
     let Record { bridge, vlan_mode, tag, trunks, .. } = Record::wanted(port);
-    let (mode, tag, trunks) =
-        (format!("vlan_mode={vlan_mode}"), format!("tag={tag:?}"), format!("trunks={trunks:?}"));
+    let mode = format!("vlan_mode={vlan_mode}");
+    let tag = format!("tag={tag:?}");
+    let trunks = format!("trunks={trunks:?}");
     let mac = format!("external_ids:attached-mac=\"{}\"", mac_text(port.mac));
     vsctl(&[
         "add-port",

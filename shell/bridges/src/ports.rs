@@ -84,7 +84,8 @@ async fn attach(
     survey: &Survey,
     filters: &mut Filters,
 ) -> io::Result<()> {
-    let (name, relay) = (&port.name, Relay::of(&port.name));
+    let name = &port.name;
+    let relay = Relay::of(&port.name);
     links::set(name, &["down"]).await?;
     hide_host(name)?;
     let master = tap.master.as_deref().and_then(|master| survey.link(master));
@@ -96,8 +97,8 @@ async fn attach(
     links::set(name, &["nomaster"]).await?;
     // A bridge takes the lowest MAC address and the smallest MTU of its ports, and the tap must change neither.
     let [_, a, b, c, d, e] = port.mac;
-    let (mac, mtu) =
-        (mac_text([0xfe, a, b, c, d, e]), survey.link(&port.bridge).unwrap_or(tap).mtu.to_string());
+    let mac = mac_text([0xfe, a, b, c, d, e]);
+    let mtu = survey.link(&port.bridge).unwrap_or(tap).mtu.to_string();
     links::set(name, &["address", &mac, "mtu", &mtu]).await?;
     let relay = (switch == Switch::OpenVswitch { is_in_user_space: true }).then_some(&relay);
     if let Some(relay) = relay {

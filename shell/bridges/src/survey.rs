@@ -101,7 +101,8 @@ impl Survey {
         let silent = |error| {
             Err(Unusable { reason: format!("Open vSwitch does not answer: {error}"), is_silent: true })
         };
-        let (link, is_created) = (self.link(bridge), bridge.starts_with(CREATED_BRIDGE_PREFIX));
+        let link = self.link(bridge);
+        let is_created = bridge.starts_with(CREATED_BRIDGE_PREFIX);
         if let Some(link) = link.filter(|link| link.is_bridge()) {
             return match (link.default_vlan(), vlans) {
                 // A created bridge has a VLAN device as its uplink, which does the tagging.

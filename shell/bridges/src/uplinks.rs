@@ -67,7 +67,8 @@ fn vlan_device(bridge: &str) -> String {
 /// Returns the steps to execute for a network's bridge, and the reason if the network cannot be provided.
 fn plan(links: &[Link], owner: &str, network: &HostNetwork, uplink: &str) -> (Vec<Step>, Option<String>) {
     let find = |name: &str| links.iter().find(|link| link.name == name);
-    let (bridge, own) = (&network.bridge, find(&network.bridge));
+    let bridge = &network.bridge;
+    let own = find(&network.bridge);
     let vlan = if let Vlans::Access(id) = network.vlans { Some(id) } else { None };
     let refused = |why: String| (Vec::new(), Some(why));
     let Some(device) = find(uplink) else {
@@ -155,7 +156,8 @@ async fn execute_step(
             filters.load(bridge, filter::closed(bridge)).await
         }
         Step::CreateVlan(vlan) => {
-            let (own, vlan) = (vlan_device(bridge), vlan.to_string());
+            let own = vlan_device(bridge);
+            let vlan = vlan.to_string();
             run(&["link", "add", "link", uplink, "name", &own, "type", "vlan", "id", &vlan]).await.map(drop)
         }
         Step::Mark(device) => {

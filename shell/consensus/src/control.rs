@@ -378,7 +378,8 @@ impl Control {
                 _ => ResponseAction::Retry,
             });
             // Wait for the map and not for the log, because a host that cannot write fetches only maps.
-            let (version, mut maps) = (version.await?, self.map());
+            let version = version.await?;
+            let mut maps = self.map();
             let map = timeout(transfer, maps.wait_for(|map| map.version >= version)).await.ok()?.ok()?;
             Some(map.clone())
         }
@@ -394,7 +395,8 @@ impl Control {
         mut judge: impl FnMut(Option<Response>) -> ResponseAction<T>,
     ) -> Option<T> {
         // Disks that turn out to be slow meanwhile extend the wait.
-        let (end, delay) = (Instant::now() + wait, self.proposal_delay());
+        let end = Instant::now() + wait;
+        let delay = self.proposal_delay();
         let deadline = || end + self.proposal_delay().saturating_sub(delay);
         let mut request = request;
         let mut found = None;
@@ -547,7 +549,8 @@ impl Control {
                     return Response::Fault(Fault::Busy);
                 };
                 // The task keeps the turn if the caller gives up, because openraft still has the command.
-                let (raft, limit) = (self.raft.clone(), self.proposal_timeout());
+                let raft = self.raft.clone();
+                let limit = self.proposal_timeout();
                 let write =
                     tokio::spawn(async move { (timeout(limit, raft.client_write(command)).await, turn).0 });
                 match write.await {

@@ -237,7 +237,8 @@ impl Director {
                         self.hearing.searched(self.uptime(), result);
                     }
                     ((planner, decision), took) = pending(&mut self.planning) => {
-                        (self.planning, self.planner) = (None, Some(planner));
+                        self.planning = None;
+                        self.planner = Some(planner);
                         decision.into_iter().for_each(|decision| self.propose(decision, took));
                     }
                     (decision, took, result) = pending(&mut self.proposal) => {
@@ -395,7 +396,8 @@ impl Director {
         }
         self.emit(DirectorEvent::Liveness { host, liveness });
         self.dirty = true;
-        (self.liveness_changed, self.idle_until) = (Instant::now(), Instant::now());
+        self.liveness_changed = Instant::now();
+        self.idle_until = Instant::now();
     }
 
     /// Returns the host's liveness according to the failure detector. This host is always alive, and a host
@@ -408,7 +410,8 @@ impl Director {
     }
 
     fn check_hearing(&mut self) {
-        let (now, group) = (self.uptime(), self.control.metrics());
+        let now = self.uptime();
+        let group = self.control.metrics();
         let voters: Vec<Liveness> = group.voters.iter().map(|host| self.liveness(*host)).collect();
         self.hearing.tick(now, &voters, group.is_leader);
         self.control.with_candidacy(|candidacy, _| candidacy.set_abstains(!self.hearing.may_stand(now)));
@@ -446,11 +449,15 @@ impl Director {
 
     fn send_beats(&mut self) {
         let now = (self.config.now)();
-        let (me, incarnation, knows) = (self.control.host(), self.config.incarnation, self.config.max_format);
+        let me = self.control.host();
+        let incarnation = self.config.incarnation;
+        let knows = self.config.max_format;
         self.beats += 1;
         let filler = filler(self.beats);
-        let (broken, lossy) = (self.network.broken(), self.paths.lossy());
-        let (map, group) = (self.map.borrow().clone(), self.control.metrics());
+        let broken = self.network.broken();
+        let lossy = self.paths.lossy();
+        let map = self.map.borrow().clone();
+        let group = self.control.metrics();
         let said = HeartbeatStatus {
             broken,
             lossy,
@@ -487,9 +494,11 @@ impl Director {
         // A map that `watch_hosts` has not seen yet is observed too, so that no decision uses outdated timers.
         let is_new_map = std::mem::take(&mut self.is_new_map) || self.map.has_changed().unwrap_or(false);
         let map = self.map.borrow().clone();
-        let (now, proposal_delay) = (self.majority_time(), core(self.control.proposal_delay()));
+        let now = self.majority_time();
+        let proposal_delay = core(self.control.proposal_delay());
         let decide_on = wants_decision.then(|| self.observations(&map));
-        let (proposal_failed, began) = (std::mem::take(&mut self.proposal_failed), Instant::now());
+        let proposal_failed = std::mem::take(&mut self.proposal_failed);
+        let began = Instant::now();
         let job = PlanningJob { now, map, is_new_map, proposal_failed, proposal_delay, decide_on };
         self.planning = Some(planner.run(job).map(move |done| (done, began.elapsed())).boxed());
     }

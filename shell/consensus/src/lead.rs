@@ -49,7 +49,8 @@ impl Control {
     /// Waits until a full lease period passes without an append. Returns false on timeout or loss of
     /// leadership.
     async fn wait_for_lease_expiry(&self) -> bool {
-        let (lease, end) = (self.timings().election_max + MARGIN, Instant::now() + QUIET_WITHIN);
+        let lease = self.timings().election_max + MARGIN;
+        let end = Instant::now() + QUIET_WITHIN;
         let mut metrics = self.raft.metrics();
         while self.is_leader() && Instant::now() + lease <= end {
             let last = metrics.borrow_and_update().last_log_index;

@@ -211,7 +211,8 @@ impl RaftNetwork<TypeConfig> for Peer {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        let (before, last) = (rpc.prev_log_id, rpc.entries.last().map(|entry| entry.log_id));
+        let before = rpc.prev_log_id;
+        let last = rpc.entries.last().map(|entry| entry.log_id);
         match self.ask(Request::Append(rpc), &option).await? {
             Response::Append(answer) => {
                 self.track_append_response(before, last.or(before), &answer);

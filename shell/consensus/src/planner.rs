@@ -59,7 +59,8 @@ impl Planner {
         let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let mut decision = self.leader.decide(now, UnixSeconds(since_1970.as_secs()), map, seen);
         // Events are dropped if the event log is lagging.
-        let (waiting, unplaced) = (take(&mut decision.waiting), take(&mut decision.unplaced));
+        let waiting = take(&mut decision.waiting);
+        let unplaced = take(&mut decision.unplaced);
         if waiting != self.waiting && !decision.is_partial {
             self.waiting.clone_from(&waiting);
             let _ = self.events.try_send(DirectorEvent::Waiting(waiting));

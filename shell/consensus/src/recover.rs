@@ -131,7 +131,9 @@ impl StoppedControl {
     /// Opens the host's database in `dir` and applies its whole log.
     pub fn open(dir: &Path, host: HostId) -> Result<Self, StoreError> {
         let opened = open(dir, host)?;
-        let (dir, pair, loaded) = (dir.to_owned(), opened.pair, opened.loaded);
+        let dir = dir.to_owned();
+        let pair = opened.pair;
+        let loaded = opened.loaded;
         let mut state = State::from_snapshot(loaded.snapshot.as_ref())
             .map_err(|e| StoreError::Corrupt { path: dir.clone(), what: format!("snapshot: {e}") })?;
         let generation = loaded.generation.unwrap_or_default();
@@ -230,7 +232,8 @@ mod tests {
 
     #[test]
     fn a_group_yields_to_a_later_generation_and_twin_groups_to_each_other() {
-        let (first, other) = (GroupGeneration::default().next(5), GroupGeneration::default().next(6));
+        let first = GroupGeneration::default().next(5);
+        let other = GroupGeneration::default().next(6);
         assert!(
             GroupGeneration::default().gives_way_to(first) && !first.gives_way_to(GroupGeneration::default())
         );

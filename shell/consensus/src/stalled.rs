@@ -185,7 +185,8 @@ impl Control {
 
     /// Fetches a newer map in chunks. Returns `None` if there is none, or if the transfer breaks off.
     async fn fetch_map(&self) -> Option<ClusterMap> {
-        let (mut request, mut bytes) = (Request::Map { than: self.map_sender.borrow().version }, Vec::new());
+        let mut request = Request::Map { than: self.map_sender.borrow().version };
+        let mut bytes = Vec::new();
         loop {
             let answer = self.with_leader(self.proposal_timeout(), request, |response| match response {
                 Some(Response::Map(chunk)) => ResponseAction::Return(chunk),
@@ -213,9 +214,11 @@ mod tests {
             version: 7,
             ..ClusterMap::default()
         });
-        let (following, (first, answer)) = (Arc::new(Following::default()), oneshot::channel());
+        let following = Arc::new(Following::default());
+        let (first, answer) = oneshot::channel();
         tokio::spawn(following.clone().offer(map.clone(), 0, first));
-        let (mut response, mut bytes) = (answer.await.expect("an answer"), Vec::new());
+        let mut response = answer.await.expect("an answer");
+        let mut bytes = Vec::new();
         while let Response::Map(Some(chunk)) = response {
             bytes.extend_from_slice(&chunk.bytes);
             response = following.chunk(chunk.version, bytes.len());

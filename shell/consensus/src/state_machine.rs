@@ -89,7 +89,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let (mut state, map_sender) = (std::mem::take(&mut self.state), self.map_sender.clone());
+        let mut state = std::mem::take(&mut self.state);
+        let map_sender = self.map_sender.clone();
         let (state, replies) = blocking(move || {
             let replies = entries.into_iter().map(|entry| state.apply(entry)).collect();
             publish_map(&map_sender, &state.map);

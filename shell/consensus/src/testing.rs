@@ -76,7 +76,8 @@ pub fn describe(kind: Received, bytes: &[u8]) -> Option<String> {
 
 /// Returns each message whose layout openraft defines. The fields have different values, so that a swap shows.
 pub fn raft_samples() -> Vec<(Received, Vec<u8>)> {
-    let (vote, at) = (Vote::new_committed(7, 2), |index| LogId::new(CommittedLeaderId::new(6, 3), index));
+    let vote = Vote::new_committed(7, 2);
+    let at = |index| LogId::new(CommittedLeaderId::new(6, 3), index);
     let members = Membership::new(vec![BTreeSet::from([4])], BTreeMap::from([(4, BasicNode::new("h4"))]));
     let meta = SnapshotMeta {
         last_log_id: Some(at(10)),

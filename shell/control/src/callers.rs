@@ -174,8 +174,11 @@ impl AcceptedTokens {
     /// Creates a set that accepts only this admin token.
     pub fn new(token: AdminToken) -> Self {
         let sessions = Secret::generate().to_hex();
-        let (admin, named) = (token.secret.hash(), Vec::new());
-        let (used, strangers, changes) = (BTreeMap::new(), BTreeMap::new(), watch::Sender::new(()));
+        let admin = token.secret.hash();
+        let named = Vec::new();
+        let used = BTreeMap::new();
+        let strangers = BTreeMap::new();
+        let changes = watch::Sender::new(());
         Self(Arc::new(RwLock::new(TokenState {
             admin,
             named,
@@ -236,7 +239,8 @@ impl AcceptedTokens {
     pub fn record_rejection(&self, stranger: SessionRejection, from: Option<IpAddr>) {
         let mut holders = self.write();
         let (count, last) = holders.rejections.entry(stranger).or_default();
-        (*count, *last) = (*count + 1, from);
+        *count = *count + 1;
+        *last = from;
     }
     /// Returns the rejections since the last call, with the count and latest source address of each kind.
     pub fn take_rejections(&self) -> BTreeMap<SessionRejection, (u64, Option<IpAddr>)> {

@@ -15,10 +15,15 @@ pub async fn drive<'a, P: Procedure>(
     procedure: P,
     act: impl Fn(P::Action) -> BoxFuture<'a, Answer>,
 ) -> P::Outcome {
-    let (mut running, mut maps) = (Running::new(procedure), shared.control.map());
-    let (mut open, mut handles, mut answer) = (FuturesUnordered::new(), BTreeMap::new(), None);
+    let mut running = Running::new(procedure);
+    let mut maps = shared.control.map();
+    let mut open = FuturesUnordered::new();
+    let mut handles = BTreeMap::new();
+    let mut answer = None;
     loop {
-        let (now, map, mut outputs) = (boot_time(), maps.borrow_and_update().clone(), Vec::new());
+        let now = boot_time();
+        let map = maps.borrow_and_update().clone();
+        let mut outputs = Vec::new();
         if let Some(outcome) = running.handle(now, &map, answer.take(), &mut outputs) {
             return outcome;
         }

@@ -38,7 +38,8 @@ pub(crate) async fn clients_if_ready(shared: &Shared, vms: &LocalVms) -> Option<
 
 /// Runs until the host stops.
 pub async fn lead(shared: Arc<Shared>, findings: Arc<Findings>) -> anyhow::Result<()> {
-    let (mut updater, mut maps) = (Updater::default(), shared.control.map());
+    let mut updater = Updater::default();
+    let mut maps = shared.control.map();
     while maps.wait_for(|map| map.updating_host().is_some()).await.is_ok() {
         if Connectivity::now(&shared).lost_majority() {
             // No host can report now, so this time must not count against it.
@@ -56,12 +57,14 @@ pub async fn lead(shared: Arc<Shared>, findings: Arc<Findings>) -> anyhow::Resul
 /// Proposes the next change, if there is one. After a failure, the next tick decides again.
 async fn step(shared: &Shared, findings: &Findings, updater: &mut Updater) -> Option<()> {
     let before = shared.control.linearizable_map().await?;
-    let (host, attempt) = (before.updating_host()?, before.update.attempt);
+    let host = before.updating_host()?;
+    let attempt = before.update.attempt;
     let clients = shared.peers.ask_host(&before, host, ANSWER_TIMEOUT, GetClientsIfReady {}).await.flatten();
     // A host may have fallen silent too recently for the map to say so.
     let map = map_with_silent_down(shared, &Connectivity::now(shared));
     let turn = map.update.running_turn().filter(|_| map.update.attempt == attempt)?;
-    let (now, voters) = (unix_seconds(), shared.control.metrics().voters);
+    let now = unix_seconds();
+    let voters = shared.control.metrics().voters;
     let problem = update_delay(&map, &findings.problems(shared, &map, None));
     let change = updater
         .plan(boot_time(), &UpdateFacts { map: &map, clock: now, voters: &voters, problem, clients })?;
@@ -143,12 +146,14 @@ pub fn status(map: &ClusterMap) -> UpdateStatus {
 pub async fn preview(shared: &Shared, map: &ClusterMap, problem: Option<Delay>) -> UpdateStatus {
     let hosts = map.update.turns.iter().map(|turn| turn.host).collect();
     let answers = shared.peers.ask_hosts(map, hosts, ANSWER_TIMEOUT, |_| GetClientsIfReady {}, |it| it);
-    let (mut answered, voters) = (answers.await.answered, shared.control.metrics().voters);
+    let mut answered = answers.await.answered;
+    let voters = shared.control.metrics().voters;
     let problem = problem.or_else(|| check_returns_possible(map, unix_seconds()).err());
     let mut plan = UpdateStatus { reason: problem.map(Delay::into_reason), ..status(map) };
     for (turn, row) in map.update.turns.iter().zip(&mut plan.hosts) {
         if let Some(reason) = why_skipped(map, turn) {
-            (row.state, row.summary) = (UpdateState::Skipped, result(turn, &TurnEnd::Skipped(reason.into())));
+            row.state = UpdateState::Skipped;
+            row.summary = result(turn, &TurnEnd::Skipped(reason.into()));
             continue;
         }
         let leaving = evacuation(map, turn.host).into_iter().filter(|it| it.to.is_ok()).map(|it| it.name);

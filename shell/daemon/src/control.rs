@@ -127,7 +127,8 @@ pub async fn run(
     tasks.spawn(start_up(services.clone(), liveness, had_forgotten));
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
     let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
-    let (mut shutdown, mut with_cluster) = (Box::pin(vms::shutdown::run(shared, vms)), false);
+    let mut shutdown = Box::pin(vms::shutdown::run(shared, vms));
+    let mut with_cluster = false;
     let result = loop {
         tokio::select! {
             _ = terminate.recv() => break Ok(()),

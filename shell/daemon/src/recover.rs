@@ -192,7 +192,8 @@ impl StoppedHost {
         dir.check_format()?;
         let lock = dir.lock()?;
         let identity = Identity::load(&dir.identity())?;
-        let (cluster, host) = (identity.cluster(), identity.host());
+        let cluster = identity.cluster();
+        let host = identity.host();
         let control = StoppedControl::open(&dir.control(), host)?;
         Ok(Self { dir, cluster, host, control, _lock: lock })
     }
@@ -331,7 +332,8 @@ mod tests {
     #[test]
     fn during_a_change_of_voters_the_old_set_needs_its_majority_too() {
         let set = |ids: &[u16]| ids.iter().copied().map(HostId).collect::<BTreeSet<_>>();
-        let (old, new) = (set(&[1, 2]), set(&[1, 2, 3]));
+        let old = set(&[1, 2]);
+        let new = set(&[1, 2, 3]);
         assert!(check_majority_is_lost(&[old.clone(), new.clone()], &set(&[2])).is_ok());
         assert!(check_majority_is_lost(&[old, new.clone()], &set(&[3])).is_err());
         assert!(check_majority_is_lost(&[new], &set(&[2])).is_err());

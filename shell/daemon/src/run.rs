@@ -127,7 +127,8 @@ async fn run_host(
     let events = events.with_names_from(control.map());
     let heartbeats = Heartbeats::new(identity.clone(), events.clone());
     let (peers, own_requests) = PeerClient::new(host, control.map(), caller, heartbeats, refusals);
-    let (options, replies) = (options.clone(), Default::default());
+    let options = options.clone();
+    let replies = Default::default();
     let shared = Shared {
         host,
         dir,

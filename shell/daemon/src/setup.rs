@@ -251,7 +251,8 @@ pub async fn rejoin(dir: &DataDir, token: &JoinToken) -> Result<(), SetupError> 
     dir.check_format()?;
     let _lock = dir.lock()?;
     make_private(&dir.control())?;
-    let (old, key) = (Identity::load(&dir.identity())?, HostKey::generate()?);
+    let old = Identity::load(&dir.identity())?;
+    let key = HostKey::generate()?;
     let request = JoinRequest {
         secret: token.secret.to_hex(),
         address: config.address.to_string(),

@@ -24,9 +24,10 @@ pub struct TestHost {
 impl TestHost {
     /// Starts the host `first` of the cluster `lab`.
     pub async fn start() -> Self {
-        let (folder, host) = (tempfile::tempdir().unwrap(), NEXT_PORT.fetch_add(10, Ordering::Relaxed));
-        let (dir, [_, high, middle, low]) =
-            (DataDir::new(folder.path().join("first")), std::process::id().to_be_bytes());
+        let folder = tempfile::tempdir().unwrap();
+        let host = NEXT_PORT.fetch_add(10, Ordering::Relaxed);
+        let dir = DataDir::new(folder.path().join("first"));
+        let [_, high, middle, low] = std::process::id().to_be_bytes();
         let options = SetupOptions {
             management_address: None,
             dir: dir.path().into(),

@@ -116,7 +116,8 @@ impl DataHandle {
         read: fn(&Engine) -> T,
         merge: fn(T, T) -> T,
     ) -> Option<T> {
-        let (mailboxes, mut answers) = (&self.0.mailboxes, Vec::new());
+        let mailboxes = &self.0.mailboxes;
+        let mut answers = Vec::new();
         for shard in mailboxes.shards().filter(|shard| !mailboxes.hangs(*shard)) {
             let (answer, mut wait) = oneshot::channel();
             mailboxes.post(shard, Mail::Query(Box::new(move |engine| drop(answer.send(read(engine))))));

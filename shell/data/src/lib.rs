@@ -120,7 +120,8 @@ pub struct DataOptions {
 /// Starts the data threads and returns their handle and a channel of their reports. The channel is unbounded,
 /// which is safe: most reports belong to the engines' limited in-flight operations, and events are rare.
 pub async fn start(options: DataOptions) -> anyhow::Result<(DataHandle, mpsc::UnboundedReceiver<Report>)> {
-    let (host, shards) = (options.engine.host, options.engine.shards);
+    let host = options.engine.host;
+    let shards = options.engine.shards;
     let (mailboxes, mail) = Mailboxes::new(shards);
     let (reports, receive_reports) = mpsc::unbounded_channel();
     let handle = DataHandle::new(Dispatcher::new(host, shards), mailboxes.clone());

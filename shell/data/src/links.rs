@@ -202,7 +202,8 @@ impl Dial {
     async fn greet(&self, dialled: Dialled) -> std::io::Result<(Connection, Route)> {
         let (reader, mut writer) = dialled.stream.into_split();
         writer.write_all(&self.greeting).await?;
-        let (writer, task) = (FrameWriter::new(writer), Waker::noop().clone());
+        let writer = FrameWriter::new(writer);
+        let task = Waker::noop().clone();
         Ok((Connection { writer, reader, has_failed: false, task }, dialled.route))
     }
 

@@ -119,7 +119,8 @@ impl Mailboxes {
 
     /// Mail to a shard that has ended is dropped, because the process is about to exit.
     pub(crate) fn post(&self, to: ShardId, mail: Mail) {
-        let (mailbox, bytes) = (&self.0[to.index()], mail.bytes());
+        let mailbox = &self.0[to.index()];
+        let bytes = mail.bytes();
         if bytes == 0 || !(mailbox.is_full() && mailbox.hangs()) {
             mailbox.queued_bytes.fetch_add(bytes, Relaxed);
             let _ = mailbox.sender.send(mail);

@@ -50,7 +50,8 @@ impl Receivers {
     }
 
     pub(crate) fn adopt(&self, incoming: Incoming) {
-        let (receivers, host) = (self.clone(), incoming.from.host);
+        let receivers = self.clone();
+        let host = incoming.from.host;
         tokio::task::spawn_local(async move {
             if let Err(error) = receivers.receive(incoming).await {
                 tracing::debug!(host = host.0, %error, "a peer's connection ended");
@@ -65,7 +66,8 @@ impl Receivers {
         if from.lane == Lane::Io {
             self.inbox.put(Input::PeerUp(from.host));
         }
-        let (mut reader, mut bytes) = (FrameReader::new(stream), 0);
+        let mut reader = FrameReader::new(stream);
+        let mut bytes = 0;
         while let Some(frame) = reader.read().await? {
             bytes += frame.header.len() + frame.payload.len();
             self.inbox.put(Input::Frame { from, header: frame.header, payload: frame.payload });
@@ -92,9 +94,11 @@ async fn assign(accepted: Accepted, mailboxes: Mailboxes) -> io::Result<()> {
         Purpose::Bulk => Lane::Bulk,
         _ => return Ok(()),
     };
-    let (shard, shards) = (ShardId(stream.read_u8().await?), stream.read_u8().await?);
+    let shard = ShardId(stream.read_u8().await?);
+    let shards = stream.read_u8().await?;
     let preferred = usize::from(host.0) * usize::from(shards) + shard.index();
-    let (reader, socket) = (mailboxes.working_shard(preferred), Arc::new(stream.duplicate_socket()?));
+    let reader = mailboxes.working_shard(preferred);
+    let socket = Arc::new(stream.duplicate_socket()?);
     mailboxes.watch_socket(reader, &socket);
     let from = PeerConnection { host, shard, lane, number };
     mailboxes.post(reader, Mail::Peer(Box::new(Incoming { from, stream, preferred, _socket: socket })));

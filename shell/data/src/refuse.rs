@@ -57,7 +57,8 @@ async fn nbd(mut stream: TcpStream, text: &str) -> io::Result<()> {
     let _flags = stream.read_u32().await?;
     for _ in 0..MAX_NBD_OPTIONS {
         let _magic = stream.read_u64().await?;
-        let (option, length) = (stream.read_u32().await?, stream.read_u32().await?);
+        let option = stream.read_u32().await?;
+        let length = stream.read_u32().await?;
         if matches!(option, NBD_OPT_EXPORT_NAME | NBD_OPT_ABORT) || length > MAX_DISCARDED_BYTES {
             break;
         }
@@ -71,7 +72,8 @@ async fn nbd(mut stream: TcpStream, text: &str) -> io::Result<()> {
 }
 
 async fn iscsi(mut stream: TcpStream) -> io::Result<()> {
-    let (mut request, mut response) = ([0; ISCSI_HEADER_BYTES], [0; ISCSI_HEADER_BYTES]);
+    let mut request = [0; ISCSI_HEADER_BYTES];
+    let mut response = [0; ISCSI_HEADER_BYTES];
     stream.read_exact(&mut request).await?;
     response[0] = ISCSI_LOGIN_RESPONSE;
     // Repeat the session's ID and the task tag.

@@ -190,7 +190,8 @@ impl InitiatorSockets {
             let _ = answer.send(Some(false));
             return;
         };
-        let (written, shared) = (open.written.get(), self.shared.clone());
+        let written = open.written.get();
+        let shared = self.shared.clone();
         tokio::task::spawn_local(async move {
             let acknowledged = acknowledges_more(&open, written);
             let is_there = tokio::time::timeout(PROBE_TIMEOUT, acknowledged).await.ok();
@@ -414,7 +415,8 @@ async fn accept(
 
 async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
     let mut buffer = BytesMut::with_capacity(MIN_READ_BYTES);
-    let (mut heard, mut filled) = (0, 0);
+    let mut heard = 0;
+    let mut filled = 0;
     loop {
         if open.stream.readable().await.is_err() {
             break;

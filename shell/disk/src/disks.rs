@@ -213,7 +213,8 @@ impl Disks {
             disk.executing -= 1;
             disk.executing_bytes -= job.bytes;
             self.executing -= 1;
-            let (slot, token) = (DiskSlot(job.slot), job.token);
+            let slot = DiskSlot(job.slot);
+            let token = job.token;
             out.push((slot, DiskDone { token, result: job.finish(outcome) }));
         }
         self.reaped = reaped;

@@ -55,7 +55,8 @@ impl LengthWatch {
     /// Returns the number of bytes that the file has lost since it was opened, or `None` once the disk is closed. It does
     /// not ask the server of a share, which may hang.
     pub fn lost_bytes(&self) -> Option<u64> {
-        let (file, flags) = (self.file.upgrade()?, libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC);
+        let file = self.file.upgrade()?;
+        let flags = libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC;
         let about = statx(file.as_raw_fd(), c"", flags, libc::STATX_SIZE);
         Some(about.map_or(0, |about| self.size.saturating_sub(about.stx_size)))
     }
@@ -182,7 +183,8 @@ fn when_free<T>(is_device: bool, attempt: impl Fn() -> Result<T, DiskError>) -> 
 /// Locks the `size` bytes of a device on each level below it: a partition lies in a device, and a loop device in a file
 /// or another device. Several disks may use different parts of one level.
 fn lock_bytes(path: &Path, size: u64) -> Result<Vec<File>, DiskError> {
-    let (mut files, mut next) = (Vec::new(), Some((path.to_owned(), 0)));
+    let mut files = Vec::new();
+    let mut next = Some((path.to_owned(), 0));
     // A file that was deleted, or lies outside of this mount namespace, cannot be opened.
     while let Some((level, start)) = next.take()
         && !is_deleted(&level)
@@ -210,7 +212,8 @@ fn is_deleted(path: &Path) -> bool {
 /// and then the kernel is asked for other holders (fcntl(2), "Open file description locks").
 fn lock_range(file: &File, start: u64, len: u64) -> Result<(), TryLockError> {
     let call = |command, kind: libc::c_int| {
-        let (l_type, l_whence) = (kind as libc::c_short, libc::SEEK_SET as libc::c_short);
+        let l_type = kind as libc::c_short;
+        let l_whence = libc::SEEK_SET as libc::c_short;
         let mut range = libc::flock { l_type, l_whence, l_start: start as i64, l_len: len as i64, l_pid: 0 };
         // SAFETY: both commands take a pointer to one `flock`, which outlives the call.
         match unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut range) } {

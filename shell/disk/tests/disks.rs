@@ -362,7 +362,8 @@ fn the_last_sectors_of_a_disk_with_an_odd_size_are_left_unused() {
 /// The kernel can set its flag for deferred work just after a polling thread has run that work.
 #[test]
 fn a_ring_that_was_polled_to_the_end_reports_no_further_completion() {
-    let (folder, mut disks) = (folder(), Disks::new(Backend::Uring).unwrap());
+    let folder = folder();
+    let mut disks = Disks::new(Backend::Uring).unwrap();
     let path = folder.path().join("disk");
     std::fs::write(&path, vec![1; 64 * BLOCK as usize]).unwrap();
     let (slot, _) = disks.open(&path).unwrap();

@@ -84,8 +84,8 @@ impl JournalCopy {
         {
             Some(file) => file,
             None => {
-                let (taken, first) =
-                    (numbers(&self.folder, ".jsonl")?, files.last().map_or(1, |last| last + 1));
+                let taken = numbers(&self.folder, ".jsonl")?;
+                let first = files.last().map_or(1, |last| last + 1);
                 let free = (first..).find(|number| !taken.contains(number)).unwrap_or(first);
                 open(&self.folder, &file_name(*files.push_mut(free)))?
             }
@@ -100,7 +100,8 @@ impl JournalCopy {
     /// Calls `visit` for each entry, in the order of arrival. Returns the number of lines that are damaged.
     pub fn read(&self, mut visit: impl FnMut(Entry)) -> io::Result<usize> {
         // Entries are fetched twice after a rewrite, and after a power cut of the witness.
-        let (mut seen, mut damaged) = (BTreeSet::new(), 0);
+        let mut seen = BTreeSet::new();
+        let mut damaged = 0;
         for number in numbers(&self.folder, ".jsonl")? {
             let path = self.folder.join(file_name(number));
             let is_own =
@@ -142,7 +143,8 @@ mod tests {
     #[test]
     fn a_copy_survives_a_torn_line_and_foreign_names_and_lists_each_entry_once() {
         let data = tempfile::tempdir().unwrap();
-        let (copy, memory) = (JournalCopy::new(data.path(), HostId(2)), WitnessMemory::default());
+        let copy = JournalCopy::new(data.path(), HostId(2));
+        let memory = WitnessMemory::default();
         let record = Record::new(RecordKind::Guard, UnixSeconds(1), "/", "started");
         let first = Entry::after(None, record.clone());
         let both = [first.clone(), Entry::after(Some(&first), record)];

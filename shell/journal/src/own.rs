@@ -35,9 +35,11 @@ fn stamp(about: &Metadata) -> (u64, u64, i64, i64) {
 impl Journal {
     /// Opens or creates the journal in a folder.
     pub fn open(folder: &Path) -> io::Result<Journal> {
-        let (file, mut bytes) = (open(folder, NAME)?, Vec::new());
+        let file = open(folder, NAME)?;
+        let mut bytes = Vec::new();
         (&file).take(2 * MAX_BYTES).read_to_end(&mut bytes)?;
-        let (mut entries, mut length) = (Vec::<Entry>::new(), 0);
+        let mut entries = Vec::<Entry>::new();
+        let mut length = 0;
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             let entry = line.strip_suffix(b"\n").and_then(decode);
             let Some(entry) = entry.filter(|entry| entries.last().is_none_or(|last| entry.follows(last)))
@@ -49,7 +51,8 @@ impl Journal {
         }
         if entries.first().is_some_and(|first| first.number > 1) && length < KEPT_BYTES {
             // Somebody else has cut off the beginning.
-            (entries, length) = (Vec::new(), 0);
+            entries = Vec::new();
+            length = 0;
         }
         if file.metadata()?.len() > length as u64 {
             // A full disk must not keep the journal closed.
@@ -100,7 +103,8 @@ impl Journal {
     }
 
     fn drop_oldest(&mut self) -> io::Result<()> {
-        let (mut first, mut length) = (self.entries.len(), 0);
+        let mut first = self.entries.len();
+        let mut length = 0;
         while length < KEPT_BYTES && first > 0 {
             first -= 1;
             length += encode(&self.entries[first..=first])?.len();
@@ -126,9 +130,11 @@ mod tests {
     #[test]
     fn a_torn_end_keeps_the_chain_and_any_edit_removes_the_newest_entry() {
         let folder = tempfile::tempdir().unwrap();
-        let (mut journal, file) = (Journal::open(folder.path()).unwrap(), folder.path().join(NAME));
+        let mut journal = Journal::open(folder.path()).unwrap();
+        let file = folder.path().join(NAME);
         journal.append(&records(5)).unwrap();
-        let (text, head) = (fs::read_to_string(&file).unwrap(), journal.entries()[4].clone());
+        let text = fs::read_to_string(&file).unwrap();
+        let head = journal.entries()[4].clone();
         let lines = Vec::from_iter(text.split_inclusive('\n'));
         let has_head = |content: String| {
             fs::write(&file, content).unwrap();

@@ -70,7 +70,8 @@ pub fn validate(
     let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
     let dns_name = DnsName::try_from(name.clone()).ok().filter(|_| name::parse_api_name(&name).is_none());
     let server_name = ServerName::DnsName(dns_name.ok_or(CertificateError::BadName)?);
-    let (given, key) = (read_chain(chain_pem)?, read_key(key_pem)?);
+    let given = read_chain(chain_pem)?;
+    let key = read_key(key_pem)?;
     let fields: Option<Vec<_>> = given.iter().map(|der| x509::fields(der)).collect();
     let fields = fields.ok_or(CertificateError::BadChain)?;
     let signer = signer(&key)?;
@@ -83,19 +84,22 @@ pub fn validate(
         .map_err(|_| CertificateError::OtherName { name: name.clone(), names: dns_names(&given[server]) })?;
 
     let mut chain: Vec<Vec<u8>> = Vec::new();
-    let (mut valid_from, mut expires) = (UnixSeconds(0), UnixSeconds(u64::MAX));
+    let mut valid_from = UnixSeconds(0);
+    let mut expires = UnixSeconds(u64::MAX);
     let is_in = |chain: &[Vec<u8>], index: usize| chain.iter().any(|der| *der == *given[index]);
     let mut next = Some(server);
     while let Some(index) = next {
-        let (position, from, at) =
-            (index + 1, seconds(fields[index].valid_from), seconds(fields[index].expires));
+        let position = index + 1;
+        let from = seconds(fields[index].valid_from);
+        let at = seconds(fields[index].expires);
         if at < now {
             return Err(CertificateError::Expired { position, at });
         }
         if now < from {
             return Err(CertificateError::NotYetValid { position, from });
         }
-        (valid_from, expires) = (valid_from.max(from), expires.min(at));
+        valid_from = valid_from.max(from);
+        expires = expires.min(at);
         chain.push(given[index].to_vec());
         next = (0..given.len()).find(|i| fields[*i].subject == fields[index].issuer && !is_in(&chain, *i));
     }

@@ -99,7 +99,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                     fill(&mut self.stream, buffer, *header_len).await?;
                 }
                 Reading::Header { buffer, payload_len, .. } => {
-                    let (header, payload_len) = (buffer.split().freeze(), *payload_len);
+                    let header = buffer.split().freeze();
+                    let payload_len = *payload_len;
                     let buffer = payload_buffer(payload_len);
                     self.state = Reading::Payload { header, buffer, payload_len };
                 }

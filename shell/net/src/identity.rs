@@ -170,7 +170,8 @@ impl Identity {
         let folder = &self.0.folder;
         replacement::finish(folder)?;
         change(folder)?;
-        let (authority, (certificate, key)) = (read_certificate(&folder.join("ca.pem"))?, read_pair(folder)?);
+        let authority = read_certificate(&folder.join("ca.pem"))?;
+        let (certificate, key) = read_pair(folder)?;
         let certified = certified_key(&ring::default_provider(), certificate, &authority, &key)
             .map_err(|source| IdentityError::Tls { folder: folder.clone(), source })?;
         self.0.current.replace(certified);

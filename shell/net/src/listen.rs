@@ -95,7 +95,8 @@ impl Listener {
 
     /// Accepts on a socket from [`Self::bind_socket`]. Must be called inside a tokio runtime.
     pub fn new(socket: std::net::TcpListener, identity: &Identity, refusals: &Refusals) -> io::Result<Self> {
-        let (address, socket) = (socket.local_addr()?, TcpListener::from_std(socket)?);
+        let address = socket.local_addr()?;
+        let socket = TcpListener::from_std(socket)?;
         let (sender, receiver) = mpsc::channel(ACCEPT_QUEUE);
         let task = tokio::spawn(accept_loop(socket, identity.clone(), sender, refusals.clone()));
         Ok(Self { address, accepted: tokio::sync::Mutex::new(receiver), task })
@@ -155,7 +156,9 @@ async fn accept_loop(
             oldest.abort();
             refusals.count(RefusalReason::TooSlow, from);
         }
-        let (identity, sender, refusals) = (identity.clone(), sender.clone(), refusals.clone());
+        let identity = identity.clone();
+        let sender = sender.clone();
+        let refusals = refusals.clone();
         let is_starting = identity.members().roster().is_none();
         let task = tokio::spawn(async move {
             let result = timeout(HANDSHAKE_TIMEOUT, async {

@@ -69,7 +69,8 @@ impl LocalUsers {
     /// Checks the client of an accepted connection.
     pub fn check(&self, stream: &TcpStream) -> Result<(), NotAdmitted> {
         let connected = || stream.peer_addr().map_err(|_| NotAdmitted::NoOwner);
-        let (client, server) = (connected()?, stream.local_addr()?);
+        let client = connected()?;
+        let server = stream.local_addr()?;
         if !client.ip().to_canonical().is_loopback() && !netlink::is_local(client)? {
             return Ok(());
         }

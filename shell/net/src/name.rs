@@ -34,7 +34,9 @@ pub fn parse_api_name(name: &str) -> Option<ClusterId> {
 
 fn split(name: &str) -> Option<(&str, ClusterId)> {
     let mut parts = name.split('.');
-    let (first, cluster, suffix) = (parts.next()?, parts.next()?, parts.next()?);
+    let first = parts.next()?;
+    let cluster = parts.next()?;
+    let suffix = parts.next()?;
     let well_formed = cluster.len() == 32 && cluster.bytes().all(|b| b.is_ascii_hexdigit());
     if suffix != SUFFIX || parts.next().is_some() || !well_formed {
         return None;

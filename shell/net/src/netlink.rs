@@ -101,7 +101,8 @@ fn ask(protocol: Option<Protocol>, kind: u16, flags: i32, body: &[u8]) -> Result
     request.resize(HEADER_BYTES, 0);
     request.extend(body);
     rustix::net::send(&socket, &request, SendFlags::empty())?;
-    let (mut answers, mut buffer) = (Vec::new(), [0; BUFFER_BYTES]);
+    let mut answers = Vec::new();
+    let mut buffer = [0; BUFFER_BYTES];
     loop {
         let (received, _) = rustix::net::recv(&socket, &mut buffer[..], RecvFlags::empty())?;
         let mut rest = &buffer[..received];

@@ -59,7 +59,8 @@ pub fn random(out: &mut [u8]) {
 
 /// Compares two secrets in a time that does not depend on where they differ.
 pub fn same_secret(a: &[u8], b: &[u8]) -> bool {
-    let (a, b) = (sha256(a), sha256(b));
+    let a = sha256(a);
+    let b = sha256(b);
     a.iter().zip(b).fold(0, |acc, (x, y)| acc | (x ^ y)) == 0
 }
 

@@ -96,7 +96,8 @@ mod tests {
     fn a_replacement_that_is_cut_after_any_file_is_finished_at_the_next_start() {
         for written in 0..=FILES.len() {
             let folder = tempfile::tempdir().unwrap();
-            let (folder, key) = (folder.path(), HostKey::generate().unwrap());
+            let folder = folder.path();
+            let key = HostKey::generate().unwrap();
             let [old, new] = [(); 2].map(|()| Authority::create(ClusterId(1)).unwrap());
             Identity::create(folder, &old, HostId(1)).unwrap();
             create_next_key(folder, 7).unwrap();

@@ -186,7 +186,8 @@ mod tests {
         let member = Member { address: "10.0.0.1:7400".into(), key: KeyHash([1; 32]), next_key: None };
         let roster = Roster { version: 9, next_host: 2, members: [(HostId(1), member)].into() };
         let mut later = serde_json::to_value(&roster).unwrap();
-        (later["new"], later["members"]["1"]["new"]) = (1.into(), 1.into());
+        later["new"] = 1.into();
+        later["members"]["1"]["new"] = 1.into();
         assert_eq!(serde_json::from_value::<Roster>(later).unwrap(), roster);
     }
 

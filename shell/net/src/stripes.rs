@@ -53,7 +53,8 @@ impl Carriers {
         let source =
             Source { socket: socket.try_clone()?, limit: transfer.limit.subscribe(), due: Instant::now() };
         let turns = ring(source, streams.len()).zip(ring(socket.try_clone()?, streams.len()));
-        let (socket, threads) = (Arc::new(socket), self.threads()?);
+        let socket = Arc::new(socket);
+        let threads = self.threads()?;
         for ((stream, (reading, writing)), thread) in
             streams.into_iter().zip(turns).zip(threads.iter().cycle())
         {
@@ -70,7 +71,8 @@ impl Carriers {
     fn threads(&self) -> io::Result<Vec<Handle>> {
         let mut threads = self.0.lock();
         for number in threads.len()..THREADS.into() {
-            let ((started, start), (stop, stopped)) = (std::sync::mpsc::sync_channel(1), oneshot::channel());
+            let (started, start) = std::sync::mpsc::sync_channel(1);
+            let (stop, stopped) = oneshot::channel();
             std::thread::Builder::new().name(format!("migration-{number}")).spawn(move || {
                 match Builder::new_current_thread().enable_all().build() {
                     Ok(runtime) => {
@@ -204,7 +206,8 @@ mod tests {
         let mut source =
             Source { socket, limit: watch::channel(ten_chunks_per_second).1, due: Instant::now() };
         tokio::time::advance(Duration::from_secs(60)).await;
-        let (began, mut chunk) = (Instant::now(), vec![0; MAX_CHUNK_BYTES]);
+        let began = Instant::now();
+        let mut chunk = vec![0; MAX_CHUNK_BYTES];
         for _ in 0..=10 {
             writer.write_all(&[1; MIN_CHUNK_BYTES]).unwrap();
             assert_eq!(source.read(&mut chunk).await.unwrap(), MIN_CHUNK_BYTES);

@@ -21,7 +21,9 @@ pub(crate) fn fields(der: &[u8]) -> Option<Fields<'_>> {
     let (_, signed) = values(certificate).next()?;
     // The serial number and the algorithm precede the issuer.
     let mut fields = values(signed).skip_while(|(tag, _)| *tag == VERSION).skip(2).map(|(_, value)| value);
-    let (issuer, validity, subject) = (fields.next()?, fields.next()?, fields.next()?);
+    let issuer = fields.next()?;
+    let validity = fields.next()?;
+    let subject = fields.next()?;
     let mut times = values(validity).map(|(tag, text)| decode_time(tag, text));
     Some(Fields { issuer, subject, valid_from: times.next()??, expires: times.next()?? })
 }

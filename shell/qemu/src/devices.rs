@@ -82,7 +82,8 @@ impl Process {
     async fn set_medium(&self, drive: usize, medium: &Medium) -> Result<(), CommandError> {
         // If the daemon ends halfway, the next one repeats the change, even if the old medium is wanted again.
         self.change_launch(&DeviceChange::SetMedium(drive, Medium::Changing)).await?;
-        let (id, node) = (cdrom_id(drive), cdrom_node_name(drive));
+        let id = cdrom_id(drive);
+        let node = cdrom_node_name(drive);
         self.execute("eject", json!({ "id": id, "force": true })).await?;
         if self.block_nodes().await?.contains_key(&node) {
             self.execute("blockdev-del", json!({ "node-name": node })).await?;
@@ -130,7 +131,8 @@ impl Process {
 
     /// Tells the guest whether its interface has a link. With one, announces the guest's address to the switches.
     async fn set_link(&self, interface: &LaunchInterface) -> Result<(), CommandError> {
-        let (id, is_up) = (interface_id(interface), !interface.settings.is_down);
+        let id = interface_id(interface);
+        let is_up = !interface.settings.is_down;
         self.execute("set_link", json!({ "name": id, "up": is_up })).await?;
         if is_up {
             // These are the intervals that QEMU uses after a migration, in milliseconds.

@@ -49,7 +49,8 @@ impl DiskSockets {
             return Ok(());
         }
         // Do not hold the lock here, because the directory's disk may hang.
-        let (listener, (keep, closed)) = (folder.listen(DISKS)?, oneshot::channel());
+        let listener = folder.listen(DISKS)?;
+        let (keep, closed) = oneshot::channel();
         self.open.lock().insert(process, keep);
         (self.serve)(process, listener, closed);
         Ok(())

@@ -188,7 +188,9 @@ impl Monitor {
 
 impl Link {
     fn new(stream: UnixStream) -> Self {
-        let (qmp, to_send, under_way) = (Qmp::new(), Vec::new(), BTreeMap::new());
+        let qmp = Qmp::new();
+        let to_send = Vec::new();
+        let under_way = BTreeMap::new();
         Self { stream, qmp, ready: false, to_send, in_flight: under_way }
     }
 

@@ -80,7 +80,8 @@ impl Nbd {
         self.stream.write_all(&[&request, data].concat())?;
         loop {
             let mut head = self.take(20)?.slice(12..);
-            let (kind, len) = (head.get_u32(), head.get_u32());
+            let kind = head.get_u32();
+            let len = head.get_u32();
             let mut data = self.take(len as usize)?;
             match kind {
                 REPLY_ACK => return Ok(()),
@@ -107,14 +108,17 @@ impl Nbd {
         request.put_u32(len);
         self.stream.write_all(&request)?;
         self.stream.write_all(data)?;
-        let (mut chunks, mut error) = (Vec::new(), 0);
+        let mut chunks = Vec::new();
+        let mut error = 0;
         loop {
             let mut head = self.take(16)?;
             if head.get_u32() == SIMPLE_REPLY_MAGIC {
                 error = head.get_u32();
                 break;
             }
-            let (flags, kind, len) = (head.get_u16(), head.get_u16(), self.take(4)?.get_u32());
+            let flags = head.get_u16();
+            let kind = head.get_u16();
+            let len = self.take(4)?.get_u32();
             let mut payload = self.take(len as usize)?;
             match kind {
                 CHUNK_ERROR.. => error = payload.try_get_u32()?,
@@ -169,10 +173,9 @@ impl Nbd {
     pub fn has_data(&mut self, mut offset: u64, len: u64) -> io::Result<bool> {
         let end = (offset + len).min(self.size);
         while offset < end {
-            let (before, chunks) = (
-                offset,
-                self.request(BLOCK_STATUS, offset, (end - offset).min(MAX_STATUS_BYTES) as u32, &[])?,
-            );
+            let before = offset;
+            let chunks =
+                self.request(BLOCK_STATUS, offset, (end - offset).min(MAX_STATUS_BYTES) as u32, &[])?;
             for (_, mut runs) in chunks.into_iter().filter(|(kind, _)| *kind == CHUNK_STATUS) {
                 runs.try_get_u32()?;
                 while runs.has_remaining() && offset < end {

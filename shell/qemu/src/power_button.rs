@@ -19,8 +19,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub async fn shut_down_guest(dir: &Path) -> io::Result<()> {
     // If connecting fails, the process has already exited.
     let Ok(mut stream) = ProcessDir::open(dir)?.connect(HOST_MONITOR).await else { return Ok(()) };
-    let (mut qmp, mut bytes, mut outputs) = (Qmp::new(), [0; 4096], Vec::new());
-    let (mut is_ready, mut asked) = (false, None);
+    let mut qmp = Qmp::new();
+    let mut bytes = [0; 4096];
+    let mut outputs = Vec::new();
+    let mut is_ready = false;
+    let mut asked = None;
     loop {
         let read = timeout(RETRY_INTERVAL, stream.read(&mut bytes)).await;
         let is_quiet = read.is_err();

@@ -80,9 +80,13 @@ impl Process {
         life: watch::Receiver<Lifecycle>,
         orders: mpsc::Sender<MonitorRequest>,
     ) -> Self {
-        let (events, stop) = (broadcast::Sender::new(MAX_QUEUED_EVENTS), Arc::default());
-        let (consoles, picture) = (Consoles::default(), Mutex::default());
-        let (launch, agent, known) = (RwLock::new(Arc::new(launch)), Mutex::default(), Mutex::default());
+        let events = broadcast::Sender::new(MAX_QUEUED_EVENTS);
+        let stop = Arc::default();
+        let consoles = Consoles::default();
+        let picture = Mutex::default();
+        let launch = RwLock::new(Arc::new(launch));
+        let agent = Mutex::default();
+        let known = Mutex::default();
         Self {
             launch,
             folder,

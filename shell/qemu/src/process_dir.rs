@@ -296,7 +296,8 @@ mod tests {
 
     #[tokio::test]
     async fn symlinks_and_fifos_planted_by_a_guest_are_rejected() {
-        let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         let secret = other.path().join("secret");
         std::fs::write(&secret, "secret").unwrap();

@@ -94,7 +94,8 @@ impl Processes {
     /// Sets the address filter and the name servers for new processes. Before the first call, they can reach no address.
     pub fn set_filter(&self, filter: AddressFilter, resolv_conf: String) {
         let mut filters = self.filters.lock();
-        (filters.wanted, filters.resolv_conf) = (Arc::new(filter), resolv_conf);
+        filters.wanted = Arc::new(filter);
+        filters.resolv_conf = resolv_conf;
     }
 
     /// Gives the current name servers and address filter to the running processes. The next call retries any failure.
@@ -153,7 +154,8 @@ impl Processes {
             interface.is_pending = interface.settings.is_down || launch.incoming;
         }
         let number = launch.process;
-        let (path, to_save) = (self.path(number), launch.clone());
+        let path = self.path(number);
+        let to_save = launch.clone();
         let folder = blocking(move || ProcessDir::create(&path, &to_save).map(Arc::new)).await;
         let folder = folder.map_err(|e| match e.kind() {
             io::ErrorKind::AlreadyExists => StartError::DuplicateId(number),
@@ -201,14 +203,16 @@ impl Processes {
                 unit::start(launch, folder, filter, resolv_conf).await
             }
             false => {
-                let (launch, folder) = (launch.clone(), Arc::clone(folder));
+                let launch = launch.clone();
+                let folder = Arc::clone(folder);
                 blocking(move || spawn::in_a_session(&launch, &folder)).await
             }
         }
     }
 
     async fn open_disk_socket(&self, process: u64, folder: &Arc<ProcessDir>) -> io::Result<()> {
-        let (sockets, folder) = (Arc::clone(&self.sockets), Arc::clone(folder));
+        let sockets = Arc::clone(&self.sockets);
+        let folder = Arc::clone(folder);
         blocking(move || sockets.open(process, &folder)).await
     }
 

@@ -45,7 +45,8 @@ impl Supervisor {
     pub(crate) async fn run(mut self) {
         let mut monitor = Monitor::new();
         let mut kill_at = None;
-        let (mut silent_intervals, mut blocked_intervals) = (0, 0);
+        let mut silent_intervals = 0;
+        let mut blocked_intervals = 0;
         let mut logs = every(HOUSEKEEPING_INTERVAL);
         loop {
             tokio::select! {
@@ -65,11 +66,13 @@ impl Supervisor {
                 },
                 news = monitor.next(&self.folder) => for news in news {
                     if matches!(news, MonitorEvent::Ready | MonitorEvent::Status(_)) {
-                        (silent_intervals, blocked_intervals) = (0, 0);
+                        silent_intervals = 0;
+                        blocked_intervals = 0;
                         self.set_unresponsive(false);
                     }
                     if let (MonitorEvent::Status(state), Some(_)) = (&news, &self.tpm) {
-                        let (folder, is_outgoing) = (Arc::clone(&self.folder), *state == RunState::Outgoing);
+                        let folder = Arc::clone(&self.folder);
+                        let is_outgoing = *state == RunState::Outgoing;
                         try_to("note a migration", move || folder.set_outgoing(is_outgoing)).await;
                     }
                     self.on_monitor_event(news, &mut monitor, &mut kill_at);

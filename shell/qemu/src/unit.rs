@@ -57,7 +57,8 @@ pub(crate) async fn start(
     filter: &AddressFilter,
     resolv_conf: String,
 ) -> Result<SystemProcess, StartError> {
-    let (to_share, kvm) = (Arc::clone(folder), launch.kvm);
+    let to_share = Arc::clone(folder);
+    let kvm = launch.kvm;
     let in_group = blocking(move || {
         prepare_root(&resolv_conf)?;
         to_share.share().map(|()| kvm || has_group())
@@ -66,7 +67,8 @@ pub(crate) async fn start(
     let output =
         program::output(Command::new("systemd-run").args(arguments(launch, folder, filter, in_group)))
             .await?;
-    let (folder, uuid) = (Arc::clone(folder), uuid_text(launch.uuid));
+    let folder = Arc::clone(folder);
+    let uuid = uuid_text(launch.uuid);
     blocking(move || {
         // Look for the new process. If it has already exited, report the reason from QEMU's log.
         let said = || String::from_utf8_lossy(&output.stderr).trim().to_owned();
@@ -78,7 +80,8 @@ pub(crate) async fn start(
 
 /// Replaces the address filter of a running unit in one step. It applies to open connections too.
 pub(crate) async fn set_filter(launch: &Launch, filter: &AddressFilter) -> std::io::Result<()> {
-    let (unit, properties) = (name(launch), filter_properties(filter));
+    let unit = name(launch);
+    let properties = filter_properties(filter);
     // An empty value clears its list.
     let mut arguments = vec!["set-property", "--runtime", &unit, "IPAddressDeny=", "IPAddressAllow="];
     arguments.extend(properties.iter().map(String::as_str));
@@ -153,7 +156,8 @@ fn sanitise_name(name: &str) -> String {
 /// Makes the sandboxes' root, or brings its `resolv.conf` up to date. That file is a copy, because a mount would not
 /// follow the programs that replace the host's file, its links or its folder.
 pub(crate) fn prepare_root(resolv_conf: &str) -> std::io::Result<()> {
-    let (etc, name) = (Path::new(SANDBOX_ROOT).join("etc"), "resolv.conf");
+    let etc = Path::new(SANDBOX_ROOT).join("etc");
+    let name = "resolv.conf";
     if std::fs::read_to_string(etc.join(name)).is_ok_and(|text| text == resolv_conf) {
         return Ok(());
     }

@@ -55,7 +55,8 @@ pub(crate) async fn fetch(launch: &Launch, folder: &Arc<ProcessDir>) -> Result<(
         true => None,
         false => latest_variables(&read_for_start(folder, variables).await?),
     };
-    let (folder, mut content) = (Arc::clone(folder), kept.map_or(new, |kept| kept.content));
+    let folder = Arc::clone(folder);
+    let mut content = kept.map_or(new, |kept| kept.content);
     holdfast_vm::set_secure_boot(&mut content, *secure_boot)?;
     blocking(move || folder.create_shared_file(VARIABLES, &content)).await?;
     Ok(())
@@ -106,7 +107,8 @@ impl VariableSaver {
             return;
         }
         self.saved_mtime = changed;
-        let (folder, export) = (Arc::clone(folder), self.export.clone());
+        let folder = Arc::clone(folder);
+        let export = self.export.clone();
         self.save_task = Some(tokio::spawn(async move {
             let kept = timeout(VOLUME_TIMEOUT, save(&folder, &export)).await;
             kept.is_ok_and(|kept| warn_on_error(&folder, kept))
@@ -251,7 +253,8 @@ mod tests {
 
     #[test]
     fn the_newer_intact_copy_is_used() {
-        let (older, later) = (encode_copy(7, b"older"), encode_copy(8, b"later"));
+        let older = encode_copy(7, b"older");
+        let later = encode_copy(8, b"later");
         let volume = [later.clone(), older.clone()].concat();
         let later_one = StoredCopy { place: 0, number: 8, content: b"later".to_vec() };
         assert_eq!(latest(&volume), Some(later_one));

@@ -26,7 +26,8 @@ pub fn archived_stats(recorder: &Path, asked: &StatsRequest) -> io::Result<Vec<S
         content => content,
     };
     // In the other order, this would miss an hour that moves to the ring between the two reads.
-    let (current, ring) = (read(CURRENT_FILE)?, read(RING_FILE)?);
+    let current = read(CURRENT_FILE)?;
+    let ring = read(RING_FILE)?;
     Ok(stats(records(&ring).chain(records(&current)), asked))
 }
 
@@ -85,7 +86,8 @@ impl Archive {
         let saved = fs::read(recorder.with_file_name(CURRENT_FILE)).unwrap_or_default();
         for Record { at_ms, data } in records(&saved) {
             if let RecordData::Hour(part) = data {
-                (hour.from_ms, hour.begun) = (at_ms, part.begun);
+                hour.from_ms = at_ms;
+                hour.begun = part.begun;
                 hour.host.add_host(&part.host);
                 hour.add(&part.volumes, &part.vms);
             }
@@ -233,7 +235,8 @@ mod tests {
 
     #[test]
     fn the_ring_holds_a_year_of_150_busy_vms_with_two_disks_each() {
-        let (requests, large) = (500 * 3600, 30 << 30);
+        let requests = 500 * 3600;
+        let large = 30 << 30;
         let io = Io {
             reads: requests,
             writes: requests,

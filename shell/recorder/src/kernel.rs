@@ -44,7 +44,8 @@ impl Kernel {
     /// Returns the new messages and the number dropped by the rate limit. Expects one call per second.
     pub(crate) fn poll(&mut self) -> (Vec<TimedMessage>, u32) {
         self.budget_bytes = (self.budget_bytes + BYTES_PER_SECOND).min(BURST);
-        let (mut news, mut left_out) = (Vec::new(), 0);
+        let mut news = Vec::new();
+        let mut left_out = 0;
         for _ in 0..MAX_MESSAGES_PER_POLL {
             let Some(device) = &self.device else { break };
             let length = match rustix::io::read(device, &mut self.buffer[..]) {
@@ -76,7 +77,9 @@ fn parse(bytes: &[u8]) -> Option<TimedMessage> {
     let text = String::from_utf8_lossy(bytes);
     let (head, message) = text.split_once(';')?;
     let mut numbers = head.split(',').map(|number| number.parse::<u64>().ok());
-    let (priority, sequence, at) = (numbers.next()??, numbers.next()??, numbers.next()??);
+    let priority = numbers.next()??;
+    let sequence = numbers.next()??;
+    let at = numbers.next()??;
     let line = message.lines().next().unwrap_or_default();
     let text = line.chars().take(MAX_TEXT_BYTES / 4).collect();
     // The log level is the lowest three bits of the priority. The upper bits are the syslog facility.

@@ -96,11 +96,14 @@ fn run_writer(path: &Path, notes: &Receiver<Vec<Record>>, known: &SyncSender<u64
         let _ = known.try_send(next_message);
         Ok(ring)
     };
-    let (mut ring, mut tried, mut is_told) = (open(), Instant::now(), false);
+    let mut ring = open();
+    let mut tried = Instant::now();
+    let mut is_told = false;
     let mut archive = Archive::open(path);
     while let Ok(records) = notes.recv() {
         if ring.is_err() && tried.elapsed() >= OPEN_RETRY_INTERVAL {
-            (ring, tried) = (open(), Instant::now());
+            ring = open();
+            tried = Instant::now();
         }
         let written = match &mut ring {
             Ok(ring) => ring.append(&records).map_err(|error| error.to_string()),
@@ -135,7 +138,8 @@ pub(crate) fn open_file(path: &Path) -> io::Result<File> {
 impl RingFile {
     /// Continues the ring of `length` bytes in `file`. Also returns the newest block after the file's position.
     pub(crate) fn resume(mut file: File, length: u64) -> io::Result<(Self, Option<Block>)> {
-        let (mut newest, mut piece) = (None, Vec::with_capacity(SCAN_CHUNK_BYTES));
+        let mut newest = None;
+        let mut piece = Vec::with_capacity(SCAN_CHUNK_BYTES);
         while file.by_ref().take(SCAN_CHUNK_BYTES as u64).read_to_end(&mut piece)? > 0 {
             newest = newest.into_iter().chain(Block::newest(&piece)).max_by_key(Block::write_order);
             piece.clear();

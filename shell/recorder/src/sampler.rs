@@ -134,7 +134,8 @@ impl<S: SampleSource> Sampler<S> {
     /// Takes a sample and returns its records. The vitals come last, because `RingFile::open` looks for them
     /// in the newest block after a restart.
     pub(crate) fn sample(&mut self) -> Vec<Record> {
-        let (at_ms, up_ms) = (clock_ms(ClockId::Realtime), clock_ms(ClockId::Boottime));
+        let at_ms = clock_ms(ClockId::Realtime);
+        let up_ms = clock_ms(ClockId::Boottime);
         let mut records = self.messages(at_ms);
         let mut notes: Vec<RecordData> = Vec::new();
         notes.extend(
@@ -174,12 +175,13 @@ impl<S: SampleSource> Sampler<S> {
         let load = proc::load(files.read("/proc/loadavg"));
         let memory = files.read("/proc/meminfo");
         let of = |name| proc::memory_mib(memory, name);
-        let (memory_free_mib, swap_used_mib) =
-            (of("MemAvailable"), of("SwapTotal").saturating_sub(of("SwapFree")));
+        let memory_free_mib = of("MemAvailable");
+        let swap_used_mib = of("SwapTotal").saturating_sub(of("SwapFree"));
         let room = self.folder.as_ref().and_then(|folder| fstatvfs(folder).ok());
         let room = room.map_or(0, |room| (room.f_bavail * room.f_frsize) >> 20);
         let before = std::mem::replace(&mut self.before, now);
-        let (now, cpu) = (&self.before, self.before.cpu);
+        let now = &self.before;
+        let cpu = self.before.cpu;
         let share = |part: u64, of: u64| (part.saturating_mul(1000) / of.max(1)).min(1000) as u16;
         let ticks = cpu.all.saturating_sub(before.cpu.all);
         let passed_us = now.up_ms.saturating_sub(before.up_ms).saturating_mul(1000);

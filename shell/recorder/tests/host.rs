@@ -45,7 +45,8 @@ fn wait_for_samples(file: &Path, count: usize) -> Vec<Record> {
 #[test]
 fn a_power_cut_loses_only_the_second_that_was_being_written() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
-    let (mount, backing) = (folder.path().join("mount"), folder.path().join("backing"));
+    let mount = folder.path().join("mount");
+    let backing = folder.path().join("backing");
     [&mount, &backing].into_iter().for_each(|folder| std::fs::create_dir(folder).expect("there is room"));
     let power = PowerCut::mount(&mount, &backing).expect("FUSE mounts (package fuse3, as root)");
     for seed in 0..6 {

@@ -160,8 +160,10 @@ impl Connections {
             let Some(index) = to_evict(&Vec::from_iter(holders)) else { return };
             self.0.remove(index).task.abort();
         }
-        let (router, caller) = (TowerToHyperService::new(router.clone()), LastCaller::default());
-        let (from, origin) = (client.map(|c| c.address), client.map_or(Origin::Unknown, |c| c.origin));
+        let router = TowerToHyperService::new(router.clone());
+        let caller = LastCaller::default();
+        let from = client.map(|c| c.address);
+        let origin = client.map_or(Origin::Unknown, |c| c.origin);
         let has_greeted = Arc::new(AtomicBool::new(false));
         let service = ConnectionService {
             router,

@@ -58,7 +58,8 @@ pub(crate) struct ServerState {
 
 impl Context {
     pub(crate) fn new(services: &Arc<Services>) -> Self {
-        let (shared, services) = (services.shared.clone(), services.clone());
+        let shared = services.shared.clone();
+        let services = services.clone();
         Self { shared, services, server: Arc::default(), request: Arc::default() }
     }
 

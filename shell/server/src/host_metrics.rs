@@ -34,9 +34,11 @@ type LastStatus = Arc<Mutex<Option<EngineStatus>>>;
 /// Creates the metrics registry of this host.
 pub fn make(services: &Arc<Services>) -> Metrics {
     let last = LastStatus::default();
-    let (data, fresh) = (services.shared.data.clone(), last.clone());
+    let data = services.shared.data.clone();
+    let fresh = last.clone();
     let refresh: Refresh = Arc::new(move || {
-        let (data, fresh) = (data.clone(), fresh.clone());
+        let data = data.clone();
+        let fresh = fresh.clone();
         Box::pin(async move {
             if let Ok(Some(status)) = tokio::time::timeout(STATUS_TIMEOUT, data.status()).await {
                 *fresh.lock() = Some(status);

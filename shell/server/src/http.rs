@@ -190,7 +190,8 @@ async fn discard_unread_body(request: Request, next: Next) -> Response {
         stream::poll_fn(move |cx| body.lock().poll_next_unpin(cx))
     };
     let response = next.run(Request::from_parts(head, Body::from_stream(chunks()))).await;
-    let (mut unread, mut discarded) = (chunks(), 0);
+    let mut unread = chunks();
+    let mut discarded = 0;
     let discard = async move {
         while discarded <= MAX_BODY_BYTES
             && let Some(Ok(chunk)) = unread.next().await
@@ -272,7 +273,8 @@ pub async fn serve_tls(listener: TcpListener, tls: Arc<ServerConfig>, router: Ro
 /// Serves the metrics page to `users`, without TLS, until dropped.
 pub async fn serve_metrics(listener: TcpListener, router: Router, users: holdfast_net::LocalUsers) {
     // Refused clients have their own list, so that they cannot displace an admitted one.
-    let (mut admitted, mut refused) = (Connections::default(), Connections::default());
+    let mut admitted = Connections::default();
+    let mut refused = Connections::default();
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {

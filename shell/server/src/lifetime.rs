@@ -23,7 +23,8 @@ pub(crate) struct Lifetime {
 impl Lifetime {
     /// `key` is the session key from before the caller was authenticated.
     pub(crate) fn new(accepted: &AcceptedTokens, caller: &Caller, key: String) -> Self {
-        let (token, session) = (caller.token.clone(), caller.session());
+        let token = caller.token.clone();
+        let session = caller.session();
         let key = (token.is_none() || session.is_some()).then_some(key);
         Self { accepted: accepted.clone(), token, session, login: caller.login.clone(), key }
     }

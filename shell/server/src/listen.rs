@@ -24,7 +24,8 @@ pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
     let tls = shared.identity.api_acceptor()?;
     let router = http::router(host.clone(), Access::Token(services.accepted.clone()));
     let serve_tls = |address, router| {
-        let (bound, tls) = (services.listeners.bind(address), tls.clone());
+        let bound = services.listeners.bind(address);
+        let tls = tls.clone();
         async move { http::serve_tls(bound.await, tls, router).await }
     };
     let joins = async {

@@ -139,7 +139,8 @@ impl Visit {
 
     async fn start(self, goal: Goal) -> Result<Response, ApiError> {
         let metadata = self.client.metadata().await.map_err(|error| self.failed(error))?;
-        let (provider, seconds) = (&self.client.provider, LOGIN_MINUTES * 60);
+        let provider = &self.client.provider;
+        let seconds = LOGIN_MINUTES * 60;
         let goal = Goal { next: own_page(&goal.next).into(), ..goal };
         let state = self.key.sign(&Login {
             until: unix_seconds().0 + seconds,
@@ -159,7 +160,8 @@ impl Visit {
             ),
             ("code_challenge_method", "S256"),
         ]);
-        let (url, query) = (&metadata.authorization_endpoint, query.expect("texts can be encoded"));
+        let url = &metadata.authorization_endpoint;
+        let query = query.expect("texts can be encoded");
         Ok(redirect(
             &format!("{url}{}{query}", if url.contains('?') { '&' } else { '?' }),
             &format!("{COOKIE}={}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Lax", self.browser),
@@ -167,7 +169,8 @@ impl Visit {
     }
 
     async fn finish(self, answer: Return) -> Result<Response, ApiError> {
-        let (Self { host, client, key, .. }, provider) = (&self, &self.client.provider);
+        let Self { host, client, key, .. } = &self;
+        let provider = &self.client.provider;
         let Login { goal, .. } = key.verify(&answer.state, unix_seconds().0).ok_or_else(|| {
             refusal(format!("this login began in another browser, or more than {LOGIN_MINUTES} minutes ago"))
         })?;
@@ -202,7 +205,8 @@ impl Visit {
 
     /// Fails with advice unless a grant applies to the person.
     fn admit(&self, identity: Identity) -> Result<Person, ApiError> {
-        let (map, provider) = (self.host.shared.map(), &self.client.provider);
+        let map = self.host.shared.map();
+        let provider = &self.client.provider;
         // A provider could otherwise hold back its answer until a trust reset has turned it off.
         if map.login_providers.get(&provider.name).is_none_or(|now| **now != *provider) {
             return Err(refusal(format!("login provider {} was changed during this login", provider.name)));
@@ -251,7 +255,8 @@ fn no_role(provider: &LoginProvider, Identity { subject, name, groups }: &Identi
         1..=SHOWN_GROUPS => format!("Your groups are {shown}"),
         count => format!("Your groups are {shown} and {} more", count - SHOWN_GROUPS),
     };
-    let (provider, subject) = (&provider.name, quoted(subject));
+    let provider = &provider.name;
+    let subject = quoted(subject);
     let what = format!(
         "the provider {provider} knows you as {name}, but you have no role in this cluster. {groups}. Your subject ID is {subject}"
     );
@@ -278,7 +283,8 @@ mod tests {
 
     #[test]
     fn a_state_holds_only_for_its_cluster_provider_browser_and_time() {
-        let (key, login) = (LoginKey::new("cluster", 1, "browser"), Login { until: 10, ..Login::default() });
+        let key = LoginKey::new("cluster", 1, "browser");
+        let login = Login { until: 10, ..Login::default() };
         let state = key.sign(&login);
         assert_eq!((key.verify(&state, 9), key.verify(&state, 10)), (Some(login), None));
         for (cluster, provider, browser) in

@@ -303,7 +303,8 @@ impl RawRequest {
         if self.caller.role() <= Role::Viewer || self.head.method.is_safe() {
             return work;
         }
-        let (host, request) = (host.clone(), format!("{} {}", self.head.method, self.head.uri.path()));
+        let host = host.clone();
+        let request = format!("{} {}", self.head.method, self.head.uri.path());
         Box::pin(async move {
             work.await.inspect_err(|error| {
                 if error.kind == ErrorKind::Unknown {
@@ -325,8 +326,8 @@ impl RawRequest {
     /// Returns the bytes that a retry must repeat.
     fn identity(&self) -> Vec<u8> {
         // A caller whose rights were cut, or who has the name of a removed one, must not get an earlier response.
-        let (rights, path) =
-            (&self.caller.rights, self.head.uri.path_and_query().map_or("", |text| text.as_str()));
+        let rights = &self.caller.rights;
+        let path = self.head.uri.path_and_query().map_or("", |text| text.as_str());
         let tags = String::from_iter(rights.tags().iter().map(|(tag, role)| format!(" {tag}={role}")));
         let role = rights.cluster_role().map(|role| role.to_string()).unwrap_or_default();
         [format!("{path} {role}{tags}\0").as_bytes(), &self.body[..]].concat()
@@ -351,7 +352,8 @@ impl RawRequest {
         let upgrade = self.head.extract::<WebSocketUpgrade>().await.map_err(|_| {
             invalid("this endpoint requires a WebSocket").hint("send an upgrade request (RFC 6455)")
         })?;
-        let (console, ended) = (open.await?, self.ended(ticket));
+        let console = open.await?;
+        let ended = self.ended(ticket);
         Ok(upgrade.max_frame_size(MAX_BODY_BYTES).max_message_size(MAX_BODY_BYTES).on_upgrade(
             |socket| async {
                 tokio::select! {
@@ -370,7 +372,8 @@ impl Reply {
     }
 
     fn into_response(self, ticket: Ticket) -> Response {
-        let (status, location) = (self.status(), self.location.map(|path| [(header::LOCATION, path)]));
+        let status = self.status();
+        let location = self.location.map(|path| [(header::LOCATION, path)]);
         (status, location, [(header::CONTENT_TYPE, "application/json")], ticket.attach_to(self.json))
             .into_response()
     }

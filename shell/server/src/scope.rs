@@ -28,7 +28,8 @@ fn forbidden(what: String) -> ApiError {
 
 /// Fails unless the caller has the role in the whole cluster, or on some tag if the scope allows that.
 pub(crate) fn check_role(caller: Caller, needed: Role, scope: Scope) -> Result<Caller, ApiError> {
-    let (who, rights) = (&caller.who, &caller.rights);
+    let who = &caller.who;
+    let rights = &caller.rights;
     if rights.highest() < Some(needed) {
         caller.check_not_read_only()?;
         return Err(forbidden(format!(

@@ -97,7 +97,9 @@ impl Context {
         person: Person,
         is_read_only: bool,
     ) -> Result<SignedSession, ApiError> {
-        let (accepted, from, user) = (&self.services.accepted, self.caller().from, person.actor());
+        let accepted = &self.services.accepted;
+        let from = self.caller().from;
+        let user = person.actor();
         let people = accepted.people()?;
         let Some(held) = people.held_by(&person) else {
             self.shared.events.login_failed(Some(&user), from, LoginFault::NoGrant);
@@ -335,7 +337,8 @@ mod tests {
 
     #[test]
     fn every_host_takes_a_session_until_it_ends_or_the_admin_token_is_replaced() {
-        let (one, other) = (accepted(1), accepted(1));
+        let one = accepted(1);
+        let other = accepted(1);
         let cookie = session("local-admin", false, now_seconds() + 60).signed(&one.session_key());
         let look = request(Method::GET, &[]);
         let caller = authenticate_cookie(&other, &cookie, &look, None).unwrap();
@@ -376,7 +379,8 @@ mod tests {
         let is_let = |method, headers: &[(&str, &str)]| {
             authenticate_cookie(&accepted, &cookie, &request(method, headers), None).is_ok()
         };
-        let (own, foreign) = (("origin", "https://192.0.2.1:7402"), ("origin", "https://192.0.2.1:9090"));
+        let own = ("origin", "https://192.0.2.1:7402");
+        let foreign = ("origin", "https://192.0.2.1:9090");
         let socket = ("upgrade", "websocket");
         assert!(is_let(Method::GET, &[foreign]));
         assert!(is_let(Method::POST, &[("sec-fetch-site", "same-origin")]));

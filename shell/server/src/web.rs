@@ -124,7 +124,8 @@ mod tests {
         let size = |wanted: &dyn Fn(&str) -> bool| -> usize {
             FILES.iter().filter(|file| wanted(file.path)).map(|file| file.packed.len()).sum()
         };
-        let (all, first) = (size(&|_| true) + PAGE.len(), size(&is_loaded_initially) + PAGE.len());
+        let all = size(&|_| true) + PAGE.len();
+        let first = size(&is_loaded_initially) + PAGE.len();
         assert!(is_loaded_initially("dist/table.js") && !is_loaded_initially("dist/actions/vms.js"));
         assert!(all < 600_000, "{all} bytes in the daemon");
         assert!(first < 100_000, "{first} bytes before the first view");

@@ -75,8 +75,10 @@ fn write_test_data(export: &str) -> io::Result<()> {
 }
 
 fn find_zeros(export: &str, segment: u32, extents: &[ExtentIndex]) -> io::Result<Vec<ExtentIndex>> {
-    let (mut volume, mut found) = (Nbd::connect(export)?, Vec::new());
-    let (mut data, zeros) = (vec![0; EXTENT_BYTES], vec![0; EXTENT_BYTES]);
+    let mut volume = Nbd::connect(export)?;
+    let mut found = Vec::new();
+    let mut data = vec![0; EXTENT_BYTES];
+    let zeros = vec![0; EXTENT_BYTES];
     for extent in extents {
         volume.read(
             u64::from(segment) * SEGMENT_BYTES + u64::from(extent.0) * EXTENT_BYTES as u64,

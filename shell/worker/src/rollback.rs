@@ -125,7 +125,8 @@ impl Extent {
     fn write(&self, volume: &mut Nbd) -> io::Result<()> {
         let mut start = 0;
         for run in self.changes().chunk_by(|a, b| a == b) {
-            let (at, bytes) = (self.offset + start as u64, run.len() * BLOCK_BYTES);
+            let at = self.offset + start as u64;
+            let bytes = run.len() * BLOCK_BYTES;
             match run[0] {
                 Change::None | Change::Lose => {}
                 Change::Zero => volume.write_zeros(at, bytes as u32)?,

@@ -194,7 +194,8 @@ fn disk(name: &str) -> NewDisk {
 fn create_vm(name: &str, uuid: u8) -> Command {
     let interface = Interface { mac: [2, 0, 0, 0, 0, uuid], network: "user".into(), ..Interface::default() };
     let spec = VmSpec { interfaces: vec![interface.into()], ..VmSpec::sized(1, 256) };
-    let (spec, disks) = (spec.into(), vec![disk(name).into()]);
+    let spec = spec.into();
+    let disks = vec![disk(name).into()];
     let wanted = DesiredState::Running;
     let new = NewVm { name: name.into(), uuid: uuid.into(), spec, disks, wanted, ..NewVm::default() };
     Command::Vm(VmCommand::Create(new.into()))
@@ -213,9 +214,12 @@ static MAP: LazyLock<ClusterMap> = LazyLock::new(|| {
         Command::Host(HostCommand::Add(host(3))),
     ];
     for n in 1..=3 {
-        let (host, address, pool) = (HostId(n), format!("n{n}"), "default".into());
+        let host = HostId(n);
+        let address = format!("n{n}");
+        let pool = "default".into();
         let facts = HostCapabilities { cpus: 4, memory_mib: 8192, ..HostCapabilities::default() }.into();
-        let (disk, size) = (DiskId(n.into()), DISK_BYTES_MAX / 8);
+        let disk = DiskId(n.into());
+        let size = DISK_BYTES_MAX / 8;
         commands.extend([
             Command::Host(HostCommand::Started { host, boot_nonce: 1, address }),
             Command::Disk(DiskCommand::Add { disk, host, size, path: "/d".into(), pool, boot_nonce: 1 }),
@@ -267,7 +271,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     for (variant, len) in (0..32).flat_map(|variant| (0..8).map(move |len| (variant, len))) {
         seeds.push(single(MESSAGE, &[envelope, &[variant], &vec![0; len]].concat()));
     }
-    let (id, key) = ([1, 1, 1], [1, 0, 1]);
+    let id = [1, 1, 1];
+    let key = [1, 0, 1];
     for variant in 0..15 {
         seeds.push(single(
             MESSAGE,
@@ -279,11 +284,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
     for (kind, sample) in testing::samples(create_vm("c", 2), &MAP) {
         seeds.push(single(CONTROL + kind as u8, &[&sample[..1], &sample[5..]].concat()));
     }
-    let (vm, now) = (VmId(1), UnixSeconds(2));
+    let vm = VmId(1);
+    let now = UnixSeconds(2);
     let task = || NewTask { host: HostId(1), run: ProcessIncarnation(1), ..NewTask::default() }.into();
     let process = MAP.vms[&vm].run.map_or(ProcessId::NOBODY, |run| run.process);
     let image = NewImage { name: "c".into(), disk: disk("c").into(), task: task(), ..NewImage::default() };
-    let (uplink, vlans) = (Some("eth0".into()), holdfast_settings::Vlans::Access(7));
+    let uplink = Some("eth0".into());
+    let vlans = holdfast_settings::Vlans::Access(7);
     let epoch = segment.granted.epoch;
     let tail = LogPosition::new(epoch, Lsn(1));
     let commands = [
@@ -308,8 +315,10 @@ pub fn seeds() -> Vec<Vec<u8>> {
     ];
     let encode = |command: &Command| postcard::to_allocvec(command).expect("a command can be encoded");
     seeds.extend(commands.iter().map(|command| single(COMMAND, &encode(command))));
-    let (host, incarnation) = (HostId(1), ProcessIncarnation(1));
-    let (role, hash) = (Role::Viewer, TokenHash([2; 32]));
+    let host = HostId(1);
+    let incarnation = ProcessIncarnation(1);
+    let role = Role::Viewer;
+    let hash = TokenHash([2; 32]);
     let token = ApiToken {
         name: "c".into(),
         hash,

@@ -375,7 +375,9 @@ impl<C: Client> Gateway<C> {
                 SessionOutput::LoggedIn(login) => {
                     assert!(!self.logged_in && !self.exports.not_joined);
                     self.client.check_replies(&self.sent[checked..], false);
-                    (checked, self.logged_in, self.volume) = (self.sent.len(), true, login.volume);
+                    checked = self.sent.len();
+                    self.logged_in = true;
+                    self.volume = login.volume;
                     self.nexus = login.nexus;
                 }
                 SessionOutput::Close(_) => self.closed = true,

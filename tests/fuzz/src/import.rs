@@ -71,8 +71,8 @@ fn check_lengths(input: &[u8]) {
 
 /// Follows the tables of a sparse extent to its grains.
 fn read_sparse(file: &[u8]) -> Option<()> {
-    let (length, read) =
-        (file.len() as u64, |range: Range<u64>| file.get(range.start as usize..range.end as usize));
+    let length = file.len() as u64;
+    let read = |range: Range<u64>| file.get(range.start as usize..range.end as usize);
     let mut header = SparseHeader::parse(file).ok()?;
     if header.needs_footer() {
         header = SparseHeader::parse_footer(read(length.checked_sub(SparseHeader::FOOTER_BYTES)?..length)?)

@@ -176,7 +176,8 @@ impl Client for Iscsi {
             return self.frame(header, &repeat(argument, DATA_BYTES_MAX.min(word(&r2t, 44) as usize)));
         }
         let (mut header, data) = take::<48>(argument);
-        let (task_tag, ahead) = (word(&header, 16), word(&header, 24));
+        let task_tag = word(&header, 16);
+        let ahead = word(&header, 24);
         set_word(&mut header, 16, task_tag.wrapping_add(round.into()));
         set_word(&mut header, 24, self.command_sn.wrapping_add(ahead));
         if ahead == 0 && matches!(header[0] & 0x7f, 0x00..=0x02 | 0x04 | 0x06) {
@@ -277,7 +278,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     // The first command only clears the unit attention.
     let ready =
         |keys: &str| start(0, 0).login(TO_FULL_FEATURE, &[NAMES, keys].concat()).scsi(0, FINAL, 0, &[]);
-    let (read, write) = ([0x28, 0, 0, 0, 0, 8, 0, 0, 4], [0x2a, 0, 0, 0, 0, 8, 0, 0, 4]);
+    let read = [0x28, 0, 0, 0, 0, 8, 0, 0, 4];
+    let write = [0x2a, 0, 0, 0, 0, 8, 0, 0, 4];
     let mut seeds = reservation_seeds(&ready(""), &write);
 
     let challenge = Md5::digest(ENTROPY);

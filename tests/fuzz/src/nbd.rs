@@ -72,8 +72,10 @@ impl Client for Nbd {
             _ => {
                 let (fields, pattern) = take::<16>(argument);
                 let mut fields = &fields[..];
-                let (flags, kind) = (fields.get_u16(), fields.get_u16());
-                let (offset, len) = (fields.get_u64(), fields.get_u32());
+                let flags = fields.get_u16();
+                let kind = fields.get_u16();
+                let offset = fields.get_u64();
+                let len = fields.get_u32();
                 self.last_cookie += 1;
                 bytes.put_u32(0x2560_9513);
                 bytes.put_u16(flags);
@@ -98,7 +100,9 @@ impl Client for Nbd {
             return check_negotiation(bytes);
         }
         while !bytes.is_empty() && !self.out_of_step {
-            let (magic, word, cookie) = (bytes.get_u32(), bytes.get_u32(), bytes.get_u64());
+            let magic = bytes.get_u32();
+            let word = bytes.get_u32();
+            let cookie = bytes.get_u64();
             let (kind, len) = self.unanswered.remove(&cookie).expect("the command awaits a reply");
             let data_bytes = match magic {
                 0x6744_6698 if kind == READ && word == 0 => len,
@@ -125,7 +129,8 @@ impl Client for Nbd {
 fn check_negotiation(mut bytes: &[u8]) {
     bytes = bytes.strip_prefix(b"NBDMAGICIHAVEOPT\0\x03").unwrap_or(bytes);
     while let Some(mut reply) = bytes.strip_prefix(&0x0003_e889_0455_65a9_u64.to_be_bytes()) {
-        let (_option_and_type, len) = (reply.get_u64(), reply.get_u32());
+        let _option_and_type = reply.get_u64();
+        let len = reply.get_u32();
         bytes = &reply[len as usize..];
     }
     // Only the reply to `NBD_OPT_EXPORT_NAME` has no header.

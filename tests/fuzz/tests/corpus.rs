@@ -12,7 +12,8 @@ fn replay(target: &str, run: fn(&[u8]) -> usize, seeds: Vec<Vec<u8>>) {
     let mut stored = Vec::new();
     let packed = File::open(dir.join(format!("{target}.tar.gz"))).unwrap();
     for entry in tar::Archive::new(GzDecoder::new(packed)).entries().unwrap() {
-        let (mut entry, mut input) = (entry.unwrap(), Vec::new());
+        let mut entry = entry.unwrap();
+        let mut input = Vec::new();
         entry.read_to_end(&mut input).unwrap();
         stored.push((entry.path().unwrap().display().to_string(), input));
     }
@@ -28,7 +29,8 @@ fn replay(target: &str, run: fn(&[u8]) -> usize, seeds: Vec<Vec<u8>>) {
             Ok(count) => count > 0,
             Err(_) => panic!("{name} of the {kind} fails"),
         };
-        let (deep, all) = (inputs.iter().filter(achieves).count(), inputs.len());
+        let deep = inputs.iter().filter(achieves).count();
+        let all = inputs.len();
         println!("{deep} of {all} {kind} get past the first checks");
         assert!(deep * 10 > all, "too few; update the seeds and run ./x fuzz {target}");
     }

@@ -42,7 +42,8 @@ impl Narrator {
                 rest.get(..=COLUMNS - margin.len()).and_then(|head| head.rsplit_once(' '))
             {
                 println!("{INDENT}| {margin}{row}");
-                (rest, margin) = (&rest[row.len() + 1..], "  ");
+                rest = &rest[row.len() + 1..];
+                margin = "  ";
             }
             println!("{}", format!("{INDENT}| {margin}{rest}").trim_end());
         }

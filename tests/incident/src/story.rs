@@ -139,7 +139,8 @@ impl Story {
     fn fail_the_storage_network(&mut self) {
         self.guests.iter_mut().for_each(Guest::look);
         let generations = self.guests.each_ref().map(Guest::generation);
-        let (site, cluster) = (&self.site, self.site.cluster());
+        let site = &self.site;
+        let cluster = self.site.cluster();
         let boots = Vec::from_iter(site.hosts().map(|host| site.boot_id(host).expect("the host is up")));
         self.narrator.announce(
             "The storage network fails: no host hears another. In 2016, a host reset itself 99 s later.",

@@ -29,7 +29,9 @@ impl Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let width =
             |cell: fn(&Row) -> &str| self.rows.iter().map(|row| cell(row).len()).max().unwrap_or(0) + 3;
-        let (first, second, third) = (width(|row| row.what), width(|row| row.then), width(|row| &row.now));
+        let first = width(|row| row.what);
+        let second = width(|row| row.then);
+        let third = width(|row| &row.now);
         writeln!(f, "      {:first$}{:second$}now", "", "2016")?;
         self.rows.iter().try_for_each(|Row { what, then, now, is_right }| {
             let verdict = if *is_right { "ok" } else { "WRONG" };

@@ -30,7 +30,8 @@ pub fn breadth_first<State: Copy + Eq + Hash, Step: Copy, Fault>(
                     }
                 }
                 Err(fault) => {
-                    let (mut steps, mut before) = (vec![step], reached);
+                    let mut steps = vec![step];
+                    let mut before = reached;
                     while let Some(place) = before {
                         steps.push(trail[place].1);
                         before = trail[place].0;

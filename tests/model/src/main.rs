@@ -81,8 +81,10 @@ fn every_state(options: &Options, out: &mut impl Write) -> io::Result<bool> {
 }
 
 fn walks(options: &Options, out: &mut impl Write) -> io::Result<bool> {
-    let (began, within) = (Instant::now(), Duration::from_secs(options.seconds));
-    let (mut seed, mut steps) = (options.seed, 0);
+    let began = Instant::now();
+    let within = Duration::from_secs(options.seconds);
+    let mut seed = options.seed;
+    let mut steps = 0;
     while began.elapsed() < within {
         match search::walk(&options.bounds, options.rules(), seed) {
             Ok(taken) => steps += taken,

@@ -159,7 +159,8 @@ pub enum Fault {
 /// Visits every state with up to `changes` changes of the map, optionally with one rule omitted.
 pub fn explore(changes: u8, left_out: Option<Rule>) -> Explored<Step, Fault> {
     breadth_first(State::start(), |state| {
-        let (mut next, rules) = (Vec::new(), Rules { left_out });
+        let mut next = Vec::new();
+        let rules = Rules { left_out };
         if state.committed < changes {
             state.changes(rules, &mut next);
             state.snapshots(&mut next);
@@ -223,7 +224,9 @@ impl State {
 
     /// Returns `None` if the change is refused, has no effect, or must wait.
     fn changed(&self, initiator: usize, change: Change, rules: Rules) -> Option<State> {
-        let (old, version, victim) = (self.map(self.committed), self.committed + 1, 1 - initiator);
+        let old = self.map(self.committed);
+        let version = self.committed + 1;
+        let victim = 1 - initiator;
         let mut map = old;
         match change {
             Change::Register => map.has_key[initiator] = true,
@@ -247,7 +250,8 @@ impl State {
             if matches!(self.snapshot, Snapshot::Pending { .. }) && rules.has(Rule::SnapshotComesFirst) {
                 return None;
             }
-            (map.generation, map.needs_fence) = (version, version);
+            map.generation = version;
+            map.needs_fence = version;
         }
         Some(self.commit(map))
     }
@@ -273,8 +277,8 @@ impl State {
     fn written_by_other(mut self) -> Option<State> {
         let map = self.map(self.committed);
         let Snapshot::Pending { generation, .. } = self.snapshot else { return None };
-        (self.snapshot, self.fences[1]) =
-            (Snapshot::Pending { generation, lacks_a_write: true }, map.generation);
+        self.snapshot = Snapshot::Pending { generation, lacks_a_write: true };
+        self.fences[1] = map.generation;
         (map.allows(1) && map.generation >= generation && self.request.is_none()).then_some(self)
     }
 
@@ -308,7 +312,8 @@ impl State {
         for version in self.reported + 1..=self.committed {
             let lags = self.applied < version;
             let waits = lags && !self.is_skipped && rules.has(Rule::GatewaysApplyFirst);
-            let (needed, state) = (self.map(version).needs_fence, State { reported: version, ..*self });
+            let needed = self.map(version).needs_fence;
+            let state = State { reported: version, ..*self };
             let is_early = !rules.has(Rule::ChangeAwaitsFences) && self.fences[1] >= needed
                 || !rules.has(Rule::ChangeAwaitsEarlierFences) && needed < version;
             if !waits && (self.is_fenced(needed) || is_early) {
@@ -371,7 +376,8 @@ impl State {
             self.request = Some(Request { superseded_by: Some(*fence), ..request });
             return Ok(self);
         }
-        (*fence, self.request) = (request.generation.max(*fence), None);
+        *fence = request.generation.max(*fence);
+        self.request = None;
         if !(self.reported..=self.committed).any(|version| self.map(version).allows(0)) {
             return Err(Fault::ForbiddenAccess);
         }

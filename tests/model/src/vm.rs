@@ -196,7 +196,8 @@ impl State {
         let guest = &mut state.processes[process];
         guest.knows[segment] = self.segments[segment].newest;
         guest.life = if is_last { ProcessState::Runs } else { ProcessState::Boots(segment + 1) };
-        let (newest, acknowledged) = (guest.knows, self.acknowledged);
+        let newest = guest.knows;
+        let acknowledged = self.acknowledged;
         // Check that the disk is crash-consistent and has the last acknowledged write. Writes alternate
         // between the two segments, so their newest numbers may differ by at most one.
         let is_one_crash = newest[0].abs_diff(newest[1]) <= 1 && newest.iter().any(|n| *n >= acknowledged);
@@ -231,11 +232,13 @@ impl State {
     /// Adds the arrival of a process's in-flight write, even if the process has since been stopped.
     fn writes(&self, process: usize, left_out: Option<Rule>, next: &mut Next) {
         let Some(number) = self.processes[process].sent else { return };
-        let (mut state, segment) = (*self, usize::from(number) % SEGMENTS);
+        let mut state = *self;
+        let segment = usize::from(number) % SEGMENTS;
         if !state.admits(process, segment, true, left_out) {
             return;
         }
-        let (left, found) = (self.processes[process].knows[segment], self.segments[segment].newest);
+        let left = self.processes[process].knows[segment];
+        let found = self.segments[segment].newest;
         state.segments[segment].newest = number;
         state.processes[process].knows[segment] = number;
         state.processes[process].sent = None;
@@ -267,7 +270,8 @@ impl State {
         if left_out != Some(Rule::GenerationsAreNew) {
             self.generation += 1;
         }
-        (self.writer, self.migrates_from) = (process, None);
+        self.writer = process;
+        self.migrates_from = None;
         self.processes[process].generation = self.generation;
     }
 

@@ -118,7 +118,8 @@ impl Drive {
     /// Writes to the cache, or through it if `durable`. A durable write does not flush other writes.
     pub(crate) fn write(&mut self, offset: u64, data: &[u8], durable: bool) -> io::Result<()> {
         let end = offset + data.len() as u64;
-        let (first, last) = (offset / SECTOR, end.div_ceil(SECTOR));
+        let first = offset / SECTOR;
+        let last = end.div_ceil(SECTOR);
         let aligned = offset.is_multiple_of(SECTOR) && end.is_multiple_of(SECTOR);
         let whole = if aligned {
             Bytes::copy_from_slice(data)

@@ -174,7 +174,8 @@ impl PowerCut {
             let gone = unmount(mount, UnmountFlags::DETACH).map_err(io::Error::from);
             gone.map_err(fail("take away the old mount on", mount))?;
         }
-        let (names, files) = (BTreeMap::new(), BTreeMap::new());
+        let names = BTreeMap::new();
+        let files = BTreeMap::new();
         let mut state = State { life: 1, powered: true, names, files, next_inode: ROOT };
         for entry in std::fs::read_dir(backing).map_err(fail("read the folder", backing))? {
             let entry = entry.map_err(fail("read the folder", backing))?;

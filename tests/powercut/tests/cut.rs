@@ -25,7 +25,8 @@ struct Setup {
 
 fn setup() -> Setup {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let (mount, backing) = (folder.path().join("mount"), folder.path().join("backing"));
+    let mount = folder.path().join("mount");
+    let backing = folder.path().join("backing");
     std::fs::create_dir(&mount).unwrap();
     std::fs::create_dir(&backing).unwrap();
     let power = PowerCut::mount(&mount, &backing)
@@ -217,7 +218,8 @@ fn send_command(stream: &UnixStream, line: &str) -> String {
 #[test]
 fn the_binary_obeys_its_socket_and_takes_over_from_a_killed_one() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let (mount, backing) = (folder.path().join("mount"), folder.path().join("backing"));
+    let mount = folder.path().join("mount");
+    let backing = folder.path().join("backing");
     std::fs::create_dir(&mount).unwrap();
     std::fs::create_dir(&backing).unwrap();
     // Put the socket in the system's temporary directory. A path under Cargo's target directory may exceed

@@ -60,8 +60,10 @@ impl World {
             return;
         }
         let first = self.rng.below(3) as usize;
-        let (gone, damaged) = (info.members[first], info.members[(first + 1) % 3]);
-        let (pages, mut rng) = (self.layout_of(damaged.disk).metadata, Rng(self.rng.draw()));
+        let gone = info.members[first];
+        let damaged = info.members[(first + 1) % 3];
+        let pages = self.layout_of(damaged.disk).metadata;
+        let mut rng = Rng(self.rng.draw());
         let Some(block) = self.disk(damaged.disk).lose_block_in(pages, &mut rng) else { return };
         self.faults.damaged += 1;
         self.note(|| format!("fault: page block {block} of disk {} cannot be read", damaged.disk));
@@ -110,7 +112,8 @@ impl World {
             }
             return;
         }
-        let (extents, mut rng) = (self.layout_of(copy.disk).extents, Rng(self.rng.draw()));
+        let extents = self.layout_of(copy.disk).extents;
+        let mut rng = Rng(self.rng.draw());
         let Some(block) = self.disk(copy.disk).lose_block_in(extents, &mut rng) else { return };
         self.faults.damaged += 1;
         self.faults.destroyed.insert(block as u32 % EXTENT_BLOCKS);

@@ -294,7 +294,8 @@ impl World {
         if !free || self.hosts.len() == 1 || !self.all_copies_in_set() {
             return;
         }
-        let (disk, writes) = (self.any_disk(), self.rng.one_in(2));
+        let disk = self.any_disk();
+        let writes = self.rng.one_in(2);
         self.note(|| format!("fault: disk {disk} fails {}", if writes { "writes" } else { "flushes" }));
         self.faults.declared_lost.insert(disk);
         self.disk(disk).fail(writes, true);

@@ -76,7 +76,8 @@ impl World {
         if self.flood.floods == 0 {
             self.queue.after(Duration::ZERO, Event::FloodTurn);
         }
-        (self.flood.floods, self.flood.bytes_left) = (self.flood.floods + 1, FLOOD_BYTES);
+        self.flood.floods = self.flood.floods + 1;
+        self.flood.bytes_left = FLOOD_BYTES;
         self.faults.delayed_io = true;
         let all: Vec<DiskId> = self.disks().map(|(disk, _)| disk).collect();
         let disks =
@@ -125,8 +126,11 @@ impl World {
 
     fn add_guest(&mut self) {
         self.flood.volumes += 1;
-        let (name, copies) = (format!("flood{}", self.flood.volumes), self.options.data_hosts().min(3) as u8);
-        let (size, pool, created) = (SEGMENT_BYTES, POOL.to_owned(), UnixSeconds(0));
+        let name = format!("flood{}", self.flood.volumes);
+        let copies = self.options.data_hosts().min(3) as u8;
+        let size = SEGMENT_BYTES;
+        let pool = POOL.to_owned();
+        let created = UnixSeconds(0);
         let command = VolumeCommand::Create { name: name.clone(), size, copies, pool, created };
         let Ok(CommandResult::Volume(volume)) = self.control.apply(Command::Volume(command)) else { return };
         self.flood.guests.push(Guest {
@@ -169,7 +173,8 @@ impl World {
             let byte = (!self.rng.one_in(16)).then(|| 1 + self.rng.below(255) as u8);
             // A write that leaves out the slot's first block begins no stream.
             let skipped = if guest.next.is_some() { 0 } else { BLOCK_BYTES as u64 };
-            let (offset, len) = (slot * SLOT_BYTES + skipped, (SLOT_BYTES - skipped) as u32);
+            let offset = slot * SLOT_BYTES + skipped;
+            let len = (SLOT_BYTES - skipped) as u32;
             requests.push(match byte {
                 Some(byte) => session.nbd.command(Verb::Write, slot, offset, len, &vec![byte; len as usize]),
                 None => session.nbd.command(Verb::Read, slot, offset, len, &[]),
@@ -183,7 +188,8 @@ impl World {
     /// Handles the bytes that a gateway has sent to a guest. `None` means that it has closed the connection.
     pub(crate) fn flood_bytes(&mut self, index: usize, bytes: Option<&[u8]>) -> Result<(), Failure> {
         let mut guest = self.flood.guests.swap_remove(index);
-        let (mut answers, mut is_closed) = (Vec::new(), bytes.is_none());
+        let mut answers = Vec::new();
+        let mut is_closed = bytes.is_none();
         let Some(mut session) = guest.session.take() else { return Ok(()) };
         for message in session.nbd.received(bytes.unwrap_or_default(), &mut answers) {
             match message {

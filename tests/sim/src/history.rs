@@ -264,7 +264,8 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
                 return Err(violation(cell, operations, index, moment, true));
             };
             let Operation { action, answered, superseded, .. } = operations[index];
-            let (action, is_answered) = (named(action), answered.is_some());
+            let action = named(action);
+            let is_answered = answered.is_some();
             let until = superseded.unwrap_or(u64::MAX);
             // Prune the search by fixing an order among identical operations that are never answered. They
             // differ only in their deadline (`until`), so this one may take effect only after those with no

@@ -72,7 +72,8 @@ impl Iscsi {
             Self { input: BytesMut::new(), command_sn: 1, last_stat_sn: 0, reads: BTreeMap::new() };
         let text = format!("InitiatorName=iqn.2026-11.sim:{name}\0TargetName={target}\0SessionType=Normal\0");
         let mut header = [0; HEADER_LEN];
-        (header[0], header[1]) = (LOGIN, LOGIN_FLAGS);
+        header[0] = LOGIN;
+        header[1] = LOGIN_FLAGS;
         header[8] = 0x80;
         header[9..14].copy_from_slice(&port.to_be_bytes()[3..]);
         let bytes = this.pdu(header, text.as_bytes());
@@ -91,7 +92,8 @@ impl Iscsi {
 
     fn command(&mut self, tag: u32, flags: u8, cdb: &[u8], expected: u32, data: &[u8]) -> Bytes {
         let mut header = [0; HEADER_LEN];
-        (header[0], header[1]) = (SCSI_COMMAND, FINAL | flags | 1);
+        header[0] = SCSI_COMMAND;
+        header[1] = FINAL | flags | 1;
         header[16..20].copy_from_slice(&tag.to_be_bytes());
         header[20..24].copy_from_slice(&expected.to_be_bytes());
         header[32..32 + cdb.len()].copy_from_slice(cdb);
@@ -115,7 +117,8 @@ impl Iscsi {
     /// Encodes a COMPARE AND WRITE for one sector.
     pub fn compare_and_write(&mut self, tag: u64, offset: u64, compare: &[u8], write: &[u8]) -> Bytes {
         let mut cdb = [0; 16];
-        (cdb[0], cdb[13]) = (COMPARE_AND_WRITE, 1);
+        cdb[0] = COMPARE_AND_WRITE;
+        cdb[13] = 1;
         cdb[2..10].copy_from_slice(&(offset / SECTOR_BYTES as u64).to_be_bytes());
         let data = [compare, write].concat();
         self.command(tag as u32, WRITES, &cdb, data.len() as u32, &data)
@@ -148,7 +151,8 @@ impl Iscsi {
     /// Encodes an ABORT TASK.
     pub fn abort(&mut self, tag: u64) -> Bytes {
         let mut header = [0; HEADER_LEN];
-        (header[0], header[1]) = (TASK_MANAGEMENT, FINAL | ABORT_TASK);
+        header[0] = TASK_MANAGEMENT;
+        header[1] = FINAL | ABORT_TASK;
         header[16..20].copy_from_slice(&(tag as u32 | ABORTS).to_be_bytes());
         header[20..24].copy_from_slice(&(tag as u32).to_be_bytes());
         self.pdu(header, &[])
@@ -174,7 +178,9 @@ impl Iscsi {
 
     fn handle_pdu(&mut self, header: &[u8], data: &Bytes, send: &mut Vec<Bytes>) -> Option<ServerMessage> {
         let word = |at: usize| (&header[at..at + 4]).get_u32();
-        let (opcode, status, tag) = (header[0] & 0x3f, header[3], word(16));
+        let opcode = header[0] & 0x3f;
+        let status = header[3];
+        let tag = word(16);
         if opcode != NOP_IN || tag != NO_TAG {
             self.last_stat_sn = word(24);
         }
@@ -193,7 +199,8 @@ impl Iscsi {
             NOP_IN => {
                 if word(20) != NO_TAG {
                     let mut answer = [0; HEADER_LEN];
-                    (answer[0], answer[1]) = (NOP_OUT, FINAL);
+                    answer[0] = NOP_OUT;
+                    answer[1] = FINAL;
                     answer[16..20].copy_from_slice(&NO_TAG.to_be_bytes());
                     answer[20..24].copy_from_slice(&header[20..24]);
                     send.push(self.pdu(answer, &[]));

@@ -45,7 +45,8 @@ impl Layout {
 
     /// Adds extents to [`Layout::wide`] that have three cells each: their first, second and last block.
     pub(crate) fn dense() -> Self {
-        let (mut layout, block) = (Self::wide(), BLOCK_BYTES as u64);
+        let mut layout = Self::wide();
+        let block = BLOCK_BYTES as u64;
         for start in DENSE_EXTENTS.map(|extent| SEGMENT_BYTES + extent * EXTENT_BYTES as u64) {
             layout.dense.push(layout.len());
             let blocks = [start, start + block, start + EXTENT_BYTES as u64 - block];
@@ -81,8 +82,10 @@ impl Layout {
     /// Returns the offset and length of the smallest range that covers both cells, and all cells in that
     /// range.
     pub(crate) fn between(&self, one: usize, other: usize) -> (u64, u32, Vec<usize>) {
-        let ((a, a_size), (b, b_size)) = (self.cells[one], self.cells[other]);
-        let (from, to) = (a.min(b), (a + a_size as u64).max(b + b_size as u64));
+        let (a, a_size) = self.cells[one];
+        let (b, b_size) = self.cells[other];
+        let from = a.min(b);
+        let to = (a + a_size as u64).max(b + b_size as u64);
         let inside = |n: &usize| self.cells[*n].0 >= from && self.cells[*n].0 < to;
         (from, (to - from) as u32, (0..self.cells.len()).filter(inside).collect())
     }

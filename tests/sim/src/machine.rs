@@ -103,8 +103,11 @@ impl World {
             ..NewDisk::default()
         };
         let spec = VmSpec::sized(1, 512);
-        let (name, disks, wanted) = ("guest".into(), vec![disk], DesiredState::Running);
-        let (spec, disks) = (spec.into(), disks.into_iter().map(Growing::from).collect());
+        let name = "guest".into();
+        let disks = vec![disk];
+        let wanted = DesiredState::Running;
+        let spec = spec.into();
+        let disks = disks.into_iter().map(Growing::from).collect();
         let new = NewVm { name, uuid: 1, spec, disks, wanted, ..NewVm::default() };
         let result = self.control.apply(Command::Vm(VmCommand::Create(new.into())));
         self.note(|| format!("control: a virtual machine is made -> {result:?}"));
@@ -222,7 +225,8 @@ impl World {
     /// Starts a new VM process on `host` without stopping the old one.
     pub fn start_machine_on(&mut self, host: HostId) {
         let Some((vm, _)) = self.machine.vm else { return };
-        let (before, now) = (self.run(), UnixSeconds(self.queue.now().0 / 1_000_000_000));
+        let before = self.run();
+        let now = UnixSeconds(self.queue.now().0 / 1_000_000_000);
         let expect = before.map(|run| run.process);
         let result = self.control.apply(Command::Vm(VmCommand::Start { vm, expect, host, now }));
         let Some(run) = self.run().filter(|_| result.is_ok()) else {

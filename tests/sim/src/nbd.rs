@@ -79,7 +79,8 @@ impl Nbd {
 
     /// Restarts the handshake after a reconnect. The caller must retransmit unanswered commands.
     pub fn reconnected(&mut self) {
-        (self.phase, self.input) = (Phase::Greeting, BytesMut::new());
+        self.phase = Phase::Greeting;
+        self.input = BytesMut::new();
     }
 
     /// Encodes a command. `data` is the payload of a write.
@@ -145,7 +146,10 @@ impl Nbd {
             return None;
         }
         let mut head = &self.input[..OPTION_REPLY_LEN];
-        let (magic, _option, kind, len) = (head.get_u64(), head.get_u32(), head.get_u32(), head.get_u32());
+        let magic = head.get_u64();
+        let _option = head.get_u32();
+        let kind = head.get_u32();
+        let len = head.get_u32();
         if magic != OPTION_REPLY_MAGIC {
             return Some(Some(ServerMessage::ProtocolError));
         }
@@ -168,7 +172,9 @@ impl Nbd {
             return None;
         }
         let mut head = &self.input[..REPLY_LEN];
-        let (magic, error, cookie) = (head.get_u32(), head.get_u32(), head.get_u64());
+        let magic = head.get_u32();
+        let error = head.get_u32();
+        let cookie = head.get_u64();
         if magic != SIMPLE_REPLY_MAGIC {
             return Some(Some(ServerMessage::ProtocolError));
         }

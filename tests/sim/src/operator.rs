@@ -101,7 +101,8 @@ impl World {
         let (identity, command) = self.blank_disk(disk_id(host, self.options.disks), first);
         let result = self.control.apply(command.clone());
         self.note(|| format!("operator: {command:?} -> {result:?}"));
-        let (bytes, seed) = (self.disk(disk_id(host, 0)).size(), self.rng.draw());
+        let bytes = self.disk(disk_id(host, 0)).size();
+        let seed = self.rng.draw();
         let this = self.host(host);
         this.disks.insert(identity.disk, Disk::new(bytes, seed, identity));
         match this.process.as_ref().and_then(|p| p.incarnation) {
@@ -175,7 +176,8 @@ impl World {
     fn make_volume(&mut self) {
         let copies = self.some_copies(self.options.data_hosts().min(3) as u8);
         let number = self.operator.created + 1;
-        let (name, pool) = (name(number), POOL.to_owned());
+        let name = name(number);
+        let pool = POOL.to_owned();
         let command = Command::Volume(VolumeCommand::Create {
             name,
             size: VOLUME_BYTES,
@@ -205,7 +207,8 @@ impl World {
         }
         self.delete_operators_volume();
         self.watch.clones += 1;
-        (self.operator.created, self.operator.current) = (number, Some((number, clone)));
+        self.operator.created = number;
+        self.operator.current = Some((number, clone));
     }
 
     pub(crate) fn delete_operators_volume(&mut self) {

@@ -244,7 +244,8 @@ impl Options {
 
     /// Returns a long run with all checks, which often has floods or full disks.
     fn large(seed: u64) -> Self {
-        let (mut options, mut rng) = (Self::mixed_without_shards(seed), Rng(!seed));
+        let mut options = Self::mixed_without_shards(seed);
+        let mut rng = Rng(!seed);
         let mut later = Rng(seed.rotate_left(32));
         let may_lose_data = options.has_any(&[FaultKind::Blackout, FaultKind::LastCopy]);
         let takes_flood = !options.may_lack_space() && !options.one_checksum && !may_lose_data;

@@ -137,7 +137,9 @@ impl World {
         let procedure = self.spawn(host, RollBack::new(id), World::act_for_rollback, |world, outcome| {
             world.end_rollback(&outcome.err().map(|error| format!("{error:?}")).unwrap_or_default())
         });
-        let (since, current, stage) = (self.queue.now(), Vec::new(), Stage::Idle);
+        let since = self.queue.now();
+        let current = Vec::new();
+        let stage = Stage::Idle;
         self.rollbacks.task = Some(Task { id, procedure, since, number, wanted, values, current, stage });
         self.rollbacks.held.insert(number, Hold::InMap(wanted.volume));
     }
@@ -168,7 +170,8 @@ impl World {
     }
 
     fn watch_holds(&mut self) {
-        let (map, now) = (&self.control.map, self.queue.now());
+        let map = &self.control.map;
+        let now = self.queue.now();
         let oldest =
             self.hosts.values().flat_map(|host| &host.process).map(|process| process.map_version()).min();
         for hold in self.rollbacks.held.values_mut() {
@@ -215,7 +218,8 @@ impl World {
         task: &Task,
         changed: &[Range<u64>],
     ) -> Result<Stage, Failure> {
-        let (map, volume) = (self.local_map(caller.0.host), task.wanted.volume);
+        let map = self.local_map(caller.0.host);
+        let volume = task.wanted.volume;
         let is_listed = |cell: usize| changed.iter().any(|range| range.contains(&self.layout.cell(cell).0));
         let differs = |cell: &usize| is_listed(*cell) && task.current[*cell] != task.values[*cell];
         let cells = (0..self.layout.len()).filter(differs).collect();
@@ -227,16 +231,19 @@ impl World {
 
     /// Continues to list the extents that differ. Returns the inputs for the task's host.
     fn list_changes(&mut self, task: &mut Task) -> Result<Vec<Input>, Failure> {
-        let (map, volume) = (self.local_map(task.procedure.host), task.wanted.volume);
+        let map = self.local_map(task.procedure.host);
+        let volume = task.wanted.volume;
         match &task.stage {
             &Stage::Reading(caller, id) => {
                 let Some(current) = self.ask_for_values(id, caller.0.host)? else { return Ok(Vec::new()) };
                 task.current = current;
                 let query = SnapshotQuery::Changed { since: task.wanted.number, until: id.number };
-                let (mut inputs, mut unanswered) = (vec![Input::Map(map)], BTreeMap::new());
+                let mut inputs = vec![Input::Map(map)];
+                let mut unanswered = BTreeMap::new();
                 for index in 0..(VOLUME_BYTES / SEGMENT_BYTES) as u32 {
                     self.rollbacks.next += 1;
-                    let (number, segment) = (self.rollbacks.next, SegmentId { volume, index });
+                    let number = self.rollbacks.next;
+                    let segment = SegmentId { volume, index };
                     unanswered.insert(number, index);
                     inputs.push(Input::QuerySnapshots { number, segment, query });
                 }
@@ -268,13 +275,15 @@ impl World {
         if !self.is_connected(&copying.session) {
             return Ok(Some("the host has stopped"));
         }
-        let (mut send, first_cell) = (Vec::new(), task.number as usize * self.layout.len());
+        let mut send = Vec::new();
+        let first_cell = task.number as usize * self.layout.len();
         for message in copying.session.nbd.received(bytes, &mut send) {
             match message {
                 ServerMessage::Ready => send.extend(self.write_cells(copying, first_cell, &task.values)),
                 ServerMessage::Reply { cookie, error: 0, data } => {
                     let Some(ticket) = copying.writes.remove(&cookie) else {
-                        let (value, wanted) = (value_of(&data)?, task.values[cookie as usize]);
+                        let value = value_of(&data)?;
+                        let wanted = task.values[cookie as usize];
                         if value != wanted {
                             let detail =
                                 format!("cell {cookie} is {value}, but {wanted} in {:?}", task.wanted);
@@ -312,7 +321,8 @@ impl World {
     fn write_cells(&mut self, copying: &mut Copying, first_cell: usize, values: &[Value]) -> Vec<Bytes> {
         let write = |&cell: &usize| {
             // The reads have the cookies below these.
-            let ((offset, size), cookie) = (self.layout.cell(cell), (self.layout.len() + cell) as u64);
+            let (offset, size) = self.layout.cell(cell);
+            let cookie = (self.layout.len() + cell) as u64;
             let ticket = self.history.sent(OPERATOR, first_cell + cell, Action::Write(values[cell]), false);
             copying.writes.insert(cookie, ticket);
             let (verb, data) = match values[cell] {

@@ -215,7 +215,8 @@ impl World {
     pub(crate) fn watch_snapshot(&mut self, command: &SnapshotCommand, result: &CommandResult) {
         match (command, result) {
             (SnapshotCommand::Begin(new), CommandResult::Snapshots(ids)) => {
-                let (first_cell, begun) = (self.snapshots.first_cells[&new.subject], self.history.moment());
+                let first_cell = self.snapshots.first_cells[&new.subject];
+                let begun = self.history.moment();
                 self.snapshots.begun.insert(ids[0], Taken { first_cell, period: begun..begun, values: None });
             }
             (SnapshotCommand::Finish { snapshots, .. }, _) => {
@@ -234,7 +235,8 @@ impl World {
             return Ok(());
         };
         self.note(|| format!("operator reads {name} through host {host}"));
-        let (session, since) = (self.open_session(host, name)?, self.queue.now());
+        let session = self.open_session(host, name)?;
+        let since = self.queue.now();
         self.snapshots.reading = Some(Reading { id, session, since, values: BTreeMap::new() });
         Ok(())
     }
@@ -247,7 +249,8 @@ impl World {
     pub(crate) fn snapshot_bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let Some(mut reading) = self.snapshots.reading.take() else { return Ok(()) };
         let is_listed = self.map().snapshot(reading.id).is_some_and(|snapshot| snapshot.is_listed());
-        let (mut send, mut has_ended) = (Vec::new(), !self.is_connected(&reading.session));
+        let mut send = Vec::new();
+        let mut has_ended = !self.is_connected(&reading.session);
         for message in reading.session.nbd.received(bytes, &mut send) {
             match message {
                 ServerMessage::Ready => send.extend(reading.session.read_all(&self.layout)),
@@ -306,7 +309,8 @@ impl World {
         let hosts: Vec<HostId> = self.hosts.values().filter(|n| n.is_running()).map(|n| n.id).collect();
         for id in self.snapshots.kept.keys().copied().collect::<Vec<_>>() {
             for host in &hosts {
-                let (before, mut attempts) = (self.watch.snapshots_read, 0..ATTEMPTS);
+                let before = self.watch.snapshots_read;
+                let mut attempts = 0..ATTEMPTS;
                 while self.watch.snapshots_read == before && self.faults.destroyed.is_empty() {
                     let detail = || format!("{id:?} cannot be read through host {host}");
                     attempts.next().ok_or_else(|| Failure::new(Checker::Progress, detail()))?;

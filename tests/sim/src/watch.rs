@@ -99,7 +99,8 @@ impl Watch {
     pub(crate) fn event(&mut self, now: Time) -> Result<(), Failure> {
         let second = now.0 / 1_000_000_000;
         if second != self.second {
-            (self.second, self.events) = (second, 0);
+            self.second = second;
+            self.events = 0;
         }
         self.events += 1;
         match self.events {

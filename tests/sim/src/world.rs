@@ -164,7 +164,8 @@ impl World {
                 DISK_BYTES
             });
             let size = u64::from(extents(&disk_bytes)) * self.claimed_extent_bytes();
-            let (name, address) = (format!("host{n}"), format!("10.0.0.{n}:1"));
+            let name = format!("host{n}");
+            let address = format!("10.0.0.{n}:1");
             let admitted = NewHost { name, address, key: KeyHash::default() };
             let is_tie_breaker = n > self.options.data_hosts();
             commands.extend(admission(host, admitted, is_tie_breaker));
@@ -200,8 +201,11 @@ impl World {
     /// Returns the identity for formatting a new disk, and the command that registers it with the control
     /// plane.
     pub(crate) fn blank_disk(&mut self, disk: DiskId, size: u64) -> (DiskIdentity, Command) {
-        let (host, incarnation, boot_nonce) = (host_of(disk), DiskIncarnation(1), self.rng.draw().max(1));
-        let (path, pool) = (disk.to_string(), POOL.to_owned());
+        let host = host_of(disk);
+        let incarnation = DiskIncarnation(1);
+        let boot_nonce = self.rng.draw().max(1);
+        let path = disk.to_string();
+        let pool = POOL.to_owned();
         let command = Command::Disk(DiskCommand::Add { disk, host, size, path, pool, boot_nonce });
         (DiskIdentity { cluster: CLUSTER, host, disk, incarnation, boot_nonce }, command)
     }
@@ -256,7 +260,8 @@ impl World {
             3
         };
         let copies = self.options.data_hosts().min(most) as u8;
-        let (name, pool) = (VOLUME.to_owned(), POOL.to_owned());
+        let name = VOLUME.to_owned();
+        let pool = POOL.to_owned();
         let volume = Command::Volume(VolumeCommand::Create {
             name,
             size: VOLUME_BYTES,
@@ -508,7 +513,8 @@ impl World {
 
 /// Returns the commands that make a host a member. Host 1 creates the cluster.
 pub(crate) fn admission(id: HostId, host: NewHost, is_tie_breaker: bool) -> Vec<Command> {
-    let (hash, now) = (TokenHash([0; 32]), UnixSeconds(0));
+    let hash = TokenHash([0; 32]);
+    let now = UnixSeconds(0);
     match id.0 {
         1 => vec![Command::Bootstrap { cluster: CLUSTER, name: "sim".into(), first: host }],
         _ if is_tie_breaker => vec![

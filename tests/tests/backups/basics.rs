@@ -15,7 +15,8 @@ fn start(options: Options) -> (Cluster, PathBuf, PathBuf) {
     let environment = vec![("HOLDFAST_BACKUP_CHECKPOINT_BYTES".into(), (8 * MIB).to_string())];
     let cluster = Cluster::with(Options { volume: "128M".into(), environment, ..options });
     cluster.wait_for_snapshots();
-    let (folder, file) = (cluster.folder().join("repository"), cluster.folder().join("password"));
+    let folder = cluster.folder().join("repository");
+    let file = cluster.folder().join("password");
     let added = cluster.json(1, &["backup", "target", "add", &folder.to_string_lossy()]);
     std::fs::write(&file, added["password"].as_str().expect("the password is shown")).expect("a file");
     (cluster, folder, file)
@@ -130,7 +131,8 @@ fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
     until("the worker is gone", LIMIT, || cluster.vm_pids(2).is_empty());
 
     // The host dies after a checkpoint.
-    let (before, task) = (count("snapshots"), begin(&cluster));
+    let before = count("snapshots");
+    let task = begin(&cluster);
     cluster.stop_worker(2, || count("snapshots") > before + 1 || count("data") >= 6);
     cluster.cut_power(2);
     fails(&cluster, &task);
@@ -243,7 +245,8 @@ fn damage_pauses_retention_until_the_next_backup_has_healed_it() {
 #[test]
 fn a_vanished_backup_pauses_retention() {
     let (cluster, folder, password) = start(Options::new(1));
-    let (first, second) = (run_schedule(&cluster, VOLUME, 2), run_schedule(&cluster, VOLUME, 2));
+    let first = run_schedule(&cluster, VOLUME, 2);
+    let second = run_schedule(&cluster, VOLUME, 2);
     let is_second = |file: &PathBuf| file.to_string_lossy().contains(&format!("snapshots/{second}"));
     std::fs::remove_file(files(&folder).into_iter().find(is_second).expect("its file")).expect("a deletion");
     let third = run_schedule(&cluster, VOLUME, 1);
@@ -268,8 +271,8 @@ fn a_vanished_backup_pauses_retention() {
 #[test]
 fn an_unmounted_share_gets_no_repository_and_a_second_one_gets_no_backup() {
     let (cluster, folder, password) = start(Options::new(1));
-    let (share, [at, with]) =
-        (folder.with_extension("share"), [&folder, &password].map(|p| p.to_string_lossy()));
+    let share = folder.with_extension("share");
+    let [at, with] = [&folder, &password].map(|p| p.to_string_lossy());
     let add = ["backup", "target", "add", &at, "--password-file", &with];
     cluster.run(1, "backup create demo");
     cluster.run(1, "backup target rm default --yes");

@@ -59,8 +59,8 @@ impl<'a> History<'a> {
         for name in VOLUMES {
             cluster.post(1, "/v1/volumes", &json!({ "name": name, "size": VOLUME_BYTES })).expect("a volume");
         }
-        let (random, (volumes, pending, backups)) =
-            (seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1, Default::default());
+        let random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+        let (volumes, pending, backups) = Default::default();
         Self { cluster, share, folder, seed, random, volumes, pending, backups, restores: 0 }
     }
 
@@ -98,21 +98,24 @@ impl<'a> History<'a> {
 
     /// Writes one of few versions, so that backups and volumes share chunks.
     fn write(&mut self, volume: usize) {
-        let (slot, version) = (self.below(BLOCKS.len()), 1 + self.below(3) as u64);
+        let slot = self.below(BLOCKS.len());
+        let version = 1 + self.below(3) as u64;
         self.cluster.fill(VOLUMES[volume], BLOCKS[slot]..BLOCKS[slot] + 1, version);
         self.volumes[volume][slot] = version;
     }
 
     /// Returns true if the backup succeeds. `meanwhile` gets the running task.
     fn back_up(&mut self, volume: usize, meanwhile: impl FnOnce(&Self, &Value)) -> bool {
-        let (name, now) = (VOLUMES[volume], self.volumes[volume]);
+        let name = VOLUMES[volume];
+        let now = self.volumes[volume];
         let before = self.snapshots(name);
         let task =
             self.cluster.post(1, &format!("{TARGET}/backups"), &json!({ "name": name })).expect("a task");
         meanwhile(self, &task);
         let task = self.finish(&task);
         self.backups.extend(task["result"]["backup"]["id"].as_str().map(|id| (id.to_owned(), now)));
-        let (is_done, pending) = (task["state"] == "done", self.pending[volume]);
+        let is_done = task["state"] == "done";
+        let pending = self.pending[volume];
         if !is_done || pending.is_some() {
             let mut contents = pending.into_iter().chain([now]);
             for (id, _) in self.list() {
@@ -129,7 +132,9 @@ impl<'a> History<'a> {
     fn damage(&mut self) {
         let kind = ["data", "data", "data", "index", "snapshots"][self.below(5)];
         let files = files_in(&self.folder.join(kind));
-        let (file, how, place) = (self.below(files.len()), self.below(3), self.below(1 << 30));
+        let file = self.below(files.len());
+        let how = self.below(3);
+        let place = self.below(1 << 30);
         let Some(file) = files.get(file) else { return };
         let mut bytes = fs::read(file).expect("the file");
         let at = place % bytes.len().max(1);
@@ -149,7 +154,8 @@ impl<'a> History<'a> {
     }
 
     fn while_full(&mut self, volume: usize) {
-        let (filler, free) = (self.share.path().join("filler"), self.below(8) as u64 * 4096);
+        let filler = self.share.path().join("filler");
+        let free = self.below(8) as u64 * 4096;
         fs::write(&filler, vec![1; 4 << 20]).expect_err("the share is full");
         let file = fs::File::options().write(true).open(&filler).expect("the filler");
         file.set_len(file.metadata().expect("its size").len().saturating_sub(free)).expect("a cut");
@@ -193,7 +199,8 @@ impl<'a> History<'a> {
 
     fn beside_restic(&mut self, volume: usize) {
         let lines = ["prune --max-unused 0", "forget --keep-last 1 --prune", "rebuild-index", "check"];
-        let (line, mut restic) = (lines[self.below(lines.len())], self.restic());
+        let line = lines[self.below(lines.len())];
+        let mut restic = self.restic();
         restic.args(line.split(' ')).stdout(Stdio::null()).stderr(Stdio::null());
         let is_first = self.below(2) == 0;
         let mut run = || println!("restic {line}: {}", restic.status().expect("restic runs"));

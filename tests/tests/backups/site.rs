@@ -112,7 +112,8 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     let target = json!({ "name": "offsite", "location": folder, "password": PASSWORD });
     new.post(1, "/v1/backup-targets", &target).expect("the target is added");
     let files = || succeed("ls", &[&folder.join("snapshots").to_string_lossy()]);
-    let (files_before, backups_before) = (files(), list(&new, "backup ls"));
+    let files_before = files();
+    let backups_before = list(&new, "backup ls");
     assert_plan_names_all_that_is_missing(&new);
 
     let began = Instant::now();

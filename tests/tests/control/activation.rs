@@ -27,8 +27,8 @@ fn activate(mut command: Command, cluster: &Cluster, address: &str) -> ChildGuar
 /// Returns whether clients on `host` are served over NBD and over iSCSI at the address `at`. `login` is empty,
 /// or the CHAP part of an iSCSI URL.
 fn served(host: usize, login: &str, at: &str) -> [bool; 2] {
-    let (nbd, iscsi) =
-        (format!("nbd://{at}:10809/{VOLUME}"), format!("iscsi://{login}{at}:3260/{IQN}:{VOLUME}/0"));
+    let nbd = format!("nbd://{at}:10809/{VOLUME}");
+    let iscsi = format!("iscsi://{login}{at}:3260/{IQN}:{VOLUME}/0");
     let asked = [["nbdinfo", "--size", &nbd], ["iscsi-readcapacity16", "-s", &iscsi]];
     // A socket that nobody serves would let the client wait for ever.
     let on_host = ["netns", "exec", &namespaces::name(host), "timeout", "30"];
@@ -72,7 +72,8 @@ fn a_public_activated_socket_serves_only_configured_clients() {
 fn listen_addresses_are_served_beside_the_sockets_of_the_packaged_unit() {
     isolated(|| {
         let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(2) });
-        let (secret, login) = (cluster.folder().join("secret"), "user%0123456789abcdef@");
+        let secret = cluster.folder().join("secret");
+        let login = "user%0123456789abcdef@";
         std::fs::write(&secret, "0123456789abcdef").expect("the folder can be written");
         cluster.cli(1, &["chap", "set", "--user", "user", "--secret-file", &secret.to_string_lossy()]);
         cluster.kill(1);
@@ -159,7 +160,8 @@ fn systemd_finds_nothing_wrong_with_the_units() {
         std::fs::write(&path, unit).expect("the folder can be written");
         path.to_string_lossy().into_owned()
     };
-    let (service, socket) = (copy("holdfast.service"), copy("holdfast.socket"));
+    let service = copy("holdfast.service");
+    let socket = copy("holdfast.socket");
     let output = output_of("systemd-analyze", &["verify", &service, &socket]);
     let said = String::from_utf8_lossy(&output.stderr);
     let ours = said.lines().filter(|l| l.contains("holdfast")).collect::<Vec<_>>();

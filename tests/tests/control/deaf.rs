@@ -15,7 +15,8 @@ const MAX_MEMORY_GROWTH: u64 = 64 << 20;
 
 /// Waits until resident memory stops growing and returns its size.
 fn settled_memory(cluster: &Cluster) -> u64 {
-    let (mut last, mut same) = (0, 0);
+    let mut last = 0;
+    let mut same = 0;
     holdfast_tests::wait_for("memory that does not grow any more", LIMIT, || {
         std::thread::sleep(Duration::from_millis(100));
         let now = cluster.usage().1;

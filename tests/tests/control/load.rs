@@ -24,7 +24,8 @@ fn cpu_waits(cluster: &Cluster) -> CpuWaits {
 fn heartbeats_consensus_and_planning_continue_while_the_control_thread_is_blocked() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
-    let (witness, victim) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let witness = leader % 3 + 1;
+    let victim = (leader + 1) % 3 + 1;
     let waits = cpu_waits(&cluster);
     let blocked = StoppedThread::main_thread_of(cluster.pid(leader));
     sleep(FAULT_LASTS);

@@ -87,7 +87,8 @@ fn check_relay(cut: Cut) {
     Writer::calmly(&writers, || Writer::wait_each(&writers, 200));
     let third = 6 - owner - other;
     assert!(cluster.metric(third, "holdfast_relays") > 0.0, "host {third} carries nothing");
-    let (low, high) = (owner.min(other), owner.max(other));
+    let low = owner.min(other);
+    let high = owner.max(other);
     let line = format!("host-{low} and host-{high} cannot reach each other directly");
     // Once the network checks have found the cause, their problem takes the place of that line.
     let names_cause = |p: &Value| matches!(cut, Cut::Large) && p["code"] == "mtu-mismatch";
@@ -219,8 +220,8 @@ fn a_lossy_path_is_bypassed_if_another_is_clean() {
         let reports = stop(writers);
         for (n, report) in &reports {
             let smooth = report.longest_wait_between(around, until_then);
-            let (before, after) =
-                (report.longest_wait_between(moment, around), report.longest_wait_since(lossy_cable));
+            let before = report.longest_wait_between(moment, around);
+            let after = report.longest_wait_since(lossy_cable);
             println!(
                 "a writer through host {n}: longest stall {before:.3?} before, with a bad cable {after:.3?}"
             );
@@ -256,7 +257,8 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_continue() {
             status["control_quorum"] == false && status["unreachable_hosts"] == serde_json::json!(others)
         });
         let asked = Instant::now();
-        let (status, hosts) = (cluster.json(owner, &["status"]), cluster.json(owner, &["host", "ls"]));
+        let status = cluster.json(owner, &["status"]);
+        let hosts = cluster.json(owner, &["host", "ls"]);
         record_measurement("two answers of a host that is alone", asked.elapsed(), LOCAL_REPLY_GOAL);
         assert_eq!((&status["control_quorum"], &status["health"]), (&false.into(), &"stalled".into()));
         for other in &others {
@@ -293,7 +295,8 @@ fn a_leader_that_receives_no_heartbeats_hands_over_leadership_and_declares_nobod
         let writers = writers_through(&cluster, others[0]);
         Writer::wait_each(&writers, 200);
         let decisions = || cluster.events("directed").iter().filter(|event| event["host"] == deaf).count();
-        let (before, moment) = (decisions(), Instant::now());
+        let before = decisions();
+        let moment = Instant::now();
         cluster.namespaces().cut(deaf, &others, Cut::IncomingControl);
         let is_led_by_another = || {
             let hosts = cluster.json(others[0], &["host", "ls"]);

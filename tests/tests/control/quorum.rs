@@ -30,7 +30,8 @@ fn two_of_three_stop(
     stop: impl Fn(&mut Cluster, usize),
     resume: impl Fn(&mut Cluster, usize),
 ) {
-    let (third, gone) = (1, [2, 3]);
+    let third = 1;
+    let gone = [2, 3];
     let mut nbd = Client::connect(cluster.address(third), VOLUME, LIMIT).expect("the export opens");
     let mut iscsi = QemuIo::open(&cluster.iscsi(third));
     let portal = format!("{}:3260", cluster.address(third));

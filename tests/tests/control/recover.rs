@@ -99,14 +99,16 @@ fn two_of_five_hosts_recover_and_a_lost_one_reappears() {
     let (carriers, _) = cluster.copies();
     // Choose two hosts with a copy as the survivors (`left`). Any two of three copies together hold every
     // acknowledged write. The host with the third copy (`found`) is declared lost but returns later.
-    let (left, found) = ([carriers[0], carriers[1]], carriers[2]);
+    let left = [carriers[0], carriers[1]];
+    let found = carriers[2];
     let lost: Vec<String> = (1..=5).filter(|n| !left.contains(n)).map(|n| n.to_string()).collect();
     let writer = Writer::start(WritePlan::through_any(&cluster, &left));
     writer.wait_more(1000, LIMIT);
     cluster.kill_all();
     let positions = left.map(|n| position(&cluster, n));
     let (best, other) = if positions[0] >= positions[1] { (0, 1) } else { (1, 0) };
-    let (host, follower) = (left[best], left[other]);
+    let host = left[best];
+    let follower = left[other];
     let lost = lost.join(",");
     let said = cluster.refused(host, &["recover", "--lost", &lost]);
     assert!(said.contains(&format!("host-{follower} must be named too")), "{said}");

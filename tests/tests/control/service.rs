@@ -27,7 +27,8 @@ fn fail_over_from_stuck_thread(thread: &str, name: &str) {
     let cluster = Cluster::start(3);
     let stuck = cluster.leader();
     let other = stuck % 3 + 1;
-    let (held, began) = (hold_thread(cluster.pid(stuck), name), Instant::now());
+    let held = hold_thread(cluster.pid(stuck), name);
+    let began = Instant::now();
     let hosts = || cluster.json(other, &["host", "ls"]);
     until("the host counts as down", LIMIT, || hosts()[stuck - 1]["state"] == "down");
     Client::connect(cluster.address(other), VOLUME, LIMIT)

@@ -81,7 +81,8 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
         cluster.wait_healthy();
         let writers = writers(&cluster, round as u64);
         Writer::wait_each(&writers, 100);
-        let (pid, moment) = (cluster.pid(victim), Instant::now());
+        let pid = cluster.pid(victim);
+        let moment = Instant::now();
         let filled = SystemTime::now();
         folder.fill();
         let asked = victim % 3 + 1;
@@ -146,7 +147,8 @@ fn the_vms_of_a_host_with_a_hung_disk_continue_on_remote_copies() {
     cluster.make_owner(victim);
     let writers = writers(&cluster, 0);
     Writer::wait_each(&writers, 500);
-    let (pid, moment) = (cluster.pid(victim), Instant::now());
+    let pid = cluster.pid(victim);
+    let moment = Instant::now();
     flushes.hang(pid);
     let hung = powered.hang(victim);
     Writer::wait_each(&writers, 500);

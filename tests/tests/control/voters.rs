@@ -15,7 +15,8 @@ fn votes_spread_over_the_failure_domains_and_leave_a_dead_host() {
     let mut cluster = Cluster::start(8);
     cluster.cli(1, &["host", "set", "8", "--failure-domain", "rack2"]);
     until("the second rack has a vote", LIMIT, || matches!(voters(&cluster)[..], [_, _, _, _, _, _, 8]));
-    let (before, began) = (voters(&cluster), Instant::now());
+    let before = voters(&cluster);
+    let began = Instant::now();
     cluster.kill(before[0]);
     until("all others vote", LIMIT, || {
         voters(&cluster).into_iter().eq((1..=8).filter(|host| *host != before[0]))
@@ -31,12 +32,11 @@ fn votes_spread_over_the_failure_domains_and_leave_a_dead_host() {
 #[test]
 fn a_second_host_whose_daemon_exits_at_its_first_start_gets_no_vote() {
     let cluster = Cluster::start(1);
-    let (program, dir) = (
-        holdfast_tests::process::binary().to_string_lossy(),
-        cluster.folder().join("second").display().to_string(),
-    );
+    let program = holdfast_tests::process::binary().to_string_lossy();
+    let dir = cluster.folder().join("second").display().to_string();
     let token = cluster.json(1, &["join-token", "create"])["token"].as_str().expect("a token").to_owned();
-    let (address, disk) = (format!("{}0", cluster.address(1)), format!("{dir}/disk"));
+    let address = format!("{}0", cluster.address(1));
+    let disk = format!("{dir}/disk");
     holdfast_tests::succeed(
         &program,
         &["join", &token, "--dir", &dir, "--addr", &address, "--disk", &format!("{disk}:1G")],

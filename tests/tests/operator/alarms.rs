@@ -17,11 +17,12 @@ const NOTIFY_TIMEOUT: Duration = Duration::from_secs(150);
 #[test]
 fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
     let mut cluster = Cluster::start(3);
-    let (mail, web) =
-        (MailServer::start(cluster.address(1), cluster.folder()), WebServer::start(cluster.address(1)));
+    let mail = MailServer::start(cluster.address(1), cluster.folder());
+    let web = WebServer::start(cluster.address(1));
     let said = cluster.refused(1, &["alarm", "target", "test"]);
     assert!(said.contains("there are no notification targets"), "{said}");
-    let (server, hook) = (mail.url(), web.url());
+    let server = mail.url();
+    let hook = web.url();
     cluster.cli(
         1,
         &[

@@ -51,7 +51,8 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
         let made = cluster.json(1, &["api-token", "create", name, "--role", role, "--days", "30"]);
         Script { cluster: &cluster, token: made["token"].as_str().expect("a token").to_owned() }
     };
-    let (viewer, admin) = (script("graphs", "viewer"), script("deploy", "admin"));
+    let viewer = script("graphs", "viewer");
+    let admin = script("deploy", "admin");
     until("every host takes them", LIMIT, || {
         (1..=3).all(|host| {
             viewer.request(host, "GET", "/v1/hosts", &[]).0 == 200
@@ -156,20 +157,21 @@ fn a_generated_python_client_creates_lists_and_deletes_a_vm() {
     let tools = holdfast_tests::process::target_dir().join("openapi-python-client/bin");
     assert!(tools.exists(), "{} is missing; `./x test --all` installs it", tools.display());
     let cluster = Cluster::start(1);
-    let (tools, tests) = (tools.display(), env!("CARGO_MANIFEST_DIR"));
+    let tools = tools.display();
+    let tests = env!("CARGO_MANIFEST_DIR");
     let folder = cluster.folder().display().to_string();
     // The hooks would only format the generated code.
     let config = format!("{folder}/generator.json");
     std::fs::write(&config, r#"{"post_hooks": []}"#).expect("the folder can be written");
-    let (document, client) =
-        (format!("--path={tests}/../docs/openapi.json"), format!("--output-path={folder}/holdfast_client"));
+    let document = format!("--path={tests}/../docs/openapi.json");
+    let client = format!("--output-path={folder}/holdfast_client");
     succeed(
         &format!("{tools}/openapi-python-client"),
         &["generate", "--fail-on-warning", "--meta=none", "--config", &config, &document, &client],
     );
     let token = cluster.json(1, &["api-token", "create", "python", "--role", "admin"]);
-    let (script, url) =
-        (format!("{tests}/python/vm_life.py"), format!("https://{}:7402", cluster.address(1)));
+    let script = format!("{tests}/python/vm_life.py");
+    let url = format!("https://{}:7402", cluster.address(1));
     succeed(&format!("{tools}/python"), &[&script, &folder, &url, token["token"].as_str().expect("a token")]);
     assert_eq!(cluster.json(1, &["bin", "ls"])[0]["name"], "web");
 }

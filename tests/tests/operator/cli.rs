@@ -95,7 +95,9 @@ fn a_join_token_works_once_and_a_wrong_one_never() {
     let token =
         cluster.json(1, &["join-token", "create"])["token"].as_str().expect("a token is text").to_owned();
     let new = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
-    let (first, second, third) = (new("first"), new("second"), new("third"));
+    let first = new("first");
+    let second = new("second");
+    let third = new("third");
     let disk = |dir: &str| format!("{dir}/disk.img:1G");
     let base = cluster.address(1).rsplit_once('.').expect("an address").0.to_owned();
     let address = |n: u8| format!("{base}.{n}");

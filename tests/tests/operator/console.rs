@@ -479,10 +479,8 @@ fn the_console_imports_the_chosen_vms_with_their_new_names_and_networks() {
     for (number, name) in (1..).zip(["SRV-ERP", "Busy", "Spare"]) {
         holdfast_tests::esxi::write_vm(&share.join(name), name, number, 1);
     }
-    let (vmx, adapter) = (
-        share.join("SRV-ERP/vm.vmx"),
-        "ethernet0.present = \"TRUE\"\nethernet0.networkName = \"VM Network\"\n",
-    );
+    let vmx = share.join("SRV-ERP/vm.vmx");
+    let adapter = "ethernet0.present = \"TRUE\"\nethernet0.networkName = \"VM Network\"\n";
     std::fs::write(&vmx, std::fs::read_to_string(&vmx).unwrap() + adapter).unwrap();
     std::fs::write(share.join("Busy/vm.vmx.lck"), "").unwrap();
     cluster.kill(1);

@@ -97,7 +97,8 @@ fn a_colleague_logs_in_with_a_code_sees_only_her_vms_and_is_thrown_out() {
         cluster.run(1, &format!("vm create {name} --disk 1M --memory 128M --tags {tag}"));
     }
     let url = |path: &str| format!("https://{}:7402{path}", cluster.address(1));
-    let (mut admin, mut carol) = (Browser::start(), Browser::start());
+    let mut admin = Browser::start();
+    let mut carol = Browser::start();
     carol.open(&url("/"));
     carol.wait_text(&["No user can log in yet"]);
     admin.open(&link(&cluster, 1, "admin"));

@@ -79,7 +79,8 @@ const MACHINE: &str = "<name>vm</name><memory unit='MiB'>64</memory>\
 
 /// Returns the XML elements with this name from the code blocks of docs/manual/clients.md.
 fn elements(name: &str) -> Vec<String> {
-    let (begin, end) = (format!("    <{name} "), format!("    </{name}>"));
+    let begin = format!("    <{name} ");
+    let end = format!("    </{name}>");
     let mut lines = MANUAL.lines();
     let mut found = Vec::new();
     while let Some(first) = lines.find(|l| l.starts_with(&begin)) {

@@ -227,7 +227,9 @@ fn every_host_serves_the_certificate_and_its_renewal() {
     (1..=3).for_each(|host| company.wait_served(cluster.address(host), "first"));
     cluster.cli(1, &["host", "ls", "--connect", cluster.address(3), "--token-file", &token_file(&cluster)]);
 
-    let (link, jar, second) = (login_link(&cluster, 1, "url"), company.path("cookies"), cluster.address(2));
+    let link = login_link(&cluster, 1, "url");
+    let jar = company.path("cookies");
+    let second = cluster.address(2);
     assert_eq!(company.status(second, &link, &["-c", &jar]), "303");
     (1..=3).for_each(|host| assert_eq!(company.status(cluster.address(host), &link, &[]), "401"));
     assert_eq!(company.status(second, &link.replace("code=1-", "code=9-"), &[]), "401");
@@ -319,7 +321,8 @@ fn bad_files_are_refused_and_the_key_is_never_shown() {
 #[test]
 fn an_expiring_certificate_sends_an_alarm_that_links_to_its_name() {
     let cluster = Cluster::start(1);
-    let (company, web) = (Company::new(&cluster), WebServer::start(cluster.address(1)));
+    let company = Company::new(&cluster);
+    let web = WebServer::start(cluster.address(1));
     cluster.cli(1, &["alarm", "target", "add", "prometheus", "--alertmanager", &web.url()]);
     company.issue("ending", EC, "-355d");
     company.install(&cluster, "ending");
@@ -349,7 +352,8 @@ fn a_change_with_an_unknown_outcome_has_an_author() {
 fn a_copy_of_a_host_stays_out_while_the_real_one_runs() {
     isolated(|| {
         let mut cluster = Cluster::start(2);
-        let (copy, log) = (cluster.folder().join("copy"), cluster.folder().join("copy.log"));
+        let copy = cluster.folder().join("copy");
+        let log = cluster.folder().join("copy.log");
         let script = r#"mkdir "$1"; tar -C "$0" --exclude='*.img' -c . | tar -C "$1" -xp
             sed -i "s/$2/127.0.0.99/" "$1/holdfast.toml""#;
         succeed(

@@ -23,7 +23,9 @@ fn every_metric_has_a_help_text_and_its_unit_and_those_of_the_manual_exist() {
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &[7; 4096]).expect("a write");
     let page = cluster.metrics_page(1);
-    let (types, helps, units) = (families(&page, "TYPE"), families(&page, "HELP"), families(&page, "UNIT"));
+    let types = families(&page, "TYPE");
+    let helps = families(&page, "HELP");
+    let units = families(&page, "UNIT");
     assert!(types.len() > 10, "{page}");
     assert_eq!(types, helps);
     let named = |name: &&String| name.ends_with("_seconds") || name.ends_with("_bytes");

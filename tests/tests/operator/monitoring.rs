@@ -40,7 +40,8 @@ fn expressions(of: &Value, into: &mut Vec<String>) {
 #[test]
 fn prometheus_has_the_alarms_and_all_that_the_dashboard_shows() {
     let cluster = Cluster::start(3);
-    let (folder, at) = (cluster.folder().join("prometheus"), format!("{}:9090", cluster.address(1)));
+    let folder = cluster.folder().join("prometheus");
+    let at = format!("{}:9090", cluster.address(1));
     std::fs::create_dir(&folder).expect("made");
     let targets: Vec<String> = (1..=3).map(|host| format!("{}:7403", cluster.address(host))).collect();
     let config = std::fs::read_to_string(Path::new(FOLDER).join("prometheus.yml")).expect("it is there");

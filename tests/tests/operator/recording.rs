@@ -21,7 +21,8 @@ fn vitals(file: &Path) -> Vec<Value> {
 #[test]
 fn a_copy_of_a_dead_hosts_recording_is_shown_without_a_daemon() {
     let mut cluster = Cluster::start(1);
-    let (ring, copy) = (cluster.dir(1).join("recorder.ring"), cluster.folder().join("copy.ring"));
+    let ring = cluster.dir(1).join("recorder.ring");
+    let copy = cluster.folder().join("copy.ring");
     let mut last = None;
     until("two seconds are recorded", LIMIT, || {
         last = vitals(&ring).into_iter().skip(1).next_back();

@@ -26,15 +26,16 @@ struct Site {
 impl Site {
     fn new() -> Self {
         let cluster = Cluster::start(2);
-        let (company, address) = (Company::new(&cluster), cluster.address(2));
+        let company = Company::new(&cluster);
+        let address = cluster.address(2);
         company.shell(&format!(
             "openssl {EC} >provider.key; echo '{SECRET}' >secret.txt; echo wrong >wrong.txt
              cat root.crt root.key >with-key.pem
              openssl req -x509 -key provider.key -subj /CN=id -CA root.crt -CAkey root.key \
                  -addext subjectAltName=IP:{address} >provider.crt"
         ));
-        let (console, issuer) =
-            (format!("https://{}:7402", cluster.address(1)), format!("https://{address}:7443"));
+        let console = format!("https://{}:7402", cluster.address(1));
+        let issuer = format!("https://{address}:7443");
         Self { cluster, company, console, issuer }
     }
 
@@ -101,7 +102,8 @@ fn assert_says(text: String, words: &str) {
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn a_person_of_a_provider_has_only_the_roles_of_their_groups() {
     let site = Site::new();
-    let (cluster, _provider) = (&site.cluster, site.start_provider("RS256"));
+    let cluster = &site.cluster;
+    let _provider = site.start_provider("RS256");
     site.add_with_grant();
     let mut browser = Browser::start();
     browser.open(&format!("{}/volumes", site.console));
@@ -144,7 +146,8 @@ fn a_person_of_a_provider_has_only_the_roles_of_their_groups() {
 #[test]
 fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
     let mut site = Site::new();
-    let (Site { cluster, company, issuer, .. }, provider) = (&site, site.start_provider("RS256"));
+    let Site { cluster, company, issuer, .. } = &site;
+    let provider = site.start_provider("RS256");
     for (issuer, secret, ca, words) in [
         (issuer, "secret.txt", "middle.crt", "certificate"),
         (issuer, "secret.txt", "with-key.pem", "without a key"),
@@ -156,8 +159,10 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
         assert_says(site.add("corp", issuer, secret, ca).expect_err(words), words);
     }
     site.add_with_grant();
-    let (jar, thief) = (&company.path("jar"), &company.path("thief"));
-    let (back, own) = (site.way_back(jar), site.way_back(thief));
+    let jar = &company.path("jar");
+    let thief = &company.path("thief");
+    let back = site.way_back(jar);
+    let own = site.way_back(thief);
     until("the second host knows the grant", LIMIT, || {
         cluster.cli(2, &["grant", "ls"]).contains("Help Desk")
     });
@@ -196,7 +201,8 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
 
     // A host without a majority cannot know whether the grant still exists.
     let leader = site.cluster.leader();
-    let (back, alone) = (site.way_back(jar), leader % 2 + 1);
+    let back = site.way_back(jar);
+    let alone = leader % 2 + 1;
     site.cluster.kill(leader);
     assert_eq!(site.curl(alone, &["-b", jar, "-c", jar, &back]), "");
     assert_eq!(site.me(alone, jar)["role"], "viewer");

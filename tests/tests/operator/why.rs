@@ -30,7 +30,8 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
         let home = cluster.wait_vm_runs("web", None);
         cluster.cut_power(home);
         let other = cluster.wait_vm_runs("web", Some(home));
-        let (on, host) = (format!("restarted on host-{other}"), format!("its host, host-{home}, "));
+        let on = format!("restarted on host-{other}");
+        let host = format!("its host, host-{home}, ");
         let account = wait_headline(&cluster, "web", &[&on, &host, "became unreachable"]);
         assert_eq!(account["verdict"], "nothing-conclusive", "{account:#}");
         let missing = format!("the flight recorder of host-{home}");

@@ -58,7 +58,8 @@ fn fields(section: &str, n: usize) -> Vec<Field> {
 fn difference(a: &[u8], b: &[u8], name: &str) -> (usize, usize) {
     assert_eq!(a.len(), b.len(), "{name}");
     let differ: Vec<usize> = (0..a.len()).filter(|i| a[*i] != b[*i] && !(8..12).contains(i)).collect();
-    let (first, last) = (*differ.first().expect("the field is encoded"), *differ.last().expect("it is"));
+    let first = *differ.first().expect("the field is encoded");
+    let last = *differ.last().expect("it is");
     assert_eq!(differ.len(), last - first + 1, "{name} is in one piece");
     (first, differ.len())
 }
@@ -151,7 +152,8 @@ fn every_structure_on_a_disk_begins_as_documented() {
 fn the_extent_page_is_as_documented() {
     let empty = || {
         let mut page = Page::empty(KEY, 0, ExtentIndex(0));
-        (page.references, page.location) = (0, Some(0));
+        page.references = 0;
+        page.location = Some(0);
         page
     };
     /// Encodes a page and zeroes the header checksum, which would change with every header field.
@@ -273,7 +275,8 @@ fn the_journals_entries_are_as_documented() {
     };
     let changes = [of(u64::MAX, 0, 0), of(0, u32::MAX, 0), of(0, 0, u32::MAX)];
     for (key, field) in changes.into_iter().zip(&drawn[4..]) {
-        let (a, b) = (with(KEY), with(key));
+        let a = with(KEY);
+        let b = with(key);
         let differ: Vec<usize> = (0..a.len()).filter(|i| a[*i] != b[*i]).collect();
         assert_eq!((differ[0], differ.len()), (field.0, field.1), "{}", field.2);
     }
@@ -415,7 +418,8 @@ fn the_files_of_a_data_folder_are_as_documented() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../shell/control/src/");
         std::fs::read_to_string(format!("{folder}{name}")).expect("the code is there")
     };
-    let (folder, disks) = (source("config/mod.rs"), source("disks/mod.rs"));
+    let folder = source("config/mod.rs");
+    let disks = source("disks/mod.rs");
     let folder = folder.split("self.0.join(\"").skip(1);
     let disks = disks.split("dir.path().join(\"").skip(1);
     let copies = source("../../journal/src/copy.rs");

@@ -263,7 +263,8 @@ fn no_package_links_what_it_must_do_without() {
     let mut broken = Vec::new();
     for (package, banned) in NEVER_LINKED {
         assert!(banned.iter().all(|name| uses.contains_key(name)), "a package of {banned:?} is gone");
-        let (mut seen, mut open) = (BTreeSet::new(), vec![*package]);
+        let mut seen = BTreeSet::new();
+        let mut open = vec![*package];
         while let Some(user) = open.pop() {
             for used in uses[user].iter().filter(|used| seen.insert(**used)) {
                 broken
@@ -351,7 +352,8 @@ fn the_core_is_deterministic_and_does_no_io() {
 
 #[test]
 fn nothing_slow_runs_on_the_liveness_thread() {
-    let (sources, mut broken) = (files(&[".rs"]), Vec::new());
+    let sources = files(&[".rs"]);
+    let mut broken = Vec::new();
     for start in LIVENESS_THREAD {
         let judged: Vec<_> = sources.iter().filter(|source| source.path.starts_with(start)).collect();
         assert!(!judged.is_empty(), "{start} is gone: name its successor in this test");
@@ -504,7 +506,8 @@ fn every_source_file_has_module_documentation() {
 fn every_public_type_is_documented() {
     let mut broken = Vec::new();
     for source in files(&[".rs"]).iter().filter(|s| !is_test(&s.path)) {
-        let (mut documented, mut in_attribute) = (false, false);
+        let mut documented = false;
+        let mut in_attribute = false;
         for (number, line) in source.text.lines().enumerate() {
             if !documented && ["pub struct ", "pub enum ", "pub trait "].iter().any(|k| line.starts_with(k)) {
                 broken.push(format!("{}:{}: {line}", source.path, number + 1));

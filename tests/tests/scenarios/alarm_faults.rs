@@ -181,7 +181,8 @@ fn a_certificate_that_cannot_be_renewed_raises_an_alarm() {
     let mut cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
     let listener = Listener::start(&cluster, cluster.address(1));
     // Simulate an operator who moves the secret CA key away. The loss goes unnoticed for most of a year.
-    let (key, aside) = (cluster.dir(3).join("identity/ca.key"), cluster.folder().join("ca.key"));
+    let key = cluster.dir(3).join("identity/ca.key");
+    let aside = cluster.folder().join("ca.key");
     std::fs::rename(&key, &aside).expect("the key is there");
     cluster.kill_all();
     for host in 1..=3 {

@@ -98,9 +98,11 @@ fn search(browser: &mut Browser, name: &str) -> f64 {
 
 /// Returns the daemons' CPU time and the bytes received, per second, while the current page is open.
 fn cost(browser: &mut Browser, cluster: &Cluster) -> (Duration, u64) {
-    let (cpu, received) = (cluster.usage().0.cpu, browser.received());
+    let cpu = cluster.usage().0.cpu;
+    let received = browser.received();
     std::thread::sleep(MEASURE_FOR);
-    let (more, bytes) = (cluster.usage().0.cpu - cpu, browser.received() - received);
+    let more = cluster.usage().0.cpu - cpu;
+    let bytes = browser.received() - received;
     (more / MEASURE_FOR.as_secs() as u32, bytes / MEASURE_FOR.as_secs())
 }
 

@@ -55,7 +55,9 @@ impl Fixture<'_> {
     fn measure_downtime(&self, by: usize, harm: Instant) -> Duration {
         let mut pulse = HeartbeatReader::connect(&self.cluster, by, WATCHED);
         let mut last = pulse.latest().expect("it wrote before");
-        let (mut rose_at, mut longest, mut serves_since) = (harm, Duration::ZERO, None);
+        let mut rose_at = harm;
+        let mut longest = Duration::ZERO;
+        let mut serves_since = None;
         until("the machine is in service", LIMIT, || {
             let beat = pulse.latest().expect("it wrote before");
             if beat.count < last.count || beat.generation < last.generation || beat.corrupt_blocks > 0 {
@@ -83,7 +85,8 @@ impl Fixture<'_> {
         make_good: impl FnOnce(&mut Self, usize),
     ) {
         let home = self.home();
-        let (by, began) = (self.other(home), Instant::now());
+        let by = self.other(home);
+        let began = Instant::now();
         let since_ms = unix_ms();
         harm(self, home);
         let without_service = self.measure_downtime(by, began);

@@ -23,7 +23,8 @@ fn migrations_and_backups_cause_no_finding() {
         guard.findings().into_iter().map(|it| it["id"].as_str().expect("an ID").to_owned()),
     );
     guard.watch();
-    let (began, ticks) = (Instant::now(), cpu_ticks(guard.pid()));
+    let began = Instant::now();
+    let ticks = cpu_ticks(guard.pid());
 
     cluster.cli(1, &["backup", "target", "add", &cluster.folder().join("repository").to_string_lossy()]);
     cluster.add_image();

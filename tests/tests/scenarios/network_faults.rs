@@ -62,7 +62,8 @@ fn check_bond(cluster: &Cluster) {
 /// tap's queue and takes over the sender's MAC address. Returns the number of frames that it has sent.
 fn replay_probes(host: usize, is_done: impl Fn() -> bool) -> usize {
     namespaces::enter(&namespaces::loopback(host));
-    let (tap, mut sent) = (Tap::open("hostile"), 0);
+    let tap = Tap::open("hostile");
+    let mut sent = 0;
     // The bridge floods the probes of the other hosts, because it cannot learn the probe tap's address.
     on_host(
         host,
@@ -83,7 +84,8 @@ fn replay_probes(host: usize, is_done: impl Fn() -> bool) -> usize {
 #[ignore = "takes minutes: ./x test networks"]
 fn a_storage_port_with_a_small_mtu_is_named() {
     isolated(|| {
-        let (cluster, began) = (tested_hosts(), Instant::now());
+        let cluster = tested_hosts();
+        let began = Instant::now();
         on_switch("ip link set port3 mtu 1400");
         cluster.wait_named(
             began,
@@ -101,7 +103,8 @@ fn a_storage_port_with_a_small_mtu_is_named() {
 #[ignore = "takes minutes: ./x test networks"]
 fn partial_loss_towards_a_host_is_named() {
     isolated(|| {
-        let (cluster, began) = (tested_hosts(), Instant::now());
+        let cluster = tested_hosts();
+        let began = Instant::now();
         cluster.namespaces().cut(3, &[1, 2], Cut::Loss);
         cluster.wait_named(began, 3, "packets-lost", "host-3 (device net) loses packets");
         assert_only(&cluster, &["packets-lost 3"]);
@@ -112,7 +115,8 @@ fn partial_loss_towards_a_host_is_named() {
 #[ignore = "takes minutes: ./x test networks"]
 fn total_loss_in_one_direction_is_named() {
     isolated(|| {
-        let (cluster, began) = (tested_hosts(), Instant::now());
+        let cluster = tested_hosts();
+        let began = Instant::now();
         drop_from("port2", &format!("ip daddr {}", namespaces::address(3)));
         cluster.wait_named(
             began,
@@ -128,8 +132,10 @@ fn total_loss_in_one_direction_is_named() {
 #[ignore = "takes minutes: ./x test networks"]
 fn a_second_machine_with_the_address_of_a_host_is_named() {
     isolated(|| {
-        let (cluster, began) = (tested_hosts(), Instant::now());
-        let (mac, address) = ("02:00:00:00:0b:ad", namespaces::address(3));
+        let cluster = tested_hosts();
+        let began = Instant::now();
+        let mac = "02:00:00:00:0b:ad";
+        let address = namespaces::address(3);
         on_switch(&format!("ip link set bridge address {mac}; ip address add {address}/24 dev bridge"));
         // In the worst case the other machine wins everywhere, and the leader cannot ask the host.
         for host in [1, 2] {

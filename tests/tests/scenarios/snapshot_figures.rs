@@ -25,8 +25,8 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
 
 /// Runs fio's writes on a volume. Returns the requests per second, and the longest request.
 fn fio(cluster: &Cluster, volume: &str, options: &[&str]) -> (f64, Duration) {
-    let (uri, file) =
-        (format!("--uri={}", cluster.nbd(1).replace(VOLUME, volume)), cluster.folder().join("fio.json"));
+    let uri = format!("--uri={}", cluster.nbd(1).replace(VOLUME, volume));
+    let file = cluster.folder().join("fio.json");
     let output = format!("--output={}", file.display());
     let common = [
         "--name=job",
@@ -53,7 +53,8 @@ fn fill(cluster: &Cluster, volume: &str) {
 
 /// Writes `count` different blocks, spread at random over the volume.
 fn scatter(cluster: &Cluster, count: u64) {
-    let (mut client, mut random) = (cluster.open(1, VOLUME), 88_172_645_463_325_252);
+    let mut client = cluster.open(1, VOLUME);
+    let mut random = 88_172_645_463_325_252;
     for number in 0..count {
         random = next(random);
         let block = number * (BLOCKS / count) + random % (BLOCKS / count);
@@ -78,7 +79,8 @@ fn settled_extents(cluster: &Cluster) -> u64 {
 /// each run, so that nearly every write must keep an old block.
 fn compare_speed(cluster: &Cluster, what: &str, is_fresh: bool) {
     let options = ["--rw=randwrite", "--bs=4k", "--iodepth=16", "--time_based", "--runtime=5"];
-    let (mut ratios, mut longest) = (Vec::new(), [Duration::ZERO; 2]);
+    let mut ratios = Vec::new();
+    let mut longest = [Duration::ZERO; 2];
     for _ in 0..3 {
         if is_fresh {
             let oldest = cluster.snapshots(VOLUME).swap_remove(0);
@@ -104,7 +106,8 @@ fn space_and_write_speed() {
     let cluster = start();
     cluster.run(1, &format!("volume create plain --size {MIB}M"));
     [VOLUME, "plain"].into_iter().for_each(|volume| fill(&cluster, volume));
-    let (before, changed) = (settled_extents(&cluster), 4096);
+    let before = settled_extents(&cluster);
+    let changed = 4096;
     let (_, took) = timed(|| cluster.run(1, "volume snapshot create demo first"));
     println!("figure: time of `volume snapshot`: {took:.0?}");
     scatter(&cluster, changed);

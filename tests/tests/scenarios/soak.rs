@@ -54,10 +54,12 @@ impl Soak {
     }
 
     fn work(&self, round: usize) {
-        let (cluster, began) = (&self.cluster, Instant::now());
+        let cluster = &self.cluster;
+        let began = Instant::now();
         self.insist(1, &["vm", "migrate", VMS[round % VMS.len()]]);
         for turn in (round * 7..).take_while(|_| began.elapsed() < WORK_FOR) {
-            let (host, name) = (turn % cluster.size() + 1, format!("v{round}-{turn}"));
+            let host = turn % cluster.size() + 1;
+            let name = format!("v{round}-{turn}");
             // A failed request is no concern of this test.
             let _ = cluster.try_cli(host, &["volume", "create", &name, "--size", "4G"]);
             for list in [&["status"][..], &["vm", "ls"], &["ha", "show"]] {
@@ -113,7 +115,8 @@ impl Soak {
 
     /// Returns the numbers of verdicts on running hosts: those that a lack of CPU time explains, and the others.
     fn judge(&self) -> (usize, usize) {
-        let (mut starved, mut mistaken) = (0, 0);
+        let mut starved = 0;
+        let mut mistaken = 0;
         for ((observer, host, declared), death) in &self.deaths {
             let Some(run) = self.run_at(*host, *declared) else { continue };
             let (from, to) = death.silence();
@@ -129,7 +132,8 @@ impl Soak {
 #[test]
 #[ignore = "takes an hour: ./x test soak"]
 fn no_running_host_is_declared_dead() {
-    let (hosts, minutes) = (setting("HOLDFAST_SOAK_HOSTS") as usize, setting("HOLDFAST_SOAK_MINUTES"));
+    let hosts = setting("HOLDFAST_SOAK_HOSTS") as usize;
+    let minutes = setting("HOLDFAST_SOAK_MINUTES");
     let folder = tempfile::tempdir().expect("a temporary directory");
     let (flushes, environment) = FlushFaults::new(folder.path());
     let cluster = Cluster::with(Options { environment, ..Options::new(hosts) });
@@ -143,7 +147,8 @@ fn no_running_host_is_declared_dead() {
     let mut soak =
         Soak { cluster, flushes, runs: Vec::new(), deaths: BTreeMap::new(), pauses: BTreeSet::new() };
     all.iter().for_each(|host| soak.record_run(*host));
-    let (began, mut rounds) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut rounds = 0;
     while began.elapsed().as_secs() < minutes * 60 {
         soak.work(rounds);
         soak.hang_under_a_restarting_vm(VMS[rounds % VMS.len()]);
@@ -152,7 +157,8 @@ fn no_running_host_is_declared_dead() {
         rounds += 1;
         println!("round {rounds} ended after {} of {minutes} min", began.elapsed().as_secs() / 60);
     }
-    let (report, (starved, mistaken)) = (writer.stop(), soak.judge());
+    let report = writer.stop();
+    let (starved, mistaken) = soak.judge();
     println!(
         "figure: {hosts} hosts, {rounds} leaders killed, {rounds} hung data directories, {} requests",
         report.answered()

@@ -48,8 +48,10 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_preven
     // The owner comes last, so that upgraded replicas serve an earlier owner. The first host goes back once, when
     // all hosts have run the new version together.
     let owner = cluster.owner(0);
-    let (first, second) = (owner % 3 + 1, (owner + 1) % 3 + 1);
-    let (old, new) = (earlier.as_path(), binary());
+    let first = owner % 3 + 1;
+    let second = (owner + 1) % 3 + 1;
+    let old = earlier.as_path();
+    let new = binary();
     let steps = [(first, new), (second, new), (owner, new), (first, old), (first, new)];
 
     let mut earlier_format = None;

@@ -74,7 +74,8 @@ impl Client {
         let mut curl = Command::new("curl");
         curl.args(["-skN", "-m", "30", "-H", &self.header, &format!("https://{}{path}", self.address)]);
         let mut held = Held(curl.stdout(Stdio::piped()).spawn().expect("curl runs"));
-        let (mut lines, mut text) = (BufReader::new(held.0.stdout.as_mut().expect("a pipe")), String::new());
+        let mut lines = BufReader::new(held.0.stdout.as_mut().expect("a pipe"));
+        let mut text = String::new();
         while !text.contains(mark) {
             let count = lines.read_line(&mut text).expect("a line");
             assert_in_time(count > 0, format!("{path} ended without {mark}: {text}"));
@@ -110,8 +111,8 @@ impl Drop for Held {
 #[test]
 fn a_viewer_displaces_neither_events_nor_the_links_of_others() {
     let cluster = Cluster::start(1);
-    let (admin, viewer) =
-        (Client::named(&cluster, "boss", "admin"), Client::named(&cluster, "graphs", "viewer"));
+    let admin = Client::named(&cluster, "boss", "admin");
+    let viewer = Client::named(&cluster, "graphs", "viewer");
     let link = admin.link();
     // curl sends a request for each fragment.
     let links = viewer.curl("/v1/login-links#[1-100]", &["-X", "POST", "-H", "Idempotency-Key: same"]);
@@ -161,8 +162,8 @@ fn no_client_stores_a_large_value_in_the_map() {
 #[test]
 fn an_operator_cannot_cancel_an_admins_task() {
     let cluster = Cluster::start(1);
-    let (admin, operator) =
-        (Client::named(&cluster, "boss", "admin"), Client::named(&cluster, "night", "operator"));
+    let admin = Client::named(&cluster, "boss", "admin");
+    let operator = Client::named(&cluster, "night", "operator");
     let cancel = |starter: &Client, canceller: &Client| {
         let task = starter.send("POST", &format!("/v1/volumes/{VOLUME}/check"), json!({}));
         canceller.send("DELETE", &format!("/v1/tasks/{}", task["id"]), json!({}))
@@ -178,13 +179,15 @@ fn nothing_from_a_stolen_token_survives_the_rotation_of_all_tokens() {
     let stolen = std::fs::read_to_string(cluster.dir(1).join("admin.token")).expect("the token");
     let thief = Client::new(&cluster, 1, format!("Authorization: Bearer {}", stolen.trim()));
     assert_eq!(thief.send("POST", "/v1/api-tokens", json!({"name": "admin"}))["field"], "name");
-    let (named, link, mut stream) =
-        (Client::named(&cluster, "planted", "admin"), thief.link(), thief.watch());
+    let named = Client::named(&cluster, "planted", "admin");
+    let link = thief.link();
+    let mut stream = thief.watch();
     assert!(cluster.cli(1, &["admin-token", "rotate"]).contains("planted"));
     stream.wait_closed();
     assert_eq!(thief.open(&link), None);
 
-    let (body, mut stream) = (r#"{"name":"late","role":"admin"}"#, named.watch());
+    let body = r#"{"name":"late","role":"admin"}"#;
+    let mut stream = named.watch();
     let headers = format!("expect: 100-continue\r\ncontent-length: {}\r\n", body.len());
     let mut delayed = named.hold("POST /v1/api-tokens", &headers, 100);
     assert_eq!(

@@ -30,7 +30,8 @@ fn others(host: usize) -> [usize; 2] {
 fn an_expelled_leader_loses_all_access_and_no_write_fails() {
     let mut cluster = Cluster::start(3);
     let bad = cluster.leader();
-    let ([desk, third], name) = (others(bad), format!("host-{bad}"));
+    let [desk, third] = others(bad);
+    let name = format!("host-{bad}");
     cluster.ask_first(desk);
     let planted = cluster.json(bad, &["api-token", "create", "planted", "--role", "admin"]);
     let stolen = [&admin_token(&cluster, bad), planted["token"].as_str().expect("a token")];
@@ -62,8 +63,8 @@ fn an_expelled_leader_loses_all_access_and_no_write_fails() {
     // The reinstalled host joins with its old name and address.
     cluster.kill(bad);
     fs::remove_dir_all(cluster.dir(bad)).expect("it can be removed");
-    let (token, disk) =
-        (cluster.json(desk, &["join-token", "create"]), format!("{}:2G", cluster.disk(bad).display()));
+    let token = cluster.json(desk, &["join-token", "create"]);
+    let disk = format!("{}:2G", cluster.disk(bad).display());
     let token = token["token"].as_str().expect("a token");
     cluster.cli(bad, &["join", token, "--addr", cluster.address(bad), "--host-name", &name, "--disk", &disk]);
     cluster.start_host(bad);
@@ -80,7 +81,8 @@ fn a_host_that_expels_itself_gets_no_new_token_and_its_vm_restarts_elsewhere() {
     cluster.add_image();
     cluster.run_vm("web", &[]);
     let bad = cluster.wait_vm_runs("web", None);
-    let ([desk, _], old) = (others(bad), admin_token(&cluster, bad));
+    let [desk, _] = others(bad);
+    let old = admin_token(&cluster, bad);
     cluster.ask_first(desk);
     let mut disk = HeartbeatReader::connect(&cluster, desk, "web");
     let before = disk.wait_newer_than(0);

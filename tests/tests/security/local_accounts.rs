@@ -47,7 +47,8 @@ fn configure(cluster: &mut Cluster, lines: &str) {
 #[test]
 fn a_local_account_gets_volumes_and_metrics_only_if_it_is_listed() {
     let mut cluster = Cluster::start(1);
-    let (nbd, iscsi) = (cluster.nbd(1), cluster.iscsi(1));
+    let nbd = cluster.nbd(1);
+    let iscsi = cluster.iscsi(1);
     let page = format!("http://{}:7403/metrics", cluster.address(1));
     let metrics = ["curl", "--silent", "--noproxy", "*", "--fail-with-body", &page];
     assert_refused(&["qemu-img", "info", &nbd], "[listen] local_users");

@@ -26,7 +26,8 @@ fn at_socket(cluster: &Cluster, line: &str) -> Result<String, String> {
 }
 
 fn with_token(cluster: &Cluster, line: &str) -> Result<String, String> {
-    let (host, dir) = (cluster.address(1), cluster.dir(1).display());
+    let host = cluster.address(1);
+    let dir = cluster.dir(1).display();
     at_socket(cluster, &format!("{line} --connect {host} --token-file {dir}/admin.token"))
 }
 

@@ -73,8 +73,8 @@ fn sessions_end_with_their_grant_user_password_or_logout() {
     add(&cluster, "bob", "viewer");
     assert!(cluster.refused(1, &["api-token", "create", "bob"]).contains("a user named"));
 
-    let (home, password) =
-        (format!("XDG_CONFIG_HOME={}", cluster.folder().display()), file(&cluster, PASSWORD));
+    let home = format!("XDG_CONFIG_HOME={}", cluster.folder().display());
+    let password = file(&cluster, PASSWORD);
     let program = binary().to_string_lossy();
     let bob =
         |words: &[&str]| run("env", &[&[&home, &*program, "--connect", cluster.address(1)], words].concat());

@@ -129,7 +129,8 @@ fn populate(cluster: &Cluster, vm: &str, tag: &str) -> Objects {
     cluster.post(1, &format!("/v1/vms/{vm}/snapshots"), &json!({"name": "first"})).expect("a snapshot");
     let begun = cluster.post(1, "/v1/backup-targets/nas/backups", &json!({"name": vm}));
     let task = finish(cluster, &begun.expect("a backup"));
-    let (disk, backup) = (text(&cluster.vm(vm)["disks"][1]["volume"]), text(&task["result"]["backup"]["id"]));
+    let disk = text(&cluster.vm(vm)["disks"][1]["volume"]);
+    let backup = text(&task["result"]["backup"]["id"]);
     Objects { vm: vm.into(), disk, backup, task: text(&task["id"]), alarm: String::new() }
 }
 
@@ -190,7 +191,8 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
         state.push(get(&cluster, &format!("/v1/vms/{FOREIGN}/snapshots")));
         state
     };
-    let (document, before) = (get(&cluster, "/v1/openapi.json"), state());
+    let document = get(&cluster, "/v1/openapi.json");
+    let before = state();
     for operation in operations(&document) {
         attack(&cluster, &user, &operation, &foreign);
     }
@@ -217,11 +219,14 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
 
 /// Aims an operation at the foreign VM.
 fn attack(cluster: &Cluster, user: &Client, operation: &Operation, foreign: &Objects) {
-    let (vm, number) = ("nothing".to_owned(), "9999".to_owned());
+    let vm = "nothing".to_owned();
+    let number = "9999".to_owned();
     let disk = foreign.disk.replace(FOREIGN, &vm);
     let absent = Objects { vm, disk, backup: "f".repeat(64), task: number.clone(), alarm: number };
-    let ((path, body), nowhere) = (operation.request(foreign), operation.request(&absent));
-    let (method, scope) = (&operation.method, text(&operation.about["x-scope"]));
+    let (path, body) = operation.request(foreign);
+    let nowhere = operation.request(&absent);
+    let method = &operation.method;
+    let scope = text(&operation.about["x-scope"]);
     for query in ["", "?dry_run=true"].into_iter().take(1 + usize::from(operation.has_dry_run())) {
         let (status, answer) = match &*path {
             "/v1/watch" => (200, user.read_until(&path, "{\"current\"")),

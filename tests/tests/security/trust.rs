@@ -61,7 +61,8 @@ async fn dial(
     purpose: Purpose,
 ) -> Result<HostStream, ConnectError> {
     let port = if matches!(purpose, Purpose::Data | Purpose::Bulk) { 7401 } else { 7400 };
-    let (id, address) = (HostId(host as u16), format!("{}:{port}", cluster.address(host)));
+    let id = HostId(host as u16);
+    let address = format!("{}:{port}", cluster.address(host));
     let member = Member { address: address.clone(), key: fingerprints(cluster, host).1, next_key: None };
     who.members().set(Roster { members: [(id, member)].into(), ..Roster::default() });
     let patiently = async {
@@ -183,7 +184,8 @@ fn a_reset_finishes_by_itself_after_all_hosts_were_killed_in_its_middle() {
     let mut cluster = Cluster::start(3);
     let before = [1, 2, 3].map(|host| fingerprints(&cluster, host));
     // Without this file, host 3 keeps its old key while the others switch.
-    let (key, aside) = (cluster.dir(3).join("identity/ca.key"), cluster.folder().join("ca.key"));
+    let key = cluster.dir(3).join("identity/ca.key");
+    let aside = cluster.folder().join("ca.key");
     fs::rename(&key, &aside).expect("it moves");
     cluster.post(1, "/v1/trust/reset", &json!({})).expect("the reset begins");
     until("two hosts have switched", LIMIT, || {
@@ -213,8 +215,8 @@ async fn a_host_that_was_down_loses_its_key_and_rejoins_with_its_data() {
     writer.wait_more(50, LIMIT);
     let incarnation =
         |it: &Cluster| it.json(1, &["disk", "show", &it.disk(3).to_string_lossy()])["incarnation"].as_u64();
-    let (disk, old) =
-        (incarnation(&cluster), Identity::load(&steal(&cluster, 3).join("identity")).expect("it loads"));
+    let disk = incarnation(&cluster);
+    let old = Identity::load(&steal(&cluster, 3).join("identity")).expect("it loads");
     cluster.kill(3);
     cluster.wait_down(1, 3);
     assert!(cluster.cli(1, &["trust", "reset", "--lock-out", "3", "--yes"]).contains("Locked out: host-3"));
@@ -289,7 +291,9 @@ fn a_new_chap_secret_ends_the_iscsi_sessions_on_all_hosts_on_request() {
         let keys = format!("InitiatorName=iqn.2026-01.test:thief{host}\0TargetName={target}\0");
         // This login request goes straight to the full feature phase (RFC 7143 11.12).
         let mut header = [0; 48];
-        (header[0], header[1], header[7]) = (0x43, 0x87, keys.len() as u8);
+        header[0] = 0x43;
+        header[1] = 0x87;
+        header[7] = keys.len() as u8;
         let mut login = [&header, keys.as_bytes()].concat();
         login.resize(login.len().next_multiple_of(4), 0);
         let mut stream = TcpStream::connect((cluster.address(host), 3260)).expect("it connects");

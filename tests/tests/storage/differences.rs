@@ -93,7 +93,8 @@ fn a_wrong_version_on_the_owner_replaces_no_right_one_and_the_chosen_copy_is_rep
     cluster.fill(VOLUME, 5..6, 1);
     cluster.run(1, "volume snapshot create demo before");
     cluster.fill(VOLUME, 5..6, 2);
-    let (wrong, right) = (cluster.owner(0), cluster.owner(0) % 3 + 1);
+    let wrong = cluster.owner(0);
+    let right = cluster.owner(0) % 3 + 1;
     until("the block is written back", LIMIT, || {
         [wrong, right].iter().all(|host| DiskImage::open(cluster.disk(*host)).holds(&content(5, 2)))
     });

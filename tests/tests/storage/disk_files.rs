@@ -36,7 +36,8 @@ fn a_sparse_file_is_filled_or_refused_with_the_reason() {
     let token = cluster.json(1, &["join-token", "create"]);
     let join = ["join", token["token"].as_str().expect("a token is text")];
     for command in [&["init"][..], &join, &["disk", "add"]] {
-        let (dir, address) = (cluster.folder().join(command[0]), format!("{}9", cluster.address(1)));
+        let dir = cluster.folder().join(command[0]);
+        let address = format!("{}9", cluster.address(1));
         let attempt = |disk: &str| match command[0] {
             "disk" => cluster.try_cli(1, &[command, &[disk]].concat()),
             _ => {

@@ -39,7 +39,8 @@ fn id(disk: &Value) -> String {
 fn disks_that_swap_their_names_are_found() {
     let mut cluster = Cluster::with(Options { volume: "8M".into(), ..Options::new(1) });
     cluster.fill(VOLUME, 0..100, 1);
-    let (first, second) = (cluster.disk(1).to_owned(), cluster.folder().join("second"));
+    let first = cluster.disk(1).to_owned();
+    let second = cluster.folder().join("second");
     let added = cluster.json(1, &["disk", "add", &format!("{}:1G", second.display())]);
     cluster.stop_host(1);
     let aside = cluster.folder().join("aside");
@@ -56,7 +57,8 @@ fn disks_that_swap_their_names_are_found() {
 fn a_missing_disk_is_taken_back_from_a_file_and_found_on_any_device_that_is_not_claimed() {
     let mut cluster = Cluster::start(1);
     cluster.fill(VOLUME, 0..100, 1);
-    let (disk, home) = (id(&cluster.json(1, &["disk", "ls"])[0]), cluster.disk(1).to_owned());
+    let disk = id(&cluster.json(1, &["disk", "ls"])[0]);
+    let home = cluster.disk(1).to_owned();
     let moved = cluster.folder().join("moved");
     cluster.stop_host(1);
     rename(&home, &moved).expect("the folder is writable");
@@ -84,7 +86,8 @@ fn a_missing_disk_is_taken_back_from_a_file_and_found_on_any_device_that_is_not_
 #[test]
 fn an_old_image_of_the_only_copy_is_left_unchanged_until_the_disk_itself_appears() {
     let mut cluster = Cluster::start(1);
-    let (disk, home) = (id(&cluster.json(1, &["disk", "ls"])[0]), cluster.disk(1).to_owned());
+    let disk = id(&cluster.json(1, &["disk", "ls"])[0]);
+    let home = cluster.disk(1).to_owned();
     let [image, real] = ["image", "real"].map(|name| cluster.folder().join(name));
     cluster.stop_host(1);
     succeed("cp", &["--sparse=always", &home.to_string_lossy(), &image.to_string_lossy()]);
@@ -107,7 +110,8 @@ fn an_old_image_of_the_only_copy_is_left_unchanged_until_the_disk_itself_appears
 #[test]
 fn a_disk_of_any_size_is_accepted_and_a_wipe_clears_the_signature_at_its_end() {
     let cluster = Cluster::start(1);
-    let (path, size) = (cluster.folder().join("old"), (1100 << 20) - 33 * 512);
+    let path = cluster.folder().join("old");
+    let size = (1100 << 20) - 33 * 512;
     let file = File::create(&path).expect("the folder is writable");
     file.set_len(size)
         .and_then(|()| file.write_all_at(b"Intel Raid ISM Cfg Sig. 1.0.00", size - 1024))
@@ -135,7 +139,8 @@ fn a_disk_of_any_size_is_accepted_and_a_wipe_clears_the_signature_at_its_end() {
 #[test]
 fn an_image_that_was_made_while_the_disk_served_is_taken_only_when_an_operator_names_it() {
     let mut cluster = Cluster::start(1);
-    let (disk, home) = (id(&cluster.json(1, &["disk", "ls"])[0]), cluster.disk(1).to_owned());
+    let disk = id(&cluster.json(1, &["disk", "ls"])[0]);
+    let home = cluster.disk(1).to_owned();
     let [image, real, complete] = ["image", "real", "complete"].map(|name| cluster.folder().join(name));
     let copy_to =
         |to: &Path| succeed("cp", &["--sparse=always", &home.to_string_lossy(), &to.to_string_lossy()]);
@@ -170,7 +175,8 @@ fn with_loop_device(script: &str) -> String {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("the folder is writable");
     let file = folder.path().join("disk");
     File::create(&file).and_then(|it| it.set_len(1 << 30)).expect("the folder is writable");
-    let (device, program) = (LoopDevice::on(&file), holdfast_tests::process::binary());
+    let device = LoopDevice::on(&file);
+    let program = holdfast_tests::process::binary();
     let script = format!(
         r#"dir=$1.host; init() {{ "$0" init --addr 127.200.0.1 --dir "$dir" "$@" 2>&1; }}; {script}"#
     );

@@ -42,7 +42,8 @@ fn kill_under_writes(
     wait_more(300);
     writers.map(|(protocol, writer)| {
         let report = writer.stop();
-        let (stall, rate) = (report.longest_wait_since(moment), report.rate_excluding_stall());
+        let stall = report.longest_wait_since(moment);
+        let rate = report.rate_excluding_stall();
         println!("{rate:.0} I/Os a second outside of the longest stall");
         record_measurement(format!("longest stall at the loss of {role}, over {protocol:?}"), stall, goal);
         report
@@ -71,7 +72,8 @@ fn the_owners_host_is_killed_and_a_writer_through_another_host_stalls_shortly() 
 #[test]
 fn a_replicas_host_is_killed_and_a_writer_hardly_notices() {
     let mut cluster = Cluster::start(3);
-    let (owner, leader) = (cluster.owner(0), cluster.leader());
+    let owner = cluster.owner(0);
+    let leader = cluster.leader();
     let victim = another(&[owner, leader]);
     let reports =
         kill_under_writes(&mut cluster, victim, another(&[victim]), "a replica's host", REPLICA_GOAL);
@@ -275,7 +277,8 @@ fn a_planned_stop_hands_over_first_and_no_initiator_sees_an_error() {
 #[test]
 fn a_planned_stop_of_the_owner_of_many_segments_is_seen_by_no_initiator() {
     let mut options = Options::new(3);
-    (options.disk, options.volume) = ("2G".into(), "18G".into());
+    options.disk = "2G".into();
+    options.volume = "18G".into();
     let mut cluster = Cluster::with(options);
     let owner = cluster.owner(0);
     let blocks = SEGMENT_BYTES / BLOCK as u64;

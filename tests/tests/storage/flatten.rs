@@ -22,7 +22,8 @@ fn guest(address: &str, stop: &AtomicBool) -> BTreeMap<u64, u64> {
     for step in (0..).take_while(|_| !stop.load(SeqCst)) {
         // The first extent has the clone's earlier changes.
         let block = EXTENT_BLOCKS + step * 1237 % (BLOCKS - EXTENT_BLOCKS);
-        let (offset, version) = (block * BLOCK as u64, if step % 3 == 0 { 0 } else { step + 10 });
+        let offset = block * BLOCK as u64;
+        let version = if step % 3 == 0 { 0 } else { step + 10 };
         let expected = pattern::run(block, 1, versions.insert(block, version).unwrap_or(1));
         let done = client.read(offset, BLOCK).and_then(|found| match version {
             _ if found != expected => fail_run(format!("block {block} has changed by itself")),
@@ -71,9 +72,11 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     let base_bytes = (EXTENTS + 1) << 20;
     assert_eq!(held_by(&cluster), json!([base_bytes, "child"]));
 
-    let (address, stop) = (cluster.address(1).to_owned(), AtomicBool::new(false));
+    let address = cluster.address(1).to_owned();
+    let stop = AtomicBool::new(false);
     let versions = std::thread::scope(|scope| {
-        let (guest, ends) = (scope.spawn(|| guest(&address, &stop)), SetOnDrop(&stop));
+        let guest = scope.spawn(|| guest(&address, &stop));
+        let ends = SetOnDrop(&stop);
         // The host of the task dies, after the first blocks were copied.
         let begun = cluster.post(2, "/v1/volumes/child/flatten", &json!({})).expect("the task starts");
         let task = begun["id"].to_string();

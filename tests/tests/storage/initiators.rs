@@ -108,8 +108,8 @@ fn nbdinfo_and_nbdcopy_work_against_every_host() {
         let copy = cluster.folder().join(format!("copy{host}"));
         succeed("nbdcopy", &[&image.to_string_lossy(), &cluster.nbd(host)]);
         succeed("nbdcopy", &[&cluster.nbd(host % 3 + 1), &copy.to_string_lossy()]);
-        let (wrote, read) =
-            (std::fs::read(&image).expect("readable"), std::fs::read(&copy).expect("readable"));
+        let wrote = std::fs::read(&image).expect("readable");
+        let read = std::fs::read(&copy).expect("readable");
         assert_eq!(read.len() as u64, SIZE);
         assert!(read.starts_with(&wrote), "the copy through host {host} differs");
         std::fs::remove_file(&copy).expect("the copy is ours");
@@ -122,7 +122,8 @@ fn nbdinfo_and_nbdcopy_work_against_every_host() {
 fn fio_verifies_what_it_wrote_at_depth_against_every_host() {
     let cluster = Cluster::start(3);
     for host in 1..=3 {
-        let (name, uri) = (format!("--name=host{host}"), format!("--uri={}", cluster.nbd(host)));
+        let name = format!("--name=host{host}");
+        let uri = format!("--uri={}", cluster.nbd(host));
         let offset = format!("--offset={}M", host * 100);
         let job = [
             "--ioengine=nbd",

@@ -138,7 +138,8 @@ fn an_aborted_write_does_not_land_after_the_abort_is_confirmed() {
         let mut first = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
         first.write(0, &content(0, 1)).expect("a write before");
         let owner = cluster.owner(0);
-        let (host, other) = (owner % 3 + 1, (owner + 1) % 3 + 1);
+        let host = owner % 3 + 1;
+        let other = (owner + 1) % 3 + 1;
         let mut session = log_in(&cluster, host, ISID);
         let mut path = log_in(&cluster, other, ISID + 1);
         session.write(0, &content(0, 2), LIMIT).expect("a write before");
@@ -214,7 +215,8 @@ fn an_initiator_that_changes_hosts_all_the_time_disturbs_nobody() {
     let (cluster, host, other) = start();
     let mut clients =
         [host, other].map(|n| Client::connect(cluster.address(n), VOLUME, LIMIT).expect("the export opens"));
-    let (logins, mut again) = (3 * MAX_FENCED_SESSIONS as u64, 0);
+    let logins = 3 * MAX_FENCED_SESSIONS as u64;
+    let mut again = 0;
     let mut open = None;
     for n in 1..=logins {
         let session = loop {

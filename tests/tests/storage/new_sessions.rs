@@ -110,8 +110,8 @@ fn a_volume_is_not_deleted_while_a_host_that_may_have_clients_is_silent_or_down(
 
     // An iSCSI session must prevent the deletion even after its host's daemon has restarted. The session is
     // then recorded only in the cluster map.
-    let (portal, target) =
-        (format!("{}:3260", cluster.address(silent)), format!("iqn.2026-11.io.holdfast:{VOLUME}"));
+    let portal = format!("{}:3260", cluster.address(silent));
+    let target = format!("iqn.2026-11.io.holdfast:{VOLUME}");
     let mut session = Session::login_as(&portal, &target, 1).expect("the login succeeds");
     session.write(0, &[3; 4096], LIMIT).expect("a write");
     cluster.kill(silent);

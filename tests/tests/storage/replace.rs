@@ -200,7 +200,8 @@ fn a_lost_disk_that_was_removed_is_not_opened_when_it_is_found_again() {
     let mut cluster = cluster(4);
     let (carriers, _) = cluster.copies();
     let lost = *carriers.iter().find(|n| **n != cluster.owner(0)).expect("three carriers, one owner");
-    let (file, away) = (cluster.disk(lost).to_owned(), cluster.folder().join("pulled-out"));
+    let file = cluster.disk(lost).to_owned();
+    let away = cluster.folder().join("pulled-out");
     let id = disks(&cluster, lost)[0]["id"].as_str().unwrap_or_default().to_owned();
     let said = cluster.refused(lost, &["disk", "rm", &id]);
     assert!(said.contains("is still in service"), "{said}");
@@ -241,7 +242,8 @@ fn opening_a_disk_is_retried_until_it_succeeds_and_is_recorded() {
     writer.wait_more(500, LIMIT);
     let is = |c: &Cluster, state: &str| disks(c, late)[0]["state"] == state;
     let refused = |c: &Cluster| c.events("disk-refused").len();
-    let (file, away) = (cluster.disk(late).to_owned(), cluster.folder().join("late"));
+    let file = cluster.disk(late).to_owned();
+    let away = cluster.folder().join("late");
     cluster.kill(late);
     std::fs::rename(&file, &away).expect("the disk can be taken away");
     cluster.start_host(late);
@@ -350,7 +352,8 @@ fn the_last_of_three_hosts_continues_after_the_operator_declares_two_lost() {
     // Make sure that every copy has all writes, so that the test can expect them on the only surviving copy.
     // After a real failure of two hosts, that copy may lack the latest writes.
     cluster.assert_copies_equal();
-    let (first, second) = (carriers[0].to_string(), carriers[1].to_string());
+    let first = carriers[0].to_string();
+    let second = carriers[1].to_string();
     let [a, b] = [cluster.pid(carriers[0]), cluster.pid(carriers[1])].map(|pid| pid.to_string());
     holdfast_tests::succeed("kill", &["-s", "KILL", &a, &b]);
     let asked = others[0];
@@ -441,7 +444,8 @@ fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served
 fn a_running_host_that_was_declared_lost_is_not_used() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
-    let (lost, asked) = (owner % 3 + 1, (owner + 1) % 3 + 1);
+    let lost = owner % 3 + 1;
+    let asked = (owner + 1) % 3 + 1;
     let writer = Writer::start(WritePlan::through(&cluster, asked));
     writer.wait_more(1000, LIMIT);
     let first = writer.stop();

@@ -53,7 +53,8 @@ fn assert_reads(member: &mut Member, version: u64) {
 }
 
 fn nbd_clients_count_as_unregistered(cluster: &Cluster) {
-    let (mut holder, mut client) = (Member::log_in(cluster, 1, VOLUME, SURVIVOR), nbd(cluster, 2));
+    let mut holder = Member::log_in(cluster, 1, VOLUME, SURVIVOR);
+    let mut client = nbd(cluster, 2);
     holder.change(&[Register]);
     client.write(0, &content(0, 1)).expect("a key alone refuses nobody");
     holder.change(&[Reserve(SHARED)]);
@@ -157,7 +158,8 @@ fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster
 fn a_frozen_gateway_lets_no_write_of_the_victim_land(cluster: &mut Cluster) {
     for is_accepted in [false, true] {
         let owner = cluster.owner(0);
-        let (frozen, other) = (owner % 3 + 1, (owner + 1) % 3 + 1);
+        let frozen = owner % 3 + 1;
+        let other = (owner + 1) % 3 + 1;
         let (mut survivor, mut victim) = members(cluster, VOLUME, [other, frozen]);
         if is_accepted {
             // The owner dies with the write in its socket, so the gateway will want to send it again.

@@ -160,7 +160,8 @@ fn a_check_compares_all_copies_while_writes_continue() {
 #[test]
 fn a_check_finds_a_block_with_a_wrong_checksum_on_one_disk() {
     let mut cluster = Cluster::start(3);
-    let (host, block) = (2, 11);
+    let host = 2;
+    let block = 11;
     write_blocks(&cluster, host, 0..32, 1);
     cluster.stop_host(host);
     DiskImage::open(cluster.disk(host)).flip_bit_of(&content(block, 1));
@@ -174,7 +175,8 @@ fn a_check_finds_a_block_with_a_wrong_checksum_on_one_disk() {
 #[test]
 fn an_older_page_whose_checksum_matches_is_noticed_and_repaired() {
     let mut cluster = Cluster::start(3);
-    let (host, block) = (3, 5);
+    let host = 3;
+    let block = 5;
     // The old image must have a page for each extent. Otherwise the start would notice that one is missing.
     let mut client = cluster.open(1, VOLUME);
     for block in (FAR..FAR + ROUND_BLOCKS).step_by(256) {

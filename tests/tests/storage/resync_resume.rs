@@ -14,7 +14,8 @@ const IN_FLIGHT_EXTENTS: u64 = 64;
 
 fn cluster() -> Cluster {
     let mut options = Options::new(3);
-    (options.disk, options.volume) = ("2G".to_owned(), "1G".to_owned());
+    options.disk = "2G".to_owned();
+    options.volume = "1G".to_owned();
     Cluster::with(options)
 }
 
@@ -26,7 +27,8 @@ fn wait_resync_progress(cluster: &Cluster, host: usize, at_least: u64) -> (u64, 
         let copies = detail["segments"][0]["copies"].as_array()?.clone();
         let copy = copies.into_iter().find(|c| c["host"] == host)?;
         let extents = |field: &str| Some(copy["resync"][field].as_u64()? / MIB);
-        let (done, total) = (extents("done_bytes")?, extents("total_bytes")?);
+        let done = extents("done_bytes")?;
+        let total = extents("total_bytes")?;
         (total >= MISSED && done >= at_least).then_some((done, total))
     })
 }
@@ -37,7 +39,8 @@ fn a_resync_that_was_interrupted_continues_from_what_is_there() {
     let owner = cluster.owner(0);
     let away = owner % 3 + 1;
     cluster.kill(away);
-    let (uri, size) = (format!("--uri={}", cluster.nbd(owner)), format!("--size={MISSED}M"));
+    let uri = format!("--uri={}", cluster.nbd(owner));
+    let size = format!("--size={MISSED}M");
     let job = ["--name=missed", "--ioengine=nbd", "--rw=write", "--bs=1M", "--iodepth=4", &size, &uri];
     succeed("fio", &job);
     cluster.start_host(away);

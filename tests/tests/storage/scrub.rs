@@ -16,10 +16,12 @@ const EXTENTS: u64 = 100;
 /// Returns a time span that contains a whole pass of the scrub.
 fn time_a_pass(cluster: &Cluster) -> Duration {
     let passes = || cluster.metric(1, "holdfast_scrubbed_segments_total");
-    let (mut start, mut first) = (Instant::now(), None);
+    let mut start = Instant::now();
+    let mut first = None;
     // The next pass begins after the last look that still shows the first count.
     until("a pass ends", LIMIT, || {
-        let (now, count) = (Instant::now(), passes());
+        let now = Instant::now();
+        let count = passes();
         let has_ended = count > *first.get_or_insert(count);
         start = if has_ended { start } else { now };
         has_ended

@@ -33,7 +33,8 @@ fn a_paused_shard_stops_only_its_own_volumes() {
         client
     });
 
-    let (paused, began) = (StoppedThread::named(cluster.pid(2), "data-1"), Instant::now());
+    let paused = StoppedThread::named(cluster.pid(2), "data-1");
+    let began = Instant::now();
     let cookie = waiting.send(Command::Write, 0, BLOCK as u32, &new).expect("the request is sent");
     let login =
         |host| Client::connect(cluster.address(host), "running", LIMIT).expect("the first login works");

@@ -35,7 +35,8 @@ fn while_an_owners_disk_is_slow_other_hosts_serve() {
     until("every host names the disk", LIMIT, || is_reported(&cluster, victim));
     let named = moment.elapsed();
     until("another host owns the segment", LIMIT, || cluster.owner(0) != victim);
-    let (moved, begun) = (moment.elapsed(), Instant::now());
+    let moved = moment.elapsed();
+    let begun = Instant::now();
     let before = writers.each_ref().map(|(_, w)| w.done());
     wait_more(MEASURED_REQUESTS);
     let ended = Instant::now();
@@ -105,7 +106,8 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
         let _ = cluster.try_cli(asked, &["volume", "rm", "other", "--yes", "--now"]);
         (made.is_ok(), took)
     };
-    let (mut changes, moment) = (0, Instant::now());
+    let mut changes = 0;
+    let moment = Instant::now();
     let mut longest = Duration::ZERO;
     until("another host leads", LIMIT, || {
         longest = longest.max(change().1);
@@ -142,7 +144,8 @@ fn a_large_trim_under_a_snapshot_waits_instead_of_other_volumes() {
     let powered = FaultyDisks::new();
     let cluster = Cluster::with(Options { hosts: 1, ..powered.options() });
     cluster.run(1, "volume create trimmed --size 256M");
-    let (mut client, mebibyte) = (cluster.open(1, "trimmed"), vec![7; 1 << 20]);
+    let mut client = cluster.open(1, "trimmed");
+    let mebibyte = vec![7; 1 << 20];
     (0..TRIMMED).step_by(1 << 20).for_each(|offset| client.write(offset.into(), &mebibyte).expect("a write"));
     cluster.run(1, "volume snapshot create trimmed before");
     let plan = WritePlan { blocks_per_write: 8, pause: Duration::ZERO, ..WritePlan::through(&cluster, 1) };

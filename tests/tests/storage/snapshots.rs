@@ -55,15 +55,18 @@ impl Chain {
     }
 
     fn start(cluster: &Cluster) -> Chain {
-        let (acknowledged, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+        let acknowledged = Arc::new(AtomicU64::new(0));
+        let stop = Arc::new(AtomicBool::new(false));
         let addresses: Vec<String> = (1..=3).map(|host| cluster.address(host).to_owned()).collect();
-        let (count, ends) = (acknowledged.clone(), stop.clone());
+        let count = acknowledged.clone();
+        let ends = stop.clone();
         let thread = std::thread::spawn(move || {
             let mut longest = Duration::ZERO;
             for address in addresses.iter().cycle().take_while(|_| !ends.load(SeqCst)) {
                 let Ok(mut client) = Client::connect(address, VOLUME, LIMIT) else { continue };
                 while !ends.load(SeqCst) {
-                    let (number, began) = (count.load(SeqCst) + 1, Instant::now());
+                    let number = count.load(SeqCst) + 1;
+                    let began = Instant::now();
                     let (block, offset) = (Self::block(number), Self::block(number) * BLOCK as u64);
                     let written = client.write(offset, &content(block, number));
                     longest = longest.max(began.elapsed());
@@ -114,7 +117,8 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
     let rounds: u64 =
         std::env::var("HOLDFAST_SNAPSHOT_ROUNDS").map_or(2, |text| text.parse().expect("a number"));
     let mut cluster = start(Options { volume: "2G".into(), ..Options::new(3) });
-    let (chain, mut expected) = (Chain::start(&cluster), Vec::<(String, Vec<u64>)>::new());
+    let chain = Chain::start(&cluster);
+    let mut expected = Vec::<(String, Vec<u64>)>::new();
     for round in 1..=rounds {
         chain.wait_more(200);
         let mut state = chain.snapshot(&cluster, 1, &format!("a{round}"));
@@ -144,7 +148,8 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
         cluster.start_host(owner);
         cluster.wait_healthy();
     }
-    let (count, longest) = (chain.acknowledged.clone(), chain.stop());
+    let count = chain.acknowledged.clone();
+    let longest = chain.stop();
     record_measurement("longest write with snapshots and killed owners", longest, Duration::from_secs(5));
 
     // Read everything from each copy in turn: a host reads its own copy of a snapshot.
@@ -168,7 +173,8 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
     until("only the two written extents are allocated", LIMIT, || {
         (1..=3).all(|host| cluster.allocated(host) == 2)
     });
-    let (found, count) = (Chain::read(&mut cluster.open(1, VOLUME)), count.load(SeqCst));
+    let found = Chain::read(&mut cluster.open(1, VOLUME));
+    let count = count.load(SeqCst);
     assert!(found == Chain::state(count) || found == Chain::state(count + 1), "the volume itself is intact");
 }
 
@@ -295,7 +301,8 @@ fn a_pool_that_fills_up_refuses_writes_and_harms_no_snapshot() {
     // The volume gets one block in each extent, and each block takes a whole extent.
     (0..8).for_each(|extent| cluster.fill("scratch", extent * EXTENT_BLOCKS..extent * EXTENT_BLOCKS + 1, 1));
     cluster.run(1, "volume rm scratch --yes --force");
-    let (blocks, mut client) = (48 * EXTENT_BLOCKS, cluster.open(1, VOLUME));
+    let blocks = 48 * EXTENT_BLOCKS;
+    let mut client = cluster.open(1, VOLUME);
     let mut writes = (1..)
         .flat_map(|version| (0..blocks).step_by(EXTENT_BLOCKS as usize).map(move |first| (version, first)));
     let (version, first) = loop {

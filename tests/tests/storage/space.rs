@@ -95,7 +95,8 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
     let request = serde_json::json!({ "force": true });
     let task = cluster.post(1, "/v1/volumes/demo/snapshots/old/rollback", &request).expect("it starts");
     cluster.stop_worker(1, || true);
-    let (mut client, block) = (cluster.open(1, "ballast"), pattern::content(0, 1));
+    let mut client = cluster.open(1, "ballast");
+    let block = pattern::content(0, 1);
     assert!((0..1024).any(|extent| client.write(extent * MIB, &block).is_err()), "the disk fills up");
     let said = cluster.refused(1, &["task", "wait", &task["id"].to_string()]);
     assert!(said.contains("other writes have taken its space"), "{said}");

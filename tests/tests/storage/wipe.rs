@@ -19,7 +19,8 @@ fn is_formatted(disk: &Path) -> bool {
 /// Runs `init` or `join` with `--wipe-disk` in a new data directory.
 fn set_up(cluster: &Cluster, command: &[&str], disk: &Path) -> Result<String, String> {
     let dir = cluster.folder().join("new");
-    let (dir, disk) = (dir.to_string_lossy(), disk.to_string_lossy());
+    let dir = dir.to_string_lossy();
+    let disk = disk.to_string_lossy();
     let address = format!("{}9", cluster.address(1));
     let options = ["--dir", &dir, "--addr", &address, "--disk", &disk, "--wipe-disk"];
     run(&binary().to_string_lossy(), &[command, &options].concat())

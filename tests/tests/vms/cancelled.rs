@@ -109,7 +109,8 @@ fn no_other_client_can_write_into_an_unfinished_image() {
 fn the_secrets_in_an_images_url_appear_in_no_list_log_or_command_line() {
     let cluster = Cluster::start(1);
     let download = Download::start(&cluster, 0xaa);
-    let (url, mut shown) = (download.url.clone(), curl_of(&cluster).expect("curl is running"));
+    let url = download.url.clone();
+    let mut shown = curl_of(&cluster).expect("curl is running");
     assert!(download.finish(0));
     for list in [&["image", "ls"][..], &["task", "ls"], &["events"]] {
         let list = cluster.json(1, list).to_string();

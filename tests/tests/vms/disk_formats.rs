@@ -106,7 +106,8 @@ fn append(file: &mut Vec<u8>, parts: &[&[u8]]) -> usize {
 /// Returns a delta in which the guest has written these sectors, in this order.
 fn esxi_delta(seed: usize, sectors: &[usize]) -> Vec<u8> {
     const FIRST_GRAIN: usize = 69;
-    let (mut file, mut tables) = (Vec::new(), vec![0; 2 * 4096]);
+    let mut file = Vec::new();
+    let mut tables = vec![0; 2 * 4096];
     append(&mut file, &[b"COWD", &words(&[1, 3, SECTORS, 1, 4, 2, FIRST_GRAIN + sectors.len()]), &[0; 2000]]);
     append(&mut file, &[&words(&[5, 37])]);
     sectors.iter().zip(FIRST_GRAIN..).for_each(|(sector, place)| tables[*sector] = place);
@@ -118,7 +119,8 @@ fn esxi_delta(seed: usize, sectors: &[usize]) -> Vec<u8> {
 /// Rearranges a stream of `qemu-img` as VMware writes it: the tables follow the grains, and a footer points to them.
 fn with_footer(stream: &[u8]) -> Vec<u8> {
     let word = |at: usize| u32::from_le_bytes(stream[at..at + 4].try_into().unwrap()) as usize;
-    let (mut file, mut table) = (stream[..2 * SECTOR].to_vec(), [0; 512]);
+    let mut file = stream[..2 * SECTOR].to_vec();
+    let mut table = [0; 512];
     file[8..12].copy_from_slice(&words(&[0x30001]));
     file[48..64].copy_from_slice(&words(&[0, 0, usize::MAX, usize::MAX]));
     file.resize(GRAIN, 0);
@@ -167,7 +169,8 @@ fn every_form_of_vmdk_arrives_with_its_snapshots() {
     );
     site.assert_arrives("c.vmdk", "c.vmdk");
 
-    let (mut extents, mut expected) = (String::new(), Vec::new());
+    let mut extents = String::new();
+    let mut expected = Vec::new();
     for n in 0..1100 {
         let data = words(&[n; SECTOR / 4]);
         site.write(&format!("größe {n}"), [&[9; SECTOR], &data[..]].concat());
@@ -234,7 +237,8 @@ fn a_vmdk_that_would_be_a_wrong_disk_is_refused() {
 
     // A guest has written an image to the start of its disk.
     for format in ["qcow2", "vmdk"] {
-        let (flat, named) = (format!("{format}-flat.vmdk"), format!("{format}.vmdk"));
+        let flat = format!("{format}-flat.vmdk");
+        let named = format!("{format}.vmdk");
         site.shell(&format!("qemu-img convert -O {format} plain.raw {flat}; truncate -s 4M {flat}"));
         site.assert_refused(&flat, "begins like an image");
         site.write(&named, descriptor("vmfs", 1, None, &format!("RW 8192 VMFS \"{flat}\"")));
@@ -268,8 +272,10 @@ fn a_vmdk_that_would_be_a_wrong_disk_is_refused() {
     }
 
     site.shell("qemu-img create -f vmdk busy.vmdk 1M");
-    let (busy, socket) = (site.path("busy.vmdk"), tempfile::tempdir().unwrap());
-    let (pid, socket) = (socket.path().join("pid"), socket.path().join("nbd"));
+    let busy = site.path("busy.vmdk");
+    let socket = tempfile::tempdir().unwrap();
+    let pid = socket.path().join("pid");
+    let socket = socket.path().join("nbd");
     let mut server = std::process::Command::new("qemu-nbd");
     let _writer = ChildGuard::spawn_quiet(server.arg("--pid-file").arg(&pid).arg("-k").arg(socket).arg(busy));
     until("the file is open", LIMIT, || pid.exists());

@@ -43,7 +43,8 @@ fn a_guest_from_an_ova_boots_with_its_devices_its_identity_and_its_disks_in_orde
          tar cf erp.ova erp.ovf *.vmdk",
     );
     let import = |options: &str| {
-        let (program, dir) = (binary().display(), cluster.dir(1).display());
+        let program = binary().display();
+        let dir = cluster.dir(1).display();
         shell(
             cluster.folder(),
             &format!("{program} --dir {dir} vm import erp.ova {options} 2>&1 || echo code $?"),

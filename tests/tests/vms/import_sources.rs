@@ -126,8 +126,10 @@ fn a_folder_is_one_import_and_its_plan_refuses_the_same_vms() {
             ("z.ova", good, ""),
         ]
     };
-    let (request, listing) = (json!({ "source": root }), || shell(&root, "find . -printf '%p %s %C@\\n'"));
-    let (before, plan) = (listing(), report(&cluster, PLAN, &request));
+    let request = json!({ "source": root });
+    let listing = || shell(&root, "find . -printf '%p %s %C@\\n'");
+    let before = listing();
+    let plan = report(&cluster, PLAN, &request);
     assert_rows(&plan, &rows("ready"));
     assert!(plan["vms"][0]["estimated_ms"].as_u64() > Some(0) && count(&cluster, "vm") == 0, "{plan}");
     assert_rows(&report(&cluster, IMPORT, &request), &rows("imported"));
@@ -218,7 +220,8 @@ fn no_stale_copy_and_no_changed_source_passes_as_imported() {
 #[test]
 fn eighty_vms_are_one_import_and_a_plan_adds_up_the_space() {
     let cluster = start_cluster(1);
-    let (large, many) = (cluster.folder().join("large"), cluster.folder().join("many"));
+    let large = cluster.folder().join("large");
+    let many = cluster.folder().join("many");
     write_vm(&large.join("10"), "vm10", 100, 64);
     shell(&large, "for n in $(seq 11 27); do cp -al 10 $n; sed -i s/vm10/vm$n/ $n/vm.vmx; done");
     let plan = report(&cluster, PLAN, &json!({ "source": large, "new_identity": true }));
@@ -247,7 +250,8 @@ fn an_import_over_ssh_resumes_and_an_unfinished_one_leaves_nothing() {
         &esxi.datastores(),
         "ln -s 5f00-01 'store (1)'; ln -sf ../../5f00-01/erp/vm-flat.vmdk 5f00-02/link/",
     );
-    let (url, fingerprint) = (esxi.url("store (1)/erp/vm.vmx"), esxi.fingerprint());
+    let url = esxi.url("store (1)/erp/vm.vmx");
+    let fingerprint = esxi.fingerprint();
     assert!(cluster.refused(1, &["vm", "import", &url]).contains(&fingerprint));
     let login = |fingerprint: &str, password| json!({ "source": url, "fingerprint": fingerprint, "password": password });
     assert_eq!(cluster.post(1, PLAN, &login("SHA256:other", PASSWORD)), None);

@@ -46,7 +46,8 @@ fn the_old_process_of_a_vm_on_a_frozen_host_cannot_write() {
     let old = cluster.vm_pids(home);
     cluster.signal(home, Signal::Cont);
     cluster.signal_vms(home, Signal::Cont);
-    let (until_then, mut last) = (Instant::now() + STALE_WRITE_WINDOW, new.clone());
+    let until_then = Instant::now() + STALE_WRITE_WINDOW;
+    let mut last = new.clone();
     while Instant::now() < until_then {
         let beat = pulse.latest().expect("it wrote before");
         if beat.generation != new.generation || beat.corrupt_blocks > 0 || beat.count < last.count {
@@ -167,7 +168,8 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     };
     let broken = file("broken.qcow2", b"QFI\xfb\0\0\0\x03 and nothing more");
     let empty = file("empty.img", b"");
-    let (full, cut) = (file("full.raw", &vec![1; 1 << 20]), file("cut.qcow2", b""));
+    let full = file("full.raw", &vec![1; 1 << 20]);
+    let cut = file("cut.qcow2", b"");
     holdfast_tests::succeed("qemu-img", &["convert", "-O", "qcow2", &full, &cut]);
     holdfast_tests::succeed("truncate", &["-s", "-4096", &cut]);
     // Create a qcow2 image that refers to an external data file on the host. `image add` must refuse it.
@@ -175,8 +177,9 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     let data = format!("data_file={}", file("data.raw", b""));
     holdfast_tests::succeed("qemu-img", &["create", "-q", "-f", "qcow2", "-o", &data, &part, "1M"]);
     let run = |words: &'static str| ["vm", "run"].into_iter().chain(words.split(' ')).collect::<Vec<_>>();
-    let (ovf, ova, zip) =
-        (file("app.ovf", b"<Envelope/>"), file("app.ova", b""), file("disk.zip", b"PK\x03\x04"));
+    let ovf = file("app.ovf", b"<Envelope/>");
+    let ova = file("app.ova", b"");
+    let zip = file("disk.zip", b"PK\x03\x04");
     holdfast_tests::succeed("tar", &["cf", &ova, "-C", &cluster.folder().to_string_lossy(), "app.ovf"]);
     let cases = [
         (vec!["image", "add", "other", &zip], "is an archive (zip)"),
@@ -245,7 +248,8 @@ fn the_watch_stream_sends_the_current_state_and_then_changes() {
 /// Serves the cluster's directory over HTTP until the test ends. Returns the base URL.
 fn serve(cluster: &Cluster) -> String {
     let listener = TcpListener::bind((cluster.address(1), 0)).expect("an address of the cluster's is ours");
-    let (folder, address) = (cluster.folder().to_owned(), listener.local_addr().expect("it listens"));
+    let folder = cluster.folder().to_owned();
+    let address = listener.local_addr().expect("it listens");
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let mut line = String::new();
@@ -279,8 +283,9 @@ fn a_downloaded_image_is_verified_against_its_published_checksum() {
     std::fs::write(at("WRONG"), format!("{}  own.qcow2\n", "00".repeat(32)))
         .expect("the folder can be written");
     let server = serve(&cluster);
-    let (url, list, wrong_list) =
-        (format!("{server}/own.qcow2"), format!("{server}/SHA256SUMS"), format!("{server}/WRONG"));
+    let url = format!("{server}/own.qcow2");
+    let list = format!("{server}/SHA256SUMS");
+    let wrong_list = format!("{server}/WRONG");
 
     let said = cluster.refused(1, &["image", "add", "own", &url, "--checksums", &wrong_list]);
     assert!(said.contains("checksum mismatch"), "{said}");
@@ -345,7 +350,8 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
         [&first["addresses"][0], &first["routes"][0]["via"], &first["nameservers"]["addresses"][0]],
         ["192.0.2.10/24", "192.0.2.1", "192.0.2.53"]
     );
-    let (second, mac) = (&network["ethernets"]["eth1"], &cluster.vm("web")["interfaces"][1]["mac"]);
+    let second = &network["ethernets"]["eth1"];
+    let mac = &cluster.vm("web")["interfaces"][1]["mac"];
     assert!(
         second["match"]["macaddress"] == *mac && second["dhcp4"] == true && second["optional"] == true,
         "{network}"

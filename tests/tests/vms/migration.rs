@@ -95,7 +95,8 @@ fn any_crash_during_a_migration_leaves_one_guest_with_a_correct_disk() {
             home = wait_one_process(&cluster);
             hold_migration(&cluster, home)
         });
-        let (other, third) = (home % 3 + 1, (home + 1) % 3 + 1);
+        let other = home % 3 + 1;
+        let third = (home + 1) % 3 + 1;
         let host = if is_source { home } else { other };
         match is_daemon {
             true => cluster.kill(host),
@@ -127,7 +128,8 @@ fn wait_one_process(cluster: &Cluster) -> usize {
 /// Starts a migration to the host after `home`, and freezes the target's QEMU while it receives memory. Returns
 /// the running command, or `None` if the migration was refused or got too far.
 fn hold_migration(cluster: &Cluster, home: usize) -> Option<ChildGuard> {
-    let (other, third) = (home % 3 + 1, (home + 1) % 3 + 1);
+    let other = home % 3 + 1;
+    let third = (home + 1) % 3 + 1;
     cluster.cli(home, &["cluster", "set", "--migration-rate", "10M"]);
     let mut migrates = migrate(cluster, third, other);
     let mut is_sending = false;

@@ -53,7 +53,8 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm
         for vm in ["web", "db"] {
             cluster.run_vm(vm, &["--network", "lan"]);
         }
-        let (web, db) = (cluster.wait_vm_runs("web", None), cluster.wait_vm_runs("db", None));
+        let web = cluster.wait_vm_runs("web", None);
+        let db = cluster.wait_vm_runs("db", None);
         assert_eq!(web + db, 3, "each is on one of the hosts with the bridge: {web}, {db}");
         assert_eq!(cluster.vm("web")["interfaces"][0]["network"], "lan");
         wait_reached(&cluster, "web", "db");
@@ -137,8 +138,8 @@ fn bridges_are_created_and_restored_on_each_host_but_never_take_its_own_devices(
             Command::new(binary()).args(["vm", "start", "web", "--dir"]).arg(cluster.dir(1)),
         );
         until("the machine says what it waits for", LIMIT, || {
-            let (vm, why) =
-                (cluster.vm("web"), "net has the host's own address 10.77.0.1: make a bridge yourself");
+            let vm = cluster.vm("web");
+            let why = "net has the host's own address 10.77.0.1: make a bridge yourself";
             vm["state"] == "pending" && vm["reason"].as_str().is_some_and(|said| said.contains(why))
         });
         cluster.wait_healthy();

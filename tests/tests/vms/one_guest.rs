@@ -54,8 +54,8 @@ fn a_guest_is_frozen_without_its_daemon_and_continues_unless_it_has_a_successor(
     isolated(|| {
         let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
         let (home, other) = boot(&cluster);
-        let (process, watchdog) =
-            (cluster.vm_pids(home), format!("[w]atchdog {}/", cluster.dir(home).display()));
+        let process = cluster.vm_pids(home);
+        let watchdog = format!("[w]atchdog {}/", cluster.dir(home).display());
         cluster.cli(other, &["ha", "disarm", "--for", "1h"]);
         cluster.kill(home);
         until("the guest is frozen", LIMIT, || !cluster.has_running_qemu(home));

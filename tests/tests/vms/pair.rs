@@ -149,8 +149,10 @@ fn an_operator_accepts_the_loss_and_the_old_survivor_returns_without_its_writes(
     let mut cluster = pair(Options::new(2));
     cluster.add_image();
     cluster.run_vm("web", &[]);
-    let (survivor, generation) = (cluster.wait_vm_runs("web", None), wait_for_guest(&cluster, 0));
-    let (other, old_guest) = (3 - survivor, cluster.vm_pids(survivor));
+    let survivor = cluster.wait_vm_runs("web", None);
+    let generation = wait_for_guest(&cluster, 0);
+    let other = 3 - survivor;
+    let old_guest = cluster.vm_pids(survivor);
     connect(&cluster, other).write(0, &content(0, 1)).expect("a write");
     wait_for_health(&cluster);
     leave_only_the_stale_copy(&mut cluster, survivor, 2);

@@ -81,7 +81,8 @@ fn passing(
     frames: &[Vec<u8>],
 ) -> Vec<Vec<u8>> {
     let flush = || {
-        let (mut arrived, unique) = (Vec::new(), format!("{:?}", Instant::now()).into_bytes());
+        let mut arrived = Vec::new();
+        let unique = format!("{:?}", Instant::now()).into_bytes();
         until("an honest frame arrives", LIMIT, || {
             from.send(&[frame(ALL, sender, tags, PLAIN), unique.clone()].concat());
             arrived.extend(to.receive());
@@ -123,7 +124,8 @@ struct Host {
 
 impl Host {
     fn new() -> Host {
-        let (guest, wire) = (Tap::open(TAP), Tap::open("wire"));
+        let guest = Tap::open(TAP);
+        let wire = Tap::open("wire");
         shell("sysctl -qw net.ipv4.conf.all.rp_filter=0");
         shell("ip link add card address 02:00:00:00:00:ca type veth peer name cable");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -144,7 +146,8 @@ impl Host {
 
     /// Makes this the host's only network. Returns the reason if it is unavailable.
     fn offer(&mut self, bridge: &str, uplink: Option<&str>, vlans: Vlans) -> Option<String> {
-        (self.port.bridge, self.port.vlans) = (bridge.into(), vlans.clone());
+        self.port.bridge = bridge.into();
+        self.port.vlans = vlans.clone();
         self.networks =
             vec![HostNetwork { id: 1, bridge: bridge.into(), uplink: uplink.map(Into::into), vlans }];
         self.reconcile().missing.remove(&1)
@@ -312,7 +315,8 @@ fn a_port_passes_no_more_than_its_rate_and_nothing_while_it_is_down() {
         };
         assert_eq!(flood(&host), [5000; 2]);
         host.set(PortSettings { rate: "800K".parse().ok(), ..PortSettings::default() });
-        let (began, passed) = (Instant::now(), flood(&host));
+        let began = Instant::now();
+        let passed = flood(&host);
         // The rate allows 100 of these frames each second, and a burst allows 230.
         let most = 230 + 100 * (began.elapsed().as_secs() + 1);
         assert!(passed.iter().all(|frames| (200..=most).contains(frames)), "{passed:?}");
@@ -324,7 +328,8 @@ fn a_port_passes_no_more_than_its_rate_and_nothing_while_it_is_down() {
 #[test]
 fn open_vswitch_gets_filtered_ports_that_outlast_its_restarts_and_hangs() {
     isolated(|| {
-        let (mut host, folder) = (Host::new(), tempfile::tempdir().unwrap());
+        let mut host = Host::new();
+        let folder = tempfile::tempdir().unwrap();
         let mut ovs = OpenVswitch::start_here(folder.path());
         ovs.add_bridge("vs0", "wire");
         for vlans in [Vlans::Untagged, trunk(), Vlans::Access(20)] {
@@ -356,7 +361,8 @@ fn open_vswitch_gets_filtered_ports_that_outlast_its_restarts_and_hangs() {
 #[test]
 fn the_kernels_vlans_bonds_and_open_vswitch_pass_only_permitted_frames() {
     in_debian_kernel(|| {
-        let (mut host, folder) = (Host::new(), tempfile::tempdir().unwrap());
+        let mut host = Host::new();
+        let folder = tempfile::tempdir().unwrap();
         shell("ip link add bond0 type bond mode active-backup; ip link set wire master bond0");
         for (bridge, vlans) in [("hfb-1", Vlans::Access(20)), ("hfb-2", trunk())] {
             host.check(bridge, Some("bond0"), vlans);

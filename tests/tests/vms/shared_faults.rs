@@ -239,7 +239,8 @@ fn a_host_that_has_missed_a_shorter_takeover_time_keeps_the_longer_one() {
 #[test]
 fn blocked_writes_behind_a_planned_stop_are_sent_and_so_is_a_start_without_a_majority() {
     let mut cluster = Cluster::with(Options { copies: Some(1), ..Options::new(3) });
-    let (web, holder) = (WebServer::start(cluster.address(1)), cluster.owner(0));
+    let web = WebServer::start(cluster.address(1));
+    let holder = cluster.owner(0);
     cluster.run(1, &format!("alarm target add pager --webhook {}", web.url()));
     let wait_for_post = |code| until(code, LIMIT, || web.posts().iter().any(|post| post.body.contains(code)));
     cluster.stop_host(holder);

@@ -147,7 +147,8 @@ fn stop(cluster: &Cluster, vm: &str) {
 
 /// Migrates the VM while its TPM works on a write. Returns true if the migration succeeds.
 fn migrate_during_write(cluster: &Cluster, tpm: &mut Tpm, value: u8, at_pause: impl FnOnce(usize)) -> bool {
-    let (source, target) = (tpm.host, tpm.host % 3 + 1);
+    let source = tpm.host;
+    let target = tpm.host % 3 + 1;
     signal(cluster, source, "swtpm", "STOP");
     tpm.begin_write(value);
     std::thread::scope(|scope| {

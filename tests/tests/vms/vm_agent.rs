@@ -12,7 +12,8 @@ use std::os::unix::net::UnixStream;
 /// the output file as `$2`, and the folder that tests/guest/make.sh has filled as `$3`.
 fn attach_generated_disk(cluster: &Cluster, vm: &str, name: &str, script: &str) {
     let at = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
-    let (folder, file) = (at(&format!("{name}.d")), at(name));
+    let folder = at(&format!("{name}.d"));
+    let file = at(name);
     std::fs::create_dir(&folder).expect("the folder can be written");
     let guest = target_dir().join("guest");
     holdfast_tests::succeed("bash", &["-c", script, "bring", &folder, &file, &guest.to_string_lossy()]);

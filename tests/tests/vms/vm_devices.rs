@@ -146,7 +146,8 @@ fn a_vm_that_is_created_with_two_of_every_device_boots_and_so_does_its_clone() {
 fn the_reason_why_qemu_refuses_its_command_line_is_shown_and_the_vm_starts_once_it_is_gone() {
     // This wrapper gives the real QEMU the arguments in a file, too.
     let folder = tempfile::tempdir().expect("a folder");
-    let (wrapper, arguments) = (folder.path().join("qemu-system-x86_64"), folder.path().join("arguments"));
+    let wrapper = folder.path().join("qemu-system-x86_64");
+    let arguments = folder.path().join("arguments");
     let script =
         format!("#!/bin/sh\nexec /usr/bin/qemu-system-x86_64 \"$@\" $(cat {})\n", arguments.display());
     std::fs::write(&arguments, "").and_then(|()| std::fs::write(&wrapper, script)).expect("two files");
@@ -207,7 +208,8 @@ fn has_cdrom(cluster: &Cluster, host: usize, image: &str) -> bool {
 /// path.
 fn make_cdrom(cluster: &Cluster) -> String {
     let at = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
-    let (folder, iso) = (at("cd"), at("cd.iso"));
+    let folder = at("cd");
+    let iso = at("cd.iso");
     let tiny = target_dir().join("images/tiny.img").to_string_lossy().into_owned();
     std::fs::create_dir(&folder).expect("the folder can be written");
     holdfast_tests::succeed("mcopy", &["-i", &tiny, "::vmlinuz", "::initramfs", "::syslinux.cfg", &folder]);

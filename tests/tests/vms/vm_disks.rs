@@ -45,7 +45,8 @@ fn volumes_in_use_are_neither_attached_nor_deleted_and_an_attached_volume_outliv
     let mut cluster = Cluster::start(3);
     cluster.add_idle_image();
     cluster.create_vm("web", &[]);
-    let (attach, delete) = (["vm", "disk", "add", "web", "--volume", VOLUME], ["vm", "rm", "web", "--yes"]);
+    let attach = ["vm", "disk", "add", "web", "--volume", VOLUME];
+    let delete = ["vm", "rm", "web", "--yes"];
     for (volume, command) in [(VOLUME, &attach[..]), ("web", &delete)] {
         let _client = Client::connect(cluster.address(2), volume, LIMIT).expect("the export opens");
         until("the client is named", LIMIT, || {

@@ -55,7 +55,8 @@ fn vms_that_are_created_at_once_keep_the_failover_capacity() {
         refused
     });
     let results: Vec<_> = std::thread::scope(|scope| {
-        let (cluster, size) = (&cluster, &size);
+        let cluster = &cluster;
+        let size = &size;
         let run = |n: usize| {
             scope.spawn(move || {
                 cluster.try_cli(n % 2 + 1, &["vm", "run", IMAGE, &format!("m{n}"), "--memory", size])

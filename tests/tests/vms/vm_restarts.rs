@@ -80,7 +80,8 @@ fn without_a_majority_a_guest_keeps_running_and_none_is_started() {
     let others: Vec<usize> = (1..=3).filter(|host| *host != home).collect();
     others.iter().for_each(|host| cluster.kill(*host));
     until("the majority is lost", LIMIT, || cluster.query_any(&["status"])["control_quorum"] == false);
-    let (process, last) = (cluster.vm_pids(home), pulse.latest().expect("it wrote before"));
+    let process = cluster.vm_pids(home);
+    let last = pulse.latest().expect("it wrote before");
     if cluster.try_cli(home, &["vm", "start", "spare"]).is_ok() {
         fail_run("`vm start` succeeded without a majority");
     }
@@ -108,7 +109,8 @@ fn a_guest_keeps_its_process_and_its_disk_through_a_reboot_and_is_restarted_afte
     cluster.run_vm("web", &[]);
     let mut pulse = HeartbeatReader::connect(&cluster, 1, "web");
     let generation = pulse.wait_newer_than(0).generation;
-    let (before, process) = (cluster.vm("web"), cluster.vm_pids(1));
+    let before = cluster.vm("web");
+    let process = cluster.vm_pids(1);
 
     let mut console = Console::open(&cluster, 1, "web");
     console.type_text("reboot -f\n");

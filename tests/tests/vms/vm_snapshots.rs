@@ -72,7 +72,8 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
     beats.wait_more(&beat, 5);
     drop(beats);
 
-    let (original, folder) = (cluster.vm("web"), cluster.folder().join("repository"));
+    let original = cluster.vm("web");
+    let folder = cluster.folder().join("repository");
     cluster.run(1, &format!("backup target add {}", folder.display()));
     cluster.run(1, "backup create web");
     cluster.run(1, "vm clone web@after-update copy");
@@ -148,7 +149,8 @@ fn a_rollback_starts_no_second_guest_beside_one_on_a_silent_host() {
     cluster.run(1, "vm snapshot create db good");
     cluster.run(1, "vm start db");
     let home = cluster.wait_vm_runs("db", None);
-    let (other, before) = (home % 3 + 1, cluster.vm("db"));
+    let other = home % 3 + 1;
+    let before = cluster.vm("db");
     cluster.signal(home, Signal::Stop);
     cluster.wait_down(other, home);
     let said = cluster.refused(other, &["vm", "rollback", "db", "good", "--restart"]);

@@ -71,7 +71,8 @@ pub enum AnalyseError {
 /// Reads the bundles and builds the report.
 pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> Result<Report, AnalyseError> {
     let book = Rulebook::read(options.rules.as_deref())?;
-    let (rules, knowledge) = (&book.rules, &book.knowledge);
+    let rules = &book.rules;
+    let knowledge = &book.knowledge;
     let collected = Mutex::new(Vec::new());
     let mut notices = read_all(bundles, &options.limits, progress, &|source| {
         let report =
@@ -107,7 +108,10 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     let outside = before - all.len();
     facts::assign_ids(&mut all);
     let uncertainty = settled.hosts.values().map(|h| h.uncertainty).max().unwrap_or(2 * MICROS);
-    let (files, settled, boots, window) = (&files[..], &settled, &boots[..], &window);
+    let files = &files[..];
+    let settled = &settled;
+    let boots = &boots[..];
+    let window = &window;
     let selection = Selection::new(Input { book: &book, files, settled, boots, facts: &all, window });
     let facts = facts_of_moment(&selection, knowledge, &all, &graph(knowledge, &all, uncertainty));
     let edges = graph(knowledge, &facts, uncertainty);

@@ -93,7 +93,8 @@ pub fn graph(knowledge: &Knowledge, facts: &[Fact], uncertainty: i64) -> Vec<Edg
         let pick = |patterns: &[String]| -> Vec<usize> {
             (0..facts.len()).filter(|i| patterns.iter().any(|p| id_matches(p, &facts[*i].rule))).collect()
         };
-        let (from, to) = (pick(&rule.from), pick(&rule.to));
+        let from = pick(&rule.from);
+        let to = pick(&rule.to);
         for effect in to {
             let mut near: Vec<(i64, Edge)> = from
                 .iter()
@@ -115,7 +116,8 @@ fn edge(
     to: usize,
     uncertainty: i64,
 ) -> Option<(i64, Edge)> {
-    let (cause, effect) = (&facts[from], &facts[to]);
+    let cause = &facts[from];
+    let effect = &facts[to];
     if rule.scope == Scope::Host && cause.host != effect.host {
         return None;
     }
@@ -203,10 +205,12 @@ fn reach(
 /// - If both causes are facts of the same rule, the later one wins. Otherwise `known` is kept.
 fn is_closer(facts: &[Fact], edge: &Edge, known: &Edge) -> bool {
     let rank = |e: &Edge| {
-        let (cause, effect) = (&facts[e.from], &facts[e.to]);
+        let cause = &facts[e.from];
+        let effect = &facts[e.to];
         (cause.role != FactRole::State, cause.start <= effect.start, cause.host == effect.host)
     };
-    let (cause, other) = (&facts[edge.from], &facts[known.from]);
+    let cause = &facts[edge.from];
+    let other = &facts[known.from];
     rank(edge) > rank(known)
         || rank(edge) == rank(known) && cause.rule == other.rule && cause.start > other.start
 }
@@ -255,7 +259,8 @@ pub type Neighbours = BTreeMap<usize, Vec<usize>>;
 
 /// Returns the direct effects and the direct causes of each fact.
 pub fn neighbours(edges: &[Edge]) -> (Neighbours, Neighbours) {
-    let (mut down, mut up) = (Neighbours::new(), Neighbours::new());
+    let mut down = Neighbours::new();
+    let mut up = Neighbours::new();
     for edge in edges {
         down.entry(edge.from).or_default().push(edge.to);
         up.entry(edge.to).or_default().push(edge.from);
@@ -303,7 +308,8 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
         let pick = |patterns: &[String]| -> Vec<usize> {
             (0..facts.len()).filter(|i| patterns.iter().any(|p| id_matches(p, &facts[*i].rule))).collect()
         };
-        let (supports, contradicts) = (pick(&rule.supports), pick(&rule.contradicts));
+        let supports = pick(&rule.supports);
+        let contradicts = pick(&rule.contradicts);
         let kinds =
             |list: &[usize]| list.iter().map(|i| facts[*i].rule.as_str()).collect::<BTreeSet<_>>().len();
         let mut score = rule.base * (0.4 + 0.6 * coverage);

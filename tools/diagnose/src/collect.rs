@@ -244,7 +244,8 @@ fn list_sources(Sources { root, data, guard }: Sources<'_>, done: &mut Collected
 /// Lists a file or a tree, which has the path `name` in the bundle.
 fn list(path: &Path, name: &str, depth: usize, done: &mut Collected) -> Vec<Item> {
     let mut listed = || -> io::Result<Result<Vec<Item>, String>> {
-        let (meta, own_name) = (fs::symlink_metadata(path)?, file_name(name));
+        let meta = fs::symlink_metadata(path)?;
+        let own_name = file_name(name);
         let modified = u64::try_from(meta.mtime()).unwrap_or(0);
         let item = |content| Ok(vec![Item { name: name.to_owned(), bytes: meta.len(), modified, content }]);
         // A cron job must not escape collection by having a name that is excluded.
@@ -301,7 +302,8 @@ fn run_commands(limit: Option<&Limit>, done: &mut Collected) -> Vec<Item> {
                 let clean =
                     if name == JOURNAL { redact::journal(&answer.bytes) } else { redact(&answer.bytes) };
                 if !clean.is_empty() || answer.failed.is_none() && answer.truncated.is_none() {
-                    let (name, bytes) = (format!("commands/{name}"), clean.len() as u64);
+                    let name = format!("commands/{name}");
+                    let bytes = clean.len() as u64;
                     items.push(Item { name, bytes, modified: 0, content: Content::Output(clean) });
                 }
             }
@@ -448,7 +450,8 @@ fn is_login_record(name: &str) -> bool {
 /// dropped, because it could contain a secret without the keyword that triggers redaction.
 fn tail(mut file: &File, end: u64, most: u64) -> io::Result<Vec<u8>> {
     file.seek(SeekFrom::Start(end.saturating_sub(most)))?;
-    let (mut part, mut bytes) = (BufReader::new(file.take(end.min(most))), Vec::new());
+    let mut part = BufReader::new(file.take(end.min(most)));
+    let mut bytes = Vec::new();
     if end > most {
         part.skip_until(b'\n')?;
     }

@@ -467,7 +467,8 @@ fn covers(files: &[FileReport], settled: &Resolver, index: usize, host: &str, fr
         return false;
     };
     let gapped = files[index].gaps.iter().any(|g| {
-        let (f, t) = (settled.instant(index, host, g.from), settled.instant(index, host, g.to));
+        let f = settled.instant(index, host, g.from);
+        let t = settled.instant(index, host, g.to);
         f.is_some_and(|f| f <= from + 5 * MICROS) && t.is_some_and(|t| t >= to - 5 * MICROS)
     });
     a < from && b > to && !gapped && (b - a) / files[index].lines.max(1) as i64 <= (to - from) / 4

@@ -53,7 +53,8 @@ pub fn lead_with(report: &mut Report, conclusion: Explanation) {
     };
     summary.headline = headline;
     summary.headline_zh = summary.headline.clone();
-    (summary.main_cause, summary.outcome) = (None, None);
+    summary.main_cause = None;
+    summary.outcome = None;
     report.causes.retain(|cause| !are_own(&cause.roots));
     report.causes.iter_mut().zip(1..).for_each(|(cause, rank)| cause.rank = rank);
     report.contradictions.retain(|doubt| !are_own(&doubt.facts));
@@ -82,6 +83,7 @@ fn excuse_absences(report: &mut Report) {
             "The cluster knows no fault at the asked time, by default the last day. An orderly stop also silences a host",
             &[],
         );
-        (report.summary.headline, report.summary.headline_zh) = (text.en, text.zh);
+        report.summary.headline = text.en;
+        report.summary.headline_zh = text.zh;
     }
 }

@@ -111,7 +111,8 @@ impl Literals {
     }
 
     fn compare(&self, block: &[u8], at: usize, gram: u32, found: &mut Vec<Candidate>) {
-        let (word, bit) = (hash(gram) / 64, hash(gram) % 64);
+        let word = hash(gram) / 64;
+        let bit = hash(gram) % 64;
         let below = self.bitmap[word] & ((1 << bit) - 1);
         let number = usize::from(self.ranks[word]) + below.count_ones() as usize;
         let entries = usize::from(self.bucket_starts[number])..usize::from(self.bucket_starts[number + 1]);

@@ -201,7 +201,9 @@ impl Resolver {
         let common: BTreeSet<Offset> = found.values().map(|(z, _, _)| *z).collect();
         for (name, host) in &mut self.hosts {
             if let Some((zone, words, line)) = found.get(name) {
-                (host.zone, host.zone_evidence, host.zone_line) = (*zone, words.clone(), line.clone());
+                host.zone = *zone;
+                host.zone_evidence = words.clone();
+                host.zone_line = line.clone();
             } else if common.len() == 1
                 && let Some(zone) = common.first()
             {

@@ -106,7 +106,8 @@ struct Hits {
 impl Hits {
     fn clear(&mut self) {
         self.rules.clear();
-        (self.repeat, self.severity) = (false, None);
+        self.repeat = false;
+        self.severity = None;
     }
 
     fn add(&mut self, rules: &RuleSet, candidate: &Candidate, text: &[u8]) {
@@ -238,7 +239,8 @@ impl<'r> Scanner<'r> {
                 text: printable(content[at.clone()].trim_ascii_end(), MAX_TEXT),
             };
             let (Some(first), Some(last)) = (found.lines.first(), found.lines.last()) else { continue };
-            let (first, last) = (line(first), line(last));
+            let first = line(first);
+            let last = line(last);
             self.report.episodes.push(Episode {
                 rule: found.rule,
                 host: String::new(),
@@ -377,7 +379,8 @@ impl<'r> Scanner<'r> {
         let rules = self.rules;
         let mut candidates = candidates.iter().peekable();
         let mut hits = Hits::default();
-        let (mut start, mut number) = (0usize, block.first_line);
+        let mut start = 0usize;
+        let mut number = block.first_line;
         let any_nul = memchr::memchr(0, block.bytes).is_some();
         while start < block.bytes.len() {
             let newline =

@@ -147,7 +147,8 @@ impl Window {
     /// on facts without a time, such as those from configuration files.
     pub fn no_logs_warning(&self, shown: impl Fn(i64) -> String) -> Option<Localised> {
         let (first, last) = self.missed_logs()?;
-        let (a, b) = (shown(first), shown(last));
+        let a = shown(first);
+        let b = shown(last);
         Some(Localised::new(
             "no log line lies in the time asked for (the logs reach from {a} to {b}): what is left rests on files without times",
             &[("a", &a), ("b", &b)],
@@ -157,8 +158,8 @@ impl Window {
     /// Returns the first and last instant of the logs, if the request lies outside them.
     pub fn missed_logs(&self) -> Option<(i64, i64)> {
         self.logs.filter(|(first, last)| {
-            let (since, until) =
-                (self.at.map(|at| at - BEFORE).max(self.since), self.at.map(|at| at + AFTER).or(self.until));
+            let since = self.at.map(|at| at - BEFORE).max(self.since);
+            let until = self.at.map(|at| at + AFTER).or(self.until);
             since.is_some_and(|since| since > *last) || until.is_some_and(|until| until <= *first)
         })
     }

@@ -46,7 +46,8 @@ pub(crate) fn digits(text: &[u8]) -> (u32, usize) {
 
 #[inline]
 fn two_digits(text: &[u8], at: usize) -> Option<u8> {
-    let (a, b) = (text[at].wrapping_sub(b'0'), text[at + 1].wrapping_sub(b'0'));
+    let a = text[at].wrapping_sub(b'0');
+    let b = text[at + 1].wrapping_sub(b'0');
     (a <= 9 && b <= 9).then(|| a * 10 + b)
 }
 
@@ -56,7 +57,9 @@ fn time_of_day(text: &[u8]) -> Option<(u8, u8, u8, u32, usize)> {
     if text.len() < 8 || text[2] != b':' || text[5] != b':' {
         return None;
     }
-    let (hour, minute, second) = (two_digits(text, 0)?, two_digits(text, 3)?, two_digits(text, 6)?);
+    let hour = two_digits(text, 0)?;
+    let minute = two_digits(text, 3)?;
+    let second = two_digits(text, 6)?;
     let mut len = 8;
     let mut micro = 0;
     if text.len() > 9 && matches!(text[8], b'.' | b',') && text[9].is_ascii_digit() {
@@ -165,7 +168,8 @@ pub fn iso(text: &[u8]) -> Option<(Stamp, usize)> {
     if n != 4 || year < 1970 {
         return None;
     }
-    let (month, day) = (two_digits(text, 5)?, two_digits(text, 8)?);
+    let month = two_digits(text, 5)?;
+    let day = two_digits(text, 8)?;
     let (hour, minute, second, micro, len) = time_of_day(&text[11..])?;
     let civil = Civil { year: year as i32, month, day, hour, minute, second, micro };
     if !civil.is_valid() {
@@ -250,7 +254,9 @@ pub(crate) fn unix(text: &[u8]) -> Option<Stamp> {
 pub(crate) fn klog(text: &[u8]) -> Option<Stamp> {
     let (date, len @ (4 | 8)) = digits(text) else { return None };
     let (hour, minute, second, micro, _) = time_of_day(text[len..].strip_prefix(b" ")?)?;
-    let (year, month, day) = ((date / 10_000) as i32, (date / 100 % 100) as u8, (date % 100) as u8);
+    let year = (date / 10_000) as i32;
+    let month = (date / 100 % 100) as u8;
+    let day = (date % 100) as u8;
     let civil = Civil { year, month, day, hour, minute, second, micro };
     let check = if year == 0 { Civil { year: 2000, ..civil } } else { civil };
     (check.is_valid() && check.year >= 1970).then_some(Stamp { civil, offset: None, epoch: None })

@@ -108,8 +108,8 @@ impl Memory {
             condition(path, code, Level::Warning, text.into(), remedy)
         });
         oddities.chain(self.foreign_packages.iter().map(move |name| {
-            let (code, text) =
-                (FindingCode::PackageDatabaseChanged, format!("no source of apt offers the package {name}"));
+            let code = FindingCode::PackageDatabaseChanged;
+            let text = format!("no source of apt offers the package {name}");
             condition(crate::packages::STATUS, code, Level::Note, text, "find out where it came from")
         }))
     }
@@ -177,7 +177,8 @@ impl Inventory {
         known: Option<&String>,
         name: String,
     ) {
-        let (mut stamp, mut is_intact) = (Sha256::new(), true);
+        let mut stamp = Sha256::new();
+        let mut is_intact = true;
         for path in &files {
             let about = root.metadata(path).map(|it| (it.ino(), it.size(), it.ctime(), it.ctime_nsec()));
             stamp.update(format!("{path} {:?} {:?}\n", database.md5(path), about.ok()));
@@ -302,7 +303,8 @@ impl Inventory {
 
 /// Returns a file's MD5, or `None` if it is too large to be a package's.
 fn checksum(root: &Root, path: &HostPath) -> io::Result<Option<[u8; 16]>> {
-    let (file, mut md5) = (root.open_regular(path)?, md5::Md5::default());
+    let file = root.open_regular(path)?;
+    let mut md5 = md5::Md5::default();
     if file.metadata()?.size() > MAX_HASHED_BYTES {
         return Ok(None);
     }
@@ -313,7 +315,8 @@ fn checksum(root: &Root, path: &HostPath) -> io::Result<Option<[u8; 16]>> {
 /// Returns the mount points below the root that are not searched, each with its type if it may hold set-id programs.
 /// Source: proc_pid_mountinfo(5).
 fn foreign_mounts(real_root: &Path) -> BTreeMap<HostPath, Option<String>> {
-    let (real_root, mut mounts) = (real_root.canonicalize().unwrap_or_default(), BTreeMap::new());
+    let real_root = real_root.canonicalize().unwrap_or_default();
+    let mut mounts = BTreeMap::new();
     for line in crate::path::escape(&std::fs::read("/proc/self/mountinfo").unwrap_or_default()).split(r"\x0a")
     {
         let fields = Vec::from_iter(line.split(' '));

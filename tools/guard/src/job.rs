@@ -31,7 +31,8 @@ impl Worker {
         &self,
         work: impl FnOnce(Arc<AtomicU64>) -> T + Send + 'static,
     ) -> Job<T> {
-        let ((send, result), steps) = (channel(), Arc::<AtomicU64>::default());
+        let (send, result) = channel();
+        let steps = Arc::<AtomicU64>::default();
         let counter = steps.clone();
         // Ignore the error. If the thread has failed, the job's result reports that.
         _ = self.0.send(Box::new(move || _ = send.send(work(counter))));

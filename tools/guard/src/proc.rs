@@ -84,7 +84,8 @@ pub fn numbers_in(folder: &Path) -> impl Iterator<Item = u32> + use<> {
 pub fn stat(pid: u32) -> Option<Stat> {
     let stat = fs::read(path(pid, "stat")).ok()?;
     // The name may contain parentheses and spaces.
-    let (open, close) = (stat.iter().position(|b| *b == b'(')?, stat.iter().rposition(|b| *b == b')')?);
+    let open = stat.iter().position(|b| *b == b'(')?;
+    let close = stat.iter().rposition(|b| *b == b')')?;
     let fields = Vec::from_iter(str::from_utf8(&stat[close + 1..]).ok()?.split_whitespace());
     let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
     Some(Stat {
@@ -217,7 +218,9 @@ fn endpoint(line: &str) -> Option<Endpoint> {
     else {
         return None;
     };
-    let (local, remote, inode) = (address(local)?, address(remote)?, inode.parse().ok()?);
+    let local = address(local)?;
+    let remote = address(remote)?;
+    let inode = inode.parse().ok()?;
     Some(Endpoint { local, remote, inode, is_listening: state == LISTEN })
 }
 

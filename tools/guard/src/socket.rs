@@ -58,7 +58,8 @@ pub struct Published(Arc<Mutex<Answers>>);
 impl Published {
     pub fn set(&self, summary: GuardSummary, activity: Activity) {
         let mut answers = self.0.lock();
-        (answers.summary, answers.activity) = (summary.bounded(), activity);
+        answers.summary = summary.bounded();
+        answers.activity = activity;
     }
 
     pub fn set_raised_links(&self, links: Vec<RaisedLink>) {
@@ -99,7 +100,8 @@ impl Published {
         {
             std::fs::remove_file(path)?;
         }
-        let (listener, published) = (UnixListener::bind(path)?, self.clone());
+        let listener = UnixListener::bind(path)?;
+        let published = self.clone();
         std::thread::Builder::new().spawn(move || {
             for stream in listener.incoming() {
                 let Ok(stream) = stream.inspect_err(|_| std::thread::sleep(TIMEOUT)) else { continue };

@@ -161,7 +161,8 @@ impl State {
 
     /// Changes the approvals under the lock, and returns the result of `change`.
     pub fn change_approvals<T>(&self, change: impl FnOnce(&mut Vec<Approval>) -> T) -> io::Result<T> {
-        let (_lock, mut approvals) = (self.lock()?, self.approvals()?);
+        let _lock = self.lock()?;
+        let mut approvals = self.approvals()?;
         let result = change(&mut approvals);
         save(&self.0.join(APPROVALS), &approvals).map(|()| result)
     }
@@ -250,8 +251,8 @@ impl State {
         history: &FileHistory,
         contents: &[HostFile],
     ) -> io::Result<()> {
-        let (folder, stored) =
-            (self.folder_of(path), StoredHistory { path: path.to_string(), versions: history.clone() });
+        let folder = self.folder_of(path);
+        let stored = StoredHistory { path: path.to_string(), versions: history.clone() };
         fs::create_dir_all(&folder)?;
         for file in contents {
             fs::write(folder.join(&file.state.sha256), file.content.as_deref().unwrap_or_default())?;
@@ -288,7 +289,8 @@ impl State {
 
 /// Locks a folder, which also works on a full or read-only file system. Returns `None` after the timeout.
 fn lock(folder: &Path, timeout: Duration) -> io::Result<Option<File>> {
-    let (folder, began) = (File::open(folder)?, Instant::now());
+    let folder = File::open(folder)?;
+    let began = Instant::now();
     loop {
         match folder.try_lock() {
             Ok(()) => return Ok(Some(folder)),
@@ -313,7 +315,8 @@ pub fn load<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
 }
 
 pub fn save(file: &Path, value: &impl Serialize) -> io::Result<()> {
-    let (content, is_first) = (serde_json::to_string(value)?, !file.exists());
+    let content = serde_json::to_string(value)?;
+    let is_first = !file.exists();
     // A second write makes the copy that a damaged file falls back to.
     (0..1 + u8::from(is_first)).try_for_each(|_| atomic::write_checked(file, &content, PRIVATE))
 }

@@ -94,7 +94,8 @@ impl Tree {
         worker: &Worker,
         work: impl FnOnce(&Root) -> T + Send + 'static,
     ) -> Job<T> {
-        let (folder, hashes) = (self.folder.clone(), self.hashes.clone());
+        let folder = self.folder.clone();
+        let hashes = self.hashes.clone();
         worker.start(move |steps| work(&Root { folder, steps, hashes }))
     }
 
@@ -119,7 +120,8 @@ impl Tree {
         if hanging.contains_key(path) {
             return Err(Job::<T>::stalled());
         }
-        let (owned, worker) = (path.clone(), self.worker.take().map_or_else(Worker::new, Ok)?);
+        let owned = path.clone();
+        let worker = self.worker.take().map_or_else(Worker::new, Ok)?;
         let mut job = self.start_on(&worker, move |root| work(root, &owned));
         let result = job.finish(timeout, || {});
         self.worker.set(result.is_ok().then_some(worker));
@@ -185,7 +187,9 @@ impl Tree {
 
     /// Atomically gives a path this content and state. A link that the state lacks is replaced, never followed.
     pub fn replace(&self, path: &HostPath, state: &FileState, content: &[u8]) -> io::Result<()> {
-        let (path, state, content) = (path.clone(), state.clone(), content.to_vec());
+        let path = path.clone();
+        let state = state.clone();
+        let content = content.to_vec();
         self.change(move |root| root.replace(path, &state, &content))
     }
 }
@@ -238,7 +242,8 @@ impl Root {
 
     pub fn open(&self, path: &HostPath, flags: OFlags) -> io::Result<File> {
         self.step();
-        let (resolve, path) = (ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS, path.raw());
+        let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
+        let path = path.raw();
         // The kernel asks for a retry if any rename happens while it resolves "..".
         let open = || openat2(&self.folder, &path, flags | OFlags::CLOEXEC, Mode::empty(), resolve);
         let opened =
@@ -248,8 +253,8 @@ impl Root {
 
     /// Opens a folder to change its entries. Fails if a symbolic link leads to it, because a user may have made that.
     pub fn real_folder(&self, path: &HostPath) -> io::Result<File> {
-        let (flags, resolve) =
-            (OFlags::DIRECTORY | OFlags::CLOEXEC, ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS);
+        let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS;
         match openat2(&self.folder, path.raw(), flags, Mode::empty(), resolve) {
             Err(Errno::LOOP) => Err(io::Error::other(format!("a symbolic link leads to {path}"))),
             opened => Ok(opened?.into()),
@@ -268,7 +273,8 @@ impl Root {
             }
             path = target;
         }
-        let (folder, raw) = (self.open(&path.split().0, OFlags::DIRECTORY)?, path.raw());
+        let folder = self.open(&path.split().0, OFlags::DIRECTORY)?;
+        let raw = path.raw();
         holdfast_atomic::replace(
             &folder,
             raw.file_name().unwrap_or_default(),
@@ -350,7 +356,9 @@ impl Root {
 
     /// Returns the path without any symbolic link in it. It need not exist.
     pub fn resolve(&self, path: &HostPath) -> HostPath {
-        let (mut done, mut rest, mut links) = (HostPath::new("/"), path.raw(), 0);
+        let mut done = HostPath::new("/");
+        let mut rest = path.raw();
+        let mut links = 0;
         loop {
             let mut parts = rest.components();
             let Some(part) = parts.next() else { return done };
@@ -372,7 +380,8 @@ impl Root {
 
     pub fn read(&self, path: &HostPath) -> io::Result<HostFile> {
         let file = self.open_regular(path)?;
-        let (about, link) = (file.metadata()?, self.link(path));
+        let about = file.metadata()?;
+        let link = self.link(path);
         let hashes = || self.hashes.lock();
         let key = format!("{} {}", about.dev(), identity(&about));
         let known = hashes().get(&key).cloned();
@@ -399,14 +408,18 @@ impl Root {
         } else {
             MAX_CONTENT_BYTES
         };
-        let (mut bytes, mut size, mut md5, mut hash) = (Vec::new(), 0, Md5::default(), Sha256::default());
+        let mut bytes = Vec::new();
+        let mut size = 0;
+        let mut md5 = Md5::default();
+        let mut hash = Sha256::default();
         self.feed(file, limit + 1, |chunk| {
             size += chunk.len() as u64;
             bytes.extend(if size <= MAX_CONTENT_BYTES { chunk } else { &[] });
             md5::Digest::update(&mut md5, chunk);
             sha2::Digest::update(&mut hash, chunk);
         })?;
-        let (about, is_hashed) = (file.metadata()?, size <= limit);
+        let about = file.metadata()?;
+        let is_hashed = size <= limit;
         let state = FileState {
             sha256: if is_hashed {
                 hex::encode(sha2::Digest::finalize(hash))

@@ -22,7 +22,8 @@ pub(super) fn serve(disks: &Disks<'_>, mut client: &UnixStream) -> io::Result<()
     // The client is authenticated already, so the handshake needs no timeout and the session no clock.
     let now = Time(0);
     let mut session = Session::new(now, SessionId(0), SessionConfig::default()).read_only();
-    let (mut out, mut buffer) = (Vec::new(), [0; 4096]);
+    let mut out = Vec::new();
+    let mut buffer = [0; 4096];
     session.start(&mut out);
     loop {
         for output in std::mem::take(&mut out) {

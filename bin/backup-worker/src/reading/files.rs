@@ -39,7 +39,8 @@ pub(super) fn serve<'a>(
     client: &'a UnixStream,
 ) -> io::Result<()> {
     client.set_read_timeout(Some(IDLE_TIMEOUT))?;
-    let (mut requests, mut browser) = (BufReader::new(client), Browser::start(scope, disks, client));
+    let mut requests = BufReader::new(client);
+    let mut browser = Browser::start(scope, disks, client);
     loop {
         let mut line = String::new();
         (&mut requests).take(MESSAGE_BYTES_MAX as u64).read_line(&mut line)?;
@@ -226,7 +227,8 @@ impl<'a, 'r> Browser<'a, 'r> {
     }
 
     fn send_range(&mut self, path: &str, range: Range<u64>) -> Result<(), Fault> {
-        let (mut client, mut left) = (self.client, range.end - range.start);
+        let mut client = self.client;
+        let mut left = range.end - range.start;
         let [offset, length] = [range.start, left].map(|number| number.to_string().into_bytes());
         self.fish.stream("download-offset", &[&inside(path), b"-", &offset, &length], &mut |piece| {
             left = left

@@ -93,7 +93,8 @@ impl Guestfish {
         command.envs(INHERITED.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         command.envs(["TMPDIR", "XDG_RUNTIME_DIR", "HOME"].map(|name| (name, &folder)));
         command.envs([("LIBGUESTFS_BACKEND", "direct"), ("LIBGUESTFS_CACHEDIR", "/var/tmp")]);
-        let ((connection, far), (complaints, errors)) = (UnixStream::pair()?, UnixStream::pair()?);
+        let (connection, far) = UnixStream::pair()?;
+        let (complaints, errors) = UnixStream::pair()?;
         connection.set_read_timeout(Some(SILENCE_TIMEOUT))?;
         complaints.set_nonblocking(true)?;
         let far = OwnedFd::from(far);
@@ -141,7 +142,8 @@ impl Guestfish {
         // The appliance never sees this word, so no file can contain it.
         let end = random_word() + "\n";
         self.connection.write_all(format!("{line}\necho {end}").as_bytes())?;
-        let (mut pending, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
+        let mut pending = Vec::new();
+        let mut buffer = vec![0; 64 << 10];
         while pending != end.as_bytes() {
             let Ok(count @ 1..) = self.connection.read(&mut buffer) else {
                 let why = self.complaint().unwrap_or_else(|| "no message".into());

@@ -32,7 +32,8 @@ fn parse(archive: &[u8], size: u64) -> Option<Vec<Range<u64>>> {
     }
     let mut lines = archive.get(3 * TAR_BLOCK_BYTES..)?.split(|byte| *byte == b'\n');
     let mut number = || str::from_utf8(lines.next()?).ok()?.parse::<u64>().ok();
-    let (mut ranges, mut end) = (Vec::new(), 0);
+    let mut ranges = Vec::new();
+    let mut end = 0;
     for _ in 0..number()? {
         let start = number().filter(|start| *start >= end)?;
         end = start.checked_add(number()?)?;

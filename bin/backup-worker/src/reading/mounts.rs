@@ -125,7 +125,9 @@ impl Line {
     fn parse(line: &[u8]) -> Option<Self> {
         let line = Some(line).filter(|line| line.len() <= NAME_BYTES_MAX)?;
         let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).map(escape);
-        let (source, path, format) = (words.next()?, words.next()?, words.next()?);
+        let source = words.next()?;
+        let path = words.next()?;
+        let format = words.next()?;
         if source.starts_with('#')
             || !path.starts_with('/')
             || format.split(',').any(|it| TRANSIENT_FORMATS.split(' ').any(|transient| it == transient))

@@ -189,8 +189,8 @@ impl Set {
             min_severity,
         };
         let new = context.send(&CHANGE_ALARM_TARGET, &name, &request)?;
-        let (to, removed) =
-            (output::printable(&new.to), lists::removed_text("recipients", &old, &new.recipients));
+        let to = output::printable(&new.to);
+        let removed = lists::removed_text("recipients", &old, &new.recipients);
         let text = format!("Target {name} sends alarms from severity {} to {to}.{removed}", new.min_severity);
         output::done(context.json(), &new, &text)
     }

@@ -50,7 +50,8 @@ impl Nbd {
             output::done(json, &json!({ "backup": backup, "socket": socket }), &text)?;
             loop {
                 let (mut near, _) = listener.accept().await.map_err(failed)?;
-                let (client, path) = (client.clone(), path.clone());
+                let client = client.clone();
+                let path = path.clone();
                 tokio::spawn(async move {
                     match client.socket(&BACKUP_NBD, path).await {
                         // The NBD client reports a broken connection.

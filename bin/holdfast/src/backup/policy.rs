@@ -191,8 +191,8 @@ fn coverage(policy: &BackupPolicy) -> String {
 
 fn saved_text(context: &Context, change: &BackupChange) -> Result<String, Failure> {
     let text = |policy: &BackupPolicy| {
-        let (what, when) =
-            (coverage(policy), schedule::text(policy.schedule.clone()) + &plan_text(policy.rehearse));
+        let what = coverage(policy);
+        let when = schedule::text(policy.schedule.clone()) + &plan_text(policy.rehearse);
         format!("Backup policy {} covers {what}. It stores to {} {when}.", policy.name, policy.target)
     };
     let mut said: String = change.policy.iter().map(text).collect();
@@ -215,7 +215,8 @@ impl Policy {
         match self {
             Policy::Add(settings) => {
                 let schedule = Schedule::default();
-                let (consent, target) = (settings.consent, one_target(context, &settings.target)?);
+                let consent = settings.consent;
+                let target = one_target(context, &settings.target)?;
                 let new = settings.applied_to(BackupPolicy { target, schedule, ..BackupPolicy::default() });
                 consent.change(
                     context,
@@ -225,7 +226,8 @@ impl Policy {
                 )
             }
             Policy::Set { settings, edits } => {
-                let (consent, old) = (settings.consent, find(context, &settings.name)?);
+                let consent = settings.consent;
+                let old = find(context, &settings.name)?;
                 let before = coverage(&old);
                 let new = edits.applied_to(settings.applied_to(old))?;
                 let earlier = if coverage(&new) == before {

@@ -31,13 +31,16 @@ pub struct Rehearse {
 
 impl Rehearse {
     pub async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
-        let (vm, target) = (self.vm, self.target.one(client).await?);
+        let vm = self.vm;
+        let target = self.target.one(client).await?;
         let request = api::Rehearse { wait_seconds: self.wait.map(|wait| wait.as_secs()) };
         let task = client.send(&REHEARSE, (vm.clone(), target.clone()), &request).await?;
         let look = format!("`holdfast backup screen {vm} {vm}.png --target {target}` saves the last screen");
         let done: Rehearsal =
             report(client, task.id, json, &format!("the copy is removed; if its guest ran, {look}")).await?;
-        let (time, restore, boot) = (output::time(done.backup_ms), done.restore_seconds, done.boot_seconds);
+        let time = output::time(done.backup_ms);
+        let restore = done.restore_seconds;
+        let boot = done.boot_seconds;
         let seen = match done.confirmed {
             true => format!("Its guest agent answered after {boot} s."),
             false => format!(
@@ -71,8 +74,8 @@ pub struct Screen {
 impl Screen {
     pub async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
         let screen = client.ask(&REHEARSAL_SCREEN, (self.vm, self.target.one(client).await?)).await?;
-        let (png, file) =
-            (STANDARD.decode(screen.base64).map_err(io::Error::other), self.file.display().to_string());
+        let png = STANDARD.decode(screen.base64).map_err(io::Error::other);
+        let file = self.file.display().to_string();
         png.and_then(|png| std::fs::write(&self.file, png)).map_err(|error| {
             ApiError::new(ErrorKind::Invalid, format!("cannot write {file}: {error}"))
                 .hint("choose another file")

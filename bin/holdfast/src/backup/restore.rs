@@ -103,7 +103,8 @@ impl Restore {
                 .hint("to overwrite that machine, give the backup's ID")
                 .into());
         }
-        let (what, is_vm) = (describe(&backup), backup.subject_type == SubjectType::Vm && disk.is_none());
+        let what = describe(&backup);
+        let is_vm = backup.subject_type == SubjectType::Vm && disk.is_none();
         if !json {
             let disks = if is_vm && !backup.disks.is_empty() {
                 format!(" Its disks: {}.", backup.disks.join(", "))

@@ -181,7 +181,8 @@ async fn follow(client: &Client, id: u64, quiet: bool) -> Result<(Task, SiteRepo
             "Task {id} restores the site. It continues after Ctrl-C; `holdfast task cancel {id}` ends it."
         ))?;
     }
-    let (bar, mut shown) = (output::progress(0, quiet), 0);
+    let bar = output::progress(0, quiet);
+    let mut shown = 0;
     loop {
         let task = task::poll(client, id).await?;
         let report: SiteReport =

@@ -218,7 +218,8 @@ impl Set {
 
 impl Prune {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let (client, json) = (&context.client()?, context.json());
+        let client = &context.client()?;
+        let json = context.json();
         context.block_on(async {
             let name = self.target.one(client).await?;
             let task = client.send(&PRUNE_BACKUP_TARGET, &name, &PruneBackupTarget { now: self.now }).await?;

@@ -86,7 +86,8 @@ async fn follow(
     client: &Client,
     mut last: ShutdownStatus,
 ) -> Result<ShutdownStatus, Failure> {
-    let (began, mut told) = (Instant::now(), BTreeSet::new());
+    let began = Instant::now();
+    let mut told = BTreeSet::new();
     let deadline = began + Duration::from_secs(last.seconds_left + 1);
     while Instant::now() < deadline {
         for line in progress(&last).filter(|line| !context.json() && told.insert(line.clone())) {

@@ -138,7 +138,9 @@ pub fn confirm_upgrade(context: &Context, dry_run: bool) -> Result<(), Failure> 
 
 /// Tells each step on the standard error, until the update no longer runs.
 async fn follow(client: &Client, mut last: UpdateStatus, quiet: bool) -> Result<UpdateStatus, ApiError> {
-    let (began, mut told, mut silent_since) = (Instant::now(), Vec::new(), None);
+    let began = Instant::now();
+    let mut told = Vec::new();
+    let mut silent_since = None;
     while last.state == UpdateState::Running {
         let silence =
             silent_since.map(|_| "The host that this command asks does not answer; waiting".to_owned());

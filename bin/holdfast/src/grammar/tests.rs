@@ -61,7 +61,8 @@ fn nouns(root: &Command) -> Vec<(String, &Command)> {
 
 #[test]
 fn every_noun_has_the_common_verbs_in_both_spellings_or_a_reason() {
-    let (root, mut lacking) = (tree(), Vec::new());
+    let root = tree();
+    let mut lacking = Vec::new();
     for (path, noun) in nouns(&root) {
         let verb = |word| noun.find_subcommand(word).map(Command::get_name);
         for (one, other) in [("create", "add"), ("ls", "list"), ("rm", "delete")] {

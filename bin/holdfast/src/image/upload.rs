@@ -91,10 +91,12 @@ impl Transfer<'_> {
     }
 
     async fn attempt(&mut self) -> Result<Task, Failure> {
-        let (client, id) = (self.client, self.upload.id.clone());
+        let client = self.client;
+        let id = self.upload.id.clone();
         let Upload { size, received, .. } = client.ask(&UPLOAD, &id).await?;
         // The reader tells this function its position or its error. A failed request would hide that error.
-        let (file, (tell, mut told)) = (self.file.clone(), mpsc::channel::<io::Result<u64>>(1));
+        let file = self.file.clone();
+        let (tell, mut told) = mpsc::channel::<io::Result<u64>>(1);
         let content =
             stream::unfold((received, file, tell.clone()), move |(offset, file, tell)| async move {
                 let end = size.min(offset + PIECE_BYTES);

@@ -30,7 +30,8 @@ pub struct Check {
 impl Check {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let fetch = || context.ask(&NETWORK_CHECK, ());
-        let (mut check, began) = (fetch()?, Instant::now());
+        let mut check = fetch()?;
+        let began = Instant::now();
         let mut first = check.round;
         while !self.no_wait
             && began.elapsed() < MAX_WAIT

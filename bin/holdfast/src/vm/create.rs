@@ -133,7 +133,9 @@ impl Create {
             ssh_keys.extend(lines.map(str::to_owned));
         }
         let user_data = self.user_data.as_ref().map(read).transpose()?;
-        let (ip, gateway, name_servers) = (self.ip.clone(), self.gateway.clone(), self.name_servers.clone());
+        let ip = self.ip.clone();
+        let gateway = self.gateway.clone();
+        let name_servers = self.name_servers.clone();
         let given = CloudInit {
             user: self.user.clone(),
             ssh_keys,

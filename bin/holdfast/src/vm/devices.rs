@@ -104,7 +104,8 @@ pub(super) fn rename(context: &Context, name: &str, new_name: String, force: boo
     let changed =
         context.send(&CHANGE_VM, name, &ChangeVm { name: Some(new_name), force, ..ChangeVm::default() })?;
     let disks = Vec::from_iter(changed.vm.disks.iter().map(|disk| disk.volume.as_str())).join(", ");
-    let (new_name, warnings) = (&changed.vm.name, changed.warnings.join(" "));
+    let new_name = &changed.vm.name;
+    let warnings = changed.warnings.join(" ");
     let text = format!("Virtual machine {name} is now {new_name}, with these disks: {disks}.\n{warnings}");
     output::done(context.json(), &changed, text.trim_end())
 }

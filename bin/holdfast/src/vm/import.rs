@@ -165,7 +165,8 @@ fn tell(context: &Context, text: &str) {
 
 /// Shows the progress of an import or of its plan until it ends.
 async fn follow(context: &Context, client: &Client, id: u64) -> Result<Task, Failure> {
-    let (bar, mut told) = (output::progress(0, context.json()), BTreeSet::new());
+    let bar = output::progress(0, context.json());
+    let mut told = BTreeSet::new();
     let mut interruption = None;
     loop {
         let task = task::poll(client, id).await?;

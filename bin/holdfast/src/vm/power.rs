@@ -56,7 +56,8 @@ pub(super) fn act(context: &Context, name: &str, action: VmAction) -> Result<(),
 /// Waits until the hosts have ended the processes of stopped VMs, and updates their states.
 fn until_off(context: &Context, all: &mut [Vm]) -> Result<(), Failure> {
     context.block_on(async {
-        let (client, deadline) = (context.client()?, Instant::now() + START_TIMEOUT);
+        let client = context.client()?;
+        let deadline = Instant::now() + START_TIMEOUT;
         let may_run =
             |vm: &Vm| matches!(vm.state, VmState::ShuttingDown | VmState::Frozen | VmState::Unknown);
         for vm in all.iter_mut().filter(|vm| may_run(vm)) {

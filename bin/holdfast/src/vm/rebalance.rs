@@ -33,7 +33,8 @@ pub struct Rebalance {
 
 impl Rebalance {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let (names, asked) = (context.host_names()?, context.dry_run(self.dry_run));
+        let names = context.host_names()?;
+        let asked = context.dry_run(self.dry_run);
         let is = if self.dry_run { "would be" } else { "is" };
         let switch = |now: &VmBalance| if now.automatic { "on" } else { "off" };
         let (now, mut lines) = if self.cancel {
@@ -63,7 +64,8 @@ impl Rebalance {
 
 /// Waits until the requested migrations have ended, or are held up.
 pub fn follow(context: &Context) -> Result<VmBalance, Failure> {
-    let (client, bar) = (context.client()?, output::progress(0, context.json()));
+    let client = context.client()?;
+    let bar = output::progress(0, context.json());
     bar.set_style(indicatif::ProgressStyle::default_spinner());
     context.block_on(async {
         loop {

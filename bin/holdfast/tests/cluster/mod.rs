@@ -59,7 +59,8 @@ impl Cluster {
 
     /// Starts the host `alpha` of the cluster `lab`.
     pub fn real() -> Self {
-        let (mut cluster, turn) = (Self::new(), ADDRESS.lock());
+        let mut cluster = Self::new();
+        let turn = ADDRESS.lock();
         let init = format!("init --addr {} --name lab --host-name alpha", cluster.address().ip());
         assert!(run(&cluster.dir(), &init).status.success());
         cluster.daemon = Some((command(&cluster.dir(), "host run").spawn().unwrap(), turn));

@@ -109,11 +109,13 @@ impl Participant {
     fn adopt(&mut self, new: ShutdownOrder, deadline: Time) {
         if self.order.is_none() {
             self.reports.clear();
-            (self.has_told_others, self.memory.halted_for) = (false, None);
+            self.has_told_others = false;
+            self.memory.halted_for = None;
         }
         let (order, end) = self.order.get_or_insert((new, deadline));
         if deadline < *end {
-            (order.length, *end) = (new.length, deadline);
+            order.length = new.length;
+            *end = deadline;
         }
         order.number = order.number.max(new.number);
         order.waits_for_clients |= new.waits_for_clients;
@@ -141,10 +143,8 @@ impl Participant {
         let mut round = Round::default();
         match self.order(now) {
             Some((order, left)) => {
-                let (table, elapsed) = (
-                    Timetable::new(facts.map, order.length),
-                    Duration(order.length.0.saturating_sub(left.0)),
-                );
+                let table = Timetable::new(facts.map, order.length);
+                let elapsed = Duration(order.length.0.saturating_sub(left.0));
                 self.stop_guests(facts, &table, elapsed, &mut own, &mut round);
                 if core::mem::replace(&mut self.has_told_others, true) {
                     self.approach_halt(facts, &table, elapsed, order, &mut round);

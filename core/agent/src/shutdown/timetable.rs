@@ -27,7 +27,8 @@ pub struct Timetable<'a> {
 
 impl<'a> Timetable<'a> {
     pub fn new(map: &'a ClusterMap, length: Duration) -> Self {
-        let (graph, mut stages) = (StartGraph::new(map), BTreeMap::<VmId, u64>::new());
+        let graph = StartGraph::new(map);
+        let mut stages = BTreeMap::<VmId, u64>::new();
         let mut vms = Vec::from_iter(map.vms.values().filter(|vm| vm.run.is_some() || vm.should_run()));
         let of_all = graph.stages();
         vms.sort_by_key(|vm| of_all.get(&vm.id));

@@ -44,7 +44,8 @@ impl Site {
         for id in [2, 3] {
             let before = map.vms[&VmId(id - 1)].history;
             let order = &mut map.vms.get_mut(&VmId(id)).unwrap().make_mut().start_order;
-            (order.after, order.wait_seconds) = ([before].into(), 0);
+            order.after = [before].into();
+            order.wait_seconds = 0;
         }
         let mut site = Self { map, ..Self::default() };
         site.boot(&[1, 2, 3]);
@@ -59,7 +60,8 @@ impl Site {
     }
 
     fn request(&mut self, host: u16, seconds: u64) {
-        let (length, waits_for_clients) = (Duration::from_secs(seconds), !self.clients.is_empty());
+        let length = Duration::from_secs(seconds);
+        let waits_for_clients = !self.clients.is_empty();
         let order =
             ShutdownOrder { length, wait_seconds: WAIT, waits_for_clients, ..ShutdownOrder::default() };
         self.daemons.get_mut(&HostId(host)).unwrap().request(at(self.second), &self.map, order);
@@ -86,12 +88,15 @@ impl Site {
     }
 
     fn round(&mut self, host: HostId) {
-        let (now, map, has_majority) = (at(self.second), self.map.clone(), self.has_majority());
+        let now = at(self.second);
+        let map = self.map.clone();
+        let has_majority = self.has_majority();
         let here =
             || map.vms.values().filter_map(|vm| Some((vm, vm.run.filter(|run| run.host == host)?.process)));
         let life = |process| self.exits.get(&process).cloned().map_or(Lifecycle::Running, Lifecycle::Ended);
         let processes = Some(here().map(|(_, process)| (process, life(process))).collect());
-        let (heard, clients) = (self.daemons.keys().copied().collect(), self.clients.clone());
+        let heard = self.daemons.keys().copied().collect();
+        let clients = self.clients.clone();
         let mut daemon = self.daemons.remove(&host).unwrap();
         let round = daemon.plan(
             now,
@@ -173,7 +178,8 @@ fn stages_share_the_time_and_a_stopped_vm_takes_none() {
     };
     assert_eq!(turns(&map), [[200, 300], [0, 100], [0, 300]]);
     let app = map.vms.get_mut(&VmId(2)).unwrap().make_mut();
-    (app.run, app.wanted) = (None, DesiredState::Stopped);
+    app.run = None;
+    app.wanted = DesiredState::Stopped;
     assert_eq!(turns(&map), [[0, 300]; 3]);
 }
 

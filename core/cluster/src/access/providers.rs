@@ -40,7 +40,8 @@ pub(crate) fn put(
 ) -> Outcome {
     check_name("login provider", &new.name)?;
     crate::trust::apply::check_no_reset(map)?;
-    let (what, name) = (ObjectType::LoginProvider, new.name.clone());
+    let what = ObjectType::LoginProvider;
+    let name = new.name.clone();
     match (map.login_providers.get(&name), old) {
         (Some(have), _) if *have == new => return Ok((SingleResult::Done, Changed::No)),
         (Some(have), Some(old)) if *have == old => {}

@@ -52,7 +52,8 @@ impl From<Role> for Rights {
 /// Sums up roles. A role without a tag holds in the whole cluster.
 impl FromIterator<(Role, Option<String>)> for Rights {
     fn from_iter<I: IntoIterator<Item = (Role, Option<String>)>>(roles: I) -> Self {
-        let (mut cluster, mut tags) = (None, BTreeMap::new());
+        let mut cluster = None;
+        let mut tags = BTreeMap::new();
         for (role, tag) in roles {
             let known = match tag {
                 Some(tag) => tags.entry(tag).or_insert(role),

@@ -116,19 +116,24 @@ fn set_target(map: &mut ClusterMap, name: String, new: &BackupTarget) -> Outcome
     else {
         return Err(CommandError::NoSuchName { what: ObjectType::BackupTarget, name });
     };
-    let (target, new) = (target.make_mut(), new.clone());
+    let target = target.make_mut();
+    let new = new.clone();
     if target.location != new.location {
         // The new place may have an incomplete copy, so no check of the old place counts.
         checking.map_or(Ok(()), |task| Err(CommandError::TaskRuns(task)))?;
-        (target.verified, target.described) = (None, None);
+        target.verified = None;
+        target.described = None;
         target.integrity.make_mut().withdraw_all();
         target.damage.iter_mut().for_each(|damage| damage.make_mut().is_located = false);
     }
     if new.is_append_only {
         target.ledger = Growing::default();
     }
-    (target.location, target.password, target.credentials) = (new.location, new.password, new.credentials);
-    (target.is_append_only, target.bytes_per_second) = (new.is_append_only, new.bytes_per_second);
+    target.location = new.location;
+    target.password = new.password;
+    target.credentials = new.credentials;
+    target.is_append_only = new.is_append_only;
+    target.bytes_per_second = new.bytes_per_second;
     target.check_bytes = new.check_bytes;
     Ok((SingleResult::Done, Changed::Yes))
 }
@@ -305,7 +310,8 @@ fn damaged(
         map.backup_jobs().find(|(_, job)| job.target == name && job.work.prunes()).map(|(task, _)| *task);
     let Some(target) = map.backup_targets.get_mut(name) else { return Ok((SingleResult::Done, Changed::No)) };
     let damage: &mut BackupDamage = target.make_mut().damage.get_or_insert_default().make_mut();
-    (damage.reason, damage.version) = (reason.chars().take(MAX_REASON_CHARS).collect(), map.version + 1);
+    damage.reason = reason.chars().take(MAX_REASON_CHARS).collect();
+    damage.version = map.version + 1;
     damage.is_located &= !has_spread;
     // A pruning copies chunks, and cannot tell which pack was wrong.
     damage.needs_full_read |= pruning.is_some() && vanished.is_empty();

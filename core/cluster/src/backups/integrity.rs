@@ -138,7 +138,8 @@ pub(super) fn backup_stored(map: &mut ClusterMap, subject: Subject, name: &str) 
     });
     if let Some(target) = map.backup_targets.get_mut(name).filter(|_| was_unaware) {
         let damage = target.make_mut().damage.get_or_insert_default().make_mut();
-        (damage.is_located, damage.version) = (false, map.version + 1);
+        damage.is_located = false;
+        damage.version = map.version + 1;
         if damage.reason.is_empty() {
             damage.reason = "a damaged file was found while a backup ran".into();
         }

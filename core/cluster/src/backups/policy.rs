@@ -147,7 +147,8 @@ impl ClusterMap {
             .iter()
             .filter(move |(_, policy)| !is_temporary && policy.covers(self, subject));
         policies.map(move |(name, policy)| {
-            let (target, schedule) = (policy.target.as_str(), &*policy.schedule);
+            let target = policy.target.as_str();
+            let schedule = &*policy.schedule;
             let vm = if let Subject::Vm(id) = subject { self.vms.get(&id) } else { None };
             BackupPlan {
                 name,
@@ -178,7 +179,8 @@ impl ClusterMap {
 
     /// Returns the volumes that a backup stores. It leaves a disk out only if all plans for the target do.
     pub fn volumes_to_back_up(&self, subject: Subject, target: &str) -> Vec<VolumeId> {
-        let (plans, mut volumes) = (self.backup_plans_to(subject, target), self.volumes_of(subject));
+        let plans = self.backup_plans_to(subject, target);
+        let mut volumes = self.volumes_of(subject);
         if matches!(subject, Subject::Vm(_)) && !plans.is_empty() {
             let policies = || plans.iter().map(|plan| self.backup_policies.get(plan.name));
             volumes.retain(|volume| {

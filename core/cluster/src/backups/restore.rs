@@ -142,13 +142,17 @@ fn update(map: &mut ClusterMap, task: TaskId, host: HostId, point: Option<Restor
         BackupWork::RestoreSite { state, .. } => (Vec::new(), state),
         _ => return None,
     };
-    let (state, is_there) = (state.make_mut(), (task.host, task.run) == (host, run));
+    let state = state.make_mut();
+    let is_there = (task.host, task.run) == (host, run);
     match point {
         Some(point) if is_there && point.lost.len() <= MAX_LOST_RANGES && point != state.point => {
-            (state.point, state.moves) = (point, 0)
+            state.point = point;
+            state.moves = 0;
         }
         None if !is_there => {
-            (task.host, task.run, state.moves) = (host, run, state.moves.saturating_add(1));
+            task.host = host;
+            task.run = run;
+            state.moves = state.moves.saturating_add(1);
             for (volume, _) in volumes {
                 if map.volumes.contains_key(&volume) {
                     vms::reserve_for_task(map, volume);
@@ -170,7 +174,8 @@ fn check_free(map: &ClusterMap, subject: Subject, volumes: &[VolumeId]) -> Resul
 
 fn hold(map: &mut ClusterMap, volume: VolumeId, task: TaskId) {
     // No snapshot has the default number.
-    let (snapshot, has_begun) = (SnapshotNumber::default(), map.rollbacks.contains_key(&volume));
+    let snapshot = SnapshotNumber::default();
+    let has_begun = map.rollbacks.contains_key(&volume);
     let former = map.rollbacks.get(&volume).and_then(|earlier| earlier.former);
     map.rollbacks.insert(
         volume,

@@ -84,7 +84,8 @@ impl SiteCommand {
         match self {
             Self::Described { target, digest, attempt } => {
                 if let Some(target) = map.backup_targets.get_mut(&target).map(Growing::make_mut) {
-                    (target.description_digest, target.described) = (digest, Some(attempt));
+                    target.description_digest = digest;
+                    target.described = Some(attempt);
                 }
             }
             Self::Restore { site, owners, backup, sequence, content, new, accept_loss, task, now } => {
@@ -105,8 +106,10 @@ impl SiteCommand {
             Self::Adopt { target, adopted } => {
                 super::check_target(map, &target)?;
                 if let Some(target) = map.backup_targets.get_mut(&target).map(Growing::make_mut) {
-                    (target.adopted, target.described) = (adopted, None);
-                    (target.is_used, target.awaits_adoption) = (true, false);
+                    target.adopted = adopted;
+                    target.described = None;
+                    target.is_used = true;
+                    target.awaits_adoption = false;
                 }
             }
         }

@@ -123,7 +123,8 @@ fn has_room_elsewhere(map: &ClusterMap, disk: &Disk) -> bool {
     let on_host = map.segments.on_host(disk.host);
     on_host.filter(|info| info.members.iter().any(|m| m.disk == disk.id)).all(|info| {
         let is_free = |host: HostId| host == disk.host || info.members.iter().all(|m| m.host != host);
-        let (bytes, most) = (map.copy_bytes(info.key.segment), map.max_copy_bytes(info.key.segment));
+        let bytes = map.copy_bytes(info.key.segment);
+        let most = map.max_copy_bytes(info.key.segment);
         let target = targets.iter_mut().find(|(host, spare)| *spare >= most && is_free(*host));
         target.map(|(_, spare)| *spare -= bytes).is_some()
     })

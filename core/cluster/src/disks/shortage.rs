@@ -64,7 +64,8 @@ impl ClusterMap {
     /// Returns the largest recovery points, given the usage of the snapshots in a disk's segments. Leaves out those
     /// that would not free an extent.
     pub fn sum_reclaimable(&self, usage: &[(VolumeId, SnapshotUsage)]) -> Vec<Reclaimable> {
-        let (mut exclusive, mut held_last) = (BTreeMap::new(), BTreeMap::new());
+        let mut exclusive = BTreeMap::new();
+        let mut held_last = BTreeMap::new();
         for &(volume, ref part) in usage {
             let id = SnapshotId { volume, number: part.snapshot };
             *exclusive.entry(id).or_insert(0) += u64::from(part.exclusive);
@@ -105,7 +106,8 @@ impl ClusterMap {
         points: &[RecoveryPoint],
         ends_sharing: impl Fn(&[SnapshotId]) -> bool,
     ) -> BTreeSet<RecoveryPoint> {
-        let (users, mut runs) = (Users::new(self), BTreeMap::<_, Vec<RecoveryPoint>>::new());
+        let users = Users::new(self);
+        let mut runs = BTreeMap::<_, Vec<RecoveryPoint>>::new();
         for point in points {
             if let RecoveryPoint::Snapshot(ids) = point
                 && ends_sharing(ids)
@@ -168,7 +170,8 @@ impl ClusterMap {
                 groups.entry(snapshot.generation.version()).or_default().push(id);
             }
         }
-        let (users, bin) = (Users::new(self), self.bin.keys().copied().map(RecoveryPoint::BinEntry));
+        let users = Users::new(self);
+        let bin = self.bin.keys().copied().map(RecoveryPoint::BinEntry);
         let all = bin.chain(groups.into_values().map(RecoveryPoint::Snapshot));
         all.filter(|point| users.can_delete(point)).collect()
     }

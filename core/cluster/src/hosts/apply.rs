@@ -94,7 +94,8 @@ pub(crate) fn started(map: &mut ClusterMap, host: HostId, boot_nonce: u64, addre
     n.failed_arrivals = 0;
     // A daemon in a crash loop must serve first. Otherwise each start would put off the failover.
     enter(n, if n.service.fault.is_some() { HostState::Down } else { HostState::Up });
-    (n.address, n.is_confirmed_off) = (address, false);
+    n.address = address;
+    n.is_confirmed_off = false;
     Ok((SingleResult::Incarnation(n.incarnation), Changed::Yes))
 }
 

@@ -29,7 +29,9 @@ pub(crate) fn expel(map: &mut ClusterMap, host: HostId, accept_loss: bool, now: 
     declare_lost(map, &disks, accept_loss)?;
     hosts::down(map, host, incarnation)?;
     let entry = hosts::find(map, host)?;
-    (entry.is_expelled, entry.maintenance_since, entry.service) = (true, None, HostService::default());
+    entry.is_expelled = true;
+    entry.maintenance_since = None;
+    entry.service = HostService::default();
     // This command may still reach the expelled host, so the new admin token needs a later one.
     map.admin_token = Some(TokenHash::REVOKED);
     map.tokens.clear();
@@ -38,7 +40,8 @@ pub(crate) fn expel(map: &mut ClusterMap, host: HostId, accept_loss: bool, now: 
     // The entries stay, because they may show what the intruder did.
     for token in map.api_tokens.values_mut().filter(|token| token.ends_with_expulsion()) {
         let token = token.make_mut();
-        (token.hash, token.expires) = (TokenHash::REVOKED, Some(token.expires.map_or(now, |at| at.min(now))));
+        token.hash = TokenHash::REVOKED;
+        token.expires = Some(token.expires.map_or(now, |at| at.min(now)));
     }
     Ok((SingleResult::Done, Changed::Yes))
 }

@@ -89,7 +89,8 @@ pub struct HostService {
 impl HostService {
     /// Returns the record after a start that followed no planned stop.
     pub(crate) fn after_crash(self) -> Self {
-        let (failed_starts, crashes) = (self.failed_starts.saturating_add(1), self.crashes.saturating_add(1));
+        let failed_starts = self.failed_starts.saturating_add(1);
+        let crashes = self.crashes.saturating_add(1);
         Self {
             fault: (failed_starts >= CRASH_LOOP_STARTS).then_some(HostFault::CrashLoop),
             failed_starts,

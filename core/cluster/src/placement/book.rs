@@ -118,7 +118,8 @@ fn live_host(map: &ClusterMap, vm: &Vm) -> Option<HostId> {
 }
 
 fn migration_target(vm: &Vm) -> Option<HostId> {
-    let (run, other) = (vm.run?, vm.migration?);
+    let run = vm.run?;
+    let other = vm.migration?;
     Some(if run.loading_memory { run.host } else { other.host })
 }
 
@@ -161,7 +162,8 @@ impl ClusterMap {
                 false => live_host(self, other).and(host_of(&bound.rule.kind, other)),
             });
             if offenders.contains_key(&host) {
-                let (name, rule) = (vm.name.clone(), bound.name.into());
+                let name = vm.name.clone();
+                let rule = bound.name.into();
                 return Err(CommandError::BreaksRule { name, rule, host: self.host_name(host) });
             }
         }

@@ -81,7 +81,8 @@ pub(super) fn check(
                 return Err(RuleFault::ApartAndTogether { vms, apart: name.into(), together: group.into() });
             }
         }
-        let (choices, mut taken) = (Vec::from_iter(bound.vms().map(allowed)), BTreeMap::new());
+        let choices = Vec::from_iter(bound.vms().map(allowed));
+        let mut taken = BTreeMap::new();
         let hosts =
             (0..choices.len()).filter(|vm| seat(*vm, &choices, &mut taken, &mut BTreeSet::new())).count();
         if hosts < choices.len() {

@@ -26,7 +26,8 @@ pub enum ChangeVerdict {
 impl ClusterMap {
     /// Returns the record of the requester's session, unless that has ended or was replaced.
     pub fn session_of(&self, from: &Requester) -> Option<&Session> {
-        let (host, session) = (self.hosts.get(&from.gateway.host)?, self.sessions.get(&from.key)?);
+        let host = self.hosts.get(&from.gateway.host)?;
+        let session = self.sessions.get(&from.key)?;
         // A new daemon reuses the IDs of sessions.
         let is_same_daemon = session.gateway.host == host.id
             && session.gateway.incarnation.min(from.gateway.incarnation) >= host.incarnation;
@@ -41,7 +42,8 @@ impl ClusterMap {
 
     /// Decides about an initiator's change (replication.md P4 to P7).
     pub fn judge_change(&self, from: &Requester, change: ReservationChange) -> ChangeVerdict {
-        let (nexus, volume) = (&from.key.nexus, from.key.volume);
+        let nexus = &from.key.nexus;
+        let volume = from.key.volume;
         let Some(session) = self.session_of(from) else { return ChangeVerdict::SessionGone };
         if session.last_change == Some(from.tag) {
             return ChangeVerdict::AlreadyApplied;

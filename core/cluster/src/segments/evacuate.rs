@@ -83,7 +83,8 @@ pub(crate) fn finish_move(
 /// Returns a grant that shrinks an oversized in-sync set. It drops the copies that are leaving, then those that are
 /// not available, those on hosts in maintenance, and then those that were added last.
 fn drop_extra_copies(map: &ClusterMap, info: &SegmentInfo) -> Option<SingleCommand> {
-    let (active, wanted) = (&info.active.set, wanted_copies(map, info));
+    let active = &info.active.set;
+    let wanted = wanted_copies(map, info);
     let mut ranked = active.clone();
     ranked.sort_by_key(|copy| {
         (is_leaving(map, info, copy), !is_available(map, info, copy), map.is_in_maintenance(copy.host))

@@ -70,7 +70,9 @@ impl OutageTracker {
         let since = |of: &CopyKey| self.copies.get(of).filter(|_| !moving.contains(&of.1.disk));
         let copies =
             waiting_for_space(map).into_iter().map(|of| (of, since(&of).copied().unwrap_or(now))).collect();
-        (self.hosts, self.disks, self.copies) = (hosts, disks, copies);
+        self.hosts = hosts;
+        self.disks = disks;
+        self.copies = copies;
         self.observe_resyncs(now, map);
     }
 

@@ -43,7 +43,8 @@ pub struct BlockedSegment {
 pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan {
     let mut owned = map.owned_by_host();
     let mut plan = ControlPlan::default();
-    let (mut activating, mut deferred) = (activating_by_owner(map, stuck), 0);
+    let mut activating = activating_by_owner(map, stuck);
+    let mut deferred = 0;
     let max_activating = if map.format < Format::V0_2 { MAX_ACTIVATING } else { usize::MAX };
 
     for info in in_turns(map) {

@@ -53,7 +53,8 @@ pub(crate) struct Summary {
 
 impl Summary {
     fn of(info: &SegmentInfo) -> Self {
-        let (members, set) = (&info.members, &info.active.set);
+        let members = &info.members;
+        let set = &info.active.set;
         let is_first = |(position, member): &(usize, &ReplicaRef)| {
             members[..*position].iter().all(|earlier| earlier.host != member.host)
         };
@@ -194,7 +195,8 @@ impl Segments {
     /// Adds a segment, or replaces the segment with the same ID.
     pub fn insert(&mut self, info: impl Into<Arc<SegmentInfo>>) {
         let info: Arc<SegmentInfo> = info.into();
-        let (id, summary) = (info.key.segment, Summary::of(&info));
+        let id = info.key.segment;
+        let summary = Summary::of(&info);
         self.counts.add(&info);
         let volume = Arc::make_mut(self.volumes.entry(id.volume).or_default());
         volume.by_settled_copies[usize::from(summary.settled_copies)] += 1;
@@ -202,7 +204,8 @@ impl Segments {
             Ok(at) => {
                 self.counts.subtract(&volume.infos[at]);
                 volume.by_settled_copies[usize::from(volume.summaries[at].settled_copies)] -= 1;
-                (volume.infos[at], volume.summaries[at]) = (info, summary);
+                volume.infos[at] = info;
+                volume.summaries[at] = summary;
             }
             Err(at) => {
                 volume.infos.insert(at, info);

@@ -98,13 +98,15 @@ impl Waiting {
 
     fn new(map: &ClusterMap, copies: &[(SegmentId, ReplicaRef)], room: &Room, journal_percent: u64) -> Self {
         let obstacles = |(segment, from): &(SegmentId, ReplicaRef)| {
-            let (info, pool) = (map.segments.get(segment)?, &map.volumes.get(&segment.volume)?.pool);
+            let info = map.segments.get(segment)?;
+            let pool = &map.volumes.get(&segment.volume)?.pool;
             // Nearly full disks are no candidates, but their figures tell the operator where to free space.
             let usable = map.disks_to_balance(pool).filter(|d| map.hosts[&d.host].state == HostState::Up);
             let is_apart = |host| info.members.iter().all(|m| m == from || m.host != host);
             let targets: Vec<_> = usable.filter(|d| is_apart(d.host)).collect();
 
-            let (bytes, snapshots) = (map.max_copy_bytes(*segment), map.snapshot_count(segment.volume));
+            let bytes = map.max_copy_bytes(*segment);
+            let snapshots = map.snapshot_count(segment.volume);
             let roomiest = targets.iter().max_by_key(|d| (room.on(d.id), d.free))?;
             let full_journal = targets
                 .iter()
@@ -201,7 +203,9 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
                 continue;
             }
             if !has_place(from, JOURNAL_REBUILD_PERCENT) {
-                let (segment, copy, pool) = (info.key, *from, pool().into());
+                let segment = info.key;
+                let copy = *from;
+                let pool = pool().into();
                 plan.unplaced.push(Unplaced { segment, copy, pool, reason });
                 continue;
             }
@@ -302,7 +306,8 @@ pub(super) fn first_place(
     room: &Room,
     journal_percent: u64,
 ) -> Option<ReplicaRef> {
-    let (others, fits) = (other_hosts(info, from), fits(map, info, room, journal_percent));
+    let others = other_hosts(info, from);
+    let fits = fits(map, info, room, journal_percent);
     disks.iter().filter(fits).find(|disk| disk.may_replace(from, &others)).map(|disk| disk.replica)
 }
 
@@ -317,7 +322,8 @@ pub(super) fn fits(
     room: &Room,
     journal_percent: u64,
 ) -> impl Fn(&&Candidate) -> bool {
-    let (bytes, unfreed) = (map.max_copy_bytes(info.key.segment), map.tombstones.get(&info.key));
+    let bytes = map.max_copy_bytes(info.key.segment);
+    let unfreed = map.tombstones.get(&info.key);
     let snapshots = map.snapshot_count(info.key.segment.volume);
     move |candidate| {
         let disk = candidate.replica.disk;

@@ -42,14 +42,17 @@ struct Scheduler<'a> {
 
 /// Returns the replacements for which there are slots. `wanted` lists a segment at most once.
 pub(crate) fn schedule<'a>(map: &'a ClusterMap, slots: Slots, wanted: Vec<Wanted<'a>>) -> Vec<Replacement> {
-    let (mut ranks, mut backlog) = (BTreeMap::<_, Queues>::new(), BTreeMap::new());
+    let mut ranks = BTreeMap::<_, Queues>::new();
+    let mut backlog = BTreeMap::new();
     for copy in wanted {
-        let (urgency, source) = (Urgency::of(map, copy.info), source(copy.info));
+        let urgency = Urgency::of(map, copy.info);
+        let source = source(copy.info);
         *backlog.entry(source.disk).or_default() += 1;
         let queues = ranks.entry((urgency, working_copies(map, copy.info))).or_default();
         queues.entry(source).or_default().push_back(copy);
     }
-    let (room, pools) = (Room::new(map), BTreeMap::new());
+    let room = Room::new(map);
+    let pools = BTreeMap::new();
     let mut scheduler = Scheduler { map, slots, room, pools, backlog, examined: 0, started: Vec::new() };
     ranks.into_iter().for_each(|((urgency, _), queues)| scheduler.serve(urgency, queues));
     scheduler.started
@@ -79,7 +82,8 @@ impl<'a> Scheduler<'a> {
     }
 
     fn start(&mut self, urgency: Urgency, copy: &Wanted<'a>) -> Option<Replacement> {
-        let (map, &Wanted { info, pool, from, reason }) = (self.map, copy);
+        let map = self.map;
+        let &Wanted { info, pool, from, reason } = copy;
         // The space that one copy frees may suffice for the next.
         if reason == ReplacementReason::NoRoom
             && self.started.iter().any(|other| other.from.disk == from.disk)
@@ -100,7 +104,8 @@ impl<'a> Scheduler<'a> {
         disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);
         self.room.promise(to.disk, map.max_copy_bytes(info.key.segment));
         self.backlog.entry(source(info).disk).and_modify(|count| *count -= 1);
-        let (segment, expect) = (info.key, info.granted.epoch);
+        let segment = info.key;
+        let expect = info.granted.epoch;
         let command = SingleCommand::Copy(match reason {
             ReplacementReason::Evacuating => CopyCommand::Move { segment, expect, from, to },
             _ => CopyCommand::Replace { segment, expect, from, to },

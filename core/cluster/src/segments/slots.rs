@@ -83,7 +83,8 @@ impl Slots {
     }
 
     fn count(&mut self, map: &ClusterMap, info: &SegmentInfo, to: ReplicaRef) {
-        let (from, urgency) = (source(info), Urgency::of(map, info));
+        let from = source(info);
+        let urgency = Urgency::of(map, info);
         let add = |taken: &mut Taken| taken[urgency as usize..].iter_mut().for_each(|count| *count += 1);
         add(self.disks.entry(from.disk).or_default());
         add(self.disks.entry(to.disk).or_default());

@@ -49,7 +49,10 @@ pub(crate) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, s
     if !have.ended && have.unfenced.is_empty() {
         have.unfenced.push(before);
     }
-    (have.gateway, have.session, have.registered, have.ended) = (gateway, session, registered, false);
+    have.gateway = gateway;
+    have.session = session;
+    have.registered = registered;
+    have.ended = false;
     have.last_change = None;
     let unfenced = have.unfenced.clone();
     session_lost(map, &key);
@@ -146,7 +149,8 @@ pub(crate) fn end(
 pub(crate) fn set_chap(map: &mut ClusterMap, chap: Option<Chap>, disconnect: bool) -> Outcome {
     if let Some(chap) = &chap {
         check_text("CHAP user name", &chap.user, MAX_NEXUS_BYTES)?;
-        let (min, max) = (*CHAP_SECRET_BYTES.start(), *CHAP_SECRET_BYTES.end());
+        let min = *CHAP_SECRET_BYTES.start();
+        let max = *CHAP_SECRET_BYTES.end();
         let bytes = chap.secret.len();
         if !CHAP_SECRET_BYTES.contains(&bytes) {
             return Err(CommandError::BadChapSecret { bytes, min, max });

@@ -38,7 +38,8 @@ impl Zone {
 
     /// Returns the seconds from `date` until the local time reaches or skips `local`.
     pub(super) fn seconds_until(&self, date: UnixSeconds, local: u64) -> u64 {
-        let (mut count, mut start) = (self.changes_until(date), date.0);
+        let mut count = self.changes_until(date);
+        let mut start = date.0;
         loop {
             let reached = local.saturating_add_signed(-self.offset_after(count)).max(start);
             match self.changes.get(count) {
@@ -53,7 +54,8 @@ impl Zone {
 /// `civil_from_days`, whose eras have 400 years and whose years begin in March.
 pub(super) fn month_number(local: u64) -> u64 {
     let days = local / DAY_SECONDS + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
+    let era = days / 146_097;
+    let day = days % 146_097;
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
     let day_of_year = day - (365 * year + year / 4 - year / 100);
     (era * 400 + year) * 12 + (5 * day_of_year + 2) / 153 + 2

@@ -17,7 +17,8 @@ pub struct FlattenPlan {
 
 /// Returns the present blocks of a segment's runs of `(block count, present)`, cut at the borders of extents.
 fn present_ranges(runs: &[(u32, bool)]) -> Vec<BlockRange> {
-    let (mut ranges, mut at) = (Vec::new(), 0);
+    let mut ranges = Vec::new();
+    let mut at = 0;
     for &(count, is_present) in runs {
         if is_present {
             ranges.extend(BlockRange::new(BlockIndex(at), count).by_extent().map(|(_, part)| part));

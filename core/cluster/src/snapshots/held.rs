@@ -42,7 +42,8 @@ impl<'a> Holders<'a> {
     /// Returns what keeps the blocks of these snapshots after their deletion. A deleted clone is replaced by its
     /// own holders.
     pub fn of_snapshots(&self, ids: impl IntoIterator<Item = SnapshotId>) -> BTreeSet<Holder> {
-        let (mut origins, mut holders) = (Vec::from_iter(ids), BTreeSet::new());
+        let mut origins = Vec::from_iter(ids);
+        let mut holders = BTreeSet::new();
         while let Some(origin) = origins.pop() {
             for &clone in self.clones.get(&origin).into_iter().flatten() {
                 if let Some(entry) = self.bin_entries.get(&clone) {

@@ -109,10 +109,12 @@ impl Schedule {
         let results = &with_rising_uptime(results);
         let mut kept = self.keeps_by_date(results);
         // The difference between date and uptime is constant, unless a clock jumps or the cluster is off.
-        let (mut lowest, mut highest) = (i128::MAX, i128::MIN);
+        let mut lowest = i128::MAX;
+        let mut highest = i128::MIN;
         for (position, result) in results.iter().enumerate().rev() {
             let difference = i128::from(result.date.0) - i128::from(result.uptime.0);
-            (lowest, highest) = (lowest.min(difference), highest.max(difference));
+            lowest = lowest.min(difference);
+            highest = highest.max(difference);
             if !kept[position] && highest - lowest > self.tolerance().into() {
                 kept[position] = self.keeps_by_uptime(*result, &results[position + 1..]);
             }

@@ -77,7 +77,9 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
     // The error may quote a foreign server or program.
     let error = error.map(|text| text.chars().take(crate::MAX_TEXT_BYTES).collect());
     let task = task.make_mut();
-    (task.ended, task.error, task.claim) = (Some(now), error, None);
+    task.ended = Some(now);
+    task.error = error;
+    task.claim = None;
     let temporary = core::mem::take(&mut task.temporary);
     if !has_failed {
         for volume in map.volumes_written_by(&map.tasks[&id]) {

@@ -92,7 +92,8 @@ pub(crate) fn restore(
     for ((subject, target), mut state) in entry.backups.iter().cloned() {
         let returned = state.make_mut();
         returned.last_runs.retain(|policy, _| map.backup_policies.contains_key(policy));
-        (returned.unfinished, returned.attempt) = (None, None);
+        returned.unfinished = None;
+        returned.attempt = None;
         map.backups.insert((subject, target), state);
         crate::backups::rehearsal::note_plans(map, Some(subject));
     }

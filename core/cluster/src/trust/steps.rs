@@ -68,7 +68,9 @@ impl TrustFacts {
     }
 
     fn own_step(&self, map: &ClusterMap, reset: &TrustReset) -> Option<TrustStep> {
-        let (stage, host, offered) = (reset.stage, self.host, map.next_key(self.host));
+        let stage = reset.stage;
+        let host = self.host;
+        let offered = map.next_key(self.host);
         match stage.phase {
             ResetPhase::CreateKeys => match self.next_key {
                 None => Some(TrustStep::CreateKey { reset: stage.reset }),
@@ -96,7 +98,9 @@ impl TrustFacts {
     }
 
     fn leader_step(&self, map: &ClusterMap, reset: &TrustReset) -> Option<TrustStep> {
-        let (voters, stage, awaited) = (self.leads.clone()?, reset.stage, map.awaited_by_reset());
+        let voters = self.leads.clone()?;
+        let stage = reset.stage;
+        let awaited = map.awaited_by_reset();
         if awaited.is_empty() {
             return reset
                 .finished

@@ -78,7 +78,8 @@ impl UpdateCommand {
             Self::Cancel { number } if number == map.update.number && map.update.is_open() => {
                 abandon_turn(map);
                 let update = map.update.make_mut();
-                (update.phase, update.reason) = (UpdatePhase::Cancelled, None);
+                update.phase = UpdatePhase::Cancelled;
+                update.reason = None;
                 CHANGED
             }
             Self::Resume { .. } | Self::Cancel { .. } => UNCHANGED,
@@ -118,7 +119,8 @@ fn begin(
     let others = hosts.into_iter().filter(|host| unfinished.is_none_or(|turn| turn.host != *host));
     let others = others.map(|host| UpdateTurn { host, ..UpdateTurn::default() });
     let turns = Vec::from_iter(first.into_iter().chain(others).map(Growing::from));
-    let (phase, attempt) = (UpdatePhase::Running, map.update.attempt + 1);
+    let phase = UpdatePhase::Running;
+    let attempt = map.update.attempt + 1;
     map.update = Update { number, attempt, phase, terms, started: now, turns, ..Update::default() }.into();
     CHANGED
 }
@@ -154,12 +156,14 @@ fn record(update: &mut Update, action: UpdateAction, report: &UpdateReport) -> O
     update.outcome = Some(report.error.as_deref().map(cut).map_or(Ok(()), Err));
     if let Some(turn) = update.turn_mut().filter(|_| report.error.is_none()) {
         turn.has_rebooted |= turn.boot.is_some_and(|boot| boot != report.boot);
-        (turn.boot, turn.needs_reboot) = (Some(report.boot), report.needs_reboot);
+        turn.boot = Some(report.boot);
+        turn.needs_reboot = report.needs_reboot;
         turn.disturbs_guests = report.disturbs_guests;
         match action {
             UpdateAction::Refresh => (turn.pending, turn.kept_back) = (report.packages, report.kept_back),
             UpdateAction::Install => {
-                (turn.installed, turn.pending) = (turn.installed.saturating_add(turn.pending), 0);
+                turn.installed = turn.installed.saturating_add(turn.pending);
+                turn.pending = 0;
                 turn.has_rebooted = false;
             }
             UpdateAction::Reboot { .. } => {}
@@ -192,12 +196,16 @@ fn cut(text: &str) -> String {
 
 impl Update {
     fn enter(&mut self, step: UpdateStep) {
-        (self.attempt, self.step, self.outcome, self.reason) = (self.attempt + 1, step, None, None);
+        self.attempt = self.attempt + 1;
+        self.step = step;
+        self.outcome = None;
+        self.reason = None;
     }
 
     fn end_turn(&mut self, end: TurnEnd) {
         if let Some(turn) = self.turn_mut() {
-            (turn.end, turn.before) = (Some(end), None);
+            turn.end = Some(end);
+            turn.before = None;
         }
         self.enter(UpdateStep::Checking);
         if self.turn().is_none() {
@@ -218,7 +226,8 @@ impl ClusterMap {
     pub(crate) fn stop_update(&mut self, reason: &str) {
         if self.update.phase == UpdatePhase::Running {
             let update = self.update.make_mut();
-            (update.phase, update.reason) = (UpdatePhase::Stopped, Some(cut(reason)));
+            update.phase = UpdatePhase::Stopped;
+            update.reason = Some(cut(reason));
         }
     }
 }

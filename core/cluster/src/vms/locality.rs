@@ -29,7 +29,9 @@ impl ClusterMap {
     /// Returns the percentage of a running VM's data that has an in-sync copy on its host. It is an estimate from the
     /// reported sizes, which include the blocks of snapshots. The origins of clones count in full.
     pub fn local_data_percent(&self, vm: &Vm) -> Option<u8> {
-        let (host, mut local, mut all) = (vm.run?.host, 0, 0);
+        let host = vm.run?.host;
+        let mut local = 0;
+        let mut all = 0;
         let layers =
             |volume| core::iter::successors(Some(SnapshotId::live(volume)), |state| self.origin_at(*state));
         let states = vm.spec.disks.iter().flat_map(|disk| layers(disk.volume));
@@ -84,7 +86,8 @@ pub fn start_localizing(
     if remote.is_empty() || map.is_balancing_paused(pool) || map.move_obstacle(pool).is_some() {
         return Vec::new();
     }
-    let (room, candidates) = (Room::new(map), candidates(map, pool));
+    let room = Room::new(map);
+    let candidates = candidates(map, pool);
     let shares = Shares::new(&candidates);
     let open: BTreeSet<DiskId> =
         candidates.iter().filter(|d| shares.allow_another_copy(d)).map(|d| d.replica.disk).collect();

@@ -176,7 +176,8 @@ impl Vm {
     }
     /// Returns each of the VM's volumes with the way in which it is attached.
     pub fn attachments(&self) -> impl Iterator<Item = (VolumeId, Attachment)> {
-        let (vm, spec) = (self.id, &self.spec);
+        let vm = self.id;
+        let spec = &self.spec;
         let VmSettings { uefi, secure_boot, tpm, .. } = *spec.settings;
         let disks = spec.disks.iter().map(move |disk| {
             let VmDisk { volume, role, slot, bus, read_only, .. } = **disk;

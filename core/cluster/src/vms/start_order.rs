@@ -122,7 +122,8 @@ pub struct StartGraph<'a> {
 
 impl<'a> StartGraph<'a> {
     pub fn new(map: &'a ClusterMap) -> Self {
-        let (all, mut followers) = (map.vms.values().map(|vm| &**vm), BTreeMap::<_, Vec<_>>::new());
+        let all = map.vms.values().map(|vm| &**vm);
+        let mut followers = BTreeMap::<_, Vec<_>>::new();
         for vm in all.clone() {
             vm.start_order.after.iter().for_each(|history| followers.entry(*history).or_default().push(vm));
         }
@@ -155,7 +156,8 @@ impl<'a> StartGraph<'a> {
 
     /// Returns the stage of each VM that has predecessors: one more than the highest of theirs. Other VMs have stage 0.
     pub fn stages(&self) -> BTreeMap<VmId, u32> {
-        let (mut stages, mut open) = (BTreeMap::new(), BTreeMap::new());
+        let mut stages = BTreeMap::new();
+        let mut open = BTreeMap::new();
         let first = self.predecessors.values().filter(|vm| self.predecessors(vm).next().is_none());
         let mut settled = Vec::from_iter(first.map(|vm| (*vm, 0)));
         while let Some((vm, stage)) = settled.pop() {
@@ -172,7 +174,8 @@ impl<'a> StartGraph<'a> {
 
     /// Returns the histories of `vm` and of all VMs that start after it, directly or not. `vm` need not be in the map.
     pub(crate) fn downstream(&self, vm: &Vm) -> BTreeSet<u128> {
-        let (mut found, mut open) = (BTreeSet::from([vm.history]), self.followers(vm).to_vec());
+        let mut found = BTreeSet::from([vm.history]);
+        let mut open = self.followers(vm).to_vec();
         while let Some(next) = open.pop() {
             if found.insert(next.history) {
                 open.extend(self.followers(next));

@@ -39,7 +39,8 @@ pub struct SpaceNeed {
 impl SpaceNeed {
     /// Adds bytes to a segment's need. They are rounded up to whole extents.
     pub fn add(&mut self, segment: SegmentId, bytes: u64) {
-        let (list, index) = (self.extents.entry(segment.volume).or_default(), segment.index as usize);
+        let list = self.extents.entry(segment.volume).or_default();
+        let index = segment.index as usize;
         list.resize(list.len().max(index + 1), 0);
         list[index] = list[index].saturating_add(extents(bytes));
     }
@@ -161,7 +162,9 @@ impl<'a> Room<'a> {
     /// Returns the figures of a disk on which `needed` bytes do not fit.
     pub fn shortage(&self, disk: DiskId, needed: u64) -> Option<Shortage> {
         let d = self.map.disks.get(&disk).filter(|_| needed > self.on(disk))?;
-        let (free, reserve, promised) = (d.free, d.job_reserve(), self.promised(disk));
+        let free = d.free;
+        let reserve = d.job_reserve();
+        let promised = self.promised(disk);
         Some(Shortage {
             disk: format!("disk {} of {}", d.path, self.map.host_name(d.host)),
             needed,
@@ -203,7 +206,8 @@ impl ClusterMap {
 
     /// Returns the bytes that new jobs may write in a pool, for each host that has a working disk there.
     pub fn room_by_host(&self, pool: &str) -> BTreeMap<HostId, u64> {
-        let (room, mut sums) = (Room::new(self), BTreeMap::new());
+        let room = Room::new(self);
+        let mut sums = BTreeMap::new();
         for (id, disk) in
             self.disks.iter().filter(|(_, disk)| disk.pool == pool && disk.state == DiskState::Ok)
         {

@@ -59,7 +59,9 @@ fn a_copy_moves_within_its_host_or_to_a_new_host_and_the_owner_stays() {
 #[test]
 fn nothing_moves_while_a_host_is_away_or_copies_need_repair() {
     use MoveObstacle::{HostAway, Repair};
-    let (host, disk, incarnation) = (HostId(3), disk_of(3, 0), DiskIncarnation(1));
+    let host = HostId(3);
+    let disk = disk_of(3, 0);
+    let incarnation = DiskIncarnation(1);
     let run = ProcessIncarnation(1);
     for (command, obstacle) in [
         (Command::Host(HostCommand::Down { host, incarnation: run }), HostAway(host)),
@@ -103,7 +105,8 @@ fn a_paused_pool_finishes_its_moves_and_starts_none() {
 
 #[test]
 fn a_move_is_abandoned_if_its_target_goes_away_or_fills_up() {
-    let (disk, incarnation) = (disk_of(4, 1), DiskIncarnation(1));
+    let disk = disk_of(4, 1);
+    let incarnation = DiskIncarnation(1);
     for fault in [
         Command::Host(HostCommand::Down { host: HostId(4), incarnation: ProcessIncarnation(1) }),
         Command::Disk(DiskCommand::Failed { disk, incarnation }),

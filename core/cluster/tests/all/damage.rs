@@ -14,7 +14,8 @@ fn current_cluster(hosts: u16, copies: u8) -> (ClusterMap, Vec<ReplicaRef>) {
 
 /// Reports a copy whose log holds the records after `trimmed`, up to `last`.
 fn report(map: &mut ClusterMap, copy: ReplicaRef, condition: CopyCondition, trimmed: u64, last: u64) {
-    let (segment, epoch) = (info(map, 0).key, info(map, 0).active.epoch);
+    let segment = info(map, 0).key;
+    let epoch = info(map, 0).active.epoch;
     let at = |lsn| LogPosition::new(epoch, Lsn(lsn));
     let report = CopyReport { condition, trimmed: at(trimmed), last: at(last), last_write: Lsn(0) };
     apply(map, Command::Copy(CopyCommand::Report { segment, epoch, copy, report: report.into() }))
@@ -39,8 +40,11 @@ fn lose_host(
 }
 
 fn grant(map: &mut ClusterMap, set: &[ReplicaRef], reason: GrantReason) -> SegmentCommandResult {
-    let (key, expect) = (info(map, 0).key, info(map, 0).granted.epoch);
-    let (owner, owner_incarnation, set) = (set[0].host, ProcessIncarnation(1), set.to_vec());
+    let key = info(map, 0).key;
+    let expect = info(map, 0).granted.epoch;
+    let owner = set[0].host;
+    let owner_incarnation = ProcessIncarnation(1);
+    let set = set.to_vec();
     let result =
         segment(map, SegmentCommand::Grant { segment: key, expect, owner, owner_incarnation, set, reason });
     activate(map);
@@ -109,7 +113,8 @@ fn reports_end_when_the_damaged_copy_leaves_the_set() {
     report(&mut map, copies[0], Complete, 0, 9);
     assert_eq!(map, before, "complete copies are recorded only beside a damaged one");
     report(&mut map, copies[2], Damaged, 0, 9);
-    let (segment, epoch) = (info(&map, 0).key, info(&map, 0).active.epoch);
+    let segment = info(&map, 0).key;
+    let epoch = info(&map, 0).active.epoch;
     let report = (*map.copy_report(segment.segment, copies[2].disk).expect("it is recorded")).into();
     assert_eq!(grant(&mut map, &copies[..2], GrantReason::Drop), DONE);
     assert_eq!(grant(&mut map, &copies, GrantReason::Add), DONE);
@@ -121,8 +126,12 @@ fn reports_end_when_the_damaged_copy_leaves_the_set() {
 #[test]
 fn a_segment_without_a_usable_copy_is_not_passed_from_owner_to_owner() {
     let (mut map, copies) = current_cluster(3, 3);
-    let (key, expect, set) = (info(&map, 0).key, info(&map, 0).granted.epoch, copies.clone());
-    let (owner, owner_incarnation, reason) = (copies[1].host, ProcessIncarnation(1), GrantReason::Takeover);
+    let key = info(&map, 0).key;
+    let expect = info(&map, 0).granted.epoch;
+    let set = copies.clone();
+    let owner = copies[1].host;
+    let owner_incarnation = ProcessIncarnation(1);
+    let reason = GrantReason::Takeover;
     segment(&mut map, SegmentCommand::Grant { segment: key, expect, owner, owner_incarnation, set, reason });
     let stuck = BTreeSet::from([key.segment]);
     assert_eq!(plan_grants(&map, &stuck).grants.len(), 1);
@@ -188,7 +197,8 @@ fn outdated_copies_need_a_salvage_only_if_all_have_reported_during_an_activation
 #[test]
 fn a_salvage_after_a_recovery_adopts_the_newest_complete_stray_copy() {
     let (mut map, copies) = current_cluster(4, 1);
-    let (segment, epoch) = (info(&map, 0).key, info(&map, 0).active.epoch);
+    let segment = info(&map, 0).key;
+    let epoch = info(&map, 0).active.epoch;
     let hosts = (1..=4).filter(|host| *host != copies[0].host.0);
     let strays =
         Vec::from_iter(hosts.map(|n| ReplicaRef { host: HostId(n), disk: disk_of(n, 0), ..copies[0] }));
@@ -221,7 +231,9 @@ fn a_salvage_after_a_recovery_adopts_the_newest_complete_stray_copy() {
     unreported.segments.update(segment.segment, |info| info.members.push(strays[1]));
     unreported.copy_reports.values_mut().for_each(|reports| _ = reports.remove(&strays[1].disk));
     assert!(matches!(salvage(&mut unreported), Err(CommandError::MayHoldNewerCopy { .. })));
-    let (mut emptied, disk, expect) = (map.clone(), strays[1].disk, strays[1].incarnation);
+    let mut emptied = map.clone();
+    let disk = strays[1].disk;
+    let expect = strays[1].incarnation;
     apply(&mut emptied, Command::Disk(DiskCommand::NewIncarnation { disk, expect, boot_nonce: 99 }))
         .expect("a wipe");
     assert_eq!(emptied.best_stray_copy(&info(&emptied, 0)), Some(strays[0]));

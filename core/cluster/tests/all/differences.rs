@@ -5,7 +5,8 @@ use holdfast_cluster::*;
 use holdfast_types::*;
 
 fn report(map: &mut ClusterMap, expect: Epoch, wrong: Option<Vec<DiskId>>) -> SegmentCommandResult {
-    let (segment, copies) = (info(map, 0).key, info(map, 0).active.set);
+    let segment = info(map, 0).key;
+    let copies = info(map, 0).active.set;
     let difference = Difference { copies, wrong }.into();
     propose(map, SingleCommand::Copy(CopyCommand::ReportDifference { segment, expect, difference }))
 }
@@ -55,7 +56,8 @@ fn no_copy_is_built_from_one_in_doubt_until_an_operator_keeps_it() {
 fn a_doubt_ends_when_the_same_copies_are_equal_again() {
     let mut map = cluster(3, 2, 1);
     assert_eq!(report(&mut map, Epoch(1), None), DONE);
-    let (segment, copies) = (info(&map, 0).key.segment, info(&map, 0).members);
+    let segment = info(&map, 0).key.segment;
+    let copies = info(&map, 0).members;
     apply(&mut map, Command::Copy(CopyCommand::ReportEqual { segment, copies })).expect("a report");
     assert!(map.differences.is_empty());
 }

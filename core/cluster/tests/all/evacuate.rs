@@ -71,7 +71,8 @@ fn every_copy_moves_without_a_loss_of_redundancy_and_the_disk_can_then_be_remove
 fn copies_without_a_place_stay_in_sync_and_move_once_a_disk_has_space() {
     let mut map = cluster(3, 3, 2);
     (0..2).for_each(|index| set_size(&mut map, index, 1 << 30));
-    let (old, new) = (disk_of(1, 0), disk_of(1, 1));
+    let old = disk_of(1, 0);
+    let new = disk_of(1, 1);
     evacuate(&mut map, old, true);
     assert_eq!((plan(&map), unmovable(&map)), (ReplacementPlan::default(), [(old, 2)].into()));
     add_disk(&mut map, 1, 1);

@@ -28,7 +28,8 @@ fn set_fill(map: &mut ClusterMap, host: u16, percent: u64) {
 }
 
 fn create(segments: u64) -> Command {
-    let (name, pool) = ("new".into(), "default".into());
+    let name = "new".into();
+    let pool = "default".into();
     Command::Volume(VolumeCommand::Create { name, size: segments << 30, copies: 2, pool, created: NOW })
 }
 

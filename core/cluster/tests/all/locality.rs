@@ -44,9 +44,12 @@ impl Contents {
 }
 
 fn run_vm(map: &mut ClusterMap, host: HostId, copies: u8) {
-    let (vm, name) = (VmId(map.last_vm + 1), format!("vm{}", map.last_vm));
+    let vm = VmId(map.last_vm + 1);
+    let name = format!("vm{}", map.last_vm);
     let disk = NewDisk { name: name.clone(), size: 8 << 30, copies, pool: POOL.into(), ..NewDisk::default() };
-    let (spec, disks, wanted) = (VmSpec::sized(1, 128).into(), vec![disk.into()], DesiredState::Running);
+    let spec = VmSpec::sized(1, 128).into();
+    let disks = vec![disk.into()];
+    let wanted = DesiredState::Running;
     let new = NewVm { name, uuid: vm.0.into(), spec, disks, wanted, ..NewVm::default() };
     apply(map, Command::Vm(VmCommand::Create(new.into()))).expect("a VM");
     apply(map, Command::Vm(VmCommand::Start { vm, expect: None, host, now: UnixSeconds(1) }))

@@ -193,8 +193,11 @@ fn a_host_is_needed_until_another_host_can_take_its_copies() {
 #[test]
 fn the_late_commands_of_an_expelled_owner_change_nothing() {
     let mut map = cluster(3, 2, 1);
-    let (segment, granted) = (info(&map, 0).key, info(&map, 0).granted.clone());
-    let (host, incarnation, epoch) = (granted.owner, granted.owner_incarnation, Epoch(granted.epoch.0 + 1));
+    let segment = info(&map, 0).key;
+    let granted = info(&map, 0).granted.clone();
+    let host = granted.owner;
+    let incarnation = granted.owner_incarnation;
+    let epoch = Epoch(granted.epoch.0 + 1);
     let own = *granted.set.iter().find(|copy| copy.host == host).expect("an owner has a copy");
     let shrink = |expect| {
         Command::Segment(SegmentCommand::Grant {

@@ -39,8 +39,8 @@ fn lose_the_survivor(condition: CopyCondition, last: LogPosition) -> ClusterMap 
     down(&mut map, 1);
     start(&mut map, 2);
     let info = info(&map, 0);
-    let (copy, report) =
-        (learner(&info).unwrap(), CopyReport { condition, trimmed: last, last, last_write: Lsn(0) }.into());
+    let copy = learner(&info).unwrap();
+    let report = CopyReport { condition, trimmed: last, last, last_write: Lsn(0) }.into();
     apply(
         &mut map,
         Command::Copy(CopyCommand::Report { segment: info.key, epoch: info.active.epoch, copy, report }),

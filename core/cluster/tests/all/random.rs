@@ -302,7 +302,8 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
             SingleCommand::Volume(VolumeCommand::Salvage { volume: volume(map, n), now: UnixSeconds(0) })
         }
         Step::Session(nexus, n, session) if session % 4 == 3 => {
-            let (session, was) = (session - 1, GatewayId { host: HostId(n), incarnation: run(n) });
+            let session = session - 1;
+            let was = GatewayId { host: HostId(n), incarnation: run(n) };
             SingleCommand::Session(SessionCommand::Renew {
                 nexus: format!("x{nexus}"),
                 gateway: GatewayId { incarnation: ProcessIncarnation(was.incarnation.0 + 1), ..was },
@@ -512,7 +513,8 @@ proptest! {
         format in format(),
         steps in prop::collection::vec(step(), 1..60)
     ) {
-        let (mut a, mut b) = (fresh(format), fresh(format));
+        let mut a = fresh(format);
+        let mut b = fresh(format);
         for step in &steps {
             for command in commands(&a, step) {
                 prop_assert_eq!(apply(&mut a, command.clone()), apply(&mut b, command));

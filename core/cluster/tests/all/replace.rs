@@ -193,7 +193,9 @@ fn a_larger_cluster_rebuilds_more_copies_at_once_but_no_disk_or_host_gets_more_w
     for (size, disks, least) in [(4, 1, 5), (8, 1, 12), (16, 1, 26), (4, 8, 20), (40, 1, 64)] {
         let mut map = cluster(size, 3, 1);
         (1..=size).for_each(|host| (1..disks).for_each(|nth| add_disk(&mut map, host, nth)));
-        let (name, pool, bytes) = ("more".into(), "default".into(), (u64::from(size) * 30) << 30);
+        let name = "more".into();
+        let pool = "default".into();
+        let bytes = (u64::from(size) * 30) << 30;
         let create = VolumeCommand::Create { name, size: bytes, copies: 3, pool, created: UnixSeconds(1) };
         apply(&mut map, Command::Volume(create)).expect("a volume");
         activate(&mut map);
@@ -222,7 +224,8 @@ fn a_last_copy_goes_first_and_waits_for_no_other_rebuild() {
 
 #[test]
 fn stuck_copies_give_up_their_slots_but_slow_disks_are_not_flooded() {
-    let (mut map, mut tracker) = (cluster(4, 3, 40), OutageTracker::default());
+    let mut map = cluster(4, 3, 40);
+    let mut tracker = OutageTracker::default();
     lose_host(&mut map, 4);
     assert_eq!(start_all(&mut map, &hosts([HostId(4)])), 5);
     for (seconds, starts) in [(0, false), (119, false), (120, true), (120, false), (719, false), (720, true)]
@@ -234,7 +237,8 @@ fn stuck_copies_give_up_their_slots_but_slow_disks_are_not_flooded() {
 
 #[test]
 fn a_finished_copy_frees_its_slots() {
-    let (mut map, away) = (cluster(4, 3, 40), hosts([HostId(4)]));
+    let mut map = cluster(4, 3, 40);
+    let away = hosts([HostId(4)]);
     lose_host(&mut map, 4);
     assert_eq!([(); 2].map(|()| start_all(&mut map, &away)), [5, 0]);
     // When one resync completes, the next replacement may start.
@@ -282,7 +286,8 @@ fn invalid_replacements_are_refused_and_outdated_ones_are_stale() {
         let info = info(map, 0);
         SingleCommand::Copy(CopyCommand::Replace { segment: info.key, expect: info.granted.epoch, from, to })
     };
-    let (from, to) = (copy(lost), copy(spare));
+    let from = copy(lost);
+    let to = copy(spare);
     let early = replace(&map, from, to);
     assert_eq!(propose(&mut map, early.clone()), REFUSED, "it is in S");
     down(&mut map, lost);
@@ -413,7 +418,8 @@ fn free(map: &mut ClusterMap, disk: DiskId, free: u64) {
 fn copies_on_a_silent_disk_are_replaced_after_the_grace_period() {
     let mut map = cluster(4, 3, 1);
     let (follower, spare) = follower_and_spare(&map);
-    let (from, to) = (disk_of(follower, 0), disk_of(spare, 0));
+    let from = disk_of(follower, 0);
+    let to = disk_of(spare, 0);
     let silent =
         |silent| Command::Disk(DiskCommand::Silent { disk: from, incarnation: DiskIncarnation(1), silent });
     let mut patience = OutageTracker::default();
@@ -438,7 +444,8 @@ fn copies_on_a_silent_disk_are_replaced_after_the_grace_period() {
 fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it() {
     let mut map = cluster(4, 3, 1);
     let (follower, spare) = follower_and_spare(&map);
-    let (from, to) = (disk_of(follower, 0), disk_of(spare, 0));
+    let from = disk_of(follower, 0);
+    let to = disk_of(spare, 0);
     free(&mut map, from, 0);
     let mut patience = OutageTracker::default();
     expired_at(&mut patience, 0, &map);

@@ -14,7 +14,8 @@ fn every_segment_is_due_once_a_period_at_its_owner_and_the_work_is_spread() {
     let start = 1_780_000_000;
     let mut seen: BTreeMap<SegmentKey, Vec<u64>> = BTreeMap::new();
     // Poll adjacent intervals of varying length.
-    let (mut from, mut step) = (start, 1);
+    let mut from = start;
+    let mut step = 1;
     let mut busiest = 0;
     while from < start + 2 * WEEK {
         let to = (from + step).min(start + 2 * WEEK);
@@ -28,7 +29,8 @@ fn every_segment_is_due_once_a_period_at_its_owner_and_the_work_is_spread() {
                 seen.entry(segment).or_default().push(at.0);
             }
         }
-        (from, step) = (to, if step > 7200 { 1 } else { step * 2 + 1 });
+        from = to;
+        step = if step > 7200 { 1 } else { step * 2 + 1 };
     }
     assert_eq!(seen.len(), 290);
     for (segment, times) in &seen {

@@ -15,7 +15,8 @@ fn must(map: &mut ClusterMap, command: Command) -> CommandResult {
 
 /// Reports that jobs may use this many bytes of a disk.
 fn set_room(map: &mut ClusterMap, disk: DiskId, bytes: u64) {
-    let (size, reserve) = (map.disks[&disk].size, map.disks[&disk].job_reserve());
+    let size = map.disks[&disk].size;
+    let reserve = map.disks[&disk].job_reserve();
     must(map, Command::Disk(DiskCommand::Free { disk, size, free: bytes + reserve }));
 }
 
@@ -59,7 +60,8 @@ fn plan(map: &ClusterMap) -> ReplacementPlan {
 
 #[test]
 fn ranges_count_each_extent_once_in_its_segment() {
-    let (mut ranges, mut expected) = (SpaceNeed::default(), need(0, 4 * MIB));
+    let mut ranges = SpaceNeed::default();
+    let mut expected = need(0, 4 * MIB);
     ranges.add_ranges(DEMO, [0..1, 4096..MIB + 1, 5 * MIB + 1..5 * MIB + 1, GIB - MIB - 1..2 * GIB + 1]);
     expected.add(SegmentId { volume: DEMO, index: 1 }, GIB);
     expected.add(SegmentId { volume: DEMO, index: 2 }, 1);
@@ -72,7 +74,8 @@ fn a_refusal_has_the_figures_of_the_disk_that_lacks_most_and_changes_nothing() {
     let task = new_task(&mut map);
     set_room(&mut map, disk_of(1, 0), 299 * MIB);
     set_used(&mut map, disk_of(2, 0), 9728 * MIB);
-    let (before, mut both) = (map.clone(), need(0, 100 * MIB));
+    let before = map.clone();
+    let mut both = need(0, 100 * MIB);
     both.add(SegmentId { volume: DEMO, index: 1 }, 200 * MIB);
     let refused = apply(&mut map, Command::Task(TaskCommand::ClaimSpace { task, need: both }))
         .expect_err("it does not fit");
@@ -86,8 +89,10 @@ fn a_refusal_has_the_figures_of_the_disk_that_lacks_most_and_changes_nothing() {
 
 #[test]
 fn two_jobs_never_get_the_same_space_and_written_data_is_not_counted_twice() {
-    let (mut map, disk) = (cluster(1, 1, 2), disk_of(1, 0));
-    let (first, second) = (new_task(&mut map), new_task(&mut map));
+    let mut map = cluster(1, 1, 2);
+    let disk = disk_of(1, 0);
+    let first = new_task(&mut map);
+    let second = new_task(&mut map);
     set_size(&mut map, 0, GIB);
     set_room(&mut map, disk, 1000 * MIB);
     assert_eq!(claim(&mut map, first, need(0, 600 * MIB)), Ok(()));
@@ -111,7 +116,8 @@ fn two_jobs_never_get_the_same_space_and_written_data_is_not_counted_twice() {
 #[test]
 fn a_job_must_stop_when_a_disk_that_it_writes_becomes_nearly_full() {
     let mut map = cluster(2, 1, 2);
-    let (task, [own, other]) = (new_task(&mut map), [0, 1].map(|index| info(&map, index).members[0].disk));
+    let task = new_task(&mut map);
+    let [own, other] = [0, 1].map(|index| info(&map, index).members[0].disk);
     assert_eq!(claim(&mut map, task, need(0, GIB)), Ok(()));
     set_used(&mut map, other, 10 * GIB);
     set_room(&mut map, own, 0);
@@ -124,7 +130,8 @@ fn a_job_must_stop_when_a_disk_that_it_writes_becomes_nearly_full() {
 #[test]
 fn a_rollback_leaves_no_trace_unless_it_got_its_space() {
     let snapshot = |map: &mut ClusterMap, name: &str, kind| {
-        let (subject, name) = (Subject::Volume(DEMO), name.into());
+        let subject = Subject::Volume(DEMO);
+        let name = name.into();
         let new = NewSnapshot { subject, name, description: None, kind, now: NOW }.into();
         let CommandResult::Snapshots(snapshots) = must(map, Command::Snapshot(SnapshotCommand::Begin(new)))
         else {
@@ -138,7 +145,8 @@ fn a_rollback_leaves_no_trace_unless_it_got_its_space() {
     let good = snapshot(&mut map, "good", SnapshotKind::Manual);
     // Each attempt fails. The outcome is whether the volume is read-only, and its number of snapshots.
     let mut attempt = |name: &str, bytes| {
-        let (snapshots, task) = (good.clone(), NewTask::default().into());
+        let snapshots = good.clone();
+        let task = NewTask::default().into();
         let task = begin(
             &mut map,
             Command::Snapshot(SnapshotCommand::Rollback {
@@ -160,7 +168,9 @@ fn a_rollback_leaves_no_trace_unless_it_got_its_space() {
 
 #[test]
 fn sizes_are_reported_seldom_and_their_bound_always_holds() {
-    let (mut map, segment, mut reports) = (cluster(1, 1, 1), SegmentId { volume: DEMO, index: 0 }, 0);
+    let mut map = cluster(1, 1, 1);
+    let segment = SegmentId { volume: DEMO, index: 0 };
+    let mut reports = 0;
     let sizes = (0..1 << 20).step_by(7);
     for bytes in sizes.clone().chain(sizes.rev()).map(|mib: u32| u64::from(mib) * MIB) {
         if let Some(report) = map.size_report([(segment, bytes)].into_iter()) {
@@ -238,7 +248,8 @@ fn a_rebuild_pauses_on_a_disk_that_becomes_nearly_full_and_then_leaves_it() {
 
 #[test]
 fn an_emptied_disk_keeps_the_space_for_its_copies() {
-    let (mut map, disk) = (cluster(3, 3, 1), disk_of(2, 0));
+    let mut map = cluster(3, 3, 1);
+    let disk = disk_of(2, 0);
     set_size(&mut map, 0, 8 * GIB);
     must(
         &mut map,
@@ -249,7 +260,9 @@ fn an_emptied_disk_keeps_the_space_for_its_copies() {
 
 #[test]
 fn an_evacuation_knows_beforehand_what_will_not_fit_and_never_fills_its_target() {
-    let (mut map, old, new) = (cluster(1, 1, 3), disk_of(1, 0), disk_of(1, 1));
+    let mut map = cluster(1, 1, 3);
+    let old = disk_of(1, 0);
+    let new = disk_of(1, 1);
     (0..3).for_each(|index| set_size(&mut map, index, 2 * GIB));
     add_disk(&mut map, 1, 1);
     set_room(&mut map, new, 5 * GIB);
@@ -268,7 +281,8 @@ fn an_evacuation_knows_beforehand_what_will_not_fit_and_never_fills_its_target()
 #[test]
 fn balancing_and_evacuation_leave_a_task_its_space() {
     let mut map = cluster(2, 1, 2);
-    let (task, [full, empty]) = (new_task(&mut map), [0, 1].map(|index| info(&map, index).members[0].disk));
+    let task = new_task(&mut map);
+    let [full, empty] = [0, 1].map(|index| info(&map, index).members[0].disk);
     set_size(&mut map, 0, GIB);
     set_used(&mut map, full, 8 * GIB);
     assert_eq!(claim(&mut map, task, need(1, 9 * GIB)), Ok(()));
@@ -283,10 +297,13 @@ fn balancing_and_evacuation_leave_a_task_its_space() {
 
 #[test]
 fn new_segments_avoid_a_disk_whose_room_is_used_or_claimed() {
-    let (mut map, first, second) = (cluster(1, 1, 1), disk_of(1, 0), disk_of(1, 1));
+    let mut map = cluster(1, 1, 1);
+    let first = disk_of(1, 0);
+    let second = disk_of(1, 1);
     add_disk(&mut map, 1, 1);
     let create = |map: &mut ClusterMap, name: &str, size| {
-        let (name, pool) = (name.into(), "default".into());
+        let name = name.into();
+        let pool = "default".into();
         let command = Command::Volume(VolumeCommand::Create { name, size, copies: 1, pool, created: NOW });
         let CommandResult::Volume(volume) = must(map, command) else { panic!("it creates a volume") };
         map.segments[&SegmentId { volume, index: 0 }].members[0].disk

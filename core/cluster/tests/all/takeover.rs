@@ -54,7 +54,8 @@ fn a_small_volume_is_granted_first_and_a_large_one_waits_for_no_activation() {
     }
     activate_all(&mut map);
 
-    let (large, small) = (VolumeId(2), VolumeId(3));
+    let large = VolumeId(2);
+    let small = VolumeId(3);
     let owner = map.segments_of(small).next().expect("a segment").granted.owner;
     down(&mut map, owner.0);
 

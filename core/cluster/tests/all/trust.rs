@@ -73,7 +73,8 @@ impl World {
 
     fn begin(&mut self, without: &[HostId]) -> Result<CommandResult, CommandError> {
         self.secrets += 1;
-        let (no_token, without) = (TokenHash([self.secrets; 32]), without.iter().copied().collect());
+        let no_token = TokenHash([self.secrets; 32]);
+        let without = without.iter().copied().collect();
         self.propose(TrustCommand::Begin { now: UnixSeconds(1), no_token, without, voters: HOSTS.into() })
     }
 

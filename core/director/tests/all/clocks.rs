@@ -39,7 +39,8 @@ fn decide(leader: &mut Leader, map: &mut ClusterMap, now: Time, clock: u64) -> u
 
 /// Runs a schedule for 40 days. Returns the snapshots after each tick, each as the true time when it was taken.
 fn history(every_seconds: u64, retention: Retention, error: Error) -> Vec<BTreeSet<u64>> {
-    let (mut map, mut leader) = (start(), Leader::new(TERMS));
+    let mut map = start();
+    let mut leader = Leader::new(TERMS);
     let since = map.moment(UnixSeconds(MONDAY));
     let schedule = Some(Schedule { every_seconds, retention, since, ..Schedule::default() }.into());
     must_apply(&mut map, Command::Snapshot(SnapshotCommand::SetSchedule { subject: DEMO, schedule }));
@@ -97,7 +98,9 @@ fn with_bin_entry(deleted: u64) -> ClusterMap {
 #[test]
 fn the_bin_keeps_an_entry_for_a_week_whatever_the_clocks_say_and_however_often_the_leader_restarts() {
     for (deleted, clock) in [(0, MONDAY), (MONDAY, 2 * MONDAY), (2 * MONDAY, MONDAY)] {
-        let (mut map, mut leader, mut commands) = (with_bin_entry(deleted), Leader::new(TERMS), 0);
+        let mut map = with_bin_entry(deleted);
+        let mut leader = Leader::new(TERMS);
+        let mut commands = 0;
         let expired = (0..8 * DAY).step_by(60).find(|seconds| {
             if seconds % DAY == 0 {
                 leader = Leader::new(TERMS);
@@ -112,7 +115,8 @@ fn the_bin_keeps_an_entry_for_a_week_whatever_the_clocks_say_and_however_often_t
 
 #[test]
 fn the_uptime_counts_neither_idle_time_nor_time_without_a_quorum() {
-    let (mut map, mut leader) = (start(), Leader::new(TERMS));
+    let mut map = start();
+    let mut leader = Leader::new(TERMS);
     assert_eq!([0, 30 * DAY].map(|seconds| decide(&mut leader, &mut map, at(seconds), MONDAY)), [0, 0]);
     let mut map = with_bin_entry(MONDAY);
     (0..100).for_each(|seconds| _ = decide(&mut leader, &mut map, at(30 * DAY + seconds), MONDAY));
@@ -121,7 +125,8 @@ fn the_uptime_counts_neither_idle_time_nor_time_without_a_quorum() {
 
 #[test]
 fn a_new_leader_continues_the_step_and_late_steps_do_not_add_up() {
-    let (mut map, mut hosts) = (with_bin_entry(MONDAY), [Leader::new(TERMS), Leader::new(TERMS)]);
+    let mut map = with_bin_entry(MONDAY);
+    let mut hosts = [Leader::new(TERMS), Leader::new(TERMS)];
     for round in 0..20_000 {
         let now = Time(round * 1_700_000_000);
         decide(&mut hosts[round as usize / 100 % 2], &mut map, now, MONDAY);
@@ -133,9 +138,11 @@ fn a_new_leader_continues_the_step_and_late_steps_do_not_add_up() {
 
 #[test]
 fn attempts_that_are_dated_in_the_future_delay_no_job() {
-    let (mut map, ahead) = (start(), UnixSeconds(MONDAY + 30 * DAY));
+    let mut map = start();
+    let ahead = UnixSeconds(MONDAY + 30 * DAY);
     let attempt = |error: Option<&str>| Some(Attempt { ended: ahead, error: error.map(String::from) }.into());
-    let (verified, pruned) = (attempt(None), attempt(Some("failed")));
+    let verified = attempt(None);
+    let pruned = attempt(Some("failed"));
     let target = BackupTarget { created: ahead, is_used: true, verified, pruned, ..BackupTarget::default() };
     map.backup_targets.insert("nas".into(), target.into());
     let schedule = Schedule { every_seconds: DAY, since: map.moment(ahead), ..Schedule::default() };
@@ -151,7 +158,8 @@ fn attempts_that_are_dated_in_the_future_delay_no_job() {
     for _ in 0..3 {
         let job = (1..=3).find_map(|host| due_backup_job(&map, HostId(host), UnixSeconds(MONDAY)));
         let job = job.expect("a backup, a verification and a pruning are due");
-        let (task, now) = (NewTask::default().into(), UnixSeconds(MONDAY));
+        let task = NewTask::default().into();
+        let now = UnixSeconds(MONDAY);
         let is_backup = matches!(job.work, BackupWork::Store { .. });
         must_apply(&mut map, Command::Task(TaskCommand::Begin { task, work: TaskWork::Backup(job), now }));
         if !is_backup {
@@ -163,7 +171,8 @@ fn attempts_that_are_dated_in_the_future_delay_no_job() {
 
 #[test]
 fn a_new_backup_follows_those_in_all_targets_whatever_its_date_is() {
-    let (mut map, ahead) = (start(), MONDAY + 30 * DAY);
+    let mut map = start();
+    let ahead = MONDAY + 30 * DAY;
     let next = |map: &ClusterMap, listed: &[u64]| {
         map.next_backup_sequence(UnixSeconds(MONDAY), listed.iter().copied())
     };

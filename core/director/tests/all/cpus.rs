@@ -6,8 +6,8 @@ use holdfast_director::HostIndex;
 use holdfast_types::{HostId, VmId};
 
 fn set_cpu(map: &mut ClusterMap, host_id: u16, vendor: &str, models: &str, flags: &str) {
-    let (models, flags) =
-        (models.split(' ').map(String::from).collect(), flags.split(' ').map(String::from).collect());
+    let models = models.split(' ').map(String::from).collect();
+    let flags = flags.split(' ').map(String::from).collect();
     let host = map.hosts.get_mut(&HostId(host_id)).unwrap().capabilities.as_mut().unwrap();
     host.make_mut().cpu = HostCpu { name: "the same".into(), vendor: vendor.into(), models, flags };
 }

@@ -22,7 +22,8 @@ fn set_schedule(map: &mut ClusterMap, is_on: bool) {
 }
 
 fn store(map: &mut ClusterMap, id: &str) {
-    let (snapshots, created) = (take(map, id, SnapshotKind::Backup, NOW.0), map.moment(NOW));
+    let snapshots = take(map, id, SnapshotKind::Backup, NOW.0);
+    let created = map.moment(NOW);
     let backup = StoredBackup { target: "nas".into(), id: id.into(), snapshots, created, sequence: 0 }.into();
     change(map, BackupCommand::Stored { subject: DEMO, backup, plans: vec![NIGHTLY.into()] });
 }
@@ -38,7 +39,8 @@ fn with_backup() -> ClusterMap {
 }
 
 fn damage(map: &mut ClusterMap, differing: Option<&str>) {
-    let (reason, differing) = ("a bit has flipped".into(), differing.map(String::from));
+    let reason = "a bit has flipped".into();
+    let differing = differing.map(String::from);
     change(
         map,
         BackupCommand::Damaged {
@@ -54,7 +56,8 @@ fn damage(map: &mut ClusterMap, differing: Option<&str>) {
 }
 
 fn begin(map: &mut ClusterMap, work: BackupWork) -> Result<TaskId, CommandError> {
-    let (host, job) = (HostId(1), BackupJob { target: "nas".into(), work });
+    let host = HostId(1);
+    let job = BackupJob { target: "nas".into(), work };
     let task = NewTask { host, run: map.hosts[&host].incarnation, ..NewTask::default() }.into();
     apply(map, Command::Backup(BackupCommand::Begin { job, task, now: NOW })).map(|_| TaskId(map.last_task))
 }
@@ -116,7 +119,8 @@ fn damage_ends_a_running_pruning_and_then_all_data_must_be_read() {
 fn a_backup_that_ran_while_a_bad_pack_was_found_is_in_doubt() {
     let mut map = with_backup();
     begin(&mut map, BackupWork::Store { subject: DEMO, is_scheduled: false }).expect("a backup");
-    let (begun, bad_packs) = (map.version, ["unused".into()].into());
+    let begun = map.version;
+    let bad_packs = ["unused".into()].into();
     check(&mut map, CheckResult { begun, bad_packs, ..CheckResult::default() });
     assert_eq!(map.backup_damage("nas"), None);
     store(&mut map, "second");
@@ -187,8 +191,9 @@ fn checks(map: &ClusterMap, now: u64) -> bool {
 fn further_damage_or_a_new_location_puts_all_backups_in_doubt_and_is_checked_soon() {
     let mut map = with_backup();
     let task = begin(&mut map, BackupWork::Check).expect("a check");
-    let (begun, reason, passed) =
-        (map.version, Some("lost".to_owned()), vec![(DEMO, PassedBackup::default())]);
+    let begun = map.version;
+    let reason = Some("lost".to_owned());
+    let passed = vec![(DEMO, PassedBackup::default())];
     check(&mut map, CheckResult { begun, reason: reason.clone(), passed, ..CheckResult::default() });
     must_apply(&mut map, Command::Task(TaskCommand::End { task, error: reason, now: NOW }));
     let doubts = |map: &ClusterMap| {
@@ -199,8 +204,8 @@ fn further_damage_or_a_new_location_puts_all_backups_in_doubt_and_is_checked_soo
         ]
     };
     assert_eq!(doubts(&map), [false; 3]);
-    let (mut moved, new) =
-        (map.clone(), BackupTarget { location: "/copy".into(), ..BackupTarget::default() }.into());
+    let mut moved = map.clone();
+    let new = BackupTarget { location: "/copy".into(), ..BackupTarget::default() }.into();
     change(&mut moved, BackupCommand::SetTarget { name: "nas".into(), new });
     damage(&mut map, None);
     assert_eq!([doubts(&map), doubts(&moved)], [[true; 3]; 2]);
@@ -218,7 +223,8 @@ fn a_target_that_came_with_backups_is_checked() {
 
 #[test]
 fn a_late_listing_brings_no_deleted_backup_back_into_the_ledger() {
-    let (mut map, key) = (with_backup(), BackupKey::of("0123456789ab").expect("a key"));
+    let mut map = with_backup();
+    let key = BackupKey::of("0123456789ab").expect("a key");
     let list = |map: &mut ClusterMap, begun, new, gone| {
         change(map, BackupCommand::Listed { target: "nas".into(), begun, new, gone });
         map.backup_targets["nas"].ledger.kept().contains(&key)

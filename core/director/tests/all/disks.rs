@@ -43,12 +43,14 @@ impl Rig {
     }
 
     fn slow(&mut self, host: u16, slow: bool) {
-        let (disk, incarnation) = (disk_of(host, 0), DiskIncarnation(1));
+        let disk = disk_of(host, 0);
+        let incarnation = DiskIncarnation(1);
         must_apply(&mut self.map, Command::Disk(DiskCommand::Slow { disk, incarnation, slow }));
     }
 
     fn damage(&mut self, host: u16, extents: std::ops::Range<usize>, now: u64) {
-        let (disk, now) = (disk_of(host, 0), UnixSeconds(now));
+        let disk = disk_of(host, 0);
+        let now = UnixSeconds(now);
         let segment = SegmentId { volume: VolumeId(1), index: 0 };
         for extent in extents.map(|n| ExtentIndex(n as u32)) {
             must_apply(
@@ -163,7 +165,8 @@ fn the_next_failing_disk_waits_until_the_first_is_removed() {
 
 #[test]
 fn a_cancelled_evacuation_is_not_started_again() {
-    let (mut rig, disk) = (Rig::with_spares(&[1]), disk_of(1, 0));
+    let mut rig = Rig::with_spares(&[1]);
+    let disk = disk_of(1, 0);
     rig.slow(1, true);
     rig.step(0);
     assert_eq!(rig.evacuating(HOUR), [disk]);

@@ -162,7 +162,8 @@ fn a_stop_blocks_only_volumes_that_would_keep_too_few_copies() {
         [(1, 0, true), (2, 0, false), (2, 1, true), (3, 0, false), (3, 1, true), (5, 1, false), (5, 2, true)]
     {
         let mut map = cluster(5, 5, 5);
-        let (name, pool) = ("v".into(), "default".into());
+        let name = "v".into();
+        let pool = "default".into();
         must_apply(
             &mut map,
             Command::Volume(VolumeCommand::Create { name, size: 1 << 30, copies, pool, created: CLOCK }),

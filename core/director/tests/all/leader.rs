@@ -92,7 +92,8 @@ fn an_unapplied_batch_has_an_empty_outcome() {
 
 #[test]
 fn an_idempotent_request_is_abandoned_when_its_daemon_restarts() {
-    let (mut map, host) = (cluster(3, 3, 1), HostId(2));
+    let mut map = cluster(3, 3, 1);
+    let host = HostId(2);
     let request =
         IdempotentRequest { daemon: Some((host, map.hosts[&host].incarnation)), ..Default::default() };
     assert_eq!(request.abandoned_by(&map), None);

@@ -22,7 +22,9 @@ fn disk() -> NewDisk {
 }
 
 fn creation(map: &ClusterMap, uuid: u128) -> Command {
-    let (name, spec, wanted) = (format!("vm{uuid}"), VmSpec::sized(1, 128).into(), DesiredState::Running);
+    let name = format!("vm{uuid}");
+    let spec = VmSpec::sized(1, 128).into();
+    let wanted = DesiredState::Running;
     let new = NewVm { name, uuid, spec, wanted, ..NewVm::default() };
     let (new, _) = new_vm::build(map, new, vec![(disk(), None)], None).expect("it is valid");
     Command::Vm(VmCommand::Create(new.into()))
@@ -45,7 +47,8 @@ fn displaced() -> ClusterMap {
 #[test]
 fn vms_that_are_created_before_any_starts_spread_and_then_own_all_their_segments() {
     for is_at_once in [false, true] {
-        let (mut map, before) = (five_hosts(), five_hosts());
+        let mut map = five_hosts();
+        let before = five_hosts();
         for uuid in 1..=5 {
             let command = creation(if is_at_once { &before } else { &map }, uuid);
             must_apply(&mut map, command);
@@ -61,7 +64,8 @@ fn vms_that_are_created_before_any_starts_spread_and_then_own_all_their_segments
 
 #[test]
 fn added_and_grown_disks_go_to_the_current_host_and_the_local_share_counts_bytes() {
-    let (mut map, volume) = (displaced(), VolumeId(2));
+    let mut map = displaced();
+    let volume = VolumeId(2);
     must_apply(&mut map, Command::Volume(VolumeCommand::Resize { volume, size: 20 << 30 }));
     let disk = AddedDisk { new: disk(), ..AddedDisk::default() }.into();
     must_apply(&mut map, Command::Vm(VmCommand::AddDisk { vm: FIRST, disk }));
@@ -89,7 +93,8 @@ fn moves(leader: &mut Leader, map: &mut ClusterMap, seconds: u64) -> usize {
 
 #[test]
 fn copies_follow_one_at_a_time_when_the_vm_has_stayed_for_an_hour() {
-    let (mut map, mut leader) = (displaced(), leader());
+    let mut map = displaced();
+    let mut leader = leader();
     assert_eq!([0, 10, 3000].map(|time| moves(&mut leader, &mut map, time)), [0; 3]);
     start(&mut map, FIRST, HostId(2));
     assert_eq!([3100, 6600].map(|time| moves(&mut leader, &mut map, time)), [0; 2]);
@@ -107,7 +112,8 @@ fn copies_follow_one_at_a_time_when_the_vm_has_stayed_for_an_hour() {
 
 #[test]
 fn no_copy_follows_during_a_pause_maintenance_or_a_fault_or_to_a_slow_or_fuller_disk() {
-    let (disk, incarnation) = (disk_of(1, 0), DiskIncarnation(1));
+    let disk = disk_of(1, 0);
+    let incarnation = DiskIncarnation(1);
     for obstacle in [
         Command::Pool(PoolCommand::PauseBalancing { pool: "default".into(), paused: true }),
         Command::Host(HostCommand::SetMaintenance { host: HostId(5), on: true, now: CLOCK }),

@@ -8,7 +8,9 @@ use holdfast_types::HostId;
 
 #[test]
 fn the_first_heartbeat_of_a_late_host_does_not_end_its_grace() {
-    let (mut map, mut clock, host) = (start(), MajorityClock::default(), HostId(3));
+    let mut map = start();
+    let mut clock = MajorityClock::default();
+    let host = HostId(3);
     let incarnation = map.hosts[&host].incarnation;
     must_apply(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
     clock.note_heartbeat(host, &map);

@@ -126,13 +126,15 @@ fn a_failed_migration_is_retried_after_a_delay() {
 /// the disk has a write quorum on its side.
 #[test]
 fn a_migration_source_beyond_a_partition_is_not_taken_for_exited() {
-    let (mut map, vm) = (on_host_1(&["a"], 400), VmId(1));
+    let mut map = on_host_1(&["a"], 400);
+    let vm = VmId(1);
     let source = map.vms[&vm].run.unwrap().process;
     let begin = holdfast_director::migration::command(&map, &map.vms[&vm], HostId(2), CLOCK).unwrap();
     must_apply(&mut map, begin);
     let process = map.vms[&vm].migration.unwrap().process;
     must_apply(&mut map, Command::Vm(VmCommand::Switch { vm, process }));
-    let (mut leader, mut seen) = (Leader::new(TERMS), all_alive(&map));
+    let mut leader = Leader::new(TERMS);
+    let mut seen = all_alive(&map);
     for host in [HostId(1), HostId(2)] {
         let incarnation = map.hosts[&host].incarnation;
         must_apply(&mut map, Command::Host(HostCommand::Down { host, incarnation }));

@@ -127,7 +127,8 @@ fn the_mover_pauses_while_the_cluster_shuts_down() {
 
 /// Computes the potential of docs/decisions/0131 from its definition. Also checks that no host is overfull.
 fn potential(map: &ClusterMap) -> [u128; 5] {
-    let (mut terms, host) = ([0; 5], |vm: &Vm| vm.run.unwrap().host);
+    let mut terms = [0; 5];
+    let host = |vm: &Vm| vm.run.unwrap().host;
     for bound in RuleBook::new(map).rules {
         for one in bound.members.values() {
             terms[usize::from(!one.is_strict)] +=
@@ -200,11 +201,13 @@ fn every_move_lowers_the_potential_and_the_dry_run_predicts_them_all() {
 #[test]
 fn an_empty_host_among_100_gets_vms_although_5000_have_rules() {
     let Rig { mut map, .. } = Rig::new("a||", "");
-    let (mut host, vm) = (map.hosts[&HostId(1)].clone(), Vm::clone(&map.vms[&VmId(1)]));
+    let mut host = map.hosts[&HostId(1)].clone();
+    let vm = Vm::clone(&map.vms[&VmId(1)]);
     host.capabilities.as_mut().unwrap().make_mut().memory_mib = 24_000;
     map.hosts = (1..=100).map(HostId).map(|id| (id, Host { id, ..host.clone() })).collect();
     for n in 0..5000_u16 {
-        let (id, run) = (VmId(n.into()), Some(VmRun { host: HostId(1 + n % 99), ..VmRun::default() }));
+        let id = VmId(n.into());
+        let run = Some(VmRun { host: HostId(1 + n % 99), ..VmRun::default() });
         map.vms.insert(id, Vm { id, history: n.into(), run, ..vm.clone() }.into());
         map.rules.entry(format!("r{}", n / 5)).or_default().make_mut().vms.insert(n.into());
     }

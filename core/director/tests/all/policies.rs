@@ -29,7 +29,8 @@ fn add_policy(map: &mut ClusterMap, name: &str, target: &str, every_seconds: u64
 
 #[test]
 fn a_policy_never_deletes_what_another_one_keeps_or_has_left() {
-    let (mut map, mut all) = (start(), Vec::new());
+    let mut map = start();
+    let mut all = Vec::new();
     add_policy(&mut map, "hourly", "nas", HOUR, 2);
     add_policy(&mut map, "daily", "nas", DAY, 3);
     for hour in 0..100 {
@@ -48,7 +49,8 @@ fn a_policy_never_deletes_what_another_one_keeps_or_has_left() {
 
 #[test]
 fn new_vms_are_covered_and_each_target_has_its_own_slots() {
-    let (mut map, now) = (start(), UnixSeconds(DAY));
+    let mut map = start();
+    let now = UnixSeconds(DAY);
     add_policy(&mut map, "first", "hung", DAY, 1);
     add_policy(&mut map, "second", "nas", DAY, 1);
     vms(&mut map, &["excepted", "b", "c", "d", "e", "f", "g", "h", "i", "j"], 128);
@@ -68,7 +70,8 @@ fn new_vms_are_covered_and_each_target_has_its_own_slots() {
 #[test]
 fn a_time_of_day_that_is_skipped_or_repeated_gets_one_run() {
     // Berlin changes its clocks on 2027-03-28 and 2027-10-31.
-    let (spring, autumn) = (1_806_192_000, 1_824_940_800);
+    let spring = 1_806_192_000;
+    let autumn = 1_824_940_800;
     let changes = vec![(UnixSeconds(spring + HOUR), 7200), (UnixSeconds(autumn + HOUR), 3600)];
     let zone = Zone { name: None, offset: 3600, changes };
     let schedule = Schedule { every_seconds: DAY, offset_seconds: 9000, zone, ..Schedule::default() };
@@ -115,20 +118,23 @@ fn a_change_names_what_it_leaves_out_and_a_harmless_one_names_nothing() {
 
 #[test]
 fn a_policy_covers_a_vm_while_it_has_the_tag() {
-    let (mut map, vm) = (start(), VmId(1));
+    let mut map = start();
+    let vm = VmId(1);
     vms(&mut map, &["web"], 100);
     add_policy(&mut map, "daily", "nas", DAY, 3);
     let policy = map.backup_policies.get_mut("daily").expect("it was added").make_mut();
-    (policy.all_vms_except, policy.tags) = (None, ["prod".into()].into());
+    policy.all_vms_except = None;
+    policy.tags = ["prod".into()].into();
     let now = UnixSeconds(100 * DAY);
     let tagged = |tag: &str| {
-        let (mut map, labels) =
-            (map.clone(), LabelChange { add_tags: vec![tag.into()], ..LabelChange::default() });
+        let mut map = map.clone();
+        let labels = LabelChange { add_tags: vec![tag.into()], ..LabelChange::default() };
         let change = VmChange { labels: labels.into(), now, ..VmChange::default() }.into();
         must_apply(&mut map, Command::Vm(VmCommand::Change { vm, change }));
         map
     };
-    let (prod, test) = (tagged("prod"), tagged("test"));
+    let prod = tagged("prod");
+    let test = tagged("test");
     let overdue =
         Vec::from_iter(prod.backup_plans(Subject::Vm(vm)).map(|plan| plan.is_overdue(right(now.0))));
     assert_eq!(overdue, [false]);
@@ -145,7 +151,9 @@ fn a_policy_covers_a_vm_while_it_has_the_tag() {
 
 #[test]
 fn a_vm_returns_from_the_bin_with_its_last_backup_unless_that_is_gone() {
-    let (mut map, subject, id) = (start(), Subject::Vm(VmId(1)), "0123456789abcdef");
+    let mut map = start();
+    let subject = Subject::Vm(VmId(1));
+    let id = "0123456789abcdef";
     vms(&mut map, &["web", "scratch"], 100);
     for target in ["nas", "other"] {
         map.backup_targets.entry(target.into()).or_default();

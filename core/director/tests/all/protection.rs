@@ -43,7 +43,8 @@ fn decide(leader: &mut Leader, map: &mut ClusterMap, seconds: u64) {
 
 #[test]
 fn a_snapshot_whose_host_has_died_is_aborted_and_releases_the_writers() {
-    let (mut map, mut leader) = (start(), Leader::new(TERMS));
+    let mut map = start();
+    let mut leader = Leader::new(TERMS);
     let id = begin(&mut map, "half", SnapshotKind::Manual, 0)[0];
     let generation = map.snapshot(id).expect("it is pending").generation;
     [1, 9].into_iter().for_each(|seconds| decide(&mut leader, &mut map, seconds));
@@ -54,7 +55,8 @@ fn a_snapshot_whose_host_has_died_is_aborted_and_releases_the_writers() {
 
 #[test]
 fn a_slow_snapshot_is_aborted_only_when_its_progress_ends() {
-    let (mut map, mut leader) = (start(), Leader::new(TERMS));
+    let mut map = start();
+    let mut leader = Leader::new(TERMS);
     let id = begin(&mut map, "slow", SnapshotKind::Manual, 0)[0];
 
     for (seconds, fenced, is_pending) in
@@ -206,8 +208,10 @@ fn a_snapshot_that_gets_a_clone_after_its_measurement_is_kept() {
 
 #[test]
 fn the_bin_keeps_a_volume_for_a_week_and_a_clone_keeps_its_origin_longer() {
-    let (mut map, mut leader) = (start(), Leader::new(TERMS));
-    let (origin, now) = (take(&mut map, "base", SnapshotKind::Manual, 0)[0], UnixSeconds(0));
+    let mut map = start();
+    let mut leader = Leader::new(TERMS);
+    let origin = take(&mut map, "base", SnapshotKind::Manual, 0)[0];
+    let now = UnixSeconds(0);
     must_apply(&mut map, Command::Snapshot(SnapshotCommand::Clone { origin, name: "clone".into(), now }));
     must_apply(&mut map, Command::Bin(BinCommand::Add { subject: DEMO, now }));
     (0..=7 * DAY).step_by(600).for_each(|seconds| decide(&mut leader, &mut map, seconds));
@@ -250,7 +254,9 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
         ..Schedule::default()
     };
     must_apply(&mut map, Command::Backup(add_nightly(schedule)));
-    let (mut attempts, mut prunings, mut verifications) = (Vec::new(), 0, 0);
+    let mut attempts = Vec::new();
+    let mut prunings = 0;
+    let mut verifications = 0;
     for (seconds, host) in
         (BEGIN..BEGIN + 14 * DAY).step_by(300).flat_map(|s| (1..=3).map(move |n| (s, HostId(n))))
     {

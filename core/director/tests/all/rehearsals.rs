@@ -98,7 +98,8 @@ fn a_rehearsal_gives_way_to_a_failover_and_ends_with_its_host() {
     for (vm, words) in [(2, "failed host"), (3, "stopped while running")] {
         let (mut map, _) = booting();
         let lost = map.vms[&VmId(vm)].run.expect("it runs").host;
-        let (mut leader, mut seen) = (Leader::new(TERMS), all_alive(&map));
+        let mut leader = Leader::new(TERMS);
+        let mut seen = all_alive(&map);
         seen.remove(&lost);
         map.hosts
             .entry(lost)
@@ -114,7 +115,8 @@ fn a_rehearsal_gives_way_to_a_failover_and_ends_with_its_host() {
 fn a_rehearsal_leaves_more_space_than_other_jobs() {
     let (mut map, task) = rehearsing();
     let disk = map.disks.values().next().expect("a disk").clone();
-    let (mut need, volume) = (SpaceNeed::default(), map.vms[&VmId(3)].spec.disks[0].volume);
+    let mut need = SpaceNeed::default();
+    let volume = map.vms[&VmId(3)].spec.disks[0].volume;
     need.add(SegmentId { volume, index: 0 }, disk.size / 10 * 9);
     assert_eq!(map.check_space(&need), Ok(()));
     must_apply(&mut map, Command::Task(TaskCommand::ClaimSpace { task, need }));
@@ -139,7 +141,8 @@ fn vms_take_turns_and_the_outcome_decides_the_pause() {
         map.uptime = Uptime(hour * HOUR);
         while let Some(vm) = decide(&mut map) {
             begun.push((hour, vm));
-            let (task, ended) = (TaskId(map.last_task), map.moment(CLOCK));
+            let task = TaskId(map.last_task);
+            let ended = map.moment(CLOCK);
             let verdict = if hour == 0 { BootVerdict::Failed("no".into()) } else { BootVerdict::Booted };
             let result = Rehearsal {
                 task,
@@ -185,9 +188,11 @@ fn a_verdict_claims_no_more_than_was_seen() {
 #[test]
 fn a_rehearsal_gives_its_space_to_a_task_that_lacks_it() {
     let (mut map, task) = rehearsing();
-    let (size, other) = (map.disks.values().next().expect("a disk").size, TaskId(99));
+    let size = map.disks.values().next().expect("a disk").size;
+    let other = TaskId(99);
     let [own, small, large] = [(3, 6), (2, 1), (2, 6)].map(|(vm, tenths)| {
-        let (mut need, volume) = (SpaceNeed::default(), map.vms[&VmId(vm)].spec.disks[0].volume);
+        let mut need = SpaceNeed::default();
+        let volume = map.vms[&VmId(vm)].spec.disks[0].volume;
         need.add(SegmentId { volume, index: 0 }, size / 10 * tenths);
         need
     });

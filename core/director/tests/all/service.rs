@@ -43,7 +43,8 @@ fn a_slow_thread_is_not_stuck_and_a_single_answer_does_not_free_a_stuck_one() {
 
 #[test]
 fn a_stuck_control_thread_fails_its_host_only_while_most_others_serve() {
-    let (mut map, fault) = (cluster(3, 3, 3), Some(HostFault::ControlThreadStuck));
+    let mut map = cluster(3, 3, 3);
+    let fault = Some(HostFault::ControlThreadStuck);
     assert_eq!(
         judged(&mut map, &[0], |host, _, it| it.service.fault = fault.filter(|_| host == HOST)),
         (HostState::Down, fault)
@@ -68,7 +69,8 @@ fn a_map_that_stands_still_fails_its_host_and_one_that_lags_does_not() {
 
 #[test]
 fn a_leader_whose_proposals_fail_blames_no_host_for_an_old_map() {
-    let (map, mut leader) = (cluster(3, 3, 3), Leader::new(TERMS));
+    let map = cluster(3, 3, 3);
+    let mut leader = Leader::new(TERMS);
     let mut seen = all_alive(&map);
     seen.entry(HOST).and_modify(|it| it.map_version = 1);
     for second in [0, 15, 30] {
@@ -90,7 +92,8 @@ fn a_host_in_a_crash_loop_is_up_only_after_it_has_served() {
 
 #[test]
 fn a_host_that_cannot_write_stays_up_and_gets_no_vm() {
-    let (mut map, fault) = (cluster(3, 3, 3), Some(HostFault::CannotWrite));
+    let mut map = cluster(3, 3, 3);
+    let fault = Some(HostFault::CannotWrite);
     vms(&mut map, &["a", "b", "c"], 400);
     assert_eq!(
         judged(&mut map, &[0], |host, _, it| it.service.fault = fault.filter(|_| host == HOST)),

@@ -141,7 +141,8 @@ fn after_a_shutdown_a_vm_that_was_pending_displaces_none_that_ran() {
 
 #[test]
 fn nothing_waits_for_a_vm_that_is_switched_off() {
-    let (mut chain, wanted) = (Chain::new(), DesiredState::Stopped);
+    let mut chain = Chain::new();
+    let wanted = DesiredState::Stopped;
     must_apply(&mut chain.map, Command::Vm(VmCommand::SetDesiredState { vm: DB, wanted, now: CLOCK }));
     assert_eq!(chain.run(0..10), ["0 app"]);
 }

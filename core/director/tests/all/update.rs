@@ -25,8 +25,8 @@ struct Site {
 impl Site {
     fn new(layout: &str, terms: UpdateTerms) -> Self {
         let mut rig = Rig::new(layout, "");
-        let (hosts, terms) =
-            (rig.map.hosts.keys().copied().collect(), UpdateTerms { boot_seconds: 1800, ..terms }.into());
+        let hosts = rig.map.hosts.keys().copied().collect();
+        let terms = UpdateTerms { boot_seconds: 1800, ..terms }.into();
         must_apply(
             &mut rig.map,
             Command::Update(UpdateCommand::Begin { number: 1, hosts, terms, now: CLOCK }),
@@ -65,7 +65,9 @@ impl Site {
         self.report();
         self.rig.run(5);
         activate(&mut self.rig.map);
-        let (map, problem, clients) = (&self.rig.map, self.problem.clone(), Some(self.clients.clone()));
+        let map = &self.rig.map;
+        let problem = self.problem.clone();
+        let clients = Some(self.clients.clone());
         let facts = UpdateFacts { map, clock: CLOCK, voters: &[1, 2, 3].map(HostId), problem, clients };
         let attempt = map.update.attempt;
         if let Some(change) = self.updater.plan(at(self.second), &facts) {
@@ -153,7 +155,8 @@ fn the_next_update_finishes_a_cancelled_turn_first_unless_an_operator_has_taken_
         if is_taken {
             site.rig.maintain(1, true);
         }
-        let (hosts, terms) = (vec![HostId(3), HostId(1)], site.rig.map.update.terms.clone());
+        let hosts = vec![HostId(3), HostId(1)];
+        let terms = site.rig.map.update.terms.clone();
         site.order(UpdateCommand::Begin { number: 2, hosts, terms, now: CLOCK });
         assert_eq!(site.rig.map.updating_host(), Some(HostId(1)));
         site.finish();
@@ -203,7 +206,8 @@ fn a_slow_boot_causes_no_rebuild_but_a_host_that_stays_away_stops_the_update_and
     for info in site.rig.map.clone().segments.on_host(HostId(1)) {
         let holdfast_types::Grant { epoch: expect, owner, owner_incarnation, mut set } = info.granted.clone();
         set.retain(|copy| copy.host != HostId(1));
-        let (segment, reason) = (info.key, GrantReason::Drop);
+        let segment = info.key;
+        let reason = GrantReason::Drop;
         let grant = SegmentCommand::Grant { segment, expect, owner, owner_incarnation, set, reason };
         must_apply(&mut site.rig.map, Command::Segment(grant));
     }

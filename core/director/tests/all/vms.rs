@@ -73,7 +73,8 @@ fn a_host_that_returns_late_keeps_the_vms_that_no_other_host_has_taken() {
     vms(&mut map, &["a"], 400);
     let host = HostId(2);
     must_apply(&mut map, Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, host, now: CLOCK }));
-    let (run, incarnation) = (map.vms[&VmId(1)].run, map.hosts[&host].incarnation);
+    let run = map.vms[&VmId(1)].run;
+    let incarnation = map.hosts[&host].incarnation;
     must_apply(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
     let mut leader = Leader::new(TERMS);
     leader.observe_map(at(0), &map);
@@ -175,7 +176,8 @@ fn a_vm_waits_for_a_host_with_its_tpm_emulator_and_its_firmware() {
     assert_eq!(HostIndex::new(&map).place(&vm, CLOCK).ok(), Some(HostId(2)));
 
     let settings = vm.spec.make_mut().settings.make_mut();
-    (settings.uefi, settings.secure_boot) = (true, true);
+    settings.uefi = true;
+    settings.secure_boot = true;
     must_apply(&mut map, report(1, false));
     must_apply(&mut map, report(3, false));
     let said = HostIndex::new(&map).place(&vm, CLOCK).expect_err("it waits").describe(&map);
@@ -338,8 +340,8 @@ fn a_vm_that_is_cut_off_with_its_disk_gets_a_successor_only_after_its_lease() {
         &mut map,
         Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, host: HostId(1), now: CLOCK }),
     );
-    let (mut scheduler, incarnation) =
-        (holdfast_director::vms::VmScheduler::default(), map.hosts[&HostId(1)].incarnation);
+    let mut scheduler = holdfast_director::vms::VmScheduler::default();
+    let incarnation = map.hosts[&HostId(1)].incarnation;
     for host in [1, 2].map(HostId) {
         must_apply(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
     }

@@ -7,7 +7,8 @@ use holdfast_types::HostId;
 
 /// Plans once a second with host 1 as the leader, and returns the swaps as `(second, from, to)`.
 fn swaps(map: &ClusterMap) -> Vec<(u64, u16, u16)> {
-    let (mut planner, mut hosts) = (VoterPlanner::default(), Vec::from_iter(map.hosts.keys().copied()));
+    let mut planner = VoterPlanner::default();
+    let mut hosts = Vec::from_iter(map.hosts.keys().copied());
     let plan = |second| {
         let swap = planner.plan(at(second), map, HostId(1), &hosts[..7], &hosts[7..])?;
         let [from, to] =

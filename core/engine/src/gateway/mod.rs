@@ -267,7 +267,8 @@ impl Gateway {
 
     /// Records a request of one part that is no client's I/O, and returns its number.
     fn begin_single(&mut self, now: Time, session: SessionId, tag: u64, volume: VolumeId) -> u64 {
-        let (number, results) = (self.next_request, alloc::vec![None]);
+        let number = self.next_request;
+        let results = alloc::vec![None];
         self.next_request += 1;
         let asked = Request { volume, began: now, io: None, session, tag, write: false, results, left: 1 };
         self.requests.insert(number, asked);

@@ -49,7 +49,8 @@ impl Part {
         generation: Generation,
         op: SegmentOp,
     ) -> Self {
-        let (sent, not_before) = (None, Time(0));
+        let sent = None;
+        let not_before = Time(0);
         Part {
             request,
             index,
@@ -68,8 +69,11 @@ impl Part {
     /// nothing, but still completes only when the segment is available (docs/decisions/0033).
     pub fn replace_with_read(&mut self) {
         let (offset, _) = self.op.span();
-        (self.op, self.abandoned) = (SegmentOp::Read { offset, len: SECTOR_BYTES as u32 }, false);
-        (self.sent, self.not_before, self.superseded_by) = (None, Time(0), None);
+        self.op = SegmentOp::Read { offset, len: SECTOR_BYTES as u32 };
+        self.abandoned = false;
+        self.sent = None;
+        self.not_before = Time(0);
+        self.superseded_by = None;
     }
 }
 
@@ -92,7 +96,8 @@ impl Queue {
     pub fn requeue(&mut self, id: RequestId) {
         let Some(mut part) = self.parts.remove(&id) else { return };
         self.unsent.remove(&id);
-        (part.sent, part.not_before) = (None, Time(0));
+        part.sent = None;
+        part.not_before = Time(0);
         if part.abandoned {
             part.replace_with_read();
         }

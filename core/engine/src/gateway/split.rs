@@ -61,7 +61,8 @@ pub fn split(request: BlockRequest, volume_size: u64, had_snapshots: bool) -> Re
             if compare.len() != data.len() || len == 0 || !inside {
                 return Err(BlockError::Invalid);
             }
-            let (segment, offset) = ((offset / SEGMENT_BYTES) as u32, offset % SEGMENT_BYTES);
+            let segment = (offset / SEGMENT_BYTES) as u32;
+            let offset = offset % SEGMENT_BYTES;
             alloc::vec![Piece { segment, op: SegmentOp::CompareAndWrite { offset, compare, data } }]
         }
         BlockRequest::Flush => Vec::new(),
@@ -81,7 +82,8 @@ fn extent_of(request: &BlockRequest) -> (u64, u64) {
 /// Splits a range at segment boundaries and at multiples of `most` bytes. Yields
 /// `(segment, offset in segment, length)`.
 fn spans(offset: u64, len: u64, most: u64) -> impl Iterator<Item = (u32, u64, u64)> {
-    let (mut at, end) = (offset, offset + len);
+    let mut at = offset;
+    let end = offset + len;
     core::iter::from_fn(move || {
         (at < end).then(|| {
             let next = (at / most + 1) * most;
@@ -111,7 +113,8 @@ impl Cursor {
             self.at += n;
             len -= n;
             if self.at == piece.len() {
-                (self.piece, self.at) = (self.piece + 1, 0);
+                self.piece = self.piece + 1;
+                self.at = 0;
             }
         }
         taken

@@ -189,7 +189,8 @@ fn a_superseded_session_ends_without_a_reply_and_the_gateway_continues() {
     gateway.session_closed(Time(1), SESSION, &mut Vec::new());
     let mut out = Vec::new();
     let request = BlockRequest::Write { offset: 0, data: vec![Bytes::from_static(&[1; 512])] };
-    let (other, find) = (SessionId(2), |s: SegmentId| Some(key(s.index)));
+    let other = SessionId(2);
+    let find = |s: SegmentId| Some(key(s.index));
     gateway.submit(Time(1), origin(other, 1), (VOLUME, Some(1 << 31)), request, find, &mut out);
     assert_eq!(sent(&out), [(2, 2, 2)], "under the same run, and nothing of the old session");
 }
@@ -435,7 +436,8 @@ fn a_refusal_that_comes_after_the_disks_were_given_back_is_ignored() {
 /// Lets generation 8 supersede a client's write and read, and reviews them with a map of the given version. Returns the
 /// generations of the resent requests, and the errors of the failed ones.
 fn review(version: u64, writer: VolumeWriter, denied: &[Access]) -> (Vec<u64>, Vec<BlockError>) {
-    let (mut gateway, mut out) = (started(), Vec::new());
+    let mut gateway = started();
+    let mut out = Vec::new();
     gateway.route(Time(0), key(0), route(2, 1), &mut out);
     write(&mut gateway, 1);
     submit(&mut gateway, 2, BlockRequest::Read { offset: 0, len: 512 });

@@ -89,7 +89,8 @@ impl Gateway {
     ) {
         for key in core::mem::take(&mut self.superseded) {
             let Some(queue) = self.queues.get_mut(&key) else { continue };
-            let (volume, mut failed) = (key.segment.volume, Vec::new());
+            let volume = key.segment.volume;
+            let mut failed = Vec::new();
             queue.waiting.retain_mut(|part| {
                 let Some(next) = part.next_generation(map, volume) else { return true };
                 let access = match part.op.is_read() {

@@ -66,7 +66,8 @@ pub(super) enum Assembled {
 
 impl LayeredRead {
     pub fn new(top: SnapshotId, index: u32, range: BlockRange, wanted: Wanted, map: &ClusterMap) -> Self {
-        let (count, had_origin) = (range.count as usize, map.origin_of(top, index).is_some());
+        let count = range.count as usize;
+        let had_origin = map.origin_of(top, index).is_some();
         let data = (wanted == Wanted::Data).then(|| vec![Bytes::from_static(&ZEROS); count]);
         let blocks = Vec::new();
         Self { top, had_origin, wanted, layer: top, index, range, blocks, data, wants_bits: false }
@@ -102,12 +103,14 @@ impl LayeredRead {
     /// Returns the smallest range with all open blocks.
     fn open_range(&self) -> Option<BlockRange> {
         let is_open = |block: &Block| *block == Block::Open;
-        let (first, last) = (self.blocks.iter().position(is_open)?, self.blocks.iter().rposition(is_open)?);
+        let first = self.blocks.iter().position(is_open)?;
+        let last = self.blocks.iter().rposition(is_open)?;
         Some(BlockRange::new(self.range.start.plus(first as u32), (last + 1 - first) as u32))
     }
 
     pub fn request(&self) -> SnapshotOp {
-        let (snapshot, range) = (self.layer.number, self.open_range().unwrap_or(self.range));
+        let snapshot = self.layer.number;
+        let range = self.open_range().unwrap_or(self.range);
         match self.wants_bits {
             true => SnapshotOp::Read { snapshot, range: range.discard_bits() },
             false if self.data.is_some() => SnapshotOp::Read { snapshot, range },
@@ -135,7 +138,8 @@ impl LayeredRead {
 
         self.track_blocks();
         if core::mem::take(&mut self.wants_bits) {
-            let (bits, first) = (expand(runs, data), asked.start.0 % DISCARD_BITS_PER_BLOCK);
+            let bits = expand(runs, data);
+            let first = asked.start.0 % DISCARD_BITS_PER_BLOCK;
             let blocks = self.blocks[skipped..].iter_mut().zip(first..first + asked.count);
             for (block, _) in blocks.filter(|(block, bit)| **block == Block::Open && is_set(&bits, *bit)) {
                 *block = Block::Absent;
@@ -227,7 +231,8 @@ mod tests {
 
     #[test]
     fn a_block_is_inherited_unless_the_clone_has_written_or_discarded_it() {
-        let (map, range) = (map(None), BlockRange::new(BlockIndex(0), 4));
+        let map = map(None);
+        let range = BlockRange::new(BlockIndex(0), 4);
         let mut read = LayeredRead::new(CLONE, 0, range, Wanted::Inherited, &map);
         assert!(read.answered(&[(1, true), (3, false)], Vec::new(), &map).is_none());
         let mut bits = vec![0; BLOCK_BYTES];
@@ -285,8 +290,9 @@ mod tests {
 
     #[test]
     fn a_read_that_found_a_block_absent_asks_the_clone_again_once_it_is_flattened() {
-        let (before, after, range) =
-            (map(None), map(Some(SnapshotNumber(3))), BlockRange::new(BlockIndex(0), 1));
+        let before = map(None);
+        let after = map(Some(SnapshotNumber(3)));
+        let range = BlockRange::new(BlockIndex(0), 1);
         let mut read = LayeredRead::new(CLONE, 0, range, Wanted::Data, &before);
         assert!(read.answered(&[(1, false)], Vec::new(), &before).is_none());
         assert!(!read.restart_if_flattened(&before) && read.restart_if_flattened(&after));

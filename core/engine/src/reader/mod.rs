@@ -81,7 +81,8 @@ impl Engine {
     }
 
     fn ask_copy(&mut self, now: Time, number: u64, mut job: Job, out: &mut Outputs) {
-        let (id, map) = (self.read_id(number), self.map.clone());
+        let id = self.read_id(number);
+        let map = self.map.clone();
         if job.task.restart_if_flattened(&map) {
             return self.start_task(now, job.client, job.task, out);
         }

@@ -165,7 +165,8 @@ impl Changes {
             (SnapshotAnswer::Changed(listed), _) => extents.extend(listed),
             (SnapshotAnswer::Blocks { runs, data }, None) => self.bits = Some(expand(&runs, data)),
             (SnapshotAnswer::Blocks { runs, data }, Some(before)) => {
-                let (before, after) = (before.concat(), expand(&runs, data).concat());
+                let before = before.concat();
+                let after = expand(&runs, data).concat();
                 let pairs =
                     before.chunks(EXTENT_BLOCKS as usize / 8).zip(after.chunks(EXTENT_BLOCKS as usize / 8));
                 extents.extend((0..).zip(pairs).filter(|(_, (a, b))| a != b).map(|(i, _)| ExtentIndex(i)));

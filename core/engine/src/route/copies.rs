@@ -143,7 +143,8 @@ impl Engine {
             OwnerOutput::Reply { to, reply } => self.send(to, Message::Reply(reply), out),
             OwnerOutput::Store { number, order } => {
                 let Some(owned) = self.copies.owners.get(&segment) else { return };
-                let (epoch, disk) = (owned.epoch, owned.disk);
+                let epoch = owned.epoch;
+                let disk = owned.disk;
                 if !self.read_for_clone(now, (segment, disk), (epoch, number), &order, out) {
                     let token = OrderToken { source: OrderSource::Owner(epoch), number };
                     self.store_order(now, (segment, disk), token, order, out);
@@ -161,7 +162,8 @@ impl Engine {
                 let may = self.owner_candidates(info).filter(|n| hosts.contains(n));
                 let to = may.min_by_key(|n| self.has_slow_disk(info, *n));
                 let Some(host) = to.and_then(|n| self.map.hosts.get(&n)) else { return };
-                let (id, incarnation) = (host.id, host.incarnation);
+                let id = host.id;
+                let incarnation = host.incarnation;
                 self.with_owner(now, segment, out, |owner, o| {
                     owner.propose_takeover(now, id, incarnation, o)
                 });

@@ -125,7 +125,8 @@ pub(crate) mod tests {
     pub(crate) fn map(names: &[&str]) -> Input {
         let mut map = ClusterMap { version: 1 + names.len() as u64, ..ClusterMap::default() };
         for name in names {
-            let (id, name) = (VolumeId(1), String::from(*name));
+            let id = VolumeId(1);
+            let name = String::from(*name);
             let volume = Volume {
                 id,
                 name,
@@ -148,7 +149,8 @@ pub(crate) mod tests {
     pub(crate) fn feed(engine: &mut Engine, inputs: Vec<Input>, to: ConnectionId) -> (Vec<u8>, bool) {
         let mut out = Outputs::new();
         inputs.into_iter().for_each(|input| engine.handle(Time(1), input, &mut out));
-        let (mut bytes, mut closed) = (Vec::new(), false);
+        let mut bytes = Vec::new();
+        let mut closed = false;
         for output in out {
             match output {
                 Output::SessionSend { connection, bytes: more } if connection == to => bytes.extend(more),

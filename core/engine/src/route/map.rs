@@ -214,7 +214,8 @@ impl Engine {
         if self.map.has_base(oldest, info.key.segment.index) {
             owner.note_origin();
         }
-        let (disk, epoch) = (own.disk, grant.epoch);
+        let disk = own.disk;
+        let epoch = grant.epoch;
         let owned = OwnedSegment { owner, epoch, disk, checks: Vec::new(), fenced: BTreeSet::new() };
         self.copies.owners.insert(info.key, owned);
         self.activations.push(info.key, QueuedWork::Activation);

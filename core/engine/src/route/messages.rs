@@ -100,7 +100,8 @@ impl Engine {
 
     fn deliver_request(&mut self, now: Time, from: HostId, request: SegmentRequest, out: &mut Outputs) {
         if !self.copies.owners.contains_key(&request.segment) {
-            let (id, segment) = (request.id, request.segment);
+            let id = request.id;
+            let segment = request.segment;
             let reply = SegmentReply { id, segment, epoch: Epoch(0), result: SegmentResult::NotOwner };
             return self.send(from, Message::Reply(reply), out);
         }

@@ -44,7 +44,8 @@ impl Engine {
                 self.owner_candidates(info).filter(|n| follow.contains(n) && !self.has_slow_disk(info, *n));
             let to = may.min_by_key(|n| (load.get(n).copied().unwrap_or(0), *n));
             let Some(host) = to.and_then(|n| self.map.hosts.get(&n)) else { continue };
-            let (to, incarnation) = (host.id, host.incarnation);
+            let to = host.id;
+            let incarnation = host.incarnation;
             *load.entry(to).or_default() += 1;
             self.with_owner(now, segment, out, |owner, o| {
                 owner.propose_owner(now, to, incarnation, GrantReason::SlowDisk, o);

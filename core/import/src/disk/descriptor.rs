@@ -60,7 +60,9 @@ impl Descriptor {
         } else if !lower.contains("createtype") && !lower.contains("# disk descriptorfile") {
             return Err(DiskError::NotVmdk);
         }
-        let (mut values, mut extents, mut refusal) = (BTreeMap::new(), Vec::new(), None);
+        let mut values = BTreeMap::new();
+        let mut extents = Vec::new();
+        let mut refusal = None;
         for (number, line) in (1..).zip(text.lines().map(str::trim)) {
             if matches!(line.split_whitespace().next(), Some("RW" | "RDONLY" | "NOACCESS")) {
                 let (extent, unreadable) = parse_extent(line).ok_or(DiskError::Line(number))?;
@@ -69,7 +71,8 @@ impl Descriptor {
             } else if !line.is_empty() && !line.starts_with('#') {
                 let pair = line.split_once('=').filter(|(key, _)| !key.contains('"'));
                 let (key, value) = pair.ok_or(DiskError::Line(number))?;
-                let (key, value) = (key.trim().to_ascii_lowercase(), value.trim().trim_matches('"'));
+                let key = key.trim().to_ascii_lowercase();
+                let value = value.trim().trim_matches('"');
                 let may_repeat = key.starts_with("ddb.");
                 if values.insert(key, value).is_some_and(|earlier| earlier != value) && !may_repeat {
                     return Err(DiskError::Line(number));

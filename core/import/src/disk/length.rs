@@ -51,13 +51,17 @@ pub fn check_length<E: From<DiskError>>(
 /// Reads all tables, and returns the end of the last data.
 fn qcow2_end<E: From<DiskError>>(read: impl Fn(u64, u64) -> Result<Vec<u8>, E>) -> Result<u64, E> {
     let header = read(0, SECTOR)?;
-    let (bits, size, l1_bytes) = (big(&header, 20, 4), big(&header, 24, 8), big(&header, 36, 4) * 8);
+    let bits = big(&header, 20, 4);
+    let size = big(&header, 24, 8);
+    let l1_bytes = big(&header, 36, 4) * 8;
     if !(9..=21).contains(&bits) || l1_bytes > QCOW2_MAX_L1_BYTES {
         return Err(DiskError::Damaged("header").into());
     }
     let has_subclusters = big(&header, 4, 4) > 2 && big(&header, 72, 8) & QCOW2_SUBCLUSTERS != 0;
-    let (cluster, width) = (1_u64 << bits, if has_subclusters { 16 } else { 8 });
-    let (mut end, mut seen) = (0, alloc::collections::BTreeSet::new());
+    let cluster = 1_u64 << bits;
+    let width = if has_subclusters { 16 } else { 8 };
+    let mut end = 0;
+    let mut seen = alloc::collections::BTreeSet::new();
     for (index, table) in (0_u64..).zip(read(big(&header, 40, 8), l1_bytes)?.chunks(8)) {
         let table = big(table, 0, 8) & QCOW2_OFFSET;
         if table == 0 || !seen.insert(table) {
@@ -68,8 +72,8 @@ fn qcow2_end<E: From<DiskError>>(read: impl Fn(u64, u64) -> Result<Vec<u8>, E>) 
             let entry = big(bytes, 0, 8);
             if entry & QCOW2_COMPRESSED != 0 {
                 let offset_bits = 62 - (bits - 8);
-                let (at, more_sectors) =
-                    (entry % (1 << offset_bits), (entry % QCOW2_COMPRESSED) >> offset_bits);
+                let at = entry % (1 << offset_bits);
+                let more_sectors = (entry % QCOW2_COMPRESSED) >> offset_bits;
                 end = end.max((at / SECTOR + 1 + more_sectors) * SECTOR);
             } else if entry & QCOW2_ZERO == 0 && entry & QCOW2_OFFSET != 0 {
                 let parts = if has_subclusters { 64 - big(bytes, 12, 4).leading_zeros() } else { 32 };
@@ -84,7 +88,8 @@ fn qcow2_end<E: From<DiskError>>(read: impl Fn(u64, u64) -> Result<Vec<u8>, E>) 
 /// Checks a raw file against the partition table or the ISO volume in its first bytes. Nothing else states its length.
 pub fn check_raw_length(head: &[u8], length: u64) -> Result<(), DiskError> {
     let from = |at: usize| head.get(at..).unwrap_or_default();
-    let (volume, gpt) = (from(ISO_VOLUME_AT), from(SECTOR as usize));
+    let volume = from(ISO_VOLUME_AT);
+    let gpt = from(SECTOR as usize);
     // An ISO has each number in both byte orders.
     if volume.starts_with(b"\x01CD001") && little(volume, 80, 4) == big(volume, 84, 4) {
         return need(little(volume, 80, 4) * little(volume, 128, 2), length);

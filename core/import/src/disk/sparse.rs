@@ -66,7 +66,8 @@ impl SparseHeader {
     pub fn parse(head: &[u8]) -> Result<Self, DiskError> {
         need(SECTOR, head.len() as u64)?;
         let sectors = |at, width| little(head, at, width).saturating_mul(SECTOR);
-        let (version, flags) = (little(head, 4, 4), little(head, 8, 4));
+        let version = little(head, 4, 4);
+        let flags = little(head, 8, 4);
         let is_hosted = head.starts_with(HOSTED_MAGIC)
             && (1..=3).contains(&version)
             && little(head, 44, 4) == HOSTED_TABLE_ENTRIES

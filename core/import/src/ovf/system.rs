@@ -30,7 +30,8 @@ pub(super) fn read<'a>(package: &Package<'a>, system: Node<'a>) -> Result<Descri
     let family = child(hardware, "System").and_then(|it| field(it, "VirtualSystemType")).unwrap_or_default();
     let version = family.split([' ', ',']).filter_map(|it| it.strip_prefix("vmx-")?.parse().ok()).max();
     let is_on = |key: &str| config(hardware, key).is_some_and(is_true);
-    let (guest, smbios) = (guest(system), config(hardware, "acpi.smbiosVersion2.7").map(is_true));
+    let guest = guest(system);
+    let smbios = config(hardware, "acpi.smbiosVersion2.7").map(is_true);
     let uuid = config(hardware, "uuid").or(config(hardware, "uuid.bios"));
     let boot = |section| match own(section, "type")? {
         "disk" => Some(BootDevice::Disk),
@@ -84,7 +85,8 @@ fn add_devices<'a>(vm: &mut Description, package: &Package<'a>, system: Node<'a>
     if items.len() > MAX_DEVICES {
         return Err(Refusal::too_many_devices());
     }
-    let (mut disks, mut interfaces) = (Vec::new(), Vec::new());
+    let mut disks = Vec::new();
+    let mut interfaces = Vec::new();
     for &item in &items {
         let get = |name| field(item, name).unwrap_or_default();
         match (get("ResourceType"), get("ResourceSubType")) {

@@ -140,7 +140,8 @@ fn immediate_unsolicited_and_solicited_data_come_together_in_order() {
     };
     client.numbered(request::SCSI_COMMAND, 1, edit, &[1; 512]);
     client.data_out(1, NO_TAG, (0, 512, true), &[2; 512]);
-    let (first, second) = (client.next_pdu(), client.next_pdu());
+    let first = client.next_pdu();
+    let second = client.next_pdu();
     assert_eq!((first.header.u32(40), first.header.u32(44), first.header.u32(36)), (1024, 1024, 0));
     assert_eq!((second.header.u32(40), second.header.u32(44), second.header.u32(36)), (2048, 1024, 1));
     client.data_out(1, first.header.transfer_tag(), (0, 1024, false), &[3; 500]);

@@ -92,7 +92,9 @@ fn conversation(cuts: &[usize]) -> Vec<u8> {
         input.extend(encode(command, vec![Bytes::from(vec![5; 512])], Digests::default()).concat());
     }
     let mut client = Client::connect(exports());
-    let (mut said, mut rest, mut turn) = (Vec::new(), &input[..], 0);
+    let mut said = Vec::new();
+    let mut rest = &input[..];
+    let mut turn = 0;
     while !rest.is_empty() {
         let len = cuts[turn % cuts.len()].min(rest.len());
         turn += 1;

@@ -9,7 +9,8 @@ fn outcome(flags: u8, text: &str) -> String {
     let mut client = Client::connect(exports());
     client.login(flags, text);
     let response = client.next_pdu();
-    let (status, flags) = (response.header.u16(36), response.header.flags());
+    let status = response.header.u16(36);
+    let flags = response.header.flags();
     let text = String::from_utf8(response.text()).expect("text").replace('\0', " ");
     format!("status {status:04x} flags {flags:02x} closed {:?}: {text}", client.closed)
 }

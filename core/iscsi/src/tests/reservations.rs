@@ -18,7 +18,8 @@ const FENCED: [(&str, Change); 4] = [(OWN, REGISTER), (OWN, RESERVE), ("b", REGI
 impl Client {
     /// Gives the session the state that results from `history`, and none of the states in between.
     fn learn(&mut self, history: &[(&str, Change)]) {
-        let (mut state, mut out) = (Reservations::default(), Vec::new());
+        let mut state = Reservations::default();
+        let mut out = Vec::new();
         for (nexus, change) in history {
             state.apply(state.version() + 1, nexus, *change).expect("the change is valid");
         }

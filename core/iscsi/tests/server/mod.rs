@@ -119,7 +119,8 @@ impl Server {
         let sessions = AtomicU64::new(0);
         std::thread::spawn(move || {
             for socket in listener.incoming().flatten() {
-                let (exports, memory) = (exports.clone(), memory.clone());
+                let exports = exports.clone();
+                let memory = memory.clone();
                 let id = sessions.fetch_add(1, Ordering::Relaxed);
                 std::thread::spawn(move || serve(socket, id, &exports, &memory, address));
             }
@@ -140,7 +141,8 @@ fn serve(mut socket: TcpStream, id: u64, exports: &Exports, memory: &Mutex<Memor
         SessionConfig { portal: address.to_string(), needs_chap: false, entropy: [id as u8 + 1; 32] };
     let mut session = Session::new(now(), SessionId(id), config);
     let mut buffer = vec![0; 64 << 10];
-    let (mut nexus, mut resets_seen) = (String::new(), 0);
+    let mut nexus = String::new();
+    let mut resets_seen = 0;
     loop {
         let len = match socket.read(&mut buffer) {
             Ok(0) | Err(_) => break,

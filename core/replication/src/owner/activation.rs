@@ -279,7 +279,8 @@ impl Owner {
         let Phase::Fetching(fetch) = &mut self.phase else { return };
         let own_matched = self.copies.get(&self.own).map_or(self.commit, |c| c.matched);
         let behind = self.log.bytes_after(own_matched);
-        let (last, number) = (self.log.last().lsn, self.next_number);
+        let last = self.log.last().lsn;
+        let number = self.next_number;
         if behind > self.config.in_flight_bytes || fetch.request.is_some() {
             return;
         }
@@ -311,7 +312,8 @@ impl Owner {
             }
             last = record.position;
         }
-        let (empty, done) = (records.is_empty(), last == fetch.index.last());
+        let empty = records.is_empty();
+        let done = last == fetch.index.last();
         for record in records {
             self.dedup.note(&record);
             self.log.push(now, record);

@@ -150,7 +150,8 @@ impl CheckReport {
     fn add_finding(&mut self, &Finding { copy, version, supply }: &Finding, out: &mut Vec<OwnerOutput>) {
         let block = version.block;
         let digest = |content| BlockDigest { block, lsn: Lsn(0), content };
-        let (mut copies, mut healed) = (alloc::vec![(copy, digest(BlockContent::Bad(0)))], Vec::new());
+        let mut copies = alloc::vec![(copy, digest(BlockContent::Bad(0)))];
+        let mut healed = Vec::new();
         out.push(OwnerOutput::Event(ReplicationEvent::BadBlock { replica: copy, block }));
         match supply {
             Supply::From(from) => {
@@ -173,7 +174,8 @@ impl CheckReport {
         version: Version,
         checksum: u32,
     ) {
-        let (block, kind) = (version.block, DifferenceKind::Content);
+        let block = version.block;
+        let kind = DifferenceKind::Content;
         let digest = |sum| BlockDigest { block, lsn: Lsn(0), content: BlockContent::Good(sum) };
         let is_same = |known: &&mut CheckDifference| {
             (known.block, known.kind) == (block, kind)
@@ -334,7 +336,8 @@ impl Owner {
     fn send_pending_digest_requests(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let Some(check) = &mut self.check else { return };
         check.resend_at = now + RESEND_INTERVAL;
-        let (extent, asked) = (check.extent, check.asked.clone());
+        let extent = check.extent;
+        let asked = check.asked.clone();
         for (number, copy) in asked {
             let body = extent.map_or(Body::ListExtents { number }, |extent| Body::Digest { number, extent });
             self.send(copy, body, out);

@@ -24,7 +24,8 @@ pub(super) fn set_bits(
     let first = range.start.0 % DISCARD_BITS_PER_BLOCK;
     let mut has_changed = false;
     for bit in first..first + range.count {
-        let (byte, mask) = (&mut data[bit as usize / 8], 1 << (bit % 8));
+        let byte = &mut data[bit as usize / 8];
+        let mask = 1 << (bit % 8);
         if (*byte & mask != 0) != value {
             *byte ^= mask;
             has_changed = true;

@@ -106,7 +106,8 @@ impl Owner {
             self.proposals.hand_over_until = Some(now + FOLLOW_WAIT);
             self.release_leases(out);
         }
-        let (segment, expect) = (self.key, self.epoch);
+        let segment = self.key;
+        let expect = self.epoch;
         self.propose(
             now,
             SegmentCommand::Grant { segment, expect, owner, owner_incarnation, set, reason },
@@ -302,7 +303,8 @@ impl Owner {
             let behind = self.log.last().lsn.0.saturating_sub(matched.0);
             self.event(ReplicationEvent::Dropping { replica, behind, why }, out);
         }
-        let (host, incarnation) = (self.host, self.incarnation);
+        let host = self.host;
+        let incarnation = self.incarnation;
         self.propose_grant(now, host, incarnation, stay, GrantReason::Drop, out);
     }
 

@@ -146,7 +146,8 @@ mod tests {
     #[test]
     fn a_release_voids_all_earlier_lease_requests() {
         let mut leases = Leases::new(Duration::from_secs(1), 10);
-        let (first, second) = (leases.request(Time(0)), leases.request(Time(0)));
+        let first = leases.request(Time(0));
+        let second = leases.request(Time(0));
         leases.granted(copy(1), first);
         leases.granted(copy(2), first);
         assert_eq!(leases.release(), second);

@@ -515,7 +515,8 @@ impl Owner {
         self.copies.retain(|r, _| listed.contains(r));
         self.resyncs.retain(|r, _| listed.contains(r));
         for replica in listed {
-            let (counts, up) = (self.set.contains(&replica), self.links.contains(&replica.host));
+            let counts = self.set.contains(&replica);
+            let up = self.links.contains(&replica.host);
             let step = self.config.resend;
             if !self.copies.contains_key(&replica) {
                 self.copies.insert(replica, Copy::new(now, replica, counts, up, step));

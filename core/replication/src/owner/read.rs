@@ -124,7 +124,8 @@ impl Reads {
 
 impl Owner {
     pub(super) fn read_request(&mut self, now: Time, waiting: QueuedRequest, out: &mut Vec<OwnerOutput>) {
-        let (to, id) = (waiting.to, waiting.request.id);
+        let to = waiting.to;
+        let id = waiting.request.id;
         let (offset, len) = waiting.request.op.span();
         let purpose = match waiting.request.op {
             SegmentOp::Status { .. } => Purpose::Status { to, id, offset, len },
@@ -159,7 +160,8 @@ impl Owner {
         purpose: Purpose,
         out: &mut Vec<OwnerOutput>,
     ) {
-        let (min, probe) = (self.commit, self.leases.next_probe());
+        let min = self.commit;
+        let probe = self.leases.next_probe();
         self.reads.waiting.push_back(BlockRead { range, purpose, min, probe, repairs: 0 });
         self.start_reads(now, out);
     }
@@ -408,7 +410,8 @@ fn data_bytes(result: &SegmentResult) -> usize {
 
 /// Returns the reply to a read of `len` bytes at `offset`. `pieces` holds the blocks that cover this range.
 pub fn data_reply(pieces: Vec<Bytes>, offset: u64, len: u64) -> BlockReply {
-    let (mut start, mut len) = (offset as usize % BLOCK_BYTES, len as usize);
+    let mut start = offset as usize % BLOCK_BYTES;
+    let mut len = len as usize;
     let mut result = Vec::with_capacity(pieces.len());
     for piece in pieces {
         if start >= piece.len() {
@@ -435,7 +438,8 @@ pub fn status_reply(runs: &[(u32, bool)], offset: u64, len: u64) -> BlockReply {
     let mut result = Vec::new();
     for (count, allocated) in runs {
         let end = at + u64::from(*count) * BLOCK_BYTES as u64;
-        let (from, to) = (at.max(offset), end.min(offset + len));
+        let from = at.max(offset);
+        let to = end.min(offset + len);
         if to > from {
             result.push(StatusRange { len: to - from, allocated: *allocated });
         }

@@ -98,7 +98,8 @@ impl Owner {
         self.repairs.groups.insert(group, Group { found_by, left: blocks.len(), failed: false });
         for block in blocks {
             self.event(ReplicationEvent::BadBlock { replica: bad, block }, out);
-            let (min, without) = (self.commit, BTreeSet::from([bad]));
+            let min = self.commit;
+            let without = BTreeSet::from([bad]);
             let repair =
                 Repair { group, bad, block, min, without, asked: None, healing_from: None, until: now };
             self.ask_source(now, repair, out);
@@ -121,7 +122,9 @@ impl Owner {
         };
         repair.asked = Some(source);
         repair.until = now + REPLY_TIMEOUT;
-        let (number, block, min_lsn) = (self.number(), repair.block, repair.min);
+        let number = self.number();
+        let block = repair.block;
+        let min_lsn = repair.min;
         self.repairs.by_number.insert(number, repair);
         self.send(source, Body::Read { number, block, min_lsn }, out);
     }
@@ -171,7 +174,8 @@ impl Owner {
         repair.healing_from = Some(copy);
         repair.asked = Some(repair.bad);
         repair.until = now + REPLY_TIMEOUT;
-        let (bad, number) = (repair.bad, self.number());
+        let bad = repair.bad;
+        let number = self.number();
         self.repairs.by_number.insert(number, repair);
         self.send(bad, Body::Heal { number, block }, out);
     }

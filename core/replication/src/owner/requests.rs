@@ -287,7 +287,9 @@ impl Owner {
         while self.active() && self.requests.merge.is_none() {
             self.readmit();
             let Some(front) = self.requests.front() else { break };
-            let (id, session, to) = (front.request.id, front.request.session, front.to);
+            let id = front.request.id;
+            let session = front.request.session;
+            let to = front.to;
             if let Some(lsn) = self.dedup.done(id) {
                 self.requests.pop();
                 if lsn <= self.commit {

@@ -111,7 +111,8 @@ impl Reservations {
     /// Voids the answers to a pending request, and sends it again.
     fn ask_again(&mut self, now: Time, extent: ExtentIndex) {
         if let Some(ask) = self.pending.get_mut(&extent) {
-            (ask.number, ask.resend_at) = (0, now);
+            ask.number = 0;
+            ask.resend_at = now;
             ask.answers.clear();
         }
     }
@@ -153,7 +154,8 @@ impl Reservations {
 /// unallocated. In a clone, it writes such blocks and [`DISCARD_EXTENT`].
 pub(super) fn needed_extents(op: &SegmentOp, has_origin: bool) -> impl Iterator<Item = ExtentIndex> + use<> {
     let (offset, len) = op.span();
-    let (mut written, mut others) = (BlockRange::covering(0, 0), Vec::new());
+    let mut written = BlockRange::covering(0, 0);
+    let mut others = Vec::new();
     match op {
         SegmentOp::Write { .. } | SegmentOp::CompareAndWrite { .. } | SegmentOp::Rewrite { .. } => {
             written = BlockRange::covering(offset, len)
@@ -268,7 +270,9 @@ impl Owner {
 
     /// Sends or resends a reservation request to every copy in the in-sync set S that can get the records.
     fn send_reservation(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
-        let (number, after, max) = (self.number(), self.log.last().lsn, self.config.resend_max);
+        let number = self.number();
+        let after = self.log.last().lsn;
+        let max = self.config.resend_max;
         let snapshot = self.last_snapshot();
         let Reservations { pending, credit, changed_blocks, .. } = &mut self.reservations;
         let Some(ask) = pending.get_mut(&extent) else { return };
@@ -284,7 +288,9 @@ impl Owner {
         };
         // A copy that has fallen silent since must not keep the discard waiting.
         if ask.answers.extract_if(.., |_, answer| *answer == Err(StoreRefusal::Backlog)).count() > 0 {
-            (ask.grace, ask.step, ask.later_since) = (Some(now + GRACE), self.config.resend, None);
+            ask.grace = Some(now + GRACE);
+            ask.step = self.config.resend;
+            ask.later_since = None;
         }
         ask.number = number;
         ask.resend_at = now + ask.step;
@@ -316,7 +322,8 @@ impl Owner {
             self.note_full(copy, false, out);
         }
         if let Some(c) = self.copies.get_mut(&copy) {
-            (c.silent, c.spare) = (false, spare);
+            c.silent = false;
+            c.spare = spare;
         }
         let Some((extent, ask)) = self.reservations.pending.iter_mut().find(|(_, ask)| ask.number == number)
         else {
@@ -365,7 +372,8 @@ impl Owner {
             return;
         }
         let credits = counted().filter_map(|c| ask.answers.get(&c.replica)?.ok());
-        let (keep, credit) = (credits.clone().count(), u64::from(credits.min().unwrap_or(0)));
+        let keep = credits.clone().count();
+        let credit = u64::from(credits.min().unwrap_or(0));
         let answered = |c: &&super::Copy| ask.answers.contains_key(&c.replica);
         let awaited = counted().filter(|c| c.needs_space(self.commit) && !c.silent && !answered(c)).count();
         if keep < w || (awaited > 0 && ask.grace.is_some_and(|at| now < at)) {
@@ -374,7 +382,9 @@ impl Owner {
         for c in self.copies.values_mut().filter(|c| c.counts && !ask.answers.contains_key(&c.replica)) {
             c.silent = true;
         }
-        let (until, start, range) = (now + RESERVATION_TTL, ask.changed_blocks, ask.range);
+        let until = now + RESERVATION_TTL;
+        let start = ask.changed_blocks;
+        let range = ask.range;
         if extent != VERSION_EXTENT {
             return self.reservations.opened(extent, Reservation::Reserved { until });
         }

@@ -187,7 +187,9 @@ impl Owner {
         committed: Lsn,
         out: &mut Vec<OwnerOutput>,
     ) {
-        let (last, commit, step) = (self.log.last().lsn, self.commit, self.config.resend);
+        let last = self.log.last().lsn;
+        let commit = self.commit;
+        let step = self.config.resend;
         let Some(c) = self.copies.get_mut(&copy) else { return };
         let Some(next) = c.next.filter(|_| matched <= last) else { return };
         // Replies may be reordered, so never move backwards.
@@ -245,7 +247,8 @@ impl Owner {
             Some(position) if position.lsn < c.matched => {
                 c.regress_hints += 1;
                 if c.regress_hints == REGRESSED_AFTER && c.counts {
-                    let (acknowledged, last) = (c.matched, index.last());
+                    let acknowledged = c.matched;
+                    let last = index.last();
                     self.event(ReplicationEvent::Regressed { replica: copy, acknowledged, last }, out);
                     self.consider_drop(now, out);
                 } else if c.regress_hints >= REGRESSED_AFTER && !c.counts {
@@ -310,7 +313,8 @@ impl Owner {
     }
 
     pub(super) fn copy_link(&mut self, now: Time, copy: ReplicaRef, up: bool, out: &mut Vec<OwnerOutput>) {
-        let (step, is_own) = (self.config.resend, copy == self.own);
+        let step = self.config.resend;
+        let is_own = copy == self.own;
         let Some(c) = self.copies.get_mut(&copy) else { return };
         c.up = up;
         c.has_replied = false;

@@ -183,7 +183,8 @@ impl VersionSync {
             (SnapshotOp::List { .. }, SnapshotAnswer::Listed { versions, next, moves }) => {
                 let is_own = *copy == self.own && self.verifies();
                 if self.moves.replace(*moves).is_some_and(|before| before != *moves) {
-                    (self.next, self.listed) = (0, if is_own { 0 } else { self.listed });
+                    self.next = 0;
+                    self.listed = if is_own { 0 } else { self.listed };
                     return self.compare_next(now);
                 }
                 if versions.is_empty() {
@@ -196,7 +197,8 @@ impl VersionSync {
                     .copied()
                     .filter(|target| (target == copy) == self.verifies())
                     .collect();
-                (self.group, self.next) = (versions.clone(), *next);
+                self.group = versions.clone();
+                self.next = *next;
                 self.compare_next(now + pause);
             }
             (SnapshotOp::Missing { .. }, SnapshotAnswer::Versions { versions, .. }) => {
@@ -215,13 +217,16 @@ impl VersionSync {
     }
 
     fn ask(&mut self, at: Time, copy: ReplicaRef, op: SnapshotOp) {
-        (self.request, self.number, self.send_at, self.give_up_at) =
-            (Some((copy, op)), 0, at, at + GIVE_UP_AFTER);
+        self.request = Some((copy, op));
+        self.number = 0;
+        self.send_at = at;
+        self.give_up_at = at + GIVE_UP_AFTER;
     }
 
     fn next_lister(&mut self, now: Time) {
         self.listers.pop();
-        (self.next, self.moves) = (0, None);
+        self.next = 0;
+        self.moves = None;
         self.compare_next(now);
     }
 

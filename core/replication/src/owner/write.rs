@@ -34,7 +34,8 @@ pub(crate) struct Merge {
 /// Returns the blocks that a byte range covers only partially.
 pub(super) fn partial_blocks(offset: u64, len: u64) -> Vec<BlockIndex> {
     let block = BLOCK_BYTES as u64;
-    let (end, range) = (offset + len, BlockRange::covering(offset, len));
+    let end = offset + len;
+    let range = BlockRange::covering(offset, len);
     let mut blocks = Vec::new();
     if !offset.is_multiple_of(block) {
         blocks.push(range.start);
@@ -48,7 +49,8 @@ pub(super) fn partial_blocks(offset: u64, len: u64) -> Vec<BlockIndex> {
 
 /// Returns the blocks that a byte range covers completely, if there are any.
 fn whole_blocks(offset: u64, len: u64) -> Option<BlockRange> {
-    let (first, end) = (offset.div_ceil(BLOCK_BYTES as u64), (offset + len) / BLOCK_BYTES as u64);
+    let first = offset.div_ceil(BLOCK_BYTES as u64);
+    let end = (offset + len) / BLOCK_BYTES as u64;
     (first < end).then(|| BlockRange::new(BlockIndex(first as u32), (end - first) as u32))
 }
 
@@ -229,7 +231,8 @@ fn is_zero(data: &[u8]) -> bool {
 /// Builds a record for each run of blocks that are not zeros. A discarded block thus stays discarded.
 fn rewrite_bodies(first: BlockIndex, data: &[u8]) -> Vec<RecordBody> {
     let zeros: Vec<bool> = data.chunks(BLOCK_BYTES).map(is_zero).collect();
-    let (mut bodies, mut done) = (Vec::new(), 0);
+    let mut bodies = Vec::new();
+    let mut done = 0;
     for run in zeros.chunk_by(|a, b| a == b) {
         if !run[0] {
             let range = BlockRange::new(first.plus(done as u32), run.len() as u32);

@@ -202,7 +202,8 @@ impl Replica {
             }
             self.restart_log(peer, base, out);
         }
-        (self.lost, self.keeps_versions) = (false, false);
+        self.lost = false;
+        self.keeps_versions = false;
         self.ack(Ack::Learn { peer, base }, now, out);
     }
 
@@ -214,7 +215,8 @@ impl Replica {
         self.index = LogIndex::starting_at(base);
         self.restarted_at = base.lsn;
         self.dedup = DedupTable::default();
-        (self.committed, self.owner_commit) = (base.lsn, base.lsn);
+        self.committed = base.lsn;
+        self.owner_commit = base.lsn;
         self.forget_matched(Lsn(0));
         let order = StoreOrder::Reset { base, sealed: peer.epoch };
         self.log_order(peer, LogOrderKind::Reset, order, out);

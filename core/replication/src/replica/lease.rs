@@ -45,7 +45,9 @@ impl Lease {
         // Keep the highest request number if the holder's requests arrive out of order. Otherwise an old
         // release could end a lease that was requested after it.
         let asked = if self.holder == owner { self.last_request.max(asked) } else { asked };
-        (self.holder, self.last_request, self.until) = (owner, asked, now + self.length);
+        self.holder = owner;
+        self.last_request = asked;
+        self.until = now + self.length;
         true
     }
 

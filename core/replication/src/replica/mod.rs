@@ -164,7 +164,8 @@ impl Replica {
     /// Handles the loss of some of the copy's data in the store. The copy is treated as never having been
     /// complete, so an owner will compare all of it.
     pub fn lost_part(&mut self, out: &mut Vec<ReplicaOutput>) {
-        (self.incomplete_since, self.lost) = (Some(Lsn(0)), true);
+        self.incomplete_since = Some(Lsn(0));
+        self.lost = true;
         if let Some(owner) = self.owner {
             self.report_incomplete(owner, out);
         }

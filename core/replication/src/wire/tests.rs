@@ -141,7 +141,8 @@ fn every_request_and_reply_round_trips() {
     ];
     for op in ops {
         for generation in [Generation::NONE, Generation(9)] {
-            let (session, op) = (SessionId(3), op.clone());
+            let session = SessionId(3);
+            let op = op.clone();
             round_trip(&Message::Request(SegmentRequest {
                 id,
                 session,

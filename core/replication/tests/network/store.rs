@@ -180,13 +180,16 @@ impl Store {
                 assert!(sealed >= self.sealed && base.lsn >= self.committed);
                 let since = self.incomplete.unwrap_or(self.committed);
                 self.incomplete = Some(since);
-                (self.sealed, self.trim, self.committed) = (sealed, base, base.lsn);
+                self.sealed = sealed;
+                self.trim = base;
+                self.committed = base.lsn;
                 self.log.clear();
                 self.repeats = DedupState::default();
                 StoreOutcome::Reset { since }
             }
             StoreOrder::Complete { dedup: repeats } => {
-                (self.repeats, self.incomplete) = (repeats, None);
+                self.repeats = repeats;
+                self.incomplete = None;
                 StoreOutcome::Completed
             }
         })

@@ -138,7 +138,9 @@ impl World {
     fn start(&mut self, n: usize) {
         let now = self.now;
         let host = &mut self.hosts[n];
-        (host.up, host.life, host.info) = (true, host.life + 1, self.info.clone());
+        host.up = true;
+        host.life = host.life + 1;
+        host.info = self.info.clone();
         host.replica =
             Some(Replica::new(now, key(), replica(n), host.store.state(), ReplicaConfig::default()));
         self.links(n, true);
@@ -151,7 +153,8 @@ impl World {
     }
 
     fn links(&mut self, n: usize, up: bool) {
-        let (now, id) = (self.now, HostId(n as u16 + 1));
+        let now = self.now;
+        let id = HostId(n as u16 + 1);
         for other in 0..self.hosts.len() {
             if other != n && self.hosts[other].up {
                 self.owner(other, |o, out| o.link(now, id, up, out));
@@ -164,7 +167,9 @@ impl World {
         if !host.up {
             return;
         }
-        (host.up, host.replica, host.owner) = (false, None, None);
+        host.up = false;
+        host.replica = None;
+        host.owner = None;
         host.orders.clear();
         self.links(n, false);
         let down = Duration::from_millis(50 + self.rng.below(6000));
@@ -247,7 +252,8 @@ impl World {
 
     fn store(&mut self, n: usize, order: (bool, u64, Epoch, StoreOrder)) {
         self.hosts[n].orders.push_back(order);
-        let (life, after) = (self.hosts[n].life, Duration::from_micros(100 + self.rng.below(2000)));
+        let life = self.hosts[n].life;
+        let after = Duration::from_micros(100 + self.rng.below(2000));
         self.at(after, Event::Store { host: n, life });
     }
 
@@ -291,7 +297,8 @@ impl World {
         };
         (0..self.hosts.len()).for_each(|n| self.learn(n));
         let result = if self.faults && self.rng.chance(100) { SegmentCommandResult::Unknown } else { result };
-        let (life, epoch) = (self.hosts[n].life, self.hosts[n].info.granted.epoch);
+        let life = self.hosts[n].life;
+        let epoch = self.hosts[n].info.granted.epoch;
         let after = Duration::from_micros(500 + self.rng.below(5000));
         self.at(after, Event::Proposed { host: n, life, epoch, number, result });
     }
@@ -330,8 +337,8 @@ impl World {
             return;
         }
         let now = self.now;
-        let (from, to) =
-            (usize::from(self.info.granted.owner.0) - 1, self.rng.below(self.hosts.len() as u64));
+        let from = usize::from(self.info.granted.owner.0) - 1;
+        let to = self.rng.below(self.hosts.len() as u64);
         let run = ProcessIncarnation(self.hosts[to as usize].life);
         let to = HostId(to as u16 + 1);
         self.owner(from, |o, out| o.propose_owner(now, to, run, GrantReason::Handover, out));
@@ -395,7 +402,8 @@ impl World {
             self.pending.insert(block, Pending { request, value, sent: Time(0) });
         }
         let low = self.pending.values().map(|p| p.request.id.seq).min().unwrap_or(self.next_seq);
-        let (to, mut again) = (self.info.granted.owner, Vec::new());
+        let to = self.info.granted.owner;
+        let mut again = Vec::new();
         for p in self.pending.values_mut() {
             if p.sent == Time(0) || now.since(p.sent) > Duration::from_millis(100) {
                 p.sent = now;
@@ -471,7 +479,8 @@ impl World {
     }
 
     fn deliver(&mut self, from: HostId, to: HostId, message: Message) {
-        let (now, n) = (self.now, usize::from(to.0) - 1);
+        let now = self.now;
+        let n = usize::from(to.0) - 1;
         if !self.hosts[n].up {
             return;
         }

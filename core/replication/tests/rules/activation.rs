@@ -143,7 +143,8 @@ fn an_owner_whose_activation_came_too_late_serves_nothing() {
     script.advance(milliseconds(5000));
     assert!(!script.answered(1) && script.writes(1).is_empty());
     let mut info = script.info.clone();
-    (info.granted.epoch, info.granted.owner) = (Epoch(10), HostId(2));
+    info.granted.epoch = Epoch(10);
+    info.granted.owner = HostId(2);
     script.call(|o, now, out| o.info_changed(now, &info, out));
     assert_eq!(script.replies, [(1, holdfast_replication::SegmentResult::NotOwner)]);
 }

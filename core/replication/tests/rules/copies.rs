@@ -219,7 +219,8 @@ fn after_a_failed_flush_a_copy_acknowledges_nothing_any_more() {
 /// A single store operation supplies the content and the LSN, so constant writes cannot delay a repair.
 #[test]
 fn a_repair_read_supplies_only_an_intact_block() {
-    let (block, data) = (BlockIndex(3), Bytes::from(vec![2; BLOCK_BYTES]));
+    let block = BlockIndex(3);
+    let data = Bytes::from(vec![2; BLOCK_BYTES]);
     let intact = ImageBlock { block, lsn: Lsn(5), checksum: block_checksum(&data), data: Some(data) };
     let lost = ImageBlock { data: Some(Bytes::from_static(&LOST_BLOCK)), ..intact.clone() };
     let unwritten = ImageBlock { block, lsn: Lsn(0), checksum: 0, data: None };

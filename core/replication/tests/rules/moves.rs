@@ -28,7 +28,8 @@ struct Segment {
 impl Segment {
     /// Returns a segment whose owner has written a block of ones, and has just read it under new leases.
     fn leased(copies: u16) -> Self {
-        let (now, set) = (Time(1_000_000_000), (1..=copies).map(copy).collect::<Vec<_>>());
+        let now = Time(1_000_000_000);
+        let set = (1..=copies).map(copy).collect::<Vec<_>>();
         let open = |me: &ReplicaRef| {
             let replica = Replica::new(now, key(), *me, ReplicaState::default(), ReplicaConfig::default());
             (*me, (replica, Store::default()))
@@ -52,7 +53,8 @@ impl Segment {
     }
 
     fn grant(&mut self, epoch: Epoch, set: Vec<ReplicaRef>) {
-        (self.info.granted.epoch, self.info.granted.set) = (epoch, set);
+        self.info.granted.epoch = epoch;
+        self.info.granted.set = set;
         let links = self.copies.keys().map(|copy| copy.host).collect();
         self.owners.insert(epoch, Owner::new(self.now, HOST, &self.info, &links, OwnerConfig::default()));
         self.call(epoch, |owner, now, out| owner.begin(now, out));
@@ -85,7 +87,9 @@ impl Segment {
 
     /// Calls an owner, and executes its outputs until nothing more happens.
     fn call(&mut self, epoch: Epoch, call: impl FnOnce(&mut Owner, Time, &mut Vec<OwnerOutput>)) {
-        let (now, owner, mut out) = (self.now, self.owners.get_mut(&epoch).unwrap(), Vec::new());
+        let now = self.now;
+        let owner = self.owners.get_mut(&epoch).unwrap();
+        let mut out = Vec::new();
         call(owner, now, &mut out);
         owner.pump(now, &mut out);
         while !out.is_empty() {
@@ -131,7 +135,8 @@ impl Segment {
 
 /// Returns a replica's replies to a message.
 fn deliver(now: Time, replica: &mut Replica, store: &mut Store, message: Envelope) -> Vec<Envelope> {
-    let (mut out, mut replies) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut replies = Vec::new();
     replica.receive(now, HOST, message, &mut out);
     while !out.is_empty() {
         match out.remove(0) {
@@ -214,7 +219,8 @@ fn a_refused_learner_leaves_a_turn_to_the_other_one() {
     for answer_ticks in [1, 30] {
         let mut segment = Segment::leased(1);
         segment.info.members.extend([NEW_DISK, SPARE_DISK]);
-        let (info, mut proposed) = (segment.info.clone(), Vec::new());
+        let info = segment.info.clone();
+        let mut proposed = Vec::new();
         segment.call(OLD, |owner, now, out| owner.info_changed(now, &info, out));
         for _ in 0..100 {
             segment.pass(milliseconds(100));

@@ -14,7 +14,8 @@ struct Copy {
 
 impl Copy {
     fn new() -> Self {
-        let (key, me) = (SegmentKey::default(), ReplicaRef { host: HostId(2), ..ReplicaRef::default() });
+        let key = SegmentKey::default();
+        let me = ReplicaRef { host: HostId(2), ..ReplicaRef::default() };
         let replica = Replica::new(Time(0), key, me, ReplicaState::default(), ReplicaConfig::default());
         Self { replica, me, key }
     }
@@ -71,7 +72,8 @@ fn a_truncated_log_does_not_acknowledge_its_removed_records() {
 /// See replication.md H25.
 #[test]
 fn a_salvaged_learner_restarts_its_log_beyond_all_images_and_rejects_the_old_owner() {
-    let (mut copy, mut out) = (Copy::new(), Vec::new());
+    let mut copy = Copy::new();
+    let mut out = Vec::new();
     copy.deliver(Body::Learn { base: at(9, 2) });
     copy.stored(1, StoreOutcome::Reset { since: Lsn(0) });
     (0..2).for_each(|_| copy.replica.accept_stale(Epoch(10), &mut out));

@@ -22,7 +22,8 @@ fn learning(incomplete_since: Option<Lsn>) -> Script {
     let mut script = setting.active();
     script.request(write(1, 7));
     script.orders.clear();
-    let (index, applied) = (log(&[(7, 1)]), Lsn(1));
+    let index = log(&[(7, 1)]);
+    let applied = Lsn(1);
     let lease_left = Duration::ZERO;
     script.reply_from(
         3,
@@ -167,7 +168,8 @@ fn a_copy_whose_answers_are_late_gets_more_time_each_time() {
 fn slow_write(script: &mut Script, seq: u64, latency: Duration) {
     script.request(write(seq, 7));
     script.advance(latency);
-    let (matched, committed) = (script.owner.status().last, Lsn(0));
+    let matched = script.owner.status().last;
+    let committed = Lsn(0);
     script.reply_from(2, Body::Appended { matched, committed });
     assert!(script.done(seq), "write {seq} is committed");
 }
@@ -179,7 +181,8 @@ fn pause_at(latency: Duration) -> Duration {
     (2..60).for_each(|seq| slow_write(&mut script, seq, latency));
     list(&mut script);
     assert_eq!(read(&script), EXTENTS[..1], "one image at a time while clients write");
-    let (at, began) = (script.owner.status().commit, script.now);
+    let at = script.owner.status().commit;
+    let began = script.now;
     script.store(StoreOutcome::Image { at, blocks: Vec::new() });
     while read(&script).is_empty() {
         script.advance(Duration::from_micros(100));

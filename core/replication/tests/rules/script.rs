@@ -133,7 +133,8 @@ impl Setting {
         let members = active.to_vec();
         let fakes = members.iter().map(|n| (*n, Fake::default())).collect();
         let config = OwnerConfig::default();
-        let (active, granted) = (active.to_vec(), granted.to_vec());
+        let active = active.to_vec();
+        let granted = granted.to_vec();
         Self { tail: LogPosition::ZERO, active, granted, members, min_copies: 1, config, fakes }
     }
     /// Gives every member a record of the previous epoch, so that a learner can catch up from the log.
@@ -156,9 +157,11 @@ impl Setting {
             set: refs(&self.granted),
         };
         let active = ActiveConfig { epoch: Epoch(8), set: refs(&self.active), tail: self.tail };
-        let (members, min_copies) = (refs(&self.members), self.min_copies);
+        let members = refs(&self.members);
+        let min_copies = self.min_copies;
         let info = SegmentInfo { key: key(), active, granted, members, min_copies };
-        let (now, mut out) = (Time(1_000_000_000), Vec::new());
+        let now = Time(1_000_000_000);
+        let mut out = Vec::new();
         let links: BTreeSet<HostId> = self.fakes.keys().map(|n| HostId(*n)).collect();
         let mut owner = Owner::new(now, HostId(1), &info, &links, self.config);
         owner.begin(now, &mut out);

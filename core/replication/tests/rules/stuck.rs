@@ -29,7 +29,8 @@ impl Rig {
     /// Creates copies on hosts 1 to `count`, with the first epoch granted to host 1.
     fn new(count: u16, hung: &[u16]) -> Rig {
         let members: Vec<ReplicaRef> = (1..=count).map(copy).collect();
-        let (owner, owner_incarnation) = (HostId(1), ProcessIncarnation(1));
+        let owner = HostId(1);
+        let owner_incarnation = ProcessIncarnation(1);
         let granted = Grant { epoch: Epoch(1), owner, owner_incarnation, set: members.clone() };
         let active = ActiveConfig { set: members.clone(), ..ActiveConfig::default() };
         let info = SegmentInfo { key: key(), active, granted, members: members.clone(), min_copies: 1 };
@@ -53,7 +54,10 @@ impl Rig {
         let mut out = Vec::new();
         let mut owner = Owner::new(now, info.granted.owner, &info, &links, OwnerConfig::default());
         owner.begin(now, &mut out);
-        let (proposals, passed_on, replies, events) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let proposals = Vec::new();
+        let passed_on = Vec::new();
+        let replies = Vec::new();
+        let events = Vec::new();
         let mut rig = Rig {
             now,
             info,
@@ -102,7 +106,8 @@ impl Rig {
     }
 
     fn process_outputs(&mut self, out: Vec<OwnerOutput>) {
-        let (now, me) = (self.now, self.info.granted.owner);
+        let now = self.now;
+        let me = self.info.granted.owner;
         let mut work: VecDeque<OwnerOutput> = out.into();
         while let Some(order) = work.pop_front() {
             let mut more = Vec::new();
@@ -135,12 +140,15 @@ impl Rig {
 
     /// Delivers a message to a copy and returns its replies.
     fn deliver(&mut self, from: HostId, to: HostId, message: Envelope) -> Vec<Envelope> {
-        let (now, hung, failed) = (self.now, self.hung.contains(&to), self.failed == Some(to));
+        let now = self.now;
+        let hung = self.hung.contains(&to);
+        let failed = self.failed == Some(to);
         if self.mute && to != from {
             return Vec::new();
         }
         let (replica, store) = self.copies.get_mut(&to).expect("only members are spoken to");
-        let (mut out, mut answers) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut answers = Vec::new();
         replica.receive(now, from, message, &mut out);
         while !out.is_empty() {
             for order in std::mem::take(&mut out) {
@@ -232,7 +240,8 @@ fn an_owner_with_an_incomplete_copy_is_replaced_and_its_copy_dropped() {
     store.order(StoreOrder::Reset { base: store.state().last, sealed: Epoch(1) }, &mut Vec::new());
     let replica = Replica::new(rig.now, key(), copy(1), store.state(), ReplicaConfig::default());
     rig.copies.insert(HostId(1), (replica, store));
-    let (owner, owner_incarnation) = (HostId(1), ProcessIncarnation(2));
+    let owner = HostId(1);
+    let owner_incarnation = ProcessIncarnation(2);
     rig.info.granted = Grant { epoch: Epoch(2), owner, owner_incarnation, set: rig.info.granted.set.clone() };
     let mut rig = Rig::with(rig.now, rig.info, rig.copies, rig.hung);
     rig.advance(ms(2000));
@@ -360,7 +369,8 @@ fn activation_does_not_wait_for_a_copy_that_is_too_far_behind() {
         let replica = Replica::new(rig.now, key(), copy(host.0), store.state(), ReplicaConfig::default());
         copies.insert(host, (replica, store));
     }
-    let (owner, owner_incarnation) = (HostId(2), ProcessIncarnation(1));
+    let owner = HostId(2);
+    let owner_incarnation = ProcessIncarnation(1);
     rig.info.granted = Grant { epoch: Epoch(2), owner, owner_incarnation, set: rig.info.granted.set.clone() };
     let mut rig = Rig::with(rig.now, rig.info, copies, BTreeSet::from([HostId(1)]));
     rig.advance(ms(900));
@@ -410,7 +420,8 @@ fn a_takeover_without_a_hand_over_waits_for_the_leases() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     rig.read(1);
-    let (owner, owner_incarnation) = (HostId(2), ProcessIncarnation(1));
+    let owner = HostId(2);
+    let owner_incarnation = ProcessIncarnation(1);
     rig.info.granted = Grant { epoch: Epoch(2), owner, owner_incarnation, set: rig.info.granted.set.clone() };
     let mut rig = Rig::with(rig.now, rig.info, rig.copies, rig.hung);
     rig.advance(ms(900));

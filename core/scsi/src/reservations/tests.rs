@@ -64,7 +64,8 @@ impl Unit {
 
     /// Describes the keys (`*` marks a holder), the type, and the effects of the last change.
     fn summary(&self) -> String {
-        let (state, before) = (&self.state, self.state.version() - 1);
+        let state = &self.state;
+        let before = self.state.version() - 1;
         let key = |nexus: &String| {
             format!("{nexus}{}{}", state.key_of(nexus).0, if state.is_holder(nexus) { "*" } else { "" })
         };
@@ -148,7 +149,8 @@ fn each_type_refuses_exactly_the_commands_of_the_standards_tables() {
         &[0x0a, 0x15, 0x1b, 0x2a, 0x2e, 0x35, 0x41, 0x42, 0x55, 0x89, 0x8a, 0x8e, 0x91, 0x93, 0xaa, 0xae];
     const READS: &[u8] =
         &[0x08, 0x1a, 0x28, 0x2f, 0x34, 0x37, 0x5a, 0x88, 0x8f, 0x90, 0x9e, 0xa8, 0xaf, 0xb7];
-    let (none, all) = (&[][..], &[WRITES, READS].concat()[..]);
+    let none = &[][..];
+    let all = &[WRITES, READS].concat()[..];
     let types = [
         (1, WRITES, WRITES),
         (3, all, all),
@@ -201,7 +203,8 @@ fn reserve_6_and_persistent_reservations_exclude_each_other() {
 
 #[test]
 fn the_reports_have_the_standards_layout() {
-    let (mut unit, nexus) = (Unit::default(), "a,i,0x000000000001");
+    let mut unit = Unit::default();
+    let nexus = "a,i,0x000000000001";
     let with_both_flags = [0, 0xab, 5 << 24].map(u64::to_be_bytes).concat();
     unit.send(nexus, &[0x5f, REGISTER, 0, 0, 0, 0, 0, 0, 24], &with_both_flags);
     unit.out(nexus, (RESERVE, 6, 0xab, 0));

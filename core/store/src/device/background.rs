@@ -80,7 +80,8 @@ impl Background {
         self.now = now;
         let has_ended = self.in_flight.remove(&token).is_some() && self.in_flight.is_empty();
         if has_ended && (self.batch.limit() * 3 / 4..=self.batch.limit()).contains(&self.batch.bytes) {
-            let (mean, took) = (&mut self.times[self.batch.level], now.since(self.batch.began).0.max(1));
+            let mean = &mut self.times[self.batch.level];
+            let took = now.since(self.batch.began).0.max(1);
             // Limit the sample and the average, so that a stalled batch is soon forgotten.
             *mean = if *mean == 0 { took } else { ((7 * *mean + took.min(2 * *mean)) / 8).min(2 * took) };
         }
@@ -149,7 +150,8 @@ mod tests {
 
     #[test]
     fn the_size_of_a_batch_follows_the_device_and_its_queue() {
-        let (mut background, mut now) = (with_pieces(200_000), Time(0));
+        let mut background = with_pieces(200_000);
+        let mut now = Time(0);
         for (wait_us, transfer_us, batches, expected, device) in [
             (8000, 210, 10, 16, "a hard disk"),
             (60, 60, 1000, 1, "an SSD"),

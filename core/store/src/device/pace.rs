@@ -66,7 +66,8 @@ impl Mean {
 
 impl LatencyMonitor {
     pub(crate) fn new(now: Time) -> Self {
-        let (journal, reads) = (Mean::default(), Mean::default());
+        let journal = Mean::default();
+        let reads = Mean::default();
         let ends = now + PERIOD;
         Self {
             period_end: ends,
@@ -121,14 +122,17 @@ impl LatencyMonitor {
                 let is_soon = self.clean < RELAPSE_PERIODS;
                 self.clean_needed =
                     if is_soon { (self.clean_needed * 2).min(MAX_CLEAN_PERIODS) } else { CLEAN_PERIODS };
-                (self.slow_since, self.clean) = (Some(now), 0);
+                self.slow_since = Some(now);
+                self.clean = 0;
                 out.push(StoreOutput::Event(StoreEvent::DiskSlow { journal, reads }));
             }
             Some(_) if is_slow => self.clean = 0,
             _ => self.clean = self.clean.saturating_add(1),
         }
         if let Some(since) = self.slow_since.filter(|_| self.clean >= self.clean_needed) {
-            (self.slow_since, self.recent, self.clean) = (None, 0, 0);
+            self.slow_since = None;
+            self.recent = 0;
+            self.clean = 0;
             out.push(StoreOutput::Event(StoreEvent::DiskKeepsUp { after: now.since(since) }));
         }
     }

@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn a_hang_and_its_end_are_each_reported_once() {
-        let (mut silence, mut out) = (SilenceDetector::default(), Vec::new());
+        let mut silence = SilenceDetector::default();
+        let mut out = Vec::new();
         silence.submitted(WRITE);
         silence.burst_ended(ms(1));
         assert_eq!(run(&mut silence, 1500), vec![]);
@@ -139,7 +140,8 @@ mod tests {
 
     #[test]
     fn a_device_that_is_slow_is_not_silent() {
-        let (mut silence, mut out) = (SilenceDetector::default(), Vec::new());
+        let mut silence = SilenceDetector::default();
+        let mut out = Vec::new();
         for at in (0..20_000).step_by(1400) {
             silence.submitted(WRITE);
             silence.submitted(WRITE);
@@ -153,7 +155,8 @@ mod tests {
 
     #[test]
     fn reads_that_come_back_do_not_hide_a_flush_that_hangs() {
-        let (mut silence, mut out) = (SilenceDetector::default(), Vec::new());
+        let mut silence = SilenceDetector::default();
+        let mut out = Vec::new();
         silence.submitted(WRITE);
         for at in (0..3000).step_by(100) {
             silence.submitted(READ);

@@ -198,7 +198,8 @@ fn gateway(r: &mut Reader<'_>) -> Option<GatewayId> {
 
 fn decode_entry(r: &mut Reader<'_>) -> Option<(SegmentKey, Entry)> {
     let len = r.u32()? as usize;
-    let (kind, flags) = (r.u8()?, r.u8()?);
+    let kind = r.u8()?;
+    let flags = r.u8()?;
     r.u16()?;
     let key = r.key()?;
     let body = r.take(len)?;
@@ -223,7 +224,8 @@ fn decode_record(r: &mut Reader<'_>, kind: u8, flags: u8) -> Option<Entry> {
     } else {
         None
     };
-    let (mut data_block, mut direct) = (0, None);
+    let mut data_block = 0;
+    let mut direct = None;
     let body = match kind {
         KIND_START => RecordBody::Start,
         KIND_WRITE => {
@@ -350,8 +352,8 @@ impl Head {
         let head = Self::parse(blocks, format_nonce)
             .filter(|head| head.header.header_bytes() == blocks.len() as u64)?;
         has_valid_checksum(blocks).then_some(())?;
-        let (mut rest, mut echoes) =
-            (blocks.slice(head.bytes.len()..head.header.echoes_end as usize), Vec::new());
+        let mut rest = blocks.slice(head.bytes.len()..head.header.echoes_end as usize);
+        let mut echoes = Vec::new();
         while !rest.is_empty() {
             let echo = Self::parse(&rest, format_nonce)?;
             rest = rest.slice(echo.bytes.len()..);
@@ -364,7 +366,9 @@ impl Head {
     /// invalid.
     pub fn batch(&self, data: Bytes) -> Option<Batch> {
         let mut r = Reader::new(self.bytes.get(BATCH_HEADER_BYTES..)?);
-        let (mut entries, mut damaged, mut may_be_torn) = (Vec::new(), Vec::new(), false);
+        let mut entries = Vec::new();
+        let mut damaged = Vec::new();
+        let mut may_be_torn = false;
         for _ in 0..self.header.entries {
             let (key, entry) = decode_entry(&mut r)?;
             if let Entry::Record { record, data_block, direct: None } = &entry

@@ -210,7 +210,9 @@ impl Page {
             return None;
         }
         let sequence = r.u64()?;
-        let (key, life, extent) = (r.key()?, r.u64()?, ExtentIndex(r.u32()?));
+        let key = r.key()?;
+        let life = r.u64()?;
+        let extent = ExtentIndex(r.u32()?);
         if extent.0 >= MAX_EXTENTS {
             return None;
         }
@@ -291,7 +293,8 @@ mod tests {
             incarnation: SegmentIncarnation(7),
         };
         let mut page = Page::empty(key, 8, ExtentIndex(9));
-        (page.sequence, page.applied) = (10, Lsn(15));
+        page.sequence = 10;
+        page.applied = Lsn(15);
         page.location = Some(11);
         page.set(0, Lsn(12), Some(0xdead_beef));
         page.set(1, Lsn(13), None);

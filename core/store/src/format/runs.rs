@@ -27,7 +27,8 @@ pub struct ExtentRuns(Vec<(u32, u32)>);
 impl ExtentRuns {
     /// Encodes ranges that are disjoint and ascending.
     pub(crate) fn new(ranges: impl Iterator<Item = Range<u32>>) -> Self {
-        let (mut runs, mut end) = (Vec::<(u32, u32)>::new(), 0);
+        let mut runs = Vec::<(u32, u32)>::new();
+        let mut end = 0;
         for range in ranges {
             match runs.last_mut() {
                 Some((_, count)) if range.start == end => *count += range.end - range.start,

@@ -102,7 +102,8 @@ impl Disk {
 
 /// Returns the first of these records: at least one, and up to about `max_bytes` of data.
 fn portion<'a>(entries: impl Iterator<Item = &'a LogEntry>, max_bytes: usize) -> Vec<Record> {
-    let (mut records, mut bytes) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut bytes = 0;
     for LogEntry { record, .. } in entries.take(MAX_RECORDS_PER_READ) {
         bytes += if let RecordBody::Write(w) = &record.body { w.range.bytes() } else { 0 };
         if !records.is_empty() && bytes > max_bytes {

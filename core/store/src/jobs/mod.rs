@@ -227,7 +227,8 @@ impl Disk {
             |at| Some((at, s.extents.get(at).filter(|entry| !self.cache.is_known_damaged(entry))?));
         let share = (VERSION_EXTENT.0 + extent.0..).step_by(SEGMENT_EXTENTS as usize);
         let share = share.take_while(|at| s.extents.iter_from(*at).next().is_some());
-        let (own, versions) = (unverified(extent.0), Vec::from_iter(share.filter_map(unverified)));
+        let own = unverified(extent.0);
+        let versions = Vec::from_iter(share.filter_map(unverified));
         own.into_iter().chain(versions).for_each(|(at, entry)| self.wait_for_page(id, at, entry, out));
         if own.is_none() {
             self.resolve(id, extent, out);
@@ -336,7 +337,8 @@ impl Disk {
             job.reads.insert(read, run);
         }
         for (read, offset, len) in orders {
-            let (kind, purpose) = (DiskOrderKind::Read { offset, len }, Purpose::Blocks { job: id, read });
+            let kind = DiskOrderKind::Read { offset, len };
+            let purpose = Purpose::Blocks { job: id, read };
             match is_resync {
                 true => self.device.submit_piece(kind, purpose, out),
                 false => self.device.submit(kind, purpose, out),
@@ -355,7 +357,8 @@ impl Disk {
     ) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         job.waiting += 1;
-        let (key, life) = (job.key, job.life);
+        let key = job.key;
+        let life = job.life;
         let waiters = self.jobs.page_waiters.entry((key, extent)).or_default();
         waiters.push(id);
         if waiters.len() == 1 {
@@ -473,7 +476,9 @@ impl Disk {
 
     fn finish_job(&mut self, id: u64, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.running.remove(&id) else { return };
-        let (key, life, token) = (job.key, job.life, job.token);
+        let key = job.key;
+        let life = job.life;
+        let token = job.token;
         let alive = self.live_segment(key, life).is_some();
         let is_bad = |s: &Slot| matches!(s.state, SlotState::Bad(_));
         let of_owner = job.kind.is_owner_read();

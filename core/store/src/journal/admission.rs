@@ -150,8 +150,10 @@ impl Disk {
             }
         }
 
-        let ((cost, charge), has_data) = (cost_of(s, order), data_bytes(order) > 0);
-        let (journal, spare) = (&self.journal, self.journal.spare());
+        let (cost, charge) = cost_of(s, order);
+        let has_data = data_bytes(order) > 0;
+        let journal = &self.journal;
+        let spare = self.journal.spare();
         if !journal.may_reserve(charge, has_data) {
             // Recording the commit positions releases charges, and so does trimming the logs. Other charges may last as
             // long as an owner is away.
@@ -216,7 +218,8 @@ impl Disk {
                 if is_admitted { &mut self.journal.waiting.turns } else { &mut passed }.push_back(key);
             }
         }
-        (self.journal.waiting.turns, self.journal.waiting.were) = (passed, (false, false));
+        self.journal.waiting.turns = passed;
+        self.journal.waiting.were = (false, false);
     }
 
     /// Executes or refuses the first of a copy's waiting requests. Returns false if it must go on waiting.

@@ -66,7 +66,8 @@ impl Builder {
     /// Adds the entry that `encode` appends, and its data, if the batch stays within its limits. Returns true if the
     /// entry was added.
     fn push(&mut self, encode: impl FnOnce(&mut Vec<u8>), data: Option<&Bytes>) -> bool {
-        let (batch, blocks) = (&mut self.batch, data.map_or(0, |data| (data.len() / BLOCK_BYTES) as u32));
+        let batch = &mut self.batch;
+        let blocks = data.map_or(0, |data| (data.len() / BLOCK_BYTES) as u32);
         let before = batch.entries.len();
         batch.entries.reserve(TYPICAL_ENTRY_BYTES);
         encode(&mut batch.entries);
@@ -91,7 +92,8 @@ impl Builder {
     ) -> bool {
         let data = if let RecordBody::Write(w) = &record.body { Some(&w.data) } else { None };
         let new_direct = direct.zip(data).filter(|_| !copy);
-        let (position, data_block) = (record.position, self.batch.data_blocks);
+        let position = record.position;
+        let data_block = self.batch.data_blocks;
         let fits = new_direct.is_none_or(|(_, data)| self.has_space_for_direct(data.len()))
             && self.push(
                 |out| encode_record_entry(out, key, record, data_block, direct),
@@ -142,8 +144,11 @@ impl Disk {
 
     fn build_batch(&mut self, now: Time, is_idle: bool, out: &mut Vec<StoreOutput>) {
         let journal = &self.journal;
-        let (echoes, limit) = (journal.echoes.len(), journal.max_batch().min(journal.ring.contiguous_free()));
-        let (nonce, opening, pages) = (self.nonce(), journal.opening, self.writeback.pages_durable());
+        let echoes = journal.echoes.len();
+        let limit = journal.max_batch().min(journal.ring.contiguous_free());
+        let nonce = self.nonce();
+        let opening = journal.opening;
+        let pages = self.writeback.pages_durable();
         let batch = NewBatch { nonce, opening, pages, ..NewBatch::default() };
         let mut builder = Builder { batch, echoes, limit, ..Builder::default() };
         if !journal.unmarked.is_empty() {
@@ -200,7 +205,9 @@ impl Disk {
     fn take_marks(&mut self, builder: &mut Builder) {
         self.journal.unmarked.retain(|key| {
             let Some(s) = self.segments.get(key).filter(|s| s.commit > s.marked) else { return false };
-            let (key, life, lsn) = (*key, s.life, s.commit.min(s.durable));
+            let key = *key;
+            let life = s.life;
+            let lsn = s.commit.min(s.durable);
             if lsn > s.marked && builder.push(|out| encode_entry(out, key, &Entry::Mark(lsn)), None) {
                 builder.completions.push(Completion::Mark { key, life, lsn });
             }
@@ -267,13 +274,16 @@ impl Disk {
         // If the logs exceed their memory limit, evict the excess from this batch's records. Older data stays
         // in memory, because writeback will need it sooner.
         let excess = self.log_memory.saturating_sub(self.config.log_memory_bytes as u64);
-        let (mut freed, mut home, mut copied) = (0, BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+        let mut freed = 0;
+        let mut home = BTreeMap::<_, Vec<_>>::new();
+        let mut copied = BTreeSet::new();
         for r in batch.records {
             r.copy.then(|| self.journal.copy_ended(r.key));
             let in_batch = batch.data_offset + u64::from(r.data_block) * BLOCK_BYTES as u64;
             let data = r.direct.unwrap_or(in_batch);
             let Some(s) = self.segments.get_mut(&r.key).filter(|s| s.life == r.life) else { continue };
-            let (committed, marked) = (r.position.lsn <= s.commit, s.marked);
+            let committed = r.position.lsn <= s.commit;
+            let marked = s.marked;
             let Some(entry) = s.entry_mut(r.position.lsn).filter(|e| e.record.position == r.position) else {
                 continue;
             };
@@ -285,7 +295,8 @@ impl Disk {
                 continue;
             }
             self.journal.ledger.release(entry, marked);
-            (entry.place, entry.direct) = (Some(RecordLocation { batch: batch.place, data }), r.direct);
+            entry.place = Some(RecordLocation { batch: batch.place, data });
+            entry.direct = r.direct;
             self.journal.ledger.charge(entry, marked);
             let bypassed = entry.record.range().filter(|_| r.direct.is_some());
             if r.copy {

@@ -228,7 +228,8 @@ impl Journal {
         entry: LogEntry,
         done: Option<Completion>,
     ) {
-        let (record, direct) = (entry.record.clone(), entry.direct);
+        let record = entry.record.clone();
+        let direct = entry.direct;
         self.ledger.add_record(s, &entry);
         s.log.push_back(entry);
         let cost = record_cost(&record);
@@ -253,7 +254,10 @@ impl Journal {
         self.ledger.recharge(s);
         s.account.state_batch = Some(self.next_sequence());
         s.account.deleted_until = state.deleted_until;
-        let (life, number, trim, deleted_until) = (s.life, self.last_state, s.trim.lsn, state.deleted_until);
+        let life = s.life;
+        let number = self.last_state;
+        let trim = s.trim.lsn;
+        let deleted_until = state.deleted_until;
         let done = Completion::State { key, life, number, trim, deleted_until };
         self.push_entry(key, &Entry::State(state), cost, Some(done))
     }
@@ -330,7 +334,8 @@ impl Journal {
     /// Notes that a copy's log has restarted, with a commit position that its state entry records.
     pub(crate) fn note_reset(&mut self, key: SegmentKey, s: &mut Segment) {
         self.unmarked.remove(&key);
-        (s.account.backlog, s.account.moved_until) = (0, Lsn(0));
+        s.account.backlog = 0;
+        s.account.moved_until = Lsn(0);
     }
 
     /// Releases the charges of records that have left the log. `marked` is the copy's durable commit position.

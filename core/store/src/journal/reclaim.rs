@@ -65,7 +65,8 @@ impl Reclaim {
 impl Journal {
     /// Notes that old batches may no longer be needed, or that waiting requests may have room.
     pub(crate) fn request_reclaim(&mut self) {
-        (self.reclaim.is_due, self.waiting.is_due) = (true, true);
+        self.reclaim.is_due = true;
+        self.waiting.is_due = true;
     }
 
     /// Moves the tail past a batch soon.
@@ -154,9 +155,11 @@ impl Disk {
     }
 
     fn plan_step(&mut self, is_due: bool) -> Option<Step> {
-        let (target, is_short) = (self.ring_target(), self.journal.is_short());
+        let target = self.ring_target();
+        let is_short = self.journal.is_short();
         let Journal { ring, reclaim, in_flight, .. } = &mut self.journal;
-        let (tail, is_urged) = (ring.tail().sequence, reclaim.urged_before > ring.tail().sequence);
+        let tail = ring.tail().sequence;
+        let is_urged = reclaim.urged_before > ring.tail().sequence;
         // Considering a step visits every copy, so it must not happen for every batch.
         let has_grown = ring.total() - reclaim.considered_at > (target / 16).max(ring.capacity() / 128);
         if !(is_due || has_grown) || ring.used_with_direct() <= target && !is_urged {

@@ -82,7 +82,8 @@ impl Ring {
     /// Returns the bytes of the batches from the tail to before `sequence`, without and with the data that they stored
     /// outside the ring.
     pub(crate) fn bytes_before(&self, sequence: u64) -> (u64, u64) {
-        let (start, end) = (self.totals_before(self.tail), self.totals_before(sequence.max(self.tail)));
+        let start = self.totals_before(self.tail);
+        let end = self.totals_before(sequence.max(self.tail));
         (end.0 - start.0, end.0 - start.0 + end.1 - start.1)
     }
     /// Returns the number of ring bytes in use, from the tail onwards.
@@ -139,7 +140,9 @@ impl Ring {
     /// Allocates the space that [`Ring::place`] returned. Recovery also uses this to register the batches
     /// found on the disk.
     pub(crate) fn take(&mut self, header: &BatchHeader) {
-        let (place, len, header_blocks) = (header.position(), header.bytes(), header.header_blocks);
+        let place = header.position();
+        let len = header.bytes();
+        let header_blocks = header.header_blocks;
         assert_eq!(place.sequence, self.next.sequence, "batches follow each other");
         self.spans.push_back(Span {
             place,

@@ -75,7 +75,8 @@ impl Disk {
         data: Option<Bytes>,
         out: &mut Vec<StoreOutput>,
     ) {
-        let (nonce, journal) = (self.nonce(), &mut self.journal);
+        let nonce = self.nonce();
+        let journal = &mut self.journal;
         let (is_damaged, next) = match read {
             ScrubRead::Superblock(index) => {
                 // Two further writes may have begun since the read.

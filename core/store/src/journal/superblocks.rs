@@ -85,7 +85,8 @@ impl Journal {
 
     /// Requests writes of both superblocks.
     pub(crate) fn renew_superblocks(&mut self) {
-        (self.superblocks.wanted, self.superblocks.renew_at) = (2, None);
+        self.superblocks.wanted = 2;
+        self.superblocks.renew_at = None;
     }
 
     pub(crate) fn version(&self) -> u16 {
@@ -129,9 +130,12 @@ impl Journal {
         else {
             return;
         };
-        (next.generation, next.tail) = (next.generation + 1, self.ring.tail());
-        (*wanted, *in_flight) = (*wanted - 1, Some(WriteLimits::of(next)));
-        let (offset, data) = (next.offset(), vec![Bytes::from(next.encode())]);
+        next.generation = next.generation + 1;
+        next.tail = self.ring.tail();
+        *wanted = *wanted - 1;
+        *in_flight = Some(WriteLimits::of(next));
+        let offset = next.offset();
+        let data = vec![Bytes::from(next.encode())];
         device.submit(
             DiskOrderKind::Write { offset, data, durable: true },
             Purpose::Superblock { ordered: now },

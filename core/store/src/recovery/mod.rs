@@ -364,15 +364,16 @@ impl Recovery {
         let left = left.checked_sub(1)?;
         // This overwrites the older superblock. The newer one stays current until the write is durable.
         let superblock = &mut found.superblock;
-        (superblock.generation, superblock.identity.boot_nonce) =
-            (superblock.generation + 1, self.boot_nonce);
+        superblock.generation = superblock.generation + 1;
+        superblock.identity.boot_nonce = self.boot_nonce;
         self.write(superblock.offset(), superblock.encode().into(), out);
         Some(Writes::Superblocks { left })
     }
 
     fn finish(&mut self, now: Time, found: Found, out: &mut Vec<StoreOutput>) -> Progress {
         let Found { superblock, opening, ring, echoes, recovered, damaged_batches, is_torn, .. } = found;
-        let (identity, records_replayed) = (superblock.identity, recovered.records);
+        let identity = superblock.identity;
+        let records_replayed = recovered.records;
         let mut journal = Journal::new(now, ring, echoes, superblock, opening);
         for BatchPosition { sequence, offset } in damaged_batches {
             journal.leave_behind(sequence);
@@ -451,7 +452,8 @@ impl Found {
     fn empty_batch(&mut self) -> Option<(u64, Bytes)> {
         // States will rely on the pages that were read, so later damage to them is no torn write.
         let pages = self.recovered.note_pages_flushed();
-        let (nonce, opening) = (self.superblock.format_nonce, self.opening);
+        let nonce = self.superblock.format_nonce;
+        let opening = self.opening;
         let batch = NewBatch { nonce, opening, pages, ..NewBatch::default() };
         let place = self.ring.place(batch.len(self.echoes.len()))?;
         let (head, blocks) = batch.encode(place, self.echoes.iter());

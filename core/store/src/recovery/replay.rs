@@ -81,7 +81,8 @@ impl Replay {
                 Entry::Cut(after) => drop(self.copy(key).log.split_off(&after.next())),
                 Entry::Mark(lsn) => {
                     let r = self.copy(key);
-                    (r.commit, r.mark_batch) = (r.commit.max(lsn), batch.sequence);
+                    r.commit = r.commit.max(lsn);
+                    r.mark_batch = batch.sequence;
                 }
                 Entry::State(state) => self.state(key, batch, state),
                 Entry::Table(part) => self.table_part(part, &data),
@@ -102,8 +103,8 @@ impl Replay {
         let is_next = part.boot_nonce == self.boot_nonce && part.number as usize == self.table.len();
         if let Some(rows) = is_next.then(|| part.rows(data)).flatten() {
             self.table.push(rows.to_vec());
-            (self.is_table_whole, self.life) =
-                (part.is_last, self.life.max(part.next_life.saturating_sub(1)));
+            self.is_table_whole = part.is_last;
+            self.life = self.life.max(part.next_life.saturating_sub(1));
         }
     }
 
@@ -127,9 +128,11 @@ impl Replay {
         r.pages = state.pages;
         let s = &mut r.segment;
         s.life = state.life;
-        (s.account.state_batch, s.account.deleted_until) = (Some(state_batch), state.deleted_until);
+        s.account.state_batch = Some(state_batch);
+        s.account.deleted_until = state.deleted_until;
         s.sealed = s.sealed.max(state.sealed);
-        (s.trim, s.settled) = (state.trim, state.applied);
+        s.trim = state.trim;
+        s.settled = state.applied;
         s.versions.note_deleted(state.deleted_until);
         s.incomplete_since = state.incomplete_since;
         s.floor = state.floor;
@@ -140,7 +143,9 @@ impl Replay {
     /// Returns the segments, each with a contiguous log after its trim position. Returns `None` if a segment
     /// has a gap or no state entry, which means that the journal is corrupt.
     pub(crate) fn finish(self, layout: &Layout, pages_durable: u64) -> Option<Recovered> {
-        let (mut segments, mut listed, mut versioned) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut segments = BTreeMap::new();
+        let mut listed = BTreeMap::new();
+        let mut versioned = BTreeMap::new();
         for (key, mut r) in self.segments {
             r.segment.account.state_batch?;
             let mut s = r.segment;
@@ -156,9 +161,12 @@ impl Replay {
             }
             let last = s.last().lsn;
             s.settled = s.settled.clamp(s.trim.lsn, last);
-            (s.commit, s.durable, s.marked) = (s.settled, last, r.commit.min(last));
+            s.commit = s.settled;
+            s.durable = last;
+            s.marked = r.commit.min(last);
             s.versions.note_opened(s.marked, last, s.incomplete_since.map(|_| s.trim.lsn));
-            let (mut logged, mut fences) = (Boundary::default(), Vec::new());
+            let mut logged = Boundary::default();
+            let mut fences = Vec::new();
             for record in s.unsettled() {
                 if s.versions.may_keep(s.versions.follow(&mut logged, record).snapshot) {
                     versioned.extend(
@@ -242,7 +250,9 @@ impl Recovered {
     /// Adopts the rows of one part of the table. Returns the numbers of the pages that must be read all the same, or
     /// `None` if no part is left.
     pub(crate) fn adopt_table_part(&mut self) -> Option<Vec<u32>> {
-        let (rows, mut copy, mut needed) = (self.table.pop()?, Default::default(), Vec::new());
+        let rows = self.table.pop()?;
+        let mut copy = Default::default();
+        let mut needed = Vec::new();
         for row in TableRow::decode_all(&rows) {
             copy = row.copy.unwrap_or(copy);
             match self.awaits_versions(copy.0, ExtentIndex(row.extent), row.entry.applied) {
@@ -266,7 +276,8 @@ impl Recovered {
         let Some((slot, page)) = found else { return };
         self.life = self.life.max(page.life);
         let Some(s) = self.segments.get(&page.key).filter(|s| s.life == page.life) else { return };
-        let (key, extent) = (page.key, page.extent.0);
+        let key = page.key;
+        let extent = page.extent.0;
         // A page that is ahead of the log has outlasted the journal's last batches. It would hide the next records.
         let is_outdated =
             self.listed.get(&key).is_some_and(|listed| listed.is_outdated(extent, page.sequence));

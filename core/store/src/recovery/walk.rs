@@ -60,7 +60,8 @@ impl Buffers {
 
     /// Requests the chunks of the `len` bytes after `offset`, and forgets those that the walk has passed.
     fn look_ahead(&mut self, offset: u64, len: u64, reads: &mut Reads) {
-        let (start, capacity) = (self.chunk_start(offset), self.area.end - self.area.start);
+        let start = self.chunk_start(offset);
+        let capacity = self.area.end - self.area.start;
         let is_ahead = |at: u64| (at + capacity - start) % capacity < SEARCH_BYTES + DEPTH * CHUNK;
         // Any batch may be followed by one at the start of the ring.
         let passable = self.area.start + 1..self.area.end;
@@ -164,7 +165,8 @@ impl Walk {
         expected: BatchPosition,
         reads: &mut Reads,
     ) -> Result<Option<(Head, Vec<Head>)>, Stop> {
-        let (from, area) = (self.ring.next().offset, self.buffers.area.clone());
+        let from = self.ring.next().offset;
+        let area = self.buffers.area.clone();
         let read =
             |walk: &mut Self, offset, reads: &mut Reads| match walk.peek(offset, expected.sequence, reads)? {
                 Some(header) => {
@@ -219,7 +221,8 @@ impl Walk {
             Stop::Failed(OpenError::JournalCorrupt { sequence: expected.sequence, offset: expected.offset })
         };
         let head = if is_echo { echo(expected.sequence).ok_or_else(corrupt)?.clone() } else { later };
-        let (header, area) = (head.header, &self.buffers.area);
+        let header = head.header;
+        let area = &self.buffers.area;
         if ![expected.offset, area.start].contains(&header.offset)
             || header.bytes() > area.end - header.offset
         {

@@ -92,7 +92,8 @@ impl Disk {
 
     /// Continues a job that has nothing left to wait for, and has been removed from `Disk::jobs`.
     pub(crate) fn advance_snapshot_job(&mut self, id: u64, mut job: Job, out: &mut Vec<StoreOutput>) {
-        let (key, life) = (job.key, job.life);
+        let key = job.key;
+        let life = job.life;
         let stop = match self.run_snapshot_job(id, &mut job) {
             Ok(answer) => return answer_job(&job, answer, out),
             Err(stop) => stop,
@@ -175,7 +176,9 @@ impl Disk {
             return Ok(answer);
         }
         let is_new = !core::mem::replace(has_begun, true);
-        let (slots, cache, layout) = (&mut job.slots, &mut self.cache, &self.layout);
+        let slots = &mut job.slots;
+        let cache = &mut self.cache;
+        let layout = &self.layout;
         if let SnapshotOp::Missing { versions, .. }
         | SnapshotOp::Fetch { versions }
         | SnapshotOp::Install { versions, .. } = op
@@ -282,7 +285,8 @@ impl Disk {
                 for ((slot, target), position) in
                     ensure_read(slots)?.iter().zip(&search.targets).zip(positions)
                 {
-                    let (version, data) = (versions[*position], data[*position].clone());
+                    let version = versions[*position];
+                    let data = data[*position].clone();
                     let has_place =
                         |extent| s.extents.get(extent).is_some_and(|entry| entry.location.is_some());
                     match target.found {

@@ -83,7 +83,9 @@ pub(crate) struct Versions {
 impl Versions {
     /// Completes the state that was read from the disk. `last` is the end of the log.
     pub(crate) fn note_opened(&mut self, commit: Lsn, last: Lsn, gap_until: Option<Lsn>) {
-        (self.committed_at_opening, self.repeats_until, self.gap_until) = (commit, last, gap_until);
+        self.committed_at_opening = commit;
+        self.repeats_until = last;
+        self.gap_until = gap_until;
     }
 
     /// Adds a version extent that was found on the disk. A restart may have interrupted a compaction, which no
@@ -132,8 +134,9 @@ impl Versions {
 
     /// Returns those of an extent's `blocks` that have no version which ends at `boundary`.
     pub(crate) fn without_version(&self, extent: u32, boundary: Boundary, blocks: BlockSet) -> BlockSet {
-        let (start, end, mut versioned) =
-            (extent * EXTENT_BLOCKS, (extent + 1) * EXTENT_BLOCKS, BlockSet::default());
+        let start = extent * EXTENT_BLOCKS;
+        let end = (extent + 1) * EXTENT_BLOCKS;
+        let mut versioned = BlockSet::default();
         for run in self.index.ending_with(boundary.snapshot, start..end) {
             let first = run.start.max(start);
             versioned.insert(BlockRange::new(BlockIndex(first), run.end.min(end) - first));
@@ -187,7 +190,8 @@ impl Versions {
 
     /// Notes that the log restarts after `base`.
     pub(crate) fn open_gap(&mut self, base: Lsn) {
-        (self.gap_until, self.committed_at_opening) = (Some(base), Lsn(0));
+        self.gap_until = Some(base);
+        self.committed_at_opening = Lsn(0);
     }
 
     /// Sets whether the copy may become complete without the versions that it has missed.
@@ -215,7 +219,8 @@ impl Versions {
 
     /// Forgets the boundaries at which no kept snapshot ends, except those that precede records after `settled`.
     fn forget_unused_boundaries(&mut self, settled: Lsn) {
-        let (needed, mut previous) = (self.boundary_before(settled.next()), SnapshotNumber::NONE);
+        let needed = self.boundary_before(settled.next());
+        let mut previous = SnapshotNumber::NONE;
         self.boundaries.retain(|boundary| {
             let first = core::mem::replace(&mut previous, boundary.snapshot).next();
             *boundary >= needed || self.kept.last_in(first, boundary.snapshot).is_some()
@@ -325,11 +330,13 @@ impl Disk {
     /// Returns the copies whose versions the next round must handle even without dirty data. The flag is true if
     /// the round may also free and compact them.
     pub(crate) fn take_due_upkeep(&mut self, now: Time) -> BTreeMap<SegmentKey, bool> {
-        let (upkeep, segments) = (&mut self.upkeep, &self.segments);
+        let upkeep = &mut self.upkeep;
+        let segments = &self.segments;
         let installing = core::mem::take(&mut upkeep.installing);
         let mut due: BTreeMap<SegmentKey, bool> = installing.into_iter().map(|key| (key, false)).collect();
         if !upkeep.segments.is_empty() && now >= upkeep.not_before {
-            let (mut finished, mut ready) = (Vec::new(), 0);
+            let mut finished = Vec::new();
+            let mut ready = 0;
             // Stop early, because the deletion of a snapshot may have listed thousands of copies.
             for key in &upkeep.segments {
                 match segments.get(key).and_then(|s| s.versions.upkeep_from()) {

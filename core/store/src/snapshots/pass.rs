@@ -269,7 +269,8 @@ impl Disk {
             for (i, new) in free.into_iter().zip(&mut work.new[placed..]) {
                 page.set_version(i, new.version);
                 new.offset = start + u64::from(i) * BLOCK;
-                (placed, *is_changed) = (placed + 1, true);
+                placed = placed + 1;
+                *is_changed = true;
             }
         }
         work.is_partial = placed < work.new.len();

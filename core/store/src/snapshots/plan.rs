@@ -131,7 +131,8 @@ impl Work {
             versions.is_fragmented = emptiest.is_some();
             match emptiest {
                 Some((present, extent)) if space.begin_compaction(self.key) => {
-                    (needed, self.compacted) = (present, Some(extent))
+                    needed = present;
+                    self.compacted = Some(extent);
                 }
                 Some(_) => versions.paused_until = now + CROWDED_PAUSE,
                 None => {}
@@ -180,7 +181,8 @@ impl Work {
     /// Removes the versions that are no longer needed from the pages, and the new versions that exist already
     /// from the work. Returns true if a version was removed from a page.
     pub fn remove_unneeded(&mut self, s: &Segment, layout: &Layout) -> bool {
-        let (mut existing, mut has_removed) = (BTreeMap::<BlockIndex, Vec<Version>>::new(), false);
+        let mut existing = BTreeMap::<BlockIndex, Vec<Version>>::new();
+        let mut has_removed = false;
         let compares = self.may_repeat || self.compacted.is_some();
         for (extent, open) in &mut self.pages {
             let (Some(page), Some(old)) = (&mut open.page, open.old) else { continue };
@@ -188,7 +190,8 @@ impl Work {
                 let is_gone = self.vacated == Some(*extent) || self.replaced.contains(&(*extent, i, version));
                 if is_gone || super::may_free_versions(s) && s.versions.last_reader(&version).is_none() {
                     page.set(i, Lsn(0), None);
-                    (open.is_changed, has_removed) = (true, true);
+                    open.is_changed = true;
+                    has_removed = true;
                 } else if self.compacted == Some(*extent) {
                     self.new.push(NewVersion {
                         version,

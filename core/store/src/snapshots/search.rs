@@ -126,7 +126,8 @@ impl Search {
             let page = cache.get(entry.page).ok_or(MissingPage(extent, entry))?;
             let versions: Vec<(u32, Version)> = page.versions().collect();
             for i in holder.remove() {
-                let (slot, target) = (&mut slots[i], &mut self.targets[i]);
+                let slot = &mut slots[i];
+                let target = &mut self.targets[i];
                 let is_read = |(_, v): &&(u32, Version)| v.block == slot.block && v.covers(target.snapshot);
                 let Some(&(position, version)) = versions.iter().find(is_read) else { continue };
                 let at = entry.location.map(|l| layout.extent_offset(l) + u64::from(position) * BLOCK);
@@ -135,7 +136,8 @@ impl Search {
                     checksum: version.checksum,
                     source: at.map_or(Source::Lost, Source::At),
                 });
-                (target.sought, target.found) = (None, Some((extent, position, version)));
+                target.sought = None;
+                target.found = Some((extent, position, version));
             }
         }
         Ok(())

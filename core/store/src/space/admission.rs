@@ -57,7 +57,8 @@ impl Disk {
         let spared = if is_learner { self.space.reserve() } else { 0 };
         let most =
             records.iter().filter_map(Record::range).map(|range| 2 * range.extents().count() as u64).sum();
-        let (before, versions) = (self.space.promised, self.space.versions_of(key));
+        let before = self.space.promised;
+        let versions = self.space.versions_of(key);
         self.admit(key, most, spared, |claims, s| {
             cut.into_iter().for_each(|after| claims.cut(s, after));
             records.iter().for_each(|record| claims.charge(s, record));
@@ -116,7 +117,8 @@ impl Disk {
         after: Lsn,
     ) -> Result<StoreOutcome, StoreRefusal> {
         self.expire_reservations(now);
-        let (until, spared) = (now + RESERVATION_TIMEOUT, self.spared_extents());
+        let until = now + RESERVATION_TIMEOUT;
+        let spared = self.spared_extents();
         let must_wait = matches!(wanted, WantedSpace::Versions { is_discard: true, .. })
             && self.must_discard_wait(now, key, after);
         let credit = match wanted {

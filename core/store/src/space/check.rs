@@ -25,8 +25,12 @@ pub enum SpaceError {
 
 impl Disk {
     pub(crate) fn check_space(&self) -> Result<(), SpaceError> {
-        let (space, no_claims) = (&self.space, Claims::default());
-        let (mut promised, mut shadows, mut dirty_bytes, mut is_damaged) = (space.held, 0, 0, false);
+        let space = &self.space;
+        let no_claims = Claims::default();
+        let mut promised = space.held;
+        let mut shadows = 0;
+        let mut dirty_bytes = 0;
+        let mut is_damaged = false;
         for (key, s) in self.segments.iter() {
             let claims = space.copies.get(key).unwrap_or(&no_claims);
             self.check_claims(*key, s, claims)?;
@@ -61,7 +65,8 @@ impl Disk {
     /// Derives from the log what a copy needs, and compares its claims with that. Versions are counted only for
     /// extents whose page is cached.
     fn check_claims(&self, segment: SegmentKey, s: &Segment, claims: &Claims) -> Result<(), SpaceError> {
-        let (mut logged, mut covered) = (Boundary::default(), BTreeMap::<u32, (Boundary, BlockSet)>::new());
+        let mut logged = Boundary::default();
+        let mut covered = BTreeMap::<u32, (Boundary, BlockSet)>::new();
         for record in s.unsettled() {
             let after = s.versions.follow(&mut logged, record);
             let (Some(range), lsn) = (record.range(), record.position.lsn) else { continue };

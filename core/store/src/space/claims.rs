@@ -72,7 +72,8 @@ impl Claim {
         self.groups.iter().map(|group| u64::from(group.covered.count().min(group.older))).sum()
     }
     fn note_entry(&mut self, entry: Option<ExtentEntry>) {
-        (self.has_location, self.has_page) = (entry.is_some_and(|e| e.location.is_some()), entry.is_some());
+        self.has_location = entry.is_some_and(|e| e.location.is_some());
+        self.has_page = entry.is_some();
     }
 }
 
@@ -154,7 +155,9 @@ impl Claims {
 
     fn edit(&mut self, s: &Segment, extent: u32, change: impl FnOnce(&mut Claim)) {
         let claim = self.extents.entry(extent).or_default();
-        let (need, versions, wanted) = (claim.need(), claim.versions(), claim.wants_location());
+        let need = claim.need();
+        let versions = claim.versions();
+        let wanted = claim.wants_location();
         if !wanted {
             claim.note_entry(s.extents.get(extent));
         }
@@ -190,7 +193,8 @@ impl Claims {
 
     /// Charges a record that enters the log. It uses up the reservations that were made for it.
     pub(super) fn charge(&mut self, s: &Segment, record: &Record) {
-        let (lsn, before) = (record.position.lsn, self.versions);
+        let lsn = record.position.lsn;
+        let before = self.versions;
         let is_write = matches!(record.body, RecordBody::Write(_));
         let after = s.versions.follow(&mut self.logged, record);
         for (ExtentIndex(extent), part) in s.unapplied_parts(record) {
@@ -263,7 +267,8 @@ impl Claims {
             if let Some(group) = claim.groups.first_mut().filter(|group| group.older > 0 && claim.images == 0)
             {
                 let older = older(group.after);
-                (group.covered, group.older) = (group.covered.and(older), group.older.min(older.count()));
+                group.covered = group.covered.and(older);
+                group.older = group.older.min(older.count());
             }
         });
     }

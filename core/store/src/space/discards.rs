@@ -65,7 +65,8 @@ impl Disk {
     pub(super) fn must_discard_wait(&mut self, now: Time, key: SegmentKey, after: Lsn) -> bool {
         self.forget_finished_discards();
         self.space.discards.expected.retain(|_, expected| expected.until > now);
-        let (Discards { logged, expected }, volume) = (&self.space.discards, key.segment.volume);
+        let Discards { logged, expected } = &self.space.discards;
+        let volume = key.segment.volume;
         let first = SegmentKey { segment: SegmentId { volume, index: 0 }, ..SegmentKey::default() };
         let logged = logged.range((first, Lsn(0))..).take_while(|((key, _), _)| key.segment.volume == volume);
         let backlog = logged.map(|(_, blocks)| blocks).sum::<u64>()

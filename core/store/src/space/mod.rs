@@ -101,7 +101,8 @@ impl Space {
     /// Returns the figures of [`Usage`] that concern extents and pages. Retired extents count as free, because a
     /// request that lacks them gets them freed.
     pub(crate) fn usage(&self) -> Usage {
-        let (free, left) = (self.free(), self.free().minus(self.promised));
+        let free = self.free();
+        let left = self.free().minus(self.promised);
         let retired = self.retired.iter().filter(|retired| retired.location.is_some()).count() as u64;
         Usage {
             extents_total: self.extents.total().into(),
@@ -140,7 +141,8 @@ impl Space {
             self.active.insert(key);
         }
 
-        let (before, credited) = (claims.need(), claims.credited_extents());
+        let before = claims.need();
+        let credited = claims.credited_extents();
         let result = change(claims);
         self.credited = self.credited - credited + claims.credited_extents();
         self.promised = self.promised.minus(before).plus(claims.need());
@@ -173,7 +175,8 @@ impl Space {
     /// Keeps promising `before` until the journal entry that has lowered the need is durable.
     fn hold(&mut self, before: Need) {
         let released = before.minus(self.promised);
-        (self.held, self.promised) = (self.held.plus(released), self.promised.plus(released));
+        self.held = self.held.plus(released);
+        self.promised = self.promised.plus(released);
         self.holds += 1;
     }
 
@@ -314,7 +317,8 @@ impl Space {
     /// of the extents that the new versions came from must be durable.
     pub(crate) fn note_versions(&mut self, key: SegmentKey, s: &Segment, installed: u64) {
         self.edit(key, |claims| {
-            (claims.room, claims.installs) = (s.versions.room(), claims.installs - installed);
+            claims.room = s.versions.room();
+            claims.installs = claims.installs - installed;
             // An emptied version extent takes its room with it. Its disk extent is free again, but its page is not.
             claims.idle_pages =
                 s.idle_version_extents().take(claims.version_extents() as usize).count() as u64;
@@ -346,7 +350,8 @@ impl Space {
 
     /// Returns `Some` if pages that hold only tombstones should be freed, with true if new data needs them.
     pub(crate) fn page_shortage(&self) -> Option<bool> {
-        let (free, spare) = (self.free(), u64::from(self.pages.total() - self.extents.total()));
+        let free = self.free();
+        let spare = u64::from(self.pages.total() - self.extents.total());
         (free.pages < free.extents + spare / 2).then_some(free.pages < free.extents)
     }
 }

@@ -97,7 +97,8 @@ impl Disk {
     /// offset, or `None` if the data must be journalled.
     pub(crate) fn place_directly(&mut self, key: SegmentKey, record: &Record) -> Option<u64> {
         let RecordBody::Write(w) = &record.body else { return None };
-        let (extent, start) = (w.range.start.extent(), w.range.start.in_extent());
+        let extent = w.range.start.extent();
+        let start = w.range.start.in_extent();
         if self.device.is_backing_full() {
             // A direct write would block the journal, which may still be writable.
             return None;

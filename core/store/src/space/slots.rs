@@ -49,7 +49,8 @@ impl Slots {
     }
     /// Allocates `slot`. Returns false if it is already allocated or out of range.
     pub(crate) fn take_this(&mut self, slot: u32) -> bool {
-        let (word, bit) = (slot as usize / 64, 1u64 << (slot % 64));
+        let word = slot as usize / 64;
+        let bit = 1u64 << (slot % 64);
         if !self.is_free(slot) {
             return false;
         }
@@ -58,7 +59,8 @@ impl Slots {
         true
     }
     pub(crate) fn release(&mut self, slot: u32) {
-        let (word, bit) = (slot as usize / 64, 1u64 << (slot % 64));
+        let word = slot as usize / 64;
+        let bit = 1u64 << (slot % 64);
         assert!(self.words[word] & bit != 0, "a slot is freed once");
         self.words[word] &= !bit;
         self.free += 1;

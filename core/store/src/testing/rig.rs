@@ -168,7 +168,9 @@ impl Rig {
 
     /// Starts opening the disk. The caller drives the remaining steps.
     pub fn begin_opening(&mut self) {
-        let (size, config, nonce) = (self.disk.size(), self.config, self.now.0 + 1000);
+        let size = self.disk.size();
+        let config = self.config;
+        let nonce = self.now.0 + 1000;
         let mut out = Vec::new();
         self.outcomes.clear();
         self.opened = None;

@@ -103,7 +103,8 @@ impl Disk {
         s.empty_extents.insert(extent.0);
         s.versions.forget_extent(extent.0);
         let mut empty = Page::empty(key, life, extent);
-        (empty.location, empty.applied) = (entry.location, entry.applied);
+        empty.location = entry.location;
+        empty.applied = entry.applied;
         self.cache.put(entry.page, empty.clone());
         self.space.note_emptied(key);
         self.writeback.note_dirty(key);

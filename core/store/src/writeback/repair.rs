@@ -49,7 +49,9 @@ impl PageRead {
     fn without_versions(&self, entry: ExtentEntry) -> Option<Box<Page>> {
         (self.extent >= VERSION_EXTENT && entry.present == 0).then(|| {
             let mut page = Page::empty(self.key, self.life, self.extent);
-            (page.sequence, page.location, page.applied) = (entry.sequence, entry.location, entry.applied);
+            page.sequence = entry.sequence;
+            page.location = entry.location;
+            page.applied = entry.applied;
             page
         })
     }

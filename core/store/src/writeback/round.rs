@@ -403,7 +403,8 @@ impl Disk {
     /// that is only in the journal.
     fn load_content(&mut self, out: &mut Vec<StoreOutput>) {
         let Some(mut round) = self.writeback.round.take() else { return };
-        let (mut reads, mut in_the_way) = (Vec::new(), BTreeMap::new());
+        let mut reads = Vec::new();
+        let mut in_the_way = BTreeMap::new();
         for (index, e) in round.extents.iter_mut().enumerate() {
             let Some(page) = &e.page else { continue };
             e.blocks.retain(|(i, b)| {
@@ -469,8 +470,8 @@ impl Disk {
         }
         self.journal.allow_pages(round.extents.iter().filter_map(|e| e.page_number).max());
         for (_, page, slot) in &round.outdated_slots {
-            let (offset, data) =
-                (self.layout.page_offset(*page, *slot), vec![Bytes::from_static(&ZEROS[..BLOCK_BYTES])]);
+            let offset = self.layout.page_offset(*page, *slot);
+            let data = vec![Bytes::from_static(&ZEROS[..BLOCK_BYTES])];
             writes.push((
                 DiskOrderKind::Write { offset, data, durable: false },
                 RoundOrder::Write(DiskActivity::Data),
@@ -484,7 +485,9 @@ impl Disk {
     /// Applies the round's changes to an extent's page, and takes the space that was promised for them. Returns
     /// `None` if the round must skip the extent.
     fn change_page(&mut self, e: &mut RoundExtent) -> Option<()> {
-        let (key, extent, page) = (e.key, e.extent.0, e.page.as_mut()?);
+        let key = e.key;
+        let extent = e.extent.0;
+        let page = e.page.as_mut()?;
         let s = self.segments.get_mut(&key).filter(|s| s.life == e.life)?;
         let has_data = e.blocks.iter().any(|(_, b)| !matches!(b.content, Content::Absent));
         let is_wanted = self.space.wants_location(key, extent);
@@ -558,7 +561,8 @@ impl Disk {
         let Some(round) = self.writeback.round.take() else { return };
         self.writeback.note_pages_flushed();
         round.erased.iter().for_each(|page| self.space.release_page(*page));
-        let (mut keys, mut waiters) = (BTreeSet::new(), round.waiters);
+        let mut keys = BTreeSet::new();
+        let mut waiters = round.waiters;
         let mut progress = BTreeSet::new();
         for e in round.extents {
             keys.insert(e.key);

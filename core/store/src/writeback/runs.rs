@@ -16,7 +16,8 @@ pub(super) fn in_place_writes(
 ) -> impl Iterator<Item = (DiskOrderKind, RoundOrder)> {
     let piece = piece.filter(|_| blocks.iter().any(|(_, block)| block.image && !block.heal));
     let longest = piece.unwrap_or(WRITE_BLOCKS);
-    let (mut runs, mut next) = (Vec::<(u64, Vec<Bytes>)>::new(), None);
+    let mut runs = Vec::<(u64, Vec<Bytes>)>::new();
+    let mut next = None;
     for (i, block) in blocks {
         let Content::Memory(data) = block.content else { continue };
         match runs.last_mut() {

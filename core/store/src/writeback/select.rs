@@ -196,7 +196,8 @@ impl Disk {
     fn fold_tombstones(
         &mut self,
     ) -> (BTreeMap<SegmentKey, Vec<ExtentEntry>>, BTreeMap<SegmentKey, StateNumber>) {
-        let (mut folded, mut states) = (BTreeMap::<SegmentKey, Vec<ExtentEntry>>::new(), BTreeMap::new());
+        let mut folded = BTreeMap::<SegmentKey, Vec<ExtentEntry>>::new();
+        let mut states = BTreeMap::new();
         let Some(is_urgent) = self.space.page_shortage() else { return (folded, states) };
         let mut left = ROUND_EXTENTS;
         let folding = |(_, s): &(&SegmentKey, &mut Segment)| is_urgent || s.incomplete_since.is_none();
@@ -205,7 +206,9 @@ impl Disk {
             if left == 0 || s.extents.len() == s.located_extents() || !self.journal.has_room_for_state(s) {
                 continue;
             }
-            let (settled, overlay, emptied) = (s.settled, &s.overlay, &s.empty_extents);
+            let settled = s.settled;
+            let overlay = &s.overlay;
+            let emptied = &s.empty_extents;
             let floor = &mut s.floor;
             s.extents.retain(|extent, e| {
                 let folds = left > 0

@@ -68,7 +68,8 @@ fn an_unaligned_stream_is_written_once_and_survives_a_power_cut() {
         let mut rig = Rig::format(64 * MIB, StoreConfig { log_retain_bytes: 8 * MIB, ..small() }, 1);
         rig.call(|s, _, out| s.create_replica(key(0), out));
         for pass in ["new data", "an overwrite"] {
-            let (from, to) = (offset + 3 * EXTENT_BLOCKS, offset + 9 * EXTENT_BLOCKS);
+            let from = offset + 3 * EXTENT_BLOCKS;
+            let to = offset + 9 * EXTENT_BLOCKS;
             put_stream(&mut rig, offset..from, count);
             rig.settle();
             let before = rig.disk.bytes_written;

@@ -170,7 +170,8 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
         let reset = StoreOrder::Reset { base, sealed: Epoch(1) };
         assert_eq!(rig.run(key(0), reset), StoreOutcome::Reset { since: Lsn(0) });
         let image = |block: u32| {
-            let (lsn, data) = (Lsn(rounds), content(block, 1, rounds));
+            let lsn = Lsn(rounds);
+            let data = content(block, 1, rounds);
             ImageBlock {
                 block: BlockIndex(block),
                 lsn,
@@ -369,7 +370,8 @@ fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
     let start = holdfast_store::layout(48 * MIB, &small()).expect("it was formatted").journal.start / block;
     // Locate the batches of the third and the last record, as block numbers. The journal starts with a
     // one-block batch from formatting, followed by a two-block batch for each record.
-    let (third, last) = (start + 1 + 4, start + 1 + 6);
+    let third = start + 1 + 4;
+    let last = start + 1 + 6;
     let lost = OpenError::Io(DiskFault::Io(61));
     let cases: [(&str, &[u64], Result<u64, OpenError>); 11] = [
         ("a superblock", &[0], Ok(4)),
@@ -455,7 +457,8 @@ fn a_superblock_that_is_lost_costs_nothing() {
 
 #[test]
 fn a_bad_sector_is_one_damaged_block_also_on_a_copy_made_from_it() {
-    let (mut source, mut copy) = (rig(), rig());
+    let mut source = rig();
+    let mut copy = rig();
     put(&mut source, write(1, 1, 0, 8));
     source.idle();
     source.disk.faults.reads.insert(place(&source, 3) / BLOCK_BYTES as u64);

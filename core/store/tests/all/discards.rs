@@ -15,7 +15,8 @@ fn write_and_discard(rig: &mut Rig, extent: u32) {
 
 /// Asserts that a copy that is complete up to `since` would learn that the extent's first block is absent.
 fn assert_discard_is_known(rig: &mut Rig, extent: u32, since: u64) {
-    let (extent, since) = (ExtentIndex(extent), Lsn(since));
+    let extent = ExtentIndex(extent);
+    let since = Lsn(since);
     let StoreOutcome::Changed { extents, maybe_discarded } = rig.run(key(0), StoreOrder::Changed { since })
     else {
         panic!("no list")

@@ -141,7 +141,8 @@ fn exhaust(harm: fn(&mut SimDisk, u64) -> std::ops::Range<u64>) {
         assert_eq!(sample.open(intact.clone(), stop), BTreeSet::new());
         let mut was_harmed = false;
         for block in intact.used_blocks(0..intact.size()) {
-            let (mut disk, what) = (intact.clone(), format!("{stop}, disk block {block}"));
+            let mut disk = intact.clone();
+            let what = format!("{stop}, disk block {block}");
             let held: BTreeSet<u32> =
                 harm(&mut disk, block).filter_map(|block| copy_in(&intact, block)).collect();
             let harmed = sample.open(disk, &what);

@@ -27,7 +27,8 @@ impl Flood {
 
     /// Commits what a volume's appends have made durable, and submits more until `depth` are outstanding.
     fn write(&mut self, volume: usize, depth: usize, blocks: u32) {
-        let (key, (last, pending)) = (of_volume(volume as u64), &mut self.volumes[volume]);
+        let key = of_volume(volume as u64);
+        let (last, pending) = &mut self.volumes[volume];
         while let Some(outcome) = pending.first().and_then(|number| self.rig.outcomes.remove(number)) {
             pending.remove(0);
             match outcome {
@@ -88,7 +89,8 @@ fn a_drop_a_reset_and_a_truncation_behind_a_full_ring_do_not_stop_the_disk() {
 #[test]
 fn a_start_frees_a_full_ring_wherever_the_power_was_cut() {
     for seed in 1..=6 {
-        let (mut flood, mut rng) = (Flood::new(8, seed), Rng(seed));
+        let mut flood = Flood::new(8, seed);
+        let mut rng = Rng(seed);
         flood.fill(3);
         flood.rig.disk.faults.held = 0..0;
         for _ in 0..4 {
@@ -221,8 +223,8 @@ fn disk_with_many_pages() -> Rig {
 #[test]
 fn a_start_reads_the_pages_only_after_a_crash_and_then_many_at_a_time() {
     let mut rig = disk_with_many_pages();
-    let (usage, metadata) =
-        (rig.store.usage(), layout(rig.disk.size(), &rig.config).expect("it fits").metadata);
+    let usage = rig.store.usage();
+    let metadata = layout(rig.disk.size(), &rig.config).expect("it fits").metadata;
     let reads_pages =
         |o: &&DiskOrder| matches!(o.kind, DiskOrderKind::Read { offset, .. } if metadata.contains(&offset));
     let depth_of_opening = |rig: &mut Rig| {
@@ -336,7 +338,8 @@ fn a_disk_grows_only_as_far_as_its_copies_leave_room_in_the_journal() {
     (1..copies / 4).for_each(|index| rig.call(|store, now, out| store.drop_replica(now, key(index), out)));
     rig.idle();
 
-    let (before, device) = (rig.store.usage().disk_bytes, 256 << 30);
+    let before = rig.store.usage().disk_bytes;
+    let device = 256 << 30;
     rig.disk.resize(device);
     rig.restart(Cut::LoseAll);
     assert_eq!(rig.store.usage().disk_bytes, before, "the fill is above the warning");

@@ -11,8 +11,8 @@ use holdfast_types::*;
 fn colliding(lsn: u64, block: u32, count: u32) -> Record {
     let content = colliding_block(lsn as u32);
     let checksums = vec![block_checksum(&content); count as usize].into();
-    let (range, data) =
-        (BlockRange::new(BlockIndex(block), count), Bytes::from(content.repeat(count as usize)));
+    let range = BlockRange::new(BlockIndex(block), count);
+    let data = Bytes::from(content.repeat(count as usize));
     record(1, lsn, RecordBody::Write(WriteData { range, data, checksums }))
 }
 

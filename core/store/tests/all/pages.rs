@@ -432,7 +432,8 @@ fn a_page_of_versions_that_a_full_journal_could_not_list_is_missed_only_if_it_is
     };
     for has_page in [false, true] {
         let mut full = with_full_journal(has_page);
-        let ([live, versions], mut losses) = ([0, 1].map(|page| slots(&full, page)), 0);
+        let [live, versions] = [0, 1].map(|page| slots(&full, page));
+        let mut losses = 0;
         while full.step() {
             let after_cut = || {
                 let mut rig = rig();
@@ -441,7 +442,8 @@ fn a_page_of_versions_that_a_full_journal_could_not_list_is_missed_only_if_it_is
                 rig.disk.power_cut(Cut::LoseAll);
                 rig
             };
-            let (mut intact, mut harmed) = (after_cut(), after_cut());
+            let mut intact = after_cut();
+            let mut harmed = after_cut();
             intact.reopen();
             intact.idle();
             assert_eq!(intact.events, []);

@@ -139,7 +139,8 @@ impl Run {
             return;
         }
         let mut cut_after = None;
-        let (last, commit) = (self.models[n].log.len() as u64, self.models[n].commit);
+        let last = self.models[n].log.len() as u64;
+        let commit = self.models[n].commit;
         if last > commit && self.rng.one_in(15) && self.models[n].appends.is_empty() {
             let m = &mut self.models[n];
             let after = commit + self.rng.below(last - commit);

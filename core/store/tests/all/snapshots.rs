@@ -86,7 +86,8 @@ fn a_restart_does_not_repeat_writes_whose_space_others_have_taken() {
     for passes in [1, 5] {
         let mut w = Writer::new(64, StoreConfig { log_retain_bytes: 8 * MIB, ..small() });
         for pass in 0..passes {
-            let (range, snapshot) = (extents(pass * 30, 30), pass + 1);
+            let range = extents(pass * 30, 30);
+            let snapshot = pass + 1;
             range
                 .extents()
                 .collect::<Vec<_>>()
@@ -318,8 +319,10 @@ fn a_reset_keeps_a_round_from_overwriting_blocks_without_their_versions() {
 fn a_block_of_any_snapshot_costs_at_most_three_disk_reads() {
     const SNAPSHOTS: u32 = 40;
     const BLOCKS: u32 = 4 * EXTENT_BLOCKS;
-    let (mut w, mut rng) = (Writer::new(64, small()), Rng(1));
-    let (mut live, mut states) = (vec![None; BLOCKS as usize], Vec::new());
+    let mut w = Writer::new(64, small());
+    let mut rng = Rng(1);
+    let mut live = vec![None; BLOCKS as usize];
+    let mut states = Vec::new();
     for snapshot in 1..=SNAPSHOTS {
         for _ in 0..60 {
             let block = rng.below(u64::from(BLOCKS - 4)) as u32;
@@ -333,7 +336,8 @@ fn a_block_of_any_snapshot_costs_at_most_three_disk_reads() {
     assert!(w.rig.store.extents_of(key(0)) > 30, "the versions need more pages than the cache holds");
     for (snapshot, state) in (1..).zip(states) {
         for block in (0..20).map(|_| rng.below(BLOCKS.into()) as u32) {
-            let (number, mut reads) = (w.rig.order(key(0), read_snapshot(snapshot, block, 1)), 0);
+            let number = w.rig.order(key(0), read_snapshot(snapshot, block, 1));
+            let mut reads = 0;
             while !w.rig.outcomes.contains_key(&number) {
                 reads += u32::from(w.rig.step());
             }
@@ -417,7 +421,8 @@ fn a_record_that_counted_on_an_emptied_version_extent_reuses_its_page() {
     w.rig.idle();
     // A learner's tombstones take all spare pages, and its data takes the others.
     w.rig.run(key(1), StoreOrder::Reset { base: LogPosition::new(Epoch(1), Lsn(1)), sealed: Epoch(1) });
-    let (tombstones, spare) = (100, w.spare() as u32);
+    let tombstones = 100;
+    let spare = w.spare() as u32;
     for e in 0..tombstones + spare {
         let record = if e < tombstones { zero } else { write };
         let record = record(1, u64::from(e) + 2, e * EXTENT_BLOCKS, 1);
@@ -455,7 +460,8 @@ fn rounds_that_keep_versions_do_not_stop_a_crowded_journal() {
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(501) });
 
     let used = |rig: &Rig| rig.store.usage().journal_used;
-    let (mut lsn, mut peak) = (0, 0);
+    let mut lsn = 0;
+    let mut peak = 0;
     for _ in 0..20 {
         let records = (1..=200).map(|n| write(1, lsn + u64::from(n), 2 * (n % 100), 1)).collect();
         let number = rig.order(key(1), append(records));

@@ -333,7 +333,9 @@ fn each_batch_frees_the_space_of_the_copies_that_it_drops() {
 /// all space that they can get, and the power fails. All of them must be written back afterwards.
 fn replay_after_a_dropped_page(mut rig: Rig) {
     let first = fill(&mut rig, 28) + 1;
-    let (start, second, before) = (500 * EXTENT_BLOCKS, first + 2, rig.disk.clone());
+    let start = 500 * EXTENT_BLOCKS;
+    let second = first + 2;
+    let before = rig.disk.clone();
     put(&mut rig, write(1, first, start, 64));
     rig.idle();
     put(&mut rig, boundary(first + 1, 1));

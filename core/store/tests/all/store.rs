@@ -48,7 +48,8 @@ fn a_lone_block_costs_two_blocks_in_the_journal_and_one_flush() {
     let mut rig = rig();
     put(&mut rig, write(1, 1, 0, 1));
     rig.idle();
-    let (bytes, flushes) = (rig.disk.bytes_written, rig.disk.flushes);
+    let bytes = rig.disk.bytes_written;
+    let flushes = rig.disk.flushes;
     assert!(matches!(rig.run(key(0), append(vec![write(1, 2, 0, 1)])), StoreOutcome::Appended { .. }));
     assert_eq!((rig.disk.bytes_written - bytes, rig.disk.flushes - flushes), (8192, 1));
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(2) });
@@ -256,7 +257,8 @@ fn beside_a_client_a_resync_gives_the_disk_one_small_batch_at_a_time() {
         };
         let blocks = (0..100).map(image).collect();
         for order in [StoreOrder::InstallImage { blocks }, StoreOrder::Digest { extent: ExtentIndex(0) }] {
-            let (number, mut most) = (rig.order(key(0), order), 0);
+            let number = rig.order(key(0), order);
+            let mut most = 0;
             while rig.step() {
                 most = rig.disk.orders().iter().map(bytes).sum::<usize>().max(most);
             }
@@ -400,7 +402,9 @@ fn a_disk_that_is_not_ours_is_refused_by_name() {
 #[test]
 fn a_full_disk_takes_new_data_once_its_device_has_grown() {
     let mut rig = rig();
-    let (mut lsn, mut extent, before) = (0, 0, rig.disk.size());
+    let mut lsn = 0;
+    let mut extent = 0;
+    let before = rig.disk.size();
     for round in 0..3u64 {
         let size = before + round * GROWTH_MIN_BYTES;
         if round > 0 {
@@ -526,7 +530,8 @@ fn writeback_limits_its_requests_in_flight() {
         put(&mut rig, write(1, lsn, lsn as u32 * 2, 1));
     }
     begin_writeback(&mut rig);
-    let (mut most, mut steps) = (0, 0);
+    let mut most = 0;
+    let mut steps = 0;
     while rig.step() {
         most = most.max(rig.disk.waiting());
         steps += 1;

@@ -62,7 +62,8 @@ fn the_operators_user_data_is_left_as_it_is() {
 fn an_invalid_seed_is_refused_with_advice() {
     let user = |user| Seed { user: Some(user), ..seed() };
     let network = |interface| Seed { network: vec![interface], ..seed() };
-    let (here, there) = (Ipv4Addr::new(10, 0, 0, 5), Ipv4Addr::new(10, 0, 1, 1));
+    let here = Ipv4Addr::new(10, 0, 0, 5);
+    let there = Ipv4Addr::new(10, 0, 1, 1);
     let mut seeds = vec![
         Seed { instance_id: "../x".into(), ..seed() },
         Seed { user_data: Some("x".repeat(11 << 20)), ..seed() },

@@ -36,7 +36,8 @@ impl Survey<'_> {
     /// Returns the index file and the pack of each entry that the pack does not bear out.
     fn failed_claims(&self) -> Result<BTreeSet<(Id, Id)>> {
         // Short hashes save memory. Their key is random, so nobody can forge a collision.
-        let (hasher, mut claims) = (RandomState::new(), Vec::new());
+        let hasher = RandomState::new();
+        let mut claims = Vec::new();
         self.each_entry(|_, pack| {
             claims.extend(pack.blobs.iter().map(|blob| {
                 let at = blob.location;
@@ -51,9 +52,11 @@ impl Survey<'_> {
         claims.dedup();
         let contested: BTreeSet<u64> =
             claims.windows(2).filter(|pair| pair[0].0 == pair[1].0).map(|pair| pair[0].0).collect();
-        let (chunks, mut failed) = (Chunks::without_index(self.repository)?, BTreeSet::new());
+        let chunks = Chunks::without_index(self.repository)?;
+        let mut failed = BTreeSet::new();
         self.each_entry(|file, mut pack| {
-            let (id, claimed) = (*pack.id, pack.pack_size());
+            let id = *pack.id;
+            let claimed = pack.pack_size();
             let Some(&size) = self.packs.get(&id).filter(|_| !self.repository.bad_packs.contains(&id)) else {
                 return Ok(());
             };

@@ -148,7 +148,8 @@ impl<'a> Survey<'a> {
 
     /// Adds those of the index files that are intact.
     fn load(&mut self, files: &Sizes) -> Result<()> {
-        let (repository, mut fetched) = (self.repository, IndexFiles::new());
+        let repository = self.repository;
+        let mut fetched = IndexFiles::new();
         let fetch = |(&id, &size)| Ok((id, repository.read_listed(FileType::Index, (id, size))?));
         in_order(files, PARALLEL_FILES, fetch, |(id, file)| {
             match (file, &mut self.withheld) {
@@ -173,7 +174,8 @@ impl<'a> Survey<'a> {
         };
         for (id, content) in fetched {
             if let Ok(file) = opened.get_file::<IndexFile>(&id.into()) {
-                let (offered, marked) = (sizes(&file.packs), sizes(&file.packs_to_delete));
+                let offered = sizes(&file.packs);
+                let marked = sizes(&file.packs_to_delete);
                 self.listings.insert(id, Listing { content, offered, marked, has_false_entry: false });
             }
         }

@@ -8,7 +8,8 @@ fn largest_pack(folder: &TempDir) -> PathBuf {
 
 #[test]
 fn the_slices_find_a_changed_pack_and_the_next_backup_heals_it_without_deleting_a_file() {
-    let ((folder, repository), image) = (new_repository(), Image::full(64 * BLOCK, 1));
+    let (folder, repository) = new_repository();
+    let image = Image::full(64 * BLOCK, 1);
     let first = back_up(&repository, request(1, &[&image]));
     flip_a_byte(&largest_pack(&folder));
     let affected = |reading| repository.check(reading, |_, _| {}).unwrap().backups;
@@ -29,8 +30,10 @@ fn the_slices_find_a_changed_pack_and_the_next_backup_heals_it_without_deleting_
 
 #[test]
 fn a_backup_is_not_published_if_a_reused_pack_vanishes_meanwhile() {
-    let ((folder, repository), image) = (new_repository(), Image::full(64 * BLOCK, 1));
-    let (first, pack) = (back_up(&repository, request(1, &[&image])), largest_pack(&folder));
+    let (folder, repository) = new_repository();
+    let image = Image::full(64 * BLOCK, 1);
+    let first = back_up(&repository, request(1, &[&image]));
+    let pack = largest_pack(&folder);
     let racing = Image { before_read: Some(Arc::new(move |_| fs::remove_file(&pack))), ..image.clone() };
     assert_eq!(repository.backup(request(2, &[&racing]), |_, _| {}).unwrap_err().kind, ErrorKind::Damaged);
     assert_eq!(repository.list().unwrap(), [first]);
@@ -58,7 +61,8 @@ fn forge_index(folder: &Path, change: impl Fn(&mut serde_json::Value)) {
 
 #[test]
 fn a_forged_index_is_blamed_and_costs_no_data() {
-    let ((folder, repository), image) = (new_repository(), Image::full(64 * BLOCK, 1));
+    let (folder, repository) = new_repository();
+    let image = Image::full(64 * BLOCK, 1);
     let backup = back_up(&repository, request(1, &[&image]));
     for field in ["length", "offset"] {
         forge_index(folder.path(), |index| {
@@ -78,7 +82,8 @@ fn a_forged_index_is_blamed_and_costs_no_data() {
 
 #[test]
 fn stray_files_stop_nothing_and_a_wrong_key_is_damage() {
-    let ((folder, _), image) = (new_repository(), Image::full(BLOCK, 1));
+    let (folder, _) = new_repository();
+    let image = Image::full(BLOCK, 1);
     let key = files_in(&folder.path().join("keys")).remove(0);
     let stray = |kind: &str| folder.path().join(kind).join("0".repeat(64));
     let unfinished = stray("index").with_extension("tmp-1");
@@ -99,7 +104,8 @@ fn stray_files_stop_nothing_and_a_wrong_key_is_damage() {
 
 #[test]
 fn a_forged_sequence_number_leaves_room_for_later_backups() {
-    let ((_folder, repository), image) = (new_repository(), Image::full(BLOCK, 1));
+    let (_folder, repository) = new_repository();
+    let image = Image::full(BLOCK, 1);
     for (created, sequence) in [(1, u64::MAX), (3, 1 << 38), (2, (1 << 38) + 1)] {
         back_up(&repository, NewBackup { sequence, ..request(created, &[&image]) });
     }

@@ -13,9 +13,11 @@ pub(super) fn relay(
     inspect: impl Fn(&str) -> Option<&'static str> + Send + Sync + 'static,
 ) -> u16 {
     let serve = Arc::new(move |mut near: TcpStream| {
-        let (mut far, mut packet) = (TcpStream::connect(("127.0.0.1", port))?, vec![0; 1 << 16]);
+        let mut far = TcpStream::connect(("127.0.0.1", port))?;
+        let mut packet = vec![0; 1 << 16];
         near.set_nodelay(true).and(far.set_nodelay(true))?;
-        let (mut from, mut to) = (far.try_clone()?, near.try_clone()?);
+        let mut from = far.try_clone()?;
+        let mut to = near.try_clone()?;
         std::thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Both)));
         while let Ok(length @ 1..) = near.read(&mut packet) {
             match inspect(String::from_utf8_lossy(&packet[..length.min(200)]).lines().next().unwrap()) {
@@ -45,9 +47,12 @@ struct Traffic {
 
 /// Serves a folder over REST.
 fn serve(folder: &TempDir) -> (Server, Target, Arc<Mutex<Traffic>>) {
-    let (mut rclone, port, traffic) = (Command::new("rclone"), free_port(), Arc::<Mutex<Traffic>>::default());
+    let mut rclone = Command::new("rclone");
+    let port = free_port();
+    let traffic = Arc::<Mutex<Traffic>>::default();
     rclone.args(["serve", "restic", "-q", "--cache-objects=false", &format!("--addr=127.0.0.1:{port}")]);
-    let (server, shared) = (Server::start(rclone.arg(folder.path()), port), traffic.clone());
+    let server = Server::start(rclone.arg(folder.path()), port);
+    let shared = traffic.clone();
     let port = relay(port, move |line| {
         shared.lock().requests += usize::from(line.ends_with(" HTTP/1.1"));
         let path = line.strip_prefix("GET /")?.split(' ').next().filter(|path| !path.ends_with('/'))?;
@@ -60,11 +65,15 @@ fn serve(folder: &TempDir) -> (Server, Target, Arc<Mutex<Traffic>>) {
 
 #[test]
 fn no_operation_takes_a_refused_download_for_damage() {
-    let ((folder, local), image) = (new_repository(), Image::full(BLOCK, 1));
+    let (folder, local) = new_repository();
+    let image = Image::full(BLOCK, 1);
     let backup = back_up(&local, request(1, &[&image]));
     let (_server, target, traffic) = serve(&folder);
-    let (repository, id, before) = (Repository::open(&target).unwrap(), &backup.id, files_in(folder.path()));
-    let (all, content) = ("config snapshots index data", "config snapshots data");
+    let repository = Repository::open(&target).unwrap();
+    let id = &backup.id;
+    let before = files_in(folder.path());
+    let all = "config snapshots index data";
+    let content = "config snapshots data";
     type Operation<'a> = &'a dyn Fn() -> Result<(), Error>;
     let operations: [(&str, &str, Operation<'_>); 11] = [
         ("open", "config keys", &|| Repository::open(&target).map(drop)),
@@ -99,8 +108,9 @@ fn no_operation_takes_a_refused_download_for_damage() {
 
 #[test]
 fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
-    let ((folder, other_host), cache, image) =
-        (new_repository(), TempDir::new().unwrap(), Image::full(BLOCK, 1));
+    let (folder, other_host) = new_repository();
+    let cache = TempDir::new().unwrap();
+    let image = Image::full(BLOCK, 1);
     let (_server, mut target, traffic) = serve(&folder);
     target.cache = cache.path().to_str().map(String::from);
     let repository = Repository::open(&target).unwrap();
@@ -151,7 +161,8 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
 
 #[test]
 fn each_check_proves_the_servers_own_file_of_a_latest_backup() {
-    let ((folder, _), cache) = (with_history(1, 1), TempDir::new().unwrap());
+    let (folder, _) = with_history(1, 1);
+    let cache = TempDir::new().unwrap();
     let (_server, mut target, _) = serve(&folder);
     target.cache = cache.path().to_str().map(String::from);
     let repository = Repository::open(&target).unwrap();
@@ -166,7 +177,8 @@ fn slice(number: u64, count: u64) -> Reading {
 
 /// Returns a request whose data no other VM and no other night has.
 fn nightly(vm: u64, night: u64) -> NewBackup {
-    let (name, number) = (format!("vm-{vm}"), night << 16 | vm);
+    let name = format!("vm-{vm}");
+    let number = night << 16 | vm;
     NewBackup {
         owner: name.clone(),
         description: name.clone(),
@@ -177,10 +189,12 @@ fn nightly(vm: u64, night: u64) -> NewBackup {
 
 /// Returns a pruned repository with a backup of each VM from each night.
 fn with_history(vms: u64, nights: u64) -> (TempDir, Repository) {
-    let ((folder, local), aside) = (new_repository(), TempDir::new().unwrap());
+    let (folder, local) = new_repository();
+    let aside = TempDir::new().unwrap();
     // This backup supplies the chunk of zeros, which all others share.
     let first = back_up(&local, request(0, &[]));
-    let (shared, mut moved) = (files_in(folder.path()), Vec::new());
+    let shared = files_in(folder.path());
+    let mut moved = Vec::new();
     let hidden = |file: &Path| aside.path().join(file.file_name().unwrap());
     for vm in 0..vms {
         (0..nights).for_each(|night| _ = back_up(&local, nightly(vm, night)));
@@ -197,10 +211,12 @@ fn with_history(vms: u64, nights: u64) -> (TempDir, Repository) {
 
 /// Returns the downloads of a backup, the check and the pruning in each of the nights that follow a history.
 fn count_downloads(vms: u64, nights: std::ops::Range<u64>, slices: u64, keep_unused: Duration) -> Vec<usize> {
-    let ((folder, other_host), cache) = (with_history(vms, nights.start), TempDir::new().unwrap());
+    let (folder, other_host) = with_history(vms, nights.start);
+    let cache = TempDir::new().unwrap();
     let (_server, mut target, traffic) = serve(&folder);
     target.cache = cache.path().to_str().map(String::from);
-    let (mut repository, mut all) = (Repository::open(&target).unwrap(), Vec::new());
+    let mut repository = Repository::open(&target).unwrap();
+    let mut all = Vec::new();
     repository.settings.keep_unused = keep_unused;
     let count = |job: &str| {
         let Traffic { requests, downloads, .. } = std::mem::take(&mut *traffic.lock());
@@ -241,9 +257,11 @@ fn the_downloads_of_a_night_do_not_grow_with_the_history() {
 
 #[test]
 fn a_listing_that_runs_out_of_time_continues_where_it_stopped() {
-    let ((folder, local), cache) = (with_history(1, 10), TempDir::new().unwrap());
+    let (folder, local) = with_history(1, 10);
+    let cache = TempDir::new().unwrap();
     let (_server, mut target, traffic) = serve(&folder);
-    (target.cache, target.options.listing_seconds) = (cache.path().to_str().map(String::from), Some(0));
+    target.cache = cache.path().to_str().map(String::from);
+    target.options.listing_seconds = Some(0);
     let repository = Repository::open(&target).unwrap();
     assert_eq!(repository.list().unwrap_err().kind, ErrorKind::Unfinished);
     assert_eq!((0..10).find_map(|_| repository.list().ok()), Some(local.list().unwrap()));
@@ -261,12 +279,14 @@ fn limited_checks_together_read_every_pack_once() {
     for (limit, most) in
         [(24 * BLOCK, 24 * BLOCK), (1, packs.iter().map(|pack| size_of(pack)).max().unwrap())]
     {
-        let (mut next, mut total) = (Some(0), 0);
+        let mut next = Some(0);
+        let mut total = 0;
         while let Some(from) = next {
             let reading = Reading::Slice { number: 0, count: 1, from, bytes_max: Some(limit) };
             let found = repository.check(reading, |_, _| {}).unwrap();
             assert!((1..=most).contains(&found.read_bytes), "{found:?}");
-            (next, total) = (found.unread_from, total + found.read_bytes);
+            next = found.unread_from;
+            total = total + found.read_bytes;
         }
         assert_eq!(total, packs.iter().map(|pack| size_of(pack)).sum::<u64>());
     }
@@ -274,7 +294,9 @@ fn limited_checks_together_read_every_pack_once() {
 
 #[test]
 fn one_withheld_file_stops_only_checks_and_pruning() {
-    let ((folder, local), image, cache) = (new_repository(), Image::full(BLOCK, 1), TempDir::new().unwrap());
+    let (folder, local) = new_repository();
+    let image = Image::full(BLOCK, 1);
+    let cache = TempDir::new().unwrap();
     let first = back_up(&local, request(1, &[&image]));
     let (_server, mut target, traffic) = serve(&folder);
     target.cache = cache.path().to_str().map(String::from);
@@ -304,7 +326,8 @@ fn one_withheld_file_stops_only_checks_and_pruning() {
 
 #[test]
 fn a_backup_stores_again_what_a_withheld_pack_of_its_parent_holds() {
-    let ((folder, local), image) = (new_repository(), Image::full(BLOCK, 1));
+    let (folder, local) = new_repository();
+    let image = Image::full(BLOCK, 1);
     let first = back_up(&local, request(1, &[&image]));
     let (_server, target, traffic) = serve(&folder);
     let repository = Repository::open(&target).unwrap();

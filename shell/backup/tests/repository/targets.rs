@@ -62,7 +62,8 @@ fn a_backup_by_restic_keeps_pruning_out() {
 
 #[test]
 fn backups_work_over_rest() {
-    let (folder, port) = (TempDir::new().unwrap(), free_port());
+    let folder = TempDir::new().unwrap();
+    let port = free_port();
     let mut rclone = Command::new("rclone");
     rclone.args(["serve", "restic", "-q", "--user=a", "--pass=b\"\\", &format!("--addr=127.0.0.1:{port}")]);
     let _server = Server::start(rclone.arg(folder.path()), port);
@@ -88,7 +89,8 @@ fn start_s3(folder: &Path) -> Option<(Server, String)> {
     let users = r#"{"identities": [{"name": "a", "actions": ["Admin"],
         "credentials": [{"accessKey": "backup-user", "secretKey": "backup-secret"}]}]}"#;
     fs::write(folder.join("users"), users).unwrap();
-    let (mut weed, port) = (Command::new("weed"), free_port());
+    let mut weed = Command::new("weed");
+    let port = free_port();
     weed.args("-logtostderr server -dir=. -ip=127.0.0.1 -s3 -s3.config=users -s3.port.iceberg=0".split(' '));
     weed.args("-master.volumeSizeLimitMB=64 -volume.max=40 -master.telemetry=false".split(' '));
     for (part, port) in
@@ -104,7 +106,8 @@ fn start_s3(folder: &Path) -> Option<(Server, String)> {
 
 #[test]
 fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
-    let (folder, copy) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let folder = TempDir::new().unwrap();
+    let copy = TempDir::new().unwrap();
     let Some((_server, endpoint)) = start_s3(folder.path()) else { return };
     let s3 = |method: &str, path: &str, rest: &[&str]| {
         let mut curl = Command::new("curl");
@@ -136,7 +139,8 @@ fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
         <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
     s3("PUT", "locked", &["-fH", "x-amz-bucket-object-lock-enabled: true"]);
     s3("PUT", "locked?object-lock=", &["-fd", rule]);
-    let (mut locked, image) = (login("locked", "backup-secret"), Image::full(PART, 1));
+    let mut locked = login("locked", "backup-secret");
+    let image = Image::full(PART, 1);
     locked.options.is_append_only = true;
     let backup = back_up(&Repository::create(&locked).unwrap(), request(1, &[&image]));
     let now = || run(Command::new("date").args(["-u", "+%FT%TZ"]));

@@ -161,8 +161,8 @@ impl HostProbes {
         let missing = status.iter().filter(|it| it.switch_fault.is_none()).flat_map(|it| &it.missing);
         for (id, reason) in missing.filter(|(id, _)| used.contains(id)) {
             let Some(device) = networks.get(id).map(|it| it.bridge.clone()) else { continue };
-            let (code, text) =
-                (Code::NetworkUnreachable, format!("running VMs have lost their network: {reason}"));
+            let code = Code::NetworkUnreachable;
+            let text = format!("running VMs have lost their network: {reason}");
             if !faults.iter().any(|it| it.code == code && it.device == device) {
                 faults.push(DeviceFault { code, device, scopes: [Scope::Guest(*id)].into(), text });
             }
@@ -202,7 +202,8 @@ impl HostProbes {
     /// Ends the round with this key, and returns all observations.
     pub fn report(&self, key: Key, has_direct_path: impl Fn(HostId) -> bool) -> HostReport {
         let mut report = self.pinger.lock().report(has_direct_path);
-        (report.faults, report.taps) = (self.faults.lock().clone(), self.taps.report(key));
+        report.faults = self.faults.lock().clone();
+        report.taps = self.taps.report(key);
         report.unplugged = self.unplugged.lock().clone();
         report
     }

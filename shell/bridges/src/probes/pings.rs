@@ -52,7 +52,8 @@ pub(crate) async fn run(
             burst.iter().for_each(send);
             sleep(Duration::from_millis(1)).await;
         }
-        let (end, mut buffer) = (Instant::now() + ROUND, [0; 128]);
+        let end = Instant::now() + ROUND;
+        let mut buffer = [0; 128];
         for _ in 0..MAX_DATAGRAMS {
             let Ok(received) = timeout_at(end, socket.recv_from(&mut buffer)).await else { break };
             received.ok().and_then(|(len, _)| pinger.lock().receive(&buffer[..len])).iter().for_each(send);

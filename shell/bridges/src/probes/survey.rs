@@ -134,7 +134,8 @@ impl Survey {
 pub async fn link_speed(address: IpAddr) -> Option<NonZeroU64> {
     let mut survey = Survey::default();
     survey.refresh().await.ok()?;
-    let (mut devices, mut open) = (survey.devices(), vec![survey.holder_of(address)?.name.clone()]);
+    let mut devices = survey.devices();
+    let mut open = vec![survey.holder_of(address)?.name.clone()];
     let mut cards = Vec::new();
     let carries = |link: &Link| may_be_uplink(link) && !link.is_standby();
     while let Some(name) = open.pop() {

@@ -43,7 +43,8 @@ impl Wire {
     pub fn device(index: i32, ether_type: u16, pattern: Pattern) -> io::Result<Wire> {
         let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
         let socket = socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?;
-        let (fd, len) = (socket.as_raw_fd(), size_of::<libc::sock_fprog>() as libc::socklen_t);
+        let fd = socket.as_raw_fd();
+        let len = size_of::<libc::sock_fprog>() as libc::socklen_t;
         // SAFETY: `program` is `len` bytes long. It and its instructions outlive the call.
         with_filter(pattern, |program| unsafe {
             libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, program.cast(), len)

@@ -57,7 +57,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     /// Returns the entries for one append, which must arrive within one heartbeat interval. They have at most
     /// the size of the largest command.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for (_, entry) in self.memory.lock().log.range(start..end) {
             bytes += postcard::experimental::serialized_size(entry).unwrap_or_default();
             if bytes > MAX_COMMAND_BYTES && !entries.is_empty() {

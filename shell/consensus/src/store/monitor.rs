@@ -102,7 +102,8 @@ impl WriteMonitor {
 
     pub(super) fn vote_begins(&self) {
         let mut progress = self.progress.lock();
-        (progress.is_storing_vote, progress.has_new_vote) = (true, true);
+        progress.is_storing_vote = true;
+        progress.has_new_vote = true;
     }
 
     pub(super) fn vote_ends(&self) {

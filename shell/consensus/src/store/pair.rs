@@ -48,7 +48,8 @@ enum FileState {
 
 /// Opens or creates the host's database in `dir`, and reads all of it.
 pub(crate) fn open(dir: &Path, host: HostId) -> Result<Opened, StoreError> {
-    let (main, copy) = (dir.join(FILE), dir.join(COPY));
+    let main = dir.join(FILE);
+    let copy = dir.join(COPY);
     std::fs::create_dir_all(dir).map_err(|source| StoreError::Io { path: dir.into(), source })?;
     let mut mended = None;
     // Choose the file to recreate (`to`) and its source (`from`).
@@ -102,8 +103,8 @@ pub(super) fn for_both<F: Sync, T: Send, E: Send>(
 ) -> Result<(T, T), E> {
     std::thread::scope(|threads| {
         let other = threads.spawn(|| work(copy));
-        let (main, copy) =
-            (work(main), other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+        let main = work(main);
+        let copy = other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         Ok((main?, copy?))
     })
 }
@@ -116,7 +117,8 @@ pub(crate) fn reopen_after_failure(dir: &Path, host: HostId) -> Result<Pair, Sto
     if let Some(DatabaseDamage { what, kept }) = open(dir, host)?.repaired {
         tracing::warn!(what, kept = %kept.display(), "restored a control plane database file from its mirror");
     }
-    let (main, copy) = (dir.join(FILE), dir.join(COPY));
+    let main = dir.join(FILE);
+    let copy = dir.join(COPY);
     replace(&main, &main)?;
     replace(&copy, &copy)?;
     open(dir, host).map(|opened| opened.pair)

@@ -53,7 +53,8 @@ pub(crate) fn rewrite(dir: &Path, pair: Pair, host: HostId, state: Rewritten) ->
 /// Moves an unusable file aside with an atomic rename. Returns its new path.
 pub(super) fn put_aside(path: &Path) -> Result<PathBuf, StoreError> {
     let io = |source| StoreError::Io { path: path.into(), source };
-    let (dir, name) = (parent_dir(path), path.file_name().unwrap_or_default().to_string_lossy());
+    let dir = parent_dir(path);
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
     let free = |n: &u32| !dir.join(format!("{name}.damaged-{n}")).exists();
     let kept = dir.join(format!("{name}.damaged-{}", (1..u32::MAX).find(free).unwrap_or(u32::MAX)));
     fs::rename(path, &kept).map_err(io)?;
@@ -88,7 +89,8 @@ pub(super) fn read_pieces(
     len: u64,
     read_at: impl Fn(&mut [u8], u64) -> io::Result<()>,
 ) -> io::Result<Vec<u8>> {
-    let (mut content, mut bad) = (vec![0; len as usize], 0);
+    let mut content = vec![0; len as usize];
+    let mut bad = 0;
     for (n, piece) in content.chunks_mut(PIECE_BYTES).enumerate() {
         match read_at(piece, (n * PIECE_BYTES) as u64) {
             Err(error) if is_bad_sector(&error) && bad < MAX_BAD_PIECES => bad += 1,

@@ -82,7 +82,8 @@ fn a_database_of_another_host_is_refused_by_name() {
     open(&dir, 1).expect("a new database opens");
     open(&dir, 1).expect("it opens again");
     let error = open(&dir, 2).expect_err("another host");
-    let (found, expected) = (HostId(1), HostId(2));
+    let found = HostId(1);
+    let expected = HostId(2);
     assert!(
         matches!(&error, StoreError::OtherHost { found: f, expected: e, .. } if *f == found && *e == expected),
         "{error}"
@@ -269,7 +270,8 @@ fn a_database_panic_counts_as_a_failed_write_and_is_retried() {
 fn the_newer_of_two_intact_files_is_used() {
     for file in FILES {
         let dir = voted();
-        let (path, older) = (dir.path().join(file), dir.path().join("older"));
+        let path = dir.path().join(file);
+        let older = dir.path().join("older");
         std::fs::copy(&path, &older).expect("a copy");
         vote(&dir, 4);
         std::fs::copy(&older, &path).expect("put back");

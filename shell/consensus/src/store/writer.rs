@@ -332,7 +332,9 @@ fn write(
 }
 
 fn try_write(files: &mut Files, jobs: &[Job]) -> Result<(), StoreError> {
-    let (dir, host, pair) = (&files.dir, files.host, files.pair.take());
+    let dir = &files.dir;
+    let host = files.host;
+    let pair = files.pair.take();
     // Treat a panic as a failed write, because redb panics on some kinds of damage. Move `pair` into the
     // closure, so that a panic closes the files during unwinding. If they were closed later, redb would write
     // on close and block on the interrupted transaction.

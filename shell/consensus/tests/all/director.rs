@@ -197,7 +197,8 @@ fn a_deaf_follower_does_not_stand_for_election() {
 fn a_follower_that_was_cut_off_from_the_leader_does_not_depose_it() {
     let cluster = running(3);
     let leader = cluster.leader();
-    let (cut_off, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let cut_off = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     let term = |n| cluster.hosts[&HostId(n)].control.metrics().term;
     let before = term(leader);
     cluster.cut(leader, cut_off);
@@ -215,7 +216,8 @@ fn a_follower_that_was_cut_off_from_the_leader_does_not_depose_it() {
 fn the_last_host_alive_is_elected_when_a_host_with_a_shorter_log_returns() {
     let mut cluster = running(3);
     let leader = cluster.leader();
-    let (behind, survivor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let behind = leader % 3 + 1;
+    let survivor = (leader + 1) % 3 + 1;
     cluster.kill(behind);
     cluster.wait("down", |c| (c.map(survivor).hosts[&HostId(behind)].state == HostState::Down).then_some(()));
     cluster.kill(leader);

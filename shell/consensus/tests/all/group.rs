@@ -146,7 +146,8 @@ fn a_host_killed_in_the_middle_of_proposals_starts_from_its_disk() {
     let mut cluster = Cluster::new(1, timings());
     let control = cluster.hosts[&HostId(1)].control.clone();
     let answered = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
-    let (noted, runtime) = (answered.clone(), cluster.hosts[&HostId(1)].runtime.handle().clone());
+    let noted = answered.clone();
+    let runtime = cluster.hosts[&HostId(1)].runtime.handle().clone();
     let stream = runtime.spawn(async move {
         for i in 0.. {
             if control.propose(pool(format!("p{i}"))).await.is_ok() {

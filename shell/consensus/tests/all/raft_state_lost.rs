@@ -31,7 +31,8 @@ fn a_host_that_lost_its_state_is_readmitted_as_a_voter() {
     ];
     for (what, is_damage, damage) in damages {
         let leader = cluster.leader();
-        let (lost, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let lost = leader % 3 + 1;
+        let other = (leader + 1) % 3 + 1;
         make_pool(&cluster, leader, &format!("before-{what}")).expect("a pool");
         cluster.kill(lost);
         cluster.database(lost).iter().for_each(|file| damage(file).expect(what));
@@ -59,7 +60,8 @@ fn a_host_that_lost_its_state_is_readmitted_as_a_voter() {
 fn a_host_that_lost_its_state_cannot_help_elect_a_leader() {
     let mut cluster = Cluster::new(3, timings());
     let leader = cluster.leader();
-    let (lost, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let lost = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     // Commit an entry that reaches `leader` and `lost`, but not `other`.
     cluster.cut(leader, other);
     make_pool(&cluster, leader, "answered").expect("a majority");

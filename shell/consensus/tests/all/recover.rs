@@ -45,7 +45,8 @@ fn one_survivor_of_three_continues_with_every_acknowledged_change() {
     let before = stopped(&cluster, 1);
     assert_eq!(before.voters(), hosts([1, 2, 3]));
     assert!(before.map().pools.contains_key("before"));
-    let (version, position) = (before.map().version, before.position().expect("a log"));
+    let version = before.map().version;
+    let position = before.position().expect("a log");
     drop(before);
     let ticket = recover(&cluster, 1, &[2, 3]);
     assert_eq!((ticket.host, ticket.position), (HostId(1), position));
@@ -82,7 +83,8 @@ fn hosts_wrongly_declared_lost_cannot_disturb_the_new_group_but_can_join_it() {
     cluster.start(3);
     cluster.propose(2, pool("old-group")).expect("two of three");
     let standing = |n: u16| cluster.hosts[&HostId(n)].control.membership_status();
-    let (second, third) = (standing(2), standing(3));
+    let second = standing(2);
+    let third = standing(3);
     cluster.wait("one of them to hear that it was given up", |_| {
         [&second, &third].iter().any(|s| *s.borrow() == MembershipStatus::Superseded).then_some(())
     });

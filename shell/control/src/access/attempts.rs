@@ -135,7 +135,9 @@ mod tests {
 
     #[test]
     fn guesses_wait_but_other_addresses_and_other_users_do_not() {
-        let (mut attempts, start, mut guesses) = (Attempts::default(), Instant::now(), 0);
+        let mut attempts = Attempts::default();
+        let start = Instant::now();
+        let mut guesses = 0;
         for second in 0..=3600 {
             let now = start + Duration::from_secs(second);
             guesses += u32::from(attempts.charge(now, &at("alice", &format!("2001:db8::{second}"))).is_ok());
@@ -149,7 +151,9 @@ mod tests {
 
     #[test]
     fn a_flood_of_names_or_addresses_is_bounded_and_renews_no_budget_for_codes() {
-        let (mut attempts, now, codes) = (Attempts::default(), Instant::now(), [Budget::Codes(UserId(1))]);
+        let mut attempts = Attempts::default();
+        let now = Instant::now();
+        let codes = [Budget::Codes(UserId(1))];
         assert_eq!((0..99).filter(|n| attempts.charge(now, &at(&n.to_string(), "::1")).is_ok()).count(), 20);
         assert_eq!((0..99).filter(|_| attempts.charge(now, &codes).is_ok()).count(), 5);
         for network in 1..MAX_BUDGETS / 2 + 50 {
@@ -162,7 +166,8 @@ mod tests {
     #[test]
     fn patient_guessing_of_codes_raises_the_alarm_but_rare_mistakes_do_not() {
         let first_alarm = |pause: Duration, users: u32| {
-            let (mut attempts, start) = (Attempts::default(), Instant::now());
+            let mut attempts = Attempts::default();
+            let start = Instant::now();
             (1..50u32).find(|&n| {
                 attempts.note_wrong_code(start + pause * n, &format!("user-{}", n % users), None);
                 attempts.alarming_failure(start + pause * n).is_some()
@@ -175,7 +180,8 @@ mod tests {
 
     #[test]
     fn the_alarm_needs_many_recent_failures() {
-        let (mut attempts, now) = (Attempts::default(), Instant::now());
+        let mut attempts = Attempts::default();
+        let now = Instant::now();
         (1..ALARM_FAILURES).for_each(|_| attempts.note_failure(now, None, None));
         assert_eq!(attempts.alarming_failure(now), None);
         attempts.note_failure(now, Some("alice"), Some([192, 0, 2, 9].into()));

@@ -79,7 +79,8 @@ impl Links {
             let what = format!("{} cannot grant a higher role than its own", caller.who);
             return Err(ApiError::new(ErrorKind::Forbidden, what).hint("request a lower role").field("role"));
         }
-        let (code, now) = (format!("{host}-{}", Secret::generate().to_hex()), now_seconds());
+        let code = format!("{host}-{}", Secret::generate().to_hex());
+        let now = now_seconds();
         let expires = now + LINK_SECONDS;
         let guest = ConsoleUser { who: caller.who.clone(), token: caller.token.clone(), role };
         let mut waiting = self.waiting();
@@ -133,7 +134,8 @@ mod tests {
 
     #[test]
     fn a_login_link_works_once_and_expires() {
-        let (links, api) = (Links::default(), "192.0.2.1:7402".parse().unwrap());
+        let links = Links::default();
+        let api = "192.0.2.1:7402".parse().unwrap();
         let make = |role| {
             links.create(&Caller::at_socket(), CreateLoginLink { role }, HostId(1), api, None, "key").unwrap()
         };
@@ -150,7 +152,8 @@ mod tests {
 
     #[test]
     fn a_link_cannot_raise_the_role_or_extend_a_session() {
-        let (links, api) = (Links::default(), "192.0.2.1:7402".parse().unwrap());
+        let links = Links::default();
+        let api = "192.0.2.1:7402".parse().unwrap();
         let viewer = Caller { who: "graphs".into(), ..Caller::default() };
         let asked = CreateLoginLink { role: Some(Role::Operator) };
         assert_eq!(

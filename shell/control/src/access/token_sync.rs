@@ -41,7 +41,8 @@ pub async fn current(shared: &Shared) -> Option<AdminToken> {
 pub async fn sync_named_tokens(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Result<()> {
     let mut maps = crate::membership::members::recent_maps(&shared).await?;
     accepted.follow_people(maps.clone());
-    let (mut known, mut people) = (None, maps.borrow().people.clone());
+    let mut known = None;
+    let mut people = maps.borrow().people.clone();
     loop {
         let map = maps.borrow_and_update().clone();
         accepted.set_logouts(&map.logouts);

@@ -61,7 +61,9 @@ pub async fn run(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Resul
     let has_work = |map: &Arc<ClusterMap>| {
         map.trust.reset.is_some() || map.trust.authority.is_some_and(|it| it != shared.identity.pin().0)
     };
-    let (mut seen, mut since, mut has_failed) = (None, Instant::now(), false);
+    let mut seen = None;
+    let mut since = Instant::now();
+    let mut has_failed = false;
     loop {
         drop(maps.wait_for(has_work).await.context("consensus has ended")?);
         let Some(map) = shared.control.linearizable_map().await else {
@@ -72,7 +74,8 @@ pub async fn run(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Resul
         };
         let state = Some((map.trust.reset.as_ref().map(|reset| reset.stage), map.trust.authority));
         if seen != state {
-            (seen, since) = (state, Instant::now());
+            seen = state;
+            since = Instant::now();
         }
         let stepped = step(&shared, &accepted, map, since.elapsed()).await;
         if let (Err(error), false) = (&stepped, has_failed) {
@@ -96,8 +99,8 @@ async fn read_facts(shared: &Shared, map: &ClusterMap, waited: Duration) -> anyh
         }
         None => None,
     };
-    let (stored, group) =
-        (shared.with_dir(|dir| dir.load_members()).await.ok().flatten(), shared.control.metrics());
+    let stored = shared.with_dir(|dir| dir.load_members()).await.ok().flatten();
+    let group = shared.control.metrics();
     Ok(TrustFacts {
         host: shared.host,
         key: shared.identity.key(),
@@ -137,7 +140,8 @@ async fn step(
         }
         TrustStep::CreateAuthority { stage } => {
             install(shared, accepted, Authority::create(identity.cluster())?).await?;
-            let (token, replaces) = (store_new_token(shared).await?, map.trust.authority);
+            let token = store_new_token(shared).await?;
+            let replaces = map.trust.authority;
             propose(shared, TrustCommand::Issue { stage, replaces, authority: identity.pin().0, token })
                 .await?;
         }
@@ -159,7 +163,8 @@ async fn store_new_token(shared: &Shared) -> anyhow::Result<TokenHash> {
 }
 
 async fn install(shared: &Shared, accepted: &AcceptedTokens, authority: Authority) -> anyhow::Result<()> {
-    let (identity, secret) = (shared.identity.clone(), session_secret(&authority));
+    let identity = shared.identity.clone();
+    let secret = session_secret(&authority);
     blocking(move || identity.replace_authority(&authority)).await?;
     accepted.set_session_secret(secret);
     tracing::info!(authority = %shared.identity.pin(), key = %shared.identity.key(), "this host has a new authority");

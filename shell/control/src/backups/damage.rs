@@ -96,7 +96,8 @@ impl Repository<'_> {
         bad_packs: BTreeSet<String>,
         has_spread: bool,
     ) {
-        let (target, now) = (self.name.into(), unix_seconds());
+        let target = self.name.into();
+        let now = unix_seconds();
         let command =
             BackupCommand::Damaged { target, reason, differing, vanished, bad_packs, has_spread, now };
         // This command is never refused.

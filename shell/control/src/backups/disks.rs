@@ -80,7 +80,8 @@ impl Description {
         let Some(mut vm) = self.vm.clone() else { return (None, all) };
         for gap in &self.gaps {
             let index = gap.index.min(all.len()).min(vm.disks.len());
-            let (pool, identity) = (Some(gap.pool.clone()), Some(gap.identity.clone()));
+            let pool = Some(gap.pool.clone());
+            let identity = Some(gap.identity.clone());
             all.insert(
                 index,
                 Original { name: gap.name.clone(), size: gap.size, pool, identity, position: None },

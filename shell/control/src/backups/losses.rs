@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 /// Returns a sentence for everything that the change from `before` to `after` deletes or leaves out.
 pub async fn between(shared: &Arc<Shared>, before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
-    let (mut deletions, mut risks) = (BTreeMap::new(), Vec::new());
+    let mut deletions = BTreeMap::new();
+    let mut risks = Vec::new();
     for target in targets_to_count(before, after) {
         let comparison = Comparison { before, after, target, now: unix_seconds() };
         let counted = match list(shared, after, target).await.and_then(Listing::complete) {

@@ -54,7 +54,8 @@ impl Repository<'_> {
     }
 
     async fn in_time<T: DeserializeOwned>(&self, operation: Operation) -> Result<Result<T, Error>, ApiError> {
-        let (began, mut target) = (Instant::now(), self.target.clone());
+        let began = Instant::now();
+        let mut target = self.target.clone();
         let work = async {
             let _turn = turns::wait(self.name).await;
             target.options.listing_seconds = Some(LISTING_TIME.saturating_sub(began.elapsed()).as_secs());
@@ -280,7 +281,8 @@ impl Repository<'_> {
     /// each time. Returns `None` if the repository is rightly empty, or if the target's limit leaves no room for that backup.
     async fn verify(&self, map: &ClusterMap, id: Option<&str>) -> Result<Option<VerifyReport>, ApiError> {
         let target = map.backup_targets.get(self.name).ok_or_else(deleted)?;
-        let (turn, mut room) = (target.integrity.slices_read, None);
+        let turn = target.integrity.slices_read;
+        let mut room = None;
         if id.is_none() {
             let reading = match &target.damage {
                 Some(damage) if damage.needs_full_read => Reading::Everything,
@@ -297,7 +299,8 @@ impl Repository<'_> {
         let map = &*self.shared.wait_for_newest_map().await;
         let recorded: Vec<&StoredBackup> = map.last_backups(self.name).map(|(_, last)| last).collect();
         let in_turn = recorded.get(turn as usize % recorded.len().max(1));
-        let (id, mut listing) = (id.or(in_turn.map(|last| last.id.as_str())), self.list().await?);
+        let id = id.or(in_turn.map(|last| last.id.as_str()));
+        let mut listing = self.list().await?;
         listing.withheld.retain(|its, _| id.is_none_or(|id| its == id));
         let mut all = listing.complete()?;
         all.retain(|backup| id.is_none_or(|id| backup.ids().any(|its| its == id)));

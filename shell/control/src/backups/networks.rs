@@ -77,7 +77,8 @@ impl MissingNetworks {
             Some(command) => format!("run `{command}`"),
             None => format!("add network {name}"),
         });
-        let (steps, plural) = (Vec::from_iter(steps).join(" and "), if names.len() == 1 { "" } else { "s" });
+        let steps = Vec::from_iter(steps).join(" and ");
+        let plural = if names.len() == 1 { "" } else { "s" };
         let what = format!("this cluster lacks the network{plural} {}", names.join(", "));
         Err(ApiError::new(ErrorKind::NotFound, what)
             .hint(format!("{steps}, or replace a network with `networks` OLD=NEW")))

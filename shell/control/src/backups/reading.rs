@@ -53,7 +53,8 @@ impl Repository<'_> {
             }
             drop((child, turn));
         });
-        let (shared, name) = (self.shared.clone(), self.name.to_owned());
+        let shared = self.shared.clone();
+        let name = self.name.to_owned();
         tokio::spawn(async move {
             let found = Repository::find(&shared, &shared.map(), &name);
             if let Ok(repository) = found {

@@ -71,7 +71,9 @@ fn creation(
             .or(original.spec.volumes().next())
             .and_then(|id| map.volumes.get(&id))
             .ok_or_else(deleted)?;
-        let (size, pool, copies) = (disk.size, model.pool.clone(), model.copies);
+        let size = disk.size;
+        let pool = model.pool.clone();
+        let copies = model.copies;
         sources.push(NewDisk { size, pool, copies, ..NewDisk::default() });
     }
     // The guest keeps its cloud-init seed, as after a real restore. Its UUID and its history are new.
@@ -91,7 +93,8 @@ impl Repository<'_> {
         backup: &str,
         order: Rehearsing,
     ) -> Result<api::Rehearsal, ApiError> {
-        let (shared, began) = (self.shared, Instant::now());
+        let shared = self.shared;
+        let began = Instant::now();
         let restored = self.restore_copy(task, backup, order.original).await?;
         let restore_seconds = began.elapsed().as_secs();
         let (verdict, boot_seconds, process) = match restored {
@@ -102,7 +105,8 @@ impl Repository<'_> {
             let png = timeout(ANSWER_TIMEOUT, process?.screen()).await.ok()?.ok()?;
             pictures::save(shared, task, png).await.then_some(shared.host)
         };
-        let (picture_on, ended) = (picture.await, shared.map().moment(unix_seconds()));
+        let picture_on = picture.await;
+        let ended = shared.map().moment(unix_seconds());
         let result = Rehearsal {
             task,
             ended,
@@ -157,9 +161,12 @@ async fn boot(
     let original_agent_answers = ask_original(shared, order.original).await;
     let mut facts = BootFacts { original_agent_answers, ..BootFacts::default() };
     propose(shared, RehearsalCommand::Boot { task, now: unix_seconds() }).await?;
-    let (began, mut ran, mut process) = (Instant::now(), Duration::ZERO, None);
+    let began = Instant::now();
+    let mut ran = Duration::ZERO;
+    let mut process = None;
     while began.elapsed() < ran + MAX_STANDSTILL {
-        let (map, round) = (shared.map(), Instant::now());
+        let map = shared.map();
+        let round = Instant::now();
         let copy = map.rehearsal_copy(task).map(|copy| &**copy);
         if let Some(verdict) = judge(order, copy, facts).map_err(refused)? {
             return Ok((verdict, facts.run_seconds, process));

@@ -147,8 +147,8 @@ impl Repository<'_> {
         let subject = subject.or(volumes.first().map(|(volume, _)| Subject::Volume(*volume)));
         let name = subject.and_then(|it| map.name_of(it)).map(String::from);
         let plans = subject.filter(|_| state.in_place.is_none()).map(|it| plans_in_words(&map, it));
-        let (lost, omissions) =
-            (lost.into_iter().map(show).collect(), omissions(&map, description, new_vm, volumes));
+        let lost = lost.into_iter().map(show).collect();
+        let omissions = omissions(&map, description, new_vm, volumes);
         Ok(RestoreReport { name, snapshot, plans, lost_bytes, lost, ..omissions })
     }
 

@@ -218,7 +218,8 @@ impl Repository<'_> {
                     Err(error) => return Ok(Err(error)),
                 },
             };
-        let (target, created) = (self.name.into(), moment(&backup));
+        let target = self.name.into();
+        let created = moment(&backup);
         let stored = StoredBackup {
             target,
             id: backup.id.clone(),

@@ -274,7 +274,8 @@ pub fn render(config: &Config) -> String {
     if config.metadata_cache_percent != CACHE_PER_CENT {
         text.push_str(&format!("metadata_cache_percent = {}\n", config.metadata_cache_percent));
     }
-    let (ours, default) = (config.ports, Ports::default());
+    let ours = config.ports;
+    let default = Ports::default();
     let ports = [
         ("host", ours.host, default.host),
         ("api", ours.api, default.api),

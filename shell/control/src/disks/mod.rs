@@ -203,7 +203,8 @@ impl LocalDisks {
 
         let nonces = self.nonces(disk.id);
         if service.search.generation(path).await.is_some_and(|it| nonces.is_reverted(&map, found, it)) {
-            let (path, id) = (path.display(), disk.id);
+            let path = path.display();
+            let id = disk.id;
             let nonces = nonces.accept_reverted(&map, found).with_context(|| {
                 format!(
                     "{path} holds an older state of disk {id}, and the other disks have all data; run `holdfast disk \
@@ -253,7 +254,9 @@ impl LocalDisks {
         // map.
         let known =
             shared.control.linearizable_map().await.and_then(|m| m.disks.get(&disk.id).map(|d| d.boot_nonce));
-        let (cluster, host, boot_nonce) = (shared.map().cluster, shared.host, known.unwrap_or(nonce));
+        let cluster = shared.map().cluster;
+        let host = shared.host;
+        let boot_nonce = known.unwrap_or(nonce);
         self.save_nonces(shared, disk.id, OpenNonces::accepted(boot_nonce)).await?;
         let identity = DiskIdentity { cluster, host, disk: disk.id, incarnation, boot_nonce };
         attach(shared, disk.id, file, DiskOpen::Format(identity));
@@ -290,7 +293,8 @@ impl LocalDisks {
 pub async fn record_generations(shared: &Shared, service: &DiskService) {
     let Some(status) = shared.data.partial_disk_status().await else { return };
     let mut disks = service.local.lock().await;
-    let (map, mut all) = (shared.map(), disks.openings.clone());
+    let map = shared.map();
+    let mut all = disks.openings.clone();
     for (disk, phase, usage) in status.disks {
         if let DiskPhase::Opened { incarnation, boot_nonce } = phase
             && let Some(nonces) = all.get_mut(&disk.to_string())
@@ -328,7 +332,8 @@ pub struct PreparedDisk {
 pub async fn prepare(shared: &Shared, disk: &LocalDisk) -> anyhow::Result<PreparedDisk> {
     let size = disk_size(&disk.path).await?;
     let layout = holdfast_store::layout(size, &shared.engine.store)?;
-    let (path, ranges) = (disk.path.clone(), layout.prewrite());
+    let path = disk.path.clone();
+    let ranges = layout.prewrite();
     spawn_blocking(move || holdfast_disk::prewrite(&path, &ranges, &mut |_| {})).await??;
     let file = open_exclusively(&disk.path).await?;
     Ok(PreparedDisk { disk: locate(disk.id, disk.path.clone()).await?, size, file })
@@ -407,7 +412,8 @@ async fn open(
     map.check_may_open(id, &heard_hosts(shared, &map))?;
 
     let nonces = service.local.lock().await.nonces(id);
-    let (since, mut finding) = (boot_time(), pin!(find(shared, service, id, &nonces)));
+    let since = boot_time();
+    let mut finding = pin!(find(shared, service, id, &nonces));
     let (disk, former, found, file) = match timeout(Duration::from_nanos(SILENT_AFTER.0), &mut finding).await
     {
         Ok(found) => found,
@@ -417,7 +423,8 @@ async fn open(
             tokio::join!(report_silent(shared, id), finding).1
         }
     }?;
-    let (boot_nonce, path) = (fresh_nonce(), disk.path.display().to_string());
+    let boot_nonce = fresh_nonce();
+    let path = disk.path.display().to_string();
     let mut disks = service.local.lock().await;
     let mut openings = disks.nonces(id);
     let map = shared.map();
@@ -457,7 +464,8 @@ async fn keep_opening(
     disk: DiskId,
     mut hold: Option<mpsc::Sender<()>>,
 ) {
-    let (mut tries, mut said) = (0, String::new());
+    let mut tries = 0;
+    let mut said = String::new();
     while shared.map().disks.contains_key(&disk)
         && let Err(error) = open(&shared, &service, disk, &mut hold).await
     {
@@ -646,7 +654,8 @@ pub async fn add_first_disks(
         if listed.iter().any(|d| d.id == disk.id) {
             continue;
         }
-        let (first, resumes) = (disk.clone(), shared.map().disks.contains_key(&disk.id));
+        let first = disk.clone();
+        let resumes = shared.map().disks.contains_key(&disk.id);
         tokio::task::spawn_blocking(move || check_still_unused(&first, resumes)).await??;
         disks.add(shared, prepare(shared, disk).await?, &bootstrap.pool).await?;
     }

@@ -140,7 +140,8 @@ pub fn note_damage(pending: &DiskReports, event: &EngineEvent) {
 /// Reports the remembered damage. A report that fails is dropped, because a failing disk will have more.
 async fn report_damage(shared: &Shared, pending: &DiskReports) {
     let found = std::mem::take(&mut *pending.damage.lock());
-    let (map, now) = (shared.map(), unix_seconds());
+    let map = shared.map();
+    let now = unix_seconds();
     for (disk, extents) in found {
         if map.wants_damage_reports(disk) {
             let report = |(segment, extent)| {

@@ -76,8 +76,8 @@ async fn read(path: &str) -> Option<Smart> {
 /// Returns `None` if the drive gives no verdict on its health.
 fn parse(answer: &Value) -> Option<Smart> {
     let short = |text: &Value| Some(text.as_str()?.chars().take(MAX_TEXT_CHARS).collect::<String>());
-    let (has_passed, nvme) =
-        (answer["smart_status"]["passed"].as_bool()?, &answer["nvme_smart_health_information_log"]);
+    let has_passed = answer["smart_status"]["passed"].as_bool()?;
+    let nvme = &answer["nvme_smart_health_information_log"];
     let attributes = || answer["ata_smart_attributes"]["table"].as_array().into_iter().flatten();
     let (hot, failed): (Vec<_>, Vec<_>) = attributes()
         .filter(|it| it["when_failed"] == "now")

@@ -32,7 +32,8 @@ pub async fn take_snapshots(shared: Arc<Shared>) -> anyhow::Result<()> {
         let mut due = due_snapshots(&map, shared.host, unix_seconds());
         due.retain(|subject| !paused.contains_key(subject));
         let take = |subject| {
-            let (shared, name) = (shared.clone(), timed_name(&map, subject, "auto-"));
+            let shared = shared.clone();
+            let name = timed_name(&map, subject, "auto-");
             async move { (subject, take(&shared, subject, name, SnapshotKind::Scheduled).await) }
         };
         let results: Vec<_> =

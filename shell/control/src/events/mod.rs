@@ -115,7 +115,8 @@ impl Events {
 
     /// Logs an action, and copies it to the daemon's output, which the host can keep longer or send elsewhere.
     fn append_action(&self, entry: Entry) {
-        let (Entry { actor, kind, message, .. }, from) = (&entry, entry.subjects.get("from"));
+        let Entry { actor, kind, message, .. } = &entry;
+        let from = entry.subjects.get("from");
         tracing::info!(actor, from, kind, action = message, "audit");
         self.log.append(entry);
     }
@@ -263,7 +264,8 @@ impl Events {
     /// Logs an event if the disk has become full or nearly full, or is no longer full. `free` is the new free
     /// space in bytes, and `disk.free` the previous value.
     pub fn disk_space_changed(&self, disk: &holdfast_cluster::Disk, free: u64) {
-        let (path, shown) = (disk.path.clone(), holdfast_api::size::show(free));
+        let path = disk.path.clone();
+        let shown = holdfast_api::size::show(free);
         if free == 0 && disk.free > 0 {
             self.record(DiskEvent::Full { path });
         } else if disk.is_nearly_full(free) && !disk.is_nearly_full(disk.free) {

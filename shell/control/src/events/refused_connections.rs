@@ -35,12 +35,14 @@ pub async fn report(events: Events, refusals: Refusals) -> anyhow::Result<()> {
 
 /// Logs refused browser requests: forged session cookies and cross-site requests. Never returns.
 pub async fn report_browsers(events: Events, accepted: AcceptedTokens) -> anyhow::Result<()> {
-    let (mut when, mut untold) = (RateLimiter::default(), BTreeMap::new());
+    let mut when = RateLimiter::default();
+    let mut untold = BTreeMap::new();
     loop {
         tokio::time::sleep(BROWSER_POLL_INTERVAL).await;
         for (stranger, (count, from)) in accepted.take_rejections() {
             let (before, last) = untold.entry(stranger).or_insert((0, None));
-            (*before, *last) = (*before + count, from);
+            *before = *before + count;
+            *last = from;
         }
         let now = Instant::now();
         untold.retain(|stranger, (count, from)| {
@@ -133,7 +135,8 @@ mod tests {
 
     #[test]
     fn refusals_are_logged_immediately_and_then_rate_limited_with_a_count() {
-        let (mut told, start) = (LoggedRefusals::default(), Instant::now());
+        let mut told = LoggedRefusals::default();
+        let start = Instant::now();
         let refused = |count| RefusalStats { count, last: "192.0.2.7:40000".parse().unwrap() };
         assert_eq!(told.take_unlogged(start, RefusalReason::Expired, refused(1)), Some(1));
         assert_eq!(told.take_unlogged(start + LOG_INTERVAL / 2, RefusalReason::Expired, refused(300)), None);

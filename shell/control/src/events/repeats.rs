@@ -80,7 +80,8 @@ impl Counted {
     /// Returns the last repeat with the count added to it, or `None` if there was no repeat.
     fn take_summary(&mut self, now: Instant) -> Option<Entry> {
         let mut event = self.last.take()?;
-        let (count, seconds) = (std::mem::take(&mut self.count), (now - self.since).as_secs());
+        let count = std::mem::take(&mut self.count);
+        let seconds = (now - self.since).as_secs();
         self.since = now;
         event.message += &format!(" (the last of {count} similar events in {seconds} s)");
         event.subjects.insert("count".into(), count.to_string());
@@ -144,7 +145,8 @@ impl Repeats {
             counted.allowance -= 1;
             return Some(event);
         }
-        (counted.count, counted.last) = (counted.count + 1, Some(event));
+        counted.count = counted.count + 1;
+        counted.last = Some(event);
         None
     }
 
@@ -184,7 +186,8 @@ mod tests {
 
     #[test]
     fn an_event_that_repeats_ten_times_a_second_is_logged_every_ten_minutes_with_its_count() {
-        let (mut repeats, start) = (Repeats::default(), Instant::now());
+        let mut repeats = Repeats::default();
+        let start = Instant::now();
         let mut logged = Vec::new();
         for tick in 0..=12_000 {
             let now = start + Duration::from_millis(100) * tick;
@@ -200,7 +203,8 @@ mod tests {
 
     #[test]
     fn the_steps_of_a_move_are_counted_until_shortly_after_it_but_its_faults_are_not() {
-        let (mut repeats, now) = (Repeats::default(), Instant::now());
+        let mut repeats = Repeats::default();
+        let now = Instant::now();
         let step = ReplicationEvent::Adding { replica: Default::default() };
         let is_step =
             [false, true, false].map(|is_moving| repeats.is_step_of_move(now, SEGMENT, is_moving, &step));
@@ -214,7 +218,8 @@ mod tests {
 
     #[test]
     fn many_bad_blocks_share_a_count_and_progress_ends_the_counting() {
-        let (mut repeats, now) = (Repeats::default(), Instant::now());
+        let mut repeats = Repeats::default();
+        let now = Instant::now();
         let logged = (0..1000).filter_map(|block| unreadable(&mut repeats, now, block)).count();
         assert_eq!(logged, MAX_TOPICS + 1);
         let summaries = repeats.end(now, SEGMENT);

@@ -84,7 +84,8 @@ impl Esxi {
                 match answer {
                     Err(Fault::Connection(why)) => sleep(this.pause(&mut link, &why)?).await,
                     answer => {
-                        (link.has_worked, link.broken_since) = (true, None);
+                        link.has_worked = true;
+                        link.broken_since = None;
                         return answer.map_err(|fault| this.unreadable(&path, &fault));
                     }
                 }

@@ -42,7 +42,8 @@ pub struct Reports(Mutex<Vec<(u128, LiveReport)>>);
 impl Reports {
     /// Adds a report, which stays at least as long as the caller holds it.
     pub fn add(&self, request: u128, report: &LiveReport) {
-        let (mut all, mut ended) = (self.0.lock(), 0);
+        let mut all = self.0.lock();
+        let mut ended = 0;
         all.retain(|(_, report)| {
             let has_ended = Arc::strong_count(report) == 1;
             ended += usize::from(has_ended);

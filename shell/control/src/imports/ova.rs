@@ -25,7 +25,9 @@ pub(super) struct Ova {
 impl Ova {
     pub(super) async fn open(folder: Arc<dyn Folder>, archive: Entry) -> Result<Self, ApiError> {
         let mut ova = Self { folder, archive, members: BTreeMap::new() };
-        let (mut at, mut next_name, mut next_size) = (0, None, None);
+        let mut at = 0;
+        let mut next_name = None;
+        let mut next_size = None;
         for _ in 0..MAX_HEADERS {
             // Without its end mark, an archive may have lost its manifest. A lost disk is noticed anyway.
             if at >= ova.archive.length && ova.members.keys().any(|name| has_extension(name, &["mf"])) {
@@ -77,7 +79,8 @@ impl Ova {
     }
 
     fn place(&self, start: u64, size: u64) -> Result<Range<u64>, ApiError> {
-        let (end, length) = (start.saturating_add(size), self.archive.length.min(i64::MAX as u64));
+        let end = start.saturating_add(size);
+        let length = self.archive.length.min(i64::MAX as u64);
         match end <= length {
             true => Ok(start..end),
             false => Err(self.damaged(&format!("is truncated to {length} of at least {end} bytes"))),
@@ -104,7 +107,8 @@ fn text(bytes: &[u8]) -> String {
 
 /// Returns the name and the size of the next member, or `None` if its bytes are not simply its content.
 fn pax_records(bytes: &[u8]) -> Option<(Option<String>, Option<u64>)> {
-    let (mut name, mut size) = (None, None);
+    let mut name = None;
+    let mut size = None;
     for record in PaxExtensions::new(bytes) {
         let record = record.ok()?;
         match record.key().ok()? {

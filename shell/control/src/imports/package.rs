@@ -60,7 +60,8 @@ impl Package {
     }
 
     async fn parse(&self, place: &str, may_be_libvirt: bool) -> Result<Vec<Found>, ApiError> {
-        let (bytes, place) = (self.text(&self.descriptor).await?, place.to_owned());
+        let bytes = self.text(&self.descriptor).await?;
+        let place = place.to_owned();
         let vms = blocking(move || holdfast_import::parse(&bytes, &place)).await.map_err(refused)?;
         if has_format(&vms, Format::Libvirt) && !may_be_libvirt {
             return Err(invalid(format!(
@@ -98,7 +99,8 @@ impl Package {
     /// Returns the checksums of the descriptor and of the files of `disks`, if there is a manifest.
     pub(super) async fn checksums(&self, disks: Vec<String>) -> Result<Vec<(Entry, Checksum)>, ApiError> {
         let stem = |name: &str| name.rsplit_once('.').map(|(stem, _)| stem.to_owned());
-        let (manifests, is_alone) = (named(&self.entries, "mf"), named(&self.entries, "ovf").len() == 1);
+        let manifests = named(&self.entries, "mf");
+        let is_alone = named(&self.entries, "ovf").len() == 1;
         let own = manifests.iter().find(|name| stem(name) == stem(&self.descriptor));
         let Some(name) = own.or(manifests.first().filter(|_| is_alone)) else { return Ok(Vec::new()) };
         let manifest = Manifest::parse(&self.text(name).await?).map_err(refused)?;
@@ -128,7 +130,8 @@ impl Package {
             Algorithm::Sha256 => &digest::SHA256,
             Algorithm::Sha512 => &digest::SHA512,
         });
-        let (mut pieces, mut done) = (pieces(&*self.folder, &file.name, 0..file.length), 0);
+        let mut pieces = pieces(&*self.folder, &file.name, 0..file.length);
+        let mut done = 0;
         while let Some(piece) = pieces.try_next().await? {
             done += piece.len() as u64;
             context = blocking(move || {

@@ -110,7 +110,8 @@ impl<'a> Described<'a> {
     pub async fn prepare(self, map: &ClusterMap, row: &mut ImportedVm) -> Result<Prepared, ApiError> {
         row.source_networks = self.description.interfaces.iter().map(|it| it.network.clone()).collect();
         let plan = self.plan(map, row)?;
-        let (mut request, mut images) = (creation(&self.source.request, &plan), BTreeMap::new());
+        let mut request = creation(&self.source.request, &plan);
+        let mut images = BTreeMap::new();
         row.vm = Some(request.clone());
         self.candidate.ambiguity.clone().map_or(Ok(()), Err)?;
         let disks = self.open_disks().await?;
@@ -125,7 +126,8 @@ impl<'a> Described<'a> {
                 );
                 return Err(invalid(what).hint(format!("export it again; if this is the right disk, correct its capacity in the OVF file to {size} bytes")));
             }
-            (disk.source, disk.size) = (Some(name.clone()), disk.size.max(Some(size)));
+            disk.source = Some(name.clone());
+            disk.size = disk.size.max(Some(size));
             images.insert(name, Arc::new(image));
         }
         if let Some(package) = self.package.as_ref().filter(|_| self.description.format == Format::Vmx) {
@@ -191,7 +193,8 @@ impl<'a> Described<'a> {
         if let Some(package) = &self.package {
             package.folder.list().await?;
         }
-        let (mut images, mut stamps) = (Vec::new(), Vec::new());
+        let mut images = Vec::new();
+        let mut stamps = Vec::new();
         for disk in &self.description.disks {
             let opened = self.open(&disk.source).await?;
             stamps.push(match &opened {
@@ -293,7 +296,8 @@ impl Prepared {
     /// Compares the files with their manifest.
     pub async fn verify(&self, tell: impl Fn(Progress)) -> Result<(), ApiError> {
         let Some(package) = &self.package else { return Ok(()) };
-        let (mut earlier, total_bytes) = (0, self.checksum_bytes());
+        let mut earlier = 0;
+        let total_bytes = self.checksum_bytes();
         for (file, stated) in &self.checksums {
             package
                 .verify(file, stated, |done| tell(Progress { done_bytes: earlier + done, total_bytes }))
@@ -324,7 +328,9 @@ async fn sample(folder: &dyn Folder, file: &Entry) -> Option<f64> {
     let ranges = folder.data_ranges(&file.name).await.ok()?.unwrap_or_default();
     let range = ranges.into_iter().max_by_key(|range| range.end - range.start).unwrap_or(0..file.length);
     let range = range.start..range.end.min(range.start + SAMPLE_BYTES);
-    let (mut pieces, start, mut bytes) = (pieces(folder, &file.name, range), Instant::now(), 0);
+    let mut pieces = pieces(folder, &file.name, range);
+    let start = Instant::now();
+    let mut bytes = 0;
     while let Some(piece) = pieces.try_next().await.ok()? {
         bytes += piece.len();
         if start.elapsed() > SAMPLE_TIME {

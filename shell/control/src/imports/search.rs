@@ -39,7 +39,8 @@ type Located = (String, Result<String, ApiError>);
 
 /// Returns the selected VMs, sorted by the paths of their descriptors.
 pub async fn search(source: &Source) -> Result<Vec<Candidate>, ApiError> {
-    let (request, mut all) = (&source.request, Vec::new());
+    let request = &source.request;
+    let mut all = Vec::new();
     let mut unknown_networks = Vec::from_iter(request.networks.keys());
     let mut has_interfaces = false;
     for (key, path) in descriptors(source).await? {
@@ -143,7 +144,8 @@ async fn descriptors(source: &Source) -> Result<Vec<Located>, ApiError> {
         let names = esxi.datastores().await?;
         open = names.iter().map(|name| (format!("{name}/"), format!("{DATASTORES}/{name}"))).collect();
     }
-    let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut found = Vec::new();
+    let mut seen = BTreeSet::new();
     while let Some((prefix, path)) = open.pop_front() {
         let listed = async {
             let (real, _) = source.resolve(&path).await?;

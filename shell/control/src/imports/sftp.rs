@@ -84,7 +84,8 @@ impl Session {
         // ESXi locks an open file, and on NFS that lock would appear in the list.
         self.close_files()?;
         let handle = take_string(&mut self.ask(OPENDIR, path.as_bytes(), &[], HANDLE)?)?;
-        let (mut entries, mut budget) = (Vec::new(), MAX_LISTING_BYTES);
+        let mut entries = Vec::new();
+        let mut budget = MAX_LISTING_BYTES;
         loop {
             let mut names = match self.ask(READDIR, &handle, &[], NAME) {
                 Err(Fault::End) => break,
@@ -92,7 +93,8 @@ impl Session {
             };
             budget = budget.checked_sub(names.len()).ok_or(Fault::Protocol)?;
             for _ in 0..names.try_get_u32()? {
-                let (name, _long_name) = (take_text(&mut names)?, take_string(&mut names)?);
+                let name = take_text(&mut names)?;
+                let _long_name = take_string(&mut names)?;
                 entries.push(take_attributes(name, &mut names)?);
             }
         }
@@ -103,7 +105,8 @@ impl Session {
 
     /// Reads exactly `length` bytes. All pieces are requested at once, so that the line stays busy.
     pub(super) fn read(&mut self, path: &str, offset: u64, length: usize) -> Result<Vec<u8>, Fault> {
-        let (handle, mut data) = (self.open(path)?, vec![0; length]);
+        let handle = self.open(path)?;
+        let mut data = vec![0; length];
         let starts = (0..length).step_by(PIECE_BYTES);
         let mut missing = Vec::from_iter(starts.map(|start| start..length.min(start + PIECE_BYTES)));
         while !missing.is_empty() {
@@ -199,11 +202,16 @@ fn take_attributes(name: String, packet: &mut Bytes) -> Result<(Entry, FileType)
     let flags = packet.try_get_u32()?;
     let mut field =
         |bit: u32, bytes| if (flags >> bit) & 1 == 1 { packet.try_get_uint(bytes) } else { Ok(0) };
-    let (length, _owner, mode) = (field(0, 8)?, field(1, 8)?, field(2, 4)?);
-    let (_accessed, modified, extensions) = (field(3, 4)?, field(3, 4)?, field(31, 4)?);
+    let length = field(0, 8)?;
+    let _owner = field(1, 8)?;
+    let mode = field(2, 4)?;
+    let _accessed = field(3, 4)?;
+    let modified = field(3, 4)?;
+    let extensions = field(31, 4)?;
     (0..2 * extensions).try_for_each(|_| take_string(packet).map(drop))?;
     let kind = FileType::from_raw_mode(mode as u32);
-    let (is_folder, is_link) = (kind == FileType::Directory, kind == FileType::Symlink);
+    let is_folder = kind == FileType::Directory;
+    let is_link = kind == FileType::Symlink;
     Ok((Entry { name, is_folder, is_link, length, modified }, kind))
 }
 

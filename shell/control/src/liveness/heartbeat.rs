@@ -99,7 +99,9 @@ impl Heartbeats {
     }
 
     fn recent<T>(&self, part: impl Fn(&LastBeat) -> T) -> BTreeMap<HostId, T> {
-        let (heard, now, me) = (self.last_received(), Instant::now(), self.identity.host());
+        let heard = self.last_received();
+        let now = Instant::now();
+        let me = self.identity.host();
         let is_current =
             |host: &HostId| *host == me || heard.get(host).is_some_and(|at| now - *at < STATUS_TTL);
         let said = self.statuses.lock();

@@ -34,7 +34,8 @@ impl LivenessThread {
     pub fn start() -> io::Result<Self> {
         let runtime =
             tokio::runtime::Builder::new_current_thread().thread_name("map-worker").enable_all().build()?;
-        let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel());
+        let handle = runtime.handle().clone();
+        let (stop, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name("liveness".into()).spawn(move || {
             let _ = runtime.block_on(stopped);
             runtime.shutdown_background();

@@ -22,7 +22,8 @@ pub struct Probed {
 
 /// Publishes a report after each round, until nobody reads them. Each thread has at most one probe waiting.
 pub(super) async fn run(mut probed: Probed, reports: watch::Sender<ServiceReport>) {
-    let (mut monitor, mut control) = (ServiceMonitor::default(), None);
+    let mut monitor = ServiceMonitor::default();
+    let mut control = None;
     probed.data.probe();
     while !reports.is_closed() {
         control.get_or_insert_with(|| probed.control_thread.spawn(async {}));

@@ -265,7 +265,9 @@ pub(super) async fn serve(from: HostId, stream: HostStream, control: Control, wo
             let _ = answers.send((header, Bytes::new())).await;
             continue;
         };
-        let (control, work, answers) = (control.clone(), work.clone(), answers.clone());
+        let control = control.clone();
+        let work = work.clone();
+        let answers = answers.clone();
         tokio::spawn(async move {
             let payload = match kind {
                 RpcKind::Consensus => control.serve(from, frame.payload).await,

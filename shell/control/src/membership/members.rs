@@ -223,7 +223,8 @@ async fn send<R: HostRequest>(rpc: &RpcClient, host: HostId, address: &str, requ
 /// handshake that it has this host's key (docs/decisions/0110).
 pub async fn find_duplicate(dir: &crate::config::DataDir, liveness: &Liveness) -> Option<HostId> {
     // The saved roster may list revoked keys, so the daemon's own identity must not get it.
-    let (identity, roster) = (Identity::load(&dir.identity()).ok()?, dir.load_members().ok()??);
+    let identity = Identity::load(&dir.identity()).ok()?;
+    let roster = dir.load_members().ok()??;
     identity.members().set(roster.clone());
     let me = identity.host();
     let address = roster.members.get(&me)?.address.parse().ok()?;

@@ -130,7 +130,8 @@ pub(crate) fn awaits_vote(shared: &Shared) -> bool {
 }
 
 async fn swap_voter(shared: &Shared, planner: &mut VoterPlanner) {
-    let (group, mut candidates) = (shared.control.metrics(), shared.control.voter_candidates());
+    let group = shared.control.metrics();
+    let mut candidates = shared.control.voter_candidates();
     while let Some(swap) =
         planner.plan(holdfast_data::boot_time(), &shared.map(), shared.host, &group.voters, &candidates)
         && group.is_leader
@@ -149,7 +150,8 @@ async fn swap_voter(shared: &Shared, planner: &mut VoterPlanner) {
 
 /// Logs an event when this host cannot write its Raft state, and when it can write again.
 pub async fn report_write_failures(shared: Arc<Shared>) -> anyhow::Result<()> {
-    let (mut since, mut told) = (None::<Instant>, Vec::new());
+    let mut since = None::<Instant>;
+    let mut told = Vec::new();
     loop {
         sleep(WRITE_CHECK_INTERVAL).await;
         match (shared.control.write_stall_reason(), since) {

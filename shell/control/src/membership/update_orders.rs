@@ -30,7 +30,8 @@ pub async fn follow(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut random = [0; 16];
     holdfast_net::pin::random(&mut random);
     let demo_boot = BootId(u128::from_le_bytes(random));
-    let (host, mut maps) = (shared.host, shared.control.map());
+    let host = shared.host;
+    let mut maps = shared.control.map();
     loop {
         maps.wait_for(|map| map.update_order(host).is_some()).await?;
         let Some(order) = shared.map().update_order(host) else { continue };
@@ -118,7 +119,8 @@ async fn read(name: &'static str) -> io::Result<String> {
 fn parse_result(result: &str, boot: BootId) -> io::Result<UpdateReport> {
     let done = result.strip_prefix("done ").and_then(|rest| {
         let mut words = rest.split_whitespace();
-        let (packages, kept_back) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let packages = words.next()?.parse().ok()?;
+        let kept_back = words.next()?.parse().ok()?;
         Some(UpdateReport {
             error: None,
             packages,

@@ -62,7 +62,8 @@ pub fn problems(
     alone: Option<&Connectivity>,
     preparing: Vec<(HostId, String)>,
 ) -> Vec<Problem> {
-    let (voters, said) = (shared.control.metrics().voters, shared.peers.heartbeats().statuses());
+    let voters = shared.control.metrics().voters;
+    let said = shared.peers.heartbeats().statuses();
     let own = shared.control.write_stall_reason().map(|why| (shared.host, Some(why)));
     let others = said.iter().filter(|(host, said)| said.write_stalled && **host != shared.host);
     let hosts = findings.alarms.hosts();
@@ -132,7 +133,8 @@ pub async fn watch_clients(
     let mut watch = ClientWatch::default();
     loop {
         tokio::time::sleep(CLIENT_INTERVAL).await;
-        let (requests, me) = (shared.data.oldest_requests().await, (shared.host, shared.control.is_leader()));
+        let requests = shared.data.oldest_requests().await;
+        let me = (shared.host, shared.control.is_leader());
         let guest = |process| vms.guest_state(process);
         findings.clients.send_replace(watch.report(
             holdfast_data::boot_time(),
@@ -169,7 +171,8 @@ pub fn add_forecasts(findings: &Findings, map: &ClusterMap, pools: &mut [holdfas
 /// Records the progress of rebuilds, until the host stops.
 pub async fn watch_rebuilds(shared: Arc<Shared>, findings: Arc<Findings>) -> anyhow::Result<()> {
     loop {
-        let (map, began) = (shared.map(), std::time::Instant::now());
+        let map = shared.map();
+        let began = std::time::Instant::now();
         let backlog = tokio::task::spawn_blocking(move || SegmentHealth::new(&map).backlog).await?;
         findings.rebuild.lock().observe(holdfast_data::boot_time(), backlog);
         let rest = began.elapsed() * REBUILD_REST_FACTOR;

@@ -55,7 +55,8 @@ impl Reading {
     fn take(vms: &LocalVms) -> Self {
         let at = Instant::now();
         let processes = vms.all().into_iter().flatten().filter_map(|process| {
-            let (cpu_ms, memory_used) = (process.load()?.cpu_ms, process.resident_bytes()?);
+            let cpu_ms = process.load()?.cpu_ms;
+            let memory_used = process.resident_bytes()?;
             let launch = process.launch();
             Some((launch.process, ProcessReading { cpus: launch.cpus, cpu_ms, memory_used }))
         });
@@ -117,7 +118,8 @@ mod tests {
 
     #[test]
     fn a_vm_has_a_load_only_after_two_readings_and_only_while_they_are_fresh() {
-        let (meter, start) = (LoadMeter::default(), Instant::now());
+        let meter = LoadMeter::default();
+        let start = Instant::now();
         let process = |id, cpu_ms| (id, ProcessReading { cpus: 4, cpu_ms, memory_used: 9 });
         meter.push(Reading { at: start, host: None, processes: [process(1, 1000)].into() });
         let at = start + Duration::from_secs(5);

@@ -58,7 +58,9 @@ pub(crate) async fn link(shared: &Shared, to: HostId) -> anyhow::Result<Link> {
     let address = shared.map().hosts.get(&to).context("the host was removed")?.address.parse()?;
     let mut stream =
         connect(&shared.identity, to, address, Purpose::Throughput, ProcessIncarnation(0)).await?;
-    let (began, mut chunk, mut bits) = (Instant::now(), vec![0; CHUNK_BYTES], 0);
+    let began = Instant::now();
+    let mut chunk = vec![0; CHUNK_BYTES];
+    let mut bits = 0;
     let send = async {
         while chunk[0] == 0 {
             chunk[0] = u8::from(began.elapsed() >= LINK_TIME);

@@ -67,7 +67,9 @@ impl NetworkChecker {
     }
 
     pub(crate) fn report(&self, shared: &Shared, key: Key) -> Option<HostReport> {
-        let (map, broken, me) = (shared.map(), shared.peers.heartbeats().broken_paths(), shared.host);
+        let map = shared.map();
+        let broken = shared.peers.heartbeats().broken_paths();
+        let me = shared.host;
         let is_up = |host| map.hosts.get(&host).is_some_and(|it| it.state != HostState::Down);
         let has_direct_path = |host| is_up(host) && !broken.contains(&(me.min(host), me.max(host)));
         Some(self.probes.get()?.report(key, has_direct_path))
@@ -186,16 +188,20 @@ fn alarmed(map: &ClusterMap) -> Vec<Problem> {
 }
 
 async fn round(shared: &Shared, findings: &Findings) {
-    let (peers, map, mut secret) = (&shared.peers, shared.map(), [0; 32]);
+    let peers = &shared.peers;
+    let map = shared.map();
+    let mut secret = [0; 32];
     pin::random(&mut secret);
-    let (key, topology) = (Key::new(secret), topology(&map));
+    let key = Key::new(secret);
+    let topology = topology(&map);
     let all = BTreeSet::from_iter(map.members().map(|host| host.id));
     let probing = if map.networks.is_empty() { BTreeSet::new() } else { all.clone() };
     let listening =
         peers.ask_hosts(&map, probing, REPORT_TIMEOUT, |_| ListenForProbes { key }, |it| it).await;
     let orders = findings.network_check.judge().plan(&topology, &listening.answered);
     let send = |host| SendProbes { key, orders: orders[&host].clone() };
-    let (senders, has_sent) = (orders.keys().copied().collect(), |has: bool| has.then_some(()));
+    let senders = orders.keys().copied().collect();
+    let has_sent = |has: bool| has.then_some(());
     let sent = peers.ask_hosts(&shared.map(), senders, REPORT_TIMEOUT, send, has_sent).await.answered;
     sleep(TRAVEL_TIME).await;
     let mut reports =

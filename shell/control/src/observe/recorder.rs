@@ -42,7 +42,8 @@ struct Host {
 /// stores the records that arrive on `notes`. Returns `None` on failure; the host then runs without a
 /// recorder.
 pub fn start(shared: &Shared, notes: Receiver<Vec<RecordData>>) -> Option<Recorder> {
-    let (heartbeats, map) = (shared.peers.heartbeats().clone(), shared.control.map());
+    let heartbeats = shared.peers.heartbeats().clone();
+    let map = shared.control.map();
     let host = Host { host: shared.host, heartbeats, map, notes };
     let started = Recorder::start(shared.dir.recorder(), host);
     started.inspect_err(|error| tracing::warn!(%error, "cannot start the flight recorder")).ok()
@@ -70,7 +71,8 @@ async fn as_only_reader<T: Send + 'static>(work: impl FnOnce() -> Option<T> + Se
 impl SampleSource for Host {
     fn peers(&mut self) -> Vec<Peer> {
         let map = self.map.borrow().clone();
-        let (heard, packets) = (self.heartbeats.last_received(), self.heartbeats.packets());
+        let heard = self.heartbeats.last_received();
+        let packets = self.heartbeats.packets();
         let peer = |host: &HostId| {
             let (sent, lost) = packets.get(host).copied().unwrap_or_default();
             let silent_ms = heard.get(host).map(|at| at.elapsed().as_millis() as u64);

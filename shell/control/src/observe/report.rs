@@ -80,7 +80,8 @@ pub(crate) fn condition(shared: &Shared, listeners: &Listeners, attempts: &Attem
 }
 
 pub(crate) async fn report(shared: &Shared, vms: &LocalVms, service: &DiskService) -> HostReport {
-    let (preparing, vms) = (preparing::local_disks(shared, service).await, vms.report().await);
+    let preparing = preparing::local_disks(shared, service).await;
+    let vms = vms.report().await;
     let tasks = shared.tasks.progress();
     let api = Some(shared.config.api_address());
     let Some(status) = shared.data.status().await else {

@@ -88,7 +88,8 @@ fn notes(minute: u64, before: &Totals, now: &Totals) -> Vec<RecordData> {
         };
         VmUse { vm: vm.0, load }
     });
-    let (volumes, vms): (Vec<_>, Vec<_>) = (volumes.collect(), vms.collect());
+    let volumes: Vec<_> = volumes.collect();
+    let vms: Vec<_> = vms.collect();
     let mut notes: Vec<RecordData> = volumes
         .chunks(MAX_PER_NOTE)
         .map(|uses| RecordData::Volumes { minute, uses: uses.to_vec() })

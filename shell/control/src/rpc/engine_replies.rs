@@ -24,7 +24,8 @@ impl<T> Replies<T> {
 
     /// Returns a new request ID, and the channel of its reply.
     pub fn expect(&self) -> (u64, oneshot::Receiver<T>) {
-        let (number, (send, reply)) = (NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        let number = NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed);
+        let (send, reply) = oneshot::channel();
         self.lock().insert(number, send);
         (number, reply)
     }

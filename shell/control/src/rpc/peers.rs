@@ -119,7 +119,8 @@ impl PeerClient {
         request: impl Fn(HostId) -> R,
         read: impl Fn(R::Reply) -> Option<T>,
     ) -> Answers<T> {
-        let (request, read) = (&request, &read);
+        let request = &request;
+        let read = &read;
         let ask =
             |host| async move { Some((host, read(self.ask_host(map, host, within, request(host)).await?)?)) };
         let answered: BTreeMap<_, _> =

@@ -57,7 +57,8 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
     let measured = stream::iter(segments.clone()).map(measure).buffered(CONCURRENT_SEGMENTS);
     let (to_copy, new_extents): (Vec<u64>, Vec<(SegmentId, Vec<ExtentIndex>)>) =
         measured.try_collect().await?;
-    let (mut need, mut zeroed) = (SpaceNeed::default(), BTreeMap::<SegmentId, Vec<ExtentIndex>>::new());
+    let mut need = SpaceNeed::default();
+    let mut zeroed = BTreeMap::<SegmentId, Vec<ExtentIndex>>::new();
     new_extents
         .iter()
         .for_each(|(segment, extents)| need.add(*segment, (extents.len() * EXTENT_BYTES) as u64));
@@ -65,7 +66,8 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
         // The origin may hold written zeros, which are not copied. Only reading tells.
         need = SpaceNeed::default();
         for (segment, extents) in new_extents.into_iter().filter(|(_, extents)| !extents.is_empty()) {
-            let (export, count) = (volume_export(&map, volume)?, extents.len());
+            let export = volume_export(&map, volume)?;
+            let count = extents.len();
             let job = VolumeJob::FindZeros { export, segment: segment.index, extents };
             let zeros: Vec<ExtentIndex> = worker::run(shared, &job, Priority::Low, None).await?;
             need.add(segment, ((count - zeros.len()) * EXTENT_BYTES) as u64);
@@ -73,7 +75,9 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
         }
     }
     space::claim(shared, task, need).await?;
-    let (done, total_bytes, zeroed) = (&AtomicU64::new(0), to_copy.iter().sum(), &zeroed);
+    let done = &AtomicU64::new(0);
+    let total_bytes = to_copy.iter().sum();
+    let zeroed = &zeroed;
     // Plan each segment again, because the plans of a large volume would take much memory.
     let copy = |segment| async move {
         for range in plan(shared, segment).await?.ranges {

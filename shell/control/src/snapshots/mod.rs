@@ -33,7 +33,8 @@ host_requests! {
 pub fn timed_name(map: &ClusterMap, subject: Subject, prefix: &str) -> String {
     let now = time::OffsetDateTime::from_unix_timestamp(unix_seconds().0 as i64)
         .unwrap_or(time::OffsetDateTime::UNIX_EPOCH);
-    let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.to_hms());
+    let (year, month, day) = now.to_calendar_date();
+    let (hour, minute, second) = now.to_hms();
     let stem = format!("{prefix}{year}{:02}{day:02}-{hour:02}{minute:02}{second:02}", u8::from(month));
     let lineages: Vec<_> =
         map.volumes_with_snapshots_of(subject).iter().filter_map(|volume| map.lineages.get(volume)).collect();
@@ -68,7 +69,8 @@ pub(super) fn take_here(
     new: NewSnapshot,
 ) -> BoxFuture<'static, Result<Vec<SnapshotId>, ApiError>> {
     let work = async move {
-        let (subject, freeze) = (new.subject, Mutex::new(None));
+        let subject = new.subject;
+        let freeze = Mutex::new(None);
         let procedure = TakeSnapshot::new(boot_time(), NewSnapshot { now: unix_seconds(), ..new });
         let taken = drive(&shared, procedure, |action| Box::pin(act(&shared, &vms, &freeze, action))).await;
         taken.map_err(|error| explain(&shared.map(), subject, error))

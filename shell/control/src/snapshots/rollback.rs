@@ -26,7 +26,8 @@ pub async fn check_before_stop(
     subject: Subject,
     wanted: Vec<SnapshotId>,
 ) -> Result<(), ApiError> {
-    let (map, mut need) = (shared.newest_map().await, SpaceNeed::default());
+    let map = shared.newest_map().await;
+    let mut need = SpaceNeed::default();
     for volume in wanted.iter().filter_map(|id| map.volumes.get(&id.volume)) {
         need.add_ranges(volume.id, std::iter::once(0..volume.size));
     }
@@ -36,7 +37,8 @@ pub async fn check_before_stop(
     // The leader deletes a nameless snapshot if this host fails.
     let taken = take(&shared, subject, String::new(), SnapshotKind::Origin).await?;
     let estimate = async {
-        let (map, mut need) = (shared.wait_for_newest_map().await, SpaceNeed::default());
+        let map = shared.wait_for_newest_map().await;
+        let mut need = SpaceNeed::default();
         for &id in &wanted {
             add_estimate(&shared, &map, (id, part_of(&taken, id)?), &mut need).await?;
         }

@@ -18,7 +18,8 @@ const REST_FACTOR: u32 = 10;
 /// Reports until the host stops.
 pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
     loop {
-        let (began, map) = (Instant::now(), shared.map());
+        let began = Instant::now();
+        let map = shared.map();
         for disk in map.disks.values().filter(|disk| disk.host == shared.host) {
             let items = measure(&shared, &map, disk).await;
             if shared.map().disks.get(&disk.id).is_some_and(|known| *known.reclaimable != items) {

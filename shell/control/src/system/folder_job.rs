@@ -161,7 +161,9 @@ fn entry(name: String, metadata: &Metadata) -> Entry {
 
 /// Returns the ranges outside of which the file has only holes.
 fn data_ranges(file: &File) -> io::Result<Vec<Range<u64>>> {
-    let (length, mut ranges, mut at) = (seek(file, SeekFrom::End(0))?, Vec::new(), 0);
+    let length = seek(file, SeekFrom::End(0))?;
+    let mut ranges = Vec::new();
+    let mut at = 0;
     while at < length {
         let start = match seek(file, SeekFrom::Data(at)) {
             Err(rustix::io::Errno::NXIO) => break,

@@ -154,7 +154,8 @@ pub(crate) fn resolve(path: &str, place: Option<&Place>) -> Result<(String, bool
 fn open_path(path: &str, place: Option<&Place>, is_folder: bool) -> Result<File, ApiError> {
     let open = || {
         // `O_PATH` has no effect on a pipe or a device. Opening a watchdog would arm it.
-        let (flags, mode) = (OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+        let flags = OFlags::PATH | OFlags::CLOEXEC;
+        let mode = Mode::empty();
         let found = File::from(match place {
             None => rustix::fs::open(path, flags, mode)?,
             Some(Place { folder, rest }) => {

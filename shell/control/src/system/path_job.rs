@@ -81,7 +81,8 @@ impl HeldFile {
 
     /// Fails if the image has lost its end. The job may read many tables, so it has no time limit.
     pub(crate) async fn check_length(&self, name: &str, format: &str) -> Result<(), ApiError> {
-        let (path, length) = (self.opened.path.clone(), self.opened.length);
+        let path = self.opened.path.clone();
+        let length = self.opened.length;
         let question = Question::CheckLength { path, name: name.into(), format: format.into(), length };
         ask::<()>(name, question).await.map(drop)
     }
@@ -240,8 +241,10 @@ impl Run {
 /// Returns the parts of the runs that may hold anything but zeros. Compressed runs are not read, and count in full.
 /// Only a job may call this.
 fn without_zeros(path: &str, runs: Vec<Run>) -> io::Result<Vec<Run>> {
-    let (mut file, zeros) = (File::open(path)?, vec![0; EXTENT_BYTES]);
-    let (mut found, mut data) = (Vec::new(), Vec::with_capacity(EXTENT_BYTES));
+    let mut file = File::open(path)?;
+    let zeros = vec![0; EXTENT_BYTES];
+    let mut found = Vec::new();
+    let mut data = Vec::with_capacity(EXTENT_BYTES);
     for run in runs {
         let Some(offset) = run.offset else {
             found.push(run);

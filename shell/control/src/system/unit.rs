@@ -32,7 +32,8 @@ pub(crate) fn protected_folder(path: &Path) -> Option<&'static str> {
 
 /// Returns the folder to which `path` leads, if a boot empties it. The path need not exist.
 pub(crate) fn volatile_folder(path: &Path) -> Option<&'static str> {
-    let (real, device) = (existing_part(path)?, |path: &Path| path.metadata().ok().map(|it| it.dev()));
+    let real = existing_part(path)?;
+    let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
     // A drive may be mounted below such a folder.
     VOLATILE.into_iter().find(|folder| real.starts_with(folder) && device(&real) == device(Path::new(folder)))
 }

@@ -338,7 +338,8 @@ pub fn map_with_silent_down(shared: &Shared, alone: &Connectivity) -> Arc<Cluste
 impl Connectivity {
     /// Takes a snapshot of the current connectivity.
     pub fn now(shared: &Shared) -> Self {
-        let (map, control) = (shared.map(), shared.control.metrics());
+        let map = shared.map();
+        let control = shared.control.metrics();
         let heard = shared.peers.heartbeats().last_received();
         let now = Instant::now();
         let hears = |n: &HostId| {
@@ -430,8 +431,8 @@ pub fn status(
 }
 
 fn segment_counts(map: &ClusterMap, segments: &SegmentHealth) -> SegmentCounts {
-    let (total, UnhealthySegments { degraded, stalled, resyncing, .. }) =
-        (map.segments.len() as u64, segments.total());
+    let total = map.segments.len() as u64;
+    let UnhealthySegments { degraded, stalled, resyncing, .. } = segments.total();
     SegmentCounts { total, healthy: total - degraded - stalled, degraded, stalled, resyncing }
 }
 

@@ -273,7 +273,9 @@ impl Blueprint {
             let mac = kept(&adapter.mac)
                 .and_then(|mac| mac.to_be_bytes().last_chunk().copied())
                 .unwrap_or_else(new_mac);
-            let (network, slot, model) = (adapter.network.clone(), adapter.slot, adapter.model);
+            let network = adapter.network.clone();
+            let slot = adapter.slot;
+            let model = adapter.model;
             // The built-in network has no rate limits.
             let settings = PortSettings {
                 rate: adapter.settings.rate.filter(|_| network != USER_NETWORK),

@@ -126,7 +126,9 @@ async fn request_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Answ
     if let Some(stdout) = child.stdout.take() {
         stdout.take(most + (64 << 10)).read_to_end(&mut said).await.map_err(|e| failed(e.to_string()))?;
     }
-    let (mut length, mut content, mut is_redirect) = (None, said.as_slice(), false);
+    let mut length = None;
+    let mut content = said.as_slice();
+    let mut is_redirect = false;
     while content.starts_with(b"HTTP/") {
         let end = content
             .windows(4)
@@ -249,7 +251,8 @@ pub(super) async fn fetch(
         .set("write-out", "%{remote_ip} %{remote_port}")
         .spawn(Stdio::piped())
         .await;
-    let (mut child, url) = (child.map_err(|e| e.to_string())?, without_secrets(url));
+    let mut child = child.map_err(|e| e.to_string())?;
+    let url = without_secrets(url);
     let total_bytes = length.unwrap_or(0);
     loop {
         tokio::select! {
@@ -366,7 +369,8 @@ mod tests {
 
     #[test]
     fn a_checksum_is_found_in_a_published_list() {
-        let (a, b) = ("a1".repeat(32), "B2".repeat(64));
+        let a = "a1".repeat(32);
+        let b = "B2".repeat(64);
         let list = format!("{a} *ubuntu.img\n{b}  debian.qcow2\nshort  other\n");
         assert_eq!(find_checksum(&list, "ubuntu.img"), Some(format!("sha256:{a}")));
         assert_eq!(find_checksum(&list, "debian.qcow2"), Some(format!("sha512:{}", b.to_lowercase())));

@@ -70,7 +70,8 @@ impl SnapshotFreeze {
         let Some(process) = process.filter(|id| !is_frozen(id)).and_then(|id| vms.process(id)) else {
             return Self { hold: None };
         };
-        let ((hold, released), (tell, frozen)) = (oneshot::channel(), oneshot::channel());
+        let (hold, released) = oneshot::channel();
+        let (tell, frozen) = oneshot::channel();
         tokio::spawn(async move {
             // A freeze that fails has thawed the guest already.
             if process.freeze().await.is_ok() {

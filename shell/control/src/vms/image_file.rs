@@ -99,7 +99,8 @@ impl ImageFile {
     }
 
     fn of_disk(disk: Arc<Disk>, format: &str, file: Option<HeldFile>) -> Self {
-        let (size, read_bytes) = (disk.size, disk.read_bytes);
+        let size = disk.size;
+        let read_bytes = disk.read_bytes;
         let info = SourceInfo { size, read_bytes, format: format.into(), kind: ImageKind::Disk };
         Self { info, reader: Reader::Own { file: file.filter(|_| disk.files.len() == 1), disk } }
     }

@@ -97,7 +97,8 @@ fn volumes_to_fill(
     };
     if let Some(image) = map.images.values().find(|image| image.creation_task == Some(task)) {
         let volume = map.volumes.get(&image.volume).ok_or(DELETED)?;
-        let (source, checksum) = (offers.take(&volume.name, &image.source)?, image.checksum.clone());
+        let source = offers.take(&volume.name, &image.source)?;
+        let checksum = image.checksum.clone();
         return Ok(vec![(target(volume), Content::Foreign { source, checksum })]);
     }
     let vm = map.vms.values().find(|vm| vm.creation_task == Some(task)).ok_or(DELETED)?;

@@ -65,15 +65,19 @@ pub(super) fn contact(shared: &Shared) -> Contact {
 }
 
 async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receiver<StopRequest>) {
-    let (mut leases, mut watchdog) = (Leases::new(shared.host), Watchdog::new(shared.dir.vms(), shared.host));
-    let (mut grants, mut stopping, mut maps) = (JoinSet::new(), None, shared.control.map());
-    let (mut confirmations, mut freezes) =
-        (JoinSet::new(), Freezes { earlier: watchdog.frozen_guests().await, ..Freezes::default() });
+    let mut leases = Leases::new(shared.host);
+    let mut watchdog = Watchdog::new(shared.dir.vms(), shared.host);
+    let mut grants = JoinSet::new();
+    let mut stopping = None;
+    let mut maps = shared.control.map();
+    let mut confirmations = JoinSet::new();
+    let mut freezes = Freezes { earlier: watchdog.frozen_guests().await, ..Freezes::default() };
     loop {
-        let (before, map) = (Vec::from_iter(leases.processes()), shared.map());
+        let before = Vec::from_iter(leases.processes());
+        let map = shared.map();
         if leases.renew(boot_time(), &map, &contact(&shared)) && grants.is_empty() {
-            let (control, lease) =
-                (shared.control.clone(), Duration::from_nanos(lease_length(map.takeover_time()).0));
+            let control = shared.control.clone();
+            let lease = Duration::from_nanos(lease_length(map.takeover_time()).0);
             grants.spawn(async move { (boot_time(), control.linearizable_map_within(lease).await) });
         }
         let as_unit = vms.driver.get().is_some_and(|driver| driver.processes.host().systemd);
@@ -134,7 +138,8 @@ struct Freezes {
 impl Freezes {
     /// Publishes the frozen guests, and logs the new ones. `before` has the processes that had a lease a moment ago.
     fn update(&mut self, shared: &Shared, vms: &LocalVms, leases: &Leases, before: &[ProcessId]) {
-        let (known, mut frozen) = (vms.frozen.borrow().clone(), BTreeSet::new());
+        let known = vms.frozen.borrow().clone();
+        let mut frozen = BTreeSet::new();
         let without_lease = std::mem::take(&mut self.without_lease);
         for process in vms.all().into_iter().flatten().filter(|it| it.state().borrow().is_alive()) {
             let id = ProcessId(process.launch().process);

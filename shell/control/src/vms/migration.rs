@@ -60,7 +60,8 @@ pub(crate) async fn send(
         drive(shared, SendVm::new(boot_time(), migration.clone()), |action| Box::pin(source.act(action)))
             .await;
     let Migrated { total, paused } = sent.map_err(|error| error.to_string())?;
-    let (took, downtime) = (Duration::from_nanos(total.0), Duration::from_nanos(paused.0));
+    let took = Duration::from_nanos(total.0);
+    let downtime = Duration::from_nanos(paused.0);
     shared.events.record(VmEvent::Migrated { to: migration.target.host, took, downtime }.of(&migration.name));
     Ok(())
 }
@@ -105,7 +106,8 @@ impl Source<'_> {
 
     /// Opens one stream after the other, so that both hosts have them in the same order.
     async fn connect(&self) -> anyhow::Result<()> {
-        let (shared, target) = (self.shared, self.migration.target);
+        let shared = self.shared;
+        let target = self.migration.target;
         let (first, own_link) = tokio::join!(connect_to_target(shared, target), link_speed(shared));
         let mut first = first?;
         // A relay forwards all streams on the thread that also sends its heartbeats.
@@ -131,7 +133,8 @@ impl Source<'_> {
     }
 
     async fn send_memory(&self) -> anyhow::Result<()> {
-        let (streams, limit) = (std::mem::take(&mut *self.streams.lock().await), self.limit());
+        let streams = std::mem::take(&mut *self.streams.lock().await);
+        let limit = self.limit();
         let rate = limit.map_or("no limit".into(), |bits| {
             format!("at most {} Mbit/s", (bits.get() / 1000) as f64 / 1000.0)
         });
@@ -194,7 +197,8 @@ async fn gather(
     from: HostId,
     mut stream: HostStream,
 ) -> anyhow::Result<Option<Transfer>> {
-    let (id, Migrations { carriers, gathering }) = (ProcessId(stream.read_u64().await?), &vms.migrations);
+    let id = ProcessId(stream.read_u64().await?);
+    let Migrations { carriers, gathering } = &vms.migrations;
     let process = wait_for_incoming_process(vms, id).await;
     let map = shared.map();
     let vm = map.vms.values().find(|vm| vm.migration.is_some_and(|target| target.process == id));
@@ -210,7 +214,8 @@ async fn gather(
     }
     // QEMU refuses a second attempt.
     let (memory, link) = tokio::join!(process.receive_memory(), link_speed(shared));
-    let (memory, (sender, mut later)) = (memory?.into_std()?, mpsc::channel(1));
+    let memory = memory?.into_std()?;
+    let (sender, mut later) = mpsc::channel(1);
     gathering.lock().insert(id, sender);
     remote::confirm(&mut stream).await?;
     let count = stream.read_u8().await?;

@@ -109,10 +109,14 @@ impl Driver {
             is_unresponsive: process.is_unresponsive(),
         };
         // Lock the agent first. The map and the processes then show the effects of all finished steps.
-        let (mut agent, map) = (self.agent(), shared.map());
+        let mut agent = self.agent();
+        let map = shared.map();
         let processes: Vec<LocalProcess> = self.processes.all().iter().map(observe).collect();
         for step in agent.plan(self.now(), &map, &processes, &contact) {
-            let (driver, shared, vms, map) = (self.clone(), shared.clone(), vms.clone(), map.clone());
+            let driver = self.clone();
+            let shared = shared.clone();
+            let vms = vms.clone();
+            let map = map.clone();
             tokio::spawn(async move {
                 let mut explained = step.clone();
                 vms.shutdown.participant.lock().explain(step.process, &mut explained.action);
@@ -404,7 +408,8 @@ fn host_capabilities(
 
 /// Wakes the agent whenever the process changes its state.
 fn watch_process(vms: &Arc<LocalVms>, process: &Arc<Process>) {
-    let (vms, mut state) = (Arc::downgrade(vms), process.state());
+    let vms = Arc::downgrade(vms);
+    let mut state = process.state();
     tokio::spawn(async move {
         while state.changed().await.is_ok() {
             let Some(vms) = vms.upgrade() else { return };

@@ -21,7 +21,8 @@ type LoggedDrops = BTreeMap<([u8; 6], String), (u64, Instant)>;
 pub async fn maintain_bridges(shared: Arc<Shared>, vms: Arc<LocalVms>) -> anyhow::Result<()> {
     // Wait for the latest map, so that no bridges are created for deleted networks.
     shared.wait_for_newest_map().await;
-    let (mut maps, mut logged) = (shared.control.map(), LoggedDrops::new());
+    let mut maps = shared.control.map();
+    let mut logged = LoggedDrops::new();
     loop {
         let map = maps.borrow_and_update().clone();
         let networks = map.networks.values().filter(|_| !map.is_tie_breaker(shared.host));

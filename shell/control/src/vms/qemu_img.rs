@@ -158,7 +158,8 @@ pub(super) async fn convert(
         }
     };
     command.args(["convert", "-p", "-n", "--target-is-zero", "-W", "-O", RAW, "-f", format]).args(arguments);
-    let (mut child, mut complaint) = (spawn(command).await?, None);
+    let mut child = spawn(command).await?;
+    let mut complaint = None;
     if let Some(stdout) = child.stdout.take() {
         let mut parts = BufReader::new(stdout.take(MESSAGE_BYTES)).split(b'\r');
         while let Ok(Some(part)) = in_time(STEP_TIMEOUT, parts.next_segment()).await? {
@@ -289,7 +290,8 @@ async fn serve(shared: &Shared, medium: &Medium, option: &str) -> Result<(Child,
         // Only the daemon can enter this folder. Its descriptor keeps the socket's path short.
         let folder = File::open(dir.vms().join(TRUSTED_SOCKET).with_file_name(""))?;
         let path = format!("{}/{:x}", descriptor_path(&folder), random_u128());
-        let (listener, connection) = (UnixListener::bind(&path)?, UnixStream::connect(&path));
+        let listener = UnixListener::bind(&path)?;
+        let connection = UnixStream::connect(&path);
         std::fs::remove_file(&path)?;
         io::Result::Ok((listener, connection?))
     });

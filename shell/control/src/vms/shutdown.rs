@@ -149,7 +149,8 @@ fn describe(
     clients: std::collections::BTreeMap<HostId, BTreeSet<VolumeId>>,
     participant: Option<&Participant>,
 ) -> ShutdownStatus {
-    let (table, elapsed) = (Timetable::new(map, order.length), order.length - left.min(order.length));
+    let table = Timetable::new(map, order.length);
+    let elapsed = order.length - left.min(order.length);
     let forced =
         BTreeSet::from_iter(participant.iter().flat_map(|it| it.reports()).flat_map(|(_, it)| &it.forced));
     let mut vms = Vec::from_iter(map.real_vms().filter_map(|vm| {
@@ -157,7 +158,8 @@ fn describe(
             .ended
             .as_ref()
             .filter(|_| vm.run.is_none() && (vm.resumes_in_place || forced.contains(&vm.id)));
-        let (host, turn) = (vm.run.map(|run| run.host).or(ended.map(|it| it.host))?, table.turn(vm));
+        let host = vm.run.map(|run| run.host).or(ended.map(|it| it.host))?;
+        let turn = table.turn(vm);
         let step = match (ended, participant.and_then(Participant::running)) {
             _ if forced.contains(&vm.id) => GuestStep::ForcedOff,
             (Some(ended), _) if ended.ending == VmExitKind::ForcedOff => GuestStep::ForcedOff,
@@ -205,9 +207,13 @@ pub(crate) async fn client_volumes(shared: &Shared) -> Option<BTreeSet<VolumeId>
 
 /// Returns when the daemon must stop, because the cluster shuts down.
 pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
-    let (local, mut proposals, mut saves) = (&vms.shutdown, JoinSet::new(), JoinSet::new());
-    let (mut saved, mut clients) = (local.participant.lock().memory().clone(), BTreeSet::new());
-    let (mut before, mut missing) = (Activity::Idle, Vec::new());
+    let local = &vms.shutdown;
+    let mut proposals = JoinSet::new();
+    let mut saves = JoinSet::new();
+    let mut saved = local.participant.lock().memory().clone();
+    let mut clients = BTreeSet::new();
+    let mut before = Activity::Idle;
+    let mut missing = Vec::new();
     loop {
         let map = shared.map();
         let facts = facts(shared, vms, &map, clients.clone());
@@ -255,7 +261,8 @@ pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
 }
 
 fn facts<'a>(shared: &Shared, vms: &LocalVms, map: &'a ClusterMap, clients: BTreeSet<VolumeId>) -> Facts<'a> {
-    let (contact, local) = (Connectivity::now(shared), &vms.shutdown);
+    let contact = Connectivity::now(shared);
+    let local = &vms.shutdown;
     let life = |process: Arc<holdfast_qemu::Process>| {
         (ProcessId(process.launch().process), process.state().borrow().clone())
     };

@@ -144,7 +144,8 @@ impl<'a> RequestSources<'a> {
 
 impl Drop for RequestSources<'_> {
     fn drop(&mut self) {
-        let (offers, id) = (self.offers.clone(), self.id);
+        let offers = self.offers.clone();
+        let id = self.id;
         // The runtime is gone while the daemon exits.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
@@ -161,7 +162,8 @@ mod tests {
 
     #[test]
     fn a_task_gets_only_the_source_that_a_request_has_offered_for_its_volume() {
-        let (offers, url) = (Offers::default(), "http://localhost/disk");
+        let offers = Offers::default();
+        let url = "http://localhost/disk";
         let source = Source::Url { url: url.into(), may_be_local: true };
         offers.lock().push(Offer { request: 1, volume: "web".into(), name: url.into(), source });
         assert!(offers.take("web", "/etc/shadow").is_err());

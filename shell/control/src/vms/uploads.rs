@@ -51,7 +51,8 @@ impl Uploads {
         let idle_timeout_ms = IDLE_TIMEOUT.as_millis() as u64;
         let upload = Upload { id: id.clone(), size: request.size, received: 0, idle_timeout_ms };
         let file = blocking(move || PartialFile::create(path, request.image, upload)).await?;
-        let (upload, mut all) = (file.upload.clone(), self.0.lock());
+        let upload = file.upload.clone();
+        let mut all = self.0.lock();
         if all.len() >= MAX_UPLOADS {
             let what = format!("this host already has {MAX_UPLOADS} unfinished uploads");
             return Err(refused(what).hint("wait until one has ended, or use another host"));
@@ -182,7 +183,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_upload_resumes_without_changing_stored_bytes_and_an_abandoned_one_is_deleted() {
-        let (uploads, folder) = (Uploads::default(), tempfile::tempdir().unwrap());
+        let uploads = Uploads::default();
+        let folder = tempfile::tempdir().unwrap();
         let id = begin(&uploads, folder.path(), 6).await.unwrap();
         for (offset, data) in [(0, "abc"), (0, "X"), (2, "Xdef")] {
             assert_eq!(uploads.complete_file(&id).await.unwrap_err().kind, ErrorKind::Conflict);
@@ -198,7 +200,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_upload_leaves_only_its_reason() {
-        let (uploads, folder) = (Uploads::default(), tempfile::tempdir().unwrap());
+        let uploads = Uploads::default();
+        let folder = tempfile::tempdir().unwrap();
         assert_eq!(begin(&uploads, folder.path(), 1 << 60).await.unwrap_err().kind, ErrorKind::Refused);
         for (offset, data) in [(1, "gap"), (0, "too long"), (0, "PK\x03\x04")] {
             let id = begin(&uploads, folder.path(), 6).await.unwrap();

@@ -122,7 +122,8 @@ pub fn vm(
 
 fn start_order(map: &ClusterMap, graph: &StartGraph, vm: &holdfast_cluster::Vm) -> StartOrder {
     let holdfast_cluster::StartOrder { wait_seconds, ready, ready_delay_seconds, .. } = vm.start_order;
-    let (after, waits_for) = (sorted_names(graph.predecessors(vm)), sorted_names(graph.awaited_by(vm)));
+    let after = sorted_names(graph.predecessors(vm));
+    let waits_for = sorted_names(graph.awaited_by(vm));
     let is_ready = (!graph.followers(vm).is_empty()).then(|| map.is_ready(vm));
     StartOrder { after, wait_seconds, ready, ready_delay_seconds, is_ready, waits_for }
 }
@@ -149,8 +150,8 @@ fn wait_text(map: &ClusterMap, graph: &StartGraph, vm: &holdfast_cluster::Vm) ->
         };
         format!("{} ({what})", other.name)
     };
-    let (awaited, left) =
-        (Vec::from_iter(graph.awaited_by(vm).map(describe)).join(", "), vm.wait_seconds_left());
+    let awaited = Vec::from_iter(graph.awaited_by(vm).map(describe)).join(", ");
+    let left = vm.wait_seconds_left();
     (!awaited.is_empty()).then(|| format!("its start waits for {awaited}, with {left} s of its limit left"))
 }
 
@@ -214,7 +215,8 @@ fn state(
         let stays = !vm.spec.settings.high_availability
             && vm.wanted == DesiredState::Running
             && !map.is_expelled(host_id);
-        let (host, takeover) = (map.host_name(host_id), map.takeover_time_of(host_id).as_millis() / 1000);
+        let host = map.host_name(host_id);
+        let takeover = map.takeover_time_of(host_id).as_millis() / 1000;
         let obstacle =
             || hosts.kept_off_by_rule(vm, clock).or_else(|| wait_text(map, &hosts.start_graph, vm));
         let next: &str = match (map.hosts.get(&host_id).map(|n| n.state), vm.spec.settings.high_availability)
@@ -278,7 +280,8 @@ _ if map.is_shut_down() => "the VM waits until the cluster resumes after its shu
 /// Describes the last exit of a VM that a host could not start, or that keeps crashing.
 fn last_failure(map: &ClusterMap, vm: &holdfast_cluster::Vm) -> Option<String> {
     let ended = vm.ended.as_ref()?;
-    let (host, reason) = (map.host_name(ended.host), &ended.reason);
+    let host = map.host_name(ended.host);
+    let reason = &ended.reason;
     match has_failed_to_start(vm) {
         true => Some(format!("its last start failed on {host}: {reason}")),
         false => (ended.crashes > 1).then(|| format!("it last exited on {host}: {reason}")),

@@ -262,7 +262,8 @@ mod tests {
     }
 
     fn batch() -> Vec<Proposal> {
-        let (segment, tail) = (SegmentKey::default(), LogPosition::ZERO);
+        let segment = SegmentKey::default();
+        let tail = LogPosition::ZERO;
         (7..9).map(|n| (n, SegmentCommand::Activated { segment, epoch: Epoch(n), tail })).collect()
     }
 

@@ -44,7 +44,8 @@ impl Procedure for Logged {
 
     fn advance(&mut self, cx: &mut Context<'_, Notify>) -> Poll<Input> {
         let answer = self.procedure.advance(cx);
-        let (key, removed) = (&self.from.key, self.procedure.take_removed());
+        let key = &self.from.key;
+        let removed = self.procedure.take_removed();
         if let ReservationRequest::Change(change) = self.request
             && !removed.is_empty()
             && let Some(name) = self.shared.map().export_name(key.volume)

@@ -32,8 +32,8 @@ pub struct Registrations {
 impl Registrations {
     /// Starts registering a session, and cancels any request for an earlier session of the same nexus.
     pub fn begin(&mut self, shared: &Arc<Shared>, connection: ConnectionId, registration: Registration) {
-        let (shared, procedure) =
-            (shared.clone(), RegisterSession::new(boot_time(), connection, registration.clone()));
+        let shared = shared.clone();
+        let procedure = RegisterSession::new(boot_time(), connection, registration.clone());
         self.spawn(&registration, async move {
             let outcome = drive(&shared, procedure, |action| Box::pin(act(&shared, action))).await;
             // This host was not told of the reservations that changed before it had a session (replication.md P8).
@@ -48,8 +48,9 @@ impl Registrations {
         if self.in_flight.is_superseded(&registration) {
             return;
         }
-        let (shared, turn, procedure) =
-            (shared.clone(), self.end_lock.clone(), EndSession::new(&registration));
+        let shared = shared.clone();
+        let turn = self.end_lock.clone();
+        let procedure = EndSession::new(&registration);
         self.spawn(&registration, async move {
             let _turn = turn.lock().await;
             drive(&shared, procedure, |never| match never {}).await;

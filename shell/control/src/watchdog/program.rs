@@ -47,7 +47,9 @@ pub fn run(folder: &Path) -> io::Result<()> {
     if let Err(error) = holdfast_disk::lock_memory() {
         tracing::warn!(%error, "cannot lock the memory of the watchdog, so a disk that hangs may delay it");
     }
-    let (mut guests, mut is_connected, began) = (BTreeMap::<ProcessId, Watched>::new(), None, Instant::now());
+    let mut guests = BTreeMap::<ProcessId, Watched>::new();
+    let mut is_connected = None;
+    let began = Instant::now();
     while !guests.is_empty() || is_connected.unwrap_or(began.elapsed() < START_TIMEOUT) {
         match messages.recv_timeout(TICK) {
             Ok(Message::Connected(greeting)) => {

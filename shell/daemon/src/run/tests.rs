@@ -301,7 +301,8 @@ async fn http_request(
 #[tokio::test]
 async fn a_request_with_an_idempotency_key_runs_once() {
     let served = TestHost::start().await;
-    let (key, body) = ("idempotency-key: 7f1c\r\n", r#"{"name":"db","bridge":"absent0"}"#);
+    let key = "idempotency-key: 7f1c\r\n";
+    let body = r#"{"name":"db","bridge":"absent0"}"#;
     let (first, made) = http_request(&served, "POST", "/v1/networks", key, body).await;
     assert!(first.starts_with("http/1.1 200") && !first.contains("replayed"), "{first}");
     let (again, same) = http_request(&served, "POST", "/v1/networks", key, body).await;

@@ -141,8 +141,8 @@ fn bad_names_and_addresses_are_refused_before_anything_is_made() {
 
 #[test]
 fn a_taken_port_is_refused() {
-    let (folder, other) =
-        (tempfile::tempdir().unwrap(), std::net::TcpListener::bind("127.200.0.1:0").unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let other = std::net::TcpListener::bind("127.200.0.1:0").unwrap();
     let ports = Ports { host: other.local_addr().unwrap().port(), ..Ports::default() };
     let refused = init_in(&SetupOptions { ports, ..options(folder.path(), &[]) });
     assert!(matches!(refused, Err(SetupError::PortTaken { .. })));
@@ -224,7 +224,8 @@ async fn a_setup_that_fails_has_wiped_no_disk() {
     let file = fs::File::options().read(true).write(true).open(&disk).unwrap();
     file.write_all_at(b"EFI PART", 512).unwrap();
     let wiping = |disks: &[&str]| SetupOptions { wipe: true, ..options(&folder.path().join("two"), disks) };
-    let (disk, huge) = (disk.to_str().unwrap(), format!("{}/huge:4096T", folder.path().display()));
+    let disk = disk.to_str().unwrap();
+    let huge = format!("{}/huge:4096T", folder.path().display());
     assert!(matches!(init_in(&wiping(&[disk, &huge])), Err(SetupError::Disk(_))));
     let unknown = JoinToken { secret: Secret::generate(), ..first.join_token().await };
     assert!(matches!(join_with(&wiping(&[disk]), &unknown).await, Err(SetupError::Refused(_))));

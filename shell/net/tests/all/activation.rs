@@ -39,7 +39,8 @@ fn sockets_of_systemd_are_taken_over_by_name_and_by_address() {
     if let Ok(address) = std::env::var(INSIDE) {
         return inside(address.parse().unwrap());
     }
-    let (first, second) = (free_address(), free_address());
+    let first = free_address();
+    let second = free_address();
     let me = std::env::current_exe().unwrap();
     let child = Command::new("systemd-socket-activate")
         .args(["-l", &first.to_string(), "-l", &second.to_string(), "--fdname=first:second"])

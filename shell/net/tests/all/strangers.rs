@@ -82,7 +82,8 @@ async fn refused(refusals: &Refusals, refusal: RefusalReason) {
 #[tokio::test]
 async fn two_hosts_of_a_cluster_know_each_other_and_carry_frames() {
     let authority = Authority::create(ClusterId(5)).unwrap();
-    let (one, two) = (member(&authority, 1), member(&authority, 2));
+    let one = member(&authority, 1);
+    let two = member(&authority, 2);
     share_roster(&[&one, &two]);
     let (listener, _) = listen(&two.identity).await;
     // Skip `Purpose::Relay`: the listener serves those connections itself and never returns them from
@@ -160,7 +161,8 @@ async fn an_expired_certificate_is_refused_on_both_sides() {
 #[tokio::test]
 async fn a_certificate_of_another_host_is_not_the_peer() {
     let authority = Authority::create(ClusterId(5)).unwrap();
-    let (one, three) = (member(&authority, 1), member(&authority, 3));
+    let one = member(&authority, 1);
+    let three = member(&authority, 3);
     let (listener, _) = listen(&three.identity).await;
     let error = dial(&one, 2, listener.address()).await.err().unwrap();
     assert!(matches!(error, ConnectError::NotThePeer { reason: PeerMismatch::OtherHost, .. }), "{error:?}");
@@ -169,7 +171,8 @@ async fn a_certificate_of_another_host_is_not_the_peer() {
 #[tokio::test]
 async fn a_hello_with_another_hosts_name_is_refused() {
     let authority = Authority::create(ClusterId(5)).unwrap();
-    let (one, two) = (member(&authority, 1), member(&authority, 2));
+    let one = member(&authority, 1);
+    let two = member(&authority, 2);
     let (listener, refusals) = listen(&two.identity).await;
     // Connect manually to claim a false host ID. `connect` always sends the ID from the host's certificate.
     let connector = tokio_rustls::TlsConnector::from(one.identity.connector());
@@ -193,7 +196,8 @@ async fn a_hello_with_another_hosts_name_is_refused() {
 #[tokio::test]
 async fn the_ca_key_alone_does_not_grant_membership() {
     let authority = Authority::create(ClusterId(5)).unwrap();
-    let (one, two) = (member(&authority, 1), member(&authority, 2));
+    let one = member(&authority, 1);
+    let two = member(&authority, 2);
     share_roster(&[&one, &two]);
     let (listener, refusals) = listen(&two.identity).await;
     // An impostor with a valid certificate from the cluster's CA claims first a member's ID and then an
@@ -223,7 +227,8 @@ async fn the_ca_key_alone_does_not_grant_membership() {
 async fn open_connections_end_when_the_roster_drops_the_peer_or_its_key() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let [one, rekeyed, two] = [1, 1, 2].map(|host| member(&authority, host));
-    let ((at_one, _), (at_two, _)) = (listen(&one.identity).await, listen(&two.identity).await);
+    let (at_one, _) = listen(&one.identity).await;
+    let (at_two, _) = listen(&two.identity).await;
     for later in [roster(3, &[&two]), roster(3, &[&rekeyed, &two])] {
         share_roster(&[&one, &two]);
         let _theirs = dial(&one, 2, at_two.address()).await.unwrap();
@@ -240,7 +245,8 @@ async fn open_connections_end_when_the_roster_drops_the_peer_or_its_key() {
 #[tokio::test]
 async fn a_removed_host_learns_only_of_its_removal() {
     let authority = Authority::create(ClusterId(5)).unwrap();
-    let (removed, two) = (member(&authority, 1), member(&authority, 2));
+    let removed = member(&authority, 1);
+    let two = member(&authority, 2);
     removed.identity.members().set(roster(3, &[&removed, &two]));
     two.identity.members().set(roster(3, &[&two]));
     let (listener, refusals) = listen(&two.identity).await;
@@ -257,7 +263,8 @@ async fn a_removed_host_learns_only_of_its_removal() {
 #[tokio::test]
 async fn a_new_member_is_admitted_after_a_roster_refresh() {
     let authority = Authority::create(ClusterId(5)).unwrap();
-    let (two, joined) = (member(&authority, 2), member(&authority, 3));
+    let two = member(&authority, 2);
+    let joined = member(&authority, 3);
     two.identity.members().set(roster(3, &[&two]));
     joined.identity.members().set(roster(4, &[&two, &joined]));
     let (listener, refusals) = listen(&two.identity).await;
@@ -287,7 +294,8 @@ async fn a_client_without_a_certificate_is_refused() {
 #[tokio::test]
 async fn garbage_and_silence_block_no_client() {
     let authority = Authority::create(ClusterId(5)).unwrap();
-    let (one, two) = (member(&authority, 1), member(&authority, 2));
+    let one = member(&authority, 1);
+    let two = member(&authority, 2);
     share_roster(&[&one, &two]);
     let (listener, refusals) = listen(&two.identity).await;
     let mut silent = Vec::new();
@@ -340,7 +348,8 @@ async fn a_certificate_is_renewed_in_its_last_third_without_a_restart() {
 #[test]
 fn an_identity_with_a_foreign_key_or_authority_is_refused_by_name() {
     let authority = Authority::create(ClusterId(5)).unwrap();
-    let (one, two) = (member(&authority, 1), member(&authority, 2));
+    let one = member(&authority, 1);
+    let two = member(&authority, 2);
     std::fs::copy(two.folder.path().join("host.key"), one.folder.path().join("host.key")).unwrap();
     let error = Identity::load(one.folder.path()).err().unwrap().to_string();
     assert!(error.contains("host.key: this key belongs to another certificate"), "{error}");

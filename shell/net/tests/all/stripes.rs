@@ -10,7 +10,9 @@ use tokio::net::UnixStream;
 
 /// Returns both ends of the streams between two hosts. The second stream is relayed.
 async fn streams(hosts: &[Host]) -> (Vec<HostStream>, Vec<HostStream>) {
-    let (from, address, mut pairs) = (&hosts[0].identity, hosts[1].listener.address(), Vec::new());
+    let from = &hosts[0].identity;
+    let address = hosts[1].listener.address();
+    let mut pairs = Vec::new();
     for number in 0..THREADS {
         let dialled = match number {
             1 => dial_relayed(from, HostId(2), address, Purpose::Memory).await,
@@ -34,10 +36,11 @@ async fn rest(socket: &mut UnixStream) -> Vec<u8> {
 
 #[tokio::test]
 async fn bytes_arrive_in_order_in_both_directions() {
-    let (hosts, carriers) = (cluster(3).await, Carriers::default());
+    let hosts = cluster(3).await;
+    let carriers = Carriers::default();
     let (near, far) = streams(&hosts).await;
-    let ((mut a, first), (mut b, second)) =
-        (carry(&carriers, near, NonZeroU64::new(32_000_000)), carry(&carriers, far, None));
+    let (mut a, first) = carry(&carriers, near, NonZeroU64::new(32_000_000));
+    let (mut b, second) = carry(&carriers, far, None);
     let bytes = Vec::from_iter((0..500_000_u32).flat_map(u32::to_le_bytes));
     let pass = async |from: &mut UnixStream, to: &mut UnixStream| {
         let send = async { from.write_all(&bytes).await.and(from.shutdown().await).unwrap() };
@@ -51,7 +54,8 @@ async fn bytes_arrive_in_order_in_both_directions() {
 
 #[tokio::test]
 async fn a_broken_or_invalid_stream_ends_the_socket_and_no_later_chunk_passes() {
-    let (hosts, carriers) = (cluster(3).await, Carriers::default());
+    let hosts = cluster(3).await;
+    let carriers = Carriers::default();
     for is_closed in [true, false] {
         let (mut near, far) = streams(&hosts).await;
         let (mut socket, transfer) = carry(&carriers, far, None);
@@ -70,9 +74,11 @@ async fn a_broken_or_invalid_stream_ends_the_socket_and_no_later_chunk_passes() 
 
 #[tokio::test]
 async fn a_dropped_transfer_closes_the_sockets_of_both_hosts() {
-    let (hosts, carriers) = (cluster(3).await, Carriers::default());
+    let hosts = cluster(3).await;
+    let carriers = Carriers::default();
     let (near, far) = streams(&hosts).await;
-    let ((mut a, first), (mut b, _second)) = (carry(&carriers, near, None), carry(&carriers, far, None));
+    let (mut a, first) = carry(&carriers, near, None);
+    let (mut b, _second) = carry(&carriers, far, None);
     a.write_u8(7).await.unwrap();
     assert_eq!(b.read_u8().await.unwrap(), 7);
     drop(first);

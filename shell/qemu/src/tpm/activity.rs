@@ -52,7 +52,8 @@ impl Process {
 
 /// Keeps [`Process::is_tpm_stalled`] current until the process's handle is dropped.
 pub(crate) async fn watch_for_stalls(process: Weak<Process>) {
-    let (mut last_answer, mut checks) = (None, 0_u32);
+    let mut last_answer = None;
+    let mut checks = 0_u32;
     loop {
         sleep(CHECK_INTERVAL).await;
         let Some(process) = process.upgrade() else { return };

@@ -68,7 +68,8 @@ pub fn relay_tpm(export: String) -> io::Result<()> {
         .map_err(|error| io::Error::other(format!("cannot start {EMULATOR}: {error}")))?;
     let (ended, first_end) = mpsc::channel();
     for part in [Relay::pass_control_commands, Relay::pass_control_answers, Relay::pass_guest_commands] {
-        let (relay, ended) = (Arc::clone(&relay), ended.clone());
+        let relay = Arc::clone(&relay);
+        let ended = ended.clone();
         std::thread::spawn(move || ended.send(part(&relay)));
     }
     let result = first_end.recv().map_err(io::Error::other)?;
@@ -79,7 +80,8 @@ pub fn relay_tpm(export: String) -> io::Result<()> {
 
 /// Returns `None` if QEMU has ended before it used the TPM.
 fn receive_data_channel(qemu: &UnixStream) -> io::Result<Option<UnixStream>> {
-    let (mut command, mut space) = ([0; 4], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+    let mut command = [0; 4];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut passed = RecvAncillaryBuffer::new(&mut space);
     let received = rustix::net::recvmsg(
         qemu,
@@ -99,7 +101,8 @@ fn receive_data_channel(qemu: &UnixStream) -> io::Result<Option<UnixStream>> {
 /// Gives the emulator a data channel, and returns the other end. The emulator's answer is the one that QEMU awaits.
 fn send_data_channel(emulator: &UnixStream) -> io::Result<UnixStream> {
     let (own, other) = UnixStream::pair()?;
-    let (files, mut space) = ([other.as_fd()], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+    let files = [other.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut passed = SendAncillaryBuffer::new(&mut space);
     passed.push(SendAncillaryMessage::ScmRights(&files));
     rustix::net::sendmsg(emulator, &[IoSlice::new(&SET_DATA_CHANNEL)], &mut passed, SendFlags::empty())?;
@@ -155,9 +158,11 @@ impl Relay {
             // The emulator would wait for the rest.
             return Ok((FAILURE.into(), Vec::new()));
         }
-        let (_turn, mut emulator) = (self.turn.lock(), &self.data.emulator);
+        let _turn = self.turn.lock();
+        let mut emulator = &self.data.emulator;
         emulator.write_all(command)?;
-        let (mut answer, mut state) = (vec![0; HEADER_BYTES], Vec::new());
+        let mut answer = vec![0; HEADER_BYTES];
+        let mut state = Vec::new();
         emulator.read_exact(&mut answer)?;
         answer.resize(stated_length(&answer).ok_or(io::ErrorKind::InvalidData)?, 0);
         emulator.read_exact(&mut answer[HEADER_BYTES..])?;
@@ -178,7 +183,8 @@ impl Relay {
     }
 
     fn save(&self, state: &[u8]) -> io::Result<()> {
-        let (mut volume, mut area) = (Nbd::connect_to(DISKS, &self.export)?, vec![0; AREA_BYTES]);
+        let mut volume = Nbd::connect_to(DISKS, &self.export)?;
+        let mut area = vec![0; AREA_BYTES];
         volume.read(VARIABLES_BYTES as u64, &mut area)?;
         for (at, bytes) in stored::writes(&area, state) {
             volume.write((VARIABLES_BYTES + at) as u64, &bytes)?;

@@ -55,7 +55,8 @@ mod tests {
     #[test]
     fn damage_yields_neither_an_older_nor_a_new_tpm() {
         for order in [[0, COPY_BYTES], [COPY_BYTES, 0]] {
-            let (mut area, largest) = (vec![0; AREA_BYTES], vec![7; MAX_STATE_BYTES]);
+            let mut area = vec![0; AREA_BYTES];
+            let largest = vec![7; MAX_STATE_BYTES];
             save(&mut area, b"older", None);
             save(&mut area, &largest, None);
             area[order[0] + 5000] ^= 1;

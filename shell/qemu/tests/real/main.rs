@@ -69,7 +69,8 @@ fn storage_socket(dir: &Path) -> PathBuf {
 fn processes_in(dir: PathBuf) -> Processes {
     let storage = storage_socket(&dir);
     let sockets = DiskSockets::new(move |_, listener, _| {
-        let (listener, storage) = (UnixListener::from_std(listener).unwrap(), storage.clone());
+        let listener = UnixListener::from_std(listener).unwrap();
+        let storage = storage.clone();
         tokio::spawn(async move {
             while let Ok((mut qemu, _)) = listener.accept().await {
                 if let Ok(mut server) = UnixStream::connect(&storage).await {
@@ -200,7 +201,8 @@ async fn the_next_daemon_finds_what_runs_and_what_ended() {
     let [runs, pauses, killed, stopped] = [1, 2, 3, 4].map(|n| processes.get(n).unwrap());
     pauses.pause().await.unwrap();
     stopped.stop().await;
-    let (pid, gone) = (runs.pid(), killed.pid().unwrap());
+    let pid = runs.pid();
+    let gone = killed.pid().unwrap();
     drop((processes, runs, pauses, killed, stopped));
     kill(gone, Signal::KILL);
     until("it is gone", async || !stage.alive().contains(&gone)).await;
@@ -355,7 +357,8 @@ async fn started_on(processes: &Processes, storage: &Storage, process: u64) -> A
 
 /// Starts a VM and waits until its guest responds on the console.
 async fn booted(stage: &Fixture) -> (Processes, Storage, Arc<Process>, holdfast_qemu::Console) {
-    let (processes, mut storage) = (stage.processes(), Storage::new(stage));
+    let processes = stage.processes();
+    let mut storage = Storage::new(stage);
     storage.start();
     let process = started_on(&processes, &storage, 1).await;
     let mut console = process.console().await.unwrap();
@@ -366,7 +369,8 @@ async fn booted(stage: &Fixture) -> (Processes, Storage, Arc<Process>, holdfast_
 #[tokio::test]
 async fn a_vm_waits_for_a_disk_that_comes_later() {
     let stage = Fixture::new();
-    let (processes, mut storage) = (stage.processes(), Storage::new(&stage));
+    let processes = stage.processes();
+    let mut storage = Storage::new(&stage);
     let process = started_on(&processes, &storage, 1).await;
     assert_eq!(*process.state().borrow(), Lifecycle::Starting);
     storage.start();

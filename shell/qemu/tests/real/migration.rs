@@ -85,7 +85,8 @@ async fn the_source_can_resume_after_the_transfer_if_the_target_never_ran() {
 /// received the command or after it has begun to answer.
 async fn forward_until_switchover(mut daemon: UnixStream, qemu: &str, is_delivered: bool) -> io::Result<()> {
     let mut monitor = UnixStream::connect(qemu).await?;
-    let (mut command, mut answer) = ([0; 4096], [0; 4096]);
+    let mut command = [0; 4096];
+    let mut answer = [0; 4096];
     let not_closed = |count| if count == 0 { Err(io::ErrorKind::UnexpectedEof) } else { Ok(count) };
     loop {
         tokio::select! {
@@ -110,7 +111,8 @@ async fn break_monitor_once(listener: UnixListener, qemu: String, is_delivered: 
     let accept = async || listener.accept().await.unwrap().0;
     while forward_until_switchover(accept().await, &qemu, is_delivered).await.is_err() {}
     loop {
-        let (mut daemon, mut monitor) = (accept().await, UnixStream::connect(&qemu).await.unwrap());
+        let mut daemon = accept().await;
+        let mut monitor = UnixStream::connect(&qemu).await.unwrap();
         let _ = tokio::io::copy_bidirectional(&mut daemon, &mut monitor).await;
     }
 }
@@ -141,7 +143,8 @@ async fn a_switchover_whose_answer_is_lost_completes_whether_or_not_qemu_receive
 #[tokio::test]
 async fn a_failed_pvscsi_request_ends_the_migration_and_not_the_guest() {
     let stage = Fixture::new();
-    let (processes, mut storage) = (stage.processes(), Storage::new(&stage));
+    let processes = stage.processes();
+    let mut storage = Storage::new(&stage);
     storage.start();
     let disks = vec![LaunchDisk { bus: holdfast_vm::DiskBus::Pvscsi, ..storage.disk() }];
     let source = processes.start(Launch { disks, ..launch(1) }).await.unwrap();

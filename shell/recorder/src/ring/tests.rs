@@ -45,10 +45,12 @@ proptest! {
         seconds in prop::collection::vec((1..6_usize, 1..900_usize, any::<bool>()), 1..80),
         garbage in any::<u8>(),
     ) {
-        let (mut file, mut next) = (File(vec![0; FILE_BLOCKS * BLOCK_BYTES]), 0);
+        let mut file = File(vec![0; FILE_BLOCKS * BLOCK_BYTES]);
+        let mut next = 0;
         let mut ring = file.open();
         for (count, length, is_cut) in seconds {
-            let (flushed, before) = (file.numbers().last().copied(), next);
+            let flushed = file.numbers().last().copied();
+            let before = next;
             let writes = ring.append(&second(&mut next, count, length));
             if !is_cut {
                 file.write(&writes);
@@ -74,7 +76,8 @@ proptest! {
     /// A corrupt block does not affect other blocks, and no file content causes a panic.
     #[test]
     fn damage_affects_only_its_own_block(at in 0..FILE_BLOCKS * BLOCK_BYTES, flipped in 1..=u8::MAX, cut in 0..FILE_BLOCKS * BLOCK_BYTES) {
-        let (mut file, mut next) = (File(vec![0; FILE_BLOCKS * BLOCK_BYTES]), 0);
+        let mut file = File(vec![0; FILE_BLOCKS * BLOCK_BYTES]);
+        let mut next = 0;
         let mut ring = file.open();
         for _ in 0..40 {
             file.write(&ring.append(&second(&mut next, 1, 800)));

@@ -53,7 +53,8 @@ impl Context {
     async fn create_api_token(self, request: CreateApiToken) -> Result<NewApiToken, ApiError> {
         let CreateApiToken { name, role, tag, days } = request;
         let pin = holdfast_control::access::trust::pin(&self.shared).await;
-        let (secret, now) = (Secret::generate(), unix_seconds());
+        let secret = Secret::generate();
+        let now = unix_seconds();
         let new = holdfast_cluster::ApiToken {
             name: name.clone(),
             hash: TokenHash(secret.hash()),
@@ -121,8 +122,10 @@ impl Context {
     ) -> Result<IdempotencyLookup, ApiError> {
         let mut bytes = [0; 8];
         random(&mut bytes);
-        let (key, attempt) = (RequestKey(key), u64::from_le_bytes(bytes));
-        let (map, host) = (self.shared.map(), self.shared.host);
+        let key = RequestKey(key);
+        let attempt = u64::from_le_bytes(bytes);
+        let map = self.shared.map();
+        let host = self.shared.host;
         let run = map.hosts.get(&host).map(|n| n.incarnation);
         let request = IdempotentRequest {
             daemon: run.map(|run| (host, run)),

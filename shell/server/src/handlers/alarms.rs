@@ -148,7 +148,8 @@ impl Context {
 
     /// Lists all retained alarms, newest first.
     async fn alarms(self, query: ListQuery) -> Result<List<Alarm>, ApiError> {
-        let ((book, revision), now) = (self.alarm_registry(), unix_seconds());
+        let (book, revision) = self.alarm_registry();
+        let now = unix_seconds();
         let causes = Causes::new(&book);
         let map = self.shared.map();
         let visible = self.visible(&map);
@@ -168,7 +169,8 @@ impl Context {
 
     /// Acknowledges an alarm, which stops its reminders.
     async fn acknowledge_alarm(self, id: u64) -> Result<Alarm, ApiError> {
-        let (who, now) = (self.caller().who.clone(), unix_seconds());
+        let who = self.caller().who.clone();
+        let now = unix_seconds();
         self.propose_alarm_change(AlarmChange::Acknowledge { alarm: id, who, now }).await?;
         self.audit(AlarmEvent::Acknowledged { alarm: id });
         self.one_alarm(id)
@@ -207,7 +209,8 @@ impl Context {
         if reason.trim().is_empty() || reason.len() > 500 {
             return invalid("reason", "a mute needs a reason of 1 to 500 characters");
         }
-        let (until, who) = (UnixSeconds(unix_seconds().0 + seconds), self.caller().who.clone());
+        let until = UnixSeconds(unix_seconds().0 + seconds);
+        let who = self.caller().who.clone();
         let mute = holdfast_alarm::Mute { id: 0, code, subject, until, reason: reason.clone(), actor: who };
         self.propose_alarm_change(AlarmChange::Mute(mute)).await?;
         self.audit(AlarmEvent::Muted { code, seconds, reason });

@@ -45,7 +45,8 @@ fn statuses(map: &ClusterMap, subject: Subject, now: Moment) -> Vec<BackupStatus
     // The uptime gives the age of a backup that a wrong clock has dated in the future.
     let age = |then: Moment| now.date.0.checked_sub(then.date.0).unwrap_or(now.uptime.since(then.uptime));
     let status = |target: &str| {
-        let (state, plans) = (map.backup_state(subject, target), map.backup_plans_to(subject, target));
+        let state = map.backup_state(subject, target);
+        let plans = map.backup_plans_to(subject, target);
         BackupStatus {
             target: Some(target.into()),
             policies: plans.iter().map(|plan| plan.name.into()).collect(),
@@ -86,7 +87,9 @@ impl Context {
         existing: Option<String>,
         given: BackupPolicy,
     ) -> Result<BackupChange, ApiError> {
-        let (map, name, is_new) = (self.newest_map().await, given.name.clone(), existing.is_none());
+        let map = self.newest_map().await;
+        let name = given.name.clone();
+        let is_new = existing.is_none();
         if let Some(existing) = existing.filter(|existing| *existing != name) {
             let what =
                 format!("backup policy {existing:?} cannot be renamed, because its backups carry its name");

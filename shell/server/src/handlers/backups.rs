@@ -56,8 +56,10 @@ pub(super) fn attempt(attempt: &Attempt) -> BackupAttempt {
 }
 
 fn target(name: &str, target: &cluster::BackupTarget) -> BackupTarget {
-    let (verified, pruned) = (target.verified.as_deref().map(attempt), target.pruned.as_deref().map(attempt));
-    let (location, repository) = (target.location.clone(), target.repository.clone());
+    let verified = target.verified.as_deref().map(attempt);
+    let pruned = target.pruned.as_deref().map(attempt);
+    let location = target.location.clone();
+    let repository = target.repository.clone();
     let damage = target.damage.as_ref().map(|damage| damage.reason.clone());
     BackupTarget {
         name: name.into(),
@@ -114,7 +116,8 @@ impl Context {
                 .field("credentials.known_hosts"));
         }
         let generated = password.is_none().then(new_password);
-        let (password, created) = (password.or(generated.clone()).unwrap_or_default(), unix_seconds());
+        let password = password.or(generated.clone()).unwrap_or_default();
+        let created = unix_seconds();
         let mut new = cluster::BackupTarget {
             location,
             password,
@@ -141,7 +144,8 @@ impl Context {
             .with_chunk_bytes(request.chunk_bytes)
             .connect(is_new)
             .await?;
-        (new.repository, new.is_password_unconfirmed) = (id, is_new);
+        new.repository = id;
+        new.is_password_unconfirmed = is_new;
         self.propose(add(&new, backups.last().map_or(0, |backup| backup.sequence))).await?;
         self.audit(BackupAction::TargetAdded { name: name.clone(), location: new.location.clone() });
         let failed_hosts = self.survey_backup_target(&name, &new, is_new, began).await;
@@ -175,7 +179,8 @@ impl Context {
         })?;
         let what = format!("restore backup {backup:.8} as {name}");
         let task = self.new_task(&map, what.clone()).into();
-        let (new, now) = (restored(&map, &manifest, name, &request)?, unix_seconds());
+        let new = restored(&map, &manifest, name, &request)?;
+        let now = unix_seconds();
         let to = match &new {
             Restored::Vm(vm, ..) => Object::Vm(vm.name.clone()),
             Restored::Volume(volume, _) => Object::Volume(volume.name.clone()),
@@ -212,14 +217,16 @@ impl Context {
     async fn backups(self, target: String, query: ListQuery) -> Result<List<Backup>, ApiError> {
         let map = self.newest_map().await;
         let repository = Repository::find(&self.shared, &map, &target)?;
-        let (mut all, visible) = (repository.show_all().await?, self.visible(&map));
+        let mut all = repository.show_all().await?;
+        let visible = self.visible(&map);
         all.retain(|(_, vm)| vm.map_or(visible.is_everything(), |vm| visible.has(Subject::Vm(vm))));
         let all = all.into_iter().map(|(backup, _)| backup).collect();
         query.page(all, map.version, |backup: &Backup| format!("{:020}{}", backup.sequence, backup.id))
     }
 
     async fn create_backup(self, target: String, request: CreateBackup) -> Result<Task, ApiError> {
-        let (map, name) = (self.newest_map().await, &request.name);
+        let map = self.newest_map().await;
+        let name = &request.name;
         let subject = match self.limit() {
             // A limited role would not see the backup of a single volume.
             Some(_) => Subject::Vm(self.find_vm(&map, name.strip_prefix("vm:").unwrap_or(name))?.id),

@@ -32,7 +32,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
 }
 
 fn entries(host: &Context, map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
-    let (holders, visible) = (Holders::new(map), host.visible(map));
+    let holders = Holders::new(map);
+    let visible = host.visible(map);
     map.bin.iter().filter(move |(id, _)| visible.has_bin_entry(**id)).map(move |(id, entry)| BinEntry {
         id: *id,
         subject_type: if entry.vm.is_some() { SubjectType::Vm } else { SubjectType::Volume },
@@ -152,7 +153,9 @@ pub(super) fn api_holders(map: &ClusterMap, holders: &BTreeSet<Holder>) -> Vec<a
 }
 
 async fn list_held(shared: &Shared, map: &ClusterMap, visible: &Reach<'_>, sizes: bool) -> HeldSpaceList {
-    let (holders, until, mut items) = (Holders::new(map), Instant::now() + USAGE_TIMEOUT, Vec::new());
+    let holders = Holders::new(map);
+    let until = Instant::now() + USAGE_TIMEOUT;
+    let mut items = Vec::new();
     for held in holders.all() {
         let Some(volume) = map.volumes.get(&held.volume).filter(|it| visible.has(Subject::Volume(it.id)))
         else {

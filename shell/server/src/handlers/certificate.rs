@@ -31,7 +31,8 @@ impl Context {
 
     async fn set_certificate(self, request: SetCertificate) -> Result<CertificateStatus, ApiError> {
         let certificate = validated(&request)?;
-        let (name, until) = (&certificate.name, format_utc(certificate.expires.as_millis()));
+        let name = &certificate.name;
+        let until = format_utc(certificate.expires.as_millis());
         let installed = AccessAction::CertificateInstalled { name: name.clone(), until };
         self.propose(Command::Access(AccessCommand::SetConsoleCertificate {
             certificate: Some(certificate.into()),
@@ -53,7 +54,8 @@ impl Context {
 
 /// Serves the certificate of this host's map, until consensus ends.
 pub(crate) async fn follow_map(shared: &Shared) {
-    let (mut maps, certificates) = (shared.control.map(), shared.identity.api_certificates());
+    let mut maps = shared.control.map();
+    let certificates = shared.identity.api_certificates();
     let mut served = None;
     while let Ok(wanted) = maps
         .wait_for(|map| map.console_certificate != served)

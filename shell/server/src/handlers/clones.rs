@@ -53,7 +53,8 @@ impl Context {
     pub(super) async fn clone_volume(self, name: String, request: CreateClone) -> Result<Volume, ApiError> {
         let map = self.newest_map().await;
         let origin = self.origin(&map, find_subject(&map, SubjectType::Volume, &name)?, &request).await?;
-        let (origin, now) = (*origin.first().ok_or_else(deleted)?, unix_seconds());
+        let origin = *origin.first().ok_or_else(deleted)?;
+        let now = unix_seconds();
         let command = match request.copies {
             // This command needs no new format.
             None => SnapshotCommand::Clone { origin, name: request.name.clone(), now },
@@ -88,7 +89,8 @@ impl Context {
         origins: &[SnapshotId],
         request: &CreateClone,
     ) -> Result<Task, ApiError> {
-        let (map, name) = (self.newest_map().await, &vm.name);
+        let map = self.newest_map().await;
+        let name = &vm.name;
         let source = |origin: &SnapshotId| {
             let size = map.snapshot(*origin).ok_or_else(deleted)?.size;
             let copies = map.copies_of_clone(origin.volume, request.copies).map_err(rejected)?;
@@ -149,7 +151,8 @@ impl Context {
         let volume =
             *map.volumes_of(find_subject(&map, SubjectType::Volume, &name)?).first().ok_or_else(deleted)?;
         map.segments_to_flatten(volume).map_err(rejected)?;
-        let (task, work) = (self.new_task(&map, format!("flatten volume {name}")), TaskWork::Flatten(volume));
+        let task = self.new_task(&map, format!("flatten volume {name}"));
+        let work = TaskWork::Flatten(volume);
         let command = Command::Task(TaskCommand::Begin { task: task.into(), work, now: unix_seconds() });
         let CommandResult::Task(id) = self.propose(command).await? else { return Err(unexpected_result()) };
         self.audit(VolumeAction::Flattening { name });

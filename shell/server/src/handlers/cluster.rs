@@ -21,7 +21,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
 impl Context {
     /// Waits until a new host has started in the map. Before that, its map describes no cluster, or calls it dead.
     async fn wait_until_joined(&self) -> Result<(), ApiError> {
-        let (shared, mut maps) = (&self.shared, self.shared.control.map());
+        let shared = &self.shared;
+        let mut maps = self.shared.control.map();
         let joined =
             maps.wait_for(|map| map.hosts.get(&shared.host).is_some_and(|host| host.incarnation.0 > 0));
         if !self.services.is_new.load(Ordering::Relaxed) || timeout(JOIN_WAIT, joined).await.is_ok() {

@@ -136,14 +136,16 @@ impl Context {
 
     /// Takes a user instead of the typed name, which may be a password.
     fn note_failure(&self, user: Option<&User>, fault: LoginFault) {
-        let (name, from) = (user.map(|user| user.name.as_str()), self.caller().from);
+        let name = user.map(|user| user.name.as_str());
+        let from = self.caller().from;
         self.services.attempts.lock().note_failure(Instant::now(), name, from);
         self.shared.events.login_failed(name, from, fault);
     }
 
     /// Returns the caller's record, if the caller may change it.
     fn own_user(&self) -> Result<User, ApiError> {
-        let (people, login) = (self.services.accepted.people()?, self.caller().login.as_ref());
+        let people = self.services.accepted.people()?;
+        let login = self.caller().login.as_ref();
         self.caller().check_not_read_only()?;
         login.and_then(|login| people.user_of(&login.person)).cloned().ok_or_else(|| {
             ApiError::new(ErrorKind::Refused, format!("{} is not a local user", self.caller().who))
@@ -185,7 +187,8 @@ impl Context {
     }
 
     async fn set_totp(&self, user: User, totp: Option<Totp>) -> Result<(), ApiError> {
-        let (is_on, session) = (totp.is_some(), self.caller().session_id);
+        let is_on = totp.is_some();
+        let session = self.caller().session_id;
         self.change_people(PeopleCommand::SetTotp { user: user.person(), session, totp }).await?;
         self.shared.events.audit_login(self.caller(), PeopleAction::TotpSet { user: user.name, is_on });
         Ok(())

@@ -49,15 +49,13 @@ impl Context {
             ApiError::new(ErrorKind::Refused, "this host is busy with another diagnosis")
                 .hint("try again in a minute")
         })?;
-        let (hosts, deadline) = (
-            Vec::from_iter(self.shared.map().hosts.values().map(|host| (host.id, host.name.clone()))),
-            Instant::now() + ASKING_TIME,
-        );
+        let hosts = Vec::from_iter(self.shared.map().hosts.values().map(|host| (host.id, host.name.clone())));
+        let deadline = Instant::now() + ASKING_TIME;
         let ask = |(host, name): (HostId, String)| async move {
             (name, timeout_at(deadline, self.logs_of(host, query)).await)
         };
-        let (mut answers, mut logs) =
-            (futures::stream::iter(hosts).map(ask).buffer_unordered(HOSTS_AT_ONCE), ClusterLogs::default());
+        let mut answers = futures::stream::iter(hosts).map(ask).buffer_unordered(HOSTS_AT_ONCE);
+        let mut logs = ClusterLogs::default();
         let conclusion =
             self.clone().why_cluster(ClusterWhyQuery { at_ms: query.at_ms, ..Default::default() }).await?;
         logs.conclude(&conclusion).map_err(|error| failed(error.to_string()))?;

@@ -88,8 +88,8 @@ impl Context {
         // Another host may have created the pool a moment ago.
         let map = self.confirmed_map().await?;
         map.check_not_tie_breaker(shared.host).map_err(rejected)?;
-        let (spec, wipe) =
-            (DiskSpec { path: PathBuf::from(&request.path), size: request.size }, request.wipe);
+        let spec = DiskSpec { path: PathBuf::from(&request.path), size: request.size };
+        let wipe = request.wipe;
         if !wipe && let Some((known, found)) = known_disk(shared, &map, &self.services.disks, &spec).await {
             return self.take_disk_back(known, &found, &spec.path).await;
         }
@@ -141,7 +141,8 @@ impl Context {
         found: &DiskIdentity,
         path: &Path,
     ) -> Result<Disk, ApiError> {
-        let (shared, id) = (&self.shared, known.id);
+        let shared = &self.shared;
+        let id = known.id;
         let what = format!("{} holds disk {id}", path.display());
         if known.host != shared.host {
             let owner = shared.map().host_name(known.host);

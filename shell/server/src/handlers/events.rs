@@ -105,7 +105,8 @@ impl Follower {
         let events = self.host.events_after(&self.read_to, &self.query, self.since_ms).await;
         self.since_ms = self.since_ms.max(unix_seconds().as_millis());
         // The limits of the query apply only to the first response.
-        (self.query.last, self.query.since_ms) = (None, None);
+        self.query.last = None;
+        self.query.since_ms = None;
         self.read_to = EventCursor::parse(&events.next).unwrap_or_default();
         events.items
     }

@@ -20,7 +20,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
 }
 
 pub(super) fn status(shared: &Shared, map: &ClusterMap) -> HaStatus {
-    let (now, voters) = (unix_seconds(), &shared.control.metrics().voters);
+    let now = unix_seconds();
+    let voters = &shared.control.metrics().voters;
     let mut losses: Vec<HostLoss> = Vec::new();
     for (host, leaves) in ha::unprotected_vms(map, voters, now) {
         match losses.last_mut().filter(|loss| loss.host == host.0) {
@@ -47,7 +48,8 @@ impl Context {
 
     /// Predicts what would happen to the VMs of a host if it failed. `host` is an ID or a name.
     async fn what_if(self, host: String) -> Result<HostLoss, ApiError> {
-        let (map, host) = (view::observed_map(&self.shared), self.find_host(&host)?);
+        let map = view::observed_map(&self.shared);
+        let host = self.find_host(&host)?;
         let vms = ha::predict_failover(&map, &self.shared.control.metrics().voters, host, unix_seconds());
         Ok(HostLoss { host: host.0, vms: vms.into_iter().map(leaving).collect() })
     }

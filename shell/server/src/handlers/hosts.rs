@@ -106,7 +106,8 @@ impl Context {
 
     /// Changes a host's settings. `host` is an ID or a name.
     async fn change_host(self, host: String, request: ChangeHost) -> Result<(), ApiError> {
-        let (host, name) = (self.find_host(&host)?, request.failure_domain);
+        let host = self.find_host(&host)?;
+        let name = request.failure_domain;
         self.propose(Command::Host(HostCommand::SetFailureDomain {
             host,
             name: Some(name.clone()).filter(|name| !name.is_empty()),
@@ -124,7 +125,8 @@ impl Context {
     }
 
     async fn end_quarantine(self, name: String) -> Result<(), ApiError> {
-        let (map, host) = (self.confirmed_map().await?, self.find_host(&name)?);
+        let map = self.confirmed_map().await?;
+        let host = self.find_host(&name)?;
         if map.quarantine_reason(host).is_none() {
             return Err(ApiError::new(
                 ErrorKind::Refused,
@@ -158,7 +160,8 @@ impl Context {
 
     /// Declares an unreachable host and its disks permanently lost. `host` is an ID or a name.
     async fn lose_host(self, host: String, request: DeclareLost) -> Result<DeclaredLost, ApiError> {
-        let (host, accept_loss) = (self.find_host(&host)?, request.accept_loss);
+        let host = self.find_host(&host)?;
+        let accept_loss = request.accept_loss;
         let map = self.newest_map().await;
         let mut stale = map.stale_volumes();
         stale.retain(|_, volume| volume.current_hosts.contains(&host));

@@ -42,7 +42,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
 impl Context {
     async fn add_image(self, request: AddImage) -> Result<Task, ApiError> {
         let request = resolve_source(request, self.caller().is_at_socket).await?;
-        let (volume, source) = (volume_name(&request), request.source.as_deref().unwrap_or_default());
+        let volume = volume_name(&request);
+        let source = request.source.as_deref().unwrap_or_default();
         let mut sources = RequestSources::new(&self.shared, &self.services.offers, self.caller());
         let info = match is_url(source) {
             true => sources.add_url(&volume, source).await?,
@@ -78,7 +79,8 @@ impl Context {
 
     async fn finish_upload(self, id: String) -> Result<Task, ApiError> {
         let (request, path) = self.server.uploads.complete_file(&id).await?;
-        let (volume, source) = (volume_name(&request), request.source.as_deref().unwrap_or_default());
+        let volume = volume_name(&request);
+        let source = request.source.as_deref().unwrap_or_default();
         let mut sources = RequestSources::new(&self.shared, &self.services.offers, self.caller());
         let task = match sources.add_upload(&volume, source, &path).await {
             Ok(info) => self.create_image(&request, info).await,
@@ -98,7 +100,8 @@ impl Context {
 
     /// Builds the image for a request that [`resolve_source`] has completed.
     async fn new_image(&self, request: &AddImage, info: SourceInfo) -> NewImage {
-        let (volume, source) = (volume_name(request), request.source.clone().unwrap_or_default());
+        let volume = volume_name(request);
+        let source = request.source.clone().unwrap_or_default();
         let pool = request.pool.clone().unwrap_or_else(|| DEFAULT_POOL.into());
         let map = self.newest_map().await;
         let size = info.size.next_multiple_of(BLOCK_BYTES as u64);
@@ -119,7 +122,8 @@ impl Context {
 
     async fn create_image(&self, request: &AddImage, info: SourceInfo) -> Result<Task, ApiError> {
         let new = self.new_image(request, info).await;
-        let (pool, shown) = (new.disk.pool.clone(), without_secrets(&new.source));
+        let pool = new.disk.pool.clone();
+        let shown = without_secrets(&new.source);
         let command = Command::Image(ImageCommand::Create(new.into()));
         let CommandResult::Task(id) = self.propose_volume(command, &pool).await? else {
             return Err(unexpected_result());

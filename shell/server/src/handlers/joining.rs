@@ -60,7 +60,8 @@ impl Context {
 
     /// Refuses a rejoin that endangers the majority or the data. Returns the voters.
     async fn check_rejoin(&self, rejoin: &Rejoin) -> Result<Vec<HostId>, ApiError> {
-        let (host, voters) = (HostId(rejoin.host), self.settled_voters().await?);
+        let host = HostId(rejoin.host);
+        let voters = self.settled_voters().await?;
         if !self.shared.map().trusts_majority(&voters, &[host].into()) {
             return Err(rejected(CommandError::RejoinNeedsMajority {
                 host: self.shared.map().host_name(host),

@@ -67,7 +67,8 @@ impl Context {
 
     /// Creates a login link for the caller.
     async fn create_login_link(self, request: CreateLoginLink) -> Result<LoginLink, ApiError> {
-        let (map, api) = (self.shared.map(), self.shared.config.api_address());
+        let map = self.shared.map();
+        let api = self.shared.config.api_address();
         let certificate = map.console_certificate.as_deref();
         let key = self.services.accepted.session_key();
         let link =

@@ -94,7 +94,8 @@ impl Context {
         old: Option<LoginProvider>,
         new: LoginProvider,
     ) -> Result<api::LoginProvider, ApiError> {
-        let (shown, is_new) = (self.shown_provider(&new), old.is_none());
+        let shown = self.shown_provider(&new);
+        let is_new = old.is_none();
         self.propose(Command::Access(AccessCommand::PutLoginProvider {
             old: old.map(Into::into),
             new: new.into(),
@@ -163,10 +164,8 @@ fn check_fields(provider: &LoginProvider) -> Result<(), ApiError> {
         let certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok).count();
         pem.len() <= MAX_CA_BYTES && certificates > 0 && certificates == pem.matches("-----BEGIN").count()
     };
-    let (line, pem) = (
-        "one line of text",
-        format!("at most {} KiB of certificates in PEM, without a key", MAX_CA_BYTES >> 10),
-    );
+    let line = "one line of text";
+    let pem = format!("at most {} KiB of certificates in PEM, without a key", MAX_CA_BYTES >> 10);
     let rules = [
         (
             "issuer",

@@ -37,7 +37,8 @@ fn rebalancing(map: &ClusterMap, pool: String) -> Result<Rebalancing, ApiError> 
 /// Returns the bytes by which the disks exceed their share of the used space.
 fn excess(disks: &[DiskFill]) -> u64 {
     let total = |bytes: fn(&DiskFill) -> u64| disks.iter().map(|d| u128::from(bytes(d))).sum::<u128>();
-    let (used, size) = (total(|d| d.used), total(|d| d.size).max(1));
+    let used = total(|d| d.used);
+    let size = total(|d| d.size).max(1);
     disks.iter().map(|d| d.used.saturating_sub((used * u128::from(d.size) / size) as u64)).sum()
 }
 

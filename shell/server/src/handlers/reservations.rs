@@ -18,7 +18,8 @@ impl Context {
     async fn unreserve_volume(self, name: String) -> Result<(), ApiError> {
         self.shared.check_membership()?;
         self.confirm_caller().await?;
-        let (map, volume) = (self.confirmed_map().await?, self.find_volume(&name)?.id);
+        let map = self.confirmed_map().await?;
+        let volume = self.find_volume(&name)?.id;
         if map.is_reserved(volume) {
             reservations::clear(&self.shared, volume).await?;
             self.audit(VolumeAction::Unreserved { name });

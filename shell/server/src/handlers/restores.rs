@@ -48,7 +48,8 @@ fn original(map: &ClusterMap, description: &Description, position: u16) -> Optio
 
 /// Fails unless the VM would start with the firmware under which the backup's disks were written.
 fn check_firmware(blueprint: &Blueprint, vm: &Vm) -> Result<(), ApiError> {
-    let (mut states, mut command) = (Vec::new(), vec![format!("holdfast vm set {}", vm.name)]);
+    let mut states = Vec::new();
+    let mut command = vec![format!("holdfast vm set {}", vm.name)];
     for (setting, option, was_on) in blueprint.other_firmware_than(vm) {
         let (state, prefix) = if was_on { ("on", "") } else { ("off", "no-") };
         states.push(format!("{setting} {state}"));
@@ -158,8 +159,9 @@ impl Context {
             self.check_no_clients(&map, &ids, "force").await?;
         }
         let work = format!("restore backup {backup:.8} into {}", map.describe(subject));
-        let (task, accept_loss, now) =
-            (self.new_task(&map, work.clone()).into(), request.accept_loss, unix_seconds());
+        let task = self.new_task(&map, work.clone()).into();
+        let accept_loss = request.accept_loss;
+        let now = unix_seconds();
         let buses = buses(manifest, subject, &volumes);
         let command =
             RestoreCommand::InPlace { target, backup, subject, volumes, buses, accept_loss, task, now };

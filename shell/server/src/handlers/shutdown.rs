@@ -58,7 +58,9 @@ impl Context {
     }
 
     async fn resume_cluster(self) -> Result<ShutdownStatus, ApiError> {
-        let (map, local, now) = (self.confirmed_map().await?, &self.services.vms.shutdown, unix_seconds());
+        let map = self.confirmed_map().await?;
+        let local = &self.services.vms.shutdown;
+        let now = unix_seconds();
         let commands = match (local.status(&map).state, local.order()) {
             (ShutdownState::Running, _) => return Ok(ShutdownStatus::default()),
             (ShutdownState::StoppingHosts, _) => return Err(rejected(CommandError::ShutdownGoesOn)),

@@ -83,7 +83,8 @@ pub(super) fn find_snapshot(
 ) -> Result<Vec<SnapshotId>, ApiError> {
     let found = map.snapshots_of(subject).into_iter().find(|(snapshot, _)| snapshot.name == name);
     found.map(|(_, ids)| ids).ok_or_else(|| {
-        let (command, owner) = (subject_type(subject).command(), map.name_of(subject).unwrap_or_default());
+        let command = subject_type(subject).command();
+        let owner = map.name_of(subject).unwrap_or_default();
         ApiError::new(ErrorKind::NotFound, format!("{} has no snapshot {name:?}", map.describe(subject)))
             .hint(format!("list them with `holdfast {command} snapshot ls {owner}`"))
     })
@@ -102,7 +103,8 @@ pub(super) fn find_whole_snapshot(
     name: &str,
     (purpose, partial): (Purpose, bool),
 ) -> Result<Vec<SnapshotId>, ApiError> {
-    let (mut ids, mut faults) = (find_snapshot(map, subject, name)?, Vec::new());
+    let mut ids = find_snapshot(map, subject, name)?;
+    let mut faults = Vec::new();
     for left_out in map.left_out(subject, &ids) {
         match left_out {
             LeftOut::Detached(_) if purpose == Purpose::Clone => {}
@@ -210,7 +212,8 @@ impl Context {
         let subject = find_subject(&map, of, &name)?;
         let CreateSnapshot { name, description } = request.normalized();
         let name = name.unwrap_or_else(|| timed_name(&map, subject, ""));
-        let (kind, now) = (SnapshotKind::Manual, unix_seconds());
+        let kind = SnapshotKind::Manual;
+        let now = unix_seconds();
         self.confirm_caller().await?;
         take_new(&self.shared, NewSnapshot { subject, name: name.clone(), description, kind, now }).await?;
         self.audit(SnapshotAction::Taken { of: object_of(&map, subject), name: name.clone() });

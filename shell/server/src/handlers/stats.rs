@@ -59,14 +59,16 @@ impl Context {
         let map = view::observed_map(&self.shared);
         let named = object.map(|text| self.find_named(&map, text)).transpose()?;
         let mut asked = steps(hours, unix_ms());
-        let (mut only, mut cpus) = (None, 0);
+        let mut only = None;
+        let mut cpus = 0;
         match named {
             None => {}
             Some(Named::Host(host)) => only = Some(host),
             Some(Named::Volume(volume)) => asked.volumes = Some(vec![volume.id.0]),
             Some(Named::Vm(vm)) => {
                 asked.volumes = Some(vm.spec.disks.iter().map(|disk| disk.volume.0).collect());
-                (asked.vm, cpus) = (Some(vm.id.0), vm.spec.settings.cpus);
+                asked.vm = Some(vm.id.0);
+                cpus = vm.spec.settings.cpus;
             }
         }
         let hosts = map.hosts.keys().copied().filter(|host| only.is_none_or(|only| *host == only)).collect();

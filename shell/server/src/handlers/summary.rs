@@ -20,7 +20,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 impl Context {
     async fn summary(self) -> Result<Summary, ApiError> {
-        let (map, now) = (view::observed_map(&self.shared), unix_seconds());
+        let map = view::observed_map(&self.shared);
+        let now = unix_seconds();
         let mut answers = load::ask(&self.shared, &map, map.hosts.keys().copied().collect()).await;
         let hosts = Vec::from_iter(map.hosts.keys().map(|id| HostSummary {
             host: id.0,

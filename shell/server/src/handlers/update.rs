@@ -101,7 +101,8 @@ impl Context {
             let hint = format!("choose {} to {} s", BOOT_SECONDS.start(), BOOT_SECONDS.end());
             return Err(error.field("boot_timeout_seconds").hint(hint));
         }
-        let (map, mut hosts) = (self.confirmed_map().await?, Vec::new());
+        let map = self.confirmed_map().await?;
+        let mut hosts = Vec::new();
         for name in &request.hosts {
             let host = self.find_host(name)?;
             if !hosts.contains(&host) {
@@ -127,7 +128,8 @@ impl Context {
             known_warnings: warnings_before_update(&problems),
         };
         let event = UpdateEvent::Requested { hosts: hosts.len(), allows_downtime: terms.allows_downtime };
-        let (number, now) = (map.update.number + 1, unix_seconds());
+        let number = map.update.number + 1;
+        let now = unix_seconds();
         self.propose(Command::Update(UpdateCommand::Begin { number, hosts, terms: terms.into(), now }))
             .await?;
         self.audit(event);

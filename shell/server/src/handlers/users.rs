@@ -73,8 +73,8 @@ impl Context {
                     .hint("give `password` or `remove_totp`"));
             }
         };
-        let (user, sets_password) =
-            (find(&self.newest_map().await.people, &name)?.person(), password.is_some());
+        let user = find(&self.newest_map().await.people, &name)?.person();
+        let sets_password = password.is_some();
         let map = self.change_people(PeopleCommand::ResetUser { user, password, remove_totp }).await?;
         if sets_password {
             self.audit(PeopleAction::PasswordSet { user: name.clone() });
@@ -98,7 +98,8 @@ impl Context {
     }
 
     async fn add_grant(self, request: AddGrant) -> Result<Grant, ApiError> {
-        let (AddGrant { provider, user, group, role, tag }, before) = (request, self.newest_map().await);
+        let AddGrant { provider, user, group, role, tag } = request;
+        let before = self.newest_map().await;
         let given = |name: Option<String>| name.filter(|name| !name.is_empty());
         let grantee = match (provider, given(user), given(group)) {
             (None, Some(user), None) => Grantee::User(find(&before.people, &user)?.id),

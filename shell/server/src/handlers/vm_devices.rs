@@ -143,7 +143,8 @@ impl Context {
         if upgrade_hardware {
             given += if given.is_empty() { "the newest hardware" } else { ", the newest hardware" };
         }
-        let (vm, has_cdroms) = (current.id, settings.cdroms.is_some());
+        let vm = current.id;
+        let has_cdroms = settings.cdroms.is_some();
         let mut change =
             VmChange { upgrade_hardware, name: new_name, labels, now: unix_seconds(), ..settings.into() };
         change.start_order = self.start_order_change(&map, current, start_order.clone())?.into();
@@ -231,8 +232,9 @@ impl Context {
                 .map(|name| Ok(self.find_vm(map, name).map_err(|error| error.field("after"))?.id))
                 .collect()
         };
-        let (after, add_after, remove_after) =
-            (after.map(ids).transpose()?, ids(add_after)?, ids(remove_after)?);
+        let after = after.map(ids).transpose()?;
+        let add_after = ids(add_after)?;
+        let remove_after = ids(remove_after)?;
         Ok(StartOrderChange { after, add_after, remove_after, wait_seconds, ready, ready_delay_seconds })
     }
 
@@ -313,7 +315,8 @@ impl Context {
     }
 
     async fn change_interface(&self, name: &str, change: InterfaceChange) -> Result<Vm, ApiError> {
-        let (map, mac) = (self.newest_map().await, mac_text(change.mac));
+        let map = self.newest_map().await;
+        let mac = mac_text(change.mac);
         let vm = self.find_vm(&map, name)?.id;
         if let Some(network) = &change.network {
             self.check_host_has_network(vm, network).await?;
@@ -322,7 +325,8 @@ impl Context {
         self.propose(Command::Vm(VmCommand::ChangeInterface { vm, change: change.into() })).await?;
         let vm = self.show_vm(&*self.newest_map().await, name).await?;
         if let Some(interface) = vm.interfaces.iter().find(|i| i.mac == mac) {
-            let (network, settings) = (&interface.network, interface.settings_text() + model.as_str());
+            let network = &interface.network;
+            let settings = interface.settings_text() + model.as_str();
             self.audit(
                 VmEvent::InterfaceChanged { mac: interface.mac.clone(), network: network.clone(), settings }
                     .of(name),
@@ -375,7 +379,8 @@ impl Context {
     ) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let current = self.find_vm(&map, name)?;
-        let (vm, fixed) = (current.id, fixed_model(current, device));
+        let vm = current.id;
+        let fixed = fixed_model(current, device);
         self.propose(Command::Vm(VmCommand::RemoveDevice { vm, device })).await?;
         let mut maps = self.shared.control.map();
         let has = |map: &ClusterMap| map.vms.get(&vm).is_some_and(|vm| vm.has_device(device));
@@ -443,8 +448,8 @@ impl Context {
     /// Attaches a network interface. The VM may be running.
     async fn add_vm_interface(self, name: String, request: CreateInterface) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
-        let (vm, interface) =
-            (self.find_vm(&map, &name)?.id, interface(&request, InterfaceModel::default())?);
+        let vm = self.find_vm(&map, &name)?.id;
+        let interface = interface(&request, InterfaceModel::default())?;
         self.check_host_has_network(vm, &interface.network).await?;
         self.propose(Command::Vm(VmCommand::AddInterface { vm, interface: interface.into() })).await?;
         let added = VmEvent::InterfaceAdded { network: request.network };

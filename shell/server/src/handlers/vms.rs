@@ -223,8 +223,9 @@ impl Context {
         }
         for disk in &request.disks {
             let (size, content) = size_by_source(disk, &key(disks.len()), sources).await?;
-            let (slot, bus, read_only) =
-                (u8::try_from(disks.len()).ok(), disk.bus.unwrap_or(template.bus), disk.read_only);
+            let slot = u8::try_from(disks.len()).ok();
+            let bus = disk.bus.unwrap_or(template.bus);
+            let read_only = disk.read_only;
             disks
                 .push((NewDisk { size, slot, bus, read_only, content, ..template.clone() }, disk.boot_order));
         }
@@ -249,7 +250,8 @@ impl Context {
     async fn remove_vm(&self, name: &str, DeleteVm { force, now }: DeleteVm) -> Result<Deleted, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?;
-        let (id, delete) = (vm.id, Self::delete_command(Subject::Vm(vm.id), now));
+        let id = vm.id;
+        let delete = Self::delete_command(Subject::Vm(vm.id), now);
         if vm.run.is_some() && !force {
             return Err(rejected(CommandError::VmRuns { name: name.into() }));
         }
@@ -295,7 +297,8 @@ impl Context {
         while let Some(VmRun { host, process, .. }) = self.run_after(id, EXIT_TIMEOUT).await {
             // The VM's host has not reported the exit in time, so record it on the host's behalf. This is
             // safe, because after `VmEnded` the disks reject all I/O from the process.
-            let (ending, at) = (VmExitKind::Stopped, unix_seconds());
+            let ending = VmExitKind::Stopped;
+            let at = unix_seconds();
             let ended = VmExit { host, ending, reason: why.into(), at, ..VmExit::default() };
             self.propose(Command::Vm(VmCommand::Ended { vm: id, process, ended: ended.into() })).await?;
         }
@@ -382,7 +385,8 @@ impl Context {
     async fn show_vms(&self, map: &ClusterMap, mut vms: Vec<&holdfast_cluster::Vm>) -> Vec<Vm> {
         vms.sort_by(|a, b| a.name.cmp(&b.name));
         let asked = vms.iter().filter_map(|vm| vm.run).map(|run| run.host).collect();
-        let ((reports, _), clock) = (self.fetch_reports_of(map, asked).await, unix_seconds());
+        let (reports, _) = self.fetch_reports_of(map, asked).await;
+        let clock = unix_seconds();
         let has_majority = cluster_view::Connectivity::now(&self.shared).hears_majority();
         let hosts = HostIndex::new(map);
         vms.into_iter().map(|vm| view::vm(map, &hosts, vm, &reports, clock, has_majority)).collect()
@@ -460,7 +464,9 @@ impl Context {
     ) -> Result<Frozen, ApiError> {
         let map = self.newest_map().await;
         let process = self.find_vm(&map, name)?.run.ok_or_else(|| does_not_run(name))?;
-        let (peers, host, process) = (&self.shared.peers, process.host, process.process);
+        let peers = &self.shared.peers;
+        let host = process.host;
+        let process = process.process;
         let count = match request {
             Some(FreezeVm { seconds }) if !(1..=MAX_FREEZE.as_secs()).contains(&seconds) => {
                 let what =
@@ -480,7 +486,8 @@ fn select<'a>(
     names: &[String],
     tags: &[String],
 ) -> Result<Vec<&'a holdfast_cluster::Vm>, ApiError> {
-    let (mut names, tags) = (BTreeSet::from_iter(names), BTreeSet::from_iter(tags.iter().cloned()));
+    let mut names = BTreeSet::from_iter(names);
+    let tags = BTreeSet::from_iter(tags.iter().cloned());
     let selected =
         Vec::from_iter(all.filter(|vm| names.remove(&vm.name) || !vm.labels.tags.is_disjoint(&tags)));
     if let Some(tag) = tags.iter().find(|tag| selected.iter().all(|vm| !vm.labels.tags.contains(*tag))) {
@@ -622,7 +629,9 @@ pub(super) fn size_by_image(
     let source = map.volumes.get(&image.volume).ok_or_else(unexpected_result)?;
     let size = size.unwrap_or(source.size);
     if size < source.size {
-        let (given, name, needs) = (show(size), &image.name, show(source.size));
+        let given = show(size);
+        let name = &image.name;
+        let needs = show(source.size);
         let what = format!("a disk of {given} is too small for image {name}, which needs {needs}");
         return Err(ApiError::new(ErrorKind::Invalid, what)
             .hint("specify a larger `disk_size`, or omit it")
@@ -657,7 +666,8 @@ async fn size_by_source(
 
 /// Returns the volume to create for a VM's UEFI variables. Its size is the same on all hosts.
 pub(super) async fn uefi_variables(vm: &str, pool: &str, copies: u8) -> Result<NewDisk, ApiError> {
-    let (name, pool) = (new_vm::volume_name(vm, DiskRole::Uefi, 0), pool.into());
+    let name = new_vm::volume_name(vm, DiskRole::Uefi, 0);
+    let pool = pool.into();
     let disk = NewDisk { name, pool, copies, role: DiskRole::Uefi, ..NewDisk::default() };
     let file = tokio::fs::metadata(UEFI_VARIABLES).await;
     file.map(|_| NewDisk { size: UEFI_VOLUME_BYTES, ..disk }).map_err(|_| {

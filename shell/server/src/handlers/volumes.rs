@@ -187,7 +187,8 @@ impl Context {
         name: String,
         request: SetCopies,
     ) -> Result<ChangedCopies, ApiError> {
-        let (before, SetCopies { copies, lower }) = (self.newest_map().await, request);
+        let before = self.newest_map().await;
+        let SetCopies { copies, lower } = request;
         let subject = match of {
             SubjectType::Volume => Subject::Volume(self.find_stored_volume(&name)?.id),
             SubjectType::Vm => find_subject(&before, of, &name)?,
@@ -246,7 +247,8 @@ impl Context {
 
     async fn resolve_volume(self, name: String, request: ResolveVolume) -> Result<(), ApiError> {
         let map = self.newest_map().await;
-        let (volume, host) = (self.find_stored_volume(&name)?, self.find_host(&request.keep)?);
+        let volume = self.find_stored_volume(&name)?;
+        let host = self.find_host(&request.keep)?;
         let differing = Vec::from_iter(map.differing_segments(volume.id));
         if !differing.is_empty() {
             self.require_check(&map, &volume, Some(&differing), [host].into_iter())?;
@@ -271,7 +273,8 @@ impl Context {
 
     /// Compares all copies of a volume. The task's result is a [`crate::checks::CheckReport`].
     async fn check_volume(self, name: String) -> Result<Task, ApiError> {
-        let (map, volume) = (self.newest_map().await, self.find_stored_volume(&name)?.id);
+        let map = self.newest_map().await;
+        let volume = self.find_stored_volume(&name)?.id;
         self.begin_check(&map, format!("check volume {name}"), TaskWork::Check(volume)).await
     }
 

@@ -84,7 +84,8 @@ pub struct WatchedState<'a> {
 impl WatchedState<'_> {
     pub fn objects(self) -> Objects {
         let Self { map, segments, summary, leader, voters, reports, progress, clock } = self;
-        let (hosts, has_majority) = (HostIndex::new(map), summary.control_quorum);
+        let hosts = HostIndex::new(map);
+        let has_majority = summary.control_quorum;
         let vm = |vm| vm_view::vm(map, &hosts, vm, reports, clock, has_majority);
         let task = |task: &Task| vm_view::task(map, task, progress.get(&task.id.0).copied());
         let alarms = map.alarms.iter().flat_map(|book| {
@@ -111,14 +112,16 @@ impl Context {
         let shared = &self.shared;
         let alone = Some(view::Connectivity::now(shared)).filter(view::Connectivity::lost_majority);
         let map = view::observed_map(shared);
-        let (segments, leader) = (&SegmentHealth::new(&map), shared.control.leader());
+        let segments = &SegmentHealth::new(&map);
+        let leader = shared.control.leader();
         let problems =
             health::problems(shared, &self.services.findings, &map, segments, alone.as_ref(), Vec::new());
         let mut summary =
             view::cluster_summary(&map, segments, leader, alone.as_ref(), shared.host, problems);
         health::add_rebuild(&self.services.findings, segments, &mut summary);
         let (reports, progress) = self.fetch_vm_reports(&map).await;
-        let (reports, clock) = (&reports, unix_seconds());
+        let reports = &reports;
+        let clock = unix_seconds();
         let voters = self.shared.control.metrics().voters;
         let state = WatchedState { map: &map, segments, summary, leader, voters, reports, progress, clock };
         (Arc::new(state.objects()), map)
@@ -168,7 +171,8 @@ fn limited(object: &Object, visible: &Reach) -> Option<Object> {
         Object::Cluster(whole) => {
             let Cluster { answered_by, control_quorum, map_age_ms, health, .. } = **whole;
             let problems = whole.problems.iter().filter_map(|it| limited_problem(it, visible)).collect();
-            let (name, version) = (whole.name.clone(), whole.version.clone());
+            let name = whole.name.clone();
+            let version = whole.version.clone();
             let part = Cluster {
                 name,
                 version,
@@ -224,8 +228,8 @@ impl Reader {
             true => all,
             false => Arc::new(all.iter().filter_map(|object| limited(object, &visible)).collect::<Objects>()),
         };
-        let (changed, current) =
-            (now.changed_since(&self.last_sent), WatchEvent::Current { revision: map.version });
+        let changed = now.changed_since(&self.last_sent);
+        let current = WatchEvent::Current { revision: map.version };
         self.last_sent = now.clone();
         // Build each event only when the connection takes it. The first batch has every object.
         let events = changed.into_iter().map(move |key| now.event(key)).chain([current]);

@@ -81,7 +81,8 @@ impl Context {
     fn known_problems(&self, map: &ClusterMap) -> Vec<KnownProblem> {
         let alone = Some(view::Connectivity::now(&self.shared)).filter(view::Connectivity::lost_majority);
         let current = self.services.findings.problems(&self.shared, map, alone.as_ref());
-        let (mut unraised, now_ms) = (BTreeSet::from_iter(current.iter().map(Problem::key)), unix_ms());
+        let mut unraised = BTreeSet::from_iter(current.iter().map(Problem::key));
+        let now_ms = unix_ms();
         let mut known = Vec::new();
         for alarm in map.alarms.iter().flat_map(|registry| registry.alarms.values()) {
             // An alarm stays active for a while after its problem has ended.
@@ -107,7 +108,8 @@ impl Context {
         at_ms: Option<u64>,
     ) -> Result<Explanation, ApiError> {
         let map = view::observed_map(&self.shared);
-        let (members, request) = (map.hosts.keys().copied().collect(), |_| GetClues {});
+        let members = map.hosts.keys().copied().collect();
+        let request = |_| GetClues {};
         let mut events =
             self.shared.peers.ask_hosts(&map, members, REPLY_TIMEOUT, request, |it| it).await.answered;
         let visible = self.visible(&map);
@@ -129,7 +131,8 @@ impl Context {
             disks: map.disks_of(*host_id).map(|disk| disk.id.to_string()).collect(),
             stops: stops.clone().filter(|it| it.problem.subject.hosts().eq([*host_id])).cloned().collect(),
         };
-        let (asked, hosts) = ((self.shared.host.0, unix_ms()), map.hosts.keys().map(host).collect());
+        let asked = (self.shared.host.0, unix_ms());
+        let hosts = map.hosts.keys().map(host).collect();
         problems.retain(|known| is_relevant(&known.problem));
         problems.retain(|it| {
             it.alarm.map_or(visible.is_concerned_by(&it.problem.subject), |id| visible.has_alarm(id))
@@ -173,7 +176,8 @@ impl Context {
                 copies.sort_unstable();
                 copies.dedup();
                 let waits = found.volume.health == Health::Stalled;
-                let (name, id) = (found.volume.name, found.volume.id);
+                let name = found.volume.name;
+                let id = found.volume.id;
                 Ok(Object::Volume(VolumeNow { name, id, copies, is_stalled: waits }))
             }
         }

@@ -54,11 +54,13 @@ async fn a_console_carries_bytes_both_ways_over_the_unix_socket() {
 
 #[tokio::test]
 async fn a_console_needs_a_token_and_closes_only_when_that_token_ends() {
-    let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::create(ClusterId(1)).unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::create(ClusterId(1)).unwrap();
     let tls = Identity::create(folder.path(), &authority, HostId(1)).unwrap().api_acceptor().unwrap();
     let pin = CaPin::from_certificate(authority.certificate());
     let [admin, own, other] = [(); 3].map(|()| AdminToken { pin, secret: Secret::generate() });
-    let (accepted, listener) = (AcceptedTokens::new(admin), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let accepted = AcceptedTokens::new(admin);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = Client::tls(listener.local_addr().unwrap(), own);
     tokio::spawn(serve_tls(listener, tls, echo_router(Access::Token(accepted.clone()))));
     assert_eq!(client.socket(&VM_CONSOLE, "web").await.err().map(|e| e.kind), Some(ErrorKind::Unauthorized));

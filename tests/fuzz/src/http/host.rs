@@ -132,7 +132,8 @@ impl Host {
             Some(connection) => connection,
             None => self.connect().await,
         };
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let method = request.method().clone();
+        let path = request.uri().path().to_owned();
         let ready = connection.ready().await;
         let response = match ready {
             Ok(()) => connection.try_send_request(request.clone().map(Full::new)).await.ok(),
@@ -164,7 +165,8 @@ impl Host {
 
 /// Turns a change into a dry run. Returns `None` if the request must not be sent at all.
 fn make_harmless(caller: u8, mut request: Request<Bytes>) -> Option<Request<Bytes>> {
-    let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+    let path = request.uri().path();
+    let query = request.uri().query().unwrap_or_default();
     // Even a dry run makes the host open the source of a disk, which may be any file. Like the server, this
     // ignores bytes after the JSON value.
     let first = serde_json::Deserializer::from_slice(request.body()).into_iter::<CreateVm>().next();

@@ -33,8 +33,12 @@ pub struct Explored {
 /// Visits every state reachable within the bounds, depth first. States that differ only by a permutation of
 /// the copies count as one, if the same copies share a host in both.
 pub fn explore(bounds: &Bounds, rules: Rules, states_most: usize, within: Duration) -> Explored {
-    let (began, mut visited, mut transitions) = (Instant::now(), 0_u64, 0);
-    let (mut seen, mut open, mut possible) = (HashSet::new(), vec![State::new(bounds)], Vec::new());
+    let began = Instant::now();
+    let mut visited = 0_u64;
+    let mut transitions = 0;
+    let mut seen = HashSet::new();
+    let mut open = vec![State::new(bounds)];
+    let mut possible = Vec::new();
     let keeps_hosts = |name: &[usize; COPIES]| {
         (0..COPIES).all(|copy| bounds.host_of(copy).len() == bounds.host_of(name[copy]).len())
     };
@@ -71,7 +75,9 @@ pub struct Counterexample {
 /// Follows one random history. Grants, crashes and wipes are rare in some histories and frequent in others.
 pub fn walk(bounds: &Bounds, rules: Rules, seed: u64) -> Result<usize, Counterexample> {
     let mut random = Random(seed);
-    let (mut state, mut possible, mut taken) = (State::new(bounds), Vec::new(), Vec::new());
+    let mut state = State::new(bounds);
+    let mut possible = Vec::new();
+    let mut taken = Vec::new();
     let rarity = 1 + random.below(24);
     while taken.len() < WALK_STEPS {
         steps::possible(&state, bounds, rules, &mut possible);
@@ -101,7 +107,8 @@ pub fn walk(bounds: &Bounds, rules: Rules, seed: u64) -> Result<usize, Counterex
 fn shortened(bounds: &Bounds, rules: Rules, mut found: Counterexample) -> Counterexample {
     let mut size = found.steps.len();
     while size > 0 {
-        let (mut at, mut is_shorter) = (0, false);
+        let mut at = 0;
+        let mut is_shorter = false;
         while at + size <= found.steps.len() {
             let mut steps = found.steps.clone();
             steps.drain(at..at + size);
@@ -119,7 +126,8 @@ fn shortened(bounds: &Bounds, rules: Rules, mut found: Counterexample) -> Counte
 
 /// Replays `history` up to its first fault. Returns `None` if there is no fault or a step is not possible.
 pub fn replay(bounds: &Bounds, rules: Rules, history: &[Step]) -> Option<Counterexample> {
-    let (mut state, mut possible) = (State::new(bounds), Vec::new());
+    let mut state = State::new(bounds);
+    let mut possible = Vec::new();
     for (index, step) in history.iter().enumerate() {
         steps::possible(&state, bounds, rules, &mut possible);
         if !possible.contains(step) {

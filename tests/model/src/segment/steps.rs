@@ -189,7 +189,8 @@ fn leases_have_ended(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules)
 /// the owner's disk, whatever the epoch (rule H9). The `LeasePerHost` mutation extends it to the whole host.
 fn is_free_for(state: &State, epoch: Epoch, copy: usize, bounds: &Bounds, rules: Rules) -> bool {
     let lease = state.replicas[copy].lease;
-    let (holder, owner) = (state.ownership(lease).owner, state.ownership(epoch).owner);
+    let holder = state.ownership(lease).owner;
+    let owner = state.ownership(epoch).owner;
     lease == 0
         || holder == owner
         || rules.has(Mutation::LeasePerHost) && bounds.host_of(holder).contains(owner)
@@ -260,11 +261,15 @@ fn is_on_quorum(state: &State, epoch: Epoch, lsn: usize, rules: Rules) -> bool {
 pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
     match step {
         Step::Grant { owner, set } => {
-            let (base_epoch, base_set) = (state.active, state.ownership(state.active).set);
+            let base_epoch = state.active;
+            let base_set = state.ownership(state.active).set;
             state.granted += 1;
             let ownership = state.ownership_mut(state.granted);
-            (ownership.owner, ownership.set, ownership.phase) = (owner, set, Phase::Sealing);
-            (ownership.base_epoch, ownership.base_set) = (base_epoch, base_set);
+            ownership.owner = owner;
+            ownership.set = set;
+            ownership.phase = Phase::Sealing;
+            ownership.base_epoch = base_epoch;
+            ownership.base_set = base_set;
         }
         Step::Seal { epoch, copy, answered } => seal(state, epoch, copy, answered, rules),
         Step::Adopt { epoch } => {
@@ -285,7 +290,8 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
         Step::Activate { epoch } => {
             state.active = epoch;
             let ownership = state.ownership_mut(epoch);
-            (ownership.phase, ownership.committed) = (Phase::Active, ownership.log.len());
+            ownership.phase = Phase::Active;
+            ownership.committed = ownership.log.len();
             checks::activated_log_has_all(state, epoch)?;
             checks::commit(state, epoch)?;
         }
@@ -381,7 +387,8 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
     let replica = &mut state.replicas[copy];
     replica.promised = replica.promised.max(epoch);
     let trusts_cache = rules.has(Mutation::ReturnsUnflushed) && replica.flushed < replica.log.len();
-    let (owners, matched) = (ownership.log, ownership.log.matches(&replica.log));
+    let owners = ownership.log;
+    let matched = ownership.log.matches(&replica.log);
     if rules.has(Mutation::TakesGaps) && owners.len() > replica.log.len() {
         while replica.log.len() + 1 < owners.len() {
             replica.log.push(Record::HOLE);
@@ -415,7 +422,8 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
 
 fn lease(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rules) {
     let replica = &mut state.replicas[copy];
-    (replica.promised, replica.lease) = (replica.promised.max(epoch), epoch);
+    replica.promised = replica.promised.max(epoch);
+    replica.lease = epoch;
     let ownership = state.ownership_mut(epoch);
     if answered {
         ownership.leases.insert(copy);
@@ -457,7 +465,8 @@ fn crash(state: &mut State, copy: usize, rules: Rules) {
             continue;
         }
         if ownership.phase == Phase::Active && rules.has(Mutation::OwnerKeepsEpoch) {
-            (ownership.log, ownership.leases) = (log, CopySet::default());
+            ownership.log = log;
+            ownership.leases = CopySet::default();
             ownership.committed = ownership.committed.min(log.len());
         } else {
             // End the epoch, because a restarted owner needs a new one (rule H4).
@@ -468,7 +477,8 @@ fn crash(state: &mut State, copy: usize, rules: Rules) {
 
 pub(super) fn end(state: &mut State, epoch: Epoch) {
     let ownership = state.ownership_mut(epoch);
-    (ownership.phase, ownership.leases) = (Phase::Ended, CopySet::default());
+    ownership.phase = Phase::Ended;
+    ownership.leases = CopySet::default();
 }
 
 /// Clears irrelevant state of ended owners, so that equivalent states merge. Only an ended owner's sent
@@ -485,8 +495,10 @@ fn forget_ended(state: &mut State, rules: Rules) {
         }
         ownership.acknowledged = [0; COPIES];
         if sealed_off {
-            (ownership.log, ownership.committed) = (Log::default(), 0);
-            (ownership.sends, ownership.seals) = (false, CopySet::default());
+            ownership.log = Log::default();
+            ownership.committed = 0;
+            ownership.sends = false;
+            ownership.seals = CopySet::default();
             ownership.releases = CopySet::default();
         }
     }

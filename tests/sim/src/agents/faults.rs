@@ -20,7 +20,9 @@ impl Simulation {
             return Ok(());
         }
         let host_id = HostId(1 + cluster.rng.below(self.hosts.len() as u64) as u16);
-        let (vm, now, clock) = (VmId(1 + cluster.rng.below(VMS.into())), cluster.now, cluster.clock());
+        let vm = VmId(1 + cluster.rng.below(VMS.into()));
+        let now = cluster.now;
+        let clock = cluster.clock();
         let Some(host) = self.hosts.get_mut(&host_id) else { return Ok(()) };
         let qemu = host.processes.values_mut().find(|qemu| qemu.vm == vm && qemu.life.is_alive());
         let choice = cluster.rng.below(30);
@@ -31,7 +33,8 @@ impl Simulation {
                 "loses power"
             }
             (1, _) => {
-                (host.daemon, host.down_until) = (None, cluster.within(15));
+                host.daemon = None;
+                host.down_until = cluster.within(15);
                 "loses its daemon"
             }
             (2 | 3, _) => {
@@ -105,7 +108,8 @@ impl Simulation {
                 "and all later ones are split off"
             }
             (19.., _) if host.has_control => {
-                let (map, vm) = (&cluster.map, &cluster.map.vms[&vm]);
+                let map = &cluster.map;
+                let vm = &cluster.map.vms[&vm];
                 let to = HostIndex::new(map).migration_target(vm).ok();
                 if let Some((command, to)) = to.and_then(|to| migration::command(map, vm, to, clock)).zip(to)
                 {
@@ -131,7 +135,8 @@ impl Simulation {
 
     pub(super) fn heal(&mut self) {
         let cluster = &mut self.cluster;
-        (cluster.has_faults, cluster.full_until) = (false, Time(0));
+        cluster.has_faults = false;
+        cluster.full_until = Time(0);
         for (host_id, host) in &mut self.hosts {
             [host.down_until, host.cut_until, host.split_until, host.crashes_until] = [Time(0); 4];
             host.processes.values_mut().for_each(|qemu| qemu.hangs_since = None);

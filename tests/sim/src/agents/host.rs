@@ -68,7 +68,8 @@ impl Qemu {
 
     pub fn end(&mut self, reason: ExitReason) {
         if self.life.is_alive() {
-            (self.life, self.hangs_since) = (Lifecycle::Ended(reason), None);
+            self.life = Lifecycle::Ended(reason);
+            self.hangs_since = None;
         }
     }
 
@@ -178,7 +179,8 @@ impl Host {
 
     pub fn lose_power(&mut self, until: Time) {
         self.processes.values_mut().for_each(|qemu| qemu.end(ExitReason::HostRestarted));
-        (self.daemon, self.down_until) = (None, until);
+        self.daemon = None;
+        self.down_until = until;
         self.resets.push(UnixSeconds(until.0 / 1_000_000_000));
     }
 
@@ -197,7 +199,8 @@ impl Host {
             daemon.stuck.take_if(|(_, until)| now >= *until);
             // The map arrives a few ticks late.
             if self.has_control && daemon.map.version != cluster.map.version && cluster.rng.one_in(3) {
-                (daemon.map, daemon.plan_at) = (cluster.map.clone(), now);
+                daemon.map = cluster.map.clone();
+                daemon.plan_at = now;
             }
             self.probe_and_renew(cluster, &mut daemon);
             if !daemon.has(HostFault::DataThreadStuck) && self.run_guests(cluster)? {
@@ -216,7 +219,8 @@ impl Host {
     }
 
     fn start_daemon(&mut self, cluster: &mut Cluster) {
-        let (now, host) = (cluster.now, self.host);
+        let now = cluster.now;
+        let host = self.host;
         if let Some(known) = cluster.map.capabilities(host) {
             let facts =
                 HostCapabilities { resets: self.resets.clone(), ..HostCapabilities::clone(known) }.into();
@@ -267,7 +271,8 @@ impl Host {
 
     /// Does the work of the liveness thread and of the thread for the leases.
     fn probe_and_renew(&mut self, cluster: &mut Cluster, daemon: &mut Daemon) {
-        let (now, age) = (cluster.now, cluster.now.since(daemon.since).0);
+        let now = cluster.now;
+        let age = cluster.now.since(daemon.since).0;
         if age.is_multiple_of(PROBE_INTERVAL.0) {
             daemon.report = daemon.monitor.record(Probes {
                 data_thread_answered: !daemon.has(HostFault::DataThreadStuck),
@@ -283,7 +288,8 @@ impl Host {
         }
         if age.is_multiple_of(RENEW_INTERVAL.0) {
             if daemon.leases.renew(now, &daemon.map, &daemon.contact(now)) && self.has_control {
-                (daemon.map, daemon.plan_at) = (cluster.map.clone(), now);
+                daemon.map = cluster.map.clone();
+                daemon.plan_at = now;
                 daemon.leases.grant(now, &daemon.map);
                 daemon.leases.renew(now, &daemon.map, &daemon.contact(now));
             }
@@ -296,7 +302,8 @@ impl Host {
     }
 
     fn run_agent(&mut self, cluster: &mut Cluster, daemon: &mut Daemon) -> Result<(), Failure> {
-        let (now, host) = (cluster.now, self.host);
+        let now = cluster.now;
+        let host = self.host;
         for (at, step, map) in std::mem::take(&mut daemon.steps) {
             let outcome = if at <= now { self.execute(cluster, daemon, &step, &map)? } else { None };
             let Some(outcome) = outcome else {
@@ -347,7 +354,8 @@ impl Host {
                 continue;
             }
             if cluster.now < cluster.full_until {
-                (qemu.life, has_changed) = (Lifecycle::Paused(PauseReason::IoError), true);
+                qemu.life = Lifecycle::Paused(PauseReason::IoError);
+                has_changed = true;
             } else {
                 cluster.checks.write(cluster.now, qemu.vm, *id, qemu.memory.as_mut())?;
             }

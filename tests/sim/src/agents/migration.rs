@@ -33,7 +33,8 @@ impl Simulation {
         for (host_id, daemon) in
             self.hosts.iter().filter_map(|(host_id, host)| Some((*host_id, host.daemon.as_ref()?)))
         {
-            let (map, run) = (&daemon.map, daemon.map.hosts[&host_id].incarnation);
+            let map = &daemon.map;
+            let run = daemon.map.hosts[&host_id].incarnation;
             let tasks = map
                 .tasks
                 .values()
@@ -58,7 +59,8 @@ impl Simulation {
 impl Transfer {
     /// Returns false when the task has ended.
     fn advance(&mut self, cluster: &mut Cluster, hosts: &mut BTreeMap<HostId, Host>) -> bool {
-        let (is_connected, source) = (self.carry_memory(cluster.now, hosts), self.migration.source);
+        let is_connected = self.carry_memory(cluster.now, hosts);
+        let source = self.migration.source;
         let Some(host) = hosts.get_mut(&self.procedure.host).filter(|host| self.procedure.has_daemon(host))
         else {
             self.disconnect(hosts);
@@ -66,7 +68,8 @@ impl Transfer {
         };
         if let Some(error) = &self.failure {
             if host.has_control {
-                let (task, error) = (self.migration.target.task, Some(error.to_string()));
+                let task = self.migration.target.task;
+                let error = Some(error.to_string());
                 cluster.propose(Command::Task(TaskCommand::End { task, error, now: cluster.clock() }));
                 host.daemon.iter_mut().for_each(|daemon| daemon.map = cluster.map.clone());
             }
@@ -86,7 +89,8 @@ impl Transfer {
 
     /// Lets the two QEMU processes work for one tick. Returns true if the source's daemon reaches the target.
     fn carry_memory(&mut self, now: Time, hosts: &mut BTreeMap<HostId, Host>) -> bool {
-        let (host_id, target) = (self.procedure.host, self.migration.target);
+        let host_id = self.procedure.host;
+        let target = self.migration.target;
         let is_connected = self.target(hosts).is_some_and(|qemu| qemu.life.is_alive() && qemu.answers())
             && self.procedure.has_daemon(&hosts[&host_id])
             && hosts[&host_id]
@@ -100,7 +104,8 @@ impl Transfer {
             self.disconnect(hosts);
             return false;
         };
-        let (flows, memory) = (is_connected && source.answers(), source.memory);
+        let flows = is_connected && source.answers();
+        let memory = source.memory;
         self.stream = match self.stream {
             Stream::Copying { until } if flows && now >= until => {
                 source.life = Lifecycle::Paused(PauseReason::Outgoing);
@@ -110,7 +115,8 @@ impl Transfer {
             Stream::BeforeSwitchover if source.life == Lifecycle::Running => Stream::Idle,
             Stream::SendingRest { until } if flows && now >= until => {
                 if let Some(qemu) = self.target(hosts) {
-                    (qemu.life, qemu.memory) = (Lifecycle::Paused(PauseReason::ByUs), memory);
+                    qemu.life = Lifecycle::Paused(PauseReason::ByUs);
+                    qemu.memory = memory;
                 }
                 Stream::Idle
             }
@@ -139,7 +145,8 @@ impl Stream {
         action: MigrationAction,
     ) -> Option<Answer> {
         use MigrationAction::*;
-        let (is_held, fails) = (host.holds_paused(source), cluster.has_faults && cluster.rng.one_in(50));
+        let is_held = host.holds_paused(source);
+        let fails = cluster.has_faults && cluster.rng.one_in(50);
         let qemu = host.processes.get_mut(&source).filter(|qemu| qemu.life.is_alive());
         let reply = match action {
             IsHeldPaused(reply) => return Some(reply.with(is_held)),

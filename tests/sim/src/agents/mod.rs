@@ -148,7 +148,8 @@ impl Cluster {
     }
 
     fn apply(&mut self, command: Command) -> Result<CommandResult, CommandError> {
-        let (text, version) = (format!("{command:?}"), self.map.version);
+        let text = format!("{command:?}");
+        let version = self.map.version;
         let result = apply(&mut self.map, command);
         if self.map.version != version {
             self.note(format!("map {}: {text}", self.map.version));
@@ -233,7 +234,8 @@ impl Simulation {
         if self.has_rules {
             self.cluster.release_placement();
         }
-        let (until, moves) = (self.cluster.now + SETTLED_WITHIN, self.cluster.counts.moves);
+        let until = self.cluster.now + SETTLED_WITHIN;
+        let moves = self.cluster.counts.moves;
         loop {
             self.tick()?;
             let settled = checks::settled(&self.cluster.map, &self.hosts);
@@ -341,7 +343,8 @@ fn add_host(host: HostId, is_tie_breaker: bool) -> Vec<Command> {
     let new = NewHost { name: name.clone(), address: name.clone(), key: KeyHash([host.0 as u8; 32]) };
     let facts =
         HostCapabilities { cpus: 4, memory_mib: 16_384, qemu: "7.2".into(), ..HostCapabilities::default() };
-    let (disk, pool) = (DiskId(host.0.into()), "default".into());
+    let disk = DiskId(host.0.into());
+    let pool = "default".into();
     let disk = DiskCommand::Add { disk, host, size: 10 << 30, path: "/disk".into(), pool, boot_nonce: 1 };
     let mut commands = crate::world::admission(host, new, is_tie_breaker);
     commands.push(Command::Host(HostCommand::Started { host, boot_nonce: 0, address: name }));
@@ -356,7 +359,8 @@ fn create_vm(number: u8, copies: u8) -> Command {
         NewDisk { name: name.clone(), size: 1 << 20, copies, pool: "default".into(), ..NewDisk::default() };
     // All VMs fit on one host, and two of them are worth a move for balance.
     let spec = VmSpec::sized(1, 3072).into();
-    let (disks, wanted) = (vec![disk.into()], DesiredState::Running);
+    let disks = vec![disk.into()];
+    let wanted = DesiredState::Running;
     Command::Vm(VmCommand::Create(
         NewVm { name, uuid: number.into(), spec, disks, wanted, ..NewVm::default() }.into(),
     ))

@@ -55,7 +55,8 @@ impl Cluster {
 
     /// Checks that a VM which finds no host would find none without the preferences either.
     pub(super) fn check_preferences(&mut self) -> Result<(), Failure> {
-        let (map, clock) = (&self.map, self.clock());
+        let map = &self.map;
+        let clock = self.clock();
         let homeless = map
             .vms
             .values()
@@ -74,7 +75,8 @@ impl Cluster {
 
     /// Checks a start or a migration that is about to be proposed. It reads the rules without the director's help.
     pub(super) fn check_placement(&mut self, id: VmId, host: HostId, is_start: bool) -> Result<(), Failure> {
-        let (map, vm) = (&self.map, &self.map.vms[&id]);
+        let map = &self.map;
+        let vm = &self.map.vms[&id];
         for (name, rule) in map.rules.iter().filter(|(_, rule)| rule.vms.contains(&vm.history)) {
             let others = map.vms.values().filter(|it| it.id != id && rule.vms.contains(&it.history));
             let running = others

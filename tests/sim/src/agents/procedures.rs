@@ -35,7 +35,8 @@ impl<P: Procedure> Driven<P> {
         host: &mut Host,
         mut act: impl FnMut(&mut Cluster, &mut Host, &P::Action) -> Option<Answer>,
     ) -> Option<P::Outcome> {
-        let (now, mut answer) = (cluster.now, None);
+        let now = cluster.now;
+        let mut answer = None;
         loop {
             let daemon = host.daemon.as_ref().filter(|daemon| !daemon.has(HostFault::ControlThreadStuck))?;
             let mut outputs = Vec::new();
@@ -50,7 +51,8 @@ impl<P: Procedure> Driven<P> {
             answer = Some(result);
             if cluster.has_faults && cluster.rng.one_in(400) {
                 cluster.note(format!("host {} loses its daemon between two steps", self.host));
-                (host.daemon, host.down_until) = (None, cluster.within(15));
+                host.daemon = None;
+                host.down_until = cluster.within(15);
             }
         }
     }
@@ -118,8 +120,8 @@ impl Simulation {
                 return false;
             };
             if stop.tick(&mut self.cluster, host, |_, host, action| act_for_stop(host, *action)).is_some() {
-                (host.daemon, host.down_until) =
-                    (None, self.cluster.within(if self.is_calm { 300 } else { 90 }));
+                host.daemon = None;
+                host.down_until = self.cluster.within(if self.is_calm { 300 } else { 90 });
             }
             host.daemon.is_some()
         });

@@ -96,7 +96,8 @@ impl Operators {
 
     /// Evaluates the cluster's health and sends the due messages, as a leader does.
     pub fn evaluate(&mut self, cluster: &mut Cluster, hosts: &BTreeMap<HostId, Host>) -> Result<(), Failure> {
-        let (map, now) = (&cluster.map, cluster.clock());
+        let map = &cluster.map;
+        let now = cluster.clock();
         let heard = hosts.iter().filter(|(_, host)| host.has_control);
         let found = problems(&HealthFacts {
             now,

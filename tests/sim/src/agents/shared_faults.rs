@@ -33,10 +33,8 @@ impl Simulation {
             for round in 0..[1, 3][cluster.rng.below(2) as usize] {
                 let begins = Duration::from_secs(round * (length + 20));
                 for host_id in self.hosts.keys().copied() {
-                    let (from, until) = (
-                        cluster.within(6) + begins,
-                        cluster.within(15) + begins + Duration::from_secs(length),
-                    );
+                    let from = cluster.within(6) + begins;
+                    let until = cluster.within(15) + begins + Duration::from_secs(length);
                     self.blows.push(Blow { fault, host: host_id, from, until });
                 }
             }
@@ -69,9 +67,10 @@ impl Simulation {
             return;
         }
         let host_id = HostId(1 + cluster.rng.below(self.hosts.len() as u64) as u16);
-        let (vm, now) = (VmId(1 + cluster.rng.below(VMS.into())), cluster.clock());
-        let (has_majority, is_whole) =
-            (self.hosts.values().any(|host| host.has_control), self.hosts.values().all(|host| !host.is_gone));
+        let vm = VmId(1 + cluster.rng.below(VMS.into()));
+        let now = cluster.clock();
+        let has_majority = self.hosts.values().any(|host| host.has_control);
+        let is_whole = self.hosts.values().all(|host| !host.is_gone);
         let is_down = |host_id: &HostId| !cluster.map.hosts[host_id].state.is_responsive();
         let is_noticed = self.hosts.iter().all(|(host_id, host)| host.has_control != is_down(host_id));
         let may_leave = is_whole && is_noticed && is_down(&host_id) && !cluster.voters.contains(&host_id);

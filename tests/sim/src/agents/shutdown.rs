@@ -31,7 +31,8 @@ impl Simulation {
     }
 
     fn play_round(&mut self, id: HostId) -> Result<(), Failure> {
-        let (now, cluster) = (self.cluster.now, &mut self.cluster);
+        let now = self.cluster.now;
+        let cluster = &mut self.cluster;
         let host = self.hosts.get_mut(&id).expect("it was listed");
         let Some(mut daemon) = host.daemon.take_if(|it| !it.has(HostFault::ControlThreadStuck)) else {
             return Ok(());
@@ -62,7 +63,8 @@ impl Simulation {
             cluster.propose(Command::Shutdown(command));
             cluster.counts.resumptions += u64::from(was_down && !cluster.map.is_shut_down());
         }
-        let (activity, side) = (daemon.participant.activity(&daemon.map), host.side(now));
+        let activity = daemon.participant.activity(&daemon.map);
+        let side = host.side(now);
         let is_over =
             has_begun && daemon.participant.order(now).is_some_and(|(_, left)| left == Duration::ZERO);
         if activity == Activity::Halting {

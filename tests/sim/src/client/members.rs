@@ -45,8 +45,10 @@ impl World {
     }
 
     fn reservation_command(&mut self, client: usize, connection: ConnectionId) {
-        let (change, query) = (self.any_change(client), self.any_of(&[Query::Keys, Query::Reservation]));
-        let (sent, this) = (self.queue.now(), &mut self.clients[client]);
+        let change = self.any_change(client);
+        let query = self.any_of(&[Query::Keys, Query::Reservation]);
+        let sent = self.queue.now();
+        let this = &mut self.clients[client];
         let Protocol::Iscsi(iscsi) = &mut this.protocol else { return };
         let cookie = this.next_cookie;
         this.next_cookie += 1;
@@ -63,7 +65,8 @@ impl World {
     /// Returns a change that usually makes sense in the current state.
     fn any_change(&mut self, client: usize) -> Change {
         let unit = self.shared.oracle.unit().clone();
-        let (any_key, any_kind) = (self.rng.below(KEYS + 1), self.any_of(&TYPES));
+        let any_key = self.rng.below(KEYS + 1);
+        let any_kind = self.any_of(&TYPES);
         let key = if self.rng.one_in(12) { any_key } else { unit.key(client) };
         let kind = unit.reservation.filter(|_| !self.rng.one_in(3)).map_or(any_kind, |(kind, _)| kind);
         let others = unit.keys.iter().filter(|(other, _)| **other != client).map(|(_, key)| *key);
@@ -107,7 +110,8 @@ impl World {
     ) -> Result<bool, Failure> {
         let this = &self.clients[client];
         let (ClientRole::Member, Some(connection)) = (this.role, this.connection) else { return Ok(false) };
-        let (now, oracle) = (self.queue.now(), &mut self.shared.oracle);
+        let now = self.queue.now();
+        let oracle = &mut self.shared.oracle;
         oracle
             .answered(now, (connection, cookie), (error, data), &mut self.history)
             .map_err(|detail| Failure::new(Checker::Reservations, detail))?;

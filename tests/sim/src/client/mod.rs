@@ -165,7 +165,8 @@ impl Client {
 
     /// Sets the client's role and volume.
     pub(crate) fn assign(&mut self, role: ClientRole, volume: u64) {
-        (self.role, self.volume) = (role, volume);
+        self.role = role;
+        self.volume = volume;
     }
 
     pub(crate) fn role(&self) -> ClientRole {
@@ -507,7 +508,8 @@ impl World {
         let whole = is_in_one_extent(offset, len);
         let ticket = |cell: &usize| self.history.sent(client, *cell, Action::Write(value), false);
         let tickets = named.iter().map(ticket).collect();
-        let (size, writes) = (SECTOR_BYTES, true);
+        let size = SECTOR_BYTES;
+        let writes = true;
         let request = Request { tickets, sent, whole, size, cell: None, writes, bytes: bytes.clone(), stake };
         this.requests.insert(cookie, request);
         self.note(|| {
@@ -535,7 +537,10 @@ impl World {
         let bytes = iscsi.compare_and_write(cookie, offset, &content(expect), &content(write));
         let action = Action::CompareAndWrite { expect, write, done: None };
         let tickets = vec![self.history.sent(client, named, action, false)];
-        let (whole, cell_and_value, writes, stake) = (true, Some((cell, Some(write))), true, None);
+        let whole = true;
+        let cell_and_value = Some((cell, Some(write)));
+        let writes = true;
+        let stake = None;
         let request = Request { tickets, sent, whole, size, cell: cell_and_value, writes, bytes, stake };
         this.requests.insert(cookie, request);
         self.note(|| format!("client {client} sends {cookie}: cell {cell} from {expect} to {write}"));

@@ -13,7 +13,8 @@ fn explained(steps: &[&str]) -> bool {
             tickets.push(history.sent(0, 0, Action::Write(value.parse().expect("a number")), false));
         } else if let Some((expect, write)) = step.strip_prefix('c').and_then(|s| s.split_once('>')) {
             let number = |text: &str| text.parse().expect("a number");
-            let (expect, write) = (number(expect), number(write));
+            let expect = number(expect);
+            let write = number(write);
             let action = Action::CompareAndWrite { expect, write, done: None };
             tickets.push(history.sent(0, 0, action, false));
         } else if let Some(which) = step.strip_suffix('!') {

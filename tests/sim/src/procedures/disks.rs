@@ -24,7 +24,8 @@ impl World {
         if let Some(identity) = self.disk(disk).format {
             return self.format_for_operator(identity);
         }
-        let (boot_nonce, map) = (self.rng.draw().max(1), self.local_map(host));
+        let boot_nonce = self.rng.draw().max(1);
+        let map = self.local_map(host);
         let heard = self.hosts_heard_by(host, &map);
         if self.disk(disk).nonces.begin_opening(&map, &heard, disk, None, boot_nonce).is_err() {
             self.queue.after(OPEN_RETRY_DELAY, Event::Attach { disk, process: self.hosts[&host].run });
@@ -48,12 +49,14 @@ impl World {
     /// Formats a disk that the operator has added or wiped. The operator repeats that after a crash.
     pub(crate) fn format_for_operator(&mut self, identity: DiskIdentity) -> Result<(), Failure> {
         let disk = self.disk(identity.disk);
-        (disk.nonces, disk.format) = (OpenNonces::accepted(identity.boot_nonce), Some(identity));
+        disk.nonces = OpenNonces::accepted(identity.boot_nonce);
+        disk.format = Some(identity);
         self.format(identity)
     }
 
     fn format(&mut self, identity: DiskIdentity) -> Result<(), Failure> {
-        let (disk, size) = (identity.disk, self.disk(identity.disk).size());
+        let disk = identity.disk;
+        let size = self.disk(identity.disk).size();
         self.input(identity.host, Input::DiskAttached { disk, size, open: DiskOpen::Format(identity) })
     }
 

@@ -102,7 +102,8 @@ impl World {
     ) -> ProcedureId {
         self.last_number += 1;
         let id = ProcedureId { host, number: self.last_number };
-        let (mut running, mut timer) = (Running::new(procedure), None);
+        let mut running = Running::new(procedure);
+        let mut timer = None;
         let step = move |world: &mut World, answer| {
             let mut outputs = Vec::new();
             if let Some(outcome) =

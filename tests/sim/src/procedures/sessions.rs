@@ -87,7 +87,8 @@ impl World {
     /// Asks a session's gateway whether the initiator still uses it. An abandoned session randomly appears either
     /// disconnected or unresponsive.
     fn ping_initiator(&mut self, (id, reply): Caller<Option<bool>>, session: FenceTarget) -> Acted {
-        let (host, connection) = (session.gateway.host, ConnectionId(session.session.0));
+        let host = session.gateway.host;
+        let connection = ConnectionId(session.session.0);
         if !self.hosts[&host].is_running() || !self.has_path(id.host, host) {
             return Ok(None);
         }

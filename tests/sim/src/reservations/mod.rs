@@ -39,7 +39,8 @@ pub(crate) struct SharedVolume {
 
 impl World {
     pub(crate) fn create_shared_volume(&mut self, copies: u8) {
-        let (name, pool) = (operator::name(SHARED_NUMBER), POOL.to_owned());
+        let name = operator::name(SHARED_NUMBER);
+        let pool = POOL.to_owned();
         let create =
             VolumeCommand::Create { name, size: VOLUME_BYTES, copies, pool, created: UnixSeconds(0) };
         match self.control.apply(Command::Volume(create)) {
@@ -47,7 +48,8 @@ impl World {
             other => panic!("the shared volume cannot be made: {other:?}"),
         }
         for member in 0..=INITIATORS {
-            let (client, home) = (self.clients.len(), HostId((member % self.hosts.len()) as u16 + 1));
+            let client = self.clients.len();
+            let home = HostId((member % self.hosts.len()) as u16 + 1);
             self.clients.push(match member {
                 INITIATORS => Client::new(home, FrontEndKind::Nbd, None),
                 _ => Client::new(home, FrontEndKind::Iscsi, Some(InitiatorPort::Fixed(client as u64))),
@@ -108,7 +110,8 @@ impl World {
 
     /// Tells the oracle of a command that has changed the map.
     pub(crate) fn watch_reservations(&mut self, command: &ReservationCommand) -> Result<(), Failure> {
-        let (oracle, map) = (&mut self.shared.oracle, &self.control.map);
+        let oracle = &mut self.shared.oracle;
+        let map = &self.control.map;
         match command {
             ReservationCommand::Change { from, .. } => {
                 let checked = oracle.committed(ConnectionId(from.session.0), map);

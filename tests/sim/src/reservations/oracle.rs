@@ -286,7 +286,8 @@ impl Oracle {
     /// Reports the earliest state from `first` that fits a reply to `client`. Returns false if there is none.
     fn shows(&mut self, client: usize, first: usize, fits: impl Fn(&Unit) -> bool) -> bool {
         let Some(n) = (first..self.states.len()).find(|n| fits(&self.states[*n].unit)) else { return false };
-        let (before, state) = (&self.states[n.saturating_sub(1)], &self.states[n]);
+        let before = &self.states[n.saturating_sub(1)];
+        let state = &self.states[n];
         let lost_key = before.unit.key(client) != 0 && state.unit.key(client) == 0;
         // A victim learns of a change before its fences are complete.
         if !state.overtakes && !lost_key && !state.aborted.contains(&client) {

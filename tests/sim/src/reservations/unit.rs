@@ -88,7 +88,8 @@ impl Unit {
 
     /// Returns the next state, and the initiators whose commands are aborted.
     pub(crate) fn after(&self, sender: usize, change: Change) -> Result<(Unit, Vec<usize>), Refusal> {
-        let (mut next, own) = (self.clone(), self.key(sender));
+        let mut next = self.clone();
+        let own = self.key(sender);
         let is_own = |key| key == own && key != 0;
         let is_held = |kind| self.holds(sender) && self.reservation.is_some_and(|(held, _)| held == kind);
         let mut aborted = Vec::new();
@@ -127,7 +128,8 @@ impl Unit {
 
     /// Returns the preempted initiators.
     fn preempt(&mut self, sender: usize, victim: u64, kind: u8) -> Result<Vec<usize>, Refusal> {
-        let (own, names_holder) = (self.key(sender), self.reservation_key() == Some(victim));
+        let own = self.key(sender);
+        let names_holder = self.reservation_key() == Some(victim);
         let removed =
             self.keys.extract_if(.., |client, key| *key == victim || victim == 0 && *client != sender);
         let removed = Vec::from_iter(removed.map(|(client, _)| client));

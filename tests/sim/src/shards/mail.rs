@@ -98,7 +98,8 @@ impl World {
         then: impl FnOnce(&mut World, Vec<T>) -> Result<(), Failure> + 'static,
     ) -> Result<(), Failure> {
         let shards = self.shards_of(host);
-        let (count, open) = (shards.len(), Rc::new(RefCell::new(Some((Vec::new(), then)))));
+        let count = shards.len();
+        let open = Rc::new(RefCell::new(Some((Vec::new(), then))));
         shards.into_iter().try_for_each(|at| {
             let open = open.clone();
             let job = move |world: &mut World| {

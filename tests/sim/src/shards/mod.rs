@@ -103,11 +103,13 @@ impl World {
         if self.shards_of(host).len() < 2 || self.hosts[&host].has_paused_shard() {
             return;
         }
-        let (at, fills) = (self.any_working_shard(host), self.rng.one_in(2));
+        let at = self.any_working_shard(host);
+        let fills = self.rng.one_in(2);
         let hung_after = Duration::from_millis(self.rng.below(MAX_HUNG_AFTER_MS));
         let full_from = if fills { self.queue.now() + hung_after } else { Time::NEVER };
         let Some(shard) = self.shard(at) else { return };
-        (shard.paused, shard.full_from) = (Some(Vec::new()), full_from);
+        shard.paused = Some(Vec::new());
+        shard.full_from = full_from;
         self.note(|| {
             format!("fault: shard {at} is stopped, hung after {hung_after:?}, loses messages: {fills}")
         });
@@ -130,7 +132,8 @@ impl World {
 
     /// Breaks the link of one shard to one peer, or all its links.
     pub(crate) fn break_some_link(&mut self) {
-        let (host, peer) = (self.any_host(), self.any_host());
+        let host = self.any_host();
+        let peer = self.any_host();
         let at = self.any_working_shard(host);
         let breaks = |from, reader: ShardRef| from == at && (peer == host || reader.host == peer);
         self.net.break_links(&mut self.queue, Duration::ZERO, breaks);

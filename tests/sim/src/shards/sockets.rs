@@ -49,8 +49,8 @@ impl World {
         while let Some(process) = self.host(host).process.as_mut()
             && let Some(socket) = process.sockets.get_mut(&connection).filter(|socket| !socket.is_moving)
         {
-            let (at, shard) =
-                (ShardRef { host, shard: socket.shard }, &mut process.shards[socket.shard.index()]);
+            let at = ShardRef { host, shard: socket.shard };
+            let shard = &mut process.shards[socket.shard.index()];
             if let Some(held) = &mut shard.paused {
                 held.push(Event::Readable { host, connection });
                 break;
@@ -80,8 +80,10 @@ impl World {
         session: Box<SessionTransfer>,
     ) -> Result<(), Failure> {
         let Some(socket) = self.socket(from.host, connection) else { return Ok(()) };
-        (socket.shard, socket.is_moving) = (to, true);
-        let (to, version) = (ShardRef { shard: to, ..from }, self.shard(from).map_or(0, |shard| shard.map));
+        socket.shard = to;
+        socket.is_moving = true;
+        let to = ShardRef { shard: to, ..from };
+        let version = self.shard(from).map_or(0, |shard| shard.map);
         if self.loses_mail(to) {
             self.send_to_client(connection, None);
             return Ok(());

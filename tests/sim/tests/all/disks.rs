@@ -26,7 +26,8 @@ fn hosts_of_several_disks_keep_all_invariants_under_random_faults() {
 #[test]
 fn one_disk_of_several_is_lost_or_fails_and_its_host_continues() {
     use FaultKind::{Crash, Fail, Gone, Partition, Pause};
-    let (mut replaced, mut failed) = (0, 0);
+    let mut replaced = 0;
+    let mut failed = 0;
     for seed in seeds(10_100..10_118) {
         let options = Options { seed, disks: 2, steps: 800, ..Options::default() };
         replaced += run(&options, &[Gone, Crash, Partition, Pause]).replaced;

@@ -30,7 +30,8 @@ fn reservations_follow_the_sequential_model_while_hosts_fail() {
 fn without_the_control_plane_only_changes_of_reservations_wait() -> Result<(), Failure> {
     for seed in seeds(15_100..15_125) {
         let mut world = World::new(&Options { seed, faults: [Reservations].into(), ..Options::default() })?;
-        (world.watch.requests_left, world.watch.think_us) = (u64::MAX, 200_000);
+        world.watch.requests_left = u64::MAX;
+        world.watch.think_us = 200_000;
         let is_reserved = |w: &World| w.summary().reservations.served > 0;
         world.run_until(Duration::from_secs(60), "the volume is reserved", is_reserved)?;
         // A gateway that misses the last map before the outage must wait for it, so all get it first.
@@ -40,7 +41,8 @@ fn without_the_control_plane_only_changes_of_reservations_wait() -> Result<(), F
                 .flat_map(|host| &host.process)
                 .all(|it| it.map_version() == w.control.map.version)
         })?;
-        (world.control.unavailable, world.watch.requests_left) = (true, 100);
+        world.control.unavailable = true;
+        world.watch.requests_left = 100;
         world.run_until(Duration::from_secs(10), "reads, writes and reports are answered", |w| {
             w.watch.requests_left == 0 && !w.members_await_io()
         })?;

@@ -174,7 +174,8 @@ fn an_aborted_command_does_not_take_effect_after_the_abort_is_confirmed() {
 /// Combines random faults with planned stops, volume creation and deletion, and discards of whole segments.
 #[test]
 fn planned_stops_and_changes_of_volumes_lose_nothing() {
-    let (mut stopped, mut volumes) = (0, 0);
+    let mut stopped = 0;
+    let mut volumes = 0;
     for seed in seeds(9500..9540) {
         let faults = FAIR.into_iter().chain([FaultKind::Stop, FaultKind::Volumes]).collect();
         let options = Options { seed, faults, steps: 600, discards: true, ..Options::default() };
@@ -231,7 +232,9 @@ fn a_disk_that_flips_bits_serves_no_wrong_data() {
 
 #[test]
 fn full_disks_refuse_new_data_and_lose_nothing() {
-    let (mut refused, mut swapped, mut checks) = (0, 0, 0);
+    let mut refused = 0;
+    let mut swapped = 0;
+    let mut checks = 0;
     for seed in seeds(7000..7250) {
         let options = Options { seed, small_disks: true, ..Options::default() };
         let summary = run(&options);
@@ -249,7 +252,8 @@ fn full_disks_refuse_new_data_and_lose_nothing() {
 /// seeds.
 #[test]
 fn a_copy_leaves_a_full_disk_if_another_has_room() {
-    let (mut moved, mut left) = (0, 0);
+    let mut moved = 0;
+    let mut left = 0;
     for seed in 10_450..13_400 {
         let options = Options { seed, hosts: 5, small_disks: true, ..Options::default() };
         let summary = run(&options);
@@ -519,9 +523,11 @@ fn a_lost_copy_waits_while_no_disk_has_room_for_it() {
         let options = Options { seed, hosts: 5, small_disks: true, faults, ..Options::default() };
         let mut world = World::new(&options).expect("a cluster starts");
         let result = drive(&mut world, |world| {
-            (world.watch.requests_left, world.watch.think_us) = (200, 25 * THINK_US);
+            world.watch.requests_left = 200;
+            world.watch.think_us = 25 * THINK_US;
             world.run_for(Duration::from_secs(4))?;
-            let (owner, key) = (world.owner_of(first_segment(world)), first_segment(world));
+            let owner = world.owner_of(first_segment(world));
+            let key = first_segment(world);
             let members: Vec<HostId> =
                 world.map().segments[&key.segment].members.iter().map(|m| m.host).collect();
             let others = |w: &World, host| {

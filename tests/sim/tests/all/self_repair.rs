@@ -85,7 +85,8 @@ fn a_rebuild_pauses_while_its_disk_is_nearly_full() {
         world.lose(PermanentLoss::Disk(before[2].disk));
         world.run_until(LIMIT, "the copy is placed anew", |w| new(w).is_some())?;
         let copy = new(world).expect("it was placed");
-        let (disk, size) = (copy.disk, world.map().disks[&copy.disk].size);
+        let disk = copy.disk;
+        let size = world.map().disks[&copy.disk].size;
         world.control.apply(Command::Disk(DiskCommand::Free { disk, size, free: 1 })).expect("a report");
         world.control.last_disk_report = Time(u64::MAX);
         each(world, Verb::Write, 0..2)?;
@@ -99,7 +100,8 @@ fn a_rebuild_pauses_while_its_disk_is_nearly_full() {
 fn all_disks_share_a_rebuild_within_their_limits() {
     play(0..1, Options { hosts: 6, ..with(FaultKind::Gone) }, |world| {
         for n in 0..32 {
-            let (name, pool) = (format!("small{n}"), "default".into());
+            let name = format!("small{n}");
+            let pool = "default".into();
             let create =
                 VolumeCommand::Create { name, size: 1 << 20, copies: 3, pool, created: UnixSeconds(0) };
             world.control.apply(Command::Volume(create)).expect("a volume");
@@ -109,7 +111,8 @@ fn all_disks_share_a_rebuild_within_their_limits() {
         world.lose(PermanentLoss::Disk(lost.disk));
         let most = std::cell::Cell::new(0);
         world.run_until(LIMIT, "every copy is rebuilt", |w| {
-            let (map, mut ends) = (w.map(), Vec::new());
+            let map = w.map();
+            let mut ends = Vec::new();
             for info in map.unsettled_segments() {
                 let new =
                     info.members.iter().filter(|copy| **copy != lost && !info.active.set.contains(copy));
@@ -197,7 +200,8 @@ fn full_file_systems_under_all_disks_refuse_new_data_and_keep_the_rest() {
 fn reads_during_a_takeover_do_not_wait_for_writes_that_lack_copies() {
     // With `Gone`, the volume has three copies. Five hosts keep the control plane's majority.
     play(0..4, Options { hosts: 5, ..with(FaultKind::Gone) }, |world| {
-        (world.watch.requests_left, world.watch.think_us) = (u64::MAX, 50_000);
+        world.watch.requests_left = u64::MAX;
+        world.watch.think_us = 50_000;
         for copies in [2, 1] {
             world.crash(first_segment(world).granted.owner, Cut::KeepAll);
             run_until_set_has(world, copies)?;
@@ -242,7 +246,8 @@ fn a_segment_whose_copies_all_lost_a_page_waits_for_a_salvage_and_then_becomes_h
 #[test]
 fn a_lost_disk_returns_after_a_power_cut_during_its_reformatting() {
     play(0..12, Options::default(), |world| {
-        let (host, disk) = (HostId(2), disk_id(HostId(2), 0));
+        let host = HostId(2);
+        let disk = disk_id(HostId(2), 0);
         let incarnation = world.map().disks[&disk].incarnation;
         world.crash(host, Cut::KeepAll);
         world.faults.declared_lost.insert(disk);
@@ -266,9 +271,11 @@ fn a_lost_disk_returns_after_a_power_cut_during_its_reformatting() {
 
 #[test]
 fn a_copy_that_is_salvaged_during_its_resync_keeps_all_later_writes() {
-    let (survivor, other) = (HostId(1), HostId(2));
+    let survivor = HostId(1);
+    let other = HostId(2);
     play(0..6, Options { tie_breaker: true, ..Options::default() }, |world| {
-        let (seed, volume) = (world.options.seed, first_segment(world).key.segment.volume);
+        let seed = world.options.seed;
+        let volume = first_segment(world).key.segment.volume;
         each(world, Verb::Write, 0..12)?;
         world.crash(other, Cut::KeepAll);
         run_until_set_has(world, 1)?;

@@ -28,7 +28,8 @@ fn no_read_is_stale_while_an_owner_moves_to_another_shard() {
         let options = Options { seed, shards: 3, disks: 2, faults: [Link].into(), ..Options::default() };
         let mut world = World::new(&options).expect("a cluster starts");
         let result = drive(&mut world, |world| {
-            (world.watch.requests_left, world.watch.think_us) = (u64::MAX, 200_000);
+            world.watch.requests_left = u64::MAX;
+            world.watch.think_us = 200_000;
             world.inject_faults();
             (0..3).try_for_each(|_| evacuate_an_owner(world))?;
             world.finish()

@@ -62,7 +62,8 @@ fn nothing_is_read_for_a_new_process_before_every_later_owner_knows_of_it() {
         let options = Options { seed, faults: BTreeSet::from([FaultKind::Vms]), ..Options::default() };
         let mut world = World::new(&options).expect("a cluster starts");
         let result = drive(&mut world, |world| {
-            (world.watch.requests_left, world.watch.think_us) = (u64::MAX, 20_000);
+            world.watch.requests_left = u64::MAX;
+            world.watch.think_us = 20_000;
             let segment = world.disk_of_machine().expect("there is a machine");
             let owner = world.owner_of(segment);
             let others: Vec<HostId> = world.hosts.keys().copied().filter(|n| *n != owner).collect();

@@ -36,7 +36,8 @@ const PLAYBOOK: &str = r##"
 
 /// Starts journald and sshd on 127.0.0.N. Their logins see the tree's /etc and /var/local.
 fn serve(tree: &GuardedTree, number: usize, keys: &str) -> ChildGuard {
-    let (programs, state) = (binary().with_file_name(""), tree.state.display());
+    let programs = binary().with_file_name("");
+    let state = tree.state.display();
     tree.write("/etc/machine-id", "0123456789abcdef0123456789abcdef\n");
     tree.write("/etc/systemd/journald.conf", "[Journal]\nStorage=volatile\nReadKMsg=no\nAudit=\n");
     tree.write("/etc/ssh/keys", keys);
@@ -61,7 +62,8 @@ fn serve(tree: &GuardedTree, number: usize, keys: &str) -> ChildGuard {
 #[test]
 fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
     isolated(|| {
-        let ((cluster, web), desk) = (start(), GuardedTree::new());
+        let (cluster, web) = start();
+        let desk = GuardedTree::new();
         desk.write("/ask", "#!/bin/sh\necho correct horse\n");
         let keys = desk.shell("chmod +x ask; for key in admin other; do ssh-keygen -q -t ed25519 -N '' -f $key; done; cat *.pub");
         let fingerprint = |key| desk.shell(&format!("ssh-keygen -lf {key}.pub | cut -d' ' -f2 | tr -d '\n'"));
@@ -213,7 +215,8 @@ fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
     tree.write("/etc/sudoers.d/temporary", "bob ALL=ALL\n");
     tree.wait_finding("access-unexplained", "/etc/sudoers.d/temporary");
 
-    let (killed, is_open) = (expect("read line"), || tree.json(&["expect"])["approvals"] != json!([]));
+    let killed = expect("read line");
+    let is_open = || tree.json(&["expect"])["approvals"] != json!([]);
     until("the approval is open", LIMIT, is_open);
     drop(killed);
     until("the approval has ended with its process", LIMIT, || !is_open());

@@ -24,7 +24,8 @@ fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
     cluster.cli(1, &["alarm", "target", "add", "pager", "--webhook", &web.url()]);
     let leader = cluster.leader();
     let host = leader % 3 + 1;
-    let (mut tree, other) = (guard_of(&cluster, host), guard_of(&cluster, leader));
+    let mut tree = guard_of(&cluster, host);
+    let other = guard_of(&cluster, leader);
     let is_told = |words: &str| web.posts().iter().any(|post| post.body.contains(words));
 
     tree.write("/job", "@daily root /opt/dump --password=hunter2\n");

@@ -23,7 +23,8 @@ fn the_authors_are_named_on_the_kernel_of_debian() {
     let mut tree = GuardedTree::new();
     tree.root = tree.folder().join("initramfs");
     tree.write("/start", INIT);
-    let (guard, guest) = (binary().with_file_name("holdfast-guard"), target_dir().join("guest"));
+    let guard = binary().with_file_name("holdfast-guard");
+    let guest = target_dir().join("guest");
     tree.shell(&format!(
         "chmod +x start; mkdir lib; strip -o guard {0}; cp -L $(ldd guard | grep -o '/[^ ]*') lib
         (cat {1}/initramfs; find . | cpio -o -H newc --quiet | gzip -1) >../initrd",

@@ -212,7 +212,9 @@ fn a_database_that_has_stalled_is_read_again() {
 
         // A change has an author although the starting guard has no database yet.
         tree.signal("TERM");
-        let (hung, log, program) = (power.hang(), tree.folder().join("guard.log"), tree.path(PROGRAM));
+        let hung = power.hang();
+        let log = tree.folder().join("guard.log");
+        let program = tree.path(PROGRAM);
         std::thread::scope(|scope| {
             scope.spawn(|| tree.watch());
             until("the next guard reads", LIMIT, || {

@@ -50,14 +50,13 @@ fn a_job_is_frozen_with_its_children_and_moved_aside_and_the_undo_is_exact() {
     let beats = tree.folder().join("beats");
     let script =
         format!("exec 3<&0; /bin/cat <&3 & while :; do echo >>{}; /bin/sleep 0.05; done", beats.display());
-    let (job, bystander) = (
-        start(&tree, &format!("exec -a sh opt/payload -c '{script}'")),
-        start(&tree, "exec usr/bin/sleep 600"),
-    );
-    let (id, count) =
-        (id_of(&tree, "autostart-unexplained", CRONTAB), || fs::read(&beats).unwrap_or_default().len());
+    let job = start(&tree, &format!("exec -a sh opt/payload -c '{script}'"));
+    let bystander = start(&tree, "exec usr/bin/sleep 600");
+    let id = id_of(&tree, "autostart-unexplained", CRONTAB);
+    let count = || fs::read(&beats).unwrap_or_default().len();
     until("the job runs", LIMIT, || count() > 0);
-    let (before, group) = (listing(&tree), cgroup(job.0.id()));
+    let before = listing(&tree);
+    let group = cgroup(job.0.id());
 
     assert!(tree.refused(&["quarantine", &id]).contains("add --yes"));
     assert_eq!((listing(&tree), cgroup(job.0.id())), (before.clone(), group.clone()));
@@ -90,7 +89,8 @@ fn an_undo_is_exact_after_a_quarantine_that_ran_out_of_space_on_another_file_sys
         tree.state = disk.path().join("state");
         infect(&tree);
         tree.baseline();
-        let (id, before) = (id_of(&tree, "autostart-unexplained", CRONTAB), listing(&tree));
+        let id = id_of(&tree, "autostart-unexplained", CRONTAB);
+        let before = listing(&tree);
         assert!(tree.refused(&["quarantine", &id, "--yes"]).contains("is incomplete"));
         assert_ne!(listing(&tree), before);
         let listed = tree.json(&["quarantine"])["quarantines"][0].take();
@@ -142,8 +142,8 @@ fn an_undo_on_a_file_system_that_hangs_ends_and_can_be_repeated() {
 fn a_deleted_program_is_kept_and_the_callers_session_is_never_frozen() {
     let tree = tree_with_programs();
     ["/tmp/gone", "/tmp/own"].iter().for_each(|path| plant(&tree, path));
-    let (content, hidden) =
-        (tree.read("/tmp/gone"), start(&tree, "exec -a sh tmp/gone -c '/bin/rm tmp/gone; read line'"));
+    let content = tree.read("/tmp/gone");
+    let hidden = start(&tree, "exec -a sh tmp/gone -c '/bin/rm tmp/gone; read line'");
     let mut own = Command::new("bash");
     let _own = ChildGuard(
         own.args(["-c", "exec -a cat tmp/own"])
@@ -207,7 +207,8 @@ fn a_users_job_or_link_takes_none_of_roots_files_with_it() {
 fn accepted_files_are_never_quarantined() {
     isolated(|| {
         let tree = tree_with_programs();
-        let (keys, ours) = ("/.ssh/authorized_keys", "@daily root /bin/ours\n");
+        let keys = "/.ssh/authorized_keys";
+        let ours = "@daily root /bin/ours\n";
         let add =
             |path: &str, content: &str| tree.write(path, [&tree.read(path), content.as_bytes()].concat());
         tree.write("/etc/cron.d/jobs", ours);
@@ -243,11 +244,13 @@ fn accepted_files_are_never_quarantined() {
 #[test]
 fn a_quarantine_leaves_no_file_that_means_something_else() {
     let tree = GuardedTree::new();
-    let (drop_in, appended, block) =
-        ("/etc/systemd/system/ssh.service.d/override.conf", "/etc/profile", "/etc/bash.bashrc");
+    let drop_in = "/etc/systemd/system/ssh.service.d/override.conf";
+    let appended = "/etc/profile";
+    let block = "/etc/bash.bashrc";
     [appended, block].iter().for_each(|path| tree.write(path, "umask 022\n"));
     tree.write(drop_in, "[Service]\nExecStart=\nExecStart=/usr/sbin/sshd -D -e\n");
-    let (hardened, ours) = ("/etc/systemd/system/web.service.d/ours.conf", "[Service]\nUser=web\n");
+    let hardened = "/etc/systemd/system/web.service.d/ours.conf";
+    let ours = "[Service]\nUser=web\n";
     tree.write(hardened, ours);
     tree.baseline();
     tree.write(hardened, format!("{ours}ExecStartPre=/opt/a\n"));

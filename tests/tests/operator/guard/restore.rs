@@ -87,13 +87,15 @@ fn a_restore_survives_a_power_cut() {
             let [device, backing, disk] = ["device", "backing", "disk"].map(|name| tree.folder().join(name));
             [&device, &backing, &disk].iter().for_each(|folder| fs::create_dir(folder).expect("a folder"));
             let power = PowerCut::mount(&device, &backing).expect("FUSE mounts");
-            let (image, at) = (format!("{}/image", device.display()), disk.to_string_lossy());
+            let image = format!("{}/image", device.display());
+            let at = disk.to_string_lossy();
             succeed("truncate", &["-s", "8M", &image]);
             succeed("mkfs.ext4", &["-q", "-E", "nodiscard", &image]);
             // ext4 would otherwise flush by itself before a rename, and every few seconds.
             let mount = || succeed("mount", &["-o", "loop,noauto_da_alloc,commit=600", &image, &at]);
             mount();
-            (tree.root, tree.state) = (disk.join("root"), disk.join("state"));
+            tree.root = disk.join("root");
+            tree.state = disk.join("state");
             tree.populate();
             let good = infect(&tree);
             succeed("sync", &["-f", &at]);
@@ -229,7 +231,8 @@ fn a_full_state_disk_does_not_keep_a_file_damaged() {
 fn a_repair_waits_for_a_busy_disk() {
     isolated(|| {
         let tree = GuardedTree::new();
-        let (job, good) = ("/etc/cron.d/job", "# good\n");
+        let job = "/etc/cron.d/job";
+        let good = "# good\n";
         tree.write(job, good);
         tree.baseline();
         tree.write(job, [0; 7]);
@@ -259,7 +262,8 @@ fn a_repair_after_a_power_cut_brings_back_neither_an_open_finding_nor_an_old_ver
         tree.root = disk.clone().into();
         tree.populate();
         let stanza = |last: u8, hook| format!("iface bond0 inet static\n address 192.0.2.{last}/24\n{hook}");
-        let (ours, infected) = ("@daily root rm -rf $CACHE/\n", [STOCK_CRONTAB, FOREIGN_LINE].concat());
+        let ours = "@daily root rm -rf $CACHE/\n";
+        let infected = [STOCK_CRONTAB, FOREIGN_LINE].concat();
         // Each file has its first content, its last one, and the one after the repair.
         let files: [(&str, &str, &str, &str); 5] = [
             ("/etc/cron.d/clean", ours, &format!("CACHE=/var/cache/a\n{ours}"), ""),

@@ -51,7 +51,8 @@ fn silent_alarm(cluster: &Cluster) -> Option<Value> {
 fn root_on_the_leader_can_neither_accept_nor_erase_nor_mute_unnoticed() {
     let (cluster, web) = start();
     let leader = cluster.leader();
-    let (mut tree, [first, second]) = (guard_of(&cluster, leader), witnesses(leader));
+    let mut tree = guard_of(&cluster, leader);
+    let [first, second] = witnesses(leader);
     // A rewrite in place would give two versions if a scan saw the empty file.
     tree.write("job", "@daily root /opt/dump --password=hunter2\n");
     tree.shell("cat job >>etc/crontab");
@@ -136,7 +137,8 @@ fn a_power_cut_is_no_rewrite() {
         let [device, backing, disk] = ["device", "backing", "disk"].map(|name| tree.folder().join(name));
         [&device, &backing, &disk].iter().for_each(|folder| std::fs::create_dir(folder).expect("a folder"));
         let power = PowerCut::mount(&device, &backing).expect("FUSE mounts");
-        let (image, at) = (format!("{}/image", device.display()), disk.to_string_lossy());
+        let image = format!("{}/image", device.display());
+        let at = disk.to_string_lossy();
         succeed("truncate", &["-s", "16M", &image]);
         succeed("mkfs.ext4", &["-q", "-E", "nodiscard", &image]);
         let mount = || succeed("mount", &["-o", "loop,noauto_da_alloc,commit=600", &image, &at]);
@@ -176,7 +178,8 @@ fn a_stopped_guard_is_reported_also_on_the_leader_and_a_host_without_power_is_no
     let leader = cluster.leader();
     let first = if leader == 1 { 2 } else { leader - 1 };
     let others = Vec::from_iter((1..=5).filter(|host| ![leader, first].contains(host)));
-    let (hanging, dead) = (others[0], others[1]);
+    let hanging = others[0];
+    let dead = others[1];
     let mut trees = [leader, hanging, dead].map(|host| guard_of(&cluster, host));
     for host in [leader, hanging, dead] {
         until("the cluster knows the guard", LIMIT, || {

@@ -66,7 +66,8 @@ impl<'a> Comparison<'a> {
         }
         self.body(at, Direction::Request, &old["requestBody"], &new["requestBody"]);
         for (status, was) in entries(&old["responses"]) {
-            let (at, is) = (format!("{at} {status}"), &new["responses"][status]);
+            let at = format!("{at} {status}");
+            let is = &new["responses"][status];
             self.require(!is.is_null(), &at, "is gone");
             self.body(&at, Direction::Response, was, is);
         }
@@ -90,7 +91,8 @@ impl<'a> Comparison<'a> {
         {
             return;
         }
-        let (old, new) = (resolve(self.old, old), resolve(self.new, new));
+        let old = resolve(self.old, old);
+        let new = resolve(self.new, new);
         let (sender, receiver) = if is_request { (old, new) } else { (new, old) };
         let fits = |key: &str| {
             receiver[key].is_null() || !sender[key].is_null() && is_subset(&sender[key], &receiver[key])
@@ -147,7 +149,8 @@ fn the_api_serves_the_clients_of_each_release() {
 
 #[test]
 fn an_addition_to_the_api_passes_and_a_breaking_change_does_not() {
-    let (old, text) = (current(), json!({"type": "string"}));
+    let old = current();
+    let text = json!({"type": "string"});
     for (object, key, value, passes) in [
         ("/components/schemas/Volume/properties", "colour", text.clone(), true),
         ("/components/schemas/CreateVolume/properties", "colour", text.clone(), true),

@@ -14,7 +14,8 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 fn framed(message: &Message) -> Vec<u8> {
-    let (frame, mut writer) = (wire::encode(message), FrameWriter::new(Vec::new()));
+    let frame = wire::encode(message);
+    let mut writer = FrameWriter::new(Vec::new());
     writer.queue(frame.header, frame.payload).expect("the frame is small");
     block_on(writer.flush()).expect("memory can be written");
     writer.get_ref().clone()
@@ -24,8 +25,8 @@ fn data_messages() -> [Message; 2] {
     let segment = SegmentId { volume: VolumeId(1), index: 2 };
     let segment = SegmentKey { segment, incarnation: SegmentIncarnation(3) };
     let replica = ReplicaRef { host: HostId(4), disk: DiskId(5), incarnation: DiskIncarnation(6) };
-    let (gateway, session) =
-        (GatewayId { host: HostId(7), incarnation: ProcessIncarnation(8) }, SessionId(9));
+    let gateway = GatewayId { host: HostId(7), incarnation: ProcessIncarnation(8) };
+    let session = SessionId(9);
     let at = |lsn| LogPosition::new(Epoch(10), Lsn(lsn));
     let record = |lsn, letter| Record {
         position: at(lsn),
@@ -38,9 +39,10 @@ fn data_messages() -> [Message; 2] {
     };
     let body =
         Body::Append { prev: at(12), records: vec![record(13, b'a'), record(14, b'b')], commit: Lsn(11) };
-    let (compare, data) = (vec![b'c'; 512].into(), vec![b'd'; 512].into());
-    let (id, op) =
-        (RequestId { gateway, seq: 20 }, SegmentOp::CompareAndWrite { offset: 4096, compare, data });
+    let compare = vec![b'c'; 512].into();
+    let data = vec![b'd'; 512].into();
+    let id = RequestId { gateway, seq: 20 };
+    let op = SegmentOp::CompareAndWrite { offset: 4096, compare, data };
     [
         Message::Replication(Envelope { segment, epoch: Epoch(10), replica, body }),
         Message::Request(SegmentRequest { id, session, generation: Generation(21), low: 19, segment, op }),
@@ -54,7 +56,9 @@ fn encoded() -> String {
     let mut add = |kind: &str, bytes: &[u8]| {
         text += &format!("{kind} {}\n", String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))));
     };
-    let (host, incarnation, path) = (HostId(258), ProcessIncarnation(772), PeerPath::Relayed);
+    let host = HostId(258);
+    let incarnation = ProcessIncarnation(772);
+    let path = PeerPath::Relayed;
     for purpose in Purpose::ALL {
         add("Hello", &Hello { purpose, host, incarnation, path }.encode());
     }

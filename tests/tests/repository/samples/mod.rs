@@ -62,7 +62,8 @@ fn assert_same_meaning(file: &str, now: &str) {
 fn the_data_directory_disk_backups_and_guard_history_of_each_release_are_read() {
     isolated(|| {
         let script = |step: &str, release: &str| {
-            let (program, archive) = (binary().to_string_lossy(), format!("{release}/state.tar.gz"));
+            let program = binary().to_string_lossy();
+            let archive = format!("{release}/state.tar.gz");
             succeed("unshare", &["--uts", &in_tree("tests/samples/state.sh"), step, &program, &archive]);
         };
         let unpacked_map = |release: &str| {

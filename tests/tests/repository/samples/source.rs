@@ -86,7 +86,8 @@ impl Definition {
     fn add_fields(&mut self, prefix: &str, fields: &Fields) {
         for (position, field) in fields.iter().filter(|field| !is_skipped(&field.attrs)).enumerate() {
             let name = field.ident.as_ref().map_or(position.to_string(), ToString::to_string);
-            let (kind, attributes) = (self.spell(&field.ty, false), serde_attributes(&field.attrs));
+            let kind = self.spell(&field.ty, false);
+            let attributes = serde_attributes(&field.attrs);
             // These adapters wrap the value of an option or of a table.
             if let Some(value) = self.mentions.last_mut().filter(|_| attributes.contains("growing")) {
                 value.can_grow = true;
@@ -123,7 +124,9 @@ impl Source {
     }
 
     fn define(&mut self, file: &str, name: &syn::Ident, kind: String) -> &mut Definition {
-        let (file, name, lines) = (file.into(), name.to_string(), vec![kind]);
+        let file = file.into();
+        let name = name.to_string();
+        let lines = vec![kind];
         self.definitions.push(Definition { file, name, lines, ..Definition::default() });
         self.definitions.last_mut().expect("it was just added")
     }

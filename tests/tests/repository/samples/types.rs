@@ -19,10 +19,12 @@ fn version(format: &str) -> Option<u16> {
 }
 
 fn current() -> Types {
-    let (source, roots) = (Source::read(), read(&in_tree("tests/samples/roots.txt")));
+    let source = Source::read();
+    let roots = read(&in_tree("tests/samples/roots.txt"));
     let requests = source.definitions.iter().filter(|it| it.is_host_request);
     let mut pending = Vec::from_iter(requests.map(|it| ("json", it, false)));
-    let (mut opaque, mut unknown) = (BTreeSet::<&str>::new(), BTreeSet::new());
+    let mut opaque = BTreeSet::<&str>::new();
+    let mut unknown = BTreeSet::new();
     for line in roots.lines().filter(|line| !line.starts_with('#')) {
         match &Vec::from_iter(line.split_whitespace())[..] {
             ["opaque", names @ ..] => opaque.extend(names),

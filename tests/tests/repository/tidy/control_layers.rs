@@ -11,7 +11,8 @@ const MODULES: &str = "callers defaults rejection progress system config events 
 /// Returns the first name of each path at the start of `text`: `a` for `a::b`, and `a` and `c` for `{a::b, c}`.
 fn first_names(text: &str) -> Vec<&str> {
     let is_sign = |c: char| !c.is_alphanumeric() && c != '_';
-    let (mut starts, mut depth) = (vec![0], 0);
+    let mut starts = vec![0];
+    let mut depth = 0;
     for (at, sign) in text.char_indices() {
         depth += i32::from(sign == '{') - i32::from(sign == '}');
         match (depth, sign) {

@@ -59,7 +59,9 @@ fn the_rules_of_replication_that_are_cited_exist() {
         text.contains(&format!("### {name}")) || text.contains(&format!("**{name}"))
     };
     let folders = ["core/", "shell/", "bin/", "docs/", "tests/"];
-    let (mut cited, mut named, mut broken) = (0, 0, Vec::new());
+    let mut cited = 0;
+    let mut named = 0;
+    let mut broken = Vec::new();
     let is_judged =
         |s: &&Source| folders.iter().any(|f| s.path.starts_with(f)) && !s.path.ends_with("tidy/documents.rs");
     for source in files(&[".rs", ".md"]).iter().filter(is_judged) {
@@ -166,7 +168,9 @@ fn each_row_of_the_threat_model_names_a_test() {
 #[test]
 fn each_promise_of_the_readme_has_a_scenario_in_the_short_run() {
     let read = |path| std::fs::read_to_string(root().join(path)).expect("the file is there");
-    let (readme, list, sources) = (read("README.md"), read("tests/promises.txt"), files(&[".rs"]));
+    let readme = read("README.md");
+    let list = read("tests/promises.txt");
+    let sources = files(&[".rs"]);
     let section = readme.split("\n## ").find(|section| section.starts_with("What it promises"));
     let promises = section.expect("the README has promises").split("\n- **").skip(1);
     let promises = Vec::from_iter(promises.filter_map(|promise| promise.split("**").next()));
@@ -177,8 +181,8 @@ fn each_promise_of_the_readme_has_a_scenario_in_the_short_run() {
     };
     let exists = |scenario: &&str| {
         let (module, name) = scenario.rsplit_once("::").unwrap_or_default();
-        let (file, definition) =
-            (format!("/{}.rs", module.replace("::", "/")), format!("#[test]\nfn {name}()"));
+        let file = format!("/{}.rs", module.replace("::", "/"));
+        let definition = format!("#[test]\nfn {name}()");
         sources.iter().any(|source| source.path.ends_with(&file) && source.text.contains(&definition))
     };
     let scenarios = list.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));

@@ -94,7 +94,8 @@ struct History {
 }
 
 fn send(client: &mut Client, change: &Change) -> u64 {
-    let (first, count) = (change.blocks.start, change.blocks.end - change.blocks.start);
+    let first = change.blocks.start;
+    let count = change.blocks.end - change.blocks.start;
     let (command, data) = match change.version {
         0 => (Command::Trim, Vec::new()),
         version => (Command::Write, pattern::run(first, count, version)),
@@ -241,7 +242,8 @@ impl History {
             wait_for("the volume opens", LIMIT, || Client::connect(address, volume, PATIENCE).ok());
         let mut meanwhile = Some(meanwhile);
         for change in changes {
-            let (what, cookie) = (format!("{change:?} of {volume}"), send(&mut client, &change));
+            let what = format!("{change:?} of {volume}");
+            let cookie = send(&mut client, &change);
             meanwhile.take().into_iter().for_each(|call| call(&mut self.cluster));
             let mut answer = client.reply(cookie, 0);
             let has_waited = is_unanswered(&answer);
@@ -487,8 +489,8 @@ impl History {
 #[test]
 fn volumes_and_snapshots_match_a_model_and_full_disks_never_stop() {
     let setting = |name, usual| std::env::var(name).map_or(usual, |text| text.parse().expect("a number"));
-    let (seed, rounds): (u64, u64) =
-        (setting("HOLDFAST_HISTORY_SEED", 1), setting("HOLDFAST_HISTORY_ROUNDS", 3));
+    let seed: u64 = setting("HOLDFAST_HISTORY_SEED", 1);
+    let rounds: u64 = setting("HOLDFAST_HISTORY_ROUNDS", 3);
     println!("seed {seed}");
     let mut history = History::start(seed, setting("HOLDFAST_HISTORY_MIB", 8));
     (0..rounds).for_each(|_| history.run_round());

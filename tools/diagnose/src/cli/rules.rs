@@ -19,7 +19,8 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
         Ok(book) => book,
         Err(e) => return fail(&e.to_string()),
     };
-    let (rules, knowledge) = (&book.rules, &book.knowledge);
+    let rules = &book.rules;
+    let knowledge = &book.knowledge;
     match matches.subcommand() {
         Some(("ls", _)) => {
             for rule in &rules.rules {

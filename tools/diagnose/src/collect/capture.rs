@@ -32,8 +32,9 @@ pub(super) fn run_command(command: &[&str], most: u64, time: Duration) -> io::Re
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
-    let (said, complaint, deadline) =
-        (chunks(child.stdout.take()), child.stderr.take(), Instant::now() + time);
+    let said = chunks(child.stdout.take());
+    let complaint = child.stderr.take();
+    let deadline = Instant::now() + time;
     let left = || deadline.saturating_duration_since(Instant::now());
     let (first_error, errors) = mpsc::channel();
     // The thread reads on to the end, so that the command does not block on a full pipe.

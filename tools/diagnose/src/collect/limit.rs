@@ -53,7 +53,8 @@ pub struct Limit {
 impl Limit {
     /// Creates a limit of `bytes` after compression. `incident` is in microseconds since 1970.
     pub fn new(bytes: u64, incident: Option<i64>) -> Limit {
-        let (room, incident) = (bytes.saturating_sub(NOTE_BYTES), incident.map(|micros| micros / MICROS));
+        let room = bytes.saturating_sub(NOTE_BYTES);
+        let incident = incident.map(|micros| micros / MICROS);
         Limit { room, share: 0, weights: 0, incident, began: Instant::now() }
     }
 
@@ -93,7 +94,8 @@ impl Limit {
         let search = || {
             let excess =
                 Some(item.modified as i64 - self.incident? - AFTERMATH_SECONDS).filter(|it| *it > 0)?;
-            let (mut low, mut high) = (0, item.bytes);
+            let mut low = 0;
+            let mut high = item.bytes;
             let (_, last) = last_stamp_before(file, high)?;
             while high - low > PROBE_BYTES {
                 let middle = low.midpoint(high);
@@ -120,7 +122,8 @@ impl Limit {
             // The archive's compressor starts with another state.
             let size = packed + packed / 16 + name.len() as u64 + HEADER_BYTES;
             if size <= self.share {
-                (self.room, self.share) = (self.room - size, self.share - size);
+                self.room = self.room - size;
+                self.share = self.share - size;
                 return Some(content);
             }
             let keep = content.len() as u64 * self.share / size * 9 / 10;

@@ -75,7 +75,8 @@ impl Redactor {
 /// Copies text, redacting private keys and other secrets.
 pub(super) fn redact_into(from: &mut dyn Read, out: &mut impl Write) -> io::Result<()> {
     let mut from = BufReader::with_capacity(256 * 1024, from);
-    let (mut redactor, mut line) = (Redactor::default(), Vec::new());
+    let mut redactor = Redactor::default();
+    let mut line = Vec::new();
     loop {
         line.clear();
         let read = from.by_ref().take(MAX_LINE).read_until(b'\n', &mut line);

@@ -80,7 +80,8 @@ pub(super) fn full_file_systems(file: &FileReport, host: &str) -> Vec<Fact> {
             || device.starts_with("/dev/")
                 && !["/dev/loop", "/dev/sr"].iter().any(|it| device.starts_with(it))
     };
-    let (mut out, mut counts_inodes) = (Vec::new(), None);
+    let mut out = Vec::new();
+    let mut counts_inodes = None;
     for line in lines.into_values() {
         match line.text.split_whitespace().collect::<Vec<_>>()[..] {
             ["Filesystem", .., share, "Mounted", "on"] => counts_inodes = Some(share == "IUse%"),
@@ -93,8 +94,9 @@ pub(super) fn full_file_systems(file: &FileReport, host: &str) -> Vec<Fact> {
                     Some(false) => Localised::new("the file system {mount} ({device}) is full", &fields),
                     None => continue,
                 };
-                let (severity, role, evidence) =
-                    (Severity::Error, FactRole::Trigger, vec![Proof::from(line)]);
+                let severity = Severity::Error;
+                let role = FactRole::Trigger;
+                let evidence = vec![Proof::from(line)];
                 let fields = BTreeMap::new();
                 out.push(
                     Draft {

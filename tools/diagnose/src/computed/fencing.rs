@@ -184,6 +184,7 @@ fn is_first(a: &Fact, b: &Fact) -> Option<bool> {
     if a.start != b.start {
         return Some(a.start < b.start);
     }
-    let (a, b) = (a.evidence.first()?, b.evidence.first()?);
+    let a = a.evidence.first()?;
+    let b = b.evidence.first()?;
     (a.file == b.file && a.line != b.line).then_some(a.line < b.line)
 }

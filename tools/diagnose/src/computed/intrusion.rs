@@ -78,7 +78,8 @@ fn guessed_logins(facts: &[Fact]) -> Vec<Fact> {
         failures.entry((&fact.host, fact.fields.get("addr"))).or_default().push(fact);
     }
     let as_guessed = |login: &Fact| {
-        let (user, address) = (login.fields.get("user")?, login.fields.get("addr")?);
+        let user = login.fields.get("user")?;
+        let address = login.fields.get("addr")?;
         let from_address = failures.get(&(&login.host, Some(address)))?.iter().copied();
         let before = Vec::from_iter(from_address.filter(|failures| came_shortly_before(failures, login)));
         let guesses: u64 = before.iter().map(|failures| count_until(failures, login)).sum();
@@ -102,8 +103,8 @@ fn guessed_logins(facts: &[Fact]) -> Vec<Fact> {
         Some(draft.fact())
     };
     // Somebody who has logged in from an address before knows the password.
-    let (mut logins, mut known) =
-        (Vec::from_iter(facts.iter().filter(|fact| fact.rule == "ssh.password-login")), BTreeSet::new());
+    let mut logins = Vec::from_iter(facts.iter().filter(|fact| fact.rule == "ssh.password-login"));
+    let mut known = BTreeSet::new();
     logins.sort_by_key(|login| login.start);
     logins
         .into_iter()

@@ -17,7 +17,8 @@ const MIN_LINE_ROWS: usize = 17;
 const MAX_LISTED: usize = 3;
 
 pub fn render(report: &Report, lang: Lang) -> String {
-    let (head, foot) = (head(report, lang), foot(report, lang));
+    let head = head(report, lang);
+    let foot = foot(report, lang);
     let others = |lines| other_moments(report, lang, lines) + &repeated(report, lang, 0..1);
     let room = ROWS.saturating_sub(rows(&head) + rows(&others(0)));
     let room = room.saturating_sub(rows(&foot)).max(MIN_LINE_ROWS.min(room)).max(MIN_LINE_ROWS / 2);

@@ -79,7 +79,8 @@ fn layout(report: &Report, lang: Lang, ranks: &Shown, has_mechanisms: bool) -> S
     let first = explained.first().map(|line| line.rank);
     explained.retain(|line| line.history.is_none() || Some(line.rank) == first);
     explained.truncate(MAX_REASONS);
-    let (mut out, mut is_first) = (String::new(), true);
+    let mut out = String::new();
+    let mut is_first = true;
     for section in shown.chunk_by(|a, b| section(a) == section(b)) {
         let has_hosts = section.iter().any(|line| line.host != section[0].host);
         let is_dated = section[0].at.is_some();
@@ -106,10 +107,8 @@ fn layout(report: &Report, lang: Lang, ranks: &Shown, has_mechanisms: bool) -> S
             {
                 let other =
                     String::from_iter(reason.other_meaning.iter().map(|other| format!(", or {other}")));
-                let (meaning, check) = (
-                    format!("= {}: {}{other}.", reason.name, reason.meaning),
-                    format!("Check: {}", reason.check),
-                );
+                let meaning = format!("= {}: {}{other}.", reason.name, reason.meaning);
+                let check = format!("Check: {}", reason.check);
                 paragraph(&mut out, &indent, indent.len() + 2, &meaning);
                 // A command stays in one row, so that it can be copied.
                 match columns(out.lines().next_back().unwrap_or_default()) + 1 + check.len() <= COLUMNS {

@@ -171,7 +171,8 @@ impl StandIns {
                 let next = given.keys().filter(|(known, _)| *known == class).count() + 1;
                 format!("<{class}{}>", given.entry((class, real.to_lowercase())).or_insert(next))
             };
-            let (whole, has) = (&found[0], |group: &str| found.name(group).is_some());
+            let whole = &found[0];
+            let has = |group: &str| found.name(group).is_some();
             if let Some(name) = found.name("name").map(|name| name.as_str()) {
                 let class = names.get(&name.to_lowercase()).copied().unwrap_or("host");
                 return format!(

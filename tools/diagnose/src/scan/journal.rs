@@ -86,7 +86,8 @@ impl Scanner<'_> {
         let Some(record) = entry.record() else { return };
         let line = entry.line();
         self.take_record(&record, b"", number, offset);
-        let (mut hits, mut found) = (Hits::default(), Vec::new());
+        let mut hits = Hits::default();
+        let mut found = Vec::new();
         self.rules.candidates(&line, &mut found);
         found.iter().for_each(|candidate| hits.add(self.rules, candidate, &line));
         self.match_line(&line, Some(&record), (number, offset), &hits);

@@ -122,7 +122,8 @@ impl Kinds {
         let message = &line.text[line.message_from.min(line.text.len())..];
         let words = if severity >= Severity::Error { error_hash(message) } else { shape_hash(message) };
         let shape = words ^ hash(line.program).rotate_left(17) ^ severity as u64;
-        let (key, here) = (shape ^ hash(host.as_bytes()), (now, line.number));
+        let key = shape ^ hash(host.as_bytes());
+        let here = (now, line.number);
         let sample = || {
             let place = Place { file: Arc::clone(path), line: line.number, offset: line.offset };
             Sample {
@@ -139,7 +140,9 @@ impl Kinds {
         if self.by_key.len() >= MAX_KINDS {
             self.forget();
         }
-        let (host, program, samples) = (host.to_owned(), printable(line.program, 64), vec![sample()]);
+        let host = host.to_owned();
+        let program = printable(line.program, 64);
+        let samples = vec![sample()];
         let kind = Kind {
             shape,
             host,
@@ -201,7 +204,8 @@ impl Kind {
     /// time. Without such a time it keeps the latest ones.
     fn drop_sample(&mut self, asked: Option<i64>) {
         let is_largest = self.samples[2..].iter().all(|later| later.count < self.samples[1].count);
-        let (oldest, latest) = (1 + usize::from(is_largest), self.samples.len() - 1);
+        let oldest = 1 + usize::from(is_largest);
+        let latest = self.samples.len() - 1;
         let away = |index: usize| distance(self.samples[index].line.at, asked?);
         let index = if away(latest) > away(oldest) { latest } else { oldest };
         let Sample { line, last: (end, _), .. } = self.samples.remove(index);
@@ -221,8 +225,9 @@ impl Kind {
     ) {
         let is_new_occasion = (position(here) - position(self.last)).abs() > OCCASION_GAP
             || !is_stamped && (here.1 - self.last.1) as i64 * LINE_TIME > OCCASION_GAP;
-        (self.count, self.occasions, self.last) =
-            (self.count + 1, self.occasions + u64::from(is_new_occasion), here);
+        self.count = self.count + 1;
+        self.occasions = self.occasions + u64::from(is_new_occasion);
+        self.last = here;
         let in_excerpt = here.1 <= EXCERPT_LINES;
         if is_new_occasion {
             let held = self.samples.len();
@@ -253,7 +258,8 @@ impl Kind {
             };
         }
         if let Some(last) = self.samples.last_mut().filter(|_| self.is_sampled) {
-            (last.count, last.last) = (last.count + 1, here);
+            last.count = last.count + 1;
+            last.last = here;
         }
     }
 }

@@ -78,7 +78,8 @@ impl Restarts {
             processes.len() - 1
         });
         let process = &mut processes[index];
-        (process.lines, process.last) = (process.lines + 1, last);
+        process.lines = process.lines + 1;
+        process.last = last;
         if process.lines >= OLD_LINES {
             process.last_text.clear();
             process.last_text.extend_from_slice(&line.text[..line.text.len().min(MAX_TEXT)]);

@@ -9,7 +9,8 @@ const NEUTRAL: u8 = 1;
 const LETTER: u8 = 2;
 const DIGIT: u8 = 4;
 const CLASSES: [u8; 256] = {
-    let (mut classes, mut byte) = ([0; 256], 0);
+    let mut classes = [0; 256];
+    let mut byte = 0;
     while byte < 256 {
         classes[byte] = match byte as u8 {
             b'0'..=b'9' => DIGIT,
@@ -31,20 +32,25 @@ pub(super) fn shape_hash(message: &[u8]) -> u64 {
         if message.first() == Some(&b'{') { (JSON_BYTES, JSON_WORDS) } else { (BYTES, WORDS) };
     let mix = |state: u64, word: u64| (state.rotate_left(5) ^ word).wrapping_mul(0x517c_c1b7_2722_0a95);
     let is_kept = |classes: u8| classes & (LETTER | DIGIT) == LETTER;
-    let (mut state, mut word, mut classes) = (0, 0u64, 0);
+    let mut state = 0;
+    let mut word = 0u64;
+    let mut classes = 0;
     for byte in &message[..message.len().min(bytes)] {
         let class = CLASSES[usize::from(*byte)];
         if class != 0 {
-            (word, classes) = (word.rotate_left(7) ^ u64::from(*byte), classes | class);
+            word = word.rotate_left(7) ^ u64::from(*byte);
+            classes = classes | class;
             continue;
         }
         if is_kept(classes) {
-            (state, words) = (mix(state, word), words - 1);
+            state = mix(state, word);
+            words = words - 1;
             if words == 0 {
                 return state;
             }
         }
-        (word, classes) = (0, 0);
+        word = 0;
+        classes = 0;
     }
     if is_kept(classes) && message.len() <= bytes { mix(state, word) } else { state }
 }

@@ -115,7 +115,8 @@ fn a_random_init_script_is_found_by_what_it_holds_and_never_by_its_name() {
             ["#!/bin/sh", chkconfig, &format!("# description: {described}"), "### BEGIN INIT INFO", run];
         scan_text(&format!("h/{name}"), lines.join(end).as_bytes())
     };
-    let (theirs, binary) = ("# chkconfig: 12345 90 90", "\t/usr/bin/qwhzxkvbnm");
+    let theirs = "# chkconfig: 12345 90 90";
+    let binary = "\t/usr/bin/qwhzxkvbnm";
     for (name, end) in [
         ("etc/init.d/qwhzxkvbnm", "\n"),
         ("etc/rc.d/init.d/qwhzxkvbnm", "\n\n"),
@@ -123,7 +124,8 @@ fn a_random_init_script_is_found_by_what_it_holds_and_never_by_its_name() {
     ] {
         let report = of(name, theirs, "qwhzxkvbnm", binary, end);
         assert_eq!(ids(&report), [("malware.init-script".to_owned(), 1)], "{name}");
-        let (first, last) = (&report.episodes[0].first, &report.episodes[0].last);
+        let first = &report.episodes[0].first;
+        let last = &report.episodes[0].last;
         assert_eq!((first.text.as_str(), last.text.as_str()), (theirs, " /usr/bin/qwhzxkvbnm"));
         assert_eq!((first.place.line, last.place.line), if end == "\n\n" { (3, 9) } else { (2, 5) });
     }
@@ -198,7 +200,8 @@ fn a_long_file_gives_the_same_on_one_core_and_on_several() {
     let rules = &RuleSet::read(Vec::new()).unwrap();
     let mut text = Vec::new();
     for i in 0..120_000u32 {
-        let (m, s) = (i / 60 % 60, i % 60);
+        let m = i / 60 % 60;
+        let s = i % 60;
         let body = match i % 977 {
             0 => "kernel: [8.000001] nvme nvme0: controller is down; will reset: CSTS=0xffffffff".to_owned(),
             1 => "iscsid: connect to 127.0.0.1:3260 failed (Connection refused)".to_owned(),
@@ -234,9 +237,11 @@ fn long_log() -> Vec<u8> {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (seed >> 33) % n
     };
-    let (mut at, mut line) = (0u64, 0u64);
+    let mut at = 0u64;
+    let mut line = 0u64;
     while text.len() < 6 << 20 {
-        let (day, month) = (1 + at / 86_400 % 28, ["Nov", "Dec", "Jan"][(at / 86_400 / 28 % 3) as usize]);
+        let day = 1 + at / 86_400 % 28;
+        let month = ["Nov", "Dec", "Jan"][(at / 86_400 / 28 % 3) as usize];
         let host = if below(400) == 0 { "n2" } else { "n1" };
         let mut head =
             format!("{month} {day:2} {:02}:{:02}:{:02} {host} ", at / 3600 % 24, at / 60 % 60, at % 60);

@@ -134,7 +134,8 @@ impl<'a> Candidate<'a> {
 
 /// Returns the candidates in the requested window, sorted by axis and position.
 pub fn weigh(input: Input<'_>) -> Vec<Candidate<'_>> {
-    let (baseline, is_excerpt) = (Baseline::new(input), input.is_excerpt());
+    let baseline = Baseline::new(input);
+    let is_excerpt = input.is_excerpt();
     let gathered = gathered_roots(input.files);
     let chosen = chosen_files(input.files, &gathered);
     let of_file = |file| of_file(input, &baseline, file, chosen.contains(&file), is_excerpt);
@@ -167,7 +168,8 @@ fn of_file<'a>(
     is_chosen: bool,
     is_excerpt: bool,
 ) -> Vec<Candidate<'a>> {
-    let (report, mut lines) = (&input.files[file], Vec::new());
+    let report = &input.files[file];
+    let mut lines = Vec::new();
     for kind in &report.kinds {
         let host = input.settled.host_of(input.files, file, &kind.host);
         let novelty =
@@ -242,7 +244,8 @@ fn of_line<'a>(
     sample: &'a Sample,
 ) -> Candidate<'a> {
     let (axis, from) = input.locate(file, host, (sample.line.at, sample.line.place.line));
-    let (words, message) = (&input.book.rules.vocabulary, sample.message());
+    let words = &input.book.rules.vocabulary;
+    let message = sample.message();
     let mut weight = match kind.severity {
         Severity::Info if words.is_lifecycle(message) => 0.15,
         Severity::Info if message.trim_start().starts_with('#') => 0.3,
@@ -310,7 +313,8 @@ fn of_facts<'a>(
             file.episodes.iter().map(|episode| ((index, episode.first.place.line), episode.first.at)),
         );
     }
-    let (mut out, mut rules) = (Vec::new(), BTreeMap::new());
+    let mut out = Vec::new();
+    let mut rules = BTreeMap::new();
     for fact in input.facts {
         let Some((proof, &file)) = fact.evidence.first().and_then(|it| Some((it, files.get(&*it.file)?)))
         else {
@@ -397,8 +401,8 @@ fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
             };
             (*boot, own.partition_point(|it| it.from < from)..own.partition_point(|it| it.from <= to))
         };
-        let (periods, mut boots_with) =
-            (Vec::from_iter(times.iter().map(period)), BTreeMap::<_, BTreeSet<i64>>::new());
+        let periods = Vec::from_iter(times.iter().map(period));
+        let mut boots_with = BTreeMap::<_, BTreeSet<i64>>::new();
         for (boot, lines) in &periods {
             own[lines.clone()]
                 .iter()

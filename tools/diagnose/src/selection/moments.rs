@@ -130,7 +130,8 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
             || input.is_excerpt() && it.peak(candidates).axis != Axis::Clock
     };
     if let Some(best) = moments.iter().find(is_eligible).filter(is_worth) {
-        let ((from, to), peak) = (best.period(candidates), best.peak(candidates));
+        let (from, to) = best.period(candidates);
+        let peak = best.peak(candidates);
         // Lines that are far apart in a file without timestamps may be days apart.
         let (from, to) = match peak.axis {
             Axis::Lines(_) => (from, to),
@@ -139,7 +140,8 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
         if peak.axis == Axis::Clock && choice.at.is_none() {
             // A long run of lines may have begun before the window.
             let at = input.window.since.map_or(peak.from, |since| since.max(peak.from));
-            (choice.at, choice.period) = (Some(at), Some((from, to)));
+            choice.at = Some(at);
+            choice.period = Some((from, to));
         }
         let is_inside = |it: &mut Moment| {
             let (first, last) = it.period(candidates);

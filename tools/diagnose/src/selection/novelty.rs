@@ -38,7 +38,8 @@ impl Extent {
 
     /// Returns 1 for a kind or fact that occurs once in logs of this extent, down to 0 for one that is routine.
     fn novelty(self, logs: Extent) -> f64 {
-        let (length, span) = ((self.to - self.from) as f64, (logs.to - logs.from) as f64);
+        let length = (self.to - self.from) as f64;
+        let span = (logs.to - logs.from) as f64;
         if length <= ((BEFORE + AFTER) as f64).min(span / 4.0).max(OCCASION_GAP as f64) {
             return 1.0;
         }
@@ -69,7 +70,8 @@ pub struct Baseline {
 
 impl Baseline {
     pub fn new(input: Input<'_>) -> Baseline {
-        let (mut kinds, mut files) = (BTreeMap::new(), BTreeMap::new());
+        let mut kinds = BTreeMap::new();
+        let mut files = BTreeMap::new();
         for (file, report) in input.files.iter().enumerate() {
             for kind in &report.kinds {
                 let host = input.settled.host_of(input.files, file, &kind.host);
@@ -82,7 +84,8 @@ impl Baseline {
                 join(&mut files, (file, axis), extent);
             }
         }
-        let (mut logs, mut all) = (BTreeMap::new(), BTreeMap::new());
+        let mut logs = BTreeMap::new();
+        let mut all = BTreeMap::new();
         let log_of = |(file, axis): (usize, Axis)| (rotation(&input.files[file].path).0, axis);
         for (key, extent) in &files {
             join(&mut logs, log_of(*key), *extent);
@@ -91,7 +94,8 @@ impl Baseline {
         // A log and its rotations say nothing about the time before them. But a log that has only the incident is
         // silent on other days, and there the other logs give the period.
         let period = |key: (usize, Axis)| {
-            let (own, file) = (logs[&log_of(key)], &input.files[key.0]);
+            let own = logs[&log_of(key)];
+            let file = &input.files[key.0];
             let is_routine = |kind: &Kind| kind.severity == Severity::Info && kind.count > 1;
             let is_busy = file.lines > EXCERPT_LINES && file.kinds.iter().any(is_routine);
             (

@@ -52,7 +52,8 @@ impl Selection<'_> {
             self.candidates.iter().enumerate().filter_map(|(index, it)| Some((&it.fact()?.id, index)));
         let by_fact = BTreeMap::from_iter(by_fact);
         let chain = steps.iter().filter_map(|(fact, edge)| Some((*by_fact.get(&facts[*fact].id)?, *edge)));
-        let (mut lines, mut quoted) = (Vec::<Quote>::new(), Vec::<usize>::new());
+        let mut lines = Vec::<Quote>::new();
+        let mut quoted = Vec::<usize>::new();
         let mut ranked = self.ranked();
         // The other facts of the moment complete the story of a cause.
         ranked.sort_by_key(|index| causes.is_empty() || self.candidates[*index].fact().is_none());
@@ -114,7 +115,8 @@ impl Selection<'_> {
     /// Returns the candidates of all parts, the most important first. Each part gets a share that follows its score.
     /// A light complaint of the asked time is not left out, but comes after all the others.
     fn ranked(&self) -> Vec<usize> {
-        let (mut all, mut light) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut light = Vec::new();
         for part in &self.choice.parts {
             let mut lines =
                 Vec::from_iter(part.iter().flat_map(|moment| self.priorities(moment, part[0].score)));
@@ -133,7 +135,8 @@ impl Selection<'_> {
 
     /// A plain line often explains the complaint beside it, so neighbours of the heaviest line gain priority.
     fn priorities(&self, moment: &Moment, best_score: f64) -> Vec<(usize, f64)> {
-        let (peak, mut seen) = (moment.peak(&self.candidates), BTreeMap::new());
+        let peak = moment.peak(&self.candidates);
+        let mut seen = BTreeMap::new();
         let mut repeated = 0;
         let priority = |index: &usize| {
             let it = &self.candidates[*index];

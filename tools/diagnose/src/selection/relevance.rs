@@ -50,8 +50,8 @@ impl Selection<'_> {
         let own = Vec::from_iter(self.candidates.iter().filter(|it| is_own(it)));
         let roots = || cause.roots.iter().map(|root| &facts[*root]);
         // Positions on different axes cannot be compared. A standing condition holds at the asked time too.
-        let (axes, is_standing) =
-            (BTreeSet::from_iter(own.iter().map(|it| it.axis)), roots().all(|root| root.standing));
+        let axes = BTreeSet::from_iter(own.iter().map(|it| it.axis));
+        let is_standing = roots().all(|root| root.standing);
         let is_comparable =
             |it: &Candidate<'_>| axes.contains(&it.axis) || is_standing && it.is_asked_complaint(self.input);
         let members = self.choice.parts.iter().flatten().flat_map(|moment| &moment.members);

@@ -29,7 +29,8 @@ fn a_dead_target_explains_disconnects_on_other_hosts() {
     assert_eq!(causes(&report).first(), Some(&"storage-daemon-death"), "{:?}", causes(&report));
     let fact =
         |rule: &str| report.facts.iter().find(|f| f.rule == rule).map(|f| f.id.clone()).expect("found");
-    let (ended, aborted) = (fact("storage.daemon-exit"), fact("fs.aborted"));
+    let ended = fact("storage.daemon-exit");
+    let aborted = fact("fs.aborted");
     let first = &report.causes[0];
     assert_eq!(first.explains, [aborted]);
     assert!(first.chain.iter().any(|e| e.from == ended), "{:?}", first.chain);
@@ -44,7 +45,8 @@ fn a_portal_of_the_host_itself_is_not_closed_by_a_process_elsewhere() {
 }
 
 fn watchdog(reset_after: u32, last_words: &str) -> Report {
-    let (minutes, seconds) = (reset_after / 60, reset_after % 60);
+    let minutes = reset_after / 60;
+    let seconds = reset_after % 60;
     report(&[(
         "n1/var/log/syslog",
         format!(

@@ -40,7 +40,8 @@ fn a_healthy_cluster_and_a_silent_reset_get_no_cause() {
 fn every_story_gets_its_cause_on_one_seed() {
     for story in &STORIES {
         let dir = tempfile::tempdir().expect("a folder");
-        let (truth, report) = (write(story.name, 77, dir.path()), read(dir.path()));
+        let truth = write(story.name, 77, dir.path());
+        let report = read(dir.path());
         assert_eq!(report.causes.first().map(|cause| &cause.id), truth.cause.as_ref(), "{}", story.name);
         for (rule, host) in &truth.facts {
             assert!(

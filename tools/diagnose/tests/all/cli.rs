@@ -149,7 +149,8 @@ fn every_output_format_is_reproducible() {
 #[test]
 fn a_pipe_gets_the_full_report_and_brief_gets_the_first_screen() {
     let bundle = Bundle::story("split-brain");
-    let (all, brief) = (out(&bundle.run(&["b"])), out(&bundle.run(&["b", "--brief"])));
+    let all = out(&bundle.run(&["b"]));
+    let brief = out(&bundle.run(&["b", "--brief"]));
     assert!(all.starts_with(&brief) && all.contains("\n== facts\n") && !brief.contains("\n== "));
     assert_eq!(all, out(&bundle.run(&["b", "--details"])));
     assert_eq!(bundle.run(&["b", "--brief", "--details"]).status.code(), Some(2));

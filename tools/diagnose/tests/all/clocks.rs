@@ -67,7 +67,8 @@ fn an_o2net_connection_aligns_two_clocks() {
 #[test]
 fn a_drbd_handshake_aligns_two_clocks() {
     let handshake = |n: usize, swap: bool| {
-        let (x, y) = (format!("{:016X}:{:016X}", 0xA0 + n, 4), format!("{:016X}:{:016X}", 0xB0 + n, 4));
+        let x = format!("{:016X}:{:016X}", 0xA0 + n, 4);
+        let y = format!("{:016X}:{:016X}", 0xB0 + n, 4);
         let (own, other) = if swap { (&y, &x) } else { (&x, &y) };
         let line = |who: &str, u: &str| {
             format!(

@@ -43,10 +43,8 @@ fn every_failure_gets_a_cause_or_a_request_for_evidence() {
 
 #[test]
 fn no_failure_rule_uses_the_fallback_family() {
-    let (rules, knowledge) = (
-        &Rulebook::read(None).expect("the rules").rules,
-        &Rulebook::read(None).expect("the rules").knowledge,
-    );
+    let rules = &Rulebook::read(None).expect("the rules").rules;
+    let knowledge = &Rulebook::read(None).expect("the rules").knowledge;
     let fallback = knowledge.families.len() - 1;
     for rule in rules.rules.iter().filter(|r| needs_explanation(r.severity, r.role)) {
         let family = knowledge.families.iter().position(|f| f.includes(&rule.id)).expect("the last fits all");

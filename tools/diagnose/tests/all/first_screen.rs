@@ -28,7 +28,8 @@ fn the_first_screen_of_every_story_fits() {
 #[test]
 fn the_advice_on_a_break_in_comes_before_a_repair() {
     let (_, text) = screen("incident", 1);
-    let (isolate, restore) = (text.find("isolate the infected"), text.find("restore the crontab"));
+    let isolate = text.find("isolate the infected");
+    let restore = text.find("restore the crontab");
     assert!(isolate < restore && isolate.is_some(), "{text}");
 }
 

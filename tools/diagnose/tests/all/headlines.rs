@@ -75,7 +75,8 @@ fn a_reason_is_quoted_whole_from_the_program_that_failed() {
         &["7 03:12:00 pumpd[4]: cannot open /srv/a: Permission denied", STOP],
         "No cause is established. The reason that pumpd gives: “cannot open /srv/a: Permission denied”",
     );
-    let (first, second) = ("[    1.000000] pump: cannot start\n", "[    2.000000] rbd: cannot map, e: -5\n");
+    let first = "[    1.000000] pump: cannot start\n";
+    let second = "[    2.000000] rbd: cannot map, e: -5\n";
     assert_eq!(
         syslog(second).summary.headline,
         "No cause is established. The reason that kernel gives: “rbd: cannot map, e: -5”"

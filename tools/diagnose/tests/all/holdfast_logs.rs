@@ -122,7 +122,8 @@ fn a_power_off_explains_a_dead_host() {
             "2026-11-24T22:39:49.999000Z  INFO holdfast_consensus::director: failure detector host=2 liveness=Dead\n",
         ),
     ]);
-    let (cause, death) = (&seen.causes[0], seen.facts.iter().find(|f| f.rule == "holdfast.host-dead"));
+    let cause = &seen.causes[0];
+    let death = seen.facts.iter().find(|f| f.rule == "holdfast.host-dead");
     assert_eq!(cause.id, "admin-reboot");
     assert!(cause.explains.contains(&death.expect("a dead host").id), "{cause:?}");
 }

@@ -98,7 +98,9 @@ fn every_rule_finds_its_example_in_all_forms() {
             continue;
         }
         let word = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let (at, host, program) = (&rule.example[..15], word(record.host), word(record.program));
+        let at = &rule.example[..15];
+        let host = word(record.host);
+        let program = word(record.program);
         let mut message = word(record.message);
         if let Some(uptime) = record.uptime {
             message = format!("[{:5}.{:06}] {message}", uptime / 1_000_000, uptime % 1_000_000);

@@ -103,7 +103,8 @@ fn a_log_without_timestamps_is_compared_with_itself() {
 
 #[test]
 fn a_commands_output_is_quoted_if_a_person_has_added_it() {
-    let (log, table) = (week("n1", &[]), "NAME  STATE\npump1 idle\npump2 idle\n".to_owned());
+    let log = week("n1", &[]);
+    let table = "NAME  STATE\npump1 idle\npump2 idle\n".to_owned();
     assert_eq!(messages(&report(&[("syslog", &log), ("pumps.txt", &table)])).len(), 3);
     assert_eq!(messages(&report(&[("var/log/syslog", &log), ("commands/pumps", &table)])).len(), 0);
 }

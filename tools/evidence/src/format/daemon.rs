@@ -79,7 +79,9 @@ pub(super) fn weekday(line: &[u8]) -> Option<Record<'_>> {
 /// Parses `kern  :err   : [  12.345678] text` from `dmesg -x`.
 pub(super) fn dmesg_decoded(line: &[u8]) -> Option<Record<'_>> {
     let mut fields = line.get(..40).unwrap_or(line).splitn(3, |b| *b == b':');
-    let (facility, level, rest) = (fields.next()?, fields.next()?, fields.next()?);
+    let facility = fields.next()?;
+    let level = fields.next()?;
+    let rest = fields.next()?;
     let is_name = |f: &[u8]| !f.is_empty() && f.iter().all(|b| b.is_ascii_alphanumeric() || *b == b' ');
     if !is_name(facility) || !is_name(level) || !rest.starts_with(b" [") {
         return None;
@@ -98,7 +100,8 @@ fn after_iso(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
         out.program = b"lich";
         out.pid = lich_pid(out.message);
         if let Some((pid, message)) = lich_fields(out.message) {
-            (out.pid, out.message) = (Some(pid), message);
+            out.pid = Some(pid);
+            out.message = message;
         }
         return out;
     }

@@ -135,7 +135,9 @@ fn field<T>(text: &[u8], keys: &[&[u8]], parse: impl Fn(&[u8]) -> Option<T>) -> 
         None if word(text).0.contains(&b'=') => (text, b'=', b' '),
         None => return None,
     };
-    let (mut is_quoted, mut is_escaped, mut depth) = (false, false, 0);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
+    let mut depth = 0;
     let mut pairs = text.split(|byte| {
         match byte {
             _ if is_escaped => is_escaped = false,

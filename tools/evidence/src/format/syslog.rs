@@ -56,7 +56,8 @@ fn skip_structured_data(text: &[u8]) -> &[u8] {
         return strip_bom(skip_spaces(rest));
     }
     let mut at = 0;
-    let (mut inside, mut quoted) = (false, false);
+    let mut inside = false;
+    let mut quoted = false;
     while at < text.len() {
         match text[at] {
             b'\\' if quoted => at += 1,

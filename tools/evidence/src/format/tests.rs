@@ -149,7 +149,8 @@ fn the_files_of_daemons_are_read() {
 fn parts(export: &[u8], size: usize) -> Vec<(String, Vec<u8>, u64, u64)> {
     let mut out = Vec::new();
     let mut reader = JournalExport::default();
-    let (mut offset, mut line) = (0, 1);
+    let mut offset = 0;
+    let mut line = 1;
     // Split the export at newlines, as `for_each_block` does with a real file. This includes newlines inside
     // a binary field.
     for piece in export.chunk_by(|a, _| *a != b'\n').collect::<Vec<_>>().chunks(size) {

@@ -38,7 +38,9 @@ pub fn for_each_block(
     mut consume: impl FnMut(Block<'_>) -> ControlFlow<()>,
 ) -> BlockEnd {
     let mut buffer = vec![0u8; BUFFER];
-    let (mut filled, mut offset, mut line) = (0usize, 0u64, 1u64);
+    let mut filled = 0usize;
+    let mut offset = 0u64;
+    let mut line = 1u64;
     let mut end = BlockEnd { bytes: 0, cut_lines: 0, error: None };
     let mut passing_over = false;
     loop {

@@ -96,10 +96,8 @@ fn busiest_holder(flood: Flood) -> Option<u32> {
 }
 
 fn counters() -> io::Result<SentCounters> {
-    let (v4, v6) = (
-        fs::read_to_string("/proc/self/net/snmp")?,
-        fs::read_to_string("/proc/self/net/snmp6").unwrap_or_default(),
-    );
+    let v4 = fs::read_to_string("/proc/self/net/snmp")?;
+    let v6 = fs::read_to_string("/proc/self/net/snmp6").unwrap_or_default();
     let mut all: BTreeMap<String, u64> = BTreeMap::new();
     // A line of names, such as "Ip: Forwarding DefaultTTL", precedes each line of values.
     for [names, values] in Vec::from_iter(v4.lines()).as_chunks().0 {

@@ -81,7 +81,8 @@ impl Activity {
         for suspect in self.suspects.iter_mut().filter(|suspect| suspect.needs_author) {
             let known = suspect.processes.first().map(|first| author(first.pid));
             if let Some(known) = known.filter(|it| !it.processes.is_empty()) {
-                (suspect.condition.authors, suspect.needs_author) = (vec![known], false);
+                suspect.condition.authors = vec![known];
+                suspect.needs_author = false;
             }
         }
     }

@@ -254,8 +254,8 @@ impl<'a> Programs<'a> {
 
     /// Returns the SHA-256 hash of a program that the user `uid` runs, or its path if it cannot be read.
     pub fn hash(&self, program: &Program, uid: u32) -> String {
-        let (mut hash, limit) =
-            (Sha256::new(), if uid == 0 { MAX_HASHED_BYTES } else { MAX_USER_HASHED_BYTES });
+        let mut hash = Sha256::new();
+        let limit = if uid == 0 { MAX_HASHED_BYTES } else { MAX_USER_HASHED_BYTES };
         let read = File::open(program.folder.join("exe")).and_then(|file| {
             hash.update(file.metadata()?.len().to_le_bytes());
             self.root.feed(&file, limit, |chunk| hash.update(chunk))

@@ -19,7 +19,8 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
     let reason = options.reason()?;
     let mut host = options.host(Some(&state))?;
     super::examine(&mut host);
-    let (findings, _lock) = (host.findings(), lock()?);
+    let findings = host.findings();
+    let _lock = lock()?;
     let mut accepted = state.accepted().unwrap_or_else(|_| host.judge().accepted.clone());
     for id in &ids {
         if !super::finding_by_id(&findings, id)?.fact.code.can_be_accepted() {

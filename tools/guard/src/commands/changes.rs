@@ -75,7 +75,8 @@ fn witnessed(options: &Options<'_>, host: &str) -> Result<Vec<Entry>, Error> {
     let Some(copy) = by_id.or_else(|| copies.iter().find(|copy| name(copy) == host)) else {
         return Err(Error::NotWitnessed { host: host.into(), data });
     };
-    let (mut entries, mut last) = (Vec::new(), None);
+    let mut entries = Vec::new();
+    let mut last = None;
     let damaged = copy.read(|entry| {
         let Record { at, path, text, .. } = entry.record.clone();
         if last.as_ref().is_some_and(|last| !entry.follows(last)) {
@@ -118,7 +119,8 @@ fn entries(state: &State, folder: &HostPath, options: &Options<'_>) -> std::io::
             if version.source != Source::Baseline || options.host_path().is_some() {
                 let has_diff = options.arguments.get_flag("diff") && Some(version.at) >= options.since();
                 let diff = if has_diff { diff(state, &path, before, version) } else { Vec::new() };
-                let (text, authors) = (output::change(&path, before, version), version.authors.clone());
+                let text = output::change(&path, before, version);
+                let authors = version.authors.clone();
                 entries.push(Entry {
                     at: version.at,
                     path: path.clone(),

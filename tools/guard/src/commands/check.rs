@@ -25,7 +25,9 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
     let mut host = options.host(state.as_ref())?;
     super::examine(&mut host);
     require_files(&host)?;
-    let (name, findings, mut not_checked) = (host_name(&host), host.findings(), host.not_checked());
+    let name = host_name(&host);
+    let findings = host.findings();
+    let mut not_checked = host.not_checked();
     not_checked.extend(Vec::from_iter(limits.into_iter().filter(|limit| !not_checked.contains(limit))));
     if options.json {
         let findings = Vec::from_iter(findings.iter().map(|finding| to_json(finding, &name)));
@@ -115,7 +117,8 @@ fn print_stories(findings: &[Finding]) {
 
 fn print(finding: &Finding) {
     let Finding { fact, since, authors, details, advice, .. } = finding;
-    let (level, code) = (fact.level, output::name(fact.code));
+    let level = fact.level;
+    let code = output::name(fact.code);
     output::line(format!("\n{level} {} {code}  {}", finding.id(), finding.place()));
     let lines = fact.quote.iter().chain([&fact.text]).cloned();
     let lines = lines.chain(since.map(|since| format!("since {}", output::time(since))));

@@ -33,7 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
 
 pub fn run(options: &Options<'_>, umask: Mode) -> Result<ExitCode, Error> {
-    let (state, arguments) = (options.history()?, options.arguments);
+    let state = options.history()?;
+    let arguments = options.arguments;
     if let Some(id) = arguments.get_one::<String>("end") {
         end(options, &state, |it| approval_key(it).id() == id)?;
     } else if arguments.contains_id("end") {

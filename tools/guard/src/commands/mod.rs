@@ -140,7 +140,9 @@ fn baseline(options: &Options<'_>) -> Result<(), Error> {
     host.record_all(suspects);
     host.save(|| true).map_err(|error| state.error(error))?;
     check::require_files(&host)?;
-    let (files, findings, not_checked) = (host.files().count(), host.findings().len(), host.not_checked());
+    let files = host.files().count();
+    let findings = host.findings().len();
+    let not_checked = host.not_checked();
     if options.json {
         output::json(&json!({ "files": files, "open_findings": findings, "not_checked": not_checked }));
         return Ok(());

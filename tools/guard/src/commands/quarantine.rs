@@ -40,7 +40,8 @@ fn begin(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
         }
         None => format!("move {} into the quarantine", step.path),
     });
-    let (steps, is_confirmed) = (Vec::from_iter(processes.chain(files)), options.arguments.get_flag("yes"));
+    let steps = Vec::from_iter(processes.chain(files));
+    let is_confirmed = options.arguments.get_flag("yes");
     if steps.is_empty() {
         return Err(refused(std::io::Error::other("its processes have exited")));
     } else if !options.json {
@@ -74,7 +75,8 @@ fn undo(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
     if options.json {
         output::json(&json!({ "undone": record, "thawed": thawed, "earlier_quarantines": all.len() }));
     } else {
-        let (at, files) = (output::time(record.at), output::count(record.files.len(), "file"));
+        let at = output::time(record.at);
+        let files = output::count(record.files.len(), "file");
         output::line(format!("Undone: the quarantine of {at}, with {files}."));
         if !record.processes.is_empty() {
             output::line(format!(
@@ -126,8 +128,8 @@ fn describe(Contents { files, processes, remarks }: &Contents<'_>) -> String {
 }
 
 fn to_json(host: &Host, quarantine: &Quarantine) -> Value {
-    let (Record { id, at, finding, .. }, Contents { files, processes, remarks }) =
-        (quarantine.record(), quarantine.contents(host));
+    let Record { id, at, finding, .. } = quarantine.record();
+    let Contents { files, processes, remarks } = quarantine.contents(host);
     json!({
         "id": id,
         "at": output::time(*at),

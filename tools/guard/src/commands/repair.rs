@@ -73,7 +73,8 @@ fn examine_patiently(host: &mut Host) -> bool {
 
 /// Returns the repairs, and a sentence for each failure.
 fn repair_files(mut host: Host, state: &State) -> (Vec<Repaired>, Vec<String>) {
-    let (mut repaired, mut failures) = (Vec::new(), Vec::new());
+    let mut repaired = Vec::new();
+    let mut failures = Vec::new();
     let after_crash = state.watching().ok().flatten().is_some_and(|mark| mark.boot_id != watch::boot_id());
     if !examine_patiently(&mut host) {
         failures.extend(host.not_checked().iter().map(|line| format!("Not checked: {line}")));
@@ -133,7 +134,8 @@ fn repair(host: &mut Host, state: &State, path: &HostPath, file: &ExaminedFile) 
 
 /// Records that the repair has left a file empty. That version raises the alarm.
 fn record_unrepaired(host: &mut Host, state: &State, path: &HostPath) -> Result<(), Error> {
-    let (_lock, present) = (state.lock().map_err(|error| state.error(error))?, read(host, path)?);
+    let _lock = state.lock().map_err(|error| state.error(error))?;
+    let present = read(host, path)?;
     host.record(path, present.as_ref(), Source::Unrepaired, Writers::default());
     host.save(|| true).map_err(|error| state.error(error))
 }

@@ -28,7 +28,8 @@ pub enum Kept {
 }
 
 pub fn run(options: &Options<'_>) -> Result<(), Error> {
-    let (state, path) = (options.history()?, options.host_path().unwrap_or(HostPath::new("/")));
+    let state = options.history()?;
+    let path = options.host_path().unwrap_or(HostPath::new("/"));
     let mut host = options.host(Some(&state))?;
     if state.history(&path).map_err(|error| state.error(error))?.versions().is_empty() {
         return Err(Error::NoVersions(path));
@@ -48,7 +49,8 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
         None => choose(&state, &path, &file, |file| host.judge().good_version(file))
             .ok_or_else(|| Error::NoGoodVersion(path.clone()))?,
     };
-    let (number, at) = (choice.version.number, output::time(choice.version.at));
+    let number = choice.version.number;
+    let at = output::time(choice.version.at);
     let old = (file.file.as_ref(), present.as_ref().and_then(|present| present.content.as_deref()));
     let mut diff = output::difference(&path, old, (Some(&choice.file), Some(&choice.content)));
     diff.extend(

@@ -143,7 +143,8 @@ impl Exposure {
                 &at.0.to_string(),
                 remedy,
             );
-            (login.since, login.fact.quote) = (Some(at), Some(format!("{failures} failures within an hour")));
+            login.since = Some(at);
+            login.fact.quote = Some(format!("{failures} failures within an hour"));
         }
     }
 }

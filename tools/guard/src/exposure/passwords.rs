@@ -72,9 +72,11 @@ fn is_weak(root: &Root, account: &Account, hash: &str) -> bool {
 
 impl Exposure {
     pub(super) fn add_passwords(&mut self, root: &Root, hashes: &[(Account, String)]) {
-        let (known, mut tried) = (std::mem::take(&mut self.memory.weak), 0);
+        let known = std::mem::take(&mut self.memory.weak);
+        let mut tried = 0;
         for (account, hash) in hashes.iter().filter(|(_, hash)| is_usable(hash)) {
-            let (key, name) = (sha256(hash.as_bytes()), &account.name);
+            let key = sha256(hash.as_bytes());
+            let name = &account.name;
             let is_weak = match known.get(&key) {
                 _ if hash.is_empty() => true,
                 Some(is_weak) => *is_weak,

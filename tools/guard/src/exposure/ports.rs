@@ -39,7 +39,8 @@ pub fn public_listeners() -> io::Result<BTreeSet<u16>> {
             .map(|v4| IpAddr::V4(v4.ip()))
             .or(address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
     });
-    let (public, mut ports) = (Vec::from_iter(own.filter(|address| is_public(*address))), BTreeSet::new());
+    let public = Vec::from_iter(own.filter(|address| is_public(*address)));
+    let mut ports = BTreeSet::new();
     if !public.is_empty() {
         for (address, port) in proc::tcp_listeners().map(|it| (it.local.ip(), it.local.port())) {
             let is_wildcard =

@@ -53,7 +53,8 @@ fn is_private(network: &str) -> bool {
 impl Config {
     /// Reads sshd's configuration. Returns `None` if the host has no ssh server.
     pub fn read(root: &Root) -> Option<Config> {
-        let (path, mut config) = (HostPath::new(CONFIG), Config::default());
+        let path = HostPath::new(CONFIG);
+        let mut config = Config::default();
         root.metadata(&path).ok()?;
         config.include(root, &path, None);
         Some(config)

@@ -85,8 +85,11 @@ impl Account {
         // The C library accepts a line whose last fields are missing.
         let mut fields = line.text.splitn(7, ':');
         let mut next = || fields.next().unwrap_or_default();
-        let (name, password) = (escape(next().as_bytes()), next().to_owned());
-        let (uid, gid, _) = (next().trim().parse().ok()?, next().trim().parse().ok()?, next());
+        let name = escape(next().as_bytes());
+        let password = next().to_owned();
+        let uid = next().trim().parse().ok()?;
+        let gid = next().trim().parse().ok()?;
+        let _ = next();
         let home = HostPath::of_raw(std::path::Path::new(next()));
         Some(Account { name, password, uid, gid, home, shell: next().to_owned() })
     }
@@ -183,7 +186,8 @@ pub fn shadow(source: &Source<'_>) -> Vec<Effect> {
 }
 
 pub fn group(source: &Source<'_>) -> Vec<Effect> {
-    let (mut effects, is_shadow) = (Vec::new(), source.path.split().1 == "gshadow");
+    let mut effects = Vec::new();
+    let is_shadow = source.path.split().1 == "gshadow";
     for line in entries(source.content).filter(|line| !is_nis(line)) {
         let (name, password, third, members) = match Vec::from_iter(line.text.split(':'))[..] {
             [name, password, third] => (name, password, third, ""),

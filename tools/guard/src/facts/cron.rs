@@ -19,8 +19,8 @@ pub fn effects(owner: Option<&str>, content: &[u8]) -> Vec<Effect> {
     let effect = |number, identity: &[u8], text| {
         Effect { line: Some(number), identity: escape(identity), ..Effect::default() }.saying(text)
     };
-    let (mut effects, mut error) =
-        (Vec::new(), table.errors.first().map(|first| (first.line, first.kind.message())));
+    let mut effects = Vec::new();
+    let mut error = table.errors.first().map(|first| (first.line, first.kind.message()));
     let mut entries = table.entries.iter().peekable();
     for (number, raw) in (1..).zip(lines.iter().copied()) {
         let entry = entries.next_if(|entry| entry.line == number);
@@ -71,8 +71,8 @@ fn skip_words(line: &[u8], count: usize) -> &[u8] {
 /// that these commands run.
 fn is_stock(job: &[u8]) -> bool {
     let is_stock = |period| {
-        let (run, unless) =
-            (format!("cd / && run-parts --report /etc/cron.{period}"), "test -x /usr/sbin/anacron ||");
+        let run = format!("cd / && run-parts --report /etc/cron.{period}");
+        let unless = "test -x /usr/sbin/anacron ||";
         let stock = [format!("{unless} ( {run} )"), format!("{unless} {{ {run}; }}"), run];
         stock.iter().any(|stock| stock.as_bytes() == skip_words(job, 1))
     };
@@ -160,7 +160,8 @@ mod tests {
     fn a_line_that_only_looks_harmless_is_an_effect() {
         let stock = "17 * * * * root cd / && run-parts --report /etc/cron.hourly";
         assert_eq!(read(&format!("{stock} \n")), []);
-        let (space, carriage_return) = (format!("{stock}\u{a0}"), format!("{stock}\r"));
+        let space = format!("{stock}\u{a0}");
+        let carriage_return = format!("{stock}\r");
         for line in
             [&space, &carriage_return, "PATH=/usr/local/bin'", "SHELL=\"'/bin/sh'\"", "* * * * 0-7! root a"]
         {

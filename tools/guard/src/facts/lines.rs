@@ -79,7 +79,8 @@ fn naming(line: &Line) -> Effect {
 
 /// Returns the lines for which `is_effect` holds.
 pub fn matching(content: &[u8], is_effect: impl Fn(&str) -> bool) -> Vec<Effect> {
-    let (mut effects, mut is_covered) = (Vec::new(), false);
+    let mut effects = Vec::new();
+    let mut is_covered = false;
     for (line, is_whole) in readings(lines_of(content)) {
         is_covered &= !is_whole;
         if !is_covered && is_effect(&line.text) && effects.len() <= super::MAX_EFFECTS {
@@ -112,7 +113,8 @@ pub fn changes_anacron_jobs(line: &str) -> bool {
 
 /// Returns the scripts, unusual compressors and includes in a configuration of logrotate(8).
 pub fn logrotate(source: &Source<'_>) -> Vec<Effect> {
-    let (mut effects, mut in_script) = (Vec::new(), false);
+    let mut effects = Vec::new();
+    let mut in_script = false;
     for line in lines_of(source.content) {
         let is_start =
             has_any(&line.text, &["prerotate", "postrotate", "firstaction", "lastaction", "preremove"]);

@@ -148,7 +148,8 @@ fn all_lines(content: &[u8]) -> impl Iterator<Item = Line> {
 /// Joins each line that ends with a backslash to the next one. Readers disagree on what a comment or an empty line
 /// in between does, so each continuation also follows as a line of its own, with a false flag.
 fn readings(lines: impl Iterator<Item = Line>) -> Vec<(Line, bool)> {
-    let (lines, mut readings) = (Vec::from_iter(lines), Vec::new());
+    let lines = Vec::from_iter(lines);
+    let mut readings = Vec::new();
     let join = |parts: &[Line]| Line {
         number: parts[0].number,
         text: parts.iter().map(|part| part.text.strip_suffix('\\').unwrap_or(&part.text)).collect(),
@@ -204,7 +205,8 @@ pub fn of(
 pub fn is_explained_link(host: Context<'_>, path: &HostPath, file: &HostFile) -> bool {
     let Some(target) = &file.target else { return false };
     let Some(place) = host.homes.place(path).filter(|place| place.is_configuration()) else { return false };
-    let (shipped_link, shipped_target) = (host.database.shipped(path), host.database.shipped(target));
+    let shipped_link = host.database.shipped(path);
+    let shipped_target = host.database.shipped(target);
     let replaces_packaged_file = matches!(shipped_link, Some(Shipped::File(_) | Shipped::Forged));
     if replaces_packaged_file || units::opens_root_shell(target.as_str()) {
         return false;
@@ -230,7 +232,8 @@ pub fn is_explained_link(host: Context<'_>, path: &HostPath, file: &HostFile) ->
 fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
     let md5 = source.host.database.md5(source.path);
     let is_packaged = md5.is_some() && md5 == file.state.md5;
-    let (mut own, mut stock) = (effects(source, place, file), BTreeSet::new());
+    let mut own = effects(source, place, file);
+    let mut stock = BTreeSet::new();
     if !is_packaged && file.target.is_none() && own.iter().any(|effect| !effect.is_stock) {
         for template in templates(source.host, source.path) {
             let content = template.content.as_deref().unwrap_or_default();
@@ -249,7 +252,8 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
         }
     }
     // A link may lead to credentials.
-    let (is_private, mut lookups) = (place.is_secret || file.target.is_some(), lookups(file));
+    let is_private = place.is_secret || file.target.is_some();
+    let mut lookups = lookups(file);
     let lines = Vec::from_iter(source.content.split(|byte| *byte == b'\n'));
     let quote = |number: u64| Some(printable(lines.get(number as usize - 1)?.trim_ascii(), MAX_QUOTE_CHARS));
     let convert = |mut effect: Effect| {
@@ -370,7 +374,8 @@ fn fact(source: Source<'_>, code: FindingCode, effect: Effect, lookups: &mut usi
     *lookups -= uses.len();
     let programs =
         uses.iter().filter_map(|used| followed(source, used)).filter(|path| !path.as_str().contains('*'));
-    let (code, level) = (effect.code.unwrap_or(code), level.unwrap_or(Level::Warning));
+    let code = effect.code.unwrap_or(code);
+    let level = level.unwrap_or(Level::Warning);
     Fact {
         line,
         programs: programs.map(|path| path.to_string()).collect(),

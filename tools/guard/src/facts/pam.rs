@@ -55,13 +55,16 @@ fn profile_rules(source: &Source<'_>) -> BTreeSet<String> {
 }
 
 pub fn effects(source: &Source<'_>) -> Vec<Effect> {
-    let (name, mut effects) = (source.path.split().1, Vec::new());
+    let name = source.path.split().1;
+    let mut effects = Vec::new();
     let generated = if name.starts_with("common-") { profile_rules(source) } else { BTreeSet::new() };
-    let (mut has_denied, mut authenticates) = (false, false);
+    let mut has_denied = false;
+    let mut authenticates = false;
     let without_comment =
         |line: Line| Line { text: line.text.split('#').next().unwrap_or_default().trim_end().into(), ..line };
     for (line, is_whole) in &readings(lines_of(source.content).map(without_comment)) {
-        let (words, rule) = (line.words(), normal(&line.words()));
+        let words = line.words();
+        let rule = normal(&line.words());
         let step = words.first().map(|step| step.trim_start_matches('-').to_lowercase()).unwrap_or_default();
         let module = words
             .iter()

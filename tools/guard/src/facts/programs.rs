@@ -161,7 +161,8 @@ fn is_document(path: &HostPath) -> bool {
 
 /// Returns the facts about a file as a program. `is_read` is true if a grammar judges its content.
 pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool) -> Vec<Fact> {
-    let (database, state) = (host.database, &file.state);
+    let database = host.database;
+    let state = &file.state;
     let is_intact = |path| database.md5(path).is_some_and(|md5| state.md5 == Some(md5));
     let is_executable = state.mode & 0o111 != 0;
     let is_code = is_executable || has_code_name(path);
@@ -231,7 +232,8 @@ fn is_binary(file: &HostFile) -> bool {
 }
 
 fn unpackaged(host: Context<'_>, path: &HostPath, file: &HostFile, is_code: bool) -> Option<(Level, String)> {
-    let (database, (folder, name)) = (host.database, path.split());
+    let database = host.database;
+    let (folder, name) = path.split();
     let is_alternative = file.target.as_ref().is_some_and(|target| database.md5(target).is_some());
     let is_script =
         is_binary(file) || file.content.as_ref().is_some_and(|content| content.starts_with(b"#!"));
@@ -288,7 +290,8 @@ fn rights(
     file: &HostFile,
     is_packaged: bool,
 ) -> Option<(Level, &'static str, String)> {
-    let (state, name) = (&file.state, path.split().1);
+    let state = &file.state;
+    let name = path.split().1;
     // A backup or a guest's tree holds copies of the system's programs.
     let is_copy = || {
         SYSTEM_FOLDERS.iter().any(|folder| {

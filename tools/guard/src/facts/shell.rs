@@ -132,7 +132,8 @@ fn commands(line: &str) -> Vec<Vec<Use>> {
     let line =
         line.replace(">&", ">").replace(['"', '\''], " ").replace("${HOME}", "~").replace("$HOME", "~");
     let command = |text: &str| {
-        let (mut uses, mut is_read) = (Vec::new(), false);
+        let mut uses = Vec::new();
+        let mut is_read = false;
         for word in text.split(['<', '>']).next().unwrap_or_default().split_whitespace() {
             let is_prefix = word.contains('=')
                 || word.starts_with(|c: char| c == '-' || c.is_ascii_digit())
@@ -162,7 +163,8 @@ fn programs(line: &str) -> impl Iterator<Item = String> {
 
 /// Returns the files that a line names by their whole path, or after a `cd`. A name that is read may have a `*`.
 pub fn uses(line: &str) -> Vec<Use> {
-    let (mut uses, mut folder) = (Vec::new(), None);
+    let mut uses = Vec::new();
+    let mut folder = None;
     for command in commands(line) {
         match &command[..] {
             [Use::Run(program), Use::Named(path)] if program == "cd" => folder = Some(path.clone()),
@@ -259,7 +261,10 @@ pub fn describe(command: &str) -> (String, &'static str) {
 /// Splits a line into commands and their words, without quotes. Returns `None` if the line redirects, substitutes a
 /// command, or goes on in the next line.
 pub fn simple_commands(line: &str) -> Option<Vec<Vec<String>>> {
-    let (mut commands, mut words, mut word, mut quote) = (Vec::new(), Vec::new(), None::<String>, None);
+    let mut commands = Vec::new();
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     let mut chars = line.chars().peekable();
     while let Some(c) = chars.next() {
         match (quote, c) {
@@ -390,7 +395,8 @@ fn is_harmless(database: &Database, line: &str) -> bool {
 
 /// Returns the effects of a file that a shell reads.
 pub fn effects(source: &Source<'_>) -> Vec<Effect> {
-    let (mut effects, mut goes_on) = (Vec::new(), false);
+    let mut effects = Vec::new();
+    let mut goes_on = false;
     for line in lines_of(source.content) {
         if goes_on || !is_harmless(source.host.database, &line.text) {
             effects.push(line.effect().running(&line.text));

@@ -31,8 +31,8 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
     let lines = readings(lines_of(source.content).filter(|line| !line.text.starts_with(';')));
     let lines = Vec::from_iter(lines.into_iter().map(|(line, _)| line));
     let user = lines.iter().filter_map(setting).rfind(|(key, _)| *key == "User").map(|(_, user)| user);
-    let (name, runs) =
-        (source.path.split().1, source.host.homes.place(source.path).map_or("", |place| place.text));
+    let name = source.path.split().1;
+    let runs = source.host.homes.place(source.path).map_or("", |place| place.text);
     let effect = |line: &Line| {
         let (key, value) = setting(line)?;
         let effect = line.effect_of(format!("{} {key}={value}", user.unwrap_or_default()));

@@ -109,7 +109,8 @@ impl Host {
     fn start_reading(&mut self, stamp: Stamp) {
         let stored =
             self.unsaved_ledger.clone().or_else(|| self.load("the record of packages", State::ledger));
-        let (is_locked, is_first) = (self.refresh.locked_since.is_some(), self.database.packages.is_empty());
+        let is_locked = self.refresh.locked_since.is_some();
+        let is_first = self.database.packages.is_empty();
         let job = self.tree.start(move |root| {
             let mut ledger = stored.clone().unwrap_or_default();
             let database = Database::load(root, &mut ledger)?;

@@ -344,8 +344,8 @@ impl Host {
         if examined.history.versions().is_empty() {
             return false;
         }
-        let (has_changed, is_stored) =
-            ((&examined.history, &examined.facts) != (&known.0, &known.1), examined.history == stored);
+        let has_changed = (&examined.history, &examined.facts) != (&known.0, &known.1);
+        let is_stored = examined.history == stored;
         self.note_news(
             path,
             if known.0.versions().is_empty() { &stored } else { &known.0 },
@@ -374,7 +374,8 @@ impl Host {
     }
 
     fn note_news(&mut self, path: &HostPath, known: &FileHistory, history: &FileHistory) {
-        let (last, mut before) = (known.versions().last().map_or(0, |last| last.number), None);
+        let last = known.versions().last().map_or(0, |last| last.number);
+        let mut before = None;
         for version in history.versions() {
             // An installation is one line for the whole run of dpkg.
             if version.number > last && !matches!(version.source, Source::Baseline | Source::Installed) {
@@ -463,7 +464,8 @@ impl Host {
         }
         if self.has_unsaved_baseline {
             state.set_root(&self.root)?;
-            (self.has_unsaved_baseline, self.has_unflushed_files) = (false, false);
+            self.has_unsaved_baseline = false;
+            self.has_unflushed_files = false;
         }
         Ok(())
     }

@@ -31,8 +31,9 @@ impl Host {
 
     /// Starts the inventory of all files on another thread, which calls `prepare` first.
     pub fn start_inventory(&self, threads: usize, prepare: fn()) -> io::Result<Job<Inventory>> {
-        let (real_root, database, last) =
-            (self.root.clone(), self.database.clone(), self.inventory.memory.clone());
+        let real_root = self.root.clone();
+        let database = self.database.clone();
+        let last = self.inventory.memory.clone();
         self.tree.start(move |root| {
             prepare();
             inventory::take(root, &real_root, &database, &last, threads)
@@ -55,10 +56,8 @@ impl Host {
         log_seconds: Option<u64>,
         prepare: fn(),
     ) -> io::Result<Job<Exposure>> {
-        let (request, last) = (
-            exposure::Request { real_root: self.root.clone(), is_live, log_seconds },
-            self.exposure.memory.clone(),
-        );
+        let request = exposure::Request { real_root: self.root.clone(), is_live, log_seconds };
+        let last = self.exposure.memory.clone();
         self.tree.start(move |root| {
             prepare();
             exposure::survey(root, &request, last)
@@ -85,7 +84,8 @@ impl Host {
     }
 
     pub fn start_activity(&self) -> io::Result<Job<Activity>> {
-        let (request, last) = (self.activity_request(), self.activity.clone());
+        let request = self.activity_request();
+        let last = self.activity.clone();
         self.tree.start(move |root| activity::survey(root, &request, last))
     }
 

@@ -70,7 +70,8 @@ fn look_up(host: &Host, entrance: &[Process], deadline: Instant) -> io::Result<L
         return Ok(Login { account: host.account_name(uid), address: None, key: None });
     }
     loop {
-        let (real_root, pids) = (host.root().to_owned(), Vec::from_iter(entrance.iter().map(|it| it.pid)));
+        let real_root = host.root().to_owned();
+        let pids = Vec::from_iter(entrance.iter().map(|it| it.pid));
         let lines = host.tree().attempt(&HostPath::new("/var/log"), move |root, _| {
             sshd_log::accepted(root, &real_root, &pids)
         })?;

@@ -78,7 +78,8 @@ fn read<T>(
     let is_whole = has_journal && (!found.is_empty() || real_root == Path::new("/"));
     for log in TEXT_LOGS.iter().filter(|_| !is_whole) {
         let Some(mut file) = existing(root.open_regular(&HostPath::new(log)))? else { continue };
-        let (about, mut tail) = (file.metadata()?, Vec::new());
+        let about = file.metadata()?;
+        let mut tail = Vec::new();
         file.seek(SeekFrom::Start(about.size().saturating_sub(TAIL_BYTES)))?;
         root.feed(&file, TAIL_BYTES, |chunk| tail.extend(chunk))?;
         found.extend(tail.split(|byte| *byte == b'\n').filter_map(|line| take(&parse(line, about.mtime())?)));

@@ -82,7 +82,8 @@ impl Ledger {
 
     /// Records the new versions among all present packages, and forgets the packages that are gone.
     pub(super) fn update(&mut self, seals: BTreeMap<String, Seal>) {
-        let (is_first, mut actions) = (self.packages.is_empty(), BTreeMap::<&str, Vec<String>>::new());
+        let is_first = self.packages.is_empty();
+        let mut actions = BTreeMap::<&str, Vec<String>>::new();
         for (name, _) in self.packages.extract_if(.., |name, _| !seals.contains_key(name)) {
             actions.entry("purged").or_default().push(name);
         }

@@ -159,7 +159,9 @@ impl Database {
     fn read_diversions(&mut self, root: &Root) {
         let content = read(root, &HostPath::new(DIVERSIONS));
         for [from, to, package] in Vec::from_iter(lines(&content)).as_chunks().0 {
-            let (from, to, package) = (raw_path(from), raw_path(to), escape(package));
+            let from = raw_path(from);
+            let to = raw_path(to);
+            let package = escape(package);
             if package == ":" {
                 let text = format!("a local diversion keeps packages from installing {from}");
                 self.report(
@@ -192,8 +194,8 @@ impl Database {
 
     fn add(&mut self, root: &Root, package: &mut Package, seal: &mut Seal) {
         let conffiles = std::mem::take(&mut package.conffiles);
-        let (sums, list) =
-            (md5sums(&self.read_sealed(root, package, "md5sums", seal)), read(root, &info(package, "list")));
+        let sums = md5sums(&self.read_sealed(root, package, "md5sums", seal));
+        let list = read(root, &info(package, "list"));
         let mut forged = BTreeMap::<HostPath, Vec<u8>>::new();
         for name in SCRIPTS {
             let script = self.read_sealed(root, package, name, seal);

@@ -37,8 +37,11 @@ impl Package {
 }
 
 pub fn parse(content: &[u8]) -> Vec<Package> {
-    let (mut packages, mut package) = (Vec::new(), Package::default());
-    let (mut field, mut architecture, mut is_multiarch) = (&b""[..], String::new(), false);
+    let mut packages = Vec::new();
+    let mut package = Package::default();
+    let mut field = &b""[..];
+    let mut architecture = String::new();
+    let mut is_multiarch = false;
     for line in content.split(|byte| *byte == b'\n').chain([&b""[..]]) {
         if line.is_empty() {
             if std::mem::take(&mut is_multiarch) {

@@ -240,7 +240,8 @@ impl Homes {
 
     /// Searches a folder and those below it.
     pub fn search(&self, tree: &Tree, start: &HostPath) -> Found {
-        let (mut found, mut waiting) = (Found::default(), vec![start.clone()]);
+        let mut found = Found::default();
+        let mut waiting = vec![start.clone()];
         let mut counts = BTreeMap::<HostPath, usize>::new();
         while let Some(folder) = waiting.pop() {
             let entries = match self.entries(tree, &folder, &mut found) {
@@ -281,8 +282,10 @@ impl Homes {
         if !tree.is_folder(folder)? {
             return Ok(BTreeSet::new());
         }
-        let (names, mut entries, mut needs_list, mut holds_files) =
-            (folder.names(), BTreeSet::new(), false, false);
+        let names = folder.names();
+        let mut entries = BTreeSet::new();
+        let mut needs_list = false;
+        let mut holds_files = false;
         for (pattern, _, skip) in self.patterns(folder) {
             let names = &names[skip..];
             let Some(next) = pattern.name_at(names.len()).filter(|_| pattern.leads_through(names)) else {

@@ -26,7 +26,8 @@ pub const REQUIRED: &[&str] = &[
 
 /// Makes a place from which code runs.
 const fn runs(paths: &'static str, grammar: Grammar, text: &'static str) -> Place {
-    let (code, names) = (FindingCode::AutostartUnexplained, Names::All);
+    let code = FindingCode::AutostartUnexplained;
+    let names = Names::All;
     Place {
         paths,
         grammar,

@@ -182,7 +182,8 @@ fn append(root: &Path, path: &str, text: &str) {
 /// Returns the findings above a note that one change causes after a baseline.
 fn findings_after(path: &str, text: &str) -> Vec<Finding> {
     let folder = tempfile::tempdir().unwrap();
-    let (root, state) = (folder.path().join("tree"), State::new(folder.path().join("state")));
+    let root = folder.path().join("tree");
+    let state = State::new(folder.path().join("state"));
     let md5 = |text: &str| hex::encode(<md5::Md5 as md5::Digest>::digest(format!("{text}\n")));
     for (path, text) in PACKAGED {
         append(&root, path, text);

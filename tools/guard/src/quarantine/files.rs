@@ -82,7 +82,8 @@ impl FileStep {
         kept: &Path,
         work: impl FnOnce(&FileStep, &Root, Entry) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (step, kept) = (self.clone(), kept.to_owned());
+        let step = self.clone();
+        let kept = kept.to_owned();
         let result = tree.change(move |root| work(&step, root, Entry::at(&kept)?));
         result.map_err(|error| io::Error::other(format!("{}: {error}{}", self.path, write_hint(&error))))
     }
@@ -91,7 +92,8 @@ impl FileStep {
         self.run(tree, kept, |step, root, kept| {
             let file = step.in_host(root)?;
             let Some(edit) = &step.edit else { return file.move_to(root, &kept, RenameFlags::NOREPLACE) };
-            let (original, mut content) = (file.open()?, Vec::new());
+            let original = file.open()?;
+            let mut content = Vec::new();
             let about = original.metadata()?;
             (&original).take(MAX_CONTENT_BYTES).read_to_end(&mut content)?;
             if sha256(&content) != edit.before {
@@ -165,7 +167,8 @@ impl Entry {
             Some(link) => (format!("{link:?}"), BTreeMap::new()),
             None if about.len() > MAX_COPIED_BYTES => (format!("inode {}", about.ino()), BTreeMap::new()),
             None => {
-                let (file, mut hash) = (self.open()?, Sha256::new());
+                let file = self.open()?;
+                let mut hash = Sha256::new();
                 root.feed(&file, about.len(), |chunk| hash.update(chunk))?;
                 (hex::encode(hash.finalize()), xattrs(&file).collect())
             }
@@ -223,7 +226,8 @@ impl Entry {
     fn copy_to(&self, root: &Root, to: &Entry) -> io::Result<()> {
         if let Some(link) = self.link() {
             let about = self.open_with(OFlags::PATH)?.metadata()?;
-            let (owner, group) = (Uid::from_raw(about.uid()), Gid::from_raw(about.gid()));
+            let owner = Uid::from_raw(about.uid());
+            let group = Gid::from_raw(about.gid());
             sys::symlinkat(link, &to.folder, &to.name)?;
             sys::chownat(&to.folder, &to.name, Some(owner), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
             return Ok(sys::utimensat(&to.folder, &to.name, &times(&about), AtFlags::SYMLINK_NOFOLLOW)?);

@@ -107,7 +107,8 @@ impl Quarantine {
     pub fn begin(host: &Host, state: &State, plan: &Plan) -> io::Result<Quarantine> {
         let store = state.folder().join(STORE);
         let number = crate::proc::numbers_in(&store).max().unwrap_or(0) + 1;
-        let (files, finding) = (plan.files().to_vec(), plan.finding().summary());
+        let files = plan.files().to_vec();
+        let finding = plan.finding().summary();
         let record =
             Record { id: plan.finding().id().into(), at: now(), finding, files, processes: Vec::new() };
         let mut quarantine = Quarantine { number, folder: store.join(number.to_string()), record };
@@ -154,7 +155,8 @@ impl Quarantine {
 
     fn keep_programs(&self, host: &Host) -> io::Result<()> {
         self.freezer()?.wait()?;
-        let (processes, folder) = (self.record.processes.clone(), self.folder.clone());
+        let processes = self.record.processes.clone();
+        let folder = self.folder.clone();
         host.tree().change(move |root| {
             processes
                 .iter()

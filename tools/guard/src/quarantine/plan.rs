@@ -63,7 +63,8 @@ impl Plan {
     /// Plans the quarantine of one of `findings`. An error says why there can be none.
     pub fn new(host: &Host, findings: &[Finding], finding: &Finding) -> io::Result<Plan> {
         let plan = Plan { finding: finding.clone(), files: Vec::new(), targets: Targets::default() };
-        let (mut planner, path) = (Planner { host, findings, plan }, HostPath::new(&finding.path));
+        let mut planner = Planner { host, findings, plan };
+        let path = HostPath::new(&finding.path);
         let accepted = host.activity().suspects().iter().filter(|it| planner.is_accepted(&it.condition.fact));
         planner.plan.targets.accepted = accepted.flat_map(|suspect| suspect.processes.clone()).collect();
         match finding.fact.code {
@@ -90,7 +91,8 @@ impl Plan {
         if !host.is_live() {
             return Ok(Vec::new());
         }
-        let (request, mut targets) = (host.activity_request(), self.targets.clone());
+        let request = host.activity_request();
+        let mut targets = self.targets.clone();
         targets.processes.extend(frozen);
         let mut job =
             host.tree().start(move |root| targets.find(&Programs::new(root, &request), || root.step()))?;
@@ -138,7 +140,8 @@ impl Planner<'_> {
     }
 
     fn add_process(&mut self) -> io::Result<()> {
-        let (host, controller) = (self.host, self.plan.finding.owner);
+        let host = self.host;
+        let controller = self.plan.finding.owner;
         if self.plan.finding.fact.level == Level::Note {
             return refusal("it is in quarantine already".into());
         }
@@ -149,8 +152,8 @@ impl Planner<'_> {
             return Ok(());
         }
         // Copies under other names are one finding.
-        let (request, lists) =
-            (host.activity_request(), [suspect.processes.clone(), self.plan.targets.accepted.clone()]);
+        let request = host.activity_request();
+        let lists = [suspect.processes.clone(), self.plan.targets.accepted.clone()];
         let mut job = host.tree().start(move |root| {
             let programs = Programs::new(root, &request);
             lists.map(|ids| {
@@ -176,7 +179,8 @@ impl Planner<'_> {
     }
 
     fn add_file(&mut self, path: &HostPath) -> io::Result<()> {
-        let (host, finding) = (self.host, self.plan.finding.clone());
+        let host = self.host;
+        let finding = self.plan.finding.clone();
         let (Some(file), Some(examined)) = (host.tree().read(path)?, host.examined(path)) else {
             return refusal(format!("{path} does not exist"));
         };
@@ -227,7 +231,8 @@ impl Planner<'_> {
         lines: Vec<u64>,
         controller: u32,
     ) -> io::Result<Option<Edit>> {
-        let (path, versions) = (HostPath::new(&file.path), file.history.versions());
+        let path = HostPath::new(&file.path);
+        let versions = file.history.versions();
         let is_unit = self.host.homes().place(&path).is_some_and(|place| place.names == Names::Units);
         let rest = Vec::from_iter(lines_of(&without_lines(content, &lines)));
         let edit = Edit::new(content, lines);
@@ -259,8 +264,8 @@ impl Planner<'_> {
         let named = |finding: &Finding, by| {
             Vec::from_iter(finding.fact.programs.iter().map(|it| (HostPath::new(it), by)))
         };
-        let (mut waiting, mut seen) =
-            (named(&self.plan.finding, controller), BTreeSet::from([first.clone()]));
+        let mut waiting = named(&self.plan.finding, controller);
+        let mut seen = BTreeSet::from([first.clone()]);
         while let Some((program, controller)) = waiting.pop() {
             let is_its = |it: &&Finding| {
                 it.path == program.as_str() && it.fact.code == FindingCode::AutostartUnexplained
@@ -301,7 +306,8 @@ impl Targets {
             }
             _ => None,
         };
-        let (mut children, mut waiting) = (BTreeMap::<u32, Vec<proc::Stat>>::new(), Vec::new());
+        let mut children = BTreeMap::<u32, Vec<proc::Stat>>::new();
+        let mut waiting = Vec::new();
         for stat in proc::pids().filter_map(proc::stat).filter(|stat| !self.accepted.contains(&stat.id)) {
             step();
             if !self.includes(programs, stat.id) {

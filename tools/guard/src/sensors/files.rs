@@ -69,7 +69,8 @@ pub fn open_group() -> io::Result<Fanotify> {
 
 /// Returns the events that have arrived, without waiting.
 pub fn read_group(group: &Fanotify) -> Vec<RawEvent> {
-    let (mut events, mut buffer) = (Vec::new(), vec![0; READ_BYTES]);
+    let mut events = Vec::new();
+    let mut buffer = vec![0; READ_BYTES];
     for _ in 0..MAX_READS {
         let Ok(length) = rustix::io::read(group, &mut buffer) else { break };
         let mut rest = &buffer[..length];
@@ -85,7 +86,8 @@ pub fn read_group(group: &Fanotify) -> Vec<RawEvent> {
 
 fn parse(event: &[u8]) -> Option<RawEvent> {
     let mask = MaskFlags::from_bits_retain(u64::from_ne_bytes(field(event, 8)?));
-    let (pid, mut objects) = (u32::from_ne_bytes(field(event, 20)?), Vec::new());
+    let pid = u32::from_ne_bytes(field(event, 20)?);
+    let mut objects = Vec::new();
     let mut rest = event.get(usize::from(u16::from_ne_bytes(field(event, 6)?))..)?;
     while let Some(length) = field(rest, 2).map(u16::from_ne_bytes) {
         let (record, after) = rest.split_at_checked(length.into())?;

@@ -48,7 +48,8 @@ impl LinkSensor {
 
     /// Returns the notifications that have arrived, without waiting.
     pub fn read(&self) -> Vec<LinkEvent> {
-        let (mut events, mut buffer) = (Vec::new(), vec![0; READ_BYTES]);
+        let mut events = Vec::new();
+        let mut buffer = vec![0; READ_BYTES];
         for _ in 0..MAX_READS {
             match recvfrom(&self.0, &mut buffer, RecvFlags::empty()) {
                 Ok((length, _, sender)) => {
@@ -68,7 +69,8 @@ impl LinkSensor {
 }
 
 fn switched(message: &[u8]) -> Option<LinkEvent> {
-    let (flags, changed) = (u32::from_ne_bytes(field(message, 24)?), u32::from_ne_bytes(field(message, 28)?));
+    let flags = u32::from_ne_bytes(field(message, 24)?);
+    let changed = u32::from_ne_bytes(field(message, 28)?);
     let up = libc::IFF_UP as u32;
     // All flags of a new interface count as changed.
     let is_new_and_down = changed == u32::MAX && flags & up == 0;

@@ -20,7 +20,8 @@ struct FileHandle {
 pub fn file_handle(file: &impl AsRawFd) -> io::Result<Vec<u8>> {
     let ask = |flags| {
         let mut handle = FileHandle { length: libc::MAX_HANDLE_SZ as u32, kind: 0, bytes: [0; _] };
-        let (into, mut mount) = ((&raw mut handle).cast(), 0);
+        let into = (&raw mut handle).cast();
+        let mut mount = 0;
         // SAFETY: the path ends with a NUL, and the kernel writes at most `length` bytes after the handle's header.
         let failed =
             unsafe { libc::name_to_handle_at(file.as_raw_fd(), c"".as_ptr(), into, &mut mount, flags) } != 0;
@@ -61,8 +62,9 @@ unsafe extern "C" {
 
 /// Hashes a password with the method and the salt of `hash`, as a login does (crypt(3)).
 pub fn crypt(password: &str, hash: &str) -> Option<String> {
-    let (password, hash, mut data) =
-        (CString::new(password).ok()?, CString::new(hash).ok()?, vec![0_u8; CRYPT_DATA_BYTES]);
+    let password = CString::new(password).ok()?;
+    let hash = CString::new(hash).ok()?;
+    let mut data = vec![0_u8; CRYPT_DATA_BYTES];
     // SAFETY: both strings end with a NUL, and `data` is zeroed and has the given size. The result is null, or a string
     // inside `data`.
     unsafe {

@@ -81,8 +81,8 @@ impl WriterSensor {
             }
             return;
         };
-        let (is_older, mut writers) =
-            (self.get(&name).is_empty() && !mask.contains(MaskFlags::FAN_CREATE), vec![author]);
+        let is_older = self.get(&name).is_empty() && !mask.contains(MaskFlags::FAN_CREATE);
+        let mut writers = vec![author];
         if mask.contains(MaskFlags::FAN_MOVED_TO) {
             writers.extend(self.get(&Key::MovedBy(pid)));
             self.renames.extend(is_older.then(|| (pid, name.clone())));

@@ -63,16 +63,18 @@ impl Watch {
                 own.clone()
             }),
         });
-        let (own, shared) =
-            (self.available(APPROVALS_LIMIT, own).unwrap_or_default(), self.published.shared_approvals());
+        let own = self.available(APPROVALS_LIMIT, own).unwrap_or_default();
+        let shared = self.published.shared_approvals();
         self.is_stale |= own != self.approvals.own || shared.foreign != self.approvals.shared.foreign;
         self.is_stale |= self.limits.contains_key(ACCEPTANCES_LIMIT);
         // The clock may have been set back.
         self.approvals.started = self.approvals.started.min(now());
         self.journal.add_approvals(&own);
-        (self.approvals.own, self.approvals.shared) = (own, shared);
+        self.approvals.own = own;
+        self.approvals.shared = shared;
         if self.approvals.windows().is_empty() {
-            (self.writers, self.approvals.used) = (None, BTreeSet::new());
+            self.writers = None;
+            self.approvals.used = BTreeSet::new();
             self.available(ACCEPTANCES_LIMIT, Ok(()));
         } else if self.writers.is_none() {
             self.writers = self.available(WRITERS_LIMIT, WriterSensor::open(self.host.tree()));

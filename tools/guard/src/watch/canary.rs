@@ -66,8 +66,9 @@ impl Canary {
                 marked == Some(inode) || sensor.mark(&HostPath::new(NAME), Some(&file), Role::File).is_ok();
             is_marked.then_some(inode)
         });
-        (self.awaits_file, self.awaits_process, self.next) =
-            (self.marked.is_some(), has_processes, now + INTERVAL);
+        self.awaits_file = self.marked.is_some();
+        self.awaits_process = has_processes;
+        self.next = now + INTERVAL;
         missing.into_iter().filter(|(is_missing, _)| *is_missing).map(|(_, name)| name).collect()
     }
 }

@@ -149,7 +149,8 @@ fn notify_ready() -> io::Result<()> {
 impl Watch {
     fn start(host: Host, state: State, socket: &Path) -> Watch {
         let surveys = Surveys::new(clock(), &host);
-        let (canary, journal) = (Canary::new(clock(), state.folder()), JournalWriter::open(state.folder()));
+        let canary = Canary::new(clock(), state.folder());
+        let journal = JournalWriter::open(state.folder());
         let mut watch = Watch {
             host,
             state,
@@ -229,7 +230,8 @@ impl Watch {
         if let Err(error) = notify_ready() {
             output::log(format!("cannot notify systemd: {error}"));
         }
-        let (root, folder) = (watch.host.root().display(), watch.state.folder().display());
+        let root = watch.host.root().display();
+        let folder = watch.state.folder().display();
         output::log(format!("watching {root} with the history in {folder}"));
         watch
     }
@@ -380,7 +382,8 @@ impl Watch {
 
     /// Marks the folders at and below `start`, and returns the watched files there.
     fn search(&mut self, start: &HostPath) -> BTreeSet<HostPath> {
-        let (mut marked, mut files) = (BTreeSet::new(), BTreeSet::new());
+        let mut marked = BTreeSet::new();
+        let mut files = BTreeSet::new();
         // A file may appear between the listing of a folder and its mark, so new folders are listed again.
         for _ in 0..MAX_SEARCHES {
             let mut found = self.host.search(start);
@@ -484,7 +487,8 @@ impl Watch {
         if let Some(sensor) = self.writers.as_ref().filter(|_| writers.is_indirect && is_new)
             && let Some(seen) = sensor.writers(self.host.tree(), path)
         {
-            (writers.authors, writers.is_indirect) = (seen, false);
+            writers.authors = seen;
+            writers.is_indirect = false;
         }
         let authors =
             writers.authors.into_iter().map(|author| self.logins.identify(&self.host, author)).collect();
@@ -615,8 +619,8 @@ impl Watch {
         if !std::mem::take(&mut self.is_stale) {
             return;
         }
-        let (findings, limits) =
-            (self.host.findings(), self.limits.iter().map(|(name, why)| format!("{name}: {why}")));
+        let findings = self.host.findings();
+        let limits = self.limits.iter().map(|(name, why)| format!("{name}: {why}"));
         let summary = summarise(&findings, limits.chain(self.not_checked.clone()).collect());
         self.published.set(self.approvals.add_to(summary), self.host.activity().clone());
         self.published.set_raised_links(self.host.links().raised());

@@ -97,7 +97,8 @@ impl Surveys {
             return host.set_activity(result);
         }
         if self.activity.is_none() && now >= self.next_activity {
-            (self.next_activity, self.was_installing) = (now + ACTIVITY_INTERVAL, host.is_installing());
+            self.next_activity = now + ACTIVITY_INTERVAL;
+            self.was_installing = host.is_installing();
             match host.start_activity() {
                 Ok(job) => self.activity = Some(job),
                 Err(error) => return host.set_activity(Err(error)),
@@ -114,7 +115,8 @@ impl Surveys {
         host: &mut Host,
         sees_connections: bool,
     ) -> Option<BTreeSet<HostPath>> {
-        let (mut inventory, mut exposure) = (result(&mut self.inventory), result(&mut self.exposure));
+        let mut inventory = result(&mut self.inventory);
+        let mut exposure = result(&mut self.exposure);
         // A new survey starts from the last one's result, so the two never happen in one call.
         if self.inventory.is_none()
             && inventory.is_none()

@@ -77,10 +77,8 @@ impl Destination {
     pub(super) fn open(to: &Path, name: &str) -> Result<Self, Failure> {
         let folder =
             DirBuilder::new().recursive(true).mode(OWNER_MODE).create(to).and_then(|()| File::open(to));
-        let (folder, path) = (
-            folder.map_err(|source| Failure::File { path: to.into(), source })?,
-            to.join(&*String::from_utf8_lossy(&local_name(name))),
-        );
+        let folder = folder.map_err(|source| Failure::File { path: to.into(), source })?;
+        let path = to.join(&*String::from_utf8_lossy(&local_name(name)));
         if fs::statat(&folder, local_name(name), AtFlags::SYMLINK_NOFOLLOW).is_ok() {
             let what = format!("{} exists, and is never overwritten", path.display());
             return Err(ApiError::new(ErrorKind::Conflict, what)
@@ -160,7 +158,8 @@ impl Copier<'_> {
         listing: Response,
         depth: usize,
     ) -> Result<(), Failure> {
-        let (name, local) = (local_name(&own.name), self.local_path(path));
+        let name = local_name(&own.name);
+        let local = self.local_path(path);
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let folder = fs::mkdirat(parent, &name, Mode::from_raw_mode((own.mode & KEPT_MODE) | OWNER_MODE))
             .and_then(|()| fs::openat(parent, &name, flags, Mode::empty()));
@@ -204,7 +203,8 @@ impl Copier<'_> {
 
     /// Gives a copied entry its owner if that is allowed, and reports how it differs from the original.
     fn finish(&mut self, folder: &File, entry: &FileEntry, path: &str, may_give_away: bool) {
-        let (name, flags) = (local_name(&entry.name), AtFlags::SYMLINK_NOFOLLOW);
+        let name = local_name(&entry.name);
+        let flags = AtFlags::SYMLINK_NOFOLLOW;
         // An unreadable file has no copy.
         let Ok(copy) = fs::statat(folder, &name, flags) else { return };
         let give = || {
@@ -253,11 +253,13 @@ impl Copier<'_> {
     }
 
     async fn file(&mut self, folder: &File, entry: &FileEntry, path: &str) -> Result<(), Failure> {
-        let (partial, local) = (partial_name(), self.local_path(path));
+        let partial = partial_name();
+        let local = self.local_path(path);
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let file =
             fs::openat(folder, &partial, flags, Mode::from_raw_mode(entry.mode & KEPT_MODE) | Mode::RUSR);
-        let (file, mut size) = (File::from(file.map_err(|e| unwritable(&local, e))?), 0);
+        let file = File::from(file.map_err(|e| unwritable(&local, e))?);
+        let mut size = 0;
         self.progress.set_message(format!("Copying file {}", self.report.files + 1));
         let mut write = |piece: Piece<'_>| {
             let length = match piece {
@@ -338,7 +340,8 @@ fn local_name(name: &str) -> Vec<u8> {
     if bytes.len() <= NAME_BYTES_MAX {
         return bytes;
     }
-    let (text, mut hash) = (String::from_utf8_lossy(&bytes), DefaultHasher::new());
+    let text = String::from_utf8_lossy(&bytes);
+    let mut hash = DefaultHasher::new();
     hash.write(&bytes);
     let extension = text.rfind('.').map(|dot| &text[dot..]).filter(|it| it.len() <= EXTENSION_BYTES_MAX);
     let end = format!("~{:08x}{}", hash.finish() as u32, extension.unwrap_or_default());

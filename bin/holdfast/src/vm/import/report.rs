@@ -131,7 +131,8 @@ fn section(title: &str, vms: &[ImportedVm], lines: fn(&ImportedVm) -> Vec<String
 
 fn summary(vms: &[ImportedVm]) -> Option<String> {
     let in_state = |state| Vec::from_iter(vms.iter().filter(|vm| vm.state == state));
-    let (ready, imported) = (in_state(ImportState::Ready), in_state(ImportState::Imported));
+    let ready = in_state(ImportState::Ready);
+    let imported = in_state(ImportState::Imported);
     let mut lines = Vec::new();
     if vms.len() > 1 {
         let counts = grouped(vms.iter().map(state).zip(0_usize..));

@@ -41,7 +41,8 @@ pub(crate) fn set_certificate(
 
 /// Checks the name of a new user or token. Events show only the name, so both kinds share one set of names.
 fn check_actor_name(map: &ClusterMap, what: ObjectType, name: &str) -> Result<(), CommandError> {
-    let (what, name) = (what.to_string(), name.to_string());
+    let what = what.to_string();
+    let name = name.to_string();
     check_name(&what, &name)?;
     if RESERVED_NAMES.contains(&name.as_str()) {
         Err(CommandError::BadName { what, name, fault: NameFault::Reserved })
@@ -110,7 +111,8 @@ pub(crate) fn end_request(
     body: Vec<u8>,
 ) -> Outcome {
     if body.len() > MAX_ANSWER_BYTES {
-        let (what, bytes) = ("answer".into(), body.len());
+        let what = "answer".into();
+        let bytes = body.len();
         return Err(CommandError::TooLong { what, bytes, max: MAX_ANSWER_BYTES });
     }
     let Some(request) = map.requests.get_mut(&key).filter(|r| r.attempt == attempt && r.response.is_none())

@@ -140,7 +140,9 @@ impl People {
     pub(crate) fn revoke_secrets(&mut self) {
         for user in self.users.values_mut() {
             let user = user.make_mut();
-            (user.password, user.totp, user.generation) = (None, None, user.generation + 1);
+            user.password = None;
+            user.totp = None;
+            user.generation = user.generation + 1;
         }
     }
 }

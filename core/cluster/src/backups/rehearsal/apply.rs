@@ -101,7 +101,8 @@ fn set_volumes(map: &mut ClusterMap, task: TaskId, new: Vec<(VolumeId, u16)>) {
         map.tasks.get_mut(&task).map(Growing::make_mut)
         && let BackupWork::Restore { volumes, .. } = &mut job.work
     {
-        (*volumes, *claim) = (new, None);
+        *volumes = new;
+        *claim = None;
     }
 }
 
@@ -121,13 +122,16 @@ fn create(
     spec.interfaces.clear();
     // A guest that boots from a CD-ROM would prove nothing about its disks.
     let settings = spec.settings.make_mut();
-    (settings.cdroms, settings.boot) = (Vec::new(), VmSettings::default().boot);
+    settings.cdroms = Vec::new();
+    settings.boot = VmSettings::default().boot;
     settings.high_availability = false;
     let (SingleResult::Vm(vm), Changed::Yes) = tasks::create_vm(map, task, &new)? else {
         return Err(CommandError::UuidTaken { name: new.name.clone() });
     };
     vms::change(map, vm, |vm| {
-        (vm.is_rehearsal, vm.creation_task, vm.hardware) = (true, Some(task), hardware)
+        vm.is_rehearsal = true;
+        vm.creation_task = Some(task);
+        vm.hardware = hardware;
     });
     let volumes = map.volumes_of(Subject::Vm(vm));
     volumes.iter().for_each(|volume| vms::reserve_for_task(map, *volume));
@@ -167,7 +171,8 @@ fn record(map: &mut ClusterMap, mut result: Growing<Rehearsal>) -> Outcome {
         BootVerdict::Failed(error) => *error = cut(error),
         _ => records.passed = Some(result.clone()),
     }
-    (records.last, records.postponed) = (Some(result), None);
+    records.last = Some(result);
+    records.postponed = None;
     Ok((SingleResult::Done, Changed::Yes))
 }
 

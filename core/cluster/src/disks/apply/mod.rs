@@ -246,9 +246,11 @@ fn start_next_incarnation(map: &mut ClusterMap, disk: DiskId) {
     let d = map.disks.get_mut(&disk).expect("the disk is in the map");
     d.incarnation.0 += 1;
     d.free = d.size;
-    (d.state, d.slow) = (DiskState::Ok, false);
+    d.state = DiskState::Ok;
+    d.slow = false;
     d.errors = DiskErrors { returns: d.errors.returns, ..DiskErrors::default() };
-    let (host, now) = (d.host, d.incarnation);
+    let host = d.host;
+    let now = d.incarnation;
     let on_disk = map.segments.on_host(host).filter(|info| info.members.iter().any(|m| m.disk == disk));
     for segment in on_disk.map(|info| info.key.segment).collect::<Vec<_>>() {
         map.segments.update(segment, |info| {

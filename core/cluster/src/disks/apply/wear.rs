@@ -43,6 +43,7 @@ pub(crate) fn evacuate(map: &mut ClusterMap, disk: DiskId) -> Outcome {
         return Ok((SingleResult::Done, Changed::No));
     }
     let d = find(map, disk)?;
-    (d.wear.make_mut().stayed_slow, d.is_evacuating) = (!is_damaged, true);
+    d.wear.make_mut().stayed_slow = !is_damaged;
+    d.is_evacuating = true;
     Ok((SingleResult::Done, Changed::Yes))
 }

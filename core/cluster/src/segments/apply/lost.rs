@@ -61,7 +61,8 @@ pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) 
         end_guests(map, volume, now)?;
     }
 
-    let (mut changed, mut gone) = (Changed::No, 0);
+    let mut changed = Changed::No;
+    let mut gone = 0;
     for info in map.segments_of(volume).cloned().collect::<Vec<_>>() {
         let segment = info.key.segment;
         let set = if let Some(copy) = map.salvage_source(&info) {

@@ -92,7 +92,8 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
     for volume in volumes {
         let lineage = map.lineages.entry(volume).or_default().make_mut();
         lineage.last = lineage.last.next();
-        let (number, generation) = (lineage.last, Generation::new(map.version + 1, lineage.last));
+        let number = lineage.last;
+        let generation = Generation::new(map.version + 1, lineage.last);
         let snapshot = Snapshot {
             number,
             name: new.name.clone(),
@@ -286,7 +287,8 @@ fn remove(map: &mut ClusterMap, ids: &[SnapshotId]) {
         release_writers(map, *id);
         if origins.contains(id) {
             change(map, *id, |snapshot| {
-                (snapshot.kind, snapshot.name) = (SnapshotKind::Origin, String::new())
+                snapshot.kind = SnapshotKind::Origin;
+                snapshot.name = String::new();
             });
         } else if map.snapshot(*id).is_some()
             && let Some(lineage) = map.lineages.get_mut(&id.volume)

@@ -108,7 +108,8 @@ pub(crate) fn task_has_space(map: &mut ClusterMap, task: TaskId) {
     for rollback in map.rollbacks.values_mut().filter(|rollback| rollback.task == Some(task)) {
         let rollback = rollback.make_mut();
         rollback.former = rollback.former.or(rollback.unused_snapshot.first().copied());
-        (rollback.has_begun, rollback.unused_snapshot) = (true, Vec::new());
+        rollback.has_begun = true;
+        rollback.unused_snapshot = Vec::new();
     }
 }
 

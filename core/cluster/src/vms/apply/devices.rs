@@ -32,7 +32,8 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     {
         find_reconfigurable(map, id)?;
     }
-    let (before, mut changed) = (vm.clone(), vm.clone());
+    let before = vm.clone();
+    let mut changed = vm.clone();
     let vm = changed.make_mut();
     change.disk.iter().try_for_each(|disk| change_disk(map, vm, disk))?;
     check_still_boots(&before, &wanted, &vm.spec.disks, None)?;
@@ -57,7 +58,8 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     }
     vm.upgrades_hardware |= change.upgrade_hardware;
     new_name.into_iter().for_each(|name| naming::rename(map, vm, name));
-    let (is_news, has_other_tags) = (changed != before, changed.labels.tags != before.labels.tags);
+    let is_news = changed != before;
+    let has_other_tags = changed.labels.tags != before.labels.tags;
     map.vms.insert(id, changed);
     if has_other_tags {
         crate::backups::rehearsal::note_plans(map, Some(Subject::Vm(id)));
@@ -154,7 +156,8 @@ fn find_reconfigurable(map: &ClusterMap, id: VmId) -> Result<&Growing<Vm>, Comma
 
 pub(crate) fn add_disk(map: &mut ClusterMap, id: VmId, disk: &AddedDisk) -> Outcome {
     let vm = find_reconfigurable(map, id)?;
-    let (disks, bus) = (&vm.spec.disks, disk.new.bus);
+    let disks = &vm.spec.disks;
+    let bus = disk.new.bus;
     check_pluggable(vm, bus.is_hot_pluggable(), bus.name())?;
     check(VmResource::Disks, disks.len() as u64 + 1, 1, MAX_VM_DISKS as u64)?;
     let slot = free_slot(disks.iter().map(|disk| disk.slot));
@@ -241,7 +244,8 @@ pub(crate) fn check_macs_are_free(map: &ClusterMap, new: &[Growing<Interface>]) 
     for (position, interface) in new.iter().enumerate().filter(|(_, interface)| interface.is_bridged()) {
         let is_same =
             |other: &Growing<Interface>| other.mac == interface.mac && other.network == interface.network;
-        let (mac, network) = (mac_text(interface.mac), interface.network.clone());
+        let mac = mac_text(interface.mac);
+        let network = interface.network.clone();
         if new[..position].iter().any(is_same) {
             return Err(CommandError::NameTaken { what: ObjectType::Interface, name: mac });
         }

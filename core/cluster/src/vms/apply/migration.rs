@@ -48,7 +48,8 @@ pub(crate) fn begin(
     let task = tasks::begin(map, task, TaskWork::Migrate(id), now)?;
     let process = ProcessId(map.version + 1);
     change(map, id, |vm| {
-        (vm.migration, vm.home) = (Some(Migration { process, host, task, has_exited: false }), home)
+        vm.migration = Some(Migration { process, host, task, has_exited: false });
+        vm.home = home;
     });
     allow_reads(map, id, Some(process));
     Ok((SingleResult::Task(task), Changed::Yes))
@@ -78,7 +79,8 @@ pub(crate) fn loaded(map: &mut ClusterMap, id: VmId, process: ProcessId, now: Un
     change(map, id, |vm| {
         vm.run = Some(VmRun { loading_memory: false, ..run });
         vm.forget_moves();
-        (vm.migration, vm.migration_failed) = (None, None);
+        vm.migration = None;
+        vm.migration_failed = None;
     });
     map.hosts.entry(run.host).and_modify(|host| host.failed_arrivals = 0);
     if let Some(moving) = moving {
@@ -158,7 +160,8 @@ fn mark_failed(map: &mut ClusterMap, id: VmId, now: UnixSeconds) {
         target.failed_arrivals = target.failed_arrivals.saturating_add(1);
     }
     change(map, id, |vm| {
-        (vm.migration, vm.migration_failed) = (None, Some(now));
+        vm.migration = None;
+        vm.migration_failed = Some(now);
         vm.failed_migrations = vm.failed_migrations.saturating_add(1);
     });
     allow_reads(map, id, None);

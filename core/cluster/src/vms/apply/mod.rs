@@ -193,7 +193,8 @@ pub(crate) fn set_desired_state(
         if wanted == DesiredState::Running && vm.run.is_some() {
             vm.restart = Some(now);
         }
-        (vm.wanted, vm.is_restarting) = (wanted, false);
+        vm.wanted = wanted;
+        vm.is_restarting = false;
         // Reset the crash count, so that a manual start is not delayed by the backoff from earlier crashes.
         vm.ended.iter_mut().for_each(|ended| ended.crashes = 0);
     });
@@ -252,14 +253,18 @@ pub(crate) fn start(
     let cpu = map.assign_cpu(host_id, &settings.cpu);
     let progress = order::progress_at_start(map, find(map, id)?);
     change(map, id, |vm| {
-        (vm.cpu, vm.start_progress) = (cpu, progress);
+        vm.cpu = cpu;
+        vm.start_progress = progress;
         vm.forget_moves();
         vm.resumes_in_place = false;
         let taken_from = vm.run.map(|old| old.host);
         vm.run =
             Some(VmRun { process, host: host_id, generation, since: now, loading_memory: false, taken_from });
         vm.hardware = vm.kept_hardware().map(String::from).or(hardware);
-        (vm.is_stopping, vm.is_restarting, vm.stall, vm.upgrades_hardware) = (false, false, None, false);
+        vm.is_stopping = false;
+        vm.is_restarting = false;
+        vm.stall = None;
+        vm.upgrades_hardware = false;
     });
     Ok((SingleResult::Done, Changed::Yes))
 }
@@ -303,8 +308,12 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
         vm.resumes_in_place &= is_shut_down || ended.ending == VmExitKind::Lost;
         vm.resumes_in_place |= matches!(ended.ending, VmExitKind::WithCluster | VmExitKind::ForcedOff);
         vm.resumes_in_place &= vm.wanted == DesiredState::Running;
-        (vm.restart, vm.is_restarting) = (None, false);
-        (vm.run, vm.ended, vm.is_stopping, vm.stall) = (None, Some(ended), false, None);
+        vm.restart = None;
+        vm.is_restarting = false;
+        vm.run = None;
+        vm.ended = Some(ended);
+        vm.is_stopping = false;
+        vm.stall = None;
     });
     devices::apply_pending_changes(map, id);
     Ok((SingleResult::Done, Changed::Yes))

@@ -63,5 +63,6 @@ pub(super) fn rename(map: &mut ClusterMap, vm: &mut Vm, name: &str) {
         map.volumes.entry(id).and_modify(|volume| volume.name = free);
     }
     map.alarms.iter_mut().for_each(|alarms| alarms.make_mut().move_mutes(&renamed));
-    (vm.name, vm.is_renamed) = (name.into(), true);
+    vm.name = name.into();
+    vm.is_renamed = true;
 }

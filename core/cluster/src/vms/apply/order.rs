@@ -20,7 +20,8 @@ pub(super) fn reorder(map: &ClusterMap, vm: &mut Vm, change: &StartOrderChange) 
     if change.after.is_some() || !change.add_after.is_empty() || !change.remove_after.is_empty() {
         let graph = StartGraph::new(map);
         let base = change.after.clone().unwrap_or_else(|| graph.predecessors(vm).map(|it| it.id).collect());
-        let (after, downstream) = (&(&base | &change.add_after) - &change.remove_after, graph.downstream(vm));
+        let after = &(&base | &change.add_after) - &change.remove_after;
+        let downstream = graph.downstream(vm);
         let history = |id: &VmId| match find(map, *id)? {
             other if other.id == vm.id => Err(CommandError::StartsAfterItself { name: vm.name.clone() }),
             other if other.is_rehearsal => Err(CommandError::VmIsRehearsal { name: other.name.clone() }),

@@ -24,7 +24,8 @@ pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may
     let inherited = own.iter().flat_map(|volume| origins(map, *volume));
     let weaker = inherited.filter(|origin| map.volumes[origin].copies < copies);
     let changing: BTreeSet<_> = own.iter().copied().chain(weaker).collect();
-    let (mut next, mut changed) = (map.clone(), Changed::No);
+    let mut next = map.clone();
+    let mut changed = Changed::No;
     let mut room = Room::new(map);
     for volume in changing.iter().map(|id| &map.volumes[id]).filter(|volume| volume.copies != copies) {
         if map.has_difference(volume.id) {
@@ -85,7 +86,8 @@ fn check_lowering(
         });
     }
     let is_ready = |info: &SegmentInfo| {
-        let (segment, set) = (info.key.segment, &info.active.set);
+        let segment = info.key.segment;
+        let set = &info.active.set;
         let available = set.iter().filter(|copy| is_available(map, info, copy)).count();
         available >= seal_quorum(set.len()).max(copies.into()) && !map.unreadable_segments.contains(&segment)
     };
@@ -155,7 +157,9 @@ fn place(
             return CommandError::CopiesAreFreed { name: volume.name.clone() };
         }
         let down = BTreeSet::from_iter(apart().map(|disk| disk.replica.host)).len();
-        let (pool, need, up) = (volume.pool.clone(), copies.into(), hosts.len());
+        let pool = volume.pool.clone();
+        let need = copies.into();
+        let up = hosts.len();
         CommandError::NotEnoughDisks { pool, copies, need, have: up + down, up, need_up: need }
     })
 }

@@ -6,7 +6,8 @@ use super::*;
 const NOW: UnixSeconds = UnixSeconds(1000);
 
 fn token(name: &str, hash: u8) -> Command {
-    let (hash, role) = (TokenHash([hash; 32]), Role::Viewer);
+    let hash = TokenHash([hash; 32]);
+    let role = Role::Viewer;
     let token =
         ApiToken { name: name.into(), hash, role, tag: None, created: NOW, expires: None, used: None };
     Command::Access(AccessCommand::CreateApiToken(token.into()))

@@ -143,7 +143,8 @@ fn cpu_and_memory_changes_take_effect_at_the_next_start() {
 #[test]
 fn a_volume_that_existed_before_it_was_attached_outlives_the_vm() {
     let mut map = cluster(3);
-    let (name, pool) = ("archive".into(), "default".into());
+    let name = "archive".into();
+    let pool = "default".into();
     ok(
         &mut map,
         Command::Volume(VolumeCommand::Create { name, size: 1 << 30, copies: 1, pool, created: NOW }),

@@ -201,7 +201,8 @@ fn a_disk_with_an_outdated_nonce_gets_a_new_incarnation_and_leaves_every_set() {
 #[test]
 fn a_lost_disk_comes_back_only_in_a_new_incarnation() {
     let mut map = cluster(1);
-    let (disk, incarnation) = (DiskId(1), DiskIncarnation(1));
+    let disk = DiskId(1);
+    let incarnation = DiskIncarnation(1);
     ok(&mut map, Command::Disk(DiskCommand::Failed { disk, incarnation }));
     ok(&mut map, Command::Disk(DiskCommand::Lost { disk, accept_loss: false }));
     ok(&mut map, Command::Disk(DiskCommand::Missing { disk, incarnation }));
@@ -223,7 +224,8 @@ fn a_lost_disk_comes_back_only_in_a_new_incarnation() {
 fn copies_on_a_silent_disk_are_intact_but_unreachable() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 3));
-    let (disk, incarnation) = (DiskId(1), DiskIncarnation(1));
+    let disk = DiskId(1);
+    let incarnation = DiskIncarnation(1);
     let says = |silent| Command::Disk(DiskCommand::Silent { disk, incarnation, silent });
     ok(&mut map, says(true));
     let copy = ReplicaRef { host: HostId(1), disk, incarnation };
@@ -586,7 +588,8 @@ fn only_a_lost_disk_without_copies_can_be_removed() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 2));
     let members = info(&map, 0).members;
-    let (busy, incarnation) = (members[1].disk, DiskIncarnation(1));
+    let busy = members[1].disk;
+    let incarnation = DiskIncarnation(1);
     let idle = (1..=3).map(DiskId).find(|d| members.iter().all(|m| m.disk != *d)).expect("it has no copy");
     let remove = |disk| Command::Disk(DiskCommand::Remove { disk });
     assert_eq!(run(&mut map, remove(idle)), Err(CommandError::DiskServes { disk: idle }));

@@ -5,14 +5,17 @@ use holdfast_settings::{Allowance, Vlans};
 
 fn add(name: &str, bridge: &str, uplink: Option<(&str, Option<u16>)>) -> Command {
     let vlans = uplink.and_then(|(_, vlan)| vlan).map_or(Vlans::Untagged, Vlans::Access);
-    let (name, bridge, uplink) = (name.into(), bridge.into(), uplink.map(|(device, _)| device.into()));
+    let name = name.into();
+    let bridge = bridge.into();
+    let uplink = uplink.map(|(device, _)| device.into());
     Command::Network(NetworkCommand::Create(
         Network { name, bridge, uplink, vlans, ..Network::default() }.into(),
     ))
 }
 
 fn add_trunk(name: &str, vlans: &str) -> Command {
-    let (uplink, vlans) = (Some("eth1".into()), Vlans::Trunk(vlans.parse().unwrap()));
+    let uplink = Some("eth1".into());
+    let vlans = Vlans::Trunk(vlans.parse().unwrap());
     Command::Network(NetworkCommand::Create(
         Network { name: name.into(), uplink, vlans, ..Network::default() }.into(),
     ))
@@ -23,7 +26,8 @@ fn new_vm(name: &str, network: &str) -> Command {
         NewDisk { name: name.into(), size: 1 << 30, copies: 1, pool: "default".into(), ..NewDisk::default() };
     let interfaces = vec![Interface { network: network.into(), ..Interface::default() }.into()];
     let spec = VmSpec { interfaces, ..VmSpec::sized(1, 256) };
-    let (uuid, disks) = (name.len() as u128, vec![disk.into()]);
+    let uuid = name.len() as u128;
+    let disks = vec![disk.into()];
     let new = NewVm { name: name.into(), uuid, spec: spec.into(), disks, ..NewVm::default() };
     Command::Vm(VmCommand::Create(new.into()))
 }

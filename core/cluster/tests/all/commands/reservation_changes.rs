@@ -13,7 +13,9 @@ fn register(key: u64) -> ReservationChange {
 
 fn log_in(map: &mut ClusterMap, nexus: &str, host: u16) -> Requester {
     let gateway = GatewayId { host: HostId(host), incarnation: map.hosts[&HostId(host)].incarnation };
-    let (session, seen, volume) = (SessionId(1), map.version, VOLUME);
+    let session = SessionId(1);
+    let seen = map.version;
+    let volume = VOLUME;
     ok(
         map,
         Command::Session(SessionCommand::Register { nexus: nexus.into(), gateway, session, volume, seen }),
@@ -24,7 +26,8 @@ fn log_in(map: &mut ClusterMap, nexus: &str, host: u16) -> Requester {
 fn two_sessions() -> (ClusterMap, Requester, Requester) {
     let mut map = cluster(2);
     ok(&mut map, create("demo", 1 << 30, 2));
-    let (a, b) = (log_in(&mut map, "a,i,0x1", 1), log_in(&mut map, "b,i,0x1", 2));
+    let a = log_in(&mut map, "a,i,0x1", 1);
+    let b = log_in(&mut map, "b,i,0x1", 2);
     (map, a, b)
 }
 
@@ -77,7 +80,8 @@ fn only_the_victim_learns_of_a_preemption_before_it_is_settled() {
 #[test]
 fn a_victim_cannot_return_through_a_path_that_had_no_key() {
     let (mut map, a, b) = two_sessions();
-    let (path, stranger) = (log_in(&mut map, "b,i,0x2", 1), log_in(&mut map, "c,i,0x1", 1));
+    let path = log_in(&mut map, "b,i,0x2", 1);
+    let stranger = log_in(&mut map, "c,i,0x1", 1);
     send(&mut map, &a, register(1));
     send(&mut map, &b, register(2));
     send(&mut map, &a, PREEMPT);
@@ -92,12 +96,14 @@ fn a_victim_cannot_return_through_a_path_that_had_no_key() {
 #[test]
 fn new_keys_void_no_proposal_but_every_other_change_does() {
     let (mut map, a, b) = two_sessions();
-    let (concurrent, refused) = (proposal(&map, &b, register(2)), proposal(&map, &b, Reserve6));
+    let concurrent = proposal(&map, &b, register(2));
+    let refused = proposal(&map, &b, Reserve6);
     let duplicate = send(&mut map, &a, register(1));
     send(&mut map, &a, register(1));
     assert_ignored(&map, duplicate);
 
-    let (mut cleared, mut unregistered) = (map.clone(), map.clone());
+    let mut cleared = map.clone();
+    let mut unregistered = map.clone();
     ok(&mut cleared, Command::Reservation(ReservationCommand::Clear { volume: VOLUME }));
     send(&mut unregistered, &a, register(0));
     assert_ignored(&cleared, refused.clone());
@@ -141,7 +147,8 @@ fn a_pending_snapshot_delays_only_the_changes_that_start_a_generation() {
     let (mut map, a, b) = two_sessions();
     send(&mut map, &a, register(1));
     send(&mut map, &b, register(2));
-    let (subject, kind) = (Subject::Volume(VOLUME), SnapshotKind::default());
+    let subject = Subject::Volume(VOLUME);
+    let kind = SnapshotKind::default();
     let new = NewSnapshot { subject, name: "s".into(), description: None, kind, now: UnixSeconds(9) };
     ok(&mut map, Command::Snapshot(SnapshotCommand::Begin(new.into())));
     for change in [PREEMPT, register(3)] {

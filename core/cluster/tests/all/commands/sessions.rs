@@ -10,17 +10,20 @@ fn gateway_of(host: u16) -> GatewayId {
 const SESSION: SessionId = SessionId(4);
 
 fn register(host: u16, seen: u64) -> Command {
-    let (nexus, gateway) = ("iqn.x".into(), gateway_of(host));
+    let nexus = "iqn.x".into();
+    let gateway = gateway_of(host);
     Command::Session(SessionCommand::Register { nexus, gateway, session: SESSION, volume: VolumeId(1), seen })
 }
 
 fn end(host: u16) -> Command {
-    let (nexus, gateway) = ("iqn.x".into(), gateway_of(host));
+    let nexus = "iqn.x".into();
+    let gateway = gateway_of(host);
     Command::Session(SessionCommand::End { nexus, gateway, session: SESSION, volume: VolumeId(1) })
 }
 
 fn fenced(host: u16) -> Command {
-    let (nexus, gateway) = ("iqn.x".into(), gateway_of(host));
+    let nexus = "iqn.x".into();
+    let gateway = gateway_of(host);
     Command::Session(SessionCommand::Fenced { nexus, gateway, session: SESSION, volume: VolumeId(1) })
 }
 
@@ -87,7 +90,9 @@ fn renew(nexus: &str) -> Command {
 }
 
 fn log_in_as(map: &mut ClusterMap, nexus: &str, host: u16) {
-    let (nexus, gateway, seen) = (nexus.into(), gateway_of(host), map.version);
+    let nexus = nexus.into();
+    let gateway = gateway_of(host);
+    let seen = map.version;
     let volume = VolumeId(1);
     ok(map, Command::Session(SessionCommand::Register { nexus, gateway, session: SESSION, volume, seen }));
 }
@@ -106,7 +111,9 @@ fn a_session_is_renewed_under_the_next_gateway_incarnation() {
     assert_eq!(map.version, version);
     // A later login of the same nexus must be told to fence the renewed session under gateway incarnation 2.
     let seen = map.version;
-    let (nexus, gateway, volume) = ("iqn.a,i,0x1".into(), gateway_of(2), VolumeId(1));
+    let nexus = "iqn.a,i,0x1".into();
+    let gateway = gateway_of(2);
+    let volume = VolumeId(1);
     let later = Command::Session(SessionCommand::Register { nexus, gateway, session: SESSION, volume, seen });
     let gateway = GatewayId { host: HostId(1), incarnation: ProcessIncarnation(2) };
     assert_eq!(ok(&mut map, later), CommandResult::Fence(vec![FenceTarget { gateway, session: SESSION }]));
@@ -121,7 +128,8 @@ fn a_session_is_not_renewed_once_its_initiator_had_another_path() {
         log_in_as(&mut map, "iqn.a,i,0x2", 2);
         log_in_as(&mut map, "iqn.a,i,0x1", 1);
         if ends {
-            let (nexus, gateway) = ("iqn.a,i,0x2".into(), gateway_of(2));
+            let nexus = "iqn.a,i,0x2".into();
+            let gateway = gateway_of(2);
             let end = Command::Session(SessionCommand::End {
                 nexus,
                 gateway,
@@ -134,7 +142,9 @@ fn a_session_is_not_renewed_once_its_initiator_had_another_path() {
             for n in 0..MAX_ENDED_SESSIONS {
                 let nexus = format!("iqn.{n}");
                 log_in_as(&mut map, &nexus, 2);
-                let (gateway, session, volume) = (gateway_of(2), SESSION, VolumeId(1));
+                let gateway = gateway_of(2);
+                let session = SESSION;
+                let volume = VolumeId(1);
                 ok(&mut map, Command::Session(SessionCommand::End { nexus, gateway, session, volume }));
             }
             assert!(!map.sessions.keys().any(|k| k.nexus == "iqn.a,i,0x2"));
@@ -160,7 +170,10 @@ fn sessions_that_ended_are_remembered_up_to_a_bound() {
     ok(&mut map, create("demo", 1 << 30, 1));
     let first = map.version + 1;
     for n in 0..MAX_ENDED_SESSIONS + 1 {
-        let (nexus, gateway, session, volume) = (format!("iqn.{n}"), gateway_of(1), SESSION, VolumeId(1));
+        let nexus = format!("iqn.{n}");
+        let gateway = gateway_of(1);
+        let session = SESSION;
+        let volume = VolumeId(1);
         let seen = map.version;
         ok(
             &mut map,
@@ -181,7 +194,8 @@ fn sessions_that_ended_are_remembered_up_to_a_bound() {
 #[test]
 fn a_host_that_is_declared_down_loses_its_gateway_incarnation() {
     let mut map = cluster(1);
-    let (host, incarnation) = (HostId(1), ProcessIncarnation(1));
+    let host = HostId(1);
+    let incarnation = ProcessIncarnation(1);
     assert_eq!(map.hosts[&host].highest_incarnation, 1);
     ok(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
     assert_eq!(map.hosts[&host].highest_incarnation, 2, "a request under number 1 is known to be an old one");
@@ -214,7 +228,10 @@ fn an_initiators_other_sessions_are_known_by_its_name() {
     log_in_as(&mut map, "iqn.a,i,0x1", 3);
     assert_eq!(beside(&map, seen).open.into_values().collect::<Vec<_>>(), [vec![target(1), target(3)]]);
     assert!(beside(&map, seen).is_overtaken);
-    let (nexus, gateway, session, volume) = ("iqn.a,i,0x1".into(), gateway_of(3), SESSION, VolumeId(1));
+    let nexus = "iqn.a,i,0x1".into();
+    let gateway = gateway_of(3);
+    let session = SESSION;
+    let volume = VolumeId(1);
     ok(&mut map, Command::Session(SessionCommand::Fenced { nexus, gateway, session, volume }));
     ok(
         &mut map,

@@ -132,7 +132,8 @@ fn derived_names_that_are_taken_or_too_long_get_a_fallback() {
     assert_eq!(disk_names(&map, "db"), ["db-alt", "db-2-alt2", "db-uefi"]);
     assert_eq!(map.next_disk_name("db"), "db-3");
 
-    let (stem, long) = ("a".repeat(57), format!("{}-abcde", "a".repeat(57)));
+    let stem = "a".repeat(57);
+    let long = format!("{}-abcde", "a".repeat(57));
     ok(&mut map, new_vm(&long, &[&long, &format!("{long}-2"), &format!("{long}-seed")], false));
     assert_eq!(disk_names(&map, &long), [long.clone(), format!("{stem}-abc-2"), format!("{stem}-seed")]);
     assert_eq!(map.next_disk_name(&long), format!("{stem}-abc-3"));

@@ -161,7 +161,8 @@ fn the_task_that_fills_a_disk_is_its_only_writer_until_it_ends() {
 fn a_restart_waits_for_a_slow_guest_and_yields_to_any_later_request() {
     use DesiredState::{Running, ShutDown, Stopped};
     for (later, outcome) in [(None, Running), (Some(Running), Stopped), (Some(ShutDown), Stopped)] {
-        let (mut map, vm) = (cluster(3), VmId(1));
+        let mut map = cluster(3);
+        let vm = VmId(1);
         ok(&mut map, new_vm("web", &["web"], false));
         ok(&mut map, start(1, None, 1));
         ok(&mut map, Command::Vm(VmCommand::Restart { vm }));
@@ -179,7 +180,8 @@ fn a_restart_waits_for_a_slow_guest_and_yields_to_any_later_request() {
 
 #[test]
 fn a_failover_completes_a_restart() {
-    let (mut map, vm) = (cluster(3), VmId(1));
+    let mut map = cluster(3);
+    let vm = VmId(1);
     ok(&mut map, new_vm("web", &["web"], false));
     ok(&mut map, start(1, None, 1));
     ok(&mut map, Command::Vm(VmCommand::Restart { vm }));

@@ -61,7 +61,9 @@ pub fn vms_with_copies(map: &mut ClusterMap, names: &[&str], memory_mib: u32, co
         };
         let spec = VmSpec::sized(1, memory_mib).into();
         let uuid = name.bytes().fold(0, |sum, byte| sum << 8 | u128::from(byte));
-        let (name, disks, wanted) = ((*name).into(), vec![disk.into()], DesiredState::Running);
+        let name = (*name).into();
+        let disks = vec![disk.into()];
+        let wanted = DesiredState::Running;
         must_apply(
             map,
             Command::Vm(VmCommand::Create(

@@ -519,7 +519,8 @@ impl Engine {
         let session = SessionId(connection.0);
         self.gateway.hold(session);
         if started {
-            let (nexus, seen) = (login.nexus.clone(), open.seen);
+            let nexus = login.nexus.clone();
+            let seen = open.seen;
             let renews = open.registered;
             let registration = Registration { nexus, volume, gateway, session, seen, renews };
             open.registration = Some(registration.clone());

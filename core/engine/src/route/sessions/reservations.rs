@@ -150,7 +150,8 @@ impl Engine {
         };
         match session.volume().filter(|_| needs_confirmation && result.is_ok()) {
             Some(volume) => {
-                let (from, map) = ((SessionId(connection.0), tag), self.map.clone());
+                let from = (SessionId(connection.0), tag);
+                let map = self.map.clone();
                 self.with_gateway(out, |gateway, o| gateway.confirm_map(now, from, &map, volume, o));
             }
             None => self.answer_reservations(connection, tag, result),

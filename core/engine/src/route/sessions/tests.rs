@@ -173,7 +173,8 @@ fn initiators_that_never_return_do_not_fill_the_unanswered_set() {
 
 /// Makes the volume a disk of a VM that runs as `process`, under the given generation.
 fn set_writer(engine: &mut Engine, process: Option<ProcessId>, generation: u64) {
-    let (mut map, mut vm) = (ClusterMap::clone(&engine.map), Vm::default());
+    let mut map = ClusterMap::clone(&engine.map);
+    let mut vm = Vm::default();
     vm.run = process.map(|process| VmRun { process, ..VmRun::default() });
     vm.spec.make_mut().disks.push(VmDisk { volume: VolumeId(1), ..VmDisk::default() }.into());
     map.vms.insert(vm.id, vm.into());
@@ -217,7 +218,8 @@ fn sent_request(out: Outputs) -> Option<SegmentRequest> {
 
 /// Sends a command about reservations, and lets its procedure succeed. Returns the request that it then waits for.
 fn confirmation_of(engine: &mut Engine, bytes: Bytes) -> SegmentRequest {
-    let (connection, (registration, _)) = (ConnectionId(1), log_in(engine, 1, "a"));
+    let connection = ConnectionId(1);
+    let (registration, _) = log_in(engine, 1, "a");
     registered(engine, 1, registration);
     handle(engine, Input::LinkUp(HostId(2)));
     handle(engine, Input::SessionBytes { connection, bytes: pdu([0x41, 0x80], [0; 16], &[]) });
@@ -248,7 +250,8 @@ fn confirmed() -> SegmentResult {
 
 #[test]
 fn a_registration_returns_only_when_the_first_segment_has_answered() {
-    let (mut engine, mut keys) = (engine(), [0; 24]);
+    let mut engine = engine();
+    let mut keys = [0; 24];
     keys[15] = 1;
     let register = pdu([0x41, 0xa0], [0x5f, 0, 0, 0, 0, 0, 0, 0, 24, 0, 0, 0, 0, 0, 0, 0], &keys);
     let request = confirmation_of(&mut engine, register);
@@ -263,11 +266,13 @@ fn a_host_with_an_old_map_reports_the_keys_of_the_new_one_even_to_a_client_that_
         let mut read_keys =
             pdu([0x41, 0xc0], [0x5e, 0, 0, 0, 0, 0, 0, 0, 16, 0, 0, 0, 0, 0, 0, 0], &[]).to_vec();
         read_keys[23] = 16;
-        let (request, generation) = (confirmation_of(&mut engine, read_keys.into()), Generation(9));
+        let request = confirmation_of(&mut engine, read_keys.into());
+        let generation = Generation(9);
         assert_eq!(request.generation, Generation(2));
         assert!(answer(&mut engine, &request, SegmentResult::Superseded { by: generation }).is_empty());
 
-        let (mut map, key) = (ClusterMap::clone(&engine.map), ReservationKey(3));
+        let mut map = ClusterMap::clone(&engine.map);
+        let key = ReservationKey(3);
         let state = Arc::make_mut(&mut map.reservations.entry(VolumeId(1)).or_default().make_mut().state);
         let register =
             ReservationChange::Register { key: None, new_key: key, all_ports: false, persist: false };

@@ -47,7 +47,9 @@ impl Engine {
     ) {
         let Some(session) = self.sessions.open.remove(&connection) else { return };
         self.timers.set(TimerKey::Session(connection), None);
-        let (layout, map, incarnation) = (self.layout.clone(), self.map.clone(), self.incarnation);
+        let layout = self.layout.clone();
+        let map = self.map.clone();
+        let incarnation = self.incarnation;
         let transfer =
             SessionTransfer { to, session, login, outputs, received: Vec::new(), layout, map, incarnation };
         self.sessions.leaving.insert(connection, transfer);

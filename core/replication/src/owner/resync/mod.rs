@@ -202,7 +202,8 @@ impl Resync {
         let factor =
             if matches!(self.stage, Stage::Copying | Stage::Comparing) { QUEUED_STEP_FACTOR } else { 1 };
         let timeout = Duration(self.step_timeout.0 * factor).min(MAX_STEP_TIMEOUT);
-        (self.last_progress, self.step_until) = (now, now + timeout);
+        self.last_progress = now;
+        self.step_until = now + timeout;
     }
     /// Extends the step deadline, up to a limit, because the learner is still acknowledging records.
     fn extend_deadline(&mut self, now: Time) {
@@ -269,15 +270,19 @@ impl Owner {
         let Some(base) = self.log.index().position(self.commit) else { return };
         if let Some(c) = self.copies.get_mut(&copy) {
             c.send_from(None);
-            (c.matched, c.too_far_behind, c.regress_hints) = (Lsn(0), false, 0);
+            c.matched = Lsn(0);
+            c.too_far_behind = false;
+            c.regress_hints = 0;
         }
 
         let stage = if self.resync_share.has_turn { Stage::Learning } else { Stage::Queued };
         let mut resync = Resync { resumed, ..Resync::new(now, stage, base, Lsn(0)) };
         if let Some(before) = self.resyncs.get(&copy) {
-            (resync.reported, resync.began) = (before.reported, before.began);
+            resync.reported = before.reported;
+            resync.began = before.began;
             if resumed {
-                (resync.images, resync.bytes) = (before.images, before.bytes);
+                resync.images = before.images;
+                resync.bytes = before.bytes;
             }
             resync.was_empty = before.was_empty && before.stage == Stage::Queued;
             resync.restarts = before.restarts + u32::from(before.learned);
@@ -344,7 +349,8 @@ impl Owner {
         if resync.stage != Stage::Listing {
             return;
         }
-        let (total, since) = (extents.len() as u32, resync.since);
+        let total = extents.len() as u32;
+        let since = resync.since;
         resync.total = total;
         resync.not_before = now;
         // Look for missed discards first, because the learner may need their space.
@@ -489,7 +495,8 @@ impl Owner {
         let Some(extent) = resync.sent.remove(&number) else { return };
         resync.note_progress(now);
         if installed {
-            (resync.done, resync.refused) = (resync.done + 1, 0);
+            resync.done = resync.done + 1;
+            resync.refused = 0;
         } else if log_is_blocked && resync.refused > resync.to_copy.len() + resync.in_flight() {
             // Neither an image nor the next record fits. Later records may discard enough data, so skip to
             // the current content.
@@ -551,7 +558,9 @@ impl Owner {
     fn complete(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let Some(resync) = self.resyncs.get_mut(&copy) else { return };
         resync.step(now, Stage::Proposing);
-        let (images, bytes, took) = (resync.images, resync.bytes, now.since(resync.began));
+        let images = resync.images;
+        let bytes = resync.bytes;
+        let took = now.since(resync.began);
         self.event(ReplicationEvent::ResyncFinished { replica: copy, images, bytes, took }, out);
         self.event(ReplicationEvent::Adding { replica: copy }, out);
         self.propose_add(now, copy, out);
@@ -573,7 +582,8 @@ impl Owner {
         // A learner takes the place of an in-sync copy on its host, because S never lists a host twice. The
         // control plane accepts this only if that copy is moving (decision 0050).
         let set = self.set.iter().filter(|r| r.host != copy.host).copied().chain([copy]).collect();
-        let (host, incarnation) = (self.host, self.incarnation);
+        let host = self.host;
+        let incarnation = self.incarnation;
         self.propose_grant(now, host, incarnation, set, GrantReason::Add, out);
     }
 

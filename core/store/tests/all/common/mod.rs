@@ -131,7 +131,8 @@ pub fn snapshot_content(outcome: StoreOutcome) -> Vec<u8> {
     let StoreOutcome::Snapshot(SnapshotAnswer::Blocks { runs, data }) = outcome else {
         panic!("no data: {outcome:?}")
     };
-    let (data, mut all) = (data.concat(), Vec::new());
+    let data = data.concat();
+    let mut all = Vec::new();
     let mut blocks = data.chunks(BLOCK_BYTES);
     for is_present in runs.into_iter().flat_map(|(count, is_present)| (0..count).map(move |_| is_present)) {
         all.extend_from_slice(if is_present { blocks.next().expect("a block") } else { &[0; BLOCK_BYTES] });

@@ -60,7 +60,8 @@ impl Transport for Wire {
         _: String,
         request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let (net, me) = (Arc::clone(&self.net), self.me);
+        let net = Arc::clone(&self.net);
+        let me = self.me;
         async move {
             let fault = |why: &str| TransportFault::NotSent { why: why.into() };
             if !net.open(me, to) {

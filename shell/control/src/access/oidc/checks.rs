@@ -47,7 +47,8 @@ impl ProviderChecks {
     }
 
     pub(crate) fn problems(&self, map: &ClusterMap) -> Vec<Problem> {
-        let (results, code) = (self.0.lock(), Code::LoginProviderFailing);
+        let results = self.0.lock();
+        let code = Code::LoginProviderFailing;
         let problem = |LoginProvider { name, id, .. }: &LoginProvider| {
             let subject = Subject::new(ObjectType::LoginProvider, name);
             let Some(result) = results.get(id) else {

@@ -129,7 +129,8 @@ fn signed_claims(token: &str, keys: &[Key]) -> Result<Value, TokenFault> {
     };
     let (signed, signature) = token.rsplit_once('.').ok_or(TokenFault::Malformed)?;
     let (header, claims) = signed.split_once('.').ok_or(TokenFault::Malformed)?;
-    let (header, claims) = (json(header)?, json(claims)?);
+    let header = json(header)?;
+    let claims = json(claims)?;
     // RFC 7515, section 4.1.11: a critical extension must be understood, and none is.
     let signature =
         decode(signature).filter(|_| header.get("crit").is_none()).ok_or(TokenFault::Malformed)?;
@@ -208,7 +209,8 @@ mod tests {
     use serde_json::json;
 
     fn provider(groups_claim: &str) -> LoginProvider {
-        let (issuer, client_id) = ("https://id".into(), "hf".into());
+        let issuer = "https://id".into();
+        let client_id = "hf".into();
         LoginProvider {
             issuer,
             client_id,
@@ -274,7 +276,8 @@ mod tests {
 
     #[test]
     fn a_forged_token_is_refused() {
-        let ((pair, key), (forger, Key { x, y, .. })) = (new_key(), new_key());
+        let (pair, key) = new_key();
+        let (forger, Key { x, y, .. }) = new_key();
         for (signer, header, expected) in [
             (&pair, json!({"kid": null}), None),
             (&forger, json!({}), Some(Signature)),
@@ -291,8 +294,8 @@ mod tests {
         ] {
             assert_eq!(fault(&token(signer, header.clone(), json!({})), &key), expected, "{header}");
         }
-        let (good, other) =
-            (token(&pair, json!({}), json!({})), token(&forger, json!({}), json!({"sub": "1"})));
+        let good = token(&pair, json!({}), json!({}));
+        let other = token(&forger, json!({}), json!({"sub": "1"}));
         let changed = format!("{}.{}", other.rsplit_once('.').unwrap().0, good.rsplit_once('.').unwrap().1);
         assert_eq!(fault(&changed, &key), Some(Signature));
         assert_eq!(fault(&good, &Key { r#use: Some("enc".into()), ..key.clone() }), Some(Signature));

@@ -140,7 +140,8 @@ impl Client {
     }
 
     async fn redeem(&self, login: &Redemption) -> Result<Identity, ProviderError> {
-        let (provider, metadata) = (&self.provider, self.metadata().await?);
+        let provider = &self.provider;
+        let metadata = self.metadata().await?;
         let tokens = metadata.redeem(provider, &login.code, &login.verifier, &login.redirect_url).await?;
         let verify = |it: &Metadata| {
             id_token::verify(&tokens.id_token, &it.keys, provider, &login.nonce, unix_seconds().0)

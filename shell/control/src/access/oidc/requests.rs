@@ -115,7 +115,8 @@ impl Metadata {
             ("code_verifier", verifier),
             ("redirect_uri", redirect_url),
         ];
-        let (mut curl, methods) = (Curl::default(), self.token_endpoint_auth_methods_supported.as_ref());
+        let mut curl = Curl::default();
+        let methods = self.token_endpoint_auth_methods_supported.as_ref();
         if methods.is_none_or(|all| all.iter().any(|it| it == "client_secret_basic")) {
             // Section 2.3.1: both parts are form-encoded first.
             curl.set("user", &encoded(&[(&provider.client_id, secret)]).replace('=', ":"));
@@ -193,7 +194,8 @@ async fn send<'a>(
         curl.set("cacert", &path).set("capath", "/dev/null");
     }
     let mut child = curl.spawn(Stdio::piped()).await.map_err(local)?;
-    let (stdout, mut bytes) = (child.stdout.take().expect("it is piped"), Vec::new());
+    let stdout = child.stdout.take().expect("it is piped");
+    let mut bytes = Vec::new();
     if stdout.take(MAX_ANSWER_BYTES as u64).read_to_end(&mut bytes).await.map_err(local)? == MAX_ANSWER_BYTES
     {
         return Err(failed(url, &format!("the answer is longer than {} KiB", MAX_ANSWER_BYTES >> 10)));

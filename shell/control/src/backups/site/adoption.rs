@@ -91,7 +91,8 @@ struct NewNames {
 
 impl NewNames {
     fn new(map: &ClusterMap, objects: &[Object]) -> Self {
-        let (successors, mut names) = (Successors::new(map), Self::default());
+        let successors = Successors::new(map);
+        let mut names = Self::default();
         for (object, subject) in objects.iter().filter_map(|it| Some((it, successors.of_any(&it.owners)?))) {
             let entry = map.name_of(subject).map(|new| (object.name.clone(), new.into()));
             let Subject::Vm(id) = subject else {
@@ -162,7 +163,8 @@ pub fn plan(
     let with_step = |step| Vec::from_iter(parts.iter().filter(|part| step_for(map, part, &whole) == step));
     let names =
         |parts: &[&Part]| some_names(&Vec::from_iter(parts.iter().map(|part| part.object.name.clone())));
-    let (differing, absent) = (with_step(SiteStep::Differs), with_step(SiteStep::Restore));
+    let differing = with_step(SiteStep::Differs);
+    let absent = with_step(SiteStep::Restore);
     if !differing.is_empty() && !request.force {
         let what = format!(
             "these did not come from their latest backups, which retention would delete: {}",
@@ -221,7 +223,8 @@ fn adopt_policy(
     is_forced: bool,
     adoption: &mut Adoption,
 ) -> Result<Option<BackupCommand>, ApiError> {
-    let (name, absent) = (policy.name.clone(), names.apply(&mut policy));
+    let name = policy.name.clone();
+    let absent = names.apply(&mut policy);
     let policy = match cluster_policy(map, policy) {
         Ok(policy) => policy,
         Err(error) => {

@@ -231,7 +231,8 @@ impl Chosen {
                     .field("cluster"));
             }
         };
-        let ((site, stored), shown) = (all.remove(at), others.remove(at));
+        let (site, stored) = all.remove(at);
+        let shown = others.remove(at);
         let site = site.map_err(|error| {
             ApiError::new(
                 ErrorKind::Refused,

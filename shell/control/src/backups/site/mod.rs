@@ -98,7 +98,9 @@ pub async fn keep_described(shared: Arc<Shared>) -> anyhow::Result<()> {
         let map = shared.map();
         shared.backup_program.forget_removed_targets(&map);
         for name in due_descriptions(&map, shared.host, unix_seconds(), |name| current(&map, name).1) {
-            let (shared, map, name) = (shared.clone(), map.clone(), name.to_owned());
+            let shared = shared.clone();
+            let map = map.clone();
+            let name = name.to_owned();
             jobs.entry(name.clone()).or_insert_with(|| {
                 tokio::spawn(async move { Repository::find(&shared, &map, &name)?.describe_site().await })
             });
@@ -162,7 +164,9 @@ impl Repository<'_> {
 
     /// Plans on another thread, because the plan tries the creation of every VM on a copy of the map.
     async fn plan(&self, inventory: Inventory, request: &RestoreSite) -> Result<Plan, ApiError> {
-        let (map, target, request) = (self.shared.newest_map().await, self.name.to_owned(), request.clone());
+        let map = self.shared.newest_map().await;
+        let target = self.name.to_owned();
+        let request = request.clone();
         let devices = devices::Devices::ask(self.shared, &map).await;
         let planned =
             tokio::task::spawn_blocking(move || Plan::new(&map, &target, inventory, &request, &devices));

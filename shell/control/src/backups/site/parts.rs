@@ -49,7 +49,8 @@ impl Part {
     pub fn restored(&self, map: &ClusterMap, request: &RestoreSite) -> Result<(&Backup, Restored), ApiError> {
         let latest = self.latest.as_ref().ok_or_else(crate::tasks::worker::deleted)?;
         let manifest = latest.manifest.clone().map_err(crate::tasks::worker::api_error)?;
-        let (vm, mut networks) = (self.description().and_then(|it| it.vm.as_ref()), request.networks.clone());
+        let vm = self.description().and_then(|it| it.vm.as_ref());
+        let mut networks = request.networks.clone();
         networks.retain(|old, _| vm.is_some_and(|vm| networks::names(vm).contains(old.as_str())));
         // The VM would return as a copy, and start beside the other import of its source.
         if let Some(other) =
@@ -92,7 +93,8 @@ pub(super) fn pair(chosen: &Chosen, mut backups: Vec<LatestBackup>) -> (Vec<Part
     backups.retain(|it| !chosen.stored.has_rejected(&it.backup));
     backups.sort_by_key(|it| it.backup.sequence);
     let mut left: BTreeMap<_, _> = backups.into_iter().map(|it| (key(&it.backup.owner), it)).collect();
-    let (mut alive, mut deleted) = (Vec::new(), Vec::new());
+    let mut alive = Vec::new();
+    let mut deleted = Vec::new();
     for object in &chosen.site.objects {
         let own = object.owners.iter().filter_map(|owner| left.remove(&key(owner)));
         let mut part = Part::new(object.clone(), own.max_by_key(|it| it.backup.sequence));

@@ -58,7 +58,8 @@ impl DescribedPeople {
             ));
         }
         for grant in &self.provider_grants {
-            let (map, what) = (&planner.map, planner.map.people.describe(grant));
+            let map = &planner.map;
+            let what = planner.map.people.describe(grant);
             let provider = grant.grantee.provider().and_then(|name| map.login_providers.get(name));
             match provider.filter(|_| map.people.grant_like(grant).is_none()).map(|it| it.client_secret.is_none()) {
                 Some(true) => _ = planner.set_once(what, command(PeopleCommand::AddGrant(grant.clone()))),

@@ -40,7 +40,8 @@ pub(super) fn filling_task(map: &ClusterMap, subject: Subject) -> Option<TaskId>
 
 /// Returns `map` as it would be after a restore has begun.
 pub(super) fn after_restore(map: &ClusterMap, target: &str, new: Restored) -> Result<ClusterMap, ApiError> {
-    let (mut after, (backup, task, now)) = (map.clone(), Default::default());
+    let mut after = map.clone();
+    let (backup, task, now) = Default::default();
     let command =
         BackupCommand::Restore { target: target.into(), backup, new, accept_loss: false, task, now };
     apply(&mut after, Command::Backup(command)).map_err(rejected)?;
@@ -178,7 +179,8 @@ impl Planner<'_> {
 
     fn check_source(&mut self, Chosen { stored, site, others }: &Chosen, unreadable: &[String]) {
         let shown = &mut self.plan.shown;
-        (shown.cluster, shown.cluster_id) = (site.name.clone(), stored.cluster.clone());
+        shown.cluster = site.name.clone();
+        shown.cluster_id = stored.cluster.clone();
         shown.request = self.request.clone();
         shown.described_ms = stored.created.saturating_mul(1000);
         shown.adopted = stored.cluster == self.map.cluster.to_string()
@@ -208,8 +210,8 @@ impl Planner<'_> {
     }
 
     fn add(&mut self, part: Part, step: SiteStep) {
-        let (Object { subject_type, name, priority, ran, disk_of, .. }, backup) =
-            (part.object.clone(), part.backup());
+        let Object { subject_type, name, priority, ran, disk_of, .. } = part.object.clone();
+        let backup = part.backup();
         let restored_from = heir_of(&self.map, &part).map(|heir| heir.content.0);
         match step {
             SiteStep::NoBackup => self.warn_of(&name, "This target has no backup of"),
@@ -279,7 +281,8 @@ impl Planner<'_> {
         for (disk, position) in disks.iter().filter_map(|(disk, at)| Some((disk, usize::from((*at)?)))) {
             let data = latest.data_bytes.get(position).map_or(disk.size, |bytes| disk.size.min(*bytes));
             let (one, all) = self.totals.bytes.entry(disk.pool.clone()).or_default();
-            (*one, *all) = (one.saturating_add(data), all.saturating_add(data * u64::from(disk.copies)));
+            *one = one.saturating_add(data);
+            *all = all.saturating_add(data * u64::from(disk.copies));
             if self.request.copies.is_none()
                 && old.pools.get(position).is_some_and(|(_, copies)| *copies > disk.copies)
             {

@@ -65,7 +65,8 @@ impl Placement {
 impl StoredRule {
     /// Plans the rule, or warns if it does not fit the new hosts. No rule is an obstacle to the restore.
     fn plan(&self, planner: &mut Planner<'_>) {
-        let (name, map) = (&self.name, &planner.map);
+        let name = &self.name;
+        let map = &planner.map;
         let missing =
             Vec::from_iter(self.hosts.iter().filter(|host| map.host_named(host).is_none()).cloned());
         let hosts = BTreeSet::from_iter(self.hosts.iter().filter_map(|host| Some(map.host_named(host)?.id)));

@@ -102,7 +102,8 @@ fn note(list: &mut Vec<String>, text: String) {
 
 /// Estimates the data that a running restore has written, from the point that it has recorded.
 fn written_bytes(map: &ClusterMap, task: TaskId, part: &Part) -> Option<u64> {
-    let (point, latest) = (&map.restore_state(task)?.point, part.latest.as_ref()?);
+    let point = &map.restore_state(task)?.point;
+    let latest = part.latest.as_ref()?;
     let earlier: u64 =
         latest.manifest.as_ref().ok()?.disks.iter().take(point.disk).map(|disk| disk.size).sum();
     let share = (earlier + point.offset) as f64 / latest.backup.size.max(1) as f64;
@@ -131,7 +132,8 @@ impl Run<'_> {
         } else {
             open_elsewhere(shared, name, SURVEY_TIMEOUT).await
         };
-        let (mut maps, mut reported) = (shared.control.map(), SiteReport::default());
+        let mut maps = shared.control.map();
+        let mut reported = SiteReport::default();
         loop {
             maps.mark_unchanged();
             let (map, _) = self.repository.own_restore(self.task).await?;
@@ -204,7 +206,8 @@ impl Run<'_> {
 
     /// Starts the restore of an object. Returns its task, or `None` if an operator has restored it meanwhile.
     async fn begin(&self, map: &ClusterMap, host: HostId, part: &Part) -> Result<Option<TaskId>, ApiError> {
-        let (Repository { shared, name: target, .. }, owners) = (self.repository, part.object.owners.clone());
+        let Repository { shared, name: target, .. } = self.repository;
+        let owners = part.object.owners.clone();
         if let Some(subject) = Successors::new(map).of_any(&owners) {
             return Ok(filling_task(map, subject));
         }
@@ -218,7 +221,9 @@ impl Run<'_> {
             is_by_admin: true,
             ..local_task(host, None, map, format!("restore backup {backup:.8} as {}", part.object.name))
         };
-        let (site, accept_loss, now) = (self.task, self.request.accept_loss, unix_seconds());
+        let site = self.task;
+        let accept_loss = self.request.accept_loss;
+        let now = unix_seconds();
         let command = SiteCommand::Restore {
             site,
             owners,
@@ -244,7 +249,8 @@ impl Run<'_> {
             let report =
                 task.and_then(|task| serde_json::from_str::<RestoreReport>(task.result.as_ref()?).ok());
             if let Some(bytes) = report.map(|report| report.lost_bytes).filter(|bytes| *bytes > 0) {
-                let (name, bytes) = (&part.object.name, show(bytes));
+                let name = &part.object.name;
+                let bytes = show(bytes);
                 note(
                     &mut self.report.losses,
                     format!("{name} got {bytes} of zeros; task {} lists the ranges", id.0),

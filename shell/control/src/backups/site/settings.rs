@@ -190,7 +190,8 @@ impl Settings {
 
     /// Names what needs a secret or data that no backup has.
     fn warn_of_manual_steps(&self, planner: &mut Planner<'_>) {
-        let (map, mut all) = (&planner.map, Vec::new());
+        let map = &planner.map;
+        let mut all = Vec::new();
         for Notification { target: AlarmTarget { name, kind, to, min_severity, .. }, mail } in
             &self.notification_targets
         {
@@ -230,7 +231,9 @@ impl Settings {
 /// Warns of the hosts that lack a network's device. An uplink that no host has is an obstacle.
 fn check_device(planner: &mut Planner<'_>, network: &AddNetwork) {
     let Some(device) = network.uplink.as_ref().or(network.bridge.as_ref()) else { return };
-    let (name, place, lacking) = (&network.name, place(network), planner.devices.hosts_without(device));
+    let name = &network.name;
+    let place = place(network);
+    let lacking = planner.devices.hosts_without(device);
     match lacking.len() {
         0 => {}
         count if count == planner.devices.0.len() && network.uplink.is_some() => planner.refuse(format!(

@@ -106,7 +106,8 @@ fn identities_decide_what_returns_and_names_do_not() {
 
 #[test]
 fn data_from_a_drill_or_from_after_a_break_in_does_not_pass_as_restored() {
-    let (owner, subject) = ("vm.second.1", Subject::Vm(VmId(1)));
+    let owner = "vm.second.1";
+    let subject = Subject::Vm(VmId(1));
     let heir = Heir { subject, task: TaskId(1), sequence: 20, content: UnixSeconds(20) };
     let map =
         ClusterMap { heirs: std::sync::Arc::new([(owner.into(), heir)].into()), ..ClusterMap::default() };
@@ -160,7 +161,8 @@ fn a_login_provider_is_described_without_its_secret_and_returns_turned_off() {
 
 #[test]
 fn the_key_of_a_removed_target_is_forgotten() {
-    let (mut map, program) = (ClusterMap::default(), crate::system::programs::BackupProgram::open());
+    let mut map = ClusterMap::default();
+    let program = crate::system::programs::BackupProgram::open();
     map.backup_targets.entry("kept".into()).or_default();
     let key = holdfast_backup_core::UnlockedKey { source: String::new(), key: String::new() };
     program.keys.lock().extend(["kept", "removed"].map(|name| (name.to_owned(), key.clone())));
@@ -172,8 +174,10 @@ fn the_key_of_a_removed_target_is_forgotten() {
 fn users_return_with_their_roles_but_without_their_passwords() {
     use holdfast_cluster::{AccessCommand, Command, PasswordHash, PeopleCommand, Role, apply};
     let empty = ClusterMap { cluster: holdfast_types::ClusterId(1), ..ClusterMap::default() };
-    let (mut old, mut new) = (empty.clone(), empty);
-    let (password, roles) = (Some(PasswordHash("argon".into())), vec![(Role::Operator, Some("lab".into()))]);
+    let mut old = empty.clone();
+    let mut new = empty;
+    let password = Some(PasswordHash("argon".into()));
+    let roles = vec![(Role::Operator, Some("lab".into()))];
     let add =
         PeopleCommand::AddUser { name: "bob".into(), password, roles: roles.clone(), now: UnixSeconds(1) };
     apply(&mut old, Command::Access(AccessCommand::People(add))).unwrap();
@@ -208,7 +212,8 @@ fn a_repeated_restore_leaves_out_removed_users_and_rules_and_names_those_that_di
         Plan::new(map, "offsite", inventory, &request, &Devices([].into())).unwrap()
     };
     let mut emptied = ClusterMap { cluster: holdfast_types::ClusterId(1), ..ClusterMap::default() };
-    let (first, mut restored) = (plan(&emptied, &text, false), emptied.clone());
+    let first = plan(&emptied, &text, false);
+    let mut restored = emptied.clone();
     for (setting, command) in first.shown.settings.iter().cloned().zip(first.settings) {
         apply(&mut restored, command).unwrap();
         let record = SiteCommand::SettingRestored { cluster: "first".into(), setting };

@@ -46,7 +46,8 @@ impl Files {
             is_last_readable = content.is_ok();
             // A bad sector here must not stop the daemon. Skip all numbers that the file can hold.
             let Ok(content) = content else {
-                (files.next_seq, files.damaged) = (start + MAX_FILE_BYTES, files.damaged + 1);
+                files.next_seq = start + MAX_FILE_BYTES;
+                files.damaged = files.damaged + 1;
                 continue;
             };
             files.next_seq = start;

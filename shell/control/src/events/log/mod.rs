@@ -104,7 +104,8 @@ impl EventLog {
         let (files, newest) = files::Files::open(folder, RECENT)?;
         let next_seq = files.next_seq().max(newest.back().map_or(1, |e| e.seq + 1));
         let (last, _) = watch::channel(next_seq - 1);
-        let (written, damaged) = (files.written(), files.damaged());
+        let written = files.written();
+        let damaged = files.damaged();
         let inner = Inner { writer: writer::Writer::start(files)?, recent: newest, next_seq };
         Ok(Self(Arc::new(Shared { host, inner: Mutex::new(inner), last, written, damaged })))
     }

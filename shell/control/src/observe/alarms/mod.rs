@@ -140,9 +140,12 @@ pub async fn run(shared: Arc<Shared>, findings: Arc<Findings>) -> anyhow::Result
 
 impl Notifier {
     async fn tick(&mut self) {
-        let (shared, findings) = (self.shared.clone(), self.findings.clone());
-        let (alone, now) = (view::Connectivity::now(&shared), unix_seconds());
-        let (map, said) = (shared.map(), shared.peers.heartbeats().statuses());
+        let shared = self.shared.clone();
+        let findings = self.findings.clone();
+        let alone = view::Connectivity::now(&shared);
+        let now = unix_seconds();
+        let map = shared.map();
+        let said = shared.peers.heartbeats().statuses();
         let has_leader =
             shared.control.is_leader() || said.values().any(|it| it.lead.is_some() && !it.write_stalled);
         let is_overdue = self.registry_worked_at.elapsed() >= NO_QUORUM_GRACE;
@@ -280,7 +283,8 @@ impl Notifier {
         if let Some(oldest) = queued.map(|(at, _)| at).nth_back(MAX_UNDELIVERED - 1) {
             self.undelivered.remove(oldest);
         }
-        let (target, wait) = (target.name.clone(), RETRY_DELAY);
+        let target = target.name.clone();
+        let wait = RETRY_DELAY;
         self.undelivered.push(Undelivered { target, message, wait, next: Instant::now() + wait });
         false
     }
@@ -363,7 +367,8 @@ fn for_target(message: &Message, min_severity: holdfast_alarm::Severity) -> Opti
 
 /// Asks each host for the state of its clock, its certificate and its threads.
 pub async fn ask_hosts(shared: &Shared, map: &ClusterMap) -> Answers<HostFacts> {
-    let (hosts, begun) = (map.hosts.keys().copied().collect(), unix_ms());
+    let hosts = map.hosts.keys().copied().collect();
+    let begun = unix_ms();
     let read = |answer| Some((answer, unix_ms()));
     let Answers { answered, silent } =
         shared.peers.ask_hosts(map, hosts, HOST_POLL_TIMEOUT, |_| GetCondition {}, read).await;

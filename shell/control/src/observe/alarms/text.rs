@@ -203,7 +203,8 @@ mod tests {
 
     #[test]
     fn an_unrecorded_alarm_has_no_acknowledge_command() {
-        let (console, message) = ("https://192.0.2.1:7402", message(MessageKind::Raised));
+        let console = "https://192.0.2.1:7402";
+        let message = message(MessageKind::Raised);
         let same_id = Alarm { code: Code::DiskFull, ..message.alarms[0].clone() };
         for registry in [AlarmRegistry::default(), registry_with(same_id)] {
             let text = plain(

@@ -120,8 +120,8 @@ pub(crate) async fn raised_links(shared: &Shared) -> Vec<RaisedLink> {
 
 async fn ask<T: DeserializeOwned>(shared: &Shared, request: GuardRequest) -> Option<T> {
     let exchange = async {
-        let (mut stream, mut bytes) =
-            (UnixStream::connect(&shared.options.guard_socket).await.ok()?, Vec::new());
+        let mut stream = UnixStream::connect(&shared.options.guard_socket).await.ok()?;
+        let mut bytes = Vec::new();
         stream.write_all(format!("{}\n", serde_json::to_string(&request).ok()?).as_bytes()).await.ok()?;
         stream.take(MAX_ANSWER_BYTES).read_to_end(&mut bytes).await.ok()?;
         serde_json::from_slice(&bytes).ok()

@@ -62,7 +62,8 @@ pub(super) async fn deliver(shared: &Shared, witnessed: &Witnesses) {
             let targets = Vec::from_iter(targets.map(|target| NotificationTarget::clone(target)));
             let is_done = has_delivered(shared, witnesses, host, &notice).await
                 || alarms::send_notice(shared, &targets, &notice.problem, &mut delivery.told).await;
-            (delivery.next_try, delivery.tries) = (Instant::now() + RETRY_DELAY, delivery.tries + 1);
+            delivery.next_try = Instant::now() + RETRY_DELAY;
+            delivery.tries = delivery.tries + 1;
             if is_done || delivery.tries >= MAX_TRIES && !delivery.told.is_empty() {
                 witnessed.delivered(host, &notice);
             }

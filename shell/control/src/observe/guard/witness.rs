@@ -144,13 +144,16 @@ pub(super) async fn store(shared: &Shared, witnessed: &Witnesses) {
             })
         }));
         for (host, name, entries, memory) in work {
-            let (copy, count) = (JournalCopy::new(shared.dir.path(), host), entries.len());
+            let copy = JournalCopy::new(shared.dir.path(), host);
+            let count = entries.len();
             let stored =
                 blocking(move || copy.store(&name, &entries, &memory).map(|()| (name, memory))).await;
             witnessed.lock().entry(host).and_modify(|it| match stored {
                 Ok((name, memory)) => {
                     it.unsaved.drain(..count.min(it.unsaved.len()));
-                    (it.saved, it.saved_name, it.write_error) = (memory, Some(name), None);
+                    it.saved = memory;
+                    it.saved_name = Some(name);
+                    it.write_error = None;
                 }
                 Err(error) => {
                     it.write_error = Some(format!(
@@ -166,7 +169,8 @@ pub(super) async fn store(shared: &Shared, witnessed: &Witnesses) {
 pub(super) async fn publish(shared: &Shared, witnessed: &Witnesses) {
     loop {
         sleep(TICK_INTERVAL).await;
-        let (mut report, is_loaded) = (WitnessReport::default(), witnessed.is_loaded.load(Ordering::Relaxed));
+        let mut report = WitnessReport::default();
+        let is_loaded = witnessed.is_loaded.load(Ordering::Relaxed);
         witnessed.lock().values().for_each(|it| it.witness.report(&mut report, it.write_error.as_deref()));
         if is_loaded && shared.map().hosts.get(&shared.host).is_some_and(|host| *host.witness != report) {
             // The next tick repeats a proposal that fails.

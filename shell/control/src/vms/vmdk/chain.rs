@@ -110,7 +110,8 @@ impl Files {
             let content = Content::Flat { file: file.clone(), offset: 0 };
             return Ok((vec![vec![Extent { range: 0..file.length, content }]], vec![file.clone()]));
         }
-        let (mut layers, mut used) = (Vec::new(), Used::default());
+        let mut layers = Vec::new();
+        let mut used = Used::default();
         let mut descriptor = self.descriptor(file).await?;
         let cid = descriptor.cid;
         used.add_once(file)?;
@@ -121,7 +122,8 @@ impl Files {
             used.add_once(parent)?;
             let older = self.descriptor(parent).await?;
             older.check_parent_of(&file.name, &descriptor).map_err(|error| refused(&parent.name, error))?;
-            (file, descriptor) = (parent, older);
+            file = parent;
+            descriptor = older;
         }
         self.check_neighbours(name, (named == Named::ByVm).then_some(cid)).await?;
         layers.reverse();
@@ -225,7 +227,9 @@ impl Files {
         if let Some(error) = descriptor.refusal.clone().or(cut) {
             return Err(refused(&by.name, error));
         }
-        let (mut extents, mut start, is_single) = (Vec::new(), 0, descriptor.extents.len() == 1);
+        let mut extents = Vec::new();
+        let mut start = 0;
+        let is_single = descriptor.extents.len() == 1;
         for extent in &descriptor.extents {
             used.spend(EXTENT_COST_BYTES, by)?;
             let content = match extent.kind {
@@ -233,7 +237,9 @@ impl Files {
                 ExtentKind::Flat { offset } => {
                     let file = self.find(&extent.file, &by.name)?.clone();
                     if is_single && offset == 0 && file.length > extent.bytes + FLAT_PADDING_BYTES {
-                        let (by, expected, found) = (by.name.clone(), extent.bytes, file.length);
+                        let by = by.name.clone();
+                        let expected = extent.bytes;
+                        let found = file.length;
                         return Err(refused(&file.name, DiskError::Size { by, expected, found }));
                     }
                     used.files.insert(file.name.clone(), file.clone());

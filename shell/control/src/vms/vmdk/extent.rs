@@ -45,7 +45,9 @@ type Batch = (Range<u64>, Vec<(Range<u64>, Piece)>);
 impl Extent {
     /// Checks that the file has all its data, and notes where the data belongs. Returns the number of bytes to read.
     pub(super) async fn survey(&self, files: &Files, chunks: &mut Chunks) -> Result<u64, ApiError> {
-        let (start, size, mut bytes) = (self.range.start, self.range.end - self.range.start, 0);
+        let start = self.range.start;
+        let size = self.range.end - self.range.start;
+        let mut bytes = 0;
         let mut note = |part: Range<u64>| {
             let part = overlap(&part, &(0..size));
             if !part.is_empty() {
@@ -155,7 +157,8 @@ impl Sparse {
     ) -> Result<u64, ApiError> {
         let mut listed = 0;
         let tables = self.tables(0..size).map(|(table, range)| self.pieces(files, table, range));
-        let (mut tables, mut end) = (stream::iter(tables).buffer_unordered(TABLES_IN_FLIGHT), 0);
+        let mut tables = stream::iter(tables).buffer_unordered(TABLES_IN_FLIGHT);
+        let mut end = 0;
         while let Some(pieces) = tables.try_next().await? {
             for Piece { range, stored } in pieces {
                 listed += range.end - range.start;
@@ -196,7 +199,8 @@ impl Sparse {
         let mut reads = stream::iter(reads).buffer_unordered(READS_IN_FLIGHT);
         while let Some((start, bytes, pieces)) = reads.try_next().await? {
             for (place, piece) in pieces {
-                let (mut content, part) = (&bytes[within(&place, start)], overlap(&piece.range, &range));
+                let mut content = &bytes[within(&place, start)];
+                let part = overlap(&piece.range, &range);
                 let grain;
                 if self.header.is_compressed {
                     let damaged = || self.refused(DiskError::Damaged("compressed data"));
@@ -211,7 +215,8 @@ impl Sparse {
 
     /// Returns the grain for `range` if it is complete and its checksum is right.
     fn inflate(&self, stored: &[u8], range: &Range<u64>) -> Option<Vec<u8>> {
-        let (mut grain, mut zlib) = (vec![0; self.header.grain_bytes() as usize], Decompress::new(true));
+        let mut grain = vec![0; self.header.grain_bytes() as usize];
+        let mut zlib = Decompress::new(true);
         let status = zlib
             .decompress(compressed_data(stored, range.start)?, &mut grain, FlushDecompress::Finish)
             .ok()?;

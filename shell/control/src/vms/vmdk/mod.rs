@@ -37,7 +37,8 @@ struct Chunks(BTreeMap<u64, u64>);
 
 impl Chunks {
     fn add(&mut self, range: Range<u64>) {
-        let (mut chunk, end) = (range.start / CHUNK, range.end.div_ceil(CHUNK));
+        let mut chunk = range.start / CHUNK;
+        let end = range.end.div_ceil(CHUNK);
         while chunk < end {
             let count = (64 - chunk % 64).min(end - chunk);
             *self.0.entry(chunk / 64).or_default() |= (u64::MAX >> (64 - count)) << (chunk % 64);
@@ -75,7 +76,9 @@ impl Disk {
         let name = name.to_owned();
         aside(move || async move {
             let (layers, files) = folder.chain(&name, named).await?;
-            let (mut allocated, mut read_bytes, mut size) = (Chunks::default(), 0, 0);
+            let mut allocated = Chunks::default();
+            let mut read_bytes = 0;
+            let mut size = 0;
             for extent in layers.iter().flatten() {
                 read_bytes += extent.survey(&folder, &mut allocated).await?;
                 size = extent.range.end;
@@ -133,7 +136,8 @@ impl Disk {
         let writer = Arc::new(Writer { vms_dir, export, idle: Mutex::default() });
         let copy = aside(move || async move {
             self.check_unchanged().await?;
-            let (total, mut done) = (self.chunks().starts().count() as f64, 0.0);
+            let total = self.chunks().starts().count() as f64;
+            let mut done = 0.0;
             let copies = self.chunks().starts().map(|start| self.copy_chunk(start, writer.clone()));
             let mut copies = stream::iter(copies).buffer_unordered(CHUNKS_IN_FLIGHT);
             while copies.try_next().await?.is_some() {

@@ -92,7 +92,8 @@ pub(crate) async fn check_local(
         reports::report_unreadable(shared, segment.segment, unreadable).await;
     }
     let skipped = report.skipped.iter().map(|r| r.host).collect();
-    let (unsettled, unlisted) = (report.unsettled, report.unlisted());
+    let unsettled = report.unsettled;
+    let unlisted = report.unlisted();
     Some(SegmentCheckResult { bytes: report.bytes, skipped, unsettled, findings, unlisted })
 }
 
@@ -178,7 +179,8 @@ pub(crate) async fn report_conflict(shared: Arc<Shared>, segment: SegmentKey, le
         let is_new = !map.differences.contains_key(&segment.segment) && !map.has_tombstone(segment, &learner);
         let Some(info) = map.segments.get(&segment.segment).filter(|_| is_new) else { return };
         let copies = info.active.set.iter().copied().chain([learner]).collect();
-        let (expect, difference) = (info.granted.epoch, Difference { copies, wrong: None }.into());
+        let expect = info.granted.epoch;
+        let difference = Difference { copies, wrong: None }.into();
         let command = Command::Copy(CopyCommand::ReportDifference { segment, expect, difference });
         if let Ok(CommandResult::Segment(SegmentCommandResult::Done)) = shared.control.propose(command).await
         {
@@ -214,7 +216,9 @@ pub(crate) async fn volume(
         map.segments_of(id).filter(|info| is_wanted(info.key.segment.index)).cloned().collect();
     let total = segments.len() as u32;
     let mut report = CheckReport { volume: volume.name.clone(), segments: total, ..Default::default() };
-    let (mut skipped, mut behind, mut until) = (BTreeSet::new(), BTreeSet::new(), None);
+    let mut skipped = BTreeSet::new();
+    let mut behind = BTreeSet::new();
+    let mut until = None;
     let mut earlier = Vec::new();
     let mut owners = Owners::new(shared);
     while let Some(info) = segments.front() {
@@ -384,7 +388,9 @@ mod tests {
             repaired,
             ..Default::default()
         };
-        let (rebuilt, repaired, minority) = (at(0, "a", false), at(4096, "a", true), at(4096, "c", false));
+        let rebuilt = at(0, "a", false);
+        let repaired = at(4096, "a", true);
+        let minority = at(4096, "c", false);
         let first = vec![rebuilt.clone(), repaired.clone(), at(4096, "b", false), minority.clone()];
         assert_eq!(merge(first, vec![minority.clone()]), [rebuilt, repaired, minority]);
     }

@@ -49,7 +49,8 @@ impl Context {
         name: String,
         request: ChangeBackupTarget,
     ) -> Result<ChangedBackupTarget, ApiError> {
-        let (began, map) = (Instant::now(), self.confirmed_map().await?);
+        let began = Instant::now();
+        let map = self.confirmed_map().await?;
         let old = map
             .backup_targets
             .get(&name)

@@ -18,7 +18,8 @@ const SNAPSHOT: &str = "before-test-data";
 
 impl Test {
     pub(super) async fn check_guest(&mut self) {
-        let (map, image) = (self.begin("starting a virtual machine").await, self.guest.image.clone());
+        let map = self.begin("starting a virtual machine").await;
+        let image = self.guest.image.clone();
         let (first, model) = match in_time(self.start()).await {
             Ok(started) => started,
             Err(finding) => {
@@ -108,7 +109,8 @@ impl Test {
     async fn start(&self) -> Result<(HostId, String), Finding> {
         let map = self.host.shared.map();
         let source = map.images.get(&self.guest.image).and_then(|image| map.volumes.get(&image.volume));
-        let (memory, uefi) = (self.guest.memory, Some(self.guest.uefi));
+        let memory = self.guest.memory;
+        let uefi = Some(self.guest.uefi);
         let request = CreateVm {
             name: self.name(),
             image: Some(self.guest.image.clone()),
@@ -128,7 +130,8 @@ impl Test {
         self.finish(self.host.clone().create_vm(request, Some(self.task)).await?).await?;
         let deadline = Instant::now() + BOOT_TIMEOUT;
         loop {
-            let (host, vm) = (self.wait_until_running().await?, self.vm().await?);
+            let host = self.wait_until_running().await?;
+            let vm = self.vm().await?;
             let counters = self.counters([host].into(), vm.spec.volumes().next()).await;
             if counters.values().any(|it| it.read_bytes >= BOOT_BYTES) {
                 return Ok((host, vm.cpu.name().into()));
@@ -144,7 +147,8 @@ impl Test {
     }
 
     async fn migrate(&self, to: HostId) -> Result<Finding, Finding> {
-        let (began, request) = (Instant::now(), MigrateVm { host: Some(to.to_string()) });
+        let began = Instant::now();
+        let request = MigrateVm { host: Some(to.to_string()) };
         // The request's own hint is about the options of `vm migrate`.
         let task = self
             .host
@@ -160,7 +164,8 @@ impl Test {
 
     /// Takes a snapshot of the running VM, changes its empty second disk, and checks that a rollback undoes that.
     async fn roll_back(&self) -> Result<Finding, Finding> {
-        let (vm, host) = (self.vm().await?, &self.host);
+        let vm = self.vm().await?;
+        let host = &self.host;
         let own = vm.spec.disks.iter().find(|disk| disk.slot == 1 && !disk.outlives_vm);
         let disk = own.ok_or_else(|| Finding::failed("somebody removed the VM's second disk"))?.volume;
         let snapshot = CreateSnapshot { name: Some(SNAPSHOT.into()), description: None };

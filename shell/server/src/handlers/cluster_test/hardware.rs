@@ -103,7 +103,8 @@ impl Test {
     /// Creates small volumes until each disk that takes new data has a copy, and writes to them.
     async fn write_to_pool(&self, map: &ClusterMap, pool: &str) -> Result<(), Finding> {
         let mut left = Vec::from_iter(disks_for_new_data(map, pool));
-        let (copies, mut volumes) = (copies_in(map, pool), Vec::new());
+        let copies = copies_in(map, pool);
+        let mut volumes = Vec::new();
         for number in 1..=left.len() * VOLUMES_PER_DISK {
             let name = format!("{}-{pool}-{number}", self.name());
             let volume =
@@ -114,7 +115,8 @@ impl Test {
                 .propose(Command::Task(TaskCommand::CreateVolume { task: self.task, volume }))
                 .await?;
             let CommandResult::Volume(volume) = created else { return Err(unexpected_result().into()) };
-            let (map, before) = (self.host.newest_map().await, left.len());
+            let map = self.host.newest_map().await;
+            let before = left.len();
             left.retain(|disk| {
                 map.segments_of(volume).all(|it| it.members.iter().all(|copy| copy.disk != disk.id))
             });

@@ -165,7 +165,8 @@ struct Test {
 
 impl Test {
     async fn run(mut self) {
-        let (host, task) = (self.host.clone(), self.task);
+        let host = self.host.clone();
+        let task = self.task;
         let steps = async {
             self.check_hosts().await;
             self.check_disks().await;

@@ -29,7 +29,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 impl Context {
     async fn import_vms(self, request: ImportVms, is_plan: bool) -> Result<Task, ApiError> {
-        let (map, own) = (self.confirmed_map().await?, digest(&(request.without_secrets(), is_plan)));
+        let map = self.confirmed_map().await?;
+        let own = digest(&(request.without_secrets(), is_plan));
         // A client that has lost its connection repeats the request.
         let running = map.tasks.values().find(|task| {
             self.services.executes(task)
@@ -42,7 +43,8 @@ impl Context {
         let source = Source::new(&self.shared, self.caller(), request, &report).await?;
         let verb = if is_plan { "plan the import of" } else { "import" };
         let what = format!("{verb} {}", printable(&source.request.source));
-        let (request, task) = (new_uuid(), self.new_task(&map, what.clone()).into());
+        let request = new_uuid();
+        let task = self.new_task(&map, what.clone()).into();
         let work = TaskWork::Import { request, digest: own };
         let begin = TaskCommand::Begin { task, work: work.clone(), now: unix_seconds() };
         self.services.imports.add(request, &report);

@@ -26,7 +26,8 @@ pub(super) struct Import {
 
 impl Import {
     pub(super) async fn run(self) {
-        let (shared, task) = (&self.host.shared, self.task);
+        let shared = &self.host.shared;
+        let task = self.task;
         let done = tokio::select! {
             biased;
             _ = self.host.end_of_task(task) => None,
@@ -88,7 +89,8 @@ impl Import {
         let start = Instant::now();
         let described = Described::read(&self.source, candidate, self.task).await?;
         if let Some(name) = described.imported_as(map).await? {
-            (row.name, row.read_bytes) = (name, 0);
+            row.name = name;
+            row.read_bytes = 0;
             return Ok(ImportState::AlreadyImported);
         }
         let vm = described.prepare(map, row).await?;

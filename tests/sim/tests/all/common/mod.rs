@@ -26,7 +26,8 @@ pub fn run_until(
     options: impl Fn(u64) -> Options,
     is_met: impl Fn(&Summary) -> bool,
 ) -> Vec<Summary> {
-    let (usual, mut summaries) = (seeds(all.clone()), Vec::new());
+    let usual = seeds(all.clone());
+    let mut summaries = Vec::new();
     for seed in all {
         if usual.contains(&seed) || !summaries.iter().any(&is_met) {
             summaries.push(run(&options(seed)));

@@ -74,7 +74,8 @@ pub(super) fn memory_dies(w: &mut World) {
     }
     member_left(w, h, 4);
     let peers = w.peers(h);
-    let (victim, dc) = (w.hosts[h].clone(), peers[0]);
+    let victim = w.hosts[h].clone();
+    let dc = peers[0];
     let leader = w.hosts[dc].clone();
     w.log(dc, 9, &format!("pacemaker-schedulerd[1402]:  warning: Cluster node {victim} will be fenced: peer is no longer part of the cluster"), "pacemaker.node-lost");
     w.log(dc, 30, &format!("pacemaker-controld[1403]:  notice: Peer {victim} was terminated (reboot) by {leader} on behalf of pacemaker-controld.1403@{leader}: OK | event=5b1f8f0e"), "pacemaker.fenced");
@@ -323,7 +324,8 @@ pub(super) fn card_hangs(w: &mut World) {
     }
     isolate_host(w, h, 2);
     let dc = w.peers(h)[0];
-    let (victim, leader) = (w.hosts[h].clone(), w.hosts[dc].clone());
+    let victim = w.hosts[h].clone();
+    let leader = w.hosts[dc].clone();
     w.log(dc, 12, &format!("pacemaker-schedulerd[1402]:  warning: Cluster node {victim} will be fenced: peer is no longer part of the cluster"), "pacemaker.node-lost");
     w.reset(h, 24, 150);
     w.log(dc, 26, &format!("pacemaker-controld[1403]:  notice: Peer {victim} was terminated (reboot) by {leader} on behalf of pacemaker-controld.1403@{leader}: OK | event=7d20"), "pacemaker.fenced");
@@ -332,7 +334,8 @@ pub(super) fn card_hangs(w: &mut World) {
 /// Logs Corosync's messages about the isolation of `host`, both on that host and on its peers.
 fn isolate_host(w: &mut World, host: usize, at: i64) {
     for p in w.peers(host) {
-        let (me, them) = (host + 1, p + 1);
+        let me = host + 1;
+        let them = p + 1;
         for (h, peer) in [(host, them), (p, me)] {
             w.log(
                 h,
@@ -407,7 +410,8 @@ pub(super) fn ha_link_lost(w: &mut World) {
     w.kernel(h, 67, "watchdog: watchdog0: watchdog did not stop!", "watchdog.left-armed");
     w.reset(h, 76, 160);
     w.kernel(h, 300, "tg3 0000:02:00.0 eno1: Link is up at 1000 Mbps, full duplex", "net.link-up");
-    let (master, target) = (w.peers(h)[0], w.peers(h)[1]);
+    let master = w.peers(h)[0];
+    let target = w.peers(h)[1];
     let target = w.hosts[target].clone();
     for (s, text, rule) in [
         (20, format!("node '{victim}': state changed from 'online' => 'unknown'"), ""),
@@ -431,7 +435,8 @@ pub(super) fn ha_link_lost(w: &mut World) {
 pub(super) fn target_crashes(w: &mut World) {
     let t = w.below(w.hosts.len() as u64) as usize;
     for round in 0..3i64 {
-        let (at, pid) = (round * 3, 2210 + round);
+        let at = round * 3;
+        let pid = 2210 + round;
         w.kernel(t, at, &format!("tgtd[{pid}]: segfault at 18 ip 000055d0c1b3a6f2 sp 00007ffd1d1c7a60 error 4 in tgtd[55d0c1b1f000+3f000]"), "storage.daemon-exit");
         for text in [
             "tgt.service: Main process exited, code=dumped, status=11/SEGV",

@@ -207,8 +207,10 @@ impl World {
 
     /// Adds routine messages from cron, login sessions, smartd, snmpd and the mail queue.
     fn noise(&mut self) {
-        let (from, to) = (-HISTORY_HOURS * 3600, AFTER_HOURS * 3600);
-        let (least, more) = (EVERY_SECONDS * 2 / 7, EVERY_SECONDS * 10 / 7);
+        let from = -HISTORY_HOURS * 3600;
+        let to = AFTER_HOURS * 3600;
+        let least = EVERY_SECONDS * 2 / 7;
+        let more = EVERY_SECONDS * 10 / 7;
         for host in 0..self.hosts.len() {
             let mut at = from + self.below(60) as i64;
             while at < to {
