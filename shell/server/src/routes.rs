@@ -253,7 +253,8 @@ impl RawRequest {
         let Path(path) =
             head.extract::<Path<Vec<String>>>().await.map_err(|e| invalid(format!("invalid path: {e}")))?;
         let (query, dry_run) = take_dry_run(head.uri.query().unwrap_or_default())?;
-        (caller.dry_run, caller.if_match) = (dry_run, if_match(&head.headers)?);
+        caller.if_match = if_match(&head.headers)?;
+        caller.dry_run = dry_run;
         let limit = if operation.role == Some(Role::Admin) && caller.is_admin() {
             MAX_BODY_BYTES
         } else {

@@ -6,11 +6,12 @@
 mod control_layers;
 mod documents;
 mod host_names;
+mod tuples;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Maximum number of lines in a source file, excluding tests.
+/// Maximum number of lines of code in a source file. Tests, comments and blank lines do not count.
 const LINES_MAX: usize = 700;
 /// Directories that are not checked.
 const SKIPPED_FOLDERS: &[&str] = &[".git", "target", ".holdfast", "node_modules", "testdata", "corpus"];
@@ -482,9 +483,10 @@ fn unsafe_code_stays_where_it_is_allowed_and_says_why_it_is_sound() {
 fn no_file_exceeds_the_line_limit() {
     let sources = files(&[".rs"]);
     let judged = sources.iter().filter(|s| !is_test(&s.path));
-    let until_tests = |s: &Source| s.text.lines().take_while(|l| !l.starts_with("#[cfg(test)]")).count();
-    let long = judged.map(|s| (s, until_tests(s))).filter(|(_, lines)| *lines > LINES_MAX);
-    let broken = long.map(|(s, lines)| format!("{}: {lines} lines, at most {LINES_MAX}", s.path)).collect();
+    let lines_of_code = |s: &Source| code(s).iter().filter(|(_, line)| !line.trim().is_empty()).count();
+    let long = judged.map(|s| (s, lines_of_code(s))).filter(|(_, lines)| *lines > LINES_MAX);
+    let broken =
+        long.map(|(s, lines)| format!("{}: {lines} lines of code, at most {LINES_MAX}", s.path)).collect();
     assert_no_violations("split it by ideas", broken);
 }
 

@@ -75,7 +75,8 @@ fn a_lost_host_is_replaced_under_writes_and_frees_its_copy_if_it_returns() {
 #[test]
 fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
     let mut cluster = cluster(3);
-    let (owner, path) = (cluster.owner(0), |c: &Cluster, n| c.disk(n).display().to_string());
+    let owner = cluster.owner(0);
+    let path = |c: &Cluster, n| c.disk(n).display().to_string();
     let lost = owner % 3 + 1;
     let writer = Writer::start(WritePlan::through(&cluster, owner));
     writer.wait_more(500, LIMIT);

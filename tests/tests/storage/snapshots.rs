@@ -67,7 +67,8 @@ impl Chain {
                 while !ends.load(SeqCst) {
                     let number = count.load(SeqCst) + 1;
                     let began = Instant::now();
-                    let (block, offset) = (Self::block(number), Self::block(number) * BLOCK as u64);
+                    let block = Self::block(number);
+                    let offset = block * BLOCK as u64;
                     let written = client.write(offset, &content(block, number));
                     longest = longest.max(began.elapsed());
                     match written.and_then(|()| client.read(offset, BLOCK)) {

@@ -420,7 +420,9 @@ fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fac
             })
             .collect();
         for (gap, from, to) in &gaps {
-            let (from, to, silence) = (*from, *to, *to - *from);
+            let from = *from;
+            let to = *to;
+            let silence = to - from;
             // Count the other gaps of similar length, because recurring gaps are normal. For example, a log
             // with only cron's hourly line has many one-hour gaps.
             let alike = gaps.iter().filter(|(_, f, t)| (t - f) * 2 > silence).count() - 1;

@@ -96,7 +96,8 @@ impl Restore {
             let shared = RestoreSite { networks, pool, copies, accept_loss, force, ..RestoreSite::default() };
             return self.site.run(context, client, &self.target.one(client).await?, shared).await;
         };
-        let (backup, asked) = (self.target.find_to_read(client, &backup, disk.as_ref()).await?, backup);
+        let asked = backup;
+        let backup = self.target.find_to_read(client, &asked, disk.as_ref()).await?;
         if in_place && name.is_none() && backup.name_reused && super::has_name(&backup, &asked) {
             let what = format!("the backups named {} belong to an earlier virtual machine", backup.name);
             return Err(ApiError::new(ErrorKind::Conflict, what)

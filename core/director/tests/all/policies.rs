@@ -167,7 +167,8 @@ fn a_vm_returns_from_the_bin_with_its_last_backup_unless_that_is_gone() {
     let places = ["nas", "other"].map(|target| map.backup_targets[target].deleted_vms.len());
     assert_eq!(places, [1, 0], "a target remembers only the VMs that it can bring back");
     let has_backup_after = |command| {
-        let (mut map, entry) = (map.clone(), *map.bin.keys().next().expect("an entry"));
+        let entry = *map.bin.keys().next().expect("an entry");
+        let mut map = map.clone();
         must_apply(&mut map, Command::Backup(command));
         must_apply(&mut map, Command::Bin(BinCommand::Restore { entry, name: "web".into(), identity: None }));
         map.last_backups("nas").any(|(of, last)| of == subject && last.id == id)

@@ -205,7 +205,8 @@ fn a_check_skips_a_copy_that_is_known_to_lack_data() {
 
 #[test]
 fn a_copy_is_called_wrong_only_if_the_right_data_is_proved() {
-    let (absent, data) = ((0, BlockContent::Absent), |lsn, checksum| (lsn, BlockContent::Good(checksum)));
+    let absent = (0, BlockContent::Absent);
+    let data = |lsn, checksum| (lsn, BlockContent::Good(checksum));
     let wrong = |hosts: &[u16]| Verdict::Wrong(hosts.iter().copied().map(copy).collect());
     let cases = [
         (vec![[data(5, 1), data(5, 1), data(5, 1)]], Verdict::Equal),

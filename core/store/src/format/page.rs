@@ -219,7 +219,9 @@ impl Page {
         let mut page = Self::empty(key, life, extent);
         page.sequence = sequence;
         page.location = Some(r.u32()?).filter(|l| *l != NO_LOCATION);
-        (page.references, page.key_id, page.compression) = (r.u32()?, r.u32()?, r.u32()?);
+        page.references = r.u32()?;
+        page.key_id = r.u32()?;
+        page.compression = r.u32()?;
         // Skip the header checksum.
         r.u32()?;
         page.applied = Lsn(r.u64()?);

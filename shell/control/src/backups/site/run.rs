@@ -212,7 +212,9 @@ impl Run<'_> {
             return Ok(filling_task(map, subject));
         }
         let (backup, new) = part.restored(map, &self.request)?;
-        let (backup, sequence, content) = (backup.id.clone(), backup.sequence, UnixSeconds(backup.created));
+        let sequence = backup.sequence;
+        let content = UnixSeconds(backup.created);
+        let backup = backup.id.clone();
         if !self.request.force {
             losses::check_restore(shared, map, &after_restore(map, target, new.clone())?, target).await?;
         }
