@@ -570,7 +570,7 @@ make_image() {
 }
 
 make_signed_images() {
-    tests/signed/make.sh "$(target_dir)/images" || fail "the signed guest could not be built; see the output above"
+    tests/fixtures/signed/make.sh "$(target_dir)/images" || fail "the signed guest could not be built; see the output above"
 }
 
 # Retries until the hosts have reported their VM capabilities, shortly after they start.
@@ -896,7 +896,7 @@ install_s3_server() {
 
 # Provides openapi-python-client, whose client a test runs against a cluster.
 install_client_generator() {
-    local at pins=tests/python/requirements.txt; at=$(target_dir)/openapi-python-client
+    local at pins=tests/fixtures/python/requirements.txt; at=$(target_dir)/openapi-python-client
     if cmp -s $pins "$at/requirements.txt" && "$at/bin/openapi-python-client" --version >/dev/null 2>&1; then return 0; fi
     say "Installing openapi-python-client"
     python3 -m venv --clear "$at" && "$at/bin/pip" install -q -r $pins || fail "openapi-python-client could not be installed"
@@ -904,13 +904,13 @@ install_client_generator() {
 }
 
 install_login_provider() {
-    local at pins=tests/oidc/package-lock.json; at=$(target_dir)/oidc-provider
+    local at pins=tests/fixtures/oidc/package-lock.json; at=$(target_dir)/oidc-provider
     # A Node.js from another source includes npm, and conflicts with Debian's package of it.
     command -v node >/dev/null || install_packages nodejs
     if cmp -s $pins "$at/installed"; then return 0; fi
     command -v npm >/dev/null || install_packages npm
     say "Installing oidc-provider"
-    mkdir -p "$at" && cp tests/oidc/{.npmrc,package.json} $pins "$at/"
+    mkdir -p "$at" && cp tests/fixtures/oidc/{.npmrc,package.json} $pins "$at/"
     (cd "$at" && npm ci --no-audit --no-fund --loglevel=error) || fail "npm cannot install the packages in $pins"
     cp $pins "$at/installed"
 }
@@ -963,7 +963,7 @@ prepare_all_tests() {
     [ -d /lib/modules ] || as_root mkdir /lib/modules
     say "the test guest"
     make_signed_images
-    tests/guest/make.sh "$(target_dir)/guest" || fail "the guests' initramfs could not be built; see the output above"
+    tests/fixtures/guest/make.sh "$(target_dir)/guest" || fail "the guests' initramfs could not be built; see the output above"
 }
 
 prepare_quick_tests() {
@@ -1282,7 +1282,7 @@ suite_guard_debian() {
     install_packages $BUILD_PACKAGES $PACKAGE_TEST_PACKAGES
     install_toolchain
     build_release holdfast-guard
-    tests/debian/guard.sh "$(target_dir)" "$(target_dir)/release/holdfast-guard"
+    tests/fixtures/debian/guard.sh "$(target_dir)" "$(target_dir)/release/holdfast-guard"
 }
 
 suite_guard_soak() {
@@ -1323,7 +1323,7 @@ suite_lab() { lab test; }
 suite_services() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $PACKAGE_TEST_PACKAGES
-    as_root tests/debian/services.sh "$(target_dir)"
+    as_root tests/fixtures/debian/services.sh "$(target_dir)"
 }
 
 # ---- other commands for the source tree ------------------------------------------------------------------

@@ -15,8 +15,8 @@ target=${1:?the folder of the build} package=$(readlink -f "${2:?the package}")
 readonly INCLUDED=systemd,systemd-sysv,udev,man-db,needrestart,libnbd-bin,qemu-system-x86,qemu-utils
 readonly DATA=/var/lib/holdfast WRITTEN_BYTES=4194304 REPOSITORY=/var/tmp/repository
 work=$(mktemp -d "$target/package/test.XXXXXX") image=$target/images/tiny.img
-# shellcheck source=../tests/debian/container.sh
-. "$(dirname "$0")/../tests/debian/container.sh"
+# shellcheck source=../tests/fixtures/debian/container.sh
+. "$(dirname "$0")/../tests/fixtures/debian/container.sh"
 
 base() { echo "$target/package/base-$1-$(cksum <<<"$INCLUDED" | cut -d ' ' -f 1).tar"; }
 
@@ -280,7 +280,7 @@ for release in $RELEASES; do
         echo "Debian $number: not tested; a package runs on the release that it was built on and on later ones"
         continue
     fi
-    "$(dirname "$0")/../tests/debian/bootstrap.sh" "$name" apt $INCLUDED "$(base "$name")"
+    "$(dirname "$0")/../tests/fixtures/debian/bootstrap.sh" "$name" apt $INCLUDED "$(base "$name")"
     echo "Debian $number"
     test_release "$name"
     echo "figure: Debian $number: the package was installed, updated with a reboot, and purged"

@@ -17,7 +17,7 @@ is_current() { [ "$out/$1" -nt "$here/images.sh" ]; }
 
 unpack() {
     local base; base=$out/base-$(cksum <<<"$1" | cut -d ' ' -f 1).tar
-    "$here/../debian/bootstrap.sh" "$(. /etc/os-release && echo "$VERSION_CODENAME")" apt "$1" "$base"
+    "$here/../fixtures/debian/bootstrap.sh" "$(. /etc/os-release && echo "$VERSION_CODENAME")" apt "$1" "$base"
     rm -rf --one-file-system "$root"
     mkdir "$root"
     tar -xf "$base" --numeric-owner -C "$root"

@@ -1,5 +1,5 @@
 //! Runs a Linux kernel in an emulated VM on a cluster host. This exercises the kernel's initiator, timeouts
-//! and file systems, as on a host that uses its local daemon for storage. `tests/guest/make.sh` builds the
+//! and file systems, as on a host that uses its local daemon for storage. `tests/fixtures/guest/make.sh` builds the
 //! boot image.
 //!
 //! The guest reaches the host's loopback at 10.0.2.2. The two guests share a private network, 10.78.0.0/24.
@@ -71,7 +71,11 @@ impl Guest {
 
     fn start_with(mut command: Command, host: usize, folder: &Path) -> Guest {
         let made = target_dir().join("guest");
-        assert!(made.join("initramfs").exists(), "run `tests/guest/make.sh {}` first", made.display());
+        assert!(
+            made.join("initramfs").exists(),
+            "run `tests/fixtures/guest/make.sh {}` first",
+            made.display()
+        );
         let link = format!(
             "stream,id=link,server={},addr.type=unix,addr.path={}",
             if host == 1 { "on" } else { "off" },

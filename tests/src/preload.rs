@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// Compiles `tests/preload/NAME.c` into `folder`. Returns the environment variable that preloads the library.
+/// Compiles `tests/fixtures/preload/NAME.c` into `folder`. Returns the environment variable that preloads the library.
 pub fn build_library(name: &str, folder: &Path) -> (String, String) {
     let library = folder.join(name).with_extension("so");
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("preload").join(name).with_extension("c");
+    let source =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/preload").join(name).with_extension("c");
     let built = Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).status();
     assert!(built.is_ok_and(|s| s.success()), "the library {name} does not build");
     let path = library.to_str().expect("the target folder's name is text").to_owned();

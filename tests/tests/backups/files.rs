@@ -94,7 +94,7 @@ fn the_files_of_a_hostile_guest_are_copied_without_harm() {
         "cp -r '{}'/guest/{{vmlinuz,appliance/lib}} .; chmod -R a+rX .; echo $PWD/lib/modules/*",
         target_dir().display()
     );
-    let modules = shell(kernel.path(), &copy).expect("tests/guest/make.sh has run");
+    let modules = shell(kernel.path(), &copy).expect("tests/fixtures/guest/make.sh has run");
     let cluster = start(vec![
         ("SUPERMIN_KERNEL".into(), kernel.path().join("vmlinuz").display().to_string()),
         ("SUPERMIN_MODULES".into(), modules.trim().into()),

@@ -170,7 +170,7 @@ fn a_generated_python_client_creates_lists_and_deletes_a_vm() {
         &["generate", "--fail-on-warning", "--meta=none", "--config", &config, &document, &client],
     );
     let token = cluster.json(1, &["api-token", "create", "python", "--role", "admin"]);
-    let script = format!("{tests}/python/vm_life.py");
+    let script = format!("{tests}/fixtures/python/vm_life.py");
     let url = format!("https://{}:7402", cluster.address(1));
     succeed(&format!("{tools}/python"), &[&script, &folder, &url, token["token"].as_str().expect("a token")]);
     assert_eq!(cluster.json(1, &["bin", "ls"])[0]["name"], "web");

@@ -1,4 +1,4 @@
-//! Tests logins at a real OpenID Connect provider (`tests/oidc`), in a real browser.
+//! Tests logins at a real OpenID Connect provider (`tests/fixtures/oidc`), in a real browser.
 
 use crate::management::{Company, EC};
 use holdfast_tests::browser::Browser;
@@ -44,7 +44,7 @@ impl Site {
         assert!(installed.exists(), "{} is missing; `./x test --all` installs it", installed.display());
         let mut node = Command::new("node");
         node.current_dir(self.cluster.folder())
-            .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/oidc/provider.mjs"));
+            .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/oidc/provider.mjs"));
         node.arg(installed).args([&self.issuer, algorithm]);
         node.args(["corp", "other"].map(|name| self.url(&format!("{name}/callback"))));
         let provider = ChildGuard(node.spawn().expect("Node.js is installed"));

@@ -1,4 +1,4 @@
-//! Tests the hardware for Windows. A Linux with signed loaders stands in for it (tests/signed).
+//! Tests the hardware for Windows. A Linux with signed loaders stands in for it (tests/fixtures/signed).
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::vms::Console;
