@@ -1051,7 +1051,7 @@ ignored_tests() {
     local program name suite
     cargo nextest list --workspace --locked --cargo-quiet --run-ignored only --message-format oneline |
         while read -r program name; do
-            if [ "$program" = holdfast-tests::scenarios ]; then
+            if [ "$program" = holdfast-tests::suites ]; then
                 suite=$(suites | awk -F '|' -v module="${name%%::*}" '$3 == module { print $1 }')
                 [ -n "$suite" ] || fail "no suite runs $name; name its module in the table SUITES"
                 say "$program $name: ./x test $suite"
@@ -1109,7 +1109,7 @@ run_tests() {
         filter=$(quick_tests)
         build_tests_beside prepare_quick_tests ;;
     --all)
-        filter='not binary(scenarios)'
+        filter='not binary(suites)'
         use_browser
         build_tests "${packages[@]}" ;;
     -h | --help) usage; return ;;
@@ -1120,7 +1120,7 @@ run_tests() {
             filter+=" | $(filterset_of "$2")"
             set -- "$1" "${@:3}"
         done
-        filter="($filter) - binary(scenarios)"
+        filter="($filter) - binary(suites)"
         # A warning or an unformatted line must not keep a test from running in the middle of an edit.
         lints=no
         build_tests_beside prepare_quick_tests
@@ -1226,7 +1226,7 @@ suite_soak() {
     [[ ${option[--hosts]} =~ ^([3-9]|[1-9][0-9])$ ]] || bad "--hosts takes 3 to 99"
     build_tests_and_release
     HOLDFAST_SOAK_HOSTS=${option[--hosts]} HOLDFAST_SOAK_MINUTES=${option[--minutes]} \
-        run_unlimited scenarios --ignored --exact soak::no_running_host_is_declared_dead
+        run_unlimited suites --ignored --exact soak::no_running_host_is_declared_dead
 }
 
 suite_snapshots() {
@@ -1236,7 +1236,7 @@ suite_snapshots() {
     local seed=${HOLDFAST_HISTORY_SEED:-$(date +%s)}
     say "" "Running random histories; HOLDFAST_HISTORY_SEED=$seed ./x test snapshots repeats them"
     HOLDFAST_HISTORY_SEED=$seed HOLDFAST_HISTORY_ROUNDS=15 HOLDFAST_HISTORY_MIB=64 run_unlimited storage random_histories::
-    run_unlimited scenarios snapshot_figures:: --ignored --test-threads 1 | show_figures
+    run_unlimited suites snapshot_figures:: --ignored --test-threads 1 | show_figures
     grep 'with snapshots' "$HOLDFAST_RECORD/figures"
 }
 
@@ -1266,7 +1266,7 @@ suite_networks() {
     run_selected --test-threads $(($(nproc) * 2)) --run-ignored only -E "test(/^network_faults::/) and not test(=$silence)"
     cat "$HOLDFAST_RECORD/figures"
     require_goals
-    HOLDFAST_SILENT_MINUTES=${option[--minutes]} run_unlimited scenarios --ignored $silence
+    HOLDFAST_SILENT_MINUTES=${option[--minutes]} run_unlimited suites --ignored $silence
 }
 
 suite_guard() {
@@ -1289,7 +1289,7 @@ suite_guard_soak() {
     build_tests_and_release
     # The shell stays as the namespace's first process, which must collect the orphans.
     unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak cargo test --workspace --locked \
-        --test scenarios guard_soak:: -- --ignored --nocapture
+        --test suites guard_soak:: -- --ignored --nocapture
     require_goals
 }
 
