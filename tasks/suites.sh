@@ -1,0 +1,240 @@
+# shellcheck shell=bash
+# The checks that are too long for CI: `./x test SUITE`, `lab`, `incident`, and `release`, which runs them all.
+
+# The suites of `./x test SUITE`, which are too long for CI. The columns are the name, the options with their defaults, the
+# module of the tests that only this suite runs, the changes after which it must run, and what it checks. The function
+# suite_NAME runs it.
+readonly SUITES='
+stalls       |                            |                 |failover, timeouts or the data path |how long I/O and VMs wait after a failure, against the goals
+disasters    |                            |disasters        |high availability or fencing        |how VMs survive ten failures of hosts, disks and networks (15 minutes)
+soak         |--hosts 20 --minutes 60     |soak             |heartbeats or the control thread    |that no running host is declared dead; each host needs 1 GiB of disk
+snapshots    |                            |snapshot_figures |snapshots, clones or the store      |snapshots under faults, a random history, and their cost (over 10 minutes)
+backups      |--histories 200 --seed 1    |                 |the backup repository               |that every backup without a warning restores, after random damage
+site         |--vms 80                    |                 |the restore of a whole site         |that a new cluster restores all VMs through a power cut, and how long it takes
+backup-cost  |--vms 80 --kept 26          |                 |the cache, checks or pruning        |how many requests a backup, the daily check and the pruning send to a server
+alarms       |                            |alarm_faults     |alarms or notifications             |which notifications real faults cause, and when
+networks     |--minutes 60                |network_faults   |the network checks                  |the alarm of each network fault, then the silence of a healthy network
+guard        |                            |                 |the sensors of the guard            |200 replays of the incident with real cron, and the time to notify (15 minutes)
+guard-debian |                            |                 |the verdicts of the guard           |that Debian 12 and 13 cause no finding, and the time for 200,000 files
+guard-soak   |                            |guard_soak       |the surveys of the guard            |the cost of a guard during an hour of migrations and backups
+console      |                            |console_rules    |the web console                     |the design rules of the console with 1,000 volumes (needs Node.js)
+upgrade      |--from BINARY               |upgrade          |a format on the wire or in the map  |a rolling upgrade from an earlier version while a client writes
+package      |                            |                 |the package, its units or programs  |installing, using, upgrading and removing the package on Debian 12 and 13
+lab          |                            |                 |packaging, QEMU, disks or networks  |the first two days of a cluster on the servers of ./x lab, by the manual
+services     |                            |                 |the packages that ./x installs      |that ./x starts and enables no service on a clean Debian
+'
+
+suites() { sed '/^$/d; s/ *|/|/g' <<<"$SUITES"; }
+
+# The options of the running suite, by their names.
+declare -A option=()
+
+run_suite() {
+    local name=$1 row words=() i
+    shift
+    row=$(suites | awk -F '|' -v name="$name" '$1 == name')
+    read -ra words <<<"$(cut -d '|' -f 2 <<<"$row")"
+    for ((i = 0; i < ${#words[@]}; i += 2)); do option[${words[i]}]=${words[i + 1]}; done
+
+    while [ $# -gt 0 ]; do
+        [ -n "$1" ] && [ -n "${option[$1]:-}" ] || bad "the suite $name does not take '$1'; ./x help shows what it takes"
+        [ -n "${2:-}" ] || bad "$1 needs a value"
+        [[ ${option[$1]} != [0-9]* || $2 =~ ^[1-9][0-9]{0,5}$ ]] || bad "$1 takes 1 to 999999, not '$2'"
+        option[$1]=$2
+        shift 2
+    done
+
+    lock_kind=--shared
+    "suite_${name//-/_}"
+}
+
+# Builds all tests, and lets them run the optimised programs.
+build_tests_and_release() {
+    build_tests
+    use_release_build holdfast-{diagnose,guard} $BACKUP_WORKER
+}
+
+# Runs the tests that the arguments select, without a retry.
+run_selected() { cargo nextest run --workspace --locked --retries 0 "$@"; }
+# Runs tests of the program $1 without nextest, whose time limits are too short for them.
+run_unlimited() { cargo test --workspace --locked --test "$1" -- --nocapture "${@:2}"; }
+require_goals() { ! grep -q '^over' "$HOLDFAST_RECORD/figures" || fail "the measurements marked 'over' missed their goals"; }
+show_figures() { sed -un 's/.*figure: /figure: /p; /FAILED/p'; }
+
+# ---- the suites --------------------------------------------------------------------------------------------
+
+# Runs one test at a time against the release build.
+suite_stalls() {
+    build_tests_and_release
+    local modules failed=0
+    # Run every test module that measures something. Ignored tests, such as those of the suite `console`, stay out.
+    modules=$(grep -l record_measurement tests/tests/*/*.rs | xargs basename -s .rs | paste -sd '|')
+    run_selected --test-threads 1 -E "package(holdfast-tests) and test(/^($modules)::/)" || failed=1
+
+    say "" "Measurements:"
+    sort -u "$HOLDFAST_RECORD/figures" || fail "nothing was measured; see the output above"
+    [ $failed = 0 ] && [ ! -s "$HOLDFAST_RECORD/wrong" ] || fail "a test failed, so measurements may be missing; see the output above"
+    require_goals
+}
+
+suite_disasters() {
+    build_tests_and_release
+    run_selected --run-ignored only --no-capture -E 'test(/^disasters::/)'
+}
+
+suite_soak() {
+    [[ ${option[--hosts]} =~ ^([3-9]|[1-9][0-9])$ ]] || bad "--hosts takes 3 to 99"
+    build_tests_and_release
+    HOLDFAST_SOAK_HOSTS=${option[--hosts]} HOLDFAST_SOAK_MINUTES=${option[--minutes]} \
+        run_unlimited suites --ignored --exact soak::no_running_host_is_declared_dead
+}
+
+suite_snapshots() {
+    build_tests_and_release
+    export HOLDFAST_SNAPSHOT_ROUNDS=8
+    run_selected -E 'package(holdfast-tests) and test(/^(snapshots|vm_snapshots|basics)::/)'
+
+    local seed=${HOLDFAST_HISTORY_SEED:-$(date +%s)}
+    say "" "Running random histories; HOLDFAST_HISTORY_SEED=$seed ./x test snapshots repeats them"
+    HOLDFAST_HISTORY_SEED=$seed HOLDFAST_HISTORY_ROUNDS=15 HOLDFAST_HISTORY_MIB=64 run_unlimited storage random_histories::
+    run_unlimited suites snapshot_figures:: --ignored --test-threads 1 | show_figures
+    grep 'with snapshots' "$HOLDFAST_RECORD/figures"
+}
+
+suite_backups() {
+    build_tests_and_release
+    HOLDFAST_BACKUP_HISTORIES=${option[--histories]} HOLDFAST_BACKUP_SEED=${option[--seed]} run_unlimited backups histories::
+}
+
+suite_site() {
+    build_tests_and_release
+    HOLDFAST_SITE_VMS=${option[--vms]} run_unlimited backups site::
+}
+
+suite_backup_cost() {
+    build_tests
+    HOLDFAST_BACKUP_VMS=${option[--vms]} HOLDFAST_BACKUP_KEPT=${option[--kept]} run_unlimited repository the_downloads_of_a_night | show_figures
+}
+
+suite_alarms() {
+    build_tests_and_release
+    run_selected --test-threads $(($(nproc) * 3)) --run-ignored only --success-output final -E 'test(/^alarm_faults::/)'
+}
+
+suite_networks() {
+    local silence=network_faults::a_healthy_network_stays_silent
+    build_tests_and_release
+    run_selected --test-threads $(($(nproc) * 2)) --run-ignored only -E "test(/^network_faults::/) and not test(=$silence)"
+
+    cat "$HOLDFAST_RECORD/figures"
+    require_goals
+    HOLDFAST_SILENT_MINUTES=${option[--minutes]} run_unlimited suites --ignored $silence
+}
+
+suite_guard() {
+    build_tests_and_release
+    HOLDFAST_GUARD_TRIES=200 run_unlimited operator --test-threads 1 guard::incident:: guard::cluster::each_finding \
+        guard::witnesses:: guard::processes:: guard::watch::a_guard_that_has_lost | show_figures
+    cat "$HOLDFAST_RECORD/figures"
+    require_goals
+}
+
+suite_guard_debian() {
+    # shellcheck disable=SC2086 # lists of words
+    install_packages $BUILD_PACKAGES $PACKAGE_TEST_PACKAGES
+    install_toolchain
+    build_release holdfast-guard
+    tests/fixtures/debian/guard.sh "$(target_dir)" "$(target_dir)/release/holdfast-guard"
+}
+
+suite_guard_soak() {
+    build_tests_and_release
+    # The shell stays as the namespace's first process, which must collect the orphans.
+    unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak cargo test --workspace --locked \
+        --test suites guard_soak:: -- --ignored --nocapture
+    require_goals
+}
+
+suite_console() {
+    command -v npm >/dev/null || fail "missing: npm, which installs the accessibility checker (axe-core); install Node 18 or later"
+    install_packages $BROWSER
+    (cd console && npm ci --no-audit --no-fund --silent) || fail "npm cannot install the packages in console/package-lock.json"
+    build_tests_and_release
+    HOLDFAST_BROWSER=$BROWSER HOLDFAST_AXE=$PWD/console/node_modules/axe-core/axe.min.js \
+        run_selected --run-ignored only --no-capture -E 'test(/^console_rules::/)'
+    require_goals
+}
+
+suite_upgrade() {
+    local earlier; earlier=$(cd "$called_from" && realpath -m -- "${option[--from]}")
+    [ -f "$earlier" ] && [ -x "$earlier" ] || bad "--from needs the program of an earlier version, as in ./x test upgrade --from /usr/bin/holdfast"
+    build_tests
+    HOLDFAST_EARLIER=$earlier run_selected --run-ignored only --no-capture -E 'test(/^upgrade::/)'
+}
+
+suite_package() {
+    make_package
+    # shellcheck disable=SC2086 # lists of words
+    install_packages $PACKAGE_TEST_PACKAGES $VM_PACKAGES
+    make_image
+    as_root packaging/test.sh "$(target_dir)" "$(target_dir)"/package/holdfast_*.deb
+}
+
+suite_lab() { lab test; }
+
+suite_services() {
+    # shellcheck disable=SC2086 # a list of words
+    install_packages $PACKAGE_TEST_PACKAGES
+    as_root tests/fixtures/debian/services.sh "$(target_dir)"
+}
+
+# ---- other commands ----------------------------------------------------------------------------------------
+
+lab() {
+    local package_options=() package_folder=package
+    if [ "${1:-}" = --quick ]; then package_options=(--quick) package_folder=package/quick; shift; fi
+    if [[ ${1:-up} = @(up|test) ]]; then
+        # Packing with xz takes over a minute.
+        PACKAGE_COMPRESSION=none make_package "${package_options[@]}"
+        # shellcheck disable=SC2086 # lists of words
+        install_packages $PACKAGE_TEST_PACKAGES $VM_PACKAGES $LAB_PACKAGES
+        make_image
+        make_signed_images
+        as_root tests/lab/images.sh "$(target_dir)/lab"
+    fi
+
+    as_root env LAB_PACKAGE_FOLDER=$package_folder python3 -B tests/lab/lab.py "$(target_dir)" "${@:-up}"
+}
+
+# Replays the incident on simulated hosts.
+incident() {
+    local options=() sudo=()
+    while [ $# -gt 0 ]; do
+        case $1 in
+        --hosts) [[ ${2:-} =~ ^[3-7]$ ]] || bad "--hosts takes 3 to 7" ;;
+        --outage) [[ ${2:-} =~ ^[0-9]{1,4}$ ]] || bad "--outage takes seconds, such as 120" ;;
+        --logs) [ -n "${2:-}" ] || bad "--logs needs a file" ;;
+        -h | --help) usage; exit 0 ;;
+        *) bad "incident does not take '$1'; ./x help shows what it takes" ;;
+        esac
+        options+=("$1=$2")
+        shift 2
+    done
+
+    # shellcheck disable=SC2086 # lists of words
+    install_packages $BUILD_PACKAGES $VM_PACKAGES $INCIDENT_PACKAGES
+    install_toolchain
+    build "Holdfast and the replay" --workspace --bin=holdfast{,-guard,-diagnose,-incident}
+    make_image
+
+    # The replay mounts its files here. The folder must not belong to root afterwards.
+    mkdir -p "$(target_dir)/clusters"
+    [ "$(id -u)" = 0 ] || sudo=(sudo setpriv --pdeathsig KILL)
+    cd "$called_from"
+    exec "${sudo[@]}" env HOLDFAST_BIN="$(binary)" "$(target_dir)/debug/holdfast-incident" "${options[@]}"
+}
+
+release() {
+    install_packages git python3
+    exec python3 -B tests/release.py "$(target_dir)" "$(suites | cut -d '|' -f 1)" "$FUZZERS" "$@"
+}
