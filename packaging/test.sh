@@ -117,6 +117,7 @@ update_has() {
     status=$(update --status --json | tr -d ' "' | tr ',{}' '\n') && echo "$status" || return 1
     for field; do grep -qx "$field" <<<"$status" || return 1; done
 }
+# shellcheck disable=SC2016 # dpkg-query expands this
 has_versions() { [ "$(inside dpkg-query -W -f '${Version}' "${@:2}")" = "$1" ]; }
 waited_for_a_lock() { inside journalctl -u holdfast-update | grep 'Could not get lock'; }
 # Keeps another dpkg at work until the update has met its lock.

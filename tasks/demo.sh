@@ -111,6 +111,7 @@ apart() { if as_root unshare --net true 2>/dev/null; then echo unshare --net; fi
 
 # Makes the tree that stands for host 1's system. Like a real one it belongs to root, or the guard would report that.
 make_host_tree() {
+    # shellcheck disable=SC2016 # the inner shell expands these
     as_root sh -ec 'umask 022; mkdir -p "$0/etc/cron.d" "$0/var/lib/dpkg"; cd "$0"
         echo host-1 >etc/hostname
         echo root:x:0:0::/:/bin/sh >etc/passwd

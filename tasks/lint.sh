@@ -4,10 +4,11 @@
 lint() {
     [ $# = 0 ] || bad "lint takes no arguments"
     # shellcheck disable=SC2086 # a list of words
-    install_packages $BUILD_PACKAGES libiscsi-dev
+    install_packages $BUILD_PACKAGES libiscsi-dev shellcheck
     install_toolchain
 
     check_format
+    check_scripts
     build_and_lint
     check_habits
     # Linting skips the advisories, so that it needs no network.
@@ -30,6 +31,19 @@ build_and_lint() {
 check_format() {
     say "rustfmt"
     cargo fmt --all --check || fail "not formatted; run cargo fmt --all"
+}
+
+# Prints each file whose first line names a shell, except the evidence and the corpora, which others wrote.
+shell_scripts() {
+    git grep --no-index --exclude-standard --no-color -nIE '^#(!.*\b(ba|da)?sh\b| shellcheck shell=)' -- \
+        ':!examples/incident' ':!tools/diagnose/tests/real' ':!tests/fuzz/corpus' | awk -F : '$2 == 1 { print $1 }'
+}
+
+check_scripts() {
+    say "shellcheck"
+    # The files in tasks/ use each other's variables, so they are checked as parts of x.
+    shellcheck --check-sourced x && shell_scripts | grep -vE '^(x$|tasks/)' | xargs -d '\n' shellcheck ||
+        fail "shellcheck found something; see the output above"
 }
 
 check_habits() {

@@ -80,7 +80,7 @@ END
     MTOOLS_SKIP_CHECK=1 mcopy -i "$out/part@@1M" "$root"/{linux,initrd,syslinux.cfg} ::
     syslinux --offset $((1 << 20)) --install "$out/part"
     # Each byte of the image crosses the emulated network twice.
-    rm -rf "$root"/{linux,initrd,syslinux.cfg,boot/*} "$root"/usr/share/{doc,man,locale,i18n,info} \
+    rm -rf "${root:?}"/{linux,initrd,syslinux.cfg,boot/*} "$root"/usr/share/{doc,man,locale,i18n,info} \
         "$root"/lib/modules/*/kernel/{drivers/{infiniband,net/ethernet,scsi,md},fs/{btrfs,xfs,ocfs2,nfs*,smb,ceph},net/{netfilter,sched,sunrpc}}
     mkfs.ext4 -q -F -b 4096 -E offset=$((32 << 20)),nodiscard -d "$root" "$out/part" 480M >/dev/null
     mv "$out/part" "$out/debian.img"

@@ -31,7 +31,7 @@ touch var/sysrq
 [ ! -e proc/sysrq-trigger ] || mount --bind var/sysrq proc/sysrq-trigger
 mount -t sysfs -o ro sys sys
 for folder in run dev; do mount -t tmpfs -o mode=755 $folder $folder; done
-for device in /dev/{null,zero,random,urandom,net/tun,kvm}; do [ ! -e $device ] || cp -a --parents $device .; done
+for device in /dev/{null,zero,random,urandom,net/tun,kvm}; do [ ! -e "$device" ] || cp -a --parents "$device" .; done
 cat /proc/sys/kernel/random/uuid >run/boot_id
 mount --bind run/boot_id proc/sys/kernel/random/boot_id
 mkdir run/machine

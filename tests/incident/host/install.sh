@@ -15,7 +15,7 @@ ln -s /run var/run
 
 for program in sh busybox cat cp chmod df env free head hostname mkdir ps setsid sleep setpriv unshare qemu-nbd touch umount ip bridge tc nft \
     ethtool ovs-{appctl,ofctl,vsctl,vswitchd} ovsdb-server qemu-system-x86_64 qemu-img wipefs timeout; do
-    cp "$(type -P $program || echo $program)" usr/bin/
+    cp "$(type -P "$program" || echo "$program")" usr/bin/
 done
 cp "$holdfast" usr/bin/holdfast
 cp "${holdfast%/*}"/holdfast-{guard,diagnose} usr/bin/
