@@ -3,9 +3,9 @@
 
 use crate::links::Link;
 use crate::ports::Relay;
-use crate::program::run;
 use crate::survey::Survey;
 use holdfast_settings::{Allowance, CREATED_BRIDGE_PREFIX, Port, Vlans, mac_text};
+use holdfast_subprocess::run;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;

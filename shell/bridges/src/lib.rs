@@ -14,7 +14,6 @@ pub mod links;
 pub mod ovs;
 mod ports;
 pub mod probes;
-pub mod program;
 mod survey;
 mod uplinks;
 mod vlan_aware;

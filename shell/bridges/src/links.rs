@@ -161,7 +161,7 @@ pub async fn all() -> io::Result<Vec<Link>> {
 
 /// Runs `ip` and returns its stdout.
 pub(crate) async fn run(arguments: &[&str]) -> io::Result<Vec<u8>> {
-    crate::program::run("ip", arguments).await
+    holdfast_subprocess::run("ip", arguments).await
 }
 
 /// Runs `ip link set` on a device.

@@ -1,8 +1,8 @@
 //! Queries and configures Open vSwitch with its own programs (ovs-vsctl(8), ovs-vswitchd.conf.db(5)). Every call has a
 //! short time limit, because these programs wait for ever if a daemon hangs.
 
-use crate::program::run_within;
 use holdfast_settings::{Port, Vlans, mac_text};
+use holdfast_subprocess::run_within;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;

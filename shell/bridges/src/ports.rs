@@ -3,7 +3,7 @@
 use crate::filter::{self, Filters};
 use crate::links::{self, Link, hide_host, run};
 use crate::survey::{Survey, Switch};
-use crate::{ovs, program, vlan_aware};
+use crate::{ovs, vlan_aware};
 use holdfast_settings::{Port, mac_text};
 use std::io;
 
@@ -22,7 +22,7 @@ impl Relay {
     async fn create(&self, mac: &str, mtu: &str) -> io::Result<()> {
         run(&["link", "add", "name", &self.inner, "type", "veth", "peer", "name", &self.outer]).await?;
         // The datapath needs whole frames with complete checksums.
-        program::run("ethtool", &["--offload", &self.inner, "tx", "off"]).await?;
+        holdfast_subprocess::run("ethtool", &["--offload", &self.inner, "tx", "off"]).await?;
         for device in [&self.inner, &self.outer] {
             hide_host(device)?;
             links::set(device, &["address", mac, "mtu", mtu, "up"]).await?;

@@ -1,7 +1,7 @@
 //! The VLANs of the ports of VLAN-aware Linux bridges (bridge(8)).
 
-use crate::program::run;
 use holdfast_settings::Vlans;
+use holdfast_subprocess::run;
 use serde::Deserialize;
 use std::io;
 

@@ -1,7 +1,7 @@
 //! The sockets over which QEMU processes reach their disks (docs/decisions/0054).
 //!
 //! Each process has a socket in its own directory, so the daemon knows who connects. The daemon's helpers use
-//! [`TRUSTED_SOCKET`] instead, which a sandboxed QEMU cannot see.
+//! [`holdfast_nbd_client::TRUSTED_SOCKET`] instead, which a sandboxed QEMU cannot see.
 
 use crate::process_dir::{ProcessDir, process_ids};
 use holdfast_vm::DISKS;
@@ -11,9 +11,6 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::{fmt, io};
 use tokio::sync::oneshot;
-
-/// The NBD socket that serves every volume, relative to the directory of the processes.
-pub const TRUSTED_SOCKET: &str = "disks/nbd.sock";
 
 /// A function that serves the disks of a process on a socket, until the sender of the channel is dropped.
 type Serve = dyn Fn(u64, UnixListener, oneshot::Receiver<()>) + Send + Sync;

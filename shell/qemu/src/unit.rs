@@ -12,7 +12,6 @@ use crate::system::SystemProcess;
 use crate::tpm::qemu_program;
 
 use holdfast_atomic as atomic;
-use holdfast_bridges::program;
 use holdfast_vm::{AddressFilter, CONSOLE_LOG, Launch, command_line, uuid_text};
 use std::io::Write;
 use std::ops::Range;
@@ -64,9 +63,10 @@ pub(crate) async fn start(
         to_share.share().map(|()| kvm || has_group())
     })
     .await?;
-    let output =
-        program::output(Command::new("systemd-run").args(arguments(launch, folder, filter, in_group)))
-            .await?;
+    let output = holdfast_subprocess::output(
+        Command::new("systemd-run").args(arguments(launch, folder, filter, in_group)),
+    )
+    .await?;
     let folder = Arc::clone(folder);
     let uuid = uuid_text(launch.uuid);
     blocking(move || {
@@ -85,7 +85,7 @@ pub(crate) async fn set_filter(launch: &Launch, filter: &AddressFilter) -> std::
     // An empty value clears its list.
     let mut arguments = vec!["set-property", "--runtime", &unit, "IPAddressDeny=", "IPAddressAllow="];
     arguments.extend(properties.iter().map(String::as_str));
-    program::run("systemctl", &arguments).await.map(drop)
+    holdfast_subprocess::run("systemctl", &arguments).await.map(drop)
 }
 
 fn filter_properties(filter: &AddressFilter) -> Vec<String> {
@@ -107,7 +107,7 @@ pub fn guest_resolv_conf() -> String {
 /// previous daemon or from a `systemd-run` that timed out.
 pub(crate) async fn cancel_start(process: u64) {
     // Ignore failure: the command fails if the unit does not exist, which is the normal case.
-    let _ = program::output(
+    let _ = holdfast_subprocess::output(
         Command::new("systemctl").args(["stop", &format!("holdfast-vm-*-{process}.service")]),
     )
     .await;
@@ -117,7 +117,13 @@ pub(crate) async fn cancel_start(process: u64) {
 /// starts then, and every exit is attributed to the shutdown, regardless of what the guest reported.
 pub async fn is_host_shutting_down() -> bool {
     for _ in 0..JOB_QUERY_ATTEMPTS {
-        match program::output(Command::new("systemctl").args(["list-jobs", "--no-legend", "--plain"])).await {
+        match holdfast_subprocess::output(Command::new("systemctl").args([
+            "list-jobs",
+            "--no-legend",
+            "--plain",
+        ]))
+        .await
+        {
             // A signal ended the query. To stop the daemon, systemd sends SIGTERM to its children too.
             Ok(output) if output.status.code().is_none() => {}
             Ok(output) => return has_shutdown_job(&String::from_utf8_lossy(&output.stdout)),

@@ -7,11 +7,11 @@
 //! and a load uses the newest intact one. The file is saved once it has been unchanged for a moment. Changes
 //! made just before a host failure are lost, as if the power had failed slightly earlier.
 
-use crate::TRUSTED_SOCKET;
 use crate::host::UEFI_VARIABLES;
 use crate::process_dir::{ProcessDir, blocking};
 use crate::processes::StartError;
 use holdfast_checksum::crc32c;
+use holdfast_nbd_client::TRUSTED_SOCKET;
 use holdfast_vm::{Firmware, Launch, Lifecycle, VARIABLES};
 use std::io;
 use std::path::Path;
@@ -232,7 +232,7 @@ fn image(export: &str) -> String {
 async fn run(folder: &ProcessDir, program: &str, arguments: &[&str]) -> io::Result<()> {
     let mut command = Command::new(program);
     command.args(arguments).current_dir(folder.path()).stdin(Stdio::null());
-    let output = holdfast_bridges::program::unlimited_output(&mut command).await?;
+    let output = holdfast_subprocess::unlimited_output(&mut command).await?;
     match output.status.success() {
         true => Ok(()),
         false => Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned())),

@@ -10,7 +10,7 @@
 mod jobs;
 mod rollback;
 
-pub use holdfast_qemu::Nbd;
+pub use holdfast_nbd_client::Nbd;
 pub use jobs::{
     Assignment, Ended, ExpectedDisk, GuestDevices, Operation, Priority, Protocol, Report, RepositoryJob,
     Source, SourceDisk, VolumeJob, VolumeRollback,

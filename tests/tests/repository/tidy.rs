@@ -34,6 +34,7 @@ const LAYERS: &[&[&str]] = &[
     &["holdfast-engine", "holdfast-why", "holdfast-director"],
     &["holdfast-agent", "holdfast-health", "holdfast-netcheck"],
     &["holdfast-procedures"],
+    &["holdfast-subprocess", "holdfast-nbd-client"],
     &["holdfast-atomic", "holdfast-bridges"],
     &[
         "holdfast-disk",

@@ -2,7 +2,7 @@
 
 use super::survey::Survey;
 use super::sys::Wire;
-use crate::{Bridges, program};
+use crate::Bridges;
 use holdfast_netcheck::{Key, Mac, Order, Prober, TapReport};
 use holdfast_settings::{Port, PortSettings, Vlans};
 use parking_lot::Mutex;
@@ -75,7 +75,11 @@ impl Taps {
         }
         for part in ["i", "o", ""].iter().filter_map(|end| survey.link(&format!("{name}{end}"))) {
             if part.mtu < needed {
-                program::run("ip", &["link", "set", "dev", &part.name, "mtu", &needed.to_string()]).await?;
+                holdfast_subprocess::run(
+                    "ip",
+                    &["link", "set", "dev", &part.name, "mtu", &needed.to_string()],
+                )
+                .await?;
             }
         }
         Ok(())

@@ -1,7 +1,6 @@
 //! Reads what this host's drives say of themselves, through smartctl(8), and reports it to the control plane.
 
 use crate::Shared;
-use holdfast_bridges::program;
 use holdfast_cluster::{Command, DiskCommand, Smart};
 use holdfast_engine::route::disks::DiskPhase;
 use holdfast_types::DiskId;
@@ -70,7 +69,7 @@ async fn read(path: &str) -> Option<Smart> {
     let mut smartctl = tokio::process::Command::new("smartctl");
     smartctl.args(["--json", "--info", "--health", "--attributes"]).arg(device);
     // The exit code only repeats what the answer says.
-    parse(&serde_json::from_slice(&program::output(&mut smartctl).await.ok()?.stdout).ok()?)
+    parse(&serde_json::from_slice(&holdfast_subprocess::output(&mut smartctl).await.ok()?.stdout).ok()?)
 }
 
 /// Returns `None` if the drive gives no verdict on its health.

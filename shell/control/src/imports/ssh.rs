@@ -12,7 +12,6 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use holdfast_api::imports::{ESXI_SCHEME, ImportVms, SourceKeys};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_bridges::program;
 use std::fs::{File, Permissions};
 use std::io;
 use std::net::SocketAddr;
@@ -93,7 +92,7 @@ impl Address {
                 &port.to_string(),
                 &server.ip().to_string(),
             ]);
-            let output = match program::output(&mut command).await {
+            let output = match holdfast_subprocess::output(&mut command).await {
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => continue,
                 output => output.map_err(not_installed)?,
             };

@@ -10,7 +10,6 @@
 
 use crate::system::unit;
 use crate::{RETRY_DELAY, Shared};
-use holdfast_bridges::program;
 use holdfast_cluster::{BootId, Command, UpdateAction, UpdateCommand, UpdateOrder, UpdateReport};
 use holdfast_consensus::blocking;
 use std::io;
@@ -88,7 +87,8 @@ async fn advance(shared: &Shared, order: UpdateOrder) -> io::Result<Option<Updat
 
 /// Returns true if the unit neither runs nor is about to. systemd does not answer during its own upgrade.
 async fn is_idle() -> bool {
-    let said = program::run("systemctl", &["show", "--value", "--property=ActiveState,Job", UNIT]).await;
+    let said =
+        holdfast_subprocess::run("systemctl", &["show", "--value", "--property=ActiveState,Job", UNIT]).await;
     said.is_ok_and(|said| matches!(said.trim_ascii(), b"inactive" | b"failed"))
 }
 
@@ -96,8 +96,10 @@ async fn is_idle() -> bool {
 async fn start(request: String) -> io::Result<()> {
     let path = || Path::new(STATE).join("request");
     blocking(move || std::fs::create_dir_all(STATE).and_then(|()| std::fs::write(path(), request))).await?;
-    let output =
-        program::unlimited_output(tokio::process::Command::new("systemctl").args(["start", UNIT])).await;
+    let output = holdfast_subprocess::unlimited_output(
+        tokio::process::Command::new("systemctl").args(["start", UNIT]),
+    )
+    .await;
     match blocking(move || std::fs::remove_file(path())).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         _ => {

@@ -3,7 +3,6 @@
 //! URLs can contain passwords and signatures, and every user of the host can read a command line. curl therefore
 //! reads its options from a pipe.
 
-use holdfast_bridges::program;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
@@ -47,7 +46,7 @@ impl Curl {
             .stdin(Stdio::piped())
             .stdout(stdout)
             .stderr(Stdio::piped());
-        let mut child = program::spawn(&mut curl).await?;
+        let mut child = holdfast_subprocess::spawn(&mut curl).await?;
         if let Some(mut stdin) = child.stdin.take() {
             // Ignore write errors. If curl has already exited, its stderr gives the reason.
             let _ = stdin.write_all(self.options.as_bytes()).await;

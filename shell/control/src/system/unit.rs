@@ -1,6 +1,5 @@
 //! The daemon's place in systemd: the folders that its unit protects, and the units of its jobs.
 
-use holdfast_bridges::program;
 use holdfast_qemu::DAEMON_UNIT;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -47,7 +46,7 @@ fn existing_part(path: &Path) -> Option<PathBuf> {
 ///
 /// `systemd-run` cannot do this, because jobs run from open descriptors and under Landlock.
 pub(crate) async fn spawn_job(kind: &str, command: &mut Command) -> io::Result<Child> {
-    let child = program::spawn(command).await?;
+    let child = holdfast_subprocess::spawn(command).await?;
     if let Some(pid) = child.id().filter(|_| is_inside()) {
         let call = format!(
             "call org.freedesktop.systemd1 /org/freedesktop/systemd1 org.freedesktop.systemd1.Manager \
@@ -56,7 +55,7 @@ pub(crate) async fn spawn_job(kind: &str, command: &mut Command) -> io::Result<C
              TimeoutStopUSec t 2000000 CollectMode s inactive-or-failed 0"
         );
         if let Err(error) =
-            program::run_within(SCOPE_TIMEOUT, "busctl", &Vec::from_iter(call.split(' '))).await
+            holdfast_subprocess::run_within(SCOPE_TIMEOUT, "busctl", &Vec::from_iter(call.split(' '))).await
         {
             tracing::info!(kind, %error, "a job stays in the daemon's unit, without a memory limit");
         }

@@ -7,10 +7,9 @@ use super::images::{last_line, last_stderr_line};
 use crate::Shared;
 use crate::disks::new_disk::random_u128;
 use crate::system::host_paths::descriptor_path;
-use holdfast_bridges::program;
 use holdfast_consensus::blocking;
 use holdfast_disk::confine;
-use holdfast_qemu::TRUSTED_SOCKET;
+use holdfast_nbd_client::TRUSTED_SOCKET;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io;
@@ -210,7 +209,7 @@ async fn confined() -> Result<Command, String> {
     let mut command = piped("setpriv");
     if rustix::process::geteuid().is_root() {
         // Root in a container may lack the right to create namespaces.
-        if program::unlimited_output(piped("unshare").args(NAMESPACES).arg("true"))
+        if holdfast_subprocess::unlimited_output(piped("unshare").args(NAMESPACES).arg("true"))
             .await
             .is_ok_and(|it| it.status.success())
         {

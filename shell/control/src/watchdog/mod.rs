@@ -123,7 +123,7 @@ impl Watchdog {
         command.arg(program.unwrap_or_else(|| crate::system::programs::sibling_program("holdfast")));
         command.arg("watchdog").arg(std::path::absolute(&self.folder)?).current_dir("/");
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let status = holdfast_bridges::program::spawn(&mut command).await?.wait().await?;
+        let status = holdfast_subprocess::spawn(&mut command).await?.wait().await?;
         if status.success() { Ok(()) } else { Err(io::Error::other(format!("it does not start ({status})"))) }
     }
 }

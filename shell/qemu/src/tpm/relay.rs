@@ -7,9 +7,9 @@
 
 use super::stored::{self, AREA_BYTES, MAX_STATE_BYTES};
 use super::{EMULATOR, RELAY_COMMAND, STATE};
-use crate::Nbd;
 use crate::host::PROGRAM;
 use crate::variables::VARIABLES_BYTES;
+use holdfast_nbd_client::Nbd;
 use holdfast_vm::DISKS;
 use parking_lot::Mutex;
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};

@@ -15,7 +15,7 @@ const SEND_TIMEOUT_SECONDS: &str = "20";
 
 /// Fails if this host cannot run `program`, which notifications depend on.
 pub async fn check_installed(program: &str) -> Result<(), ApiError> {
-    let output = holdfast_bridges::program::unlimited_output(Command::new(program).arg("--version")).await;
+    let output = holdfast_subprocess::unlimited_output(Command::new(program).arg("--version")).await;
     output.map(drop).map_err(|e| {
         let message = format!("alarm notifications need {program}, which this host cannot run: {e}");
         let hint = format!("run `apt-get install {program}` on every host: any host may send notifications");

@@ -15,7 +15,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_consensus::blocking;
 use holdfast_import::disk::DiskError;
-use holdfast_qemu::{Nbd, TRUSTED_SOCKET};
+use holdfast_nbd_client::{Nbd, TRUSTED_SOCKET};
 use holdfast_types::EXTENT_BYTES;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
 //! Runs the host's programs with a time limit. A stuck systemd or kernel must fail a start, so that the VM is placed
 //! elsewhere.
+#![forbid(unsafe_code)]
 
 use std::io;
 use std::process::{Output, Stdio};

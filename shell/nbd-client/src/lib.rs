@@ -1,10 +1,13 @@
 //! A blocking NBD client with one request in flight, for this host's own server. Source: the NBD protocol document,
 //! "Fixed newstyle negotiation" and "Structured reply chunk message".
+#![forbid(unsafe_code)]
 
-use crate::TRUSTED_SOCKET;
 use bytes::{Buf, BufMut};
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
+
+/// The NBD socket that serves every volume, relative to the directory of the VM processes.
+pub const TRUSTED_SOCKET: &str = "disks/nbd.sock";
 
 const OPTION_MAGIC: u64 = 0x4948_4156_454f_5054;
 const REQUEST_MAGIC: u32 = 0x2560_9513;
@@ -161,7 +164,7 @@ impl Nbd {
         self.request(WRITE, offset, data.len() as u32, data).map(drop)
     }
 
-    pub(crate) fn flush(&mut self) -> io::Result<()> {
+    pub fn flush(&mut self) -> io::Result<()> {
         self.request(FLUSH, 0, 0, &[]).map(drop)
     }
 
