@@ -13,6 +13,7 @@ pub mod defaults;
 pub mod disks;
 pub mod dispatch;
 pub mod events;
+pub mod images;
 pub mod imports;
 pub mod liveness;
 pub mod membership;

@@ -9,7 +9,7 @@ use crate::observe::health::Findings;
 use crate::observe::listeners::Listeners;
 use crate::observe::load::LoadMeter;
 use crate::volumes::scrub;
-use crate::{Shared, vms};
+use crate::{Shared, images, vms};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -30,7 +30,7 @@ pub struct Services {
     pub attempts: parking_lot::Mutex<crate::access::attempts::Attempts>,
     pub scrubbed: Arc<scrub::ScrubCounters>,
     pub vms: Arc<vms::LocalVms>,
-    pub offers: vms::sources::Offers,
+    pub offers: images::sources::Offers,
     pub imports: crate::imports::Reports,
     /// The sockets on which the VMs reach their disks.
     pub disk_sockets: Arc<holdfast_qemu::DiskSockets>,

@@ -15,9 +15,9 @@ use holdfast_cluster::{
 use holdfast_consensus::ProposeError;
 use holdfast_control::Shared;
 use holdfast_control::callers::Caller;
+use holdfast_control::images::uploads::Uploads;
 use holdfast_control::rejection::{api_error, rejected, unexpected_result};
 use holdfast_control::services::Services;
-use holdfast_control::vms::uploads::Uploads;
 use parking_lot::Mutex;
 use std::sync::Arc;
 

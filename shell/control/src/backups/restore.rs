@@ -1,11 +1,11 @@
 //! Executes a restore, and continues it from its recorded point after a failure (docs/decisions/0087).
 
 use super::{Description, Repository};
+use crate::images;
+use crate::images::sources::Offers;
 use crate::snapshots::{take, timed_name};
 use crate::tasks::space;
 use crate::tasks::worker::{api_error, deleted, task_export};
-use crate::vms::images;
-use crate::vms::sources::Offers;
 use holdfast_api::backups::{LostRange, RestoreReport};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::{ErrorKind as Kind, Manifest};

@@ -1,9 +1,10 @@
 //! Executes long-running tasks.
 
+use crate::images;
 use crate::services::Services;
 use crate::snapshots::{flatten, rollback};
 use crate::tasks::space;
-use crate::vms::{images, migration};
+use crate::vms::migration;
 use crate::volumes::check;
 use crate::{Shared, backups, unix_seconds};
 use holdfast_api::ApiError;

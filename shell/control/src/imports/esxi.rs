@@ -3,7 +3,7 @@
 use super::LiveReport;
 use super::sftp::{Fault, Session};
 use super::ssh::{Login, PASSWORD_MARK};
-use crate::vms::folder::{Entry, Folder};
+use crate::images::folder::{Entry, Folder};
 use futures::future::BoxFuture;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_consensus::blocking;

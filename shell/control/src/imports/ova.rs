@@ -1,7 +1,7 @@
 //! Reads the members of an OVA in place. An OVA is a tar archive (DSP0243, section 5.3).
 
 use super::{has_extension, invalid};
-use crate::vms::folder::{Entry, Folder};
+use crate::images::folder::{Entry, Folder};
 use futures::future::BoxFuture;
 use holdfast_api::ApiError;
 use std::collections::BTreeMap;

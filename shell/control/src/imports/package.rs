@@ -3,7 +3,7 @@
 use super::ova::Ova;
 use super::source::{Source, split};
 use super::{has_extension, invalid, refused};
-use crate::vms::folder::{Entry, Folder, MAX_READ_BYTES};
+use crate::images::folder::{Entry, Folder, MAX_READ_BYTES};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_api::{ApiError, ErrorKind};

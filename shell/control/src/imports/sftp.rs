@@ -2,7 +2,7 @@
 //!
 //! Source: draft-ietf-secsh-filexfer-02, which is version 3 of the protocol.
 
-use crate::vms::folder::Entry;
+use crate::images::folder::Entry;
 use bytes::{Buf, Bytes, TryGetError};
 use rustix::fs::FileType;
 use std::collections::BTreeMap;

@@ -4,10 +4,10 @@
 
 use super::invalid;
 use crate::callers::Caller;
+use crate::images::fetch::is_local;
 use crate::system::host_paths::{descriptor_path, only_at_socket};
 use crate::system::programs::in_memory;
 use crate::system::unit::spawn_job;
-use crate::vms::fetch::is_local;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use holdfast_api::imports::{ESXI_SCHEME, ImportVms, SourceKeys};

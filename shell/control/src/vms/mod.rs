@@ -3,34 +3,23 @@
 //!
 //! QEMU processes outlive the daemon. A restarted daemon adopts them before it plans anything.
 
-pub mod allocation;
 pub mod blueprint;
 pub mod boots;
-pub mod catalogue;
 pub mod console;
-pub mod fetch;
-pub mod folder;
 pub mod guest_agent;
-pub mod image_file;
-pub mod images;
 mod isolation;
 pub mod leases;
-pub mod local_folder;
 pub mod migration;
 pub mod network_definitions;
 pub mod networks;
-mod qemu_img;
 mod remote;
 pub mod shutdown;
-pub mod sources;
 mod steps;
-pub mod uploads;
 pub mod view;
-mod vmdk;
 
 use crate::membership::raft_group::awaits_vote;
 use crate::rpc::host_requests;
-use crate::{RETRY_DELAY, Shared, unix_seconds};
+use crate::{RETRY_DELAY, Shared, images, unix_seconds};
 use holdfast_agent::{Agent, HostFeatures, LocalProcess, PLAN_INTERVAL};
 use holdfast_bridges::{BridgeStatus, Bridges, Drops};
 use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, HostCommand, HostCpu};

@@ -20,15 +20,16 @@ use holdfast_cluster::{
     TaskId, USER_NETWORK, VmCommand, VmExit, VmExitKind, VmRun, VmSettingsPatch, VmSpec, VmStall,
 };
 use holdfast_control::defaults::NewHardware;
+use holdfast_control::images::allocation;
+use holdfast_control::images::sources::{RequestSources, disk_key};
 use holdfast_control::imports::Prepared;
 use holdfast_control::observe::report::ask_for_reports;
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::tasks::local_task;
+use holdfast_control::vms::ResetVm;
 use holdfast_control::vms::blueprint::new_uuid;
 use holdfast_control::vms::guest_agent::{Freeze, MAX_FREEZE, Thaw};
-use holdfast_control::vms::sources::{RequestSources, disk_key};
 use holdfast_control::vms::view::{self, Reports};
-use holdfast_control::vms::{ResetVm, allocation};
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::new_vm::{self, FirstBoot, NoRoom};
 use holdfast_director::{HostIndex, migration};

@@ -6,7 +6,7 @@ const FOLDER: &str = "shell/control/src/";
 
 /// The crate's modules from the bottom up. `Shared` stands for `lib.rs`.
 const MODULES: &str = "callers defaults rejection progress system config events liveness rpc Shared procedures \
-    view tasks watchdog membership disks access volumes vms imports snapshots observe update backups services dispatch";
+    view tasks watchdog membership disks access volumes images vms imports snapshots observe update backups services dispatch";
 
 /// Returns the first name of each path at the start of `text`: `a` for `a::b`, and `a` and `c` for `{a::b, c}`.
 fn first_names(text: &str) -> Vec<&str> {

@@ -10,11 +10,11 @@ use holdfast_api::imports::{
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, CommandResult, ObjectType, TaskCommand, TaskId, TaskWork};
+use holdfast_control::images::sources::OFFER_GRACE;
 use holdfast_control::imports::{GetImportReport, LiveReport, Source, digest, source_keys};
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_uuid;
-use holdfast_control::vms::sources::OFFER_GRACE;
 use holdfast_events::ClusterAction;
 use holdfast_import::printable;
 use run::Import;

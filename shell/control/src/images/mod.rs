@@ -5,34 +5,44 @@
 //! Copy tasks are recorded in the cluster map and started from it, not from the API request. A task therefore
 //! runs even if the API client has disconnected or never received a response.
 
-use super::allocation::{self, Import};
-use super::fetch;
-use super::image_file::{ImageFile, Reader};
-use super::qemu_img::{self, Medium, RAW};
-use super::sources::{Offers, Source, disk_key};
+pub mod allocation;
+pub mod catalogue;
+pub mod fetch;
+pub mod folder;
+pub mod image_file;
+pub mod local_folder;
+mod qemu_img;
+pub mod sources;
+pub mod uploads;
+mod vmdk;
+
 use crate::Shared;
 use crate::system::curl::without_secrets;
 use crate::system::path_job::HeldFile;
 use crate::tasks::space;
+use allocation::Import;
 use holdfast_api::tasks::Progress;
 use holdfast_cluster::{ClusterMap, DiskContent, TaskId, Volume};
 use holdfast_qemu::TPM_AREA;
 use holdfast_types::{ProcessId, VolumeId};
 use holdfast_vm::Seed;
+use image_file::{ImageFile, Reader};
+use qemu_img::{Medium, RAW};
+use sources::{Offers, Source, disk_key};
 use std::path::PathBuf;
 use tokio::io::AsyncReadExt;
 use tokio::process::Child;
 
 /// The extension of the temporary file of a task or an upload.
-pub(super) const TEMPORARY: &str = "part";
+const TEMPORARY: &str = "part";
 
-pub(super) fn last_line(text: &[u8]) -> String {
+fn last_line(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no error message").to_owned()
 }
 
 /// Returns the last non-empty line that the child wrote to stderr.
-pub(super) async fn last_stderr_line(child: &mut Child) -> String {
+async fn last_stderr_line(child: &mut Child) -> String {
     let mut said = Vec::new();
     if let Some(mut stderr) = child.stderr.take() {
         // After a read error, use the output received so far.
@@ -138,7 +148,7 @@ fn temporary_file(shared: &Shared, task: TaskId) -> PathBuf {
 }
 
 /// Removes the temporary files of an earlier daemon, whose tasks have ended with it. Call this before any task starts.
-pub(super) async fn remove_temporary_files(shared: &Shared) {
+pub(crate) async fn remove_temporary_files(shared: &Shared) {
     let Ok(mut entries) = tokio::fs::read_dir(shared.dir.vms()).await else { return };
     while let Ok(Some(entry)) = entries.next_entry().await {
         let path = entry.path();

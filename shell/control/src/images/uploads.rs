@@ -3,9 +3,9 @@
 //! The cluster map knows nothing of an upload, so an incomplete one cannot become an image. Stored bytes never change,
 //! so a file that was checked stays as it was. The file is deleted when the upload ends, fails or is abandoned.
 
+use super::TEMPORARY;
 use super::fetch::check_room;
 use super::image_file::check_not_foreign;
-use super::images::TEMPORARY;
 use holdfast_api::images::{AddImage, BeginUpload, Upload};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_consensus::blocking;

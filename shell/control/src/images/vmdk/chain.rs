@@ -1,8 +1,8 @@
 //! Follows a descriptor to its extents and parents. It reads only files that the folder lists.
 
 use super::extent::{Content, Extent, Sparse};
+use crate::images::folder::{Entry, Folder, MAX_READ_BYTES};
 use crate::system::path_job::{DISK_REFUSED, refused};
-use crate::vms::folder::{Entry, Folder, MAX_READ_BYTES};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_import::FileName;
 use holdfast_import::disk::{Descriptor, DiskError, ExtentKind, SECTOR, SparseHeader, names, need};
@@ -20,7 +20,7 @@ const FLAT_PADDING_BYTES: u64 = 1 << 20;
 
 /// The origin of a file's name, which tells how far the choice of the file can be trusted.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::vms) enum Named {
+pub(in crate::images) enum Named {
     /// The description of a VM names a VMDK.
     ByVm,
     /// The description of a VM names a raw file.
@@ -30,7 +30,7 @@ pub(in crate::vms) enum Named {
 }
 
 /// A folder with its entries at one moment.
-pub(in crate::vms) struct Files {
+pub(in crate::images) struct Files {
     pub(super) folder: Arc<dyn Folder>,
     entries: BTreeMap<String, Entry>,
 }
@@ -62,7 +62,7 @@ impl Used {
 }
 
 impl Files {
-    pub(in crate::vms) async fn list(folder: Arc<dyn Folder>) -> Result<Self, ApiError> {
+    pub(in crate::images) async fn list(folder: Arc<dyn Folder>) -> Result<Self, ApiError> {
         let entries = folder.list().await?.into_iter().map(|entry| (entry.name.clone(), entry)).collect();
         Ok(Self { folder, entries })
     }
@@ -71,12 +71,12 @@ impl Files {
         Self::list(self.folder.clone()).await
     }
 
-    pub(in crate::vms) fn get(&self, name: &str) -> Option<&Entry> {
+    pub(in crate::images) fn get(&self, name: &str) -> Option<&Entry> {
         self.entries.get(name)
     }
 
     /// Returns the file that the file `by` refers to.
-    pub(in crate::vms) fn find(&self, name: &str, by: &str) -> Result<&Entry, ApiError> {
+    pub(in crate::images) fn find(&self, name: &str, by: &str) -> Result<&Entry, ApiError> {
         if FileName::new(name).is_err() {
             return Err(refused(by, DiskError::Outside { name: name.into() }));
         }
@@ -84,7 +84,7 @@ impl Files {
     }
 
     /// Returns exactly this range of a file.
-    pub(in crate::vms) async fn read(&self, file: &Entry, range: Range<u64>) -> Result<Vec<u8>, ApiError> {
+    pub(in crate::images) async fn read(&self, file: &Entry, range: Range<u64>) -> Result<Vec<u8>, ApiError> {
         need(range.end, file.length).map_err(|error| refused(&file.name, error))?;
         let mut bytes = Vec::new();
         for at in range.clone().step_by(MAX_READ_BYTES) {
@@ -133,7 +133,7 @@ impl Files {
     /// Fails if `name` is a part of another disk, or has a snapshot.
     ///
     /// With a `cid`, a snapshot whose descriptor names other content is harmless. Backup programs leave those behind.
-    pub(in crate::vms) async fn check_neighbours(
+    pub(in crate::images) async fn check_neighbours(
         &self,
         name: &str,
         cid: Option<u32>,
@@ -171,7 +171,7 @@ impl Files {
     }
 
     /// Fails if a file is named like a snapshot of `name`. Its descriptor may be lost.
-    pub(in crate::vms) fn check_no_snapshot_names(&self, name: &str) -> Result<(), ApiError> {
+    pub(in crate::images) fn check_no_snapshot_names(&self, name: &str) -> Result<(), ApiError> {
         self.check_no_snapshot_names_but(name, &BTreeSet::new())
     }
 

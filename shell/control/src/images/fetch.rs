@@ -3,7 +3,7 @@
 //! Downloads use curl(1). Verification uses sha256sum(1) and sha512sum(1).
 
 use super::image_file::{SourceInfo, check_not_foreign};
-use super::images::{last_line, last_stderr_line};
+use super::{last_line, last_stderr_line};
 use crate::system::curl::{Curl, without_secrets};
 use crate::system::host_paths::only_at_socket;
 use holdfast_api::size::show;

@@ -1,8 +1,8 @@
 //! Reads one extent of a VMware disk.
 
 use super::{CHUNK, Chunks, Files, overlap, within};
+use crate::images::folder::Entry;
 use crate::system::path_job::refused;
-use crate::vms::folder::Entry;
 use flate2::{Decompress, FlushDecompress, Status};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_api::{ApiError, ErrorKind};
