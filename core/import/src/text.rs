@@ -66,8 +66,9 @@ pub(crate) fn identifier<const N: usize>(text: &str, what: &str) -> Result<[u8; 
 }
 
 fn hex_byte(digits: &[u8]) -> Option<u8> {
-    let [high, low] = *digits else { return None };
-    u8::try_from(char::from(high).to_digit(16)? * 16 + char::from(low).to_digit(16)?).ok()
+    let mut byte = [0];
+    hex::decode_to_slice(digits, &mut byte).ok()?;
+    Some(byte[0])
 }
 
 /// Replaces each `mark` that two hexadecimal digits follow by their byte.

@@ -3,7 +3,10 @@
 //!
 //! Source: RFC 7143 12.1, RFC 1994.
 
-use alloc::{format, string::String, vec::Vec};
+use alloc::{format, string::String};
+use base64::Engine;
+use base64::alphabet::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use core::fmt;
 use holdfast_types::ChapSecret;
 use md5::{Digest, Md5};
@@ -13,6 +16,8 @@ use subtle::ConstantTimeEq;
 pub(crate) const MD5_ALGORITHM: &str = "5";
 const CHALLENGE_BYTES: usize = 16;
 const RESPONSE_BYTES: usize = 16;
+/// Base64 without padding, which ignores the unused bits of the last digit.
+const BASE64: GeneralPurpose = GeneralPurpose::new(&STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// A CHAP challenge sent to the initiator.
 #[derive(Clone, PartialEq, Eq)]
@@ -60,49 +65,16 @@ impl Challenge {
 
 //= RFC 7143 6.1
 /// Decodes a hexadecimal or Base64 CHAP response and checks its length.
-fn decode_response(text: &str) -> Option<Vec<u8>> {
-    let bytes = if let Some(hex) = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
-        from_hex(hex)?
-    } else {
-        from_base64(text.strip_prefix("0b").or_else(|| text.strip_prefix("0B"))?)?
-    };
-    (bytes.len() == RESPONSE_BYTES).then_some(bytes)
-}
+fn decode_response(text: &str) -> Option<[u8; RESPONSE_BYTES]> {
+    let mut bytes = [0; RESPONSE_BYTES];
+    if let Some(digits) = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
+        hex::decode_to_slice(digits, &mut bytes).ok()?;
+        return Some(bytes);
+    }
 
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    if text.len() != 2 * RESPONSE_BYTES {
-        return None;
-    }
-    let digits: Option<Vec<u8>> = text.chars().map(|c| c.to_digit(16).map(|d| d as u8)).collect();
-    Some(digits?.chunks_exact(2).map(|pair| (pair[0] << 4) | pair[1]).collect())
-}
-
-fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let text = text.trim_end_matches('=');
-    if text.len() > 2 * RESPONSE_BYTES {
-        return None;
-    }
-    let mut bits = 0u32;
-    let mut count = 0;
-    let mut bytes = Vec::new();
-    for c in text.bytes() {
-        let digit = match c {
-            b'A'..=b'Z' => c - b'A',
-            b'a'..=b'z' => c - b'a' + 26,
-            b'0'..=b'9' => c - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return None,
-        };
-        bits = (bits << 6) | u32::from(digit);
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            bytes.push((bits >> count) as u8);
-            bits &= (1 << count) - 1;
-        }
-    }
-    Some(bytes)
+    let digits = text.strip_prefix("0b").or_else(|| text.strip_prefix("0B"))?;
+    let len = BASE64.decode_slice(digits.trim_end_matches('='), &mut bytes).ok()?;
+    (len == RESPONSE_BYTES).then_some(bytes)
 }
 
 #[cfg(test)]
@@ -134,8 +106,14 @@ mod tests {
 
     #[test]
     fn a_response_in_base64_is_understood() {
-        assert_eq!(from_base64("AAECAw=="), Some(alloc::vec![0, 1, 2, 3]));
-        assert_eq!(from_base64("A*"), None);
+        let bytes = core::array::from_fn(|i| i as u8);
+        for text in ["0bAAECAwQFBgcICQoLDA0ODw==", "0BAAECAwQFBgcICQoLDA0ODw", "0bAAECAwQFBgcICQoLDA0ODx==="]
+        {
+            assert_eq!(decode_response(text), Some(bytes), "{text}");
+        }
+        for text in ["0bA*", "0bAAECAw==", "0bAAECAwQFBgcICQoLDA0ODxA="] {
+            assert_eq!(decode_response(text), None, "{text}");
+        }
     }
 
     #[test]

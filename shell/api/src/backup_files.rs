@@ -135,14 +135,13 @@ pub fn escape(bytes: &[u8]) -> String {
 
 /// Reverses [`escape`]. Any other backslash stands for itself.
 pub fn unescape(text: &str) -> Vec<u8> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
     let mut rest = text.as_bytes();
     let mut bytes = Vec::new();
     while let [first, after @ ..] = rest {
         if let [b'\\', b'x', high, low, after @ ..] = rest
-            && let Some((high, low)) = digit(high).zip(digit(low))
+            && let Ok(byte) = hex::decode([*high, *low])
         {
-            bytes.push((high * 16 + low) as u8);
+            bytes.extend(byte);
             rest = after;
         } else {
             bytes.push(*first);

@@ -153,10 +153,7 @@ pub fn to_hex(bytes: &[u8]) -> String {
 
 /// Decodes hexadecimal digits. Returns `None` for malformed input.
 pub fn from_hex(text: &str) -> Option<Vec<u8>> {
-    if !text.len().is_multiple_of(2) || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return None;
-    }
-    (0..text.len()).step_by(2).map(|i| u8::from_str_radix(&text[i..i + 2], 16).ok()).collect()
+    hex::decode(text).ok()
 }
 
 #[cfg(test)]
