@@ -31,6 +31,7 @@ pub mod refusals;
 pub mod relay;
 pub mod replacement;
 pub mod roster;
+mod signatures;
 pub mod stream;
 pub mod stripes;
 mod tcp_info;
