@@ -4,8 +4,11 @@
 use holdfast_alarm::Code;
 use holdfast_api::error::list_hint;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{CommandError, DEFAULT_POOL, ObjectType, RuleFault, VmResource};
+use holdfast_cluster::{
+    CommandError, CommandResult, DEFAULT_POOL, ObjectType, RuleFault, SingleResult, TaskId, VmResource,
+};
 use holdfast_consensus::ProposeError;
+use holdfast_types::{HostId, VmId, VolumeId};
 
 /// Returns the API error for a command that the control plane has rejected.
 pub fn rejected(error: CommandError) -> ApiError {
@@ -326,6 +329,48 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
 
 pub fn unexpected_result() -> ApiError {
     ApiError::new(ErrorKind::Internal, "unexpected response from the control plane")
+}
+
+/// Accessors for the result that a command is known to have. Any other result is an [`unexpected_result`].
+pub trait TypedResult {
+    fn into_host(self) -> Result<HostId, ApiError>;
+    fn into_task(self) -> Result<TaskId, ApiError>;
+    fn into_vm(self) -> Result<VmId, ApiError>;
+    fn into_volume(self) -> Result<VolumeId, ApiError>;
+    fn into_batch(self) -> Result<Vec<Result<SingleResult, CommandError>>, ApiError>;
+    /// Returns the result of the first command of a batch. Fails if that command was rejected.
+    fn into_first_of_batch(self) -> Result<SingleResult, ApiError>;
+}
+
+impl TypedResult for CommandResult {
+    fn into_host(self) -> Result<HostId, ApiError> {
+        let Self::Host(host) = self else { return Err(unexpected_result()) };
+        Ok(host)
+    }
+
+    fn into_task(self) -> Result<TaskId, ApiError> {
+        let Self::Task(task) = self else { return Err(unexpected_result()) };
+        Ok(task)
+    }
+
+    fn into_vm(self) -> Result<VmId, ApiError> {
+        let Self::Vm(vm) = self else { return Err(unexpected_result()) };
+        Ok(vm)
+    }
+
+    fn into_volume(self) -> Result<VolumeId, ApiError> {
+        let Self::Volume(volume) = self else { return Err(unexpected_result()) };
+        Ok(volume)
+    }
+
+    fn into_batch(self) -> Result<Vec<Result<SingleResult, CommandError>>, ApiError> {
+        let Self::Batch(results) = self else { return Err(unexpected_result()) };
+        Ok(results)
+    }
+
+    fn into_first_of_batch(self) -> Result<SingleResult, ApiError> {
+        self.into_batch()?.into_iter().next().ok_or_else(unexpected_result)?.map_err(rejected)
+    }
 }
 
 pub fn api_error(error: ProposeError) -> ApiError {

@@ -10,13 +10,13 @@ use crate::quotas::Quotas;
 use crate::routes::no_longer_valid;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, ResultOf, Role, SingleCommand, SingleResult, apply,
+    ClusterMap, Command, CommandError, CommandResult, Role, SingleCommand, SingleResult, apply,
 };
 use holdfast_consensus::ProposeError;
 use holdfast_control::Shared;
 use holdfast_control::callers::Caller;
 use holdfast_control::images::uploads::Uploads;
-use holdfast_control::rejection::{api_error, rejected, unexpected_result};
+use holdfast_control::rejection::{TypedResult, api_error, rejected};
 use holdfast_control::services::Services;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -143,10 +143,7 @@ impl Context {
     }
 
     pub(crate) async fn propose_one(&self, command: SingleCommand) -> Result<SingleResult, ApiError> {
-        let ResultOf::Batch(results) = self.propose(Command::Batch(vec![command])).await? else {
-            return Err(unexpected_result());
-        };
-        results.into_iter().next().ok_or_else(unexpected_result)?.map_err(rejected)
+        self.propose(Command::Batch(vec![command])).await?.into_first_of_batch()
     }
 
     /// Simulates `command` for a dry run, by applying it to this request's private copy of the cluster map.
@@ -193,8 +190,7 @@ impl Context {
                     result => result.map_err(api_error)?,
                 },
             };
-            let ResultOf::Batch(results) = result else { return Err(unexpected_result()) };
-            return results.into_iter().next().ok_or_else(unexpected_result)?.map_err(rejected);
+            return result.into_first_of_batch();
         }
         Err(ApiError::new(
             ErrorKind::Unavailable,

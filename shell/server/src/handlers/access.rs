@@ -11,11 +11,11 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AccessCommand, Command, CommandError, CommandResult, IdempotentRequest, RequestKey, SingleCommand,
-    TokenHash, UnixSeconds,
+    AccessCommand, Command, CommandError, IdempotentRequest, RequestKey, SingleCommand, TokenHash,
+    UnixSeconds,
 };
 use holdfast_control::callers::{api_role, stored_role};
-use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::rejection::{TypedResult, rejected, unexpected_result};
 use holdfast_control::unix_seconds;
 use holdfast_control::view;
 use holdfast_events::AccessAction;
@@ -91,9 +91,7 @@ impl Context {
         let mut commands = vec![AccessCommand::RotateAdminToken { hash: TokenHash(token.secret.hash()) }];
         commands.extend(request.all.then_some(AccessCommand::DeleteAllApiTokens));
         let batch = Command::Batch(commands.into_iter().map(SingleCommand::Access).collect());
-        let CommandResult::Batch(results) = self.propose(batch).await? else {
-            return Err(unexpected_result());
-        };
+        let results = self.propose(batch).await?.into_batch()?;
         results.into_iter().try_for_each(|result| result.map(drop)).map_err(rejected)?;
         self.audit(AccessAction::AdminTokenRotated);
         let revoked = Vec::from_iter(before.api_tokens.keys().filter(|_| request.all).cloned());

@@ -14,13 +14,13 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    self as cluster, Attempt, BackupCommand, BackupJob, BackupWork, ClusterMap, Command, CommandResult,
-    ObjectType, Restored, Subject,
+    self as cluster, Attempt, BackupCommand, BackupJob, BackupWork, ClusterMap, Command, ObjectType,
+    Restored, Subject,
 };
 use holdfast_control::backups::new_object::restored;
 use holdfast_control::backups::{Repository, begin_command, losses};
 use holdfast_control::events::object_of;
-use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::rejection::{TypedResult, rejected};
 use holdfast_control::unix_seconds;
 use holdfast_events::{BackupAction, Object};
 use holdfast_worker::Operation;
@@ -91,9 +91,7 @@ impl Context {
     }
 
     pub(super) async fn begin_backup_task(&self, command: BackupCommand) -> Result<Task, ApiError> {
-        let CommandResult::Task(id) = self.propose(Command::Backup(command)).await? else {
-            return Err(unexpected_result());
-        };
+        let id = self.propose(Command::Backup(command)).await?.into_task()?;
         self.show_new_task(id).await
     }
 

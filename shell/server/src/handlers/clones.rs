@@ -7,10 +7,10 @@ use holdfast_api::snapshots::{CreateClone, SubjectType};
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::Volume;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, DiskContent, NewClone, NewDisk, NewVm, ObjectType,
-    SnapshotCommand, Subject, TaskCommand, TaskWork, Vm, VmCommand,
+    ClusterMap, Command, CommandError, DiskContent, NewClone, NewDisk, NewVm, ObjectType, SnapshotCommand,
+    Subject, TaskCommand, TaskWork, Vm, VmCommand,
 };
-use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::rejection::{TypedResult, rejected};
 use holdfast_control::snapshots::take;
 use holdfast_control::tasks::worker::deleted;
 use holdfast_control::vms::blueprint::{Blueprint, Identity};
@@ -66,7 +66,7 @@ impl Context {
         if created.is_err() {
             self.release_origin(&request, vec![origin]).await;
         }
-        let CommandResult::Volume(id) = created? else { return Err(unexpected_result()) };
+        let id = created?.into_volume()?;
         self.audit(VolumeAction::Cloned { name: request.name.clone(), origin: name.to_owned() });
         let map = self.newest_map().await;
         map.volumes.get(&id).map(|volume| view::volume(&map, volume)).ok_or_else(deleted)
@@ -154,7 +154,7 @@ impl Context {
         let task = self.new_task(&map, format!("flatten volume {name}"));
         let work = TaskWork::Flatten(volume);
         let command = Command::Task(TaskCommand::Begin { task: task.into(), work, now: unix_seconds() });
-        let CommandResult::Task(id) = self.propose(command).await? else { return Err(unexpected_result()) };
+        let id = self.propose(command).await?.into_task()?;
         self.audit(VolumeAction::Flattening { name });
         self.show_new_task(id).await
     }

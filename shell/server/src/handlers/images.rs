@@ -12,11 +12,11 @@ use holdfast_api::images::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, CommandResult, DEFAULT_POOL, ImageCommand, NewDisk, NewImage, ObjectType};
+use holdfast_cluster::{Command, DEFAULT_POOL, ImageCommand, NewDisk, NewImage, ObjectType};
 use holdfast_control::images::sources::{RequestSources, SourceInfo};
 use holdfast_control::images::uploads::IDLE_TIMEOUT;
 use holdfast_control::images::{catalogue, fetch};
-use holdfast_control::rejection::unexpected_result;
+use holdfast_control::rejection::TypedResult;
 use holdfast_control::system::curl::without_secrets;
 use holdfast_control::vms::view;
 use holdfast_control::{unix_seconds, view as cluster_view};
@@ -126,9 +126,7 @@ impl Context {
         let pool = new.disk.pool.clone();
         let shown = without_secrets(&new.source);
         let command = Command::Image(ImageCommand::Create(new.into()));
-        let CommandResult::Task(id) = self.propose_volume(command, &pool).await? else {
-            return Err(unexpected_result());
-        };
+        let id = self.propose_volume(command, &pool).await?.into_task()?;
         self.audit(VolumeAction::ImageAdded { name: request.name.clone(), source: shown });
         self.show_new_task(id).await
     }

@@ -7,11 +7,11 @@ use holdfast_api::joining::{CREATE_TOKEN, JOIN, JoinAnswer, JoinRequest, Peer, R
 use holdfast_api::token::{self, JOIN_TOKEN_HOURS, JoinToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AccessCommand, ClusterMap, Command, CommandError, CommandResult, Host, HostCommand, NewHost, TokenHash,
-    TrustCommand, UnixSeconds,
+    AccessCommand, ClusterMap, Command, CommandError, Host, HostCommand, NewHost, TokenHash, TrustCommand,
+    UnixSeconds,
 };
 use holdfast_control::access::token_sync;
-use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::rejection::{TypedResult, rejected};
 use holdfast_control::{RETRY_DELAY, unix_seconds};
 use holdfast_events::{AccessAction, ClusterAction};
 use holdfast_net::Authority;
@@ -146,7 +146,7 @@ impl Context {
                     .hint("create one on another host of this cluster"));
             }
         };
-        let CommandResult::Host(host) = self.propose(command).await? else { return Err(unexpected_result()) };
+        let host = self.propose(command).await?.into_host()?;
         let internal = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Internal, e.to_string());
         let authority = Authority::load(&shared.dir.identity()).map_err(|e| internal(&e))?;
         let certificate = authority.issue(host, &key).map_err(|e| internal(&e))?;

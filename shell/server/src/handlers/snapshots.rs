@@ -12,11 +12,11 @@ use holdfast_api::tasks::Task;
 use holdfast_api::vms::VmAction;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, DesiredState, Holders, LeftOut, NewSnapshot, ResultOf, SingleCommand,
+    ClusterMap, Command, CommandResult, DesiredState, Holders, LeftOut, NewSnapshot, SingleCommand,
     SnapshotCommand, Subject, VmCommand,
 };
 use holdfast_control::events::object_of;
-use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::rejection::{TypedResult, unexpected_result};
 use holdfast_control::snapshots::rollback::check_before_stop;
 use holdfast_control::snapshots::{queries, take_new, timed_name};
 use holdfast_control::unix_seconds;
@@ -337,14 +337,8 @@ impl Context {
             }
             _ => self.check_no_clients(&map, &volumes, "force").await?,
         }
-        let ResultOf::Batch(results) = self.propose(Command::Batch(commands)).await? else {
-            return Err(unexpected_result());
-        };
-        let ResultOf::Task(task) =
-            results.into_iter().next().ok_or_else(unexpected_result)?.map_err(rejected)?
-        else {
-            return Err(unexpected_result());
-        };
+        let begun = self.propose(Command::Batch(commands)).await?.into_first_of_batch()?;
+        let task = CommandResult::from(begun).into_task()?;
         self.audit(SnapshotAction::RollingBack { of: object_of(&map, subject), name: name.to_owned() });
         self.show_new_task(task).await
     }

@@ -8,7 +8,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, NewTask, ObjectType, Reach, Role, TaskCommand, TaskId, TaskWork,
 };
-use holdfast_control::rejection::unexpected_result;
+use holdfast_control::rejection::{TypedResult, unexpected_result};
 use holdfast_control::tasks::local_task;
 use holdfast_control::vms::view;
 use holdfast_control::{unix_seconds, view as cluster_view};
@@ -48,7 +48,7 @@ impl Context {
     /// Returns the task of a VM that was just created. It may have ended already, because an empty disk is created
     /// almost instantly.
     pub(super) async fn show_creation_task(&self, created: CommandResult) -> Result<Task, ApiError> {
-        let CommandResult::Vm(vm) = created else { return Err(unexpected_result()) };
+        let vm = created.into_vm()?;
         let map = self.newest_map().await;
         let task = map.tasks.values().rfind(|task| task.work == TaskWork::CreateVm(vm));
         task.map(|task| view::task(&map, task, None)).ok_or_else(unexpected_result)

@@ -15,11 +15,11 @@ use holdfast_api::volumes::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, DEFAULT_POOL, ObjectType, SingleCommand, Subject,
-    TaskCommand, TaskWork, VolumeCommand,
+    ClusterMap, Command, CommandError, DEFAULT_POOL, ObjectType, SingleCommand, Subject, TaskCommand,
+    TaskWork, VolumeCommand,
 };
 use holdfast_control::observe::report::{HostReport, ask_for_reports};
-use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::rejection::{TypedResult, rejected, unexpected_result};
 use holdfast_control::rpc::peers::Answers;
 use holdfast_control::{unix_seconds, view};
 use holdfast_events::VolumeAction;
@@ -159,9 +159,7 @@ impl Context {
             pool: pool.clone(),
             created: unix_seconds(),
         });
-        let CommandResult::Volume(id) = self.propose_volume(command, &pool).await? else {
-            return Err(unexpected_result());
-        };
+        let id = self.propose_volume(command, &pool).await?.into_volume()?;
         self.audit(VolumeAction::Created { name: request.name.clone(), size: request.size });
         let map = self.newest_map().await;
         map.volumes.get(&id).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
@@ -293,9 +291,7 @@ impl Context {
     async fn begin_check(&self, map: &ClusterMap, what: String, work: TaskWork) -> Result<Task, ApiError> {
         let task = self.new_task(map, what);
         let command = Command::Task(TaskCommand::Begin { task: task.into(), work, now: unix_seconds() });
-        let CommandResult::Task(id) = self.propose(command).await? else {
-            return Err(unexpected_result());
-        };
+        let id = self.propose(command).await?.into_task()?;
         self.show_new_task(id).await
     }
 }

@@ -8,6 +8,7 @@ use super::parts::Part;
 use super::plan::{after_restore, filling_task};
 use crate::backups::targets::open_elsewhere;
 use crate::backups::{Repository, losses};
+use crate::rejection::TypedResult;
 use crate::tasks::local_task;
 use crate::tasks::worker::deleted;
 use crate::unix_seconds;
@@ -237,10 +238,7 @@ impl Run<'_> {
             task: task.into(),
             now,
         };
-        match self.propose(Command::Backup(BackupCommand::Site(command))).await? {
-            CommandResult::Task(task) => Ok(Some(task)),
-            _ => Err(crate::rejection::unexpected_result()),
-        }
+        self.propose(Command::Backup(BackupCommand::Site(command))).await?.into_task().map(Some)
     }
 
     /// Accounts for the restores that have ended.

@@ -4,11 +4,11 @@ use super::{Finding, POLL_INTERVAL, Test, in_time};
 use holdfast_alarm::{Code, Problem};
 use holdfast_api::cluster_test::Verdict::{Failed, Skipped, Warning};
 use holdfast_api::network_check::NetworkState;
-use holdfast_cluster::{ClusterMap, Command, CommandResult, Disk, DiskState, Host, NewDisk, TaskCommand};
+use holdfast_cluster::{ClusterMap, Command, Disk, DiskState, Host, NewDisk, TaskCommand};
 use holdfast_control::observe::alarms;
 use holdfast_control::observe::measurements::{self, Counters, GetCounters, LINK_TIMEOUT, Link, MeasureLink};
 use holdfast_control::observe::network_check::fetch_table;
-use holdfast_control::rejection::unexpected_result;
+use holdfast_control::rejection::TypedResult;
 use holdfast_control::unix_seconds;
 use holdfast_types::{EXTENT_BYTES, HostId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,7 +114,7 @@ impl Test {
                 .host
                 .propose(Command::Task(TaskCommand::CreateVolume { task: self.task, volume }))
                 .await?;
-            let CommandResult::Volume(volume) = created else { return Err(unexpected_result().into()) };
+            let volume = created.into_volume()?;
             let map = self.host.newest_map().await;
             let before = left.len();
             left.retain(|disk| {

@@ -12,11 +12,10 @@ use holdfast_api::ApiError;
 use holdfast_api::cluster_test::{CLUSTER_TEST, TEST_CLUSTER, TestCluster, TestReport, TestRow, Verdict};
 use holdfast_api::tasks::Task;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DesiredState, MAX_ANSWER_BYTES, TaskCommand, TaskId, TaskWork,
-    TestGuest,
+    ClusterMap, Command, DesiredState, MAX_ANSWER_BYTES, TaskCommand, TaskId, TaskWork, TestGuest,
 };
 use holdfast_control::callers::Caller;
-use holdfast_control::rejection::unexpected_result;
+use holdfast_control::rejection::TypedResult;
 use holdfast_control::unix_seconds;
 use holdfast_director::HostIndex;
 use holdfast_director::vms::PendingReason;
@@ -47,9 +46,7 @@ impl Context {
         let work = TaskWork::TestCluster(TestGuest { image, memory, uefi });
         let task = self.new_task(&map, "test the cluster".into()).into();
         let begin = TaskCommand::Begin { task, work, now: unix_seconds() };
-        let CommandResult::Task(task) = self.propose(Command::Task(begin)).await? else {
-            return Err(unexpected_result());
-        };
+        let task = self.propose(Command::Task(begin)).await?.into_task()?;
         self.audit(ClusterAction::TestStarted { task: task.0 });
         self.show_new_task(task).await
     }

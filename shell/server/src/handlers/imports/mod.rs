@@ -9,10 +9,10 @@ use holdfast_api::imports::{
 };
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, CommandResult, ObjectType, TaskCommand, TaskId, TaskWork};
+use holdfast_cluster::{ClusterMap, Command, ObjectType, TaskCommand, TaskId, TaskWork};
 use holdfast_control::images::sources::OFFER_GRACE;
 use holdfast_control::imports::{GetImportReport, LiveReport, Source, digest, source_keys};
-use holdfast_control::rejection::unexpected_result;
+use holdfast_control::rejection::TypedResult;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_uuid;
 use holdfast_events::ClusterAction;
@@ -55,10 +55,8 @@ impl Context {
             host.audit(ClusterAction::ImportStarted { task: task.0, work: what });
             Import { host, task, source, report, is_plan }.run().await;
         });
-        match self.propose(Command::Task(begin)).await? {
-            CommandResult::Task(task) => self.show_new_task(task).await,
-            _ => Err(unexpected_result()),
-        }
+        let task = self.propose(Command::Task(begin)).await?.into_task()?;
+        self.show_new_task(task).await
     }
 
     /// Waits for a task that is being proposed. Returns `None` if the proposal has failed.
