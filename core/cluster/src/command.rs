@@ -104,7 +104,7 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
             | Self::Segment(SegmentCommand::Grant { .. } | SegmentCommand::Activated { .. }) => {
                 Handling::idempotent(Format::FIRST)
             }
-            // An older build could decode this one, but would then apply later commands by its own rules.
+            // An older build could decode this command, but would then apply later commands by its own rules.
             // A faulty host may ask for a format before the first, which no build would read.
             Self::RaiseFormat { to } => Handling::idempotent(Format::FIRST.max(*to)),
             Self::Batch(commands) => batch_handling(commands.as_ref()),

@@ -33,7 +33,7 @@ impl Format {
     }
 }
 
-/// The abilities that wait for each format, as an operator reads them in a list.
+/// The features that each format enables, worded for a list that operators read.
 const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "the return of a failed disk with its data"),
     (Format::V0_2, "the salvage of segments that have no copy left"),
@@ -60,7 +60,7 @@ pub enum Upgrade {
     Waiting {
         /// The hosts that run an earlier version.
         earlier: Vec<HostId>,
-        /// The hosts that are not heard. They may have been downgraded since their last heartbeat.
+        /// The hosts without a recent heartbeat. They may have been downgraded since their last one.
         silent: Vec<HostId>,
     },
 }
@@ -145,6 +145,7 @@ mod tests {
             ended: vec![],
             now: UnixSeconds(1),
         };
+
         // Renaming the code in the encoded bytes gives what a later build would write.
         let renamed = |mut bytes: Vec<u8>| {
             while let Some(at) = bytes.windows(9).position(|name| name == b"host-down") {
@@ -157,9 +158,11 @@ mod tests {
             assert_eq!(registry.apply(postcard::from_bytes(change).expect("it is read")), Ok(true));
             postcard::to_allocvec(&registry).expect("it can be written")
         };
+
         let change = postcard::to_allocvec(&change).expect("it can be written");
         let known = stored_after(&change);
         let unknown = stored_after(&renamed(change));
+
         assert_ne!(unknown, known);
         assert_eq!(unknown, renamed(known));
     }

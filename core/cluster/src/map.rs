@@ -107,7 +107,7 @@ pub struct ClusterMap {
     pub backups: BTreeMap<(Subject, String), Growing<BackupState>>,
     /// Backup policies by name.
     pub backup_policies: BTreeMap<String, Growing<crate::BackupPolicy>>,
-    /// The objects that the restores of sites have created, by the owners of their originals' backups.
+    /// The objects that site restores have created, keyed by the backup owner of each original object.
     pub heirs: alloc::sync::Arc<BTreeMap<String, crate::Heir>>,
     /// The settings that these restores have created: the site's cluster ID, and the setting's name in the plan.
     pub restored_settings: alloc::sync::Arc<BTreeSet<(String, String)>>,

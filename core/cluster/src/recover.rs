@@ -36,15 +36,18 @@ const SNAPSHOT_LEAP: u32 = 4096;
 pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     // The lost part of the log may have made any lease endless.
     leases::remember_endless(map, leases::guests(map, .., |_, _| true));
+
     map.version += LEAP;
     map.next_volume += VOLUME_LEAP;
     map.next_host = map.next_host.saturating_add(HOST_LEAP);
     map.tokens.clear();
     map.stop_update("the cluster was recovered");
     map.update.make_mut().attempt += LEAP;
+
     map.disks.values_mut().filter(|d| lost.contains(&d.host)).for_each(Disk::give_up);
     // The lost part of the log may have repaired these copies. Hosts report again what is still true.
     map.copy_reports.clear();
+
     for segment in map.segments.values().map(|info| info.key.segment).collect::<Vec<_>>() {
         let info = &map.segments[&segment];
         let before_exchange = is_exchanging(info).then(|| info.active.set.clone());
@@ -56,12 +59,14 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
         }
         disown(map, segment, LEAP);
     }
+
     skip_snapshots(map);
     for host in map.hosts.values_mut().filter(|n| n.incarnation != ProcessIncarnation(0)) {
         host.highest_incarnation += LEAP;
         host.incarnation = ProcessIncarnation(host.highest_incarnation);
         host.state = HostState::Down;
     }
+
     #[cfg(debug_assertions)]
     crate::apply::invariants::check(map);
 }

@@ -12,7 +12,8 @@ use core::ops::RangeInclusive;
 use holdfast_types::{Duration, HostId, ProcessId, UnixSeconds, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
-/// The possible deadlines, and the possible waits for hosts. They also limit the time in which alarms are held back.
+/// The allowed range of a shutdown's deadline, and of the wait for missing hosts. It also limits how long alarms are
+/// suppressed.
 pub const SHUTDOWN_SECONDS: RangeInclusive<u64> = 10..=3600;
 
 /// The last shutdown of the cluster.
@@ -80,11 +81,11 @@ pub struct ShutdownMemory {
 /// A change to the record of the shutdown. The order of variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShutdownCommand {
-    /// Records an order, unless its number is known. Ends the migrations and the tasks that have temporary VMs.
+    /// Records an order, unless its number was used before. Ends all migrations, and the tasks that have temporary VMs.
     Begin { order: ShutdownOrder, now: UnixSeconds },
     /// Records that the daemons stop. Ignored if the shutdown is over.
     Halt { number: u64 },
-    /// Ends a shutdown. Fails if the daemons stop already.
+    /// Cancels a shutdown. Fails if the daemons are already stopping.
     Cancel { number: u64 },
     /// Ends the wait for the hosts.
     Resume { number: u64, now: UnixSeconds },
@@ -105,7 +106,8 @@ impl ShutdownCommand {
         let phase = match (self, map.shutdown.phase) {
             (Self::Begin { order, now }, before) if order.number > current => {
                 begin(map, order, now);
-                // During the wait for the hosts, new grants would drop the copies of the late ones.
+                // A halted cluster stays halted. While it waits for its hosts, new grants would drop the copies on the
+                // late hosts.
                 if before == Halted { Halted } else { Stopping }
             }
             (Self::Halt { number }, Stopping) if number == current => Halted,
@@ -117,6 +119,7 @@ impl ShutdownCommand {
             }
             _ => return Ok((SingleResult::Done, Changed::No)),
         };
+
         let up = Vec::from_iter(map.hosts.keys().copied().filter(|host| map.is_responsive(*host)));
         let shutdown = map.shutdown.make_mut();
         shutdown.phase = phase;
@@ -139,7 +142,7 @@ fn begin(map: &mut ClusterMap, order: ShutdownOrder, now: UnixSeconds) {
         // This fails only for an unknown task.
         let _ = tasks::end(map, task, Some(REASON.into()), now);
     }
-    // The wait for the hosts must not use up the limits of the start order.
+    // The time spent waiting for the hosts must not count against the VMs' time limits in the start order.
     for vm in map.vms.values_mut().filter(|vm| vm.start_progress.wait.is_some()) {
         vm.make_mut().start_progress.wait = None;
     }

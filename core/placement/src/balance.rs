@@ -17,7 +17,7 @@ pub(crate) const TOLERANCE: u64 = 10 * PERCENT;
 pub(crate) const FILLING_FROM: u64 = 85 * PERCENT;
 /// Tolerance for a disk that is filling up, because writes fail as soon as one disk is full, and for [`Goal::Locality`].
 const NARROW_TOLERANCE: u64 = 4 * PERCENT;
-/// Number of moves with a busy end after which a plan ends.
+/// Number of moves that may be refused for a busy source or target. Planning stops at this number.
 const MAX_REFUSALS: usize = 128;
 /// Maximum error of [`DiskUsage::used`], in percent of the disk's size.
 pub const USAGE_ERROR_PERCENT: u64 = 1;
@@ -59,11 +59,11 @@ pub struct BalanceMove {
 pub enum Goal {
     /// No disk is much fuller than another.
     Balance,
-    /// The disks are so even that [`crate::localize`] can move copies. No VM loses the copy on its host for that.
+    /// The disks are even enough for [`crate::localize`] to move copies. No VM loses the copy on its host for this goal.
     Locality,
 }
 
-/// The end of a copy's way that can take no further work.
+/// The side of a move that can take no further work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Busy {
     /// The disk or the host of the segment's owner.
@@ -115,7 +115,7 @@ pub fn is_uneven(disks: &[DiskUsage], goal: Goal) -> bool {
     ends.is_some_and(|(fullest, emptiest)| fullest.gap_to(&emptiest, goal).is_some())
 }
 
-/// Plans at most `limit` moves, each of another segment. Earlier entries of `segments` are preferred.
+/// Plans at most `limit` moves, and at most one per segment. Earlier entries of `segments` are preferred.
 /// The plan has exactly the moves that `admit` accepts.
 pub fn balance(
     disks: &[DiskUsage],
@@ -128,6 +128,7 @@ pub fn balance(
     for segment in segments {
         segment.copies.iter().for_each(|copy| on_disk.entry(copy.disk).or_default().push(segment));
     }
+
     let mut disks: Vec<Estimate> = disks.iter().map(Estimate::new).collect();
     let mut moves = Vec::new();
     let mut refusals = 0;
@@ -138,6 +139,7 @@ pub fn balance(
     {
         let planned = BalanceMove { segment: segment.key, from, to };
         let verdict = admit(&planned);
+
         let bytes = if verdict.is_ok() { segment.max_bytes } else { 0 };
         for estimate in &mut disks {
             if estimate.disk.replica == from {
@@ -147,9 +149,11 @@ pub fn balance(
                 estimate.is_busy = verdict == Err(Busy::Target);
             }
         }
+
         for copy in segment.copies.iter().filter(|_| verdict != Err(Busy::Target)) {
             on_disk.entry(copy.disk).or_default().retain(|other| other.key != segment.key);
         }
+
         match verdict {
             Ok(()) => moves.push(planned),
             Err(_) => refusals += 1,
@@ -158,9 +162,10 @@ pub fn balance(
     moves
 }
 
-/// Returns a move from the fullest disk that has one, to the emptiest disk that can take it.
+/// Returns a move from the fullest disk that has a movable copy, to the emptiest disk that can take the copy.
 ///
-/// `may_leave_vm` is false if other copies only wait for their turn. No VM then loses the copy on its host.
+/// If `may_leave_vm` is false, no copy leaves the host of its VM. The caller passes false, for example, while other moves
+/// only wait for their turn.
 fn next_move<'a>(
     disks: &[Estimate],
     on_disk: &mut BTreeMap<DiskId, Vec<&'a MovableSegment<'a>>>,
@@ -172,6 +177,7 @@ fn next_move<'a>(
     let mut targets: Vec<&Estimate> =
         disks.iter().filter(|target| target.room() > 0 && !target.is_busy).collect();
     targets.sort_by_cached_key(|target| (target.most_fill(), target.disk.replica));
+
     sources.into_iter().find_map(|source| {
         let from = source.disk.replica;
         let segments = on_disk.get(&from.disk)?;
@@ -189,10 +195,12 @@ fn next_move<'a>(
                 Some((*segments.iter().find(fits)?, from, to))
             })
         };
+
         // Ownership follows the I/O, so the owner's copy is likely to be on the host that uses it.
         let found = search(|segment, host| segment.user == Some(host) || segment.owner == host)
             .or_else(|| search(|segment, host| segment.user == Some(host)))
             .or_else(|| may_leave_vm.then(|| search(|_, _| false))?);
+
         if found.is_none() {
             // The gaps only shrink during a plan, so another search would fail too.
             on_disk.remove(&from.disk);

@@ -4,7 +4,7 @@ use super::*;
 use alloc::{format, string::String};
 use holdfast_types::{DiskIncarnation, SegmentId, VolumeId};
 
-/// Disk 21 is a disk of host 2.
+/// Returns a copy on this disk. The tens of a disk's ID give its host: disk 21 is on host 2.
 fn copy(disk: u16) -> ReplicaRef {
     ReplicaRef { host: HostId(disk / 10), disk: DiskId(disk.into()), incarnation: DiskIncarnation(1) }
 }

@@ -1,7 +1,8 @@
 //! Chooses the copies that move to the host of their VM (docs/decisions/0139).
 //!
-//! A move must leave both of its disks so close to all others that [`crate::balance`] has no reason to answer it,
-//! whatever the copy's real size and the errors of the reports. The two planners therefore never undo each other.
+//! A move must leave the fills of both its disks so close to all others that [`crate::balance`] has no reason for a
+//! further move. This holds whatever the copy's real size and the errors of the reports, so the two planners never undo
+//! each other.
 
 use crate::balance::{FILLING_FROM, PERCENT, TOLERANCE, fill};
 use crate::{BalanceMove, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT};
@@ -20,16 +21,19 @@ pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment]) -> Vec<Balance
     let fills = || disks.iter().map(|disk| fill(disk.used, disk.size));
     let mut lowest = fills().min().unwrap_or(0);
     let mut highest = fills().max().unwrap_or(0);
+
     let mut idle: BTreeMap<HostId, Vec<&DiskUsage>> = BTreeMap::new();
     disks.iter().for_each(|disk| idle.entry(disk.replica.host).or_default().push(disk));
     let mut receivers = BTreeSet::new();
     let mut senders = BTreeSet::new();
     let mut moves = Vec::new();
+
     for &MovableSegment { key, max_bytes, owner, user, copies } in segments {
         let Some(user) = user.filter(|user| copies.iter().all(|copy| copy.host != *user)) else { continue };
         if receivers.contains(&user) || senders.contains(&owner) {
             continue;
         }
+
         let on = |host: HostId| idle.get(&host).into_iter().flatten();
         let targets = on(user).filter(|disk| max_bytes <= disk.room);
         let Some((raised, to)) = targets.map(|d| (fill(d.used + max_bytes, d.size), d.replica)).min() else {
@@ -40,6 +44,7 @@ pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment]) -> Vec<Balance
         if raised >= lowest + BAND || top + NOISE >= FILLING_FROM {
             continue;
         }
+
         // The owner's copy leaves last, because its successor may have to wait for the read leases.
         let sources = copies.iter().filter_map(|copy| on(copy.host).find(|disk| disk.replica == *copy));
         let ranked = sources
@@ -47,6 +52,7 @@ pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment]) -> Vec<Balance
         let Some((_, lowered, from)) = ranked.filter(|(_, lowered, _)| top < lowered + BAND).max() else {
             continue;
         };
+
         lowest = lowest.min(lowered);
         highest = top;
         for busy in [from, to] {

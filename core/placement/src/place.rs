@@ -7,7 +7,8 @@ use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_types::{HostId, ReplicaRef, SEGMENT_BYTES, write_quorum};
 use thiserror::Error;
 
-/// A disk may exceed its share of the copies by as many as would fill this fraction of it. Balancing tolerates as much.
+/// A disk may exceed its share of the copies by as many copies as would fill `size / SURPLUS_FRACTION`. Balancing
+/// tolerates the same difference.
 const SURPLUS_FRACTION: u64 = 10;
 /// Number of copies by which even a small disk may exceed its share. It suffices for the volumes of a small VM.
 const MIN_SURPLUS: u64 = 4;
@@ -95,12 +96,14 @@ pub fn place_segments(
     assert!(copies > 0, "a segment has at least one copy");
     let mut disks = candidates.to_vec();
     disks.sort_by_key(|c| c.replica);
+
     let hosts: BTreeMap<HostId, bool> = disks.iter().map(|c| (c.replica.host, c.up)).collect();
     let up = hosts.values().filter(|up| **up).count();
     let need_up = write_quorum(copies);
     if hosts.len() < copies || up < need_up {
         return Err(PlaceError::TooFewHosts { need: copies, have: hosts.len(), up, need_up });
     }
+
     let mut owned = owned.clone();
     let mut spaces: Vec<Space> =
         disks.iter().map(|d| Space { left: capacity(d.replica), planned: 0 }).collect();
@@ -108,6 +111,7 @@ pub fn place_segments(
     let mut shares = Shares::new(&disks);
     let is_near = |d: &Candidate| Some(d.replica.host) == near && d.up && !d.slow;
     let nearby: Vec<usize> = (0..disks.len()).filter(|index| is_near(&disks[*index])).collect();
+
     for length in lengths {
         let mut chosen: Placement = Vec::with_capacity(copies);
         for nth in 1..=copies {
@@ -116,24 +120,29 @@ pub fn place_segments(
             if spaces[best].left.copies == 0 {
                 return Err(PlaceError::TooManyCopies(disks[best].replica));
             }
+
+            // The last copy goes to the VM's host if that host has no copy yet, and has a disk that ranks no worse.
             if nth == copies && chosen.iter().all(|copy| Some(copy.host) != near) {
                 let is_allowed = |i: &usize| rank(*i) <= rank(best) && shares.allow_another_copy(&disks[*i]);
                 let allowed = nearby.iter().copied().filter(is_allowed);
                 best =
                     allowed.reduce(|a, b| if lighter(&disks[b], &disks[a]) { b } else { a }).unwrap_or(best);
             }
+
             shares.copies += 1;
             spaces[best].planned += length;
             spaces[best].left.copies -= 1;
             disks[best].copies += 1;
             chosen.push(disks[best].replica);
         }
+
         let local = chosen.iter().position(|copy| nearby.iter().any(|index| disks[*index].replica == *copy));
         let owner = local.unwrap_or_else(|| least_owning(&chosen, &owned, &disks));
         chosen.swap(0, owner);
         *owned.entry(chosen[0].host).or_default() += 1;
         plan.push(chosen);
     }
+
     Ok(plan)
 }
 
@@ -160,7 +169,7 @@ fn least_loaded(
     chosen: &[ReplicaRef],
     copies: usize,
 ) -> usize {
-    // In a fixed order, enough equal disks would form groups that share all their segments. Only its group could then
+    // With a fixed order, equal disks would form groups that share all their segments, and only its own group could
     // rebuild a lost disk. The partners of a segment's first disk therefore change with each copy that they get.
     let first = chosen.first().filter(|_| disks.len() >= 2 * copies);
     let order = |i: usize| first.map(|first| mix(mix(first.host.0.into(), i as u64), disks[i].copies));

@@ -18,9 +18,10 @@ impl Candidate {
 /// Returns the disk that replaces `lost`, or `None` if no eligible host is up and has space. `others` lists
 /// the hosts of the segment's other copies.
 ///
-/// `work` returns the number of copies that a disk has yet to send or receive, or `None` if it can begin no further one.
-/// The result is such a busy disk if the copy should wait for it. A copy waits rather than take a slow disk. Unless it
-/// `is_urgent`, it also waits rather than leave its host.
+/// `work` returns the number of copies that a disk has yet to send or receive, or `None` if the disk is too busy for
+/// another.
+/// The result can be a busy disk, which means that the copy should wait for it. A copy waits rather than take a slow disk.
+/// Unless `is_urgent` is true, it also waits rather than leave its host.
 pub fn replacement<'a>(
     candidates: impl IntoIterator<Item = &'a Candidate>,
     lost: &ReplicaRef,

@@ -82,6 +82,7 @@ pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<HostId, u64>) -> Nex
     // added copy, so only the active set is searched.
     let owner_has_copy = reachable.iter().any(|c| c.replica.host == segment.owner);
     let owner_ok = segment.owner_lives && owner_has_copy;
+
     // A granted copy outside the active set is being added by a live owner. Trust the owner and count the
     // copy as reachable.
     let added = segment.granted.iter().filter(|r| !segment.active.iter().any(|c| c.replica == **r)).count();
@@ -90,6 +91,7 @@ pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<HostId, u64>) -> Nex
     if owner_ok && quorum_ok && (segment.activated || !segment.stuck) {
         return NextGrant::Keep;
     }
+
     let need = seal_quorum(segment.active.len());
     let mut owners: Vec<CopyAvailability> = reachable.iter().copied().filter(|c| c.may_own).collect();
     // Exclude hosts with slow disks from the candidate owners, if others exist. After an activation timeout
@@ -101,6 +103,7 @@ pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<HostId, u64>) -> Nex
     if reachable.len() < need || owners.is_empty() {
         return NextGrant::Wait { reachable: reachable.len(), need };
     }
+
     let set = next_set(&segment.active, &reachable);
     let owner = match owner_ok && !segment.stuck {
         true => segment.owner,
@@ -111,6 +114,7 @@ pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<HostId, u64>) -> Nex
         // progress.
         return NextGrant::Keep;
     }
+
     let reason = if owner_ok && owner == segment.owner { GrantReason::Drop } else { GrantReason::Takeover };
     NextGrant::Grant { owner, set, reason }
 }

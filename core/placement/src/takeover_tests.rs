@@ -71,6 +71,7 @@ fn an_active_segment_gets_a_new_grant_only_if_its_owner_or_quorum_is_lost() {
         ("dww", 1, false, "Takeover 3 {1,2,3}"),
         ("wsd", 1, false, "Takeover 1 {1,2,3}"),
     ];
+
     for (states, owner, lives, expected) in table {
         assert_eq!(drawn(&active(states, owner, lives)), expected, "{states}, owner {owner} lives {lives}");
     }

@@ -61,7 +61,8 @@ impl OpenNonces {
     ) -> Result<(), KeepDisk> {
         map.check_may_open(disk, heard)?;
 
-        // A disk may fail its openings for days. It would pass for an old image if a nonce in use were forgotten.
+        // A disk may fail to open for days. If a nonce that is in use were forgotten, the disk would be mistaken for an
+        // old image.
         let in_use = [on_disk, map.disks.get(&disk).map(|known| known.boot_nonce)];
         if self.tried.len() >= MAX_TRIED_NONCES
             && let Some(oldest) = self.tried.iter().position(|tried| !in_use.contains(&Some(*tried)))
@@ -196,7 +197,7 @@ impl AcceptDisk {
         let cluster = map.cluster;
         let host = map.disks.get(&disk)?.host;
         let boot_nonce = *nonces.tried.last()?;
-        // No disk has the nonce or the incarnation zero, so this one gets a new incarnation like any outdated disk.
+        // No disk has nonce zero or incarnation zero, so this disk gets a new incarnation like any outdated disk.
         let identity = DiskIdentity { cluster, host, disk, incarnation: DiskIncarnation(0), boot_nonce };
         Some(Self { identity, previous_nonce: 0, nonces, has_reported: false, state: State::ReadingMap })
     }

@@ -83,7 +83,8 @@ impl Fences {
         let owner = group.owner;
         let target = self.targets[group.target];
 
-        // The first segment must be fenced in any case, so a new owner of a later one can be found after that.
+        // Watch only the owner of the first segment. That segment must be fenced anyway, so a new owner of a later segment
+        // can be found afterwards.
         let mut committed = Vec::new();
         if owner_of(cx.map, segments[0]) == Some(owner) {
             let asked = &segments[..segments.len().min(MAX_SEGMENTS_PER_REQUEST)];
@@ -101,7 +102,7 @@ impl Fences {
     }
 }
 
-/// Returns `None` for a deleted segment.
+/// Returns the segment's owner, or `None` for a deleted segment.
 fn owner_of(map: &ClusterMap, segment: SegmentKey) -> Option<HostId> {
     let info = map.segments.get(&segment.segment).filter(|info| info.key == segment)?;
     Some(info.granted.owner)

@@ -122,6 +122,7 @@ impl Procedure for SendVm {
     fn advance(&mut self, cx: &mut Context<'_, MigrationAction>) -> Poll<Self::Outcome> {
         let migration = &self.migration;
         let now = cx.now;
+
         Poll::Ready(loop {
             self.state = match &mut self.state {
                 State::Thawing => {
@@ -254,7 +255,7 @@ impl Precopy {
         })
     }
 
-    /// Allows a longer pause the longer the guest keeps changing its memory.
+    /// Raises the allowed downtime while the guest keeps changing its memory.
     fn pace(&mut self, now: Time, is_repeating: bool) -> Result<CopyStep, MigrationError> {
         self.repeats_since = self.repeats_since.or(is_repeating.then_some(now));
         let seconds = self.repeats_since.map_or(0, |since| now.since(since).as_millis() / 1000);

@@ -19,20 +19,21 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Time after which a report or a reset uses the host's own map. The engine then has a report confirmed (P9).
+/// Time after which a report or a reset falls back to the host's own map. The engine must then get the report confirmed
+/// (replication.md P9).
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which a host that has not confirmed a [`Notice`] is skipped.
 pub const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for which a pending change is left to the host that made it.
 const ORPHAN_DELAY: Duration = Duration::from_secs(1);
 
-/// The news for a host with sessions on a volume.
+/// A notification about a volume's reservations, for a host with sessions on that volume.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Notice {
     /// The version that the host's map must reach.
     pub version: u64,
     volume: VolumeId,
-    /// The nexus that has sent a reset, and whether that is a cold one.
+    /// The nexus that has sent a reset, and whether the reset is a cold reset.
     reset: Option<(String, bool)>,
 }
 
@@ -44,8 +45,8 @@ impl Notice {
     }
 }
 
-/// Makes a host, which may be this one, wait for the notice's map and give both to its engines. The result is true if
-/// it has done so.
+/// Asks a host, which may be this one, to wait for the notice's map version, and then to pass the map and the notice to
+/// its engines. The result is true if the host has done so.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Notify(pub HostId, pub Notice, pub Reply<bool>);
 
@@ -90,7 +91,7 @@ struct Settlement {
 }
 
 impl Settlement {
-    /// Returns `None` if the volume has no pending change.
+    /// Prepares the fencing. Returns `None` if the volume has no pending change.
     fn new(cx: &Context<'_, Notify>, own: HostId, volume: VolumeId) -> Option<Self> {
         let fence = cx.map.pending_reservation_fence(volume)?;
         let target = FenceTarget::below(fence);
@@ -111,7 +112,7 @@ impl Settlement {
         if cx.map.pending_reservation_fence(volume) != Some(fence) {
             return Poll::Ready(());
         }
-        // The map goes first, because a fence stops the I/O of every gateway that lacks it.
+        // Deliver the map before the fence, because a fence stops the I/O of every gateway that lacks the map.
         ready!(self.delivery.advance(cx));
         ready!(self.fences.advance(cx));
         let settle = Command::Reservation(ReservationCommand::Settle { volume, fence });
@@ -187,6 +188,7 @@ impl ServeReservations {
             }
             return Poll::Ready(Some(self.answer(cx, Ok(()))));
         };
+
         Poll::Ready(match cx.map.judge_change(&self.from, change) {
             ChangeVerdict::Accepted(_, outcome) => {
                 self.expected = outcome;
@@ -249,6 +251,7 @@ impl Procedure for ServeReservations {
                 }
             };
         };
+
         Poll::Ready(input)
     }
 }
@@ -294,8 +297,8 @@ impl Procedure for ClearReservations {
     }
 }
 
-/// Settles the changes whose host or session has failed (P5). It runs on every host, and acts on the first one that
-/// is up.
+/// Settles the changes whose host or session has failed (replication.md P5). The procedure runs on every host, but only
+/// the first host that is up acts.
 pub struct SettleOrphans {
     host: HostId,
     /// The pending changes, each with the time at which this host steps in.

@@ -68,7 +68,8 @@ impl<E> RollBack<E> {
         for volume in &self.volumes {
             need.add_ranges(volume.wanted.volume, volume.changed.iter().cloned());
         }
-        // The estimate counts whole extents, of which few blocks may differ. An exact count must read them all.
+        // The estimate counts whole extents, although few of their blocks may differ. An exact count must read all these
+        // extents, so measure only if the estimate does not fit.
         if map.check_space(&need).is_ok() { State::Claiming(need) } else { State::Measuring }
     }
 }

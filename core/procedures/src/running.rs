@@ -68,6 +68,7 @@ impl<P: Procedure> Running<P> {
         {
             call.state = CallState::Answered(answer);
         }
+
         let mut cx = Context {
             now,
             map,
@@ -79,6 +80,8 @@ impl<P: Procedure> Running<P> {
         if let Poll::Ready(outcome) = self.procedure.advance(&mut cx) {
             return Some(outcome);
         }
+
+        // Cancel and forget the calls that the procedure no longer awaits.
         let Context { timer, starts, .. } = cx;
         self.calls.retain_mut(|call| {
             if let (CallState::Started(ticket), false) = (&call.state, call.is_awaited) {
@@ -86,6 +89,7 @@ impl<P: Procedure> Running<P> {
             }
             core::mem::take(&mut call.is_awaited)
         });
+
         out.extend(starts);
         self.timer = (timer != Time::NEVER).then_some(timer);
         None

@@ -43,7 +43,8 @@ pub enum SessionAction {
 pub struct RegisterSession {
     connection: ConnectionId,
     registration: Registration,
-    /// The time at which the login stops waiting. `None` once the engine knows that.
+    /// The time at which the login stops waiting for its registration. `None` once the engine was told to answer the
+    /// login.
     answer_login_at: Option<Time>,
     /// The unfenced earlier sessions of the nexus.
     predecessors: Vec<FenceTarget>,
@@ -142,6 +143,7 @@ impl RegisterSession {
                     if !siblings.is_empty() {
                         return Poll::Pending;
                     }
+
                     let mut targets = self.predecessors.clone();
                     targets.extend(self.stale.iter().flat_map(|sibling| &sibling.targets));
                     State::Fencing(Fences::of_volume(cx.map, key.volume, &targets))
@@ -175,7 +177,7 @@ impl RegisterSession {
         let (key, me) = identify(&self.registration);
         let found = match self.registration.renews {
             None => SiblingSessions::find(map, &key, self.registration.seen),
-            // The first registration has handled them, and the initiator has not logged in elsewhere since.
+            // The first registration has handled the siblings, and the initiator has not logged in elsewhere since.
             Some(_) => SiblingSessions::default(),
         };
         let sibling = |(key, targets): (SessionKey, Vec<FenceTarget>)| {

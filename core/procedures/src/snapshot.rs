@@ -22,7 +22,7 @@ use holdfast_types::{Duration, HostId, ProcessId, SnapshotId, Time, VolumeId};
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time without progress of the fences. With the other steps, it stays below the timeout of API clients.
 const MAX_STALL: Duration = Duration::from_secs(30);
-/// Interval between reports of progress to the leader. Most snapshots end before their first one.
+/// Interval between reports of progress to the leader. Most snapshots finish before their first report.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The work that a snapshot leaves to its driver.

@@ -67,7 +67,7 @@ pub struct PlannedStop {
 
 enum State {
     Announcing(ProcessIncarnation),
-    /// Three steps run at the same time.
+    /// The handover of segments, the reports of exited VMs and the extension of leases run at the same time.
     HandingOver {
         since: Time,
         segments: Option<Handover>,
@@ -122,6 +122,7 @@ impl Procedure for PlannedStop {
         let host = self.host;
         let now = cx.now;
         let clean = StopOutcome { timed_out: false, tried_handover: self.tries_handover };
+
         while !cx.has_passed(self.deadline) {
             self.state = match &mut self.state {
                 &mut State::Announcing(incarnation) => {
@@ -140,12 +141,15 @@ impl Procedure for PlannedStop {
                     segments.take_if(|step| {
                         cx.has_passed(*since + HANDOVER_TIMEOUT) || step.advance(cx).is_ready()
                     });
+
                     *has_reports = *has_reports
                         || cx
                             .act_before(*since + EXIT_REPORT_TIMEOUT, StopAction::AwaitExitReports)
                             .is_ready();
+
                     let extend = |reply| StopAction::ExtendLeases { asked_at: self.began, reply };
                     *has_leases = *has_leases || cx.act(extend).is_ready();
+
                     if segments.is_some() || !*has_reports || !*has_leases {
                         return Poll::Pending;
                     }
@@ -177,6 +181,7 @@ impl Procedure for PlannedStop {
                 State::Closing => return cx.act(StopAction::Close).map(|_| clean),
             };
         }
+
         Poll::Ready(StopOutcome { timed_out: true, ..clean })
     }
 }

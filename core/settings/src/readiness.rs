@@ -1,4 +1,4 @@
-//! The sign by which a VM counts as ready, for the VMs that start after it.
+//! The condition under which a VM counts as ready, so that the VMs after it in the start order can start.
 
 use serde::{Deserialize, Serialize};
 

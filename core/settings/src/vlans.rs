@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// Valid VLAN IDs.
 pub const VLAN_IDS: RangeInclusive<u16> = 1..=4094;
-/// Limits the size of a set in the cluster map and on command lines.
+/// Maximum number of ranges in a set. It limits the size of the set in the cluster map and on command lines.
 const MAX_RANGES: usize = 128;
 
 /// The frames on a bridge or uplink that belong to a network.

@@ -41,7 +41,7 @@ pub enum AccessCommand {
     People(crate::PeopleCommand),
     /// Adds a login provider, or replaces the record `old`.
     PutLoginProvider { old: Option<Growing<crate::LoginProvider>>, new: Growing<crate::LoginProvider> },
-    /// Removes a login provider, with all that its people have.
+    /// Removes a login provider, and the grants of its users and groups.
     RemoveLoginProvider { name: String },
 }
 
@@ -73,6 +73,7 @@ impl AccessCommand {
         ) {
             crate::trust::apply::check_no_reset(map)?;
         }
+
         match self {
             Self::People(command) => command.apply(map),
             Self::Trust(command) => command.apply(map),

@@ -37,7 +37,8 @@ pub struct User {
     pub totp: Option<Totp>,
     /// A number that rises whenever the user's sessions must end.
     pub generation: u64,
-    /// The ID of the session that turned the second factor on, and the generation in which it therefore stays valid.
+    /// The ID of the session that turned the second factor on, and the later `generation` in which that session stays
+    /// valid.
     pub spared_session: Option<(u64, u64)>,
 }
 
@@ -116,7 +117,8 @@ impl People {
         self.users.get(id).map(|user| &**user).filter(|user| user.generation == *generation)
     }
 
-    /// Returns the person for whom a session acts now. Only a spared session outlives the generation of its login.
+    /// Returns the person for whom a session acts now. Only [`User::spared_session`] stays valid after the user's
+    /// generation has risen.
     pub fn person_in_session(&self, person: &Person, session: u64) -> Person {
         let Person::Local { id, .. } = person else { return person.clone() };
         let spared =
@@ -131,7 +133,7 @@ impl People {
         all.filter(move |(_, grant)| is_valid && grant.grantee.includes(person))
     }
 
-    /// Returns `None` if the person has no grant.
+    /// Returns a summary of the person's current grants, or `None` if the person has no grant.
     pub fn held_by(&self, person: &Person) -> Option<HeldGrants> {
         let (index, (newest, _)) = self.grants_of(person).enumerate().last()?;
         Some(HeldGrants { newest, count: index + 1 })
@@ -160,7 +162,7 @@ impl People {
         self.grants_of(person).map(|(_, grant)| (grant.role.min(limit), grant.tag.clone())).collect()
     }
 
-    /// Returns the grant as messages name it.
+    /// Returns a description of the grant for messages.
     pub fn describe(&self, Grant { grantee, role, tag, .. }: &Grant) -> String {
         let holder = match grantee {
             Grantee::User(id) => format!("user {}", self.users.get(id).map_or("?", |user| &user.name)),

@@ -32,7 +32,8 @@ impl fmt::Debug for LoginProvider {
     }
 }
 
-/// Adds a provider, or replaces `old`. The host's check of `new` takes seconds, and must not undo a change in between.
+/// Adds a provider, or replaces the record `old`. The proposing host takes seconds to check `new`, so `old` guards against
+/// undoing a change made meanwhile.
 pub(crate) fn put(
     map: &mut ClusterMap,
     old: Option<Growing<LoginProvider>>,

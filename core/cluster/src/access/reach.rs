@@ -25,8 +25,8 @@ impl Rights {
 }
 
 impl ClusterMap {
-    /// Returns the VMs in the bin, oldest first, and then the others. Among VMs with one history, the last one thus
-    /// decides about their backups.
+    /// Returns the VMs in the bin, oldest first, and then the live VMs. If several VMs share a history, the last of them
+    /// decides who may access its backups.
     pub fn deleted_and_live_vms(&self) -> impl Iterator<Item = &Vm> {
         self.bin.values().filter_map(|entry| entry.vm.as_ref()).chain(self.vms.values()).map(|vm| &**vm)
     }
@@ -38,6 +38,7 @@ impl<'a> Reach<'a> {
         if reach.is_everything {
             return reach;
         }
+
         for vm in map.vms.values().filter(|vm| rights.allow(role, vm)) {
             reach.subjects.insert(Subject::Vm(vm.id));
             reach.names.insert((ObjectType::Vm, &vm.name));
@@ -46,15 +47,18 @@ impl<'a> Reach<'a> {
                 reach.names.insert((ObjectType::Volume, &volume.name));
             }
         }
+
         for (id, entry) in &map.bin {
             if let Some(vm) = entry.vm.as_ref().filter(|vm| rights.allow(role, vm)) {
                 reach.subjects.insert(Subject::Vm(vm.id));
                 reach.bin.insert(*id);
             }
         }
+
         let tasks = map.tasks.values().filter(|task| task.work.subject().is_some_and(|it| reach.has(it)));
         reach.tasks = tasks.map(|task| task.id.0).collect();
-        // An alarm records only a name. Once it has ended, that name may pass to somebody else's VM.
+
+        // An alarm records only the name of its subject. After the alarm has ended, another user's VM may take that name.
         let alarms =
             map.alarms.iter().flat_map(|book| book.alarms.values()).filter(|alarm| alarm.is_active());
         reach.alarms =
@@ -70,12 +74,12 @@ impl<'a> Reach<'a> {
         self.is_everything || self.subjects.contains(&subject)
     }
 
-    /// Returns true for the current name of a VM or a volume in reach.
+    /// Returns true if `name` is the current name of a VM or volume on which the caller has the role.
     pub fn has_named(&self, object_type: ObjectType, name: &str) -> bool {
         self.is_everything || self.names.contains(&(object_type, name))
     }
 
-    /// Returns true if the subject of a current problem is in reach.
+    /// Returns true if the caller has the role on the subject of a current problem.
     pub fn is_concerned_by(&self, subject: &holdfast_alarm::Subject) -> bool {
         self.has_named(subject.object_type, &subject.id)
     }
@@ -92,7 +96,7 @@ impl<'a> Reach<'a> {
         self.is_everything || self.alarms.contains(&id)
     }
 
-    /// Returns the VMs in reach, or `None` if there is no limit.
+    /// Returns the VMs on which the caller has the role, or `None` if the role applies to the whole cluster.
     pub fn only_vms(&self) -> Option<BTreeSet<VmId>> {
         let vms =
             self.subjects.iter().filter_map(|it| if let Subject::Vm(id) = it { Some(*id) } else { None });

@@ -8,17 +8,17 @@ use alloc::string::String;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rights {
     cluster: Option<Role>,
-    /// Only roles above `cluster`, so that equal rights compare equal.
+    /// The role for each tag. Only roles above `cluster` are stored, so that equal rights compare equal.
     tags: BTreeMap<String, Role>,
 }
 
 impl Rights {
-    /// Returns the role that holds in the whole cluster.
+    /// Returns the role that applies to the whole cluster.
     pub fn cluster_role(&self) -> Option<Role> {
         self.cluster
     }
 
-    /// Returns the tags whose VMs have a higher role than the rest of the cluster.
+    /// Returns the tags on whose VMs the caller has a higher role than in the rest of the cluster.
     pub fn tags(&self) -> &BTreeMap<String, Role> {
         &self.tags
     }
@@ -49,7 +49,7 @@ impl From<Role> for Rights {
     }
 }
 
-/// Sums up roles. A role without a tag holds in the whole cluster.
+/// Combines roles into rights. A role without a tag applies to the whole cluster.
 impl FromIterator<(Role, Option<String>)> for Rights {
     fn from_iter<I: IntoIterator<Item = (Role, Option<String>)>>(roles: I) -> Self {
         let mut cluster = None;

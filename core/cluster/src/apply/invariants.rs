@@ -17,6 +17,7 @@ pub(crate) fn check(map: &ClusterMap) {
         assert!(info.members.len() <= usize::from(crate::MAX_COPIES) + 1, "{id}: the members are limited");
         check_segment(map, info);
     }
+
     for (key, tombstone) in &map.tombstones {
         assert!(!tombstone.copies.is_empty(), "a tombstone names copies to free");
         let live = map.segments.get(&key.segment).filter(|s| s.key == *key);
@@ -24,25 +25,30 @@ pub(crate) fn check(map: &ClusterMap) {
             assert!(!tombstone.copies.contains(copy), "an in-sync copy is never freed");
         }
     }
+
     for id in map.copy_reports.keys().chain(&map.unreadable_segments).chain(map.differences.keys()) {
         assert!(map.segments.contains_key(id), "reports are deleted with their segment");
     }
+
     for disk in map.disks.values() {
         assert!(map.hosts.contains_key(&disk.host), "a disk belongs to a host");
         assert!(map.pools.contains_key(&disk.pool), "a disk belongs to a pool");
         assert!(disk.state == DiskState::Failed || disk.incarnation.0 > 0, "incarnations count from one");
     }
+
     for (id, from) in &map.balancing {
         let info = map.segments.get(id).filter(|info| crate::segments::evacuate::has_extra_member(map, info));
         let is_moving = info.is_some_and(|info| info.members.iter().any(|m| m.disk == *from));
         assert!(is_moving, "{id}: a balancing move has its old copy and an extra member");
     }
+
     let volumes =
         map.lineages.keys().chain(map.rollbacks.keys()).chain(map.bin.values().flat_map(|e| &e.volumes));
     volumes.for_each(|volume| {
         assert!(map.volumes.contains_key(volume), "records are deleted with their volume")
     });
     assert!(map.clones().all(|(_, origin)| map.snapshot(origin).is_some()), "the origin of a clone exists");
+
     for (&volume, Volume { space, pool, .. }) in &map.volumes {
         assert!(map.pools.contains_key(pool), "a volume belongs to a pool");
         for &(index, disk) in &space.new_copies {
@@ -50,14 +56,17 @@ pub(crate) fn check(map: &ClusterMap) {
             assert!(members.iter().any(|m| m.disk == disk), "a new copy is a member");
         }
     }
+
     assert!(
         map.tasks.values().all(|task| task.ended.is_none() || task.claim.is_none()),
         "a claim ends with its task"
     );
+
     for lineage in map.lineages.values().filter(|lineage| lineage.flattened_after.is_some()) {
         let is_read = lineage.snapshots.iter().any(|snapshot| lineage.origin_at(snapshot.number).is_some());
         assert!(is_read, "a flattened clone keeps its origin only for its snapshots");
     }
+
     for host in map.hosts.values() {
         assert!(host.incarnation.0 <= host.highest_incarnation, "no run that was not given out");
         assert!(!(host.is_expelled && host.state.is_responsive()), "an expelled host never returns");

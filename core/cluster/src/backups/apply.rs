@@ -116,19 +116,22 @@ fn set_target(map: &mut ClusterMap, name: String, new: &BackupTarget) -> Outcome
     else {
         return Err(CommandError::NoSuchName { what: ObjectType::BackupTarget, name });
     };
+
     let target = target.make_mut();
     let new = new.clone();
     if target.location != new.location {
-        // The new place may have an incomplete copy, so no check of the old place counts.
+        // The new location may hold an incomplete copy, so the checks of the old location no longer count.
         checking.map_or(Ok(()), |task| Err(CommandError::TaskRuns(task)))?;
         target.verified = None;
         target.described = None;
         target.integrity.make_mut().withdraw_all();
         target.damage.iter_mut().for_each(|damage| damage.make_mut().is_located = false);
     }
+
     if new.is_append_only {
         target.ledger = Growing::default();
     }
+
     target.location = new.location;
     target.password = new.password;
     target.credentials = new.credentials;
@@ -146,6 +149,7 @@ fn confirm_password(map: &mut ClusterMap, name: String) -> Outcome {
 
 fn remove_target(map: &mut ClusterMap, name: String) -> Outcome {
     check_target(map, &name)?;
+
     let exists = |subject: &Subject| match subject {
         Subject::Vm(id) => map.vms.contains_key(id),
         Subject::Volume(_) => map.has_data_to_back_up(*subject),
@@ -157,19 +161,22 @@ fn remove_target(map: &mut ClusterMap, name: String) -> Outcome {
     if let Some(used_by) = policy.or(job) {
         return Err(CommandError::BackupTargetUsed { name, used_by });
     }
+
     for idle in Vec::from_iter(policies().map(|(policy, _)| policy.clone())) {
         remove_policy(map, idle)?;
     }
+
     map.backup_targets.remove(&name);
     let subjects = map.backups.keys().filter(|(_, target)| *target == name);
     let unfinished = subjects.flat_map(|(subject, _)| map.unfinished_backup(*subject, &name)).collect();
     delete_snapshots(map, unfinished);
+
     let outcome = forget(map, |last| last.target == name);
     map.backups.retain(|(_, target), _| *target != name);
     outcome
 }
 
-/// Drops the records of some last backups, and their snapshots.
+/// Drops the record and the snapshots of each subject's last backup for which `is_gone` returns true.
 fn forget(map: &mut ClusterMap, is_gone: impl Fn(&StoredBackup) -> bool) -> Outcome {
     map.forget_backups_in_bin(&is_gone);
     let mut unneeded = Vec::new();
@@ -263,12 +270,15 @@ fn stored(
     snapshots::check_exists(map, subject)?;
     check_target(map, &backup.target)?;
     let key = (subject, backup.target.clone());
+
     // A VM and one of its volumes can both have backups, in several targets. Each keeps its own snapshots.
     let mut kept: Vec<SnapshotId> = Vec::new();
     for ((other, target), state) in map.backups.iter().filter(|(other, _)| **other != key) {
         kept.extend(state.last.iter().flat_map(|last| &last.snapshots));
         kept.extend(state.unfinished.iter().flat_map(|_| map.unfinished_backup(*other, target)));
     }
+
+    // The new backup supersedes the snapshots of earlier backups.
     let earlier = |new: &SnapshotId| {
         let all = map.lineages.get(&new.volume).into_iter().flat_map(|lineage| lineage.listed());
         let earlier = all.filter(|s| s.kind == SnapshotKind::Backup && s.number < new.number);
@@ -280,17 +290,20 @@ fn stored(
     unneeded.extend(previous.filter(|old| backup.snapshots.iter().all(|new| new.volume != old.volume)));
     unneeded.retain(|id| !kept.contains(id));
     delete_snapshots(map, unneeded);
+
     let is_finished = map.unfinished_backup(subject, &backup.target) == backup.snapshots;
     let state = map.backups.entry(key).or_default().make_mut();
     state.unfinished.take_if(|_| is_finished);
     let plans = plans.into_iter().filter(|plan| map.backup_policies.contains_key(plan));
     state.last_runs.extend(plans.map(|plan| (plan, backup.created)));
+
     map.backup_targets.entry(backup.target.clone()).and_modify(|target| {
         target.make_mut().is_used = true;
         target.make_mut().enter(BackupKey::of(&backup.id));
     });
     map.last_backup_sequence = map.last_backup_sequence.max(backup.sequence);
     state.last = Some(backup.clone());
+
     integrity::backup_stored(map, subject, &backup.target);
     super::rehearsal::note_plans(map, Some(subject));
     Ok((SingleResult::Done, Changed::Yes))
@@ -308,17 +321,20 @@ fn damaged(
     differing.iter().chain(vanished.keys()).for_each(|backup| integrity::withdraw(map, backup));
     let pruning =
         map.backup_jobs().find(|(_, job)| job.target == name && job.work.prunes()).map(|(task, _)| *task);
+
     let Some(target) = map.backup_targets.get_mut(name) else { return Ok((SingleResult::Done, Changed::No)) };
     let damage: &mut BackupDamage = target.make_mut().damage.get_or_insert_default().make_mut();
     damage.reason = reason.chars().take(MAX_REASON_CHARS).collect();
     damage.version = map.version + 1;
     damage.is_located &= !has_spread;
-    // A pruning copies chunks, and cannot tell which pack was wrong.
+    // Pruning copies chunks between packs, so it cannot tell which pack was damaged.
     damage.needs_full_read |= pruning.is_some() && vanished.is_empty();
     // Only a subject's last backup has snapshots to differ from, and it loses them here. The set thus stays small.
     damage.differing.extend(differing.clone());
     let room = MAX_VANISHED_BACKUPS.saturating_sub(damage.vanished.len());
     damage.vanished.extend(vanished.into_iter().take(room));
+
+    // A backup that differs from its snapshots must not be the base of the next backup.
     map.forget_backups_in_bin(|last| Some(&last.id) == differing.as_ref());
     let mut bases = Vec::new();
     for state in map.backups.values_mut() {
@@ -327,6 +343,7 @@ fn damaged(
         }
     }
     delete_snapshots(map, bases);
+
     if let Some(task) = pruning {
         tasks::end(map, task, Some(format!("stopped, because {reason}")), now)?;
     }
@@ -354,21 +371,24 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
     let Some(task) = map.tasks.get(&task).cloned() else { return };
     let TaskWork::Backup(BackupJob { target, work }) = task.work.clone() else { return };
     let attempt = Some(Attempt { ended: now, error: task.error.clone() }.into());
+
     let is_running =
         map.hosts.get(&task.host).is_some_and(|n| n.incarnation == task.run && n.state == HostState::Up);
     let was_cut_short = task.error.is_some() && (!is_running || map.is_shut_down());
+
     if let Some(marked) = map.backup_targets.get_mut(&target).filter(|_| work.may_mark()) {
         marked.make_mut().last_task_at_marking = map.last_task;
     }
+
     match work {
-        // The end of a daemon says nothing about the repository. The job stays due, and another host starts it.
+        // A stopped daemon says nothing about the repository. The job stays due, and another host starts it.
         BackupWork::Verify { .. } | BackupWork::Check | BackupWork::Prune | BackupWork::PruneNow
             if was_cut_short => {}
         BackupWork::Store { subject, .. } if map.volumes_of(subject).is_empty() => {}
         BackupWork::Store { subject, .. } => {
             map.backups.entry((subject, target)).or_default().make_mut().attempt = attempt
         }
-        // One backup says nothing about the others, and must not delay their check.
+        // Verifying one backup says nothing about the other backups, and must not delay their check.
         BackupWork::Verify { backup: Some(_) } => {}
         BackupWork::Verify { .. } | BackupWork::Check => {
             drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().verified = attempt))
@@ -379,7 +399,7 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
         BackupWork::Restore { state, .. } if state.rehearsal.is_some() => {
             super::rehearsal::task_ended(map, &task)
         }
-        // The volumes are held as by a rollback, which has dealt with them.
+        // A restore in place holds its volumes like a rollback, and `rollback::task_ended` has dealt with them.
         BackupWork::Restore { state, .. } if state.in_place.is_some() => {
             if let (Some(Subject::Vm(vm)), None) = (state.in_place, &task.error) {
                 for &(volume, bus) in &state.buses {

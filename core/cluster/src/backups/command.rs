@@ -34,7 +34,7 @@ pub enum BackupCommand {
     RemovePolicy {
         name: String,
     },
-    /// Records the name of the snapshot that a backup is about to take. Deletes that of the attempt before.
+    /// Records the name of the snapshot that a backup is about to take. Deletes the snapshot of the previous attempt.
     Prepare {
         subject: Subject,
         target: String,
@@ -55,7 +55,7 @@ pub enum BackupCommand {
         task: Growing<NewTask>,
         now: UnixSeconds,
     },
-    /// Records a backup, and deletes the snapshots of earlier ones.
+    /// Records a backup, and deletes the snapshots of earlier backups.
     Stored {
         subject: Subject,
         backup: Growing<StoredBackup>,

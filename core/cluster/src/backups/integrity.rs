@@ -1,6 +1,6 @@
 //! The knowledge of which backups in a target can be trusted (docs/decisions/0085).
 //!
-//! Any job may report damage. A check then tells which backups it affects, and only a check ends it.
+//! Any job may report damage. A check then finds the affected backups, and only a check can clear the damage.
 
 use crate::apply::{Changed, Outcome};
 use crate::{BackupWork, ClusterMap, Moment, SingleResult, Subject};
@@ -9,7 +9,7 @@ use alloc::{string::String, vec::Vec};
 use holdfast_types::Growing;
 use serde::{Deserialize, Serialize};
 
-/// Number of daily checks that together read all data. The rest of the month is for their duration, and for retries.
+/// Number of daily checks that together read all data. The remaining days of a month allow for slow checks and retries.
 pub const CHECK_SLICES: u64 = 24;
 /// Maximum number of bad packs, and of affected backups, that a target remembers. At the limit, all backups are in doubt.
 pub const MAX_FINDINGS: usize = 1000;
@@ -17,13 +17,14 @@ pub const MAX_FINDINGS: usize = 1000;
 /// The results of the checks of a target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Integrity {
-    /// The number of slices that checks have read. It chooses the next one, so that no clock can skip any.
+    /// The number of slices that checks have read. This count, not the date, selects the next slice, so a wrong clock
+    /// skips none.
     pub slices_read: u64,
-    /// The place in the next slice at which a check has reached the target's limit.
+    /// The position in the next slice at which a check stopped, because it had reached the target's download limit.
     pub unread_from: u32,
     /// The packs that have wrong content. No job trusts them. An append-only target keeps them after the damage has ended.
     pub bad_packs: BTreeSet<String>,
-    /// The last task that had begun when a bad pack was found.
+    /// The ID of the newest task at the time when a bad pack was last found.
     last_task_at_finding: u64,
     /// The newest backup of each subject that the last check has passed.
     passed: BTreeMap<Subject, PassedBackup>,
@@ -50,9 +51,9 @@ pub struct PassedBackup {
 /// The result of a check that has examined the structure of all backups in a target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckResult {
-    /// The map version whose findings the check knew.
+    /// The map version when the check began. The check knew of all damage recorded up to this version.
     pub begun: u64,
-    /// The slice that it has read.
+    /// The slice of the data that the check has read.
     pub slice: Option<u64>,
     /// The place at which the next check continues that slice. `None` if the slice is finished.
     pub unread_from: Option<u32>,
@@ -128,7 +129,8 @@ pub(super) fn withdraw(map: &mut ClusterMap, backup: &str) {
     }
 }
 
-/// Asks for another check if a backup ends that began before a bad pack was known. It may have reused that pack.
+/// Asks for another check if the backup that was just stored began before a bad pack was found. The backup may have reused
+/// that pack.
 pub(super) fn backup_stored(map: &mut ClusterMap, subject: Subject, name: &str) {
     let Some(last) = map.backup_targets.get(name).map(|t| t.integrity.last_task_at_finding) else { return };
     let was_unaware = map.backup_jobs().any(|(task, job)| {
@@ -150,6 +152,7 @@ pub(super) fn checked(map: &mut ClusterMap, name: &str, result: &Growing<CheckRe
     add_bad_packs(map, name, result.bad_packs.clone());
     let Some(target) = map.backup_targets.get_mut(name) else { return Ok((SingleResult::Done, Changed::No)) };
     let target = target.make_mut();
+
     let integrity = target.integrity.make_mut();
     let has_overflowed = integrity.bad_packs.len() >= MAX_FINDINGS;
     integrity.bad_packs.retain(|pack| !result.cleared_packs.contains(pack));
@@ -166,6 +169,7 @@ pub(super) fn checked(map: &mut ClusterMap, name: &str, result: &Growing<CheckRe
     damage.needs_full_read = has_overflowed || (damage.needs_full_read && !(knew_all && result.has_read_all));
     damage.is_located = (knew_all || damage.is_located) && !damage.needs_full_read;
     damage.affected = result.affected.iter().take(MAX_FINDINGS).cloned().collect();
+
     match &result.reason {
         Some(reason) => damage.reason = reason.chars().take(super::MAX_REASON_CHARS).collect(),
         None if has_overflowed => damage.reason = "too many files are damaged; use another target".into(),

@@ -1,6 +1,7 @@
 //! The backups that a target must have, because the cluster has not deleted them (docs/decisions/0085).
 //!
-//! A backup enters after it was stored or listed, and is released before it is deleted. No crash can thus feign a loss.
+//! A backup enters the ledger after it was stored or listed, and is released before it is deleted. A crash between the two
+//! steps thus never looks like a lost backup.
 
 use crate::apply::{Changed, Outcome};
 use crate::{BackupTarget, ClusterMap, SingleResult};
@@ -38,7 +39,8 @@ pub struct BackupLedger {
     kept: BTreeSet<BackupKey>,
     /// The backups that are being deleted. A listing must not enter them again.
     released: BTreeSet<BackupKey>,
-    /// The map version at which backups last left both sets. An older listing may still have them.
+    /// The map version at which backups were last removed from both sets. An older listing may still contain those
+    /// backups.
     dropped_at: u64,
 }
 
@@ -61,7 +63,8 @@ impl BackupLedger {
 }
 
 impl BackupTarget {
-    /// Returns true if the ledger would take the backup. It takes none while another computer may do the deleting.
+    /// Returns true if the backup should be added to the ledger. No backup is added while another computer may delete
+    /// backups.
     pub fn ledger_lacks(&self, key: BackupKey) -> bool {
         let BackupLedger { kept, released, .. } = &*self.ledger;
         self.is_used

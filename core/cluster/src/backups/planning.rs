@@ -21,20 +21,23 @@ pub(super) fn set_policy(
         (true, false) => check_limit("backup policies", map.backup_policies.len(), MAX_POLICIES)?,
         (false, true) => {}
     }
+
     check_target(map, &policy.target)?;
     policy.tags.iter().try_for_each(|tag| check_name("tag", tag))?;
     snapshots::check_schedule(&policy.schedule)?;
     policy.rehearsal.iter().try_for_each(crate::RehearsalPlan::check)?;
     policy.subjects.iter().try_for_each(|subject| snapshots::check_lasts(map, *subject))?;
+
     policy.make_mut().schedule = policy.schedule.starting(map.uptime, None).into();
-    let is_gained =
+    let is_newly_covered =
         |(subject, target): &&(_, String)| is_new && *target == policy.target && policy.covers(map, *subject);
-    for key in Vec::from_iter(map.backups.keys().filter(is_gained).cloned()) {
+    for key in Vec::from_iter(map.backups.keys().filter(is_newly_covered).cloned()) {
         if let Some(state) = map.backups.get_mut(&key) {
             // The pause after a failure must not delay the policy's first backup.
             state.make_mut().attempt.take_if(|attempt| attempt.error.is_some());
         }
     }
+
     map.backup_policies.insert(name, policy);
     super::rehearsal::note_plans(map, None);
     Ok((SingleResult::Done, Changed::Yes))

@@ -6,7 +6,7 @@ use alloc::{string::String, vec::Vec};
 use holdfast_types::{Growing, SnapshotId, SnapshotKind, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
-/// Number of jobs in one target from which scheduled backups wait.
+/// Maximum number of running jobs in one target. At this number, scheduled backups wait.
 const MAX_JOBS_PER_TARGET: usize = 32;
 
 /// A schedule for many subjects. The IDs of deleted objects may stay in it, because IDs are never reused.
@@ -171,13 +171,13 @@ impl ClusterMap {
             && self.backup_plans(subject).next().is_none()
     }
 
-    /// Returns the names of the plans that a scheduled backup with the content of `created` belongs to. If none was
-    /// due, it goes to the most frequent one, where it displaces the least history.
+    /// Returns the names of the plans that a scheduled backup belongs to, given the time `created` of its content. If no
+    /// plan was due, the backup goes to the most frequent plan, where it displaces the least history.
     pub fn plans_served(&self, subject: Subject, target: &str, created: Moment) -> Vec<String> {
         BackupPlan::served(&self.backup_plans_to(subject, target), created)
     }
 
-    /// Returns the volumes that a backup stores. It leaves a disk out only if all plans for the target do.
+    /// Returns the volumes that a backup stores. A disk is left out only if all plans for the target exclude it.
     pub fn volumes_to_back_up(&self, subject: Subject, target: &str) -> Vec<VolumeId> {
         let plans = self.backup_plans_to(subject, target);
         let mut volumes = self.volumes_of(subject);
@@ -215,8 +215,8 @@ impl ClusterMap {
         BackupPlan::expired(&self.backup_plans_to(subject, target), all)
     }
 
-    /// Returns the number of jobs in one target from which scheduled backups wait. Hung targets can thus take
-    /// neither the share of another target, nor the tasks that VMs need.
+    /// Returns the number of running jobs in one target at which scheduled backups wait. The limit keeps a hung target
+    /// from using up the tasks that other targets and VMs need.
     pub fn backup_slots(&self) -> usize {
         (MAX_TASKS / 2 / self.backup_targets.len().max(1)).min(MAX_JOBS_PER_TARGET)
     }

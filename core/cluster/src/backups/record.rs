@@ -24,7 +24,7 @@ pub struct BackupTarget {
     pub credentials: BTreeMap<String, String>,
     /// True if the cluster deletes nothing there. Another computer then applies the retention and prunes.
     pub is_append_only: bool,
-    /// Limit for each job except a restore.
+    /// The bandwidth limit for each job except a restore.
     pub bytes_per_second: Option<u64>,
     /// Limit for the data that the daily check downloads.
     pub check_bytes: Option<u64>,
@@ -37,7 +37,7 @@ pub struct BackupTarget {
     pub verified: Option<Growing<Attempt>>,
     /// The last attempt to free unused data.
     pub pruned: Option<Growing<Attempt>>,
-    /// The last task that had begun when a job ended that may have marked data as unused.
+    /// The ID of the newest task at the time when a job that may have marked data as unused last ended.
     pub last_task_at_marking: u64,
     /// The ID of the repository. Another repository at the location is refused.
     pub repository: String,
@@ -171,8 +171,8 @@ impl BackupWork {
 pub enum Restored {
     /// A volume, and the position of its disk in the backup.
     Volume(Growing<NewDisk>, u16),
-    /// A VM, and for each of its volumes the position of the disk in the backup, if it has one. Then follow
-    /// [`crate::Vm::hardware`], and the identities that the volumes keep, in their order.
+    /// A VM. The fields are the new VM, each volume's disk position in the backup (if any), [`crate::Vm::hardware`], and
+    /// the identities that the volumes keep, in their order.
     Vm(Growing<NewVm>, Vec<Option<u16>>, Option<String>, Vec<String>),
 }
 
@@ -212,13 +212,13 @@ impl ClusterMap {
         all.filter(move |(_, last)| last.target == target)
     }
 
-    /// Returns the sequence number of a new backup. It exceeds those in all targets, and the `listed` ones of other
-    /// clusters. It follows the date where it can, which orders the backups of unrelated clusters.
+    /// Returns the sequence number of a new backup. The number exceeds those in all targets, and the `listed` numbers of
+    /// other clusters. Where possible it follows the date, so that the backups of unrelated clusters are ordered too.
     pub fn next_backup_sequence(&self, date: UnixSeconds, listed: impl Iterator<Item = u64>) -> u64 {
         listed.fold(self.last_backup_sequence, u64::max).saturating_add(1).max(date.0)
     }
 
-    /// Returns the running task that `job` would get in the way of.
+    /// Returns a running task that conflicts with `job`.
     pub fn conflicting_task(&self, job: &BackupJob) -> Option<TaskId> {
         let conflicts = |task: TaskId, other: &BackupJob| match (&job.work, &other.work) {
             (BackupWork::Store { subject: a, .. }, BackupWork::Store { subject: b, .. }) => {
@@ -229,7 +229,8 @@ impl ClusterMap {
                 BackupWork::Prune | BackupWork::Check | BackupWork::Verify { .. },
             ) => job.target == other.target,
             (BackupWork::RestoreSite { .. }, BackupWork::RestoreSite { .. }) => true,
-            // Pruning deletes marked data by its date, and a running backup's data looks unused. No clock may decide that.
+            // Pruning deletes marked data by its date, and a running backup's data looks unused. A wrong clock must not
+            // cause the deletion of that data.
             (BackupWork::Prune, BackupWork::Store { .. }) => {
                 job.target == other.target && self.may_have_marked_data(&job.target, task)
             }

@@ -17,7 +17,8 @@ use core::ops::RangeInclusive;
 use holdfast_types::{Growing, HostId, VmId};
 use serde::{Deserialize, Serialize};
 
-/// Share of each disk, in percent, that a rehearsal leaves free. It must never cause the deletion of recovery points.
+/// Share of each disk, in percent, that a rehearsal leaves free. A rehearsal must never cause the deletion of recovery
+/// points.
 const HEADROOM_PERCENT: u64 = 2 * SHORTAGE_PERCENT;
 
 /// The setting of a policy that rehearses its backups.
@@ -34,7 +35,7 @@ impl RehearsalPlan {
     pub(crate) const EVERY_SECONDS: RangeInclusive<u64> = 3600..=366 * 24 * 3600;
 }
 
-/// The order of a running rehearsal.
+/// The parameters of a running rehearsal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rehearsing {
     pub original: VmId,
@@ -82,14 +83,14 @@ pub struct Rehearsals {
     /// The time since which there is a backup, and a policy that rehearses it.
     pub planned_since: Option<Uptime>,
     pub last: Option<Growing<Rehearsal>>,
-    /// The last one that did not fail.
+    /// The last rehearsal that did not fail.
     pub passed: Option<Growing<Rehearsal>>,
     /// The end and the error of the last task, if it reached no verdict.
     pub postponed: Option<(Uptime, String)>,
 }
 
 impl ClusterMap {
-    /// Returns all VMs except the copy of a rehearsal, which has no claim to a host and raises no alarms.
+    /// Returns all VMs except a rehearsal's temporary copy, which is not entitled to a host and raises no alarms.
     pub fn real_vms(&self) -> impl Iterator<Item = &Growing<Vm>> {
         self.vms.values().filter(|vm| !vm.is_rehearsal)
     }
@@ -117,7 +118,8 @@ impl ClusterMap {
         })
     }
 
-    /// Says which disk lacks the headroom if the copy of the rehearsal `task` also writes `need`.
+    /// Returns a message that names a disk which would have too little free space if the rehearsal `task` also wrote
+    /// `need`.
     pub fn rehearsal_shortage(&self, task: TaskId, need: &SpaceNeed) -> Option<String> {
         let copy = self.rehearsal_copy(task)?;
         let mut room = Room::new(self);

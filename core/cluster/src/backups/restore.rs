@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of lost ranges, so that they fit into the result of a task.
 const MAX_LOST_RANGES: usize = 400;
-/// Maximum number of moves without progress. The restore itself may be what stops the hosts.
+/// Maximum number of times that a restore moves to another host without progress. The restore itself may be crashing the
+/// hosts.
 const MAX_MOVES: u8 = 3;
 
 /// The options and the progress of a restore.
@@ -26,12 +27,12 @@ pub struct RestoreState {
     pub accept_loss: bool,
     /// The object that is overwritten. `None` if the volumes are new.
     pub in_place: Option<Subject>,
-    /// The buses that the disks of an overwritten VM get back. The restored guest may lack the drivers for others.
+    /// The buses that the disks of an overwritten VM get back. The restored guest may lack the drivers for other buses.
     pub(crate) buses: Vec<(VolumeId, DiskBus)>,
     pub point: RestorePoint,
     /// Number of moves to another daemon since the last progress.
     moves: u8,
-    /// The order, if the restore is a rehearsal. It then ends with its daemon.
+    /// The parameters of the rehearsal, if the restore is one. A rehearsal ends when its daemon stops.
     pub rehearsal: Option<crate::Rehearsing>,
 }
 
@@ -132,7 +133,8 @@ impl RestoreCommand {
     }
 }
 
-/// Records a point, or else moves the task. Returns `None` if nothing has changed.
+/// Records the restore's progress `point`. Without a point, moves the task to `host`. Returns `None` if nothing has
+/// changed.
 fn update(map: &mut ClusterMap, task: TaskId, host: HostId, point: Option<RestorePoint>) -> Option<()> {
     let run = map.hosts.get(&host)?.incarnation;
     let task = map.tasks.get_mut(&task).filter(|task| task.ended.is_none())?.make_mut();
@@ -142,6 +144,7 @@ fn update(map: &mut ClusterMap, task: TaskId, host: HostId, point: Option<Restor
         BackupWork::RestoreSite { state, .. } => (Vec::new(), state),
         _ => return None,
     };
+
     let state = state.make_mut();
     let is_there = (task.host, task.run) == (host, run);
     match point {

@@ -36,7 +36,7 @@ pub struct AdoptedBackups {
     pub number: u64,
     /// The IDs of these clusters, each with the time in seconds since 1970 from which its backups are rejected.
     pub predecessors: BTreeMap<String, u64>,
-    /// The owners of the backups of objects that existed there, and were never restored here.
+    /// The backup owners of the objects that existed in those clusters, and were never restored in this one.
     pub left_behind: BTreeSet<String>,
 }
 
@@ -90,11 +90,13 @@ impl SiteCommand {
             }
             Self::Restore { site, owners, backup, sequence, content, new, accept_loss, task, now } => {
                 let target = map.backup_job(site).ok_or(CommandError::NoSuchTask(site))?.target.clone();
+
                 // The answer to an earlier attempt may have been lost.
                 let heir = owners.first().and_then(|owner| map.heirs.get(owner));
                 if let Some(heir) = heir.filter(|heir| heir.task > site) {
                     return Ok((SingleResult::Task(heir.task), Changed::No));
                 }
+
                 let restore = BackupCommand::Restore { target, backup, new, accept_loss, task, now };
                 let outcome = super::apply(map, restore)?;
                 record_heir(map, site, owners, sequence, content);
@@ -113,6 +115,7 @@ impl SiteCommand {
                 }
             }
         }
+
         Ok((SingleResult::Done, Changed::Yes))
     }
 }
@@ -135,7 +138,7 @@ fn record_heir(map: &mut ClusterMap, site: TaskId, owners: Vec<String>, sequence
     }
     let work = map.tasks.get_mut(&site).map(|site| &mut site.make_mut().work);
     if let Some(TaskWork::Backup(BackupJob { work: BackupWork::RestoreSite { state, .. }, .. })) = work {
-        // This is progress, so the moves count anew.
+        // A new object counts as progress, so reset the count of moves.
         *state = Growing::default();
     }
 }

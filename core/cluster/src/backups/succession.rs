@@ -1,4 +1,4 @@
-//! The identity of disks and the backup plans, which pass from a deleted VM to the restored one with its history.
+//! Passes the disk identities and backup plans of a deleted VM to a restored VM that has the same history.
 
 use crate::{ClusterMap, Subject, Vm};
 use alloc::{
@@ -46,7 +46,9 @@ impl ClusterMap {
     /// Records the plans of a VM that is about to be deleted.
     pub(crate) fn remember_backup_plans(&mut self, id: VmId) {
         let Some(vm) = self.vms.get(&id).cloned() else { return };
-        // The tags matter only where a backup of the VM may be. A restored VM has no record of its source.
+
+        // The tags matter only to targets that may hold a backup of the VM. A restored VM does not record its source
+        // target, so all targets count for it.
         let subject = Subject::Vm(id);
         let mut targets = Vec::from_iter(self.backup_states(subject).map(|(target, _)| target));
         let covering = self.backup_policies.values().filter(|policy| policy.covers(self, subject));
@@ -56,7 +58,8 @@ impl ClusterMap {
         if targets.is_empty() && !vm.restored_disks.is_empty() {
             targets.extend(self.backup_targets.keys().map(String::as_str));
         }
-        let mut all: BTreeMap<String, FormerPlans> =
+
+        let mut plans_by_target: BTreeMap<String, FormerPlans> =
             targets.into_iter().map(|target| (target.into(), FormerPlans::default())).collect();
         for (name, policy) in &self.backup_policies {
             let excluded = vm.spec.volumes().filter(|volume| policy.excluded_disks.contains(volume));
@@ -66,10 +69,15 @@ impl ClusterMap {
                 excluded: excluded.map(|volume| self.disk_identity(Some(&vm), volume)).collect(),
             };
             if membership != Membership::default() {
-                all.entry(policy.target.clone()).or_default().policies.insert(name.clone(), membership);
+                plans_by_target
+                    .entry(policy.target.clone())
+                    .or_default()
+                    .policies
+                    .insert(name.clone(), membership);
             }
         }
-        for (target, plans) in all {
+
+        for (target, plans) in plans_by_target {
             let Some(target) = self.backup_targets.get_mut(&target) else { continue };
             let deleted = &mut target.make_mut().deleted_vms;
             deleted.push(FormerPlans { history: vm.history, tags: vm.labels.tags.clone(), ..plans }.into());
@@ -77,28 +85,31 @@ impl ClusterMap {
         }
     }
 
-    /// Gives a VM the plans of the deleted one with its history.
+    /// Gives a VM the backup plans of the deleted VM that had the same history.
     pub(crate) fn resume_backup_plans(&mut self, id: VmId) {
         let Some(vm) = self.vms.get(&id).cloned() else { return };
-        let mut all = Vec::new();
+
+        let mut former = Vec::new();
         for target in self.backup_targets.values_mut() {
             if let Some(at) = target.deleted_vms.iter().position(|plans| plans.history == vm.history) {
-                all.push(target.make_mut().deleted_vms.remove(at));
+                former.push(target.make_mut().deleted_vms.remove(at));
             }
         }
-        if let Some((plans, vm)) = all.first().zip(self.vms.get_mut(&id)) {
+
+        if let Some((plans, vm)) = former.first().zip(self.vms.get_mut(&id)) {
             vm.make_mut().labels.make_mut().tags = plans.tags.clone();
         }
-        for plans in all {
-            for (name, was) in &plans.policies {
+
+        for plans in former {
+            for (name, membership) in &plans.policies {
                 let excluded: Vec<_> =
-                    was.excluded.iter().filter_map(|it| self.identified_disk(&vm, it)).collect();
+                    membership.excluded.iter().filter_map(|it| self.identified_disk(&vm, it)).collect();
                 let Some(policy) = self.backup_policies.get_mut(name) else { continue };
                 let policy = policy.make_mut();
                 policy.excluded_disks.extend(excluded);
                 match &mut policy.all_vms_except {
-                    Some(except) => except.extend(was.is_excepted.then_some(id)),
-                    None => policy.subjects.extend(was.is_named.then_some(Subject::Vm(id))),
+                    Some(except) => except.extend(membership.is_excepted.then_some(id)),
+                    None => policy.subjects.extend(membership.is_named.then_some(Subject::Vm(id))),
                 }
             }
         }

@@ -50,7 +50,7 @@ pub enum DiskCommand {
     Remove { disk: DiskId },
     /// Reports the path at which a host has found its disk. A missing disk is being opened now, and keeps its copies.
     Found { disk: DiskId, path: String },
-    /// Reports what the drive says of itself.
+    /// Reports the drive's SMART data.
     ReportSmart { disk: DiskId, report: crate::Smart },
     /// Reports the room that copies and snapshots take in a disk's journal.
     ReportJournal { disk: DiskId, fill: Growing<JournalFill> },

@@ -136,7 +136,7 @@ fn trusted_copies(
     disk: &Disk,
     counts: impl Fn(HostId) -> bool,
 ) -> usize {
-    // The successor of a lost disk may be what writes wait for, so it does not wait for the end of a check.
+    // Writes may be waiting for the replacement of a lost disk, so for a lost disk even unchecked copies count.
     let is_unchecked = |copy: &ReplicaRef| !disk.is_lost() && map.disks[&copy.disk].errors.is_unchecked;
     let is_damaged =
         |copy: &ReplicaRef| map.has_condition(info.key.segment, copy.disk, CopyCondition::Damaged);

@@ -23,7 +23,8 @@ pub struct DiskWear {
     pub damaged: BTreeMap<(SegmentId, ExtentIndex), UnixSeconds>,
     /// True if the disk was evacuated because it stayed slow.
     pub stayed_slow: bool,
-    /// True if an operator has cancelled the evacuation. Only a new warning of its own makes the disk count as failing again.
+    /// True if an operator has cancelled the evacuation. Only a new warning from the drive makes the disk count as failing
+    /// again.
     pub is_kept: bool,
     /// The drive's last report on itself.
     pub smart: Option<Smart>,
@@ -40,12 +41,12 @@ pub struct Smart {
     pub is_hot: bool,
     /// True if the last attempt to read the drive has failed.
     pub is_outdated: bool,
-    /// The warnings by which the drive has announced its failure. It can withdraw them only if an operator keeps it.
+    /// The warnings by which the drive has announced its failure. They stay recorded, unless an operator keeps the disk.
     pub warnings: alloc::collections::BTreeSet<String>,
 }
 
 impl Smart {
-    /// Returns the report to store in `wear`, or `None` if too little has changed for an entry in the log.
+    /// Returns the report to store in `wear`, or `None` if the change is too small to be worth a Raft log entry.
     pub fn news_after(mut self, wear: &DiskWear) -> Option<Smart> {
         let Some(known) = wear.smart.as_ref().filter(|known| known.serial == self.serial) else {
             return Some(self);
@@ -91,8 +92,8 @@ impl ClusterMap {
         disk.state == DiskState::Ok && !disk.slow && self.symptom(disk.id).is_none() && has_journal_room
     }
 
-    /// Returns true unless an operator keeps the disk, or must first deal with another failing disk of its
-    /// pool. The second rule stops a fault that all disks share from emptying one after another.
+    /// Returns true unless an operator keeps the disk, or must first deal with another failing disk of its pool. The
+    /// second rule stops a fault that all disks share from evacuating the disks one after another.
     pub(crate) fn allows_automatic_evacuation(&self, disk: &Disk) -> bool {
         let comes_first =
             |other: &Disk| other.is_evacuating && other.pool == disk.pool && self.symptom(other.id).is_some();

@@ -10,11 +10,11 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use holdfast_types::{DiskId, DiskIncarnation, Growing, HostId, JournalFill, ReplicaRef, VolumeId};
 
-/// The fill of a journal from which an alarm is raised, and no copy moves to the disk without need.
+/// The journal fill at which an alarm is raised. From this fill on, the disk is no target for optional moves.
 pub const JOURNAL_WARNING_PERCENT: u64 = JournalFill::WARNING_PERCENT;
 /// The fill up to which a journal gets new copies. Snapshots may take the rest.
 pub(crate) const JOURNAL_COPIES_PERCENT: u64 = 80;
-/// The fill up to which a journal gets the successors of lost copies. The lost disk may have been as full.
+/// The fill up to which a journal accepts replacements of lost copies. The lost disk's journal may have been just as full.
 pub(crate) const JOURNAL_REBUILD_PERCENT: u64 = 100;
 /// An upper estimate of the daemon's memory for one copy.
 pub const COPY_MEMORY_BYTES: u64 = 16 << 10;
@@ -30,7 +30,7 @@ pub(crate) struct Headroom {
 }
 
 impl Headroom {
-    /// Returns the error for a command that needs more.
+    /// Returns the error for a command that needs more copies than this headroom allows.
     pub(crate) fn refusal(self, map: &ClusterMap) -> CommandError {
         let disk = &map.disks[&self.disk];
         match self.is_memory {
@@ -74,7 +74,8 @@ impl ClusterMap {
         (memory > 0).then_some(memory / 100 * percent / COPY_MEMORY_BYTES)
     }
 
-    /// Returns the number of copies that fit into `percent` of a disk's journal, beside `awaited` snapshots of single copies.
+    /// Returns the number of new copies that fit into `percent` of a disk's journal. `awaited` is the number of snapshots
+    /// that the disk's copies have yet to receive.
     pub(crate) fn copies_fitting_journal(&self, disk: &Disk, awaited: u64, percent: u64) -> u64 {
         let Some(fill) = &disk.journal else { return u64::MAX };
         let used =

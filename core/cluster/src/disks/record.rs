@@ -36,7 +36,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Returns the name that any segment's copy has on this disk, in its current incarnation.
+    /// Returns the reference to a copy on this disk, in the disk's current incarnation.
     pub fn copy(&self) -> ReplicaRef {
         ReplicaRef { host: self.host, disk: self.id, incarnation: self.incarnation }
     }

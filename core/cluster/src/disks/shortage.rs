@@ -22,7 +22,7 @@ pub enum RecoveryPoint {
     BinEntry(u64),
     /// The parts of one snapshot: one for a volume, or one for each disk of a VM.
     Snapshot(Vec<SnapshotId>),
-    /// A snapshot with all older ones of its volumes. They share blocks, which are freed only with the last of them.
+    /// A snapshot and all older snapshots of its volumes. Their shared blocks are freed only when all of them are deleted.
     SnapshotsUpTo(Vec<SnapshotId>),
 }
 
@@ -71,8 +71,9 @@ impl ClusterMap {
             *exclusive.entry(id).or_insert(0) += u64::from(part.exclusive);
             *held_last.entry(id).or_insert(0) += u64::from(part.held_last);
         }
-        let sum = |of: &BTreeMap<SnapshotId, u64>, ids: &[SnapshotId]| {
-            ids.iter().filter_map(|id| of.get(id)).sum::<u64>()
+
+        let sum = |blocks: &BTreeMap<SnapshotId, u64>, ids: &[SnapshotId]| {
+            ids.iter().filter_map(|id| blocks.get(id)).sum::<u64>()
         };
         let up_to = |id: SnapshotId| {
             held_last
@@ -80,10 +81,12 @@ impl ClusterMap {
                 .map(|(_, blocks)| blocks)
                 .sum::<u64>()
         };
+
         let mut points = self.recovery_points();
         let ends_sharing =
             |ids: &[SnapshotId]| sum(&held_last, ids) >= sum(&exclusive, ids) + u64::from(EXTENT_BLOCKS);
         points.extend(self.sharing_snapshots(&points, ends_sharing));
+
         let measure = |point| {
             let live = |volume| SnapshotId { volume, number: SnapshotNumber::LIVE };
             let blocks: u64 = match &point {
@@ -94,6 +97,7 @@ impl ClusterMap {
             (blocks >= EXTENT_BLOCKS.into())
                 .then_some(Reclaimable { point, bytes: blocks * BLOCK_BYTES as u64 })
         };
+
         let mut all: Vec<_> = points.into_iter().filter_map(measure).collect();
         all.sort_by_key(|item| core::cmp::Reverse(item.bytes));
         all.truncate(MAX_RECLAIMABLE);

@@ -92,7 +92,7 @@ pub(crate) fn started(map: &mut ClusterMap, host: HostId, boot_nonce: u64, addre
     n.incarnation = ProcessIncarnation(n.highest_incarnation);
     n.boot_nonce = boot_nonce;
     n.failed_arrivals = 0;
-    // A daemon in a crash loop must serve first. Otherwise each start would put off the failover.
+    // A daemon in a crash loop counts as up only once it serves. Otherwise each start would delay the failover.
     enter(n, if n.service.fault.is_some() { HostState::Down } else { HostState::Up });
     n.address = address;
     n.is_confirmed_off = false;
@@ -172,7 +172,7 @@ pub(crate) fn set_service(
     set(&mut current(map, host, incarnation)?.service, service)
 }
 
-/// Refuses a number, because commands take a host by its name or its ID.
+/// Checks a host name. A number is refused, because commands accept either a host's name or its ID.
 fn check_host_name(name: &str) -> Result<(), CommandError> {
     if name.parse::<u16>().is_ok() {
         return Err(CommandError::BadName {

@@ -62,11 +62,12 @@ pub enum HostCommand {
     /// Revokes a host's key, whether it responds or not, and fails its disks as `Lost` does. Also revokes every token
     /// that can change the cluster. A retry succeeds.
     Expel { host: HostId, accept_loss: bool, now: UnixSeconds },
-    /// Reports that the host's watchdog has no longer leases than this version of the map allows.
+    /// Reports that no lease in the host's watchdog is longer than this version of the map allows.
     ConfirmLeases { host: HostId, map_version: u64 },
-    /// Records an operator's word that the host is off, so that its VMs need not wait. Fails while the host responds.
+    /// Records an operator's confirmation that the host is off, so that its VMs need not wait. Fails while the host
+    /// responds.
     ConfirmOff { host: HostId },
-    /// Lets the host's resets so far count no more.
+    /// Ends the host's quarantine: its past resets no longer count.
     EndQuarantine { host: HostId },
     /// Sets the CPU baselines to the best that all hosts can run now.
     UpdateCpuBaselines,

@@ -32,7 +32,7 @@ pub struct HostCpu {
     pub name: String,
     /// `Intel`, `AMD`, another vendor's ID, or `emulated`. No guest migrates between vendors.
     pub vendor: String,
-    /// QEMU's versioned models of which the host has every flag, the best one first.
+    /// QEMU's versioned CPU models for which the host has every flag, best first.
     pub models: Vec<String>,
     pub flags: BTreeSet<String>,
 }
@@ -130,10 +130,12 @@ impl ClusterMap {
 
     /// Returns the CPU of a guest with this setting that starts on `host`, and fixes the baseline at its first use.
     ///
-    /// A host below the baseline gives the guest less. An update that takes a flag from all hosts must stop no VM.
+    /// If the host's CPU is below the baseline, the guest gets fewer flags. An update that removes a flag from all hosts
+    /// must not keep a VM from starting.
     pub(crate) fn assign_cpu(&mut self, host_id: HostId, setting: &str) -> GuestCpu {
         let host = self.capabilities(host_id).cloned().unwrap_or_default();
         let cpu = &host.cpu;
+
         let named = match setting {
             HOST_CPU => None,
             CLUSTER_CPU => {
@@ -149,9 +151,11 @@ impl ClusterMap {
                 Some(with_flags(&cpu.vendor, model, &peers))
             }
         };
+
         if let Some(guest) = named.as_ref().filter(|_| setting == CLUSTER_CPU) {
             self.cpu_baselines.entry(cpu.vendor.clone()).or_insert_with(|| guest.clone());
         }
+
         named.unwrap_or_else(|| GuestCpu {
             vendor: cpu.vendor.clone(),
             model: None,

@@ -32,7 +32,7 @@ pub(crate) fn expel(map: &mut ClusterMap, host: HostId, accept_loss: bool, now: 
     entry.is_expelled = true;
     entry.maintenance_since = None;
     entry.service = HostService::default();
-    // This command may still reach the expelled host, so the new admin token needs a later one.
+    // The expelled host may still receive this command, so a later command must set the new admin token.
     map.admin_token = Some(TokenHash::REVOKED);
     map.tokens.clear();
     map.people.make_mut().revoke_secrets();
@@ -46,7 +46,7 @@ pub(crate) fn expel(map: &mut ClusterMap, host: HostId, accept_loss: bool, now: 
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// Refuses a command of an expelled host, which may have been on its way during the expulsion.
+/// Refuses a command of an expelled host. The command may have been in flight during the expulsion.
 pub(crate) fn check_not_expelled(map: &ClusterMap, host: HostId) -> Result<(), CommandError> {
     if map.is_expelled(host) { Err(CommandError::HostExpelled(map.host_name(host))) } else { Ok(()) }
 }

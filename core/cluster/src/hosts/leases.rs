@@ -23,7 +23,7 @@ pub const RESTART_WITHIN: Duration = Duration::from_secs(60);
 pub struct FormerLeases {
     /// The version of the map that the host must confirm.
     pub until_version: u64,
-    /// The longest takeover time from which a lease may follow.
+    /// The longest takeover time on which one of the host's leases may be based.
     takeover_seconds: u64,
     /// The VMs whose leases may have no end.
     endless: BTreeSet<VmId>,
@@ -94,7 +94,7 @@ fn former(map: &mut ClusterMap, host: HostId) -> Option<&mut FormerLeases> {
     Some(former)
 }
 
-/// Records that the host may hold leases which follow from this takeover time.
+/// Records that the host may hold leases which are based on this takeover time.
 pub(crate) fn remember_takeover_time(map: &mut ClusterMap, host: HostId, time: Duration) {
     if let Some(former) = former(map, host) {
         former.takeover_seconds = former.takeover_seconds.max(time.as_millis() / 1000);
@@ -107,7 +107,7 @@ pub(crate) fn remember_endless(map: &mut ClusterMap, guests: Vec<(HostId, VmId)>
     }
 }
 
-/// Applies a change, and records the guests of `vms` for which it ends the condition `is_endless`.
+/// Applies a change. Records each guest of `vms` for which `is_endless` was true before the change, and is false after it.
 pub(crate) fn shortening(
     map: &mut ClusterMap,
     vms: impl RangeBounds<VmId>,
@@ -121,8 +121,8 @@ pub(crate) fn shortening(
     Ok(outcome)
 }
 
-/// Returns true if the guest may keep its lease without end, also by renewals beyond a partition. The hosts there do
-/// not learn that their disks were declared lost.
+/// Returns true if the guest may keep its lease forever, if only through renewals on the far side of a network partition.
+/// The hosts on that side do not learn that their disks were declared lost.
 pub(crate) fn may_run_on(map: &ClusterMap, host: HostId, vm: &Vm) -> bool {
     let is_away = |host| map.hosts.get(&host).is_some_and(|host| !host.state.is_responsive());
     map.allows_endless_lease(host, vm) || is_away(host) && map.may_run_beyond_partition(vm, is_away)

@@ -35,7 +35,7 @@ pub struct Host {
     pub failure_domain: Option<String>,
     /// The time when the host entered maintenance mode, in which it should run no VMs.
     pub maintenance_since: Option<UnixSeconds>,
-    /// `None` until the daemon has first reported them.
+    /// The host's capabilities for running VMs. `None` until the daemon has first reported them.
     pub capabilities: Option<Growing<HostCapabilities>>,
     /// The last summary of the host's guard. `None` if the guard has never run.
     pub guard: Option<Growing<GuardSummary>>,
@@ -43,9 +43,9 @@ pub struct Host {
     pub witness: Growing<WitnessReport>,
     /// True if the host was expelled. It never becomes responsive again, and only its copies keep it in the map.
     pub is_expelled: bool,
-    /// `None` if the host's leases are no longer than the map allows.
+    /// The longer leases that the host may still hold. `None` if its leases are no longer than the map allows.
     pub former_leases: Option<crate::FormerLeases>,
-    /// True from an operator's word that the host is off until the host is heard again.
+    /// True from an operator's confirmation that the host is off until the host responds again.
     pub is_confirmed_off: bool,
     /// The resets that no longer count, because an operator has ended the quarantine.
     pub forgiven_resets: Vec<UnixSeconds>,
@@ -139,7 +139,7 @@ pub struct HostCapabilities {
 }
 
 impl ClusterMap {
-    /// Returns the capabilities of a host, if it has reported them. Those of a tie-breaker do not count.
+    /// Returns the capabilities of a host, or `None` if it has not reported them or is a tie-breaker.
     pub fn capabilities(&self, host: HostId) -> Option<&Growing<HostCapabilities>> {
         self.hosts.get(&host).filter(|host| !host.is_tie_breaker)?.capabilities.as_ref()
     }
@@ -235,7 +235,7 @@ impl ClusterMap {
         self.hosts.get(&host).is_some_and(|host| host.is_expelled)
     }
 
-    /// Returns true if the host was expelled or removed. Other hosts neither tell it nor believe it anything.
+    /// Returns true if the host was expelled or removed. Other hosts send nothing to such a host, and ignore its messages.
     pub fn is_former_member(&self, host: HostId) -> bool {
         self.is_expelled(host) || self.was_removed(host)
     }

@@ -47,7 +47,7 @@ impl fmt::Display for HostFault {
     }
 }
 
-/// The length of a daemon's service.
+/// A classification of how long a daemon has been serving.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServicePhase {
     #[default]

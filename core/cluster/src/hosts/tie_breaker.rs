@@ -27,7 +27,7 @@ impl ClusterMap {
         self.members().filter(|host| !host.is_tie_breaker)
     }
 
-    /// Returns true if the cluster is meant to have two hosts and a tie-breaker. One of the two may be missing.
+    /// Returns true if the cluster is meant to have two hosts and a tie-breaker. One of the two hosts may be missing.
     pub fn is_pair(&self) -> bool {
         let others = self.hosts.values().filter(|host| !host.is_tie_breaker).count();
         others <= 2 && others < self.hosts.len()

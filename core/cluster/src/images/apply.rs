@@ -14,9 +14,11 @@ pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
     }
     check_limit("images", map.images.len(), MAX_IMAGES)?;
     tasks::check_task_limit(map)?;
+
     let volume = vms::create_derived_volume(map, &new.disk.name, &new.disk, None, None, new.created)?;
     let task = tasks::begin(map, &new.task, TaskWork::CreateImage, new.created)?;
     vms::reserve_for_task(map, volume);
+
     let NewImage { name, source, format, checksum, created, kind, .. } = new.clone();
     let image = Image {
         name: name.clone(),

@@ -98,8 +98,8 @@ pub(super) fn end_requests(map: &mut ClusterMap, requests: u64) -> Outcome {
     CHANGED
 }
 
-/// Records which VMs belong on a host that enters maintenance. A VM that another maintenance has brought here keeps
-/// its first home.
+/// Records a host that enters maintenance as the home of its VMs. A VM that came here because of another host's
+/// maintenance keeps its first home.
 pub(crate) fn note_homes(map: &mut ClusterMap, host: HostId) {
     let lives_here = |vm: &Vm| vm.home.is_none() && vm.run.is_some_and(|run| run.host == host);
     for vm in map.vms.values_mut().filter(|vm| lives_here(vm) || is_from(vm, host)) {

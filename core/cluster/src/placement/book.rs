@@ -1,6 +1,6 @@
 //! The rules of a map, with the VMs that they bind. Building the book reads every VM once.
 //!
-//! The VMs of a group share their other rules: a VM that must stay with another cannot go where that one must not.
+//! The VMs of a keep-together group share their other rules: if one of them must avoid a host, all of them must.
 
 use crate::{ClusterMap, CommandError, Rule, RuleKind, Vm};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ pub struct BoundRule<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct RuleMember<'a> {
     pub vm: &'a Vm,
-    /// The VM that the rule names: this one, or another of its group.
+    /// The VM that the rule names: `vm` itself, or another VM of its group.
     pub through: VmId,
     /// True if the rule is strict, and so is the group through which it binds the VM.
     pub is_strict: bool,
@@ -43,17 +43,21 @@ impl<'a> RuleBook<'a> {
         if rules.is_empty() {
             return Self::default();
         }
+
         let vms = BTreeMap::from_iter(map.real_vms().map(|vm| (vm.history, &**vm)));
         let named = |rule: &'a Rule| rule.vms.iter().filter_map(|history| vms.get(history).copied());
         let together = rules.values().filter(|rule| rule.kind == RuleKind::Together);
         let groups =
             BTreeMap::from_iter(together.flat_map(|rule| rule.vms.iter().map(move |vm| (*vm, &**rule))));
+
         let mut book = Self::default();
         for (name, rule) in rules {
             let mut members = BTreeMap::new();
             for vm in named(rule) {
                 let member = RuleMember { vm, through: vm.id, is_strict: rule.is_strict };
                 members.insert(vm.id, member);
+
+                // A rule for one VM of a keep-together group also binds the other VMs of that group.
                 if let Some(group) = groups.get(&vm.history).filter(|_| rule.kind != RuleKind::Together) {
                     let is_strict = rule.is_strict && group.is_strict;
                     for vm in named(group) {
@@ -61,9 +65,11 @@ impl<'a> RuleBook<'a> {
                     }
                 }
             }
+
             book.bonds.extend(members.keys().map(|vm| (*vm, book.rules.len())));
             book.rules.push(BoundRule { name, rule, members });
         }
+
         book.bonds.sort_unstable();
         book
     }
@@ -91,7 +97,7 @@ impl<'a> BoundRule<'a> {
         if let RuleKind::OnlyOn(hosts) = &self.rule.kind { Some(hosts) } else { None }
     }
 
-    /// Returns the VMs that run against the rule, by host. VMs on a host that is down do not count.
+    /// Returns the running VMs that violate the rule, by host. VMs on a host that is down do not count.
     pub fn offenders(&self, map: &ClusterMap) -> BTreeMap<HostId, Vec<&'a Vm>> {
         self.offenders_at(|vm| live_host(map, vm))
     }
@@ -133,7 +139,8 @@ impl ClusterMap {
         })
     }
 
-    /// Refuses a start that meets a migration against a strict rule. Starts cannot meet, because one leader plans them.
+    /// Refuses a start that would break a strict rule together with a running migration. Two starts cannot conflict,
+    /// because one leader plans both.
     pub(crate) fn check_rules_of_start(&self, vm: &Vm, host: HostId) -> Result<(), CommandError> {
         let arrival = |other: &Vm| migration_target(other).filter(|to| *to == host);
         if !self.has_strict_rule(vm) || self.vms.values().all(|other| arrival(other).is_none()) {

@@ -39,23 +39,25 @@ pub(super) fn check(
     rules: &BTreeMap<String, Growing<Rule>>,
     name: &str,
 ) -> Result<(), RuleFault> {
-    let all = BTreeSet::from_iter(map.working_hosts().map(|host| host.id));
+    let working = BTreeSet::from_iter(map.working_hosts().map(|host| host.id));
     let (min, max) = match &rules[name].kind {
         RuleKind::Apart => (2, MAX_APART_VMS),
         RuleKind::Together => (2, MAX_GROUP_VMS),
-        RuleKind::OnlyOn(hosts) if hosts.is_disjoint(&all) => return Err(RuleFault::NeedsHosts),
+        RuleKind::OnlyOn(hosts) if hosts.is_disjoint(&working) => return Err(RuleFault::NeedsHosts),
         RuleKind::OnlyOn(_) => (1, MAX_RULE_MEMBERS),
     };
     let given = rules[name].vms.len();
     if !(min..=max).contains(&given) {
         return Err(RuleFault::VmCount { given, min, max });
     }
+
     let book = RuleBook::with_rules(map, rules);
     let allowed = |vm: &Vm| {
         let may_run_on =
             |host: &HostId| book.of(vm.id).filter_map(BoundRule::hosts).all(|it| it.contains(host));
-        Vec::from_iter(all.iter().copied().filter(may_run_on))
+        Vec::from_iter(working.iter().copied().filter(may_run_on))
     };
+
     let mut apart = BTreeMap::new();
     for vm in book.rules.iter().filter(|bound| bound.name == name).flat_map(BoundRule::vms) {
         let others = |kind: RuleKind| book.of(vm.id).filter(move |bound| bound.rule.kind == kind);
@@ -73,6 +75,7 @@ pub(super) fn check(
         }
         apart.extend(others(RuleKind::Apart).map(|bound| (bound.name, bound)));
     }
+
     for (name, bound) in apart {
         let mut groups = BTreeMap::new();
         for (vm, group) in bound.vms().filter_map(|vm| Some((&vm.name, book.group_of(vm.id)?.name))) {
@@ -81,6 +84,8 @@ pub(super) fn check(
                 return Err(RuleFault::ApartAndTogether { vms, apart: name.into(), together: group.into() });
             }
         }
+
+        // Each VM of a keep-apart rule needs a host of its own.
         let choices = Vec::from_iter(bound.vms().map(allowed));
         let mut taken = BTreeMap::new();
         let hosts =
@@ -92,7 +97,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Gives a VM a host of its own, for which others may have to change theirs (Kuhn's algorithm for matchings).
+/// Assigns a VM a host of its own, and reassigns other VMs if necessary (Kuhn's matching algorithm).
 fn seat(
     vm: usize,
     choices: &[Vec<HostId>],

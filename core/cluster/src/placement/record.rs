@@ -13,7 +13,7 @@ pub struct Rule {
     pub kind: RuleKind,
     /// The [`crate::Vm::history`] of each VM, so that a VM returns to its rules from the bin or from a backup.
     pub vms: BTreeSet<u128>,
-    /// True if a VM stays off rather than start against the rule.
+    /// True if a VM stays off when it could only start in violation of the rule.
     pub is_strict: bool,
 }
 
@@ -47,7 +47,7 @@ pub struct Home {
     pub is_recalled: bool,
 }
 
-/// The operator's wishes about the balance of the hosts' memory.
+/// The operator's settings and requests for balancing the VMs' memory across hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmBalancing {
     pub is_automatic: bool,

@@ -17,7 +17,7 @@ use holdfast_placement::{
 };
 use holdfast_types::{EXTENT_BYTES, HostId, ReplicaRef, SEGMENT_BYTES, SegmentId, SegmentInfo};
 
-/// Maximum number of segments that one plan reads. A larger pool is searched in another place each turn.
+/// Maximum number of segments that one plan reads. In a larger pool, each turn searches a different part.
 pub(crate) const MAX_SEARCHED_SEGMENTS: usize = 8192;
 
 const _: () = assert!(USAGE_ERROR_PERCENT * FREE_SPACE_REPORT_FRACTION >= 100);
@@ -53,7 +53,7 @@ impl ClusterMap {
         })
     }
 
-    /// Returns the reason why the pool must not start a move that only improves it.
+    /// Returns the reason why the pool must not start an optional move now.
     pub fn move_obstacle(&self, pool: &str) -> Option<MoveObstacle> {
         let disks = || self.disks.values().filter(|d| d.pool == pool);
         let is_away = |host: &HostId| {
@@ -110,7 +110,7 @@ fn plan_moves(
             disk.used = if disk.replica == to { disk.used + bytes } else { disk.used.saturating_sub(bytes) };
         }
     }
-    // The pool is uneven now, but those moves may be enough.
+    // The pool is uneven now, but the running moves may be enough to balance it.
     if !is_uneven(&disks, goal) {
         return Vec::new();
     }

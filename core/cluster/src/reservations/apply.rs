@@ -34,7 +34,8 @@ impl ClusterMap {
         (is_same_daemon && session.session == from.session && !session.ended).then_some(session)
     }
 
-    /// Returns true for a reset that has no RESERVE (6) to end. It needs no control plane (docs/decisions/0135).
+    /// Returns true if the change is a reset, and no RESERVE (6) is held. Such a reset does not need the control plane
+    /// (docs/decisions/0135).
     pub fn is_plain_reset(&self, volume: VolumeId, change: ReservationChange) -> bool {
         matches!(change, ReservationChange::Reset { .. })
             && self.reservations_of(volume).and_then(Reservations::reserve6_holder).is_none()
@@ -54,19 +55,22 @@ impl ClusterMap {
         if self.pending_reservation_fence(volume).is_some() {
             return ChangeVerdict::Unsettled;
         }
+
         let has_process = self.writers.get(&volume).is_some_and(|writer| writer.process.is_some());
         if has_process || self.used_by(volume).is_some() || self.rollbacks.contains_key(&volume) {
             return ChangeVerdict::Refused(ReservationError::Unsupported);
         }
+
         let mut state = self.reservations_of(volume).cloned().unwrap_or_default();
-        // A victim's waiting REGISTER would undo its fencing, also on a path that had no key. Resets and logouts
-        // are no commands, and go on.
+        // A queued REGISTER of a fenced initiator would undo the fencing, even on a path that had no key. Resets and
+        // logouts are not SCSI commands, so they are never refused here.
         let is_command = !matches!(change, ReservationChange::Reset { .. } | ReservationChange::NexusLoss);
         let is_own_port = |port: &str| initiator_of(port) == from.key.initiator();
         if is_command && (state.aborted_since(nexus, from.seen) || state.fenced_since(is_own_port, from.seen))
         {
             return ChangeVerdict::Refused(ReservationError::Conflict);
         }
+
         let takes_snapshot = self.lineages.get(&volume).is_some_and(|lineage| lineage.pending().is_some());
         let is_new_key = introduces_key(&state, change);
         match state.apply(self.version + 1, nexus, change) {
@@ -101,9 +105,11 @@ pub(super) fn change(
         ChangeVerdict::Accepted(state, outcome) if is_current => (state, outcome),
         _ => return Ok((SingleResult::Done, Changed::No)),
     };
+
     let only_adds_key = matches!(change, ReservationChange::Register { .. })
         && before.registrations().iter().all(|(nexus, old)| state.registrations().get(nexus) == Some(old));
     let barrier = if only_adds_key { barrier } else { state.version() };
+
     let fence = map.next_generation(volume);
     if outcome.needs_fence || introduces_key(&before, change) {
         map.writers.entry(volume).or_default().make_mut().generation = fence;
@@ -113,6 +119,7 @@ pub(super) fn change(
         let victims = losers.filter(|name| *name != from.key.initiator()).map(String::from).collect();
         PendingChange { fence, shown: before, victims }
     });
+
     map.reservations.insert(volume, VolumeReservations { state: Arc::new(state), pending, barrier }.into());
     if let Some(session) = map.sessions.get_mut(&from.key) {
         session.last_change = Some(from.tag);
@@ -142,8 +149,8 @@ pub(crate) fn session_lost(map: &mut ClusterMap, key: &SessionKey) {
     }
 }
 
-/// Applies a change that leaves no key and no reservation. It may overtake a pending change, because that state
-/// promises nothing.
+/// Applies a change that leaves no key and no reservation. It may overtake a pending change, because the resulting state
+/// excludes no initiator.
 fn open_to_all(map: &mut ClusterMap, volume: VolumeId, nexus: &str, change: ReservationChange) -> Changed {
     let Some(record) = map.reservations.get_mut(&volume) else { return Changed::No };
     let record = record.make_mut();

@@ -21,14 +21,14 @@ pub struct VolumeReservations {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PendingChange {
     pub(crate) fence: Generation,
-    /// The state that initiators are told meanwhile.
+    /// The state that initiators see until the fence is complete.
     pub(crate) shown: Arc<Reservations>,
     /// The names of the initiators that have lost a key, except for the sender.
     pub(crate) victims: BTreeSet<String>,
 }
 
 impl VolumeReservations {
-    /// Returns the state that the session of `nexus` may know. Only its victims learn of a pending change
+    /// Returns the state that the session of `nexus` may see. A pending change is visible only to that change's victims
     /// (replication.md P4, P5).
     pub fn shown_to(&self, nexus: &str) -> &Arc<Reservations> {
         let Some(PendingChange { shown, victims, .. }) = &self.pending else { return &self.state };
@@ -39,7 +39,7 @@ impl VolumeReservations {
 }
 
 impl ClusterMap {
-    /// Returns `None` if the volume never had a key or a reservation.
+    /// Returns the volume's reservations, or `None` if it never had a key or a reservation.
     pub fn reservations_of(&self, volume: VolumeId) -> Option<&Reservations> {
         self.reservations.get(&volume).map(|record| &*record.state)
     }

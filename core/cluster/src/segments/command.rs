@@ -33,7 +33,7 @@ pub enum CopyCommand {
     /// Reports that a check has found different data in the copies. This is a compare-and-set on the epoch in which
     /// the check began, because a later copy may have been built from a wrong one. Returns `Segment`.
     ReportDifference { segment: SegmentKey, expect: Epoch, difference: Growing<Difference> },
-    /// Reports that a check has found these copies equal. This ends a doubt about them.
+    /// Reports that a check has found these copies equal. This clears an undecided difference between them.
     ReportEqual { segment: SegmentId, copies: Vec<ReplicaRef> },
 }
 

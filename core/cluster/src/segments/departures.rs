@@ -9,7 +9,8 @@ use alloc::vec::Vec;
 use holdfast_types::{DiskId, Growing, Lsn, ReplicaRef, SegmentId, Uptime, VolumeId, write_quorum};
 use serde::{Deserialize, Serialize, Serializer};
 
-/// Seconds of uptime without a departure that end a round. One fault drops all its copies with shorter pauses.
+/// Seconds of uptime without a departure after which a round ends. The copies that one fault affects leave at shorter
+/// intervals.
 const ROUND_PAUSE_SECONDS: u64 = 20;
 
 /// The members of a volume's segments that have left S and have not returned.
@@ -30,7 +31,7 @@ pub struct Departures {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Departure {
     pub round: u64,
-    /// The map version that recorded it.
+    /// The map version that recorded the departure.
     pub version: u64,
     /// The LSN of the START record of the first epoch without the copy.
     pub start: Lsn,
@@ -58,12 +59,13 @@ impl Departures {
 }
 
 impl ClusterMap {
-    /// Returns `None` for a copy in S, and for one that left before the cluster had [`Format::V0_2`].
+    /// Returns the record of a copy's departure. Returns `None` for a copy in S, and for a copy that left before the
+    /// cluster had [`Format::V0_2`].
     pub(crate) fn departure(&self, segment: SegmentId, disk: DiskId) -> Option<Departure> {
         self.volumes.get(&segment.volume)?.departures.copies.get(&(segment.index, disk)).copied()
     }
 
-    /// Returns the step with which the uptime must count until the latest round has ended.
+    /// Returns the interval at which the uptime must be updated until the latest round has ended.
     pub(crate) fn step_after_departure(&self) -> Option<u64> {
         let is_open = self.last_departure.is_some_and(|last| self.uptime.since(last) < ROUND_PAUSE_SECONDS);
         is_open.then_some(ROUND_PAUSE_SECONDS / 2)

@@ -23,7 +23,7 @@ impl Difference {
         self.wrong.as_ref().is_some_and(|wrong| wrong.contains(&copy.disk))
     }
 
-    /// Returns true if the copy may hold wrong data: it is known to, or it is being built from another copy.
+    /// Returns true if the copy may hold wrong data: it is known to be wrong, or it is being built from another copy.
     pub(crate) fn taints(&self, map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
         self.is_wrong(copy) || map.is_new_copy(info.key.segment, copy.disk)
     }

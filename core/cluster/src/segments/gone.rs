@@ -79,7 +79,8 @@ impl ClusterMap {
         ranges
     }
 
-    /// Returns the loss that a state has suffered in its own segment `index`. An origin may have further ones.
+    /// Returns the blocks that a snapshot or the live volume has lost in its own segment `index`. A clone's origin may
+    /// have lost more.
     pub fn lost_blocks(&self, state: SnapshotId, index: u32) -> Option<LostBlocks> {
         let lost = self.lineages.get(&state.volume)?.lost.get(&index)?;
         let had = self.snapshot(state).map_or(u32::MAX, |snapshot| blocks_in(snapshot.size, index));
@@ -94,7 +95,8 @@ impl ClusterMap {
             || !self.segments_with_losses(SnapshotId::live(volume)).is_empty()
     }
 
-    /// Returns the ascending indexes of the segments in which a state may have lost blocks, its own or inherited ones.
+    /// Returns the ascending indexes of the segments in which a snapshot or the live volume may have lost blocks,
+    /// including inherited blocks.
     pub fn segments_with_losses(&self, state: SnapshotId) -> Vec<u32> {
         let layers = core::iter::successors(Some(state), |layer| self.origin_at(*layer));
         let lineages = layers.filter_map(|layer| self.lineages.get(&layer.volume));

@@ -16,8 +16,8 @@ use holdfast_types::{DiskId, Duration, HostId, ReplicaRef, SegmentInfo, SegmentK
 
 /// Time after which a resync gives up its slots, so that a copy that cannot finish does not block others.
 ///
-/// A new resync gets this time once more for each overdue one on its disks. Otherwise disks that are merely slow would
-/// get new copies faster than they finish them.
+/// A new resync's limit is extended by this time for each overdue resync on its disks. Otherwise disks that are merely
+/// slow would get new copies faster than they finish them.
 const RESYNC_OVERDUE_AFTER: Duration = Duration::from_secs(120);
 /// Maximum number of these extensions.
 const MAX_EXTENSIONS: u64 = 29;

@@ -14,7 +14,7 @@ const MAX_GRANTS: usize = 512;
 /// Maximum number of grants that one owner is activating in the first format. An owner of version 0.1 begins all at once,
 /// and more would not finish before their timeout.
 const MAX_ACTIVATING: usize = 2 * MAX_GRANTS;
-/// Number of grants for busy owners after which a plan ends.
+/// Number of grants that a plan may defer because their owners are busy. Planning stops at this number.
 const MAX_DEFERRED: usize = 8 * MAX_GRANTS;
 
 /// The grants to propose, and the segments that must wait.

@@ -77,7 +77,7 @@ pub struct Unplaced {
     pub reason: ReplacementReason,
 }
 
-/// The figures of some copies that no disk can take.
+/// A summary of the copies that no disk can take.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Waiting {
     pub copies: u64,
@@ -90,7 +90,7 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// Returns the figures of lost copies.
+    /// Returns the summary for lost copies.
     pub fn of_unplaced(map: &ClusterMap, unplaced: &[&Unplaced]) -> Self {
         let copies: Vec<_> = unplaced.iter().map(|u| (u.segment.segment, u.copy)).collect();
         Self::new(map, &copies, &Room::beside_tasks(map), JOURNAL_REBUILD_PERCENT)
@@ -115,6 +115,7 @@ impl Waiting {
                 .map(|d| format!("disk {} of {}", d.path, map.host_name(d.host)));
             Some((room.shortage(roomiest.id, bytes), full_journal))
         };
+
         let largest = copies.iter().max_by_key(|(segment, _)| map.copy_bytes(*segment));
         let (shortage, full_journal) = largest.and_then(obstacles).unwrap_or_default();
         Self {
@@ -143,7 +144,7 @@ pub enum ReplacementReason {
     Evacuating,
     /// The copy moves to an emptier disk, and serves until its successor is in sync.
     Balancing,
-    /// The copy moves to the host of its VM, in the same way.
+    /// The copy moves to the host of its VM, and serves until its successor is in sync.
     Locality,
 }
 
@@ -164,12 +165,13 @@ pub fn unplaced_copies(map: &ClusterMap, given_up: &ExpiredOutages) -> Vec<Unpla
 /// Returns the plan without its replacements, and the copies that could be replaced now.
 fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPlan, Vec<Wanted<'a>>) {
     let mut plan = ReplacementPlan::default();
-    let waits = too_many_hosts_down(map);
+    let waits_for_hosts = too_many_hosts_down(map);
     let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
     let room = LazyCell::new(|| Room::new(map));
     let freeing = LazyCell::new(|| {
         BTreeSet::from_iter(map.tombstones.values().flat_map(|t| &t.copies).map(|c| c.disk))
     });
+
     let mut wanted = Vec::new();
     for info in map.segments_to_repair().filter(|info| is_served(map, info)) {
         let may_drop = plan.drops.len() < MAX_DROPS;
@@ -178,6 +180,7 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
             plan.drops.extend(drop.or_else(|| difference.drop_wrong_copies(map, info).filter(|_| may_drop)));
             continue;
         }
+
         let is_lost = |copy: &ReplicaRef| reason(map, info.key, copy, given_up).is_some();
         if drop.is_none()
             && let Some(command) = finish_move(map, info, is_lost)
@@ -185,21 +188,24 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
             plan.drops.extend(may_drop.then_some(command));
             continue;
         }
+
         // If this plan drops a copy from the segment's in-sync set, postpone the segment's replacements until
         // that grant is activated.
-        let drops = drop.is_some();
+        let is_dropping = drop.is_some();
         plan.drops.extend(drop);
+
         let pool =
             move || map.volumes.get(&info.key.segment.volume).map_or("", |volume| volume.pool.as_str());
         let mut has_place = |from: &ReplicaRef, journal_percent: u64| {
             let disks = pools.entry(pool()).or_insert_with_key(|pool| candidates(map, pool));
             first_place(map, info, from, disks, &room, journal_percent).is_some()
         };
+
         // Plan at most one replacement per segment. The map does not show it yet, so a second one could choose the same host.
         let mut next = None;
         for from in &info.members {
             let Some(reason) = reason(map, info.key, from, given_up) else { continue };
-            if reason == ReplacementReason::Away && waits {
+            if reason == ReplacementReason::Away && waits_for_hosts {
                 continue;
             }
             if !has_place(from, JOURNAL_REBUILD_PERCENT) {
@@ -209,20 +215,24 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
                 plan.unplaced.push(Unplaced { segment, copy, pool, reason });
                 continue;
             }
+
             let is_in_set = info.active.set.iter().any(|r| r.disk == from.disk);
             let waits_for_space = reason == ReplacementReason::NoRoom && freeing.contains(&from.disk);
-            if !drops && !is_in_set && !waits_for_space {
+            if !is_dropping && !is_in_set && !waits_for_space {
                 next.get_or_insert((*from, reason));
             }
         }
-        if next.is_none() && !drops {
+
+        if next.is_none() && !is_dropping {
             let mut leaving = copies_to_move(map, info).filter(|from| map.reachable(from));
             next = leaving
                 .find(|from| has_place(from, JOURNAL_COPIES_PERCENT))
                 .map(|from| (*from, ReplacementReason::Evacuating));
         }
+
         wanted.extend(next.map(|(from, reason)| Wanted { info, pool: pool(), from, reason }));
     }
+
     (plan, wanted)
 }
 
@@ -315,7 +325,7 @@ pub(super) fn other_hosts(info: &SegmentInfo, from: &ReplicaRef) -> Vec<HostId> 
     info.members.iter().filter(|m| *m != from).map(|m| m.host).collect()
 }
 
-/// Returns the test whether a disk has room for a copy of the segment, and holds no unfreed one.
+/// Returns a predicate that accepts a disk if it has room for a copy of the segment, and holds no unfreed copy of it.
 pub(super) fn fits(
     map: &ClusterMap,
     info: &SegmentInfo,

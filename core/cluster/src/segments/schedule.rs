@@ -84,26 +84,30 @@ impl<'a> Scheduler<'a> {
     fn start(&mut self, urgency: Urgency, copy: &Wanted<'a>) -> Option<Replacement> {
         let map = self.map;
         let &Wanted { info, pool, from, reason } = copy;
-        // The space that one copy frees may suffice for the next.
+
+        // Move one copy at a time off a disk without room: the space that it frees may suffice for the next copy.
         if reason == ReplacementReason::NoRoom
             && self.started.iter().any(|other| other.from.disk == from.disk)
         {
             return None;
         }
+
         let disks = self.pools.entry(pool).or_insert_with(|| candidates(map, pool));
         self.examined += disks.len();
         let work =
             |to: ReplicaRef| Some(self.slots.load(to, urgency)? + self.backlog.get(&to.disk).unwrap_or(&0));
-        // A rebuild takes the room of a journal's snapshots only if no other disk can take the copy.
+        // A rebuild uses the journal space reserved for snapshots only if no other disk can take the copy.
         let has_choice = reason == ReplacementReason::Evacuating
             || first_place(map, info, &from, disks, &self.room, JOURNAL_COPIES_PERCENT).is_some();
         let journal_percent = if has_choice { JOURNAL_COPIES_PERCENT } else { JOURNAL_REBUILD_PERCENT };
         let roomy = disks.iter().filter(fits(map, info, &self.room, journal_percent));
         let to = replacement(roomy, &from, &other_hosts(info, &from), urgency != Urgency::Move, work)?;
+
         self.slots.take(map, info, to).ok()?;
         disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);
         self.room.promise(to.disk, map.max_copy_bytes(info.key.segment));
         self.backlog.entry(source(info).disk).and_modify(|count| *count -= 1);
+
         let segment = info.key;
         let expect = info.granted.epoch;
         let command = SingleCommand::Copy(match reason {

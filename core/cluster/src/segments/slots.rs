@@ -10,7 +10,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_placement::Busy;
 use holdfast_types::{DiskId, HostId, ReplicaRef, SegmentInfo};
 
-/// Maximum number of copies that a disk sends and receives. It stays busy while some of them wait for another disk.
+/// Maximum number of copies that a disk sends and receives at once. Several copies keep the disk busy while some of them
+/// wait for another disk.
 const DISK_SLOTS: usize = 4;
 /// Maximum number of copies that a host sends and receives. They share its network link and its memory.
 const HOST_SLOTS: usize = 16;
@@ -46,7 +47,7 @@ pub(crate) fn source(info: &SegmentInfo) -> ReplicaRef {
     info.granted.set.iter().find(|copy| copy.host == info.granted.owner).copied().unwrap_or_default()
 }
 
-/// The slots that a new copy finds taken, indexed by its urgency.
+/// The number of slots that count as taken for a new copy, indexed by the urgency of that copy.
 type Taken = [usize; Urgency::Move as usize + 1];
 
 /// The slots that running and planned copies take.
@@ -66,7 +67,8 @@ impl Slots {
         slots
     }
 
-    /// Takes the slots for a new copy of a segment at `to`, or says which end has none.
+    /// Takes the slots for a new copy of a segment at `to`. The error says whether the source or the target has no free
+    /// slot.
     pub fn take(&mut self, map: &ClusterMap, info: &SegmentInfo, to: ReplicaRef) -> Result<(), Busy> {
         let urgency = Urgency::of(map, info);
         self.load(to, urgency).ok_or(Busy::Target)?;

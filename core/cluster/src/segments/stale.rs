@@ -19,11 +19,11 @@ pub struct StaleVolume {
     pub segments: usize,
     /// Number of those segments whose in-sync copies are all given up, so that a salvage takes them.
     pub given_up: usize,
-    /// The reason why the result may be no state that the volume ever had.
+    /// The reason why a salvage may yield a state that the volume never had.
     pub mixing: Option<Mixing>,
     /// True if a task has finished writing the volume since a stale copy left, so that the salvage undoes its work.
     pub lacks_task: bool,
-    /// The first snapshot that would not keep its content. All later ones would not either.
+    /// The first snapshot whose content a salvage would change. All later snapshots would change too.
     pub first_changed_snapshot: Option<SnapshotNumber>,
     /// The hosts with the in-sync copies.
     pub current_hosts: BTreeSet<HostId>,
@@ -111,16 +111,15 @@ impl ClusterMap {
         volumes.into_iter().map(|(id, (volume, copies))| (id, self.judge(id, volume, &copies))).collect()
     }
 
-    /// Adds what follows from the volume's stale copies.
+    /// Completes the record `volume` with the consequences of using its stale `copies`.
     fn judge(&self, id: VolumeId, volume: StaleVolume, copies: &[StaleCopy]) -> StaleVolume {
         // A departure without a record came before all recorded events.
         let versions = copies.iter().map(|copy| copy.departure.map_or(0, |departure| departure.version));
-        let left = versions.min().unwrap_or_default();
+        let left_at = versions.min().unwrap_or_default();
         let is_incomplete = copies.iter().any(|copy| copy.report.condition != CopyCondition::Stale);
-        let is_read_only_since = self
-            .writers
-            .get(&id)
-            .is_some_and(|writer| writer.process == Some(ProcessId::NOBODY) && writer.since.version() < left);
+        let is_read_only_since = self.writers.get(&id).is_some_and(|writer| {
+            writer.process == Some(ProcessId::NOBODY) && writer.since.version() < left_at
+        });
 
         if is_read_only_since && !is_incomplete {
             // The task that filled the volume may have ended while a copy lagged, and had not left yet.
@@ -133,16 +132,18 @@ impl ClusterMap {
         };
         let mut snapshots = self.lineages.get(&id).into_iter().flat_map(|lineage| &lineage.snapshots);
         // A snapshot that was pending when the copy left may include later writes.
-        let changed = snapshots.find(|it| is_incomplete || it.generation.version().max(it.finished) > left);
+        let changed =
+            snapshots.find(|it| is_incomplete || it.generation.version().max(it.finished) > left_at);
         StaleVolume {
             mixing,
-            lacks_task: self.volumes.get(&id).is_some_and(|volume| volume.departures.filled > left),
+            lacks_task: self.volumes.get(&id).is_some_and(|volume| volume.departures.filled > left_at),
             first_changed_snapshot: changed.map(|snapshot| snapshot.number),
             ..volume
         }
     }
 
-    /// Judges complete copies. Each holds a state that its segment once had, so only several segments can be mixed.
+    /// Returns the reason why these complete copies may be from different times. Each copy holds a state that its segment
+    /// once had, so mixing needs several segments.
     fn mixing_of_complete(&self, volume: VolumeId, copies: &[StaleCopy]) -> Option<Mixing> {
         let segments = self.segments.of_volume(volume);
         if segments.len() == 1 {

@@ -20,12 +20,14 @@ pub(crate) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, s
     if !map.volumes.contains_key(&key.volume) {
         return Err(CommandError::NoSuchVolume(key.volume));
     }
+
     let superseded =
         CommandError::NoSuchSession { host: map.host_name(me.gateway.host), session: me.session.0 };
     let FenceTarget { gateway, session } = me;
     // Record the session under the version that the map will have after this command.
     let registered = map.version + 1;
-    let Some(have) = map.sessions.get_mut(&key) else {
+
+    let Some(current) = map.sessions.get_mut(&key) else {
         if seen < map.sessions_forgotten {
             return Err(superseded);
         }
@@ -36,25 +38,29 @@ pub(crate) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, s
         );
         return Ok((SingleResult::Fence(Vec::new()), Changed::Yes));
     };
-    let before = FenceTarget { gateway: have.gateway, session: have.session };
-    if before == me && !have.ended {
+
+    let before = FenceTarget { gateway: current.gateway, session: current.session };
+    if before == me && !current.ended {
         // This is a retry. Return the same fence targets until the gateway confirms that it has fenced them.
-        return Ok((SingleResult::Fence(have.unfenced.clone()), Changed::No));
+        return Ok((SingleResult::Fence(current.unfenced.clone()), Changed::No));
     }
-    if seen < have.registered {
+    if seen < current.registered {
         return Err(superseded);
     }
+
     // Add the previous session to the fence targets only if it may have writes in flight. It has none if it
     // ended, or if it was still waiting to fence its own predecessors.
-    if !have.ended && have.unfenced.is_empty() {
-        have.unfenced.push(before);
+    if !current.ended && current.unfenced.is_empty() {
+        current.unfenced.push(before);
     }
-    have.gateway = gateway;
-    have.session = session;
-    have.registered = registered;
-    have.ended = false;
-    have.last_change = None;
-    let unfenced = have.unfenced.clone();
+
+    current.gateway = gateway;
+    current.session = session;
+    current.registered = registered;
+    current.ended = false;
+    current.last_change = None;
+    let unfenced = current.unfenced.clone();
+
     session_lost(map, &key);
     Ok((SingleResult::Fence(unfenced), Changed::Yes))
 }

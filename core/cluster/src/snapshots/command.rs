@@ -24,8 +24,8 @@ pub enum SnapshotCommand {
     Rollback { subject: Subject, snapshots: Vec<SnapshotId>, task: Growing<NewTask>, now: UnixSeconds },
     /// Sets or removes the schedule of a subject.
     SetSchedule { subject: Subject, schedule: Option<Growing<Schedule>> },
-    /// Reports that all copies of a clone have the blocks that it inherited. `salvages` is the lineage's count from before
-    /// the first block was looked at.
+    /// Reports that all copies of a clone have the blocks that it inherited. `salvages` is the lineage's count of salvages
+    /// before the flattening began.
     Flattened { volume: VolumeId, salvages: u32 },
     /// Reports that `fenced` segments of pending snapshots have logged their boundaries, so that the leader keeps waiting.
     Progress { snapshots: Vec<SnapshotId>, fenced: u32 },

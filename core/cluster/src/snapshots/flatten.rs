@@ -8,7 +8,7 @@ use holdfast_types::{
     BlockIndex, BlockRange, ExtentIndex, ReplicaRef, SegmentId, SegmentInfo, SnapshotId, VolumeId,
 };
 
-/// The work in one segment.
+/// The blocks that flattening must copy in one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlattenPlan {
     /// The blocks to rewrite. No range crosses the border of an extent.

@@ -1,4 +1,4 @@
-//! Finds the space that deleted volumes and snapshots keep for their clones, and names what holds it.
+//! Finds the space that deleted volumes and snapshots keep for their clones, and the objects that keep it in use.
 
 use crate::ClusterMap;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -39,8 +39,8 @@ impl<'a> Holders<'a> {
         Self { map, clones, bin_entries: in_bin.collect() }
     }
 
-    /// Returns what keeps the blocks of these snapshots after their deletion. A deleted clone is replaced by its
-    /// own holders.
+    /// Returns the objects that would keep the blocks of these snapshots in use after their deletion. A deleted clone is
+    /// replaced by its own holders.
     pub fn of_snapshots(&self, ids: impl IntoIterator<Item = SnapshotId>) -> BTreeSet<Holder> {
         let mut origins = Vec::from_iter(ids);
         let mut holders = BTreeSet::new();
@@ -65,7 +65,7 @@ impl<'a> Holders<'a> {
         holders
     }
 
-    /// Returns what keeps the blocks of these volumes after their permanent deletion.
+    /// Returns the objects that would keep the blocks of these volumes in use after their permanent deletion.
     pub fn of_volumes(&self, volumes: &[VolumeId]) -> BTreeSet<Holder> {
         self.of_snapshots(volumes.iter().flat_map(|volume| self.snapshots(*volume)).map(|(id, _)| id))
     }
@@ -107,7 +107,7 @@ impl<'a> Holders<'a> {
         self.map.volumes.get(&volume).is_none_or(|v| v.is_hidden()) && !self.bin_entries.contains_key(&volume)
     }
 
-    /// Returns a volume's snapshots, oldest first, each with true if it exists only for clones.
+    /// Returns a volume's snapshots, oldest first. The flag is true if the snapshot exists only for its clones.
     fn snapshots(&self, volume: VolumeId) -> impl Iterator<Item = (SnapshotId, bool)> {
         let all = self.map.lineages.get(&volume).into_iter().flat_map(|lineage| &lineage.snapshots);
         all.map(move |s| (SnapshotId { volume, number: s.number }, s.kind == SnapshotKind::Origin))

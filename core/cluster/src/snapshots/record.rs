@@ -31,7 +31,7 @@ pub struct NewClone {
     pub origin: SnapshotId,
     pub name: String,
     pub now: UnixSeconds,
-    /// `None` stands for the origin's number of copies.
+    /// The clone's number of copies. `None` takes the origin's number.
     pub copies: Option<u8>,
 }
 
@@ -44,8 +44,8 @@ pub struct Rollback {
     pub task: Option<TaskId>,
     /// True once the task may have changed the volume. An interruption then leaves the volume read-only.
     pub has_begun: bool,
-    /// The task's snapshot of the current state, until the task has its space. It is deleted if the task ends first.
-    /// It has a part on each disk of a VM, also on those that are not rolled back.
+    /// The snapshot that the task took of the current state, listed here until the task has claimed its space. If the task
+    /// ends first, the snapshot is deleted. It covers all disks of a VM, even those that are not rolled back.
     pub unused_snapshot: Vec<SnapshotId>,
     /// A part of the snapshot from before the first attempt that may have changed the volume.
     pub former: Option<SnapshotId>,
@@ -65,8 +65,9 @@ impl ClusterMap {
         self.lineages.get(&id.volume)?.get(id.number)
     }
 
-    /// Returns the snapshot from which a state of a clone inherits the blocks of segment `index`. Segments that
-    /// were added to the clone later have none. Nor has a lost segment, because nobody knows which blocks it inherited.
+    /// Returns the snapshot from which a clone, or one of its snapshots, inherits the blocks of segment `index`. Returns
+    /// `None` for a segment that was added after cloning. A lost segment has no origin either, because nobody knows which
+    /// blocks it inherited.
     pub fn origin_of(&self, state: SnapshotId, index: u32) -> Option<SnapshotId> {
         let origin = self.origin_at(state).filter(|_| self.lost_blocks(state, index).is_none())?;
         (u64::from(index) * SEGMENT_BYTES < self.snapshot(origin)?.size).then_some(origin)
@@ -215,7 +216,7 @@ impl ClusterMap {
         self.backups.retain(|(of, _), _| *of != subject);
     }
 
-    /// Returns true if an unfinished rollback returns to the snapshot, or is comparing with it.
+    /// Returns true if an unfinished rollback restores this snapshot, or compares the volume with it.
     pub fn rollback_needs(&self, id: SnapshotId) -> bool {
         let Some((rollback, lineage)) = self.rollbacks.get(&id.volume).zip(self.lineages.get(&id.volume))
         else {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// Weeks start on Monday. The first one was 1970-01-05.
 const WEEKS: Grid = Grid { seconds: 7 * DAY_SECONDS, offset: 4 * DAY_SECONDS };
-/// Longest interval that ignores daylight saving time. It would otherwise pause while an hour is repeated.
+/// Longest interval that ignores daylight saving time. Such a schedule would otherwise pause while an hour is repeated.
 const STEADY_INTERVAL_SECONDS: u64 = 3600;
 /// Least number of steps that the uptime makes between two runs.
 const STEPS_PER_INTERVAL: u64 = 10;
@@ -37,7 +37,7 @@ pub struct Retention {
     pub last: u16,
     /// Number of latest days with a result. The last result of each is kept.
     pub daily: u16,
-    /// The same for weeks, which start on Monday.
+    /// Number of latest weeks with a result. The last result of each is kept. Weeks start on Monday.
     pub weekly: u16,
     pub monthly: u16,
     pub yearly: u16,
@@ -125,7 +125,7 @@ impl Schedule {
     /// Returns true if a rule would keep `result`, had the clock run evenly since then. Later results that fall
     /// into one period then count as one.
     fn keeps_by_uptime(&self, result: Moment, later: &[Moment]) -> bool {
-        // Each use takes the end of the tolerance that keeps more.
+        // The uptimes are inexact. Each comparison errs on the side of keeping the result.
         let date_after = |seconds: u64| UnixSeconds(result.date.0.saturating_add(seconds));
         let earliest =
             |other: &Moment| date_after(other.uptime.since(result.uptime).saturating_sub(self.tolerance()));
@@ -199,7 +199,8 @@ impl Schedule {
     }
 }
 
-/// Shifts uptimes so that they never fall. They do where a cluster continues the backups of its predecessor.
+/// Shifts uptimes so that they never decrease. Recorded uptimes can decrease where a cluster continues its predecessor's
+/// backups.
 fn with_rising_uptime(results: &[Moment]) -> Vec<Moment> {
     let mut all = results.to_vec();
     for at in 1..all.len() {

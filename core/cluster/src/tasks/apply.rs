@@ -27,6 +27,7 @@ pub(crate) fn begin(
         return Err(CommandError::TaskRuns(running.id));
     }
     new.actor.iter().try_for_each(|actor| access::check_requester(actor))?;
+
     map.last_task += 1;
     let id = TaskId(map.last_task);
     let NewTask { description, host, run, actor, is_by_admin } = new.clone();
@@ -73,6 +74,7 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
     if task.ended.is_some() {
         return Ok((SingleResult::Done, Changed::No));
     }
+
     let has_failed = error.is_some();
     // The error may quote a foreign server or program.
     let error = error.map(|text| text.chars().take(crate::MAX_TEXT_BYTES).collect());
@@ -81,30 +83,35 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
     task.error = error;
     task.claim = None;
     let temporary = core::mem::take(&mut task.temporary);
+
     if !has_failed {
         for volume in map.volumes_written_by(&map.tasks[&id]) {
             departures::filled(map, volume);
         }
     }
     temporary.into_iter().for_each(|subject| delete_temporary(map, subject, now));
+
     let imported =
         map.vms.values().filter(|vm| vm.imported_from.is_some_and(|origin| origin.task == Some(id)));
-    for copy in Vec::from_iter(imported.filter_map(|vm| vm.creation_task)) {
-        cancel(map, copy, now)?;
+    for copy_task in Vec::from_iter(imported.filter_map(|vm| vm.creation_task)) {
+        cancel(map, copy_task, now)?;
     }
-    let made: Vec<VmId> =
+
+    let created_vms: Vec<VmId> =
         map.vms.values().filter(|vm| vm.creation_task == Some(id)).map(|vm| vm.id).collect();
-    for vm in made {
+    for vm in created_vms {
         match has_failed {
             true => vms::delete_with_disks(map, vm),
             false => finish_creation(map, vm),
         }
     }
+
     if has_failed {
         migration::task_failed(map, id, now);
     }
     rollback::task_ended(map, id, has_failed);
     backups::task_ended(map, id, now);
+
     let image = map.images.values().find(|image| image.creation_task == Some(id));
     if let Some((name, volume)) = image.map(|image| (image.name.clone(), image.volume)) {
         match has_failed {
@@ -115,6 +122,7 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
             }
         }
     }
+
     forget_oldest(map);
     Ok((SingleResult::Done, Changed::Yes))
 }
@@ -156,7 +164,7 @@ pub(crate) fn create_volume(map: &mut ClusterMap, id: TaskId, new: &NewDisk) -> 
 fn delete_temporary(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) {
     let tasks =
         map.tasks.values().filter(|task| task.ended.is_none() && task.work.subject() == Some(subject));
-    // These calls fail only for what is gone already.
+    // Ignore the errors: these calls fail only for objects that are already gone.
     for task in Vec::from_iter(tasks.map(|task| task.id)) {
         let _ = cancel(map, task, now);
     }

@@ -60,7 +60,7 @@ pub enum TaskWork {
     Flatten(VolumeId),
     /// The task tests the hosts, disks and links, and boots this guest.
     TestCluster(TestGuest),
-    /// The task imports VMs, or plans that. Only the daemon that got the request knows the source.
+    /// The task imports VMs, or plans an import. Only the daemon that got the request knows the source.
     Import {
         /// The random ID of the request.
         request: u128,
@@ -102,7 +102,7 @@ impl TaskWork {
         }
     }
 
-    /// Returns the order, if the task rehearses a backup.
+    /// Returns the parameters of the rehearsal, if the task rehearses a backup.
     pub fn rehearsal(&self) -> Option<crate::Rehearsing> {
         let Self::Backup(BackupJob { work: BackupWork::Restore { state, .. }, .. }) = self else {
             return None;
@@ -116,7 +116,7 @@ impl TaskWork {
     }
 }
 
-/// Time in seconds for which a check of a volume vouches for its copies.
+/// Time in seconds for which the result of a volume's check counts as recent.
 const CHECK_VALID_SECONDS: u64 = 24 * 3600;
 
 impl crate::ClusterMap {

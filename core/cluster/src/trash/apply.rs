@@ -11,6 +11,7 @@ use holdfast_types::Growing;
 pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> Outcome {
     snapshots::check_exists(map, subject)?;
     let name = map.name_of(subject).unwrap_or_default().to_string();
+
     let (volumes, vm) = match subject {
         Subject::Volume(id) => {
             volumes::check_unattached(map, id)?;
@@ -26,14 +27,18 @@ pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
                 // The VM either cannot be deleted yet, or has no data of its own to keep.
                 return vms::delete(map, id);
             }
+
             let volumes = vm.spec.own_volumes().collect();
             map.remember_backup_plans(id);
             (volumes, map.vms.remove(&id).map(|vm| without_attached_volumes(map, vm)))
         }
     };
+
     let own = Vec::from_iter(volumes.iter().copied().map(Subject::Volume).chain([subject]));
-    let backups = map.backups.iter().filter(|((of, _), state)| own.contains(of) && state.last.is_some());
+    let backups =
+        map.backups.iter().filter(|((owner, _), state)| own.contains(owner) && state.last.is_some());
     let backups = backups.map(|(key, state)| (key.clone(), state.clone())).collect();
+
     map.forget_schedules(subject);
     volumes.iter().for_each(|volume| volumes::hide(map, *volume));
     let entry = BinEntry { name, deleted: now, volumes, vm, uptime: map.uptime, backups };
@@ -59,6 +64,7 @@ pub(crate) fn restore(
     let entry = map.bin.get(&id).cloned();
     let entry =
         entry.ok_or_else(|| CommandError::NoSuchName { what: ObjectType::BinEntry, name: id.to_string() })?;
+
     let mut vm = entry.vm.clone();
     if let Some((vm, (uuid, macs))) = vm.as_mut().zip(identity) {
         vm.make_mut().uuid = uuid;
@@ -68,6 +74,7 @@ pub(crate) fn restore(
             interface.make_mut().mac = mac;
         }
     }
+
     match &vm {
         Some(vm) => check_vm(map, vm, name)?,
         None if map.volume_named(name).is_some() => {
@@ -75,12 +82,14 @@ pub(crate) fn restore(
         }
         None => check_name("volume", name)?,
     }
+
     for volume in &entry.volumes {
         let Some(old) = &map.volumes[volume].former_name else { continue };
         let wanted = crate::follow_owner(old, &entry.name, name).unwrap_or_else(|| old.clone());
         let free = map.free_volume_name(name, &wanted);
         map.volumes.entry(*volume).and_modify(|volume| (volume.name, volume.former_name) = (free, None));
     }
+
     if let Some(mut vm) = vm {
         vm.make_mut().name = name.into();
         vm.make_mut().settings_mut().cdroms.retain(|image| map.images.contains_key(image));
@@ -89,6 +98,7 @@ pub(crate) fn restore(
         map.vms.insert(id, vm);
         map.resume_backup_plans(id);
     }
+
     for ((subject, target), mut state) in entry.backups.iter().cloned() {
         let returned = state.make_mut();
         returned.last_runs.retain(|policy, _| map.backup_policies.contains_key(policy));
@@ -97,6 +107,7 @@ pub(crate) fn restore(
         map.backups.insert((subject, target), state);
         crate::backups::rehearsal::note_plans(map, Some(subject));
     }
+
     map.bin.remove(&id);
     Ok((SingleResult::Done, Changed::Yes))
 }

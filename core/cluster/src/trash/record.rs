@@ -19,7 +19,7 @@ pub struct BinEntry {
     pub vm: Option<Growing<Vm>>,
     /// The cluster's uptime at the deletion.
     pub uptime: Uptime,
-    /// The entries of [`ClusterMap::backups`] that return with the object.
+    /// The entries of [`ClusterMap::backups`] that are put back when the object is restored.
     pub backups: Vec<((Subject, String), Growing<BackupState>)>,
 }
 
@@ -31,7 +31,8 @@ impl BinEntry {
 }
 
 impl ClusterMap {
-    /// Drops the bin's records of some last backups, so that no object returns with a backup that is gone or wrong.
+    /// Drops the bin's records of the last backups for which `is_gone` returns true. A restored object then never refers
+    /// to a missing or wrong backup.
     pub(crate) fn forget_backups_in_bin(&mut self, is_gone: impl Fn(&StoredBackup) -> bool) {
         let is_stale = |state: &BackupState| state.last.as_ref().is_some_and(|last| is_gone(last));
         for entry in

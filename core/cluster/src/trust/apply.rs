@@ -137,7 +137,7 @@ fn lock_out(map: &mut ClusterMap, hosts: &BTreeSet<HostId>, voters: &[HostId]) -
     }
     let trust = map.trust.make_mut();
     for host in map.hosts.values_mut().filter(|host| hosts.contains(&host.id)) {
-        // No key has this hash.
+        // Revoke the host's key: no real key has the default hash.
         host.key = KeyHash::default();
         trust.locked_out.insert(host.id);
         if let Some(reset) = &mut trust.reset {

@@ -16,7 +16,7 @@ pub enum TrustCommand {
     Begin { now: UnixSeconds, no_token: TokenHash, without: BTreeSet<HostId>, voters: Vec<HostId> },
     /// Announces a host's new key.
     Offer { stage: ResetStage, host: HostId, key: KeyHash },
-    /// Reports that a host has finished a later phase.
+    /// Reports that a host has finished one of the phases after `CreateKeys`.
     Finish { stage: ResetStage, host: HostId },
     /// Locks out the hosts for which the phase still waits.
     StopWaiting { stage: ResetStage, voters: Vec<HostId> },

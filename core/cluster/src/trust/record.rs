@@ -65,8 +65,8 @@ impl ClusterMap {
         self.hosts.values().map(|host| (host.id, host.highest_incarnation))
     }
 
-    /// Returns true if another map records a start or an outage that this one lacks, and so cannot be its past.
-    /// `boot` is the incarnation and the boot nonce of `host` in that map.
+    /// Returns true if another map records a start or an outage that this map lacks. The other map then cannot be an
+    /// earlier version of this one. `boot` is the incarnation and the boot nonce of `host` in the other map.
     pub fn is_forked_by(&self, host: HostId, boot: (u64, u64), incarnations: &BTreeMap<u16, u64>) -> bool {
         let has_other_boot = self
             .hosts

@@ -1,7 +1,7 @@
 //! Decides a host's next step in a trust reset.
 //!
-//! A step follows from the map and the host's files, so a host continues after a power cut. A host always stores a
-//! thing before it reports it.
+//! A step follows from the map and the host's files, so a host continues after a power cut. A host always stores the
+//! result of a step before it reports that step.
 
 use crate::{ClusterMap, ResetPhase, ResetStage, TrustCommand, TrustReset};
 use alloc::vec::Vec;
@@ -71,6 +71,7 @@ impl TrustFacts {
         let stage = reset.stage;
         let host = self.host;
         let offered = map.next_key(self.host);
+
         match stage.phase {
             ResetPhase::CreateKeys => match self.next_key {
                 None => Some(TrustStep::CreateKey { reset: stage.reset }),

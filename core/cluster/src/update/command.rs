@@ -16,13 +16,13 @@ const UNCHANGED: Outcome = Ok((SingleResult::Done, Changed::No));
 /// A change to the update. The order of variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UpdateCommand {
-    /// Starts the update of this number. Fails while another one is open.
+    /// Starts the update with this number. Fails while another update is open.
     Begin { number: u64, hosts: Vec<HostId>, terms: Growing<UpdateTerms>, now: UnixSeconds },
-    /// Records a decision of the leader. Fails if the update has left that attempt.
+    /// Records a decision of the leader. Fails unless `attempt` is the update's current attempt.
     Advance { attempt: u64, change: UpdateChange, now: UnixSeconds },
     /// Records the end of an order. Ignored if the host no longer has that order.
     Report { host: HostId, attempt: u64, report: Growing<UpdateReport> },
-    /// Begins the turn again at which the update has stopped, or else the next one.
+    /// Restarts the turn at which the update has stopped. With `skips_host`, continues with the next turn instead.
     Resume { attempt: u64, skips_host: bool },
     /// Ends the update. A host finishes an order that it has begun.
     Cancel { number: u64 },
@@ -100,6 +100,7 @@ fn begin(
     if is_retry || hosts.is_empty() {
         return UNCHANGED;
     }
+
     map.check_not_shut_down()?;
     if map.update.is_open() {
         return Err(CommandError::UpdateIsOpen);
@@ -108,7 +109,8 @@ fn begin(
         return Err(CommandError::MapChanged);
     }
     check_limit("hosts", hosts.len().saturating_sub(1), crate::MAX_HOSTS)?;
-    // The host of a cancelled turn may be half done, or still at work. It comes first.
+
+    // The host whose turn was cancelled may be half updated, or still updating. It gets the first turn.
     let unfinished = map.update.turn().filter(|turn| turn.before.is_some() || turn.boot.is_some());
     let first = unfinished.filter(|turn| hosts.contains(&turn.host)).map(|turn| UpdateTurn {
         host: turn.host,
@@ -119,6 +121,7 @@ fn begin(
     let others = hosts.into_iter().filter(|host| unfinished.is_none_or(|turn| turn.host != *host));
     let others = others.map(|host| UpdateTurn { host, ..UpdateTurn::default() });
     let turns = Vec::from_iter(first.into_iter().chain(others).map(Growing::from));
+
     let phase = UpdatePhase::Running;
     let attempt = map.update.attempt + 1;
     map.update = Update { number, attempt, phase, terms, started: now, turns, ..Update::default() }.into();
@@ -149,6 +152,7 @@ fn advance(map: &mut ClusterMap, change: UpdateChange, now: UnixSeconds) -> Outc
         UpdateChange::End(end) => map.update.make_mut().end_turn(end),
         UpdateChange::Stop(reason) => map.stop_update(&reason),
     }
+
     CHANGED
 }
 
@@ -172,14 +176,15 @@ fn record(update: &mut Update, action: UpdateAction, report: &UpdateReport) -> O
     CHANGED
 }
 
-/// Undoes an evacuation. In any other step the host may be broken or about to reboot, and stays in maintenance.
+/// Ends the current host's maintenance if it is only being evacuated. In any other step the host may be broken or about to
+/// reboot, and stays in maintenance.
 fn abandon_turn(map: &mut ClusterMap) {
     if map.update.step == UpdateStep::Draining {
         end_maintenance(map);
     }
 }
 
-/// Recalls the VMs of the current host, unless its maintenance is an operator's.
+/// Recalls the VMs of the current host, unless an operator has put the host into maintenance.
 fn end_maintenance(map: &mut ClusterMap) {
     if let Some(turn) = map.update.make_mut().turn_mut().filter(|turn| turn.holds_maintenance) {
         turn.holds_maintenance = false;

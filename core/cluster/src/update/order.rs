@@ -27,7 +27,7 @@ pub enum UpdateAction {
     Refresh,
     /// Installs the updates from the host's own sources.
     Install,
-    /// Reboots the host if it still runs this boot. In any other boot, the order is done.
+    /// Reboots the host if its boot ID is still `from`. With any other boot ID, the order counts as done.
     Reboot { from: BootId },
 }
 

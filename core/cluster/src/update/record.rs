@@ -102,13 +102,13 @@ pub struct UpdateTurn {
     pub needs_reboot: bool,
     pub disturbs_guests: bool,
     pub has_rebooted: bool,
-    /// The boot of the host's last report.
+    /// The boot ID in the host's last report.
     pub boot: Option<BootId>,
     /// True if the update has begun the host's maintenance, and has not ended it.
     pub holds_maintenance: bool,
     /// The host's capabilities at the start of its turn. They are kept until the turn ends.
     pub before: Option<Growing<HostCapabilities>>,
-    /// The number of VMs that could not return.
+    /// The number of VMs that could not return to the host.
     pub stranded: u32,
 }
 

@@ -102,6 +102,7 @@ impl VmCommand {
         {
             return Err(crate::CommandError::VmIsRehearsal { name: copy.name.clone() });
         }
+
         match self {
             Self::Create(new) => vms::create(map, &new),
             Self::Change { vm, change } => {

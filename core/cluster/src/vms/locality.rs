@@ -13,7 +13,8 @@ use alloc::vec::Vec;
 use holdfast_placement::{Goal, Shares, localize, mix};
 use holdfast_types::{DiskId, HostId, SnapshotId, VolumeId};
 
-/// Weight of a reported extent. Each segment also weighs 1, which decides for a VM whose data is too small to be reported.
+/// Weight of a reported extent. Each segment adds a weight of 1, so that a VM with too little data to report still gets a
+/// result.
 const EXTENT_WEIGHT: u64 = 1 << 20;
 /// Number of a volume's remote segments that one plan considers, so that a few large VMs do not hide all others.
 const MAX_SEARCHED_PER_VOLUME: usize = 16;
@@ -73,12 +74,15 @@ pub fn start_localizing(
     let disks = rotated(vms, mix(0, turn))
         .flat_map(|vm| disks_with_host(vm))
         .filter(|(_, host)| hosts.contains(host));
+
+    // Search a limited number of the segments that have no in-sync copy on the host of their VM.
     let segments = disks.filter_map(|(id, host)| Some((in_pool(id)?, host))).flat_map(|(volume, host)| {
         let all = map.segments.of_volume(volume.id).iter().zip(map.segments.in_sync_on(volume.id, host));
         let remote = Vec::from_iter(all.filter_map(|(info, is_local)| (!is_local).then_some(info)));
-        let some = rotated(&remote, mix(volume.id.0, turn)).take(MAX_SEARCHED_PER_VOLUME);
-        Vec::from_iter(some.map(|info| (volume, *info, host)))
+        let sample = rotated(&remote, mix(volume.id.0, turn)).take(MAX_SEARCHED_PER_VOLUME);
+        Vec::from_iter(sample.map(|info| (volume, *info, host)))
     });
+
     let remote: Vec<_> = (segments.take(MAX_SEARCHED_SEGMENTS))
         .filter(|(_, info, _)| may_balance(map, info))
         .map(|(volume, info, host)| movable(map, volume, info, Some(host)))
@@ -86,6 +90,7 @@ pub fn start_localizing(
     if remote.is_empty() || map.is_balancing_paused(pool) || map.move_obstacle(pool).is_some() {
         return Vec::new();
     }
+
     let room = Room::new(map);
     let candidates = candidates(map, pool);
     let shares = Shares::new(&candidates);
@@ -93,11 +98,13 @@ pub fn start_localizing(
         candidates.iter().filter(|d| shares.allow_another_copy(d)).map(|d| d.replica.disk).collect();
     let disks =
         usages(map, pool, |d| if map.is_good_target(d) && open.contains(&d.id) { room.on(d.id) } else { 0 });
+
     let mut moves = localize(&disks, &remote);
     if moves.is_empty() {
         let waiting = BTreeSet::from_iter(remote.iter().map(|segment| segment.user));
         return start_moves(map, pool, turn, Goal::Locality, waiting.len(), slots);
     }
+
     moves.retain(|planned| slots.take(map, &map.segments[&planned.segment.segment], planned.to).is_ok());
     moves.into_iter().map(|planned| start_move(map, planned, ReplacementReason::Locality)).collect()
 }

@@ -63,7 +63,7 @@ pub struct Vm {
     /// The volumes of former CD-ROMs that the process may still have open. They stay exported until its host reports
     /// otherwise, because QEMU would wait forever for an export that is gone.
     pub ejecting: BTreeSet<VolumeId>,
-    /// The number of requests to insert CD-ROMs while the VM ran. Each closes the trays that the guest has opened.
+    /// The number of requests to insert CD-ROMs while the VM ran. Each request closes the trays that the guest has opened.
     pub insertions: u64,
     /// The identities that disks have kept from a backup. See [`crate::ClusterMap::disk_identity`].
     pub restored_disks: alloc::collections::BTreeMap<VolumeId, String>,
@@ -102,7 +102,7 @@ pub struct Labels {
 /// The digests by which a repeated import recognises its source. A UUID would not do, because copies share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportOrigin {
-    /// The import. An unfinished VM is deleted when this task ends. A restored VM has none.
+    /// The import task. An unfinished VM is deleted when this task ends. `None` for a restored VM.
     pub task: Option<TaskId>,
     /// The digest of the source's place, name and UUID.
     pub identity: u64,
@@ -204,7 +204,8 @@ pub struct VmSpec {
     /// The VM's disks, in boot order.
     pub disks: Vec<Growing<VmDisk>>,
     pub interfaces: Vec<Growing<Interface>>,
-    /// The volume that stores the UEFI variables and the TPM. A VM that changes to BIOS keeps it, for the way back.
+    /// The volume that stores the UEFI variables and the TPM. A VM that changes to BIOS keeps the volume, so that it can
+    /// change back.
     pub uefi_variables: Option<VolumeId>,
 }
 
@@ -328,7 +329,7 @@ pub struct VmChange {
     /// The volume to create if the VM gets UEFI for the first time.
     pub uefi_variables: Option<Growing<NewDisk>>,
     pub disk: Option<Growing<VmDiskChange>>,
-    /// The new name of the VM, which its own volumes follow.
+    /// The new name of the VM. Its own volumes are renamed with it.
     pub name: Option<String>,
     pub labels: Growing<LabelChange>,
     pub start_order: Growing<crate::StartOrderChange>,
@@ -429,7 +430,7 @@ pub enum VmExitKind {
     Lost,
     /// The guest powered off during a shutdown of the cluster.
     WithCluster,
-    /// The process was terminated to keep the deadline of such a shutdown.
+    /// The process was terminated to meet the deadline of a cluster shutdown.
     ForcedOff,
 }
 
@@ -471,7 +472,7 @@ impl NewVm {
 /// A volume to be created for a VM disk or an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewDisk {
-    /// The volume's name. For a new VM or image it is only a wish: see [`crate::ClusterMap::free_volume_name`].
+    /// The volume's name. For a new VM or image, another name may be chosen: see [`crate::ClusterMap::free_volume_name`].
     pub name: String,
     /// Size in bytes.
     pub size: u64,

@@ -22,7 +22,7 @@ pub struct StartOrder {
     pub after: BTreeSet<u128>,
     /// The time after which the VM starts although a predecessor is not ready.
     pub wait_seconds: u32,
-    /// The sign of this VM's own readiness, and the time that must pass after it.
+    /// The condition under which this VM counts as ready.
     pub ready: Readiness,
     pub ready_delay_seconds: u32,
 }
@@ -51,7 +51,8 @@ pub struct StartProgress {
     pub wait: Option<StartWait>,
     /// The process in which the guest was last found ready, and the daemon that found it so.
     pub ready: Option<(ProcessId, ProcessIncarnation)>,
-    /// Set if the VM started because its limit had passed. It has the predecessors that have not been ready since.
+    /// The predecessors that have not become ready since the VM started. Set only if the VM started because its wait had
+    /// expired.
     pub started_before: Option<BTreeSet<VmId>>,
 }
 
@@ -66,7 +67,7 @@ pub struct StartWait {
     pub room: StartRoom,
 }
 
-/// Whether some host could take a VM during its wait. If none could, its predecessors may have had none either.
+/// Whether some host had room for a VM during its wait. If no host had, the predecessors may have lacked a host too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StartRoom {
     #[default]

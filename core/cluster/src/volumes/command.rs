@@ -23,9 +23,10 @@ pub enum VolumeCommand {
     Salvage { volume: VolumeId, now: UnixSeconds },
     /// Deletes a volume and leaves tombstones for its segments.
     Delete { volume: VolumeId },
-    /// Changes the number of copies of a volume, or of all volumes of a VM. Origins with fewer copies get as many.
+    /// Changes the number of copies of a volume, or of all volumes of a VM. Origins with fewer copies are raised to the
+    /// same number.
     SetCopies { subject: Subject, copies: u8, may_lower: bool },
-    /// Decides the volume's segments whose copies differ: the copy on `host` stays, and the others are rebuilt.
+    /// Resolves the volume's segments whose copies differ: the copy on `host` stays, and the others are rebuilt.
     Resolve { volume: VolumeId, host: HostId },
 }
 

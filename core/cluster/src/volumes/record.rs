@@ -52,7 +52,7 @@ pub struct VolumeWriter {
     pub process: Option<ProcessId>,
     /// The target process of a migration. It may already read, but its writes wait.
     pub next: Option<ProcessId>,
-    /// The generation under which `process` got the volume. Later ones belong to snapshots and reservations.
+    /// The generation under which `process` got the volume. Later generations were started by snapshots and reservations.
     pub since: Generation,
 }
 

@@ -20,7 +20,7 @@ const MIN_SIZE_STEP_BYTES: u64 = 16 << 20;
 /// Maximum number of segments in one report. It keeps the command small; the next report has the rest.
 const MAX_REPORTED_SEGMENTS: usize = 4096;
 
-/// The facts from which the space of a volume's copies follows.
+/// The records from which the space of a volume's copies is computed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeSpace {
     /// The extents of the owner's copy as last reported, versions included, by segment index. Zero is not listed.
@@ -93,7 +93,7 @@ impl Shortage {
     }
 }
 
-/// Continues a sentence whose subject is the job.
+/// Formats the shortage as the rest of a sentence that begins with the name of the job.
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [needed, free, reserve] = [self.needed, self.free, self.reserve].map(Size);
@@ -159,7 +159,7 @@ impl<'a> Room<'a> {
         self.map.disks.get(&disk).map_or(0, available)
     }
 
-    /// Returns the figures of a disk on which `needed` bytes do not fit.
+    /// Returns the shortage of a disk, or `None` if `needed` bytes fit on it.
     pub fn shortage(&self, disk: DiskId, needed: u64) -> Option<Shortage> {
         let d = self.map.disks.get(&disk).filter(|_| needed > self.on(disk))?;
         let free = d.free;

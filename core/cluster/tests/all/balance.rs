@@ -220,8 +220,10 @@ proptest! {
             add_disk(&mut map, host, nth);
             resize(&mut map, disk_of(host, nth), gib);
         }
+
         let written = written.into_iter().map(|bytes| (bytes * scale).next_multiple_of(1 << 20)).collect();
         let contents = Contents { written, errors };
+
         for turn in 0.. {
             prop_assert!(turn < 200, "copies keep moving");
             contents.report(&mut map, turn);
@@ -230,12 +232,14 @@ proptest! {
             if moves.is_empty() {
                 break;
             }
+
             let has_data = moves.iter().any(|m| contents.written[m.segment.segment.index as usize] > scale << 20);
             for planned in moves {
                 prop_assert_eq!(propose(&mut map, planned.command), DONE);
             }
             finish_moves(&mut map);
             free_tombstones(&mut map);
+
             let after = contents.measure(&map);
             prop_assert!(after.0 >= least && after.1 <= most, "the spread grew");
             prop_assert!(after.2 < squares || !has_data, "a move did not help");
@@ -244,6 +248,7 @@ proptest! {
                 prop_assert_eq!(apart.len(), usize::from(copies));
             }
         }
+
         prop_assert!(!has_obvious_move(&map));
     }
 }

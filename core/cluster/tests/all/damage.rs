@@ -212,11 +212,14 @@ fn a_salvage_after_a_recovery_adopts_the_newest_complete_stray_copy() {
                 .expect("a report");
         }
     };
+
     report_all(&mut map);
     assert!(map.copy_reports.is_empty(), "only a recovery forgets copies");
+
     recover(&mut map, &BTreeSet::new());
     report_all(&mut map);
     assert!(!needs_salvage(&map), "the in-sync copy may return");
+
     recover(&mut map, &[copies[0].host].into());
     report_all(&mut map);
     assert_eq!(losses(&map), []);
@@ -227,10 +230,12 @@ fn a_salvage_after_a_recovery_adopts_the_newest_complete_stray_copy() {
         assert!(matches!(salvage(&mut absent), Err(CommandError::MayHoldNewerCopy { .. })));
         assert_eq!(losses(&absent), []);
     }
+
     let mut unreported = map.clone();
     unreported.segments.update(segment.segment, |info| info.members.push(strays[1]));
     unreported.copy_reports.values_mut().for_each(|reports| _ = reports.remove(&strays[1].disk));
     assert!(matches!(salvage(&mut unreported), Err(CommandError::MayHoldNewerCopy { .. })));
+
     let mut emptied = map.clone();
     let disk = strays[1].disk;
     let expect = strays[1].incarnation;

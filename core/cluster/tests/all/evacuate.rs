@@ -46,10 +46,12 @@ fn every_copy_moves_without_a_loss_of_redundancy_and_the_disk_can_then_be_remove
         }
         let held = copies_on(&map, disk);
         assert!(held > 0);
+
         assert_eq!(
             apply(&mut map, Command::Disk(DiskCommand::Remove { disk })),
             Err(CommandError::DiskServes { disk })
         );
+
         evacuate(&mut map, disk, true);
         let in_use = CommandError::DiskInUse { disk, copies: held };
         assert_eq!(apply(&mut map, Command::Disk(DiskCommand::Remove { disk })), Err(in_use));
@@ -58,10 +60,12 @@ fn every_copy_moves_without_a_loss_of_redundancy_and_the_disk_can_then_be_remove
             (held.min(4)..=most).contains(&plan(&map).replacements.len()),
             "a disk takes four copies at a time"
         );
+
         settle(&mut map, copies.into());
         assert_eq!(copies_on(&map, disk_of(1, 1)), if to_same_host { held } else { 0 });
         assert!(map.segments.values().all(|s| s.members.len() == usize::from(copies)));
         assert_eq!(map.tombstones.len(), held);
+
         apply(&mut map, Command::Disk(DiskCommand::Remove { disk })).expect("the disk is empty");
         assert!(map.evacuating().next().is_none());
     }

@@ -107,6 +107,7 @@ proptest! {
         contents.report(&mut map, std::iter::repeat(0));
         users.into_iter().for_each(|host| run_vm(&mut map, HostId(host), copies));
         activate(&mut map);
+
         let mut last_move = 0;
         for turn in 0.. {
             prop_assert!(turn < 200, "copies keep moving");
@@ -114,12 +115,14 @@ proptest! {
             if turn > last_move + errors.len() {
                 break;
             }
+
             contents.report(&mut map, errors.iter().copied().cycle().skip(turn));
             let before = contents.high_disks(&map);
             let moves = play_round(&mut map, turn as u64);
             if !moves.is_empty() {
                 last_move = turn;
             }
+
             let after = contents.high_disks(&map);
             for Replacement { segment, to, .. } in moves.iter().filter(|it| it.reason == ReplacementReason::Locality) {
                 let vm = map.vm_with_disk(segment.segment.volume).expect("only the disks of VMs follow");

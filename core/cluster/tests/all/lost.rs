@@ -25,6 +25,7 @@ fn a_host_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
         lose(&mut map, carriers[1], false),
         Err(CommandError::HostAnswers { host: map.host_name(HostId(carriers[1])) })
     );
+
     // Take two of the five hosts down. With more than a third down, their copies are replaced only after the
     // hosts are declared lost.
     down(&mut map, carriers[1]);
@@ -32,28 +33,34 @@ fn a_host_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
     lose(&mut map, carriers[1], false).expect("two of three are left, one of them away");
     let again = lose(&mut map, carriers[1], false);
     assert_eq!(again, Ok(CommandResult::Done), "a repeat finds it so");
-    let would = CommandError::WouldLose { segments: 1 };
+
+    let would_lose = CommandError::WouldLose { segments: 1 };
     let before = map.clone();
-    assert_eq!(lose(&mut map, carriers[2], false), Err(would));
+    assert_eq!(lose(&mut map, carriers[2], false), Err(would_lose));
     assert_eq!(map, before);
     let nothing = CommandError::NothingToSalvage { name: "demo".into(), gone: 0 };
     assert_eq!(salvage(&mut map), Err(nothing), "who is away is waited for");
+
     lose(&mut map, carriers[2], true).expect("it is accepted");
     assert_eq!(losses_now(&map), Some((1, 0)));
     assert_eq!(plan_grants(&map, &BTreeSet::new()).grants, [], "nothing goes on by itself");
+
     salvage(&mut map).expect("one copy is left");
     assert_eq!(losses_now(&map), None);
+
     let grants = plan_grants(&map, &BTreeSet::new()).grants;
     assert_eq!(grants.len(), 1);
     assert_eq!(propose(&mut map, grants[0].clone()), DONE);
     activate(&mut map);
     let set: Vec<u16> = info(&map, 0).active.set.iter().map(|r| r.host.0).collect();
     assert_eq!(set, [carriers[0]]);
+
     for _ in 0..2 {
         let plan = plan_replacements(&map, &ExpiredOutages::default());
         assert_eq!(plan.replacements[0].reason, ReplacementReason::Failed, "{plan:?}");
         assert_eq!(propose(&mut map, plan.replacements[0].command.clone()), DONE);
     }
+
     for lost in [carriers[1], carriers[2]] {
         apply(&mut map, Command::Host(HostCommand::Remove { host: HostId(lost) }))
             .expect("nothing of it is needed");
@@ -67,17 +74,21 @@ fn a_missing_disk_is_awaited_until_it_is_declared_lost() {
         apply(map, Command::Disk(DiskCommand::Lost { disk: disk_of(host, 0), accept_loss }))
     };
     assert_eq!(lose(&mut map, 1, true), Err(CommandError::DiskServes { disk: disk_of(1, 0) }));
+
     for host in [1, 2] {
         let missing =
             Command::Disk(DiskCommand::Missing { disk: disk_of(host, 0), incarnation: DiskIncarnation(1) });
         apply(&mut map, missing).expect("it is not found");
     }
     assert_eq!(losses_now(&map), None, "they may be found");
+
     lose(&mut map, 1, false).expect("the other one may be found");
     assert_eq!(lose(&mut map, 2, false), Err(CommandError::WouldLose { segments: 1 }));
     assert_eq!(map.disks[&disk_of(2, 0)].state, DiskState::Missing);
+
     lose(&mut map, 2, true).expect("it is accepted");
     assert_eq!(losses_now(&map), Some((1, 0)));
+
     // A disk that reappears after it was declared lost starts empty, once no volume needs it.
     let opened = Command::Disk(DiskCommand::Opened {
         disk: disk_of(2, 0),
@@ -86,6 +97,7 @@ fn a_missing_disk_is_awaited_until_it_is_declared_lost() {
         is_outdated: false,
     });
     assert_eq!(apply(&mut map, opened.clone()), Err(CommandError::WouldLose { segments: 1 }));
+
     salvage(&mut map).expect("one copy is left");
     let answer = apply(&mut map, opened).expect("it is opened");
     assert_eq!(answer, CommandResult::DiskIncarnation(DiskIncarnation(2)));
@@ -130,6 +142,7 @@ fn in_the_first_format_a_failed_disk_is_lost_and_a_salvage_needs_one_copy() {
             Command::Disk(DiskCommand::Failed { disk: disk_of(host, 0), incarnation: DiskIncarnation(1) });
         apply(map, failed).expect("it has failed");
     };
+
     fail(&mut map, 1);
     // The copies on an emptied disk still count as lost.
     let opened = Command::Disk(DiskCommand::Opened {
@@ -141,11 +154,13 @@ fn in_the_first_format_a_failed_disk_is_lost_and_a_salvage_needs_one_copy() {
     apply(&mut map, opened).expect("it is opened");
     fail(&mut map, 2);
     assert_eq!(losses_now(&map), Some((2, 0)));
+
     let mut gone = map.clone();
     salvage(&mut map).expect("one copy is left");
     assert!(map.segments.values().all(|s| s.active.set.len() == 1 && s.active.set[0].host == HostId(3)));
     let nothing = CommandError::NothingToSalvage { name: "demo".into(), gone: 0 };
     assert_eq!(salvage(&mut map), Err(nothing));
+
     fail(&mut gone, 3);
     let nothing = CommandError::NothingToSalvage { name: "demo".into(), gone: 2 };
     assert_eq!(salvage(&mut gone), Err(nothing));
@@ -173,6 +188,7 @@ fn a_disk_is_needed_while_acknowledged_writes_may_be_nowhere_else() {
     assert_eq!(needed(&map), [1, 1, 1], "the last one may lack the last writes");
     salvage(&mut map).expect("one copy is left");
     assert_eq!(needed(&map), [0, 0, 1], "an operator said that it goes on without");
+
     let mut only = cluster(1, 1, 1);
     fail(&mut only, 1);
     assert_eq!(segments_needing_disk(&only, disk_of(1, 0)), 1);
@@ -199,6 +215,7 @@ fn the_late_commands_of_an_expelled_owner_change_nothing() {
     let incarnation = granted.owner_incarnation;
     let epoch = Epoch(granted.epoch.0 + 1);
     let own = *granted.set.iter().find(|copy| copy.host == host).expect("an owner has a copy");
+
     let shrink = |expect| {
         Command::Segment(SegmentCommand::Grant {
             segment,
@@ -210,8 +227,10 @@ fn the_late_commands_of_an_expelled_owner_change_nothing() {
         })
     };
     let expel = Command::Host(HostCommand::Expel { host, accept_loss: false, now: UnixSeconds(1) });
+
     apply(&mut map, shrink(granted.epoch)).expect("it is granted");
     apply(&mut map, expel.clone()).expect("the other copy has every write");
+
     let before = map.clone();
     for late in [
         expel,
@@ -227,5 +246,6 @@ fn the_late_commands_of_an_expelled_owner_change_nothing() {
         let _ = apply(&mut map, late.clone());
         assert_eq!(map, before, "{late:?}");
     }
+
     assert_eq!(plan_grants(&map, &BTreeSet::new()).grants.len(), 1, "the other copy takes over");
 }

@@ -142,7 +142,8 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
     let run = |n: u16| map.hosts.get(&HostId(n)).map_or(ProcessIncarnation(1), |n| n.incarnation);
     let disk = |n: u16| DiskId(u128::from(n));
     let generation = |n: u16| map.disks.get(&disk(n)).map_or(DiskIncarnation(0), |d| d.incarnation);
-    let one = match *step {
+
+    let command = match *step {
         Step::Start(n, nonce) => SingleCommand::Host(HostCommand::Started {
             host: HostId(n),
             boot_nonce: nonce,
@@ -230,9 +231,13 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
         Step::Failing(n) => SingleCommand::Disk(DiskCommand::EvacuateFailing { disk: disk(n) }),
         Step::Balance(n, target) => {
             let target = map.disks.values().nth(usize::from(target) % map.disks.len().max(1));
-            let Some((info, d)) = pick(map, n).zip(target) else { return vec![] };
+            let Some((info, target_disk)) = pick(map, n).zip(target) else { return vec![] };
             let from = info.members[usize::from(n) % info.members.len()];
-            let to = ReplicaRef { host: d.host, disk: d.id, incarnation: d.incarnation };
+            let to = ReplicaRef {
+                host: target_disk.host,
+                disk: target_disk.id,
+                incarnation: target_disk.incarnation,
+            };
             SingleCommand::Copy(CopyCommand::Balance {
                 segment: info.key,
                 expect: info.granted.epoch,
@@ -320,7 +325,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
             seen: map.version.saturating_sub(u64::from(session) % 3),
         }),
     };
-    vec![one]
+    vec![command]
 }
 
 /// Asserts that no counter decreased and no copy vanished between two consecutive maps.
@@ -333,6 +338,7 @@ fn compare(before: &ClusterMap, after: &ClusterMap) {
             assert!(after.tombstones.contains_key(&old.key), "{id} is gone without a tombstone");
             continue;
         };
+
         for copy in &old.members {
             // Every old member must remain a member, in any incarnation of its disk, or be listed in a
             // tombstone.
@@ -341,6 +347,7 @@ fn compare(before: &ClusterMap, after: &ClusterMap) {
             let freed = tombstone.is_some_and(|t| t.copies.iter().any(|c| c.disk == copy.disk));
             assert!(stays || freed, "{id}: a copy is gone without a tombstone");
         }
+
         // Epochs and the active log position must never decrease (the control plane's part of invariant I5).
         assert!(new.granted.epoch >= old.granted.epoch, "{id}: the granted epoch fell");
         assert!(new.granted.epoch.0 <= old.granted.epoch.0 + 1, "{id}: an epoch was skipped");
@@ -348,6 +355,7 @@ fn compare(before: &ClusterMap, after: &ClusterMap) {
             new.active.epoch >= old.active.epoch && new.active.tail >= old.active.tail,
             "{id}: active fell"
         );
+
         // A configuration must not change within its epoch (invariant I11), and only a granted configuration
         // may become active.
         match new.granted.epoch == old.granted.epoch {
@@ -360,6 +368,7 @@ fn compare(before: &ClusterMap, after: &ClusterMap) {
             assert_eq!(new.active, old.active, "{id}: the active configuration changed within its epoch");
         }
     }
+
     let carries = |is_such: &dyn Fn(&ReplicaRef) -> bool| {
         let copies = before.segments.values().flat_map(|s| [&s.members, &s.active.set, &s.granted.set]);
         copies.flatten().any(is_such)
@@ -370,6 +379,7 @@ fn compare(before: &ClusterMap, after: &ClusterMap) {
             None => assert!(!carries(&|copy| copy.disk == *id), "a disk was removed with a copy"),
         }
     }
+
     for (id, old) in &before.hosts {
         match after.hosts.get(id) {
             Some(new) => assert!(new.incarnation >= old.incarnation, "a host's run fell"),
@@ -489,10 +499,12 @@ proptest! {
                 }
             }
         };
+
         run(&mut map, &steps);
         let lost: BTreeSet<HostId> = (1..=5u16).filter(|n| lost >> n & 1 == 1).map(HostId).collect();
         let before = map.clone();
         recover(&mut map, &lost);
+
         for (id, old) in before.segments.values().map(|old| (&old.key.segment, old)) {
             let new = &map.segments[id];
             prop_assert!(new.granted.epoch.0 > old.granted.epoch.0 + 1);
@@ -505,6 +517,7 @@ proptest! {
         for (id, old) in before.hosts.iter().filter(|(_, n)| n.incarnation.0 > 0) {
             prop_assert!(map.hosts[id].incarnation.0 > old.highest_incarnation);
         }
+
         run(&mut map, &later);
     }
 

@@ -41,9 +41,11 @@ fn copies(set: &[ReplicaRef]) -> Vec<u16> {
 fn the_survivor_of_two_hosts_has_all_data_and_continues() {
     let mut map = cluster(2, 2, 3);
     assert_eq!(losses_without(&map, &lost([2])), []);
+
     let before = map.clone();
     recover(&mut map, &lost([2]));
     assert_eq!(plan_grants(&map, &BTreeSet::new()).grants, [], "nobody runs yet");
+
     let run = start(&mut map, 1, 77);
     assert!(run.0 > before.hosts[&HostId(2)].highest_incarnation + (1 << 31));
     assert_eq!(take_over(&mut map), 3);
@@ -51,6 +53,7 @@ fn the_survivor_of_two_hosts_has_all_data_and_continues() {
         assert_eq!(copies(&info.active.set), [1], "{id}");
         assert!(info.active.epoch.0 > before.segments[id].granted.epoch.0 + (1 << 31), "{id}");
     }
+
     // Add a third host. It must receive the replacements for host 2's copies without a grace period, because
     // host 2 was declared lost.
     let CommandResult::Host(third) =
@@ -61,12 +64,17 @@ fn the_survivor_of_two_hosts_has_all_data_and_continues() {
     assert!(third.0 > before.next_host, "a host may have joined in what was lost");
     start(&mut map, third.0, 5);
     add_disk(&mut map, third.0, 0);
+
     let plan = plan_replacements(&map, &ExpiredOutages::default());
     assert_eq!(plan.replacements.len(), 3, "{plan:?}");
-    for r in plan.replacements {
-        assert_eq!((r.from.host, r.to.host, r.reason), (HostId(2), third, ReplacementReason::Failed));
-        assert_eq!(propose(&mut map, r.command), DONE);
+    for replacement in plan.replacements {
+        assert_eq!(
+            (replacement.from.host, replacement.to.host, replacement.reason),
+            (HostId(2), third, ReplacementReason::Failed)
+        );
+        assert_eq!(propose(&mut map, replacement.command), DONE);
     }
+
     apply(&mut map, Command::Host(HostCommand::Remove { host: HostId(2) })).expect("nothing of it is needed");
 }
 
@@ -76,6 +84,7 @@ fn possible_data_loss_is_reported_beforehand_and_accepted_by_recovery() {
     assert_eq!(losses_without(&map, &lost([3])), [], "two of three have every acknowledged write");
     let loss = Loss { volume: "demo".into(), segments: 1, in_doubt: 1, gone: 0 };
     assert_eq!(losses_without(&map, &lost([2, 3])), [loss]);
+
     // Assume that the surviving copy never received the second START record, at `tail`. After recovery, an
     // activation that reuses this LSN must be accepted.
     recover(&mut map, &lost([]));
@@ -85,12 +94,15 @@ fn possible_data_loss_is_reported_beforehand_and_accepted_by_recovery() {
     activate(&mut map);
     let tail = info(&map, 0).active.tail;
     assert_eq!(tail.lsn, Lsn(2));
+
     recover(&mut map, &lost([2, 3]));
     assert_eq!(info(&map, 0).active.tail.lsn, Lsn(1), "an empty survivor still counts as outdated");
+
     start(&mut map, 1, 77);
     assert_eq!(plan_grants(&map, &BTreeSet::new()).grants.len(), 1);
     let grant = plan_grants(&map, &BTreeSet::new()).grants[0].clone();
     assert_eq!(propose(&mut map, grant), DONE);
+
     let key = info(&map, 0).key;
     let epoch = info(&map, 0).granted.epoch;
     let activated =
@@ -105,6 +117,7 @@ fn a_set_that_had_shrunk_to_the_survivors_loses_nothing() {
     let mut map = cluster(3, 3, 1);
     let owner = info(&map, 0).granted.owner.0;
     let others: Vec<u16> = (1..=3).filter(|n| *n != owner).collect();
+
     // A host fails and is dropped from the in-sync set. Either remaining host must then be able to recover
     // alone without data loss.
     down(&mut map, others[0]);
@@ -118,6 +131,7 @@ fn a_set_that_had_shrunk_to_the_survivors_loses_nothing() {
     };
     assert_eq!(segment(&mut map, grant), DONE);
     activate(&mut map);
+
     for left in [owner, others[1]] {
         let gone: Vec<u16> = (1..=3).filter(|n| *n != left).collect();
         assert_eq!(losses_without(&map, &lost(gone.clone())), []);
@@ -127,6 +141,7 @@ fn a_set_that_had_shrunk_to_the_survivors_loses_nothing() {
         take_over(&mut map);
         assert_eq!(copies(&info(&map, 0).active.set), [left]);
     }
+
     // If only the host that was dropped from the in-sync set survives, the segment must count as gone,
     // because that host's copy is outdated.
     let gone = lost((1..=3).filter(|n| *n != others[0]));
@@ -143,6 +158,7 @@ fn recovery_assumes_that_a_granted_set_may_have_been_activated() {
     let owner = info(&map, 0).granted.owner.0;
     let others: Vec<u16> = (1..=3).filter(|n| *n != owner).collect();
     let all = info(&map, 0).active.set;
+
     let grant = |map: &ClusterMap, set: &[ReplicaRef], reason| SegmentCommand::Grant {
         segment: info(map, 0).key,
         expect: info(map, 0).granted.epoch,
@@ -151,17 +167,20 @@ fn recovery_assumes_that_a_granted_set_may_have_been_activated() {
         set: set.to_vec(),
         reason,
     };
+
     let two: Vec<_> = all.iter().filter(|r| r.host.0 != others[0]).copied().collect();
     let drop = grant(&map, &two, GrantReason::Drop);
     assert_eq!(segment(&mut map, drop), DONE);
     activate(&mut map);
     assert_eq!(losses_without(&map, &lost([others[0], others[1]])), [], "the owner has everything");
+
     let add = grant(&map, &all, GrantReason::Add);
     assert_eq!(segment(&mut map, add), DONE);
     // The segment must count as in doubt, because the pending grant may have been activated in the lost part
     // of the log. The two other copies may then have acknowledged writes that the owner's copy lacks.
     let loss = Loss { volume: "demo".into(), segments: 1, in_doubt: 1, gone: 0 };
     assert_eq!(losses_without(&map, &lost([others[0], others[1]])), [loss]);
+
     recover(&mut map, &lost([others[0], others[1]]));
     start(&mut map, owner, 77);
     assert_eq!(take_over(&mut map), 1);
@@ -203,8 +222,10 @@ fn survivors_keep_their_disks_and_tokens_are_forgotten() {
     });
     apply(&mut map, token).expect("a token");
     let nonce = map.disks[&disk_of(2, 0)].boot_nonce;
+
     recover(&mut map, &lost([3, 4, 5]));
     assert!(map.tokens.is_empty());
+
     for survivor in [1, 2] {
         start(&mut map, survivor, 77);
     }
@@ -216,6 +237,7 @@ fn survivors_keep_their_disks_and_tokens_are_forgotten() {
     });
     let answer = apply(&mut map, opened).expect("it is opened");
     assert_eq!(answer, CommandResult::DiskIncarnation(DiskIncarnation(1)), "its content counts");
+
     take_over(&mut map);
     for info in map.segments.values() {
         let left = copies(&info.members).into_iter().filter(|n| *n <= 2).count();

@@ -50,26 +50,30 @@ fn a_host_that_stays_away_is_replaced_only_after_the_wait_and_only_out_of_the_se
     let (lost, spare) = follower_and_spare(&map);
     down(&mut map, lost);
     assert_eq!(plan_replacements(&map, &none()), ReplacementPlan::default(), "it may come back");
+
     let away = hosts([HostId(lost)]);
     let plan = plan_replacements(&map, &away);
     assert!(plan.drops.is_empty() && plan.replacements.is_empty(), "its owner has not dropped it: {plan:?}");
+
     owners_drop(&mut map);
     let plan = plan_replacements(&map, &away);
     assert_eq!(plan.replacements.len(), 1, "{plan:?}");
-    let r = plan.replacements[0].clone();
+    let replacement = plan.replacements[0].clone();
     assert_eq!(
-        (r.from.disk, r.to.disk, r.reason),
+        (replacement.from.disk, replacement.to.disk, replacement.reason),
         (disk_of(lost, 0), disk_of(spare, 0), ReplacementReason::Away)
     );
+
     let before = info(&map, 0);
-    assert_eq!(propose(&mut map, r.command.clone()), DONE);
+    assert_eq!(propose(&mut map, replacement.command.clone()), DONE);
     let after = info(&map, 0);
     assert_eq!((&before.active, &before.granted), (&after.active, &after.granted), "no S is touched");
-    assert!(after.members.contains(&r.to) && !after.members.contains(&r.from));
-    assert_eq!(map.tombstones[&r.segment].copies, vec![r.from]);
+    assert!(after.members.contains(&replacement.to) && !after.members.contains(&replacement.from));
+    assert_eq!(map.tombstones[&replacement.segment].copies, vec![replacement.from]);
+
     // A retry changes nothing, and nothing is left to plan.
-    assert_eq!(propose(&mut map, r.command), DONE);
-    assert_eq!(map.tombstones[&r.segment].copies, vec![r.from]);
+    assert_eq!(propose(&mut map, replacement.command), DONE);
+    assert_eq!(map.tombstones[&replacement.segment].copies, vec![replacement.from]);
     assert_eq!(plan_replacements(&map, &away), ReplacementPlan::default());
 }
 
@@ -286,20 +290,24 @@ fn invalid_replacements_are_refused_and_outdated_ones_are_stale() {
         let info = info(map, 0);
         SingleCommand::Copy(CopyCommand::Replace { segment: info.key, expect: info.granted.epoch, from, to })
     };
+
     let from = copy(lost);
     let to = copy(spare);
     let early = replace(&map, from, to);
     assert_eq!(propose(&mut map, early.clone()), REFUSED, "it is in S");
+
     down(&mut map, lost);
     owners_drop(&mut map);
     let granted = info(&map, 0).granted;
     assert_eq!(propose(&mut map, early), SegmentCommandResult::Stale { granted: granted.epoch });
+
     let owner = replace(&map, from, copy(granted.owner.0));
     assert_eq!(propose(&mut map, owner), REFUSED, "that host has a copy");
     let older = replace(&map, from, ReplicaRef { incarnation: DiskIncarnation(0), ..to });
     assert_eq!(propose(&mut map, older), REFUSED, "another incarnation of the disk");
     let itself = replace(&map, from, from);
     assert_eq!(propose(&mut map, itself), REFUSED, "its host is down, and it is the same disk");
+
     let full = Command::Disk(DiskCommand::Free { disk: to.disk, size: 10 << 30, free: 0 });
     apply(&mut map, full).expect("it is full");
     let no_room = replace(&map, from, to);
@@ -307,18 +315,20 @@ fn invalid_replacements_are_refused_and_outdated_ones_are_stale() {
     apply(&mut map, Command::Disk(DiskCommand::Free { disk: to.disk, size: 10 << 30, free: 9 << 30 }))
         .expect("it has room");
     assert_eq!(propose(&mut map, no_room), DONE);
+
     // A copy in the granted set cannot be replaced either, even before activation.
-    let s = info(&map, 0);
+    let current = info(&map, 0);
     let add = SegmentCommand::Grant {
-        segment: s.key,
-        expect: s.granted.epoch,
-        owner: s.granted.owner,
-        owner_incarnation: s.granted.owner_incarnation,
-        set: s.members.clone(),
+        segment: current.key,
+        expect: current.granted.epoch,
+        owner: current.granted.owner,
+        owner_incarnation: current.granted.owner_incarnation,
+        set: current.members.clone(),
         reason: GrantReason::Add,
     };
     assert_eq!(segment(&mut map, add), DONE);
-    let other = (1..=5).find(|n| s.members.iter().all(|m| m.host.0 != *n) && *n != lost).expect("a fifth");
+    let other =
+        (1..=5).find(|n| current.members.iter().all(|m| m.host.0 != *n) && *n != lost).expect("a fifth");
     let added = replace(&map, to, copy(other));
     assert_eq!(propose(&mut map, added), REFUSED, "it is in the granted S");
 }
@@ -331,6 +341,7 @@ fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() 
     owners_drop(&mut map);
     let first = plan_replacements(&map, &hosts([HostId(lost)])).replacements[0].clone();
     assert_eq!(propose(&mut map, first.command), DONE);
+
     // The lost host returns, and the replacement disk fails before its resync completes. The copy must not
     // move back to the returned host until the old copy there is freed.
     let started =
@@ -345,6 +356,7 @@ fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() 
         (0, 1),
         "the old copy is not freed yet: {plan:?}"
     );
+
     let freed = Command::Copy(CopyCommand::Freed {
         segment: first.segment,
         disk: disk_of(lost, 0),
@@ -354,14 +366,17 @@ fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() 
         assert_eq!(apply(&mut map, freed.clone()), Ok(CommandResult::Done), "and so is a repeat");
     }
     assert!(map.tombstones.is_empty());
+
     let again = plan_replacements(&map, &none()).replacements[0].clone();
     assert_eq!(again.to.disk, disk_of(lost, 0));
     assert_eq!(propose(&mut map, again.command), DONE);
+
     // A late `CopyCommand::Freed` for the previous copy must not affect the new copy on the same disk.
     let before = map.clone();
     let _ = apply(&mut map, freed.clone());
     assert_eq!(map, before);
-    // Nor may it end that copy's tombstone, or the copy would never be freed.
+
+    // The late command must not remove the new copy's tombstone either, or that copy would never be freed.
     let volume = first.segment.segment.volume;
     apply(&mut map, Command::Volume(VolumeCommand::Delete { volume })).expect("it is deleted");
     apply(&mut map, freed).expect("it is ignored");
@@ -422,22 +437,29 @@ fn copies_on_a_silent_disk_are_replaced_after_the_grace_period() {
     let to = disk_of(spare, 0);
     let silent =
         |silent| Command::Disk(DiskCommand::Silent { disk: from, incarnation: DiskIncarnation(1), silent });
-    let mut patience = OutageTracker::default();
+    let mut tracker = OutageTracker::default();
+
     apply(&mut map, silent(true)).expect("control is told");
-    expired_at(&mut patience, 0, &map);
-    let early = expired_at(&mut patience, 9, &map);
+    expired_at(&mut tracker, 0, &map);
+    let early = expired_at(&mut tracker, 9, &map);
     assert_eq!(plan_replacements(&map, &early), ReplacementPlan::default(), "it may answer again");
+
     apply(&mut map, silent(false)).expect("control is told");
-    expired_at(&mut patience, 10, &map);
+    expired_at(&mut tracker, 10, &map);
     apply(&mut map, silent(true)).expect("control is told");
-    expired_at(&mut patience, 11, &map);
-    assert_eq!(plan_replacements(&map, &expired_at(&mut patience, 20, &map)), ReplacementPlan::default());
-    let late = expired_at(&mut patience, 21, &map);
+    expired_at(&mut tracker, 11, &map);
+    assert_eq!(plan_replacements(&map, &expired_at(&mut tracker, 20, &map)), ReplacementPlan::default());
+
+    let late = expired_at(&mut tracker, 21, &map);
     let plan = plan_replacements(&map, &late);
     assert_eq!((plan.drops.len(), plan.replacements.len()), (1, 0), "first it leaves S: {plan:?}");
+
     leave(&mut map, 0, follower);
-    let r = plan_replacements(&map, &late).replacements.pop().expect("there is a spare host");
-    assert_eq!((r.from.disk, r.to.disk, r.reason), (from, to, ReplacementReason::Silent));
+    let replacement = plan_replacements(&map, &late).replacements.pop().expect("there is a spare host");
+    assert_eq!(
+        (replacement.from.disk, replacement.to.disk, replacement.reason),
+        (from, to, ReplacementReason::Silent)
+    );
 }
 
 #[test]
@@ -447,15 +469,18 @@ fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it
     let from = disk_of(follower, 0);
     let to = disk_of(spare, 0);
     free(&mut map, from, 0);
-    let mut patience = OutageTracker::default();
-    expired_at(&mut patience, 0, &map);
-    let all = expired_at(&mut patience, 60, &map);
+
+    let mut tracker = OutageTracker::default();
+    expired_at(&mut tracker, 0, &map);
+    let all = expired_at(&mut tracker, 60, &map);
     assert_eq!(plan_replacements(&map, &all), ReplacementPlan::default(), "a copy of S stays where it is");
+
     leave(&mut map, 0, follower);
-    expired_at(&mut patience, 70, &map);
-    let early = expired_at(&mut patience, 79, &map);
+    expired_at(&mut tracker, 70, &map);
+    let early = expired_at(&mut tracker, 79, &map);
     assert_eq!(plan_replacements(&map, &early), ReplacementPlan::default(), "there may be room again");
-    let late = expired_at(&mut patience, 80, &map);
+    let late = expired_at(&mut tracker, 80, &map);
+
     // The target needs space for unreported growth of the copy, and keeps its reserve.
     set_size(&mut map, 0, 1 << 30);
     let enough = (1152 << 20) + map.disks[&to].job_reserve();
@@ -467,17 +492,23 @@ fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it
         (vec![(from, ReplacementReason::NoRoom)], vec![]),
         "it would fill that, too"
     );
+
     free(&mut map, to, enough);
     let plan = plan_replacements(&map, &late);
     assert_eq!((plan.drops.len(), plan.unplaced.len(), plan.replacements.len()), (0, 0, 1), "{plan:?}");
-    let r = plan.replacements[0].clone();
-    assert_eq!((r.from.disk, r.to.disk, r.reason), (from, to, ReplacementReason::NoRoom));
+    let replacement = plan.replacements[0].clone();
+    assert_eq!(
+        (replacement.from.disk, replacement.to.disk, replacement.reason),
+        (from, to, ReplacementReason::NoRoom)
+    );
+
     let before = info(&map, 0);
-    assert_eq!(propose(&mut map, r.command), DONE);
+    assert_eq!(propose(&mut map, replacement.command), DONE);
     let after = info(&map, 0);
     assert_eq!((&before.active, &before.granted), (&after.active, &after.granted), "no S is touched");
-    assert_eq!(map.tombstones[&r.segment].copies, vec![r.from]);
-    let next = expired_at(&mut patience, 200, &map);
+    assert_eq!(map.tombstones[&replacement.segment].copies, vec![replacement.from]);
+
+    let next = expired_at(&mut tracker, 200, &map);
     assert_eq!(plan_replacements(&map, &next), ReplacementPlan::default(), "and there it stays");
 }
 
@@ -489,37 +520,42 @@ fn free_space_or_resync_progress_restarts_the_grace_period() {
     leave(&mut map, 0, host);
     leave(&mut map, 1, host);
     let full = disk_of(host, 0);
-    let mut patience = OutageTracker::default();
+    let mut tracker = OutageTracker::default();
+
     free(&mut map, full, 0);
-    assert!(expired_at(&mut patience, 0, &map).copies.is_empty());
+    assert!(expired_at(&mut tracker, 0, &map).copies.is_empty());
+
     // Freeing a little space must not restart the grace period, because other writes may use that space up.
     // However, no copy may be moved while the disk has any free space.
     free(&mut map, full, 1 << 20);
-    let late = expired_at(&mut patience, 10, &map);
+    let late = expired_at(&mut tracker, 10, &map);
     assert_eq!(late.copies.len(), 2);
     assert!(plan_replacements(&map, &late).unplaced.is_empty(), "there is some room");
     free(&mut map, full, 0);
     assert_eq!(plan_replacements(&map, &late).unplaced.len(), 2);
+
     // The copy of segment 0 completes its resync. This must restart the grace period of the other copy on the
     // disk, which may only have been waiting for its turn.
     let members = info(&map, 0).members;
     grant_set(&mut map, 0, GrantReason::Add, members);
-    assert!(expired_at(&mut patience, 11, &map).copies.is_empty(), "it is granted");
+    assert!(expired_at(&mut tracker, 11, &map).copies.is_empty(), "it is granted");
     activate(&mut map);
-    assert!(expired_at(&mut patience, 20, &map).copies.is_empty());
-    assert_eq!(expired_at(&mut patience, 21, &map).copies.len(), 1);
+    assert!(expired_at(&mut tracker, 20, &map).copies.is_empty());
+    assert_eq!(expired_at(&mut tracker, 21, &map).copies.len(), 1);
+
     free(&mut map, full, 1 << 30);
     assert!(
-        expired_at(&mut patience, 22, &map).copies.is_empty(),
+        expired_at(&mut tracker, 22, &map).copies.is_empty(),
         "the disk is not even nearly full any more"
     );
     free(&mut map, full, 0);
-    assert!(expired_at(&mut patience, 31, &map).copies.is_empty());
+    assert!(expired_at(&mut tracker, 31, &map).copies.is_empty());
+
     down(&mut map, host);
-    expired_at(&mut patience, 35, &map);
+    expired_at(&mut tracker, 35, &map);
     let up = Command::Host(HostCommand::Up { host: HostId(host), incarnation: ProcessIncarnation(1) });
     apply(&mut map, up).expect("it is back");
-    assert!(expired_at(&mut patience, 41, &map).copies.is_empty(), "it was away in between");
+    assert!(expired_at(&mut tracker, 41, &map).copies.is_empty(), "it was away in between");
 }
 
 #[test]
@@ -529,33 +565,41 @@ fn one_copy_at_a_time_leaves_a_full_disk_and_a_target_is_not_promised_twice() {
         let info = info(map, index);
         info.granted.owner.0 != host && info.members.iter().any(|m| m.host.0 == host)
     };
-    let on = |map: &ClusterMap, host| (0..10).filter(|i| follows(map, *i, host)).collect::<Vec<u32>>();
-    let host = (1..=5).max_by_key(|n| on(&map, *n).len()).expect("there are five");
-    let on_it = on(&map, host);
-    assert!(on_it.len() > 2, "{on_it:?}");
-    on_it.iter().for_each(|i| leave(&mut map, *i, host));
+    let followed_by =
+        |map: &ClusterMap, host| (0..10).filter(|i| follows(map, *i, host)).collect::<Vec<u32>>();
+    let host = (1..=5).max_by_key(|n| followed_by(&map, *n).len()).expect("there are five");
+    let followed = followed_by(&map, host);
+    assert!(followed.len() > 2, "{followed:?}");
+    followed.iter().for_each(|i| leave(&mut map, *i, host));
+
     let full = disk_of(host, 0);
     free(&mut map, full, 0);
     // Give every other disk space for exactly one copy.
     (0..10).for_each(|index| set_size(&mut map, index, 1 << 30));
     (1..=5).filter(|n| *n != host).for_each(|n| free(&mut map, disk_of(n, 0), 2 << 30));
     let all = ExpiredOutages::without_grace_period(&map, BTreeSet::new());
-    assert_eq!(all.copies.len(), on_it.len());
+    assert_eq!(all.copies.len(), followed.len());
+
     let mut taken = BTreeSet::new();
     loop {
         let plan = plan_replacements(&map, &all);
         assert!(plan.replacements.len() <= 1, "{plan:?}");
-        let Some(r) = plan.replacements.first().cloned() else {
-            assert!(!plan.unplaced.is_empty() || taken.len() == on_it.len(), "{plan:?}");
+        let Some(replacement) = plan.replacements.first().cloned() else {
+            assert!(!plan.unplaced.is_empty() || taken.len() == followed.len(), "{plan:?}");
             break;
         };
-        assert!(taken.insert(r.to.disk), "a disk with room for one is promised to two");
-        assert_eq!(propose(&mut map, r.command), DONE);
+
+        assert!(taken.insert(replacement.to.disk), "a disk with room for one is promised to two");
+        assert_eq!(propose(&mut map, replacement.command), DONE);
         assert!(plan_replacements(&map, &all).replacements.is_empty(), "it is giving back room");
-        let freed =
-            Command::Copy(CopyCommand::Freed { segment: r.segment, disk: full, map_version: map.version });
+        let freed = Command::Copy(CopyCommand::Freed {
+            segment: replacement.segment,
+            disk: full,
+            map_version: map.version,
+        });
         apply(&mut map, freed).expect("it is freed");
     }
+
     assert!(taken.len() > 1, "{taken:?}");
 }
 

@@ -1,4 +1,4 @@
-//! Tests what a salvage says, what it withdraws from the map, and how it replaces segments that have no copy.
+//! Tests the predicted effects of a salvage, its changes to the map, and how it replaces segments that have no copy.
 
 use crate::common::*;
 use holdfast_cluster::*;

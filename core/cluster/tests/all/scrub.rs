@@ -13,6 +13,7 @@ fn every_segment_is_due_once_a_period_at_its_owner_and_the_work_is_spread() {
     let map = cluster(3, 1, 290);
     let start = 1_780_000_000;
     let mut seen: BTreeMap<SegmentKey, Vec<u64>> = BTreeMap::new();
+
     // Poll adjacent intervals of varying length.
     let mut from = start;
     let mut step = 1;
@@ -29,9 +30,11 @@ fn every_segment_is_due_once_a_period_at_its_owner_and_the_work_is_spread() {
                 seen.entry(segment).or_default().push(at.0);
             }
         }
+
         from = to;
         step = if step > 7200 { 1 } else { step * 2 + 1 };
     }
+
     assert_eq!(seen.len(), 290);
     for (segment, times) in &seen {
         assert!(matches!(times[..], [a, b] if b - a == WEEK), "{segment:?}: {times:?}");

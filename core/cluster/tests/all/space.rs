@@ -95,6 +95,7 @@ fn two_jobs_never_get_the_same_space_and_written_data_is_not_counted_twice() {
     let second = new_task(&mut map);
     set_size(&mut map, 0, GIB);
     set_room(&mut map, disk, 1000 * MIB);
+
     assert_eq!(claim(&mut map, first, need(0, 600 * MIB)), Ok(()));
     let claimed = map.clone();
     assert_eq!(
@@ -102,13 +103,16 @@ fn two_jobs_never_get_the_same_space_and_written_data_is_not_counted_twice() {
         (Ok(()), &claimed),
         "a retry changes nothing"
     );
+
     let available =
         |map: &ClusterMap| map.check_space(&need(1, 9 * GIB)).expect_err("it is large").available();
     assert_eq!(claim(&mut map, second, need(1, 600 * MIB)).map_err(|s| s.promised), Err(600 * MIB));
     assert_eq!(available(&map), 400 * MIB);
+
     set_size(&mut map, 0, GIB + 500 * MIB);
     set_room(&mut map, disk, 500 * MIB);
     assert_eq!(available(&map), 400 * MIB);
+
     fail(&mut map, first);
     assert_eq!(claim(&mut map, second, need(1, 500 * MIB)), Ok(()));
 }
@@ -141,8 +145,10 @@ fn a_rollback_leaves_no_trace_unless_it_got_its_space() {
         must(map, Command::Snapshot(finish));
         snapshots
     };
+
     let mut map = cluster(1, 1, 1);
     let good = snapshot(&mut map, "good", SnapshotKind::Manual);
+
     // Each attempt fails. The outcome is whether the volume is read-only, and its number of snapshots.
     let mut attempt = |name: &str, bytes| {
         let snapshots = good.clone();
@@ -156,11 +162,13 @@ fn a_rollback_leaves_no_trace_unless_it_got_its_space() {
                 now: NOW,
             }),
         );
+
         snapshot(&mut map, name, SnapshotKind::Rollback);
         assert_eq!(claim(&mut map, task, need(0, bytes)).is_ok(), bytes == MIB);
         fail(&mut map, task);
         (map.writers[&DEMO].process == Some(ProcessId::NOBODY), map.lineages[&DEMO].snapshots.len())
     };
+
     assert_eq!(attempt("refused", 10 * GIB), (false, 1));
     assert_eq!(attempt("interrupted", MIB), (true, 2));
     assert_eq!(attempt("refused-again", 10 * GIB), (true, 2));

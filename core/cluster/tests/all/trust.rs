@@ -39,6 +39,7 @@ impl World {
             |n: HostId| NewHost { name: format!("n{n}"), address: "a".into(), key: KeyHash([n.0 as u8; 32]) };
         apply(&mut map, Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new(HOSTS[0]) })
             .unwrap();
+
         for host_id in HOSTS {
             apply(&mut map, Command::Host(HostCommand::Add(new(host_id)))).unwrap();
             apply(
@@ -47,6 +48,7 @@ impl World {
             )
             .unwrap();
         }
+
         let host = |n| {
             (
                 n,
@@ -60,6 +62,7 @@ impl World {
         };
         let hosts = HOSTS.map(host).into();
         let mut world = Self { map, hosts, leader: HOSTS[0], in_flight: None, secrets: 3 };
+
         world.begin(&[]).unwrap();
         for _ in 0..steps {
             world.step(0);
@@ -112,6 +115,7 @@ impl World {
             leads: (host_id == self.leader).then(|| Vec::from(HOSTS)),
             waited_seconds,
         };
+
         let secret = [self.secrets + 1; 32];
         match facts.next_step(&self.map)? {
             TrustStep::CreateKey { reset } => host.next_keys = [(reset, KeyHash(secret))].into(),
@@ -129,6 +133,7 @@ impl World {
             TrustStep::FetchAuthority => host.authority = available?,
             TrustStep::Propose(command) => self.in_flight = Some(command),
         }
+
         self.secrets += 1;
         Some(())
     }

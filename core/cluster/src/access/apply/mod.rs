@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use holdfast_alarm::{AlarmChange, EntryNotFound, MAX_ENTRIES, Mute};
 use holdfast_types::Growing;
 
-/// The actors that events name besides users and named tokens, which must not pass for any of them.
+/// The names that events use for actors other than users and named tokens. No user or token may take one of them.
 const RESERVED_NAMES: &[&str] = &[
     "admin",
     "local-admin",
@@ -160,6 +160,7 @@ pub(crate) fn alarm(map: &mut ClusterMap, change: &AlarmChange) -> Outcome {
         }
         _ => {}
     }
+
     match book.make_mut().apply(change.clone()) {
         Ok(true) => map.alarms = Some(book),
         Ok(false) => return Ok((SingleResult::Done, Changed::No)),

@@ -36,9 +36,9 @@ pub(crate) fn spend(
         // Accept a spent token again only for the same host, and only until that host first starts. Otherwise
         // anyone who finds the token could gain access to the cluster, because the other fields of the
         // request are public.
-        let is_repeat = |n: &&mut Host| {
-            (&n.name, &n.address, n.incarnation) == (&new.name, &new.address, ProcessIncarnation(0))
-                && n.is_tie_breaker == is_tie_breaker
+        let is_repeat = |host: &&mut Host| {
+            (&host.name, &host.address, host.incarnation) == (&new.name, &new.address, ProcessIncarnation(0))
+                && host.is_tie_breaker == is_tie_breaker
         };
         return match map.hosts.get_mut(&by).filter(is_repeat) {
             Some(host) if host.key == new.key => Ok((SingleResult::Host(by), Changed::No)),
@@ -49,17 +49,21 @@ pub(crate) fn spend(
             None => Err(CommandError::TokenUsed { by: map.host_name(by) }),
         };
     }
+
     if token.expires <= now {
         return Err(CommandError::TokenExpired);
     }
+
     hosts::check_new(map, &new)?;
     let host = hosts::admit(map, new);
     hosts::find(map, host)?.is_tie_breaker = is_tie_breaker;
+
     // Prune expired tokens.
     map.tokens.retain(|h, t| *h == hash || t.expires > now);
     if let Some(token) = map.tokens.get_mut(&hash) {
         token.used = Some(host);
     }
+
     Ok((SingleResult::Host(host), Changed::Yes))
 }
 

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use holdfast_types::UnixSeconds;
 use serde::{Deserialize, Serialize};
 
-/// Number of used time steps that a user's record keeps. Hosts with the same time accept three steps.
+/// Number of used TOTP time steps that a user's record keeps. Hosts whose clocks agree accept only three steps.
 const USED_STEPS: usize = 16;
 const CHANGED: Outcome = Ok((SingleResult::Done, Changed::Yes));
 
@@ -38,13 +38,13 @@ pub enum PeopleCommand {
         password: Option<PasswordHash>,
         remove_totp: bool,
     },
-    /// Sets or removes the second factor. A new one ends all of the user's sessions except `session`.
+    /// Sets or removes the second factor. A new second factor ends all of the user's sessions except `session`.
     SetTotp {
         user: Person,
         session: Option<u64>,
         totp: Option<Totp>,
     },
-    /// Spends a code. Fails if it was spent before.
+    /// Marks a one-time code as used. Fails if the code was used before.
     UseCode {
         user: Person,
         code: OneTimeCode,
@@ -72,16 +72,19 @@ impl PeopleCommand {
             // A host with a stolen key could still read the new hash.
             crate::trust::apply::check_no_reset(map)?;
         }
+
         match self {
             Self::AddUser { name, password, roles, now } => {
                 check_actor_name(map, ObjectType::User, &name)?;
                 check_limit("users", map.people.users.len(), MAX_USERS)?;
+
                 let id = UserId(map.people.last_user + 1);
                 // Work on a copy, because a refused grant must leave the map unchanged.
                 let mut people = People { last_user: id.0, ..People::clone(&map.people) };
                 for (role, tag) in roles {
                     add_grant(&mut people, Grant { grantee: Grantee::User(id), role, tag, created: now })?;
                 }
+
                 let user = User {
                     id,
                     name,
@@ -125,6 +128,7 @@ impl PeopleCommand {
                 map.people.make_mut().grants.remove(&id).ok_or(missing)?;
             }
         }
+
         CHANGED
     }
 }

@@ -81,7 +81,8 @@ fn begin(
     if let Some(running) = map.running_rehearsal() {
         return Err(CommandError::RehearsalRuns(running.id));
     }
-    // Only an agent can freeze a guest. A stopped original cannot be asked, so its last rehearsal speaks for it.
+    // Only a guest with an agent can be frozen for a snapshot. If the original VM was stopped, its last rehearsal shows
+    // whether it has an agent.
     let had_agent = last.snapshots.iter().filter_map(|id| map.snapshot(*id)).any(|it| it.was_frozen)
         || vm.run.is_none() && earlier.as_ref().is_some_and(|it| it.verdict == BootVerdict::Booted);
     let mut state = RestoreState::new(false, None);
@@ -95,7 +96,7 @@ fn running(map: &ClusterMap, task: TaskId) -> Result<Growing<Task>, CommandError
     map.running_rehearsal().filter(|it| it.id == task).cloned().ok_or(CommandError::NoSuchTask(task))
 }
 
-/// Sets the volumes that the task has yet to fill, and ends its claim for the earlier ones.
+/// Sets the volumes that the task has yet to fill, and releases the space that it claimed for the earlier volumes.
 fn set_volumes(map: &mut ClusterMap, task: TaskId, new: Vec<(VolumeId, u16)>) {
     if let Some(Task { work: TaskWork::Backup(job), claim, .. }) =
         map.tasks.get_mut(&task).map(Growing::make_mut)
@@ -116,15 +117,18 @@ fn create(
     if !running(map, task)?.temporary.is_empty() {
         return Ok((SingleResult::Done, Changed::No));
     }
+
     new.make_mut().labels = Growing::default();
     new.make_mut().start_order = crate::StartOrder::default();
     let spec = new.make_mut().spec.make_mut();
     spec.interfaces.clear();
+
     // A guest that boots from a CD-ROM would prove nothing about its disks.
     let settings = spec.settings.make_mut();
     settings.cdroms = Vec::new();
     settings.boot = VmSettings::default().boot;
     settings.high_availability = false;
+
     let (SingleResult::Vm(vm), Changed::Yes) = tasks::create_vm(map, task, &new)? else {
         return Err(CommandError::UuidTaken { name: new.name.clone() });
     };
@@ -133,6 +137,7 @@ fn create(
         vm.creation_task = Some(task);
         vm.hardware = hardware;
     });
+
     let volumes = map.volumes_of(Subject::Vm(vm));
     volumes.iter().for_each(|volume| vms::reserve_for_task(map, *volume));
     let filled =
@@ -153,7 +158,7 @@ fn boot(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) -> Outcome {
     vms::start(map, vm, None, host, now).inspect_err(|_| *map = before)
 }
 
-/// Returns the records to which a task belongs. They are gone if the original was deleted.
+/// Returns the rehearsal records that a task updates, or `None` if the original VM was deleted.
 fn records<'a>(map: &'a mut ClusterMap, task: &Task) -> Option<&'a mut Rehearsals> {
     let TaskWork::Backup(job) = &task.work else { return None };
     let key = (Subject::Vm(task.work.rehearsal()?.original), job.target.clone());
@@ -180,7 +185,7 @@ pub(crate) fn postpone(map: &mut ClusterMap, task: TaskId, reason: &str, now: Un
     TaskCommand::End { task, error: Some(format!("it gave way, because {reason}")), now }.apply(map)
 }
 
-/// Records it if a rehearsal has ended without a verdict.
+/// Records a rehearsal as postponed if its task has ended without a verdict.
 pub(crate) fn task_ended(map: &mut ClusterMap, task: &Task) {
     let uptime = map.uptime;
     if let Some(records) =

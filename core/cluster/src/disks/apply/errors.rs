@@ -1,4 +1,4 @@
-//! Command handlers for a disk that fails, and for its ways back.
+//! Command handlers for the failure of a disk, and for its return to service.
 
 use super::{find, find_of_member, set_state, start_next_incarnation, state_by_free_space};
 use crate::apply::{Changed, Outcome, set};

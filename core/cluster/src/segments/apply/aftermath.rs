@@ -1,4 +1,4 @@
-//! Withdraws what the map had concluded from records that a salvage may have taken back (docs/decisions/0145).
+//! Updates the map after a salvage, which may have undone writes and fences that the map relied on (docs/decisions/0145).
 
 use crate::snapshots::{self, mark_doubtful};
 use crate::{BackupJob, BackupWork, ClusterMap, Task, TaskId, TaskWork, UnixSeconds, tasks};
@@ -26,7 +26,8 @@ pub(super) fn follow_salvage(map: &mut ClusterMap, volume: VolumeId, goes_back: 
 
 /// Makes the gateways judge all earlier requests again, because the fences against them may be lost.
 fn start_generation(map: &mut ClusterMap, volume: VolumeId) {
-    // Some segments may have lost its boundary, and a later generation would pass it (replication.md P7).
+    // Some segments may have lost the boundary of the pending snapshot, and a later generation would pass that boundary
+    // (replication.md P7).
     if let Some(number) = map.lineages[&volume].pending().map(|snapshot| snapshot.number) {
         snapshots::delete(map, &[SnapshotId { volume, number }]);
     }
@@ -58,7 +59,7 @@ fn end_tasks(map: &mut ClusterMap, volume: VolumeId, changed: &BTreeSet<VolumeId
     let affected: Vec<TaskId> = running.filter(|task| is_affected(task)).map(|task| task.id).collect();
 
     for task in affected {
-        // This fails only for a task that the end of another one has removed.
+        // Ignore the error: it only means that ending another task has already removed this task.
         _ = tasks::end(
             map,
             task,

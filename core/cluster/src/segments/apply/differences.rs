@@ -20,7 +20,7 @@ pub(crate) fn report(
     if let Err(result) = at_epoch(map, segment, expect) {
         return (SingleResult::Segment(result), Changed::No);
     }
-    // A decision stands. A later doubt must not forget a copy that the earlier check has seen.
+    // Never replace a decided difference. A new undecided report must not omit a copy that the earlier check has compared.
     if map
         .differences
         .get(&segment.segment)
@@ -88,7 +88,7 @@ pub(crate) fn copy_emptied(map: &mut ClusterMap, segment: SegmentKey, disk: Disk
     if info.granted.epoch == info.active.epoch && info.members.iter().any(|member| member.disk == disk) {
         let Grant { epoch: expect, owner, owner_incarnation, set } = info.granted.clone();
         let reason = GrantReason::Takeover;
-        // This is refused only for an owner that can add no copy either.
+        // The grant is refused only if the owner could not add a copy either.
         super::apply(map, SegmentCommand::Grant { segment, expect, owner, owner_incarnation, set, reason });
     }
 }

@@ -55,6 +55,7 @@ pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) 
     let name = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name.clone();
     map.segments_of(volume).try_for_each(|info| map.check_strays_known(info))?;
     let recreated = gone::plan(map, volume)?;
+
     let goes_back =
         map.segments_of(volume).any(|info| map.stale_source(info).or(map.best_stray_copy(info)).is_some());
     if goes_back {
@@ -82,6 +83,7 @@ pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) 
             gone += usize::from(survivors(&map.disks, &info.active.set, &NO_DISKS) == Survivors::None);
             continue;
         };
+
         continue_with(map, segment, set);
         disown(map, segment, 1);
         if map.format >= Format::V0_2 && map.segments[&segment].active.set.len() == 1 {

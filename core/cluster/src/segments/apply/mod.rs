@@ -47,6 +47,7 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
     let Some(info) = map.segments.get(&key.segment).filter(|info| info.key == *key) else {
         return Decision::Refuse;
     };
+
     match command {
         SegmentCommand::Grant { expect, owner, owner_incarnation, set, reason, .. } => {
             let next = Grant {
@@ -63,6 +64,7 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
             if info.granted.epoch != *expect {
                 return Decision::Stale(info.granted.epoch);
             }
+
             let owner_runs =
                 map.hosts.get(owner).is_some_and(|n| n.incarnation == *owner_incarnation && !n.is_expelled);
             match owner_runs && set_allowed(map, info, *owner, set, *reason) {
@@ -77,6 +79,7 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
             if info.active.epoch == *epoch {
                 return if info.active.tail == *tail { Decision::Already } else { Decision::Refuse };
             }
+
             // Accept the activation only if `tail`, the position of the START record that opens the epoch, is
             // in the new epoch. Its LSN must also exceed that of the previous START record.
             let follows = tail.epoch == *epoch && tail.lsn > info.active.tail.lsn;
@@ -102,6 +105,7 @@ fn set_allowed(
     if set.is_empty() || !set.iter().all(distinct) || !set.iter().any(|r| r.host == owner) {
         return false;
     }
+
     let added: Vec<&ReplicaRef> = set.iter().filter(|r| !info.active.set.contains(r)).collect();
     match reason {
         GrantReason::Add => {
@@ -144,9 +148,11 @@ fn execute(map: &mut ClusterMap, command: SegmentCommand) {
                 before
             });
             let before = before.expect("`decide` found the segment");
+
             while let Some(copy) = superseded(map, &map.segments[&segment.segment], &before.set) {
                 members::release(map, segment, copy);
             }
+
             damage::activated(map, segment.segment);
             departures::activated(map, segment.segment, &before.set);
             departures::members_changed(map, segment.segment);

@@ -56,7 +56,8 @@ pub(crate) fn check_exists(map: &ClusterMap, subject: Subject) -> Result<(), Com
     }
 }
 
-/// Refuses a missing subject, and the copy of a rehearsal or one of its disks, from which nothing may remain.
+/// Refuses a missing subject. Also refuses a rehearsal's temporary VM and its disks, because nothing of them may outlive
+/// the rehearsal.
 pub(crate) fn check_lasts(map: &ClusterMap, subject: Subject) -> Result<(), CommandError> {
     let copy = map.running_rehearsal().and_then(|task| map.rehearsal_copy(task.id));
     match copy.filter(|vm| {
@@ -73,11 +74,13 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
         check_name("snapshot", &new.name)?;
     }
     check_text("description", new.description.as_deref().unwrap_or_default(), MAX_DESCRIPTION_BYTES)?;
+
     let volumes = map.volumes_of(new.subject);
     volumes.iter().try_for_each(|volume| check_can_snapshot(map, &map.volumes[volume], new))?;
     map.check_journals_take_snapshot(&volumes)?;
+
     let vm = if let Subject::Vm(id) = new.subject { map.vms.get(&id) } else { None };
-    // Only disks that were detached since may have a snapshot with this name.
+    // The volumes were checked above. Only a disk that has been detached from the VM can still have this snapshot name.
     if let Some(vm) = vm.filter(|vm| !vm.detached.is_empty())
         && map.snapshots_of(new.subject).iter().any(|(snapshot, _)| snapshot.name == new.name)
     {
@@ -86,6 +89,7 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
             name: format!("{}@{}", vm.name, new.name),
         });
     }
+
     let attachments: BTreeMap<_, _> = vm.into_iter().flat_map(|vm| vm.attachments()).collect();
     let group = if vm.is_some() { volumes.clone() } else { Vec::new() };
     let mut ids = Vec::new();
@@ -94,6 +98,7 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
         lineage.last = lineage.last.next();
         let number = lineage.last;
         let generation = Generation::new(map.version + 1, lineage.last);
+
         let snapshot = Snapshot {
             number,
             name: new.name.clone(),
@@ -109,12 +114,15 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
             ..Snapshot::default()
         };
         lineage.snapshots.push(snapshot.into());
+
         let writer = map.writers.entry(volume).or_default().make_mut();
         if writer.process.is_some() {
             writer.generation = generation;
         }
+
         ids.push(SnapshotId { volume, number });
     }
+
     Ok((SingleResult::Snapshots(ids), Changed::Yes))
 }
 
@@ -130,11 +138,13 @@ fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> R
             CommandError::VmUnfinished { name }
         });
     }
+
     if let Some(image) =
         map.images.values().find(|image| image.volume == volume.id && image.creation_task.is_some())
     {
         return Err(CommandError::ImageUnfinished { name: image.name.clone() });
     }
+
     // A restore in place counts as a rollback, and takes a snapshot first.
     if let Some(task) = map.restoring(volume.id).filter(|_| !map.rollbacks.contains_key(&volume.id)) {
         return Err(CommandError::VolumeUsed { name, used_by: format!("being restored by task {}", task.0) });
@@ -142,6 +152,7 @@ fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> R
     if new.kind != SnapshotKind::Rollback {
         rollback::check_none(map, volume.id)?;
     }
+
     let Some(lineage) = map.lineages.get(&volume.id) else { return Ok(()) };
     if lineage.pending().is_some() {
         return Err(CommandError::SnapshotPending { name });
@@ -152,6 +163,7 @@ fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> R
             name: format!("{name}@{}", new.name),
         });
     }
+
     check_limit("snapshots", lineage.last.next().0 as usize, SnapshotNumber::LIVE.0 as usize)?;
     check_limit("snapshots", lineage.snapshots.len(), MAX_SNAPSHOTS)
 }
@@ -272,7 +284,7 @@ pub(crate) fn release_unread_origin(map: &mut ClusterMap, volume: VolumeId) {
     }
 }
 
-/// Deletes the origin that a clone has given up, unless it has a name or other clones.
+/// Deletes the former origin of a clone, unless that snapshot has a name or other clones.
 pub(crate) fn delete_if_nameless(map: &mut ClusterMap, origin: Option<SnapshotId>) {
     if let Some(origin) =
         origin.filter(|id| map.snapshot(*id).is_some_and(|s| s.kind == SnapshotKind::Origin))

@@ -47,6 +47,7 @@ pub(crate) fn begin(
     if let Subject::Vm(vm) = subject {
         check_disks(map, vm, snapshots)?;
     }
+
     let task = tasks::begin(map, task, TaskWork::Rollback(subject), now)?;
     for id in snapshots {
         let has_begun = map.rollbacks.contains_key(&id.volume);
@@ -61,6 +62,7 @@ pub(crate) fn begin(
         map.rollbacks.insert(id.volume, rollback.into());
         set_writer(map, id.volume, Some(ProcessId(map.version + 1)));
     }
+
     Ok((SingleResult::Task(task), Changed::Yes))
 }
 
@@ -89,8 +91,8 @@ fn check_disks(map: &ClusterMap, vm: VmId, snapshots: &[SnapshotId]) -> Result<(
     others.try_for_each(|volume| check_none(map, volume))
 }
 
-/// Gives the snapshot of the current state to its rollback. If the task has ended meanwhile, the snapshot stays as
-/// an ordinary one, because a repeat of the command that finishes it must get the same answer.
+/// Records the snapshot of the current state in its rollback. If the task has ended meanwhile, the snapshot stays as an
+/// ordinary one, because a retry of the `Finish` command must get the same answer.
 pub(crate) fn snapshot_taken(map: &mut ClusterMap, parts: &[SnapshotId]) {
     for part in parts {
         if let Some(rollback) = map.rollbacks.get_mut(&part.volume).filter(|r| r.task.is_some()) {
@@ -113,7 +115,8 @@ pub(crate) fn task_has_space(map: &mut ClusterMap, task: TaskId) {
     }
 }
 
-/// Gives a VM the firmware and the disk's bus that a part of its snapshot records, if all parts were rolled back.
+/// Restores the VM's firmware and the disk's bus as recorded in the snapshot `part`, if all parts of the snapshot were
+/// rolled back.
 fn restore_hardware(map: &mut ClusterMap, part: SnapshotId, rolled_back: &[VolumeId]) {
     let whole =
         map.snapshot(part).filter(|snapshot| snapshot.group.iter().all(|id| rolled_back.contains(id)));
@@ -137,7 +140,7 @@ pub(crate) fn restore_bus(map: &mut ClusterMap, vm: VmId, volume: VolumeId, bus:
     }
 }
 
-/// Takes the volumes from a task that has ended.
+/// Releases the volumes that a rollback task held, after the task has ended.
 pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, has_failed: bool) {
     let of_task = map.rollbacks.iter().filter(|(_, rollback)| rollback.task == Some(task));
     let of_task: Vec<(VolumeId, Rollback)> =

@@ -24,6 +24,7 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     let vm = find(map, id)?;
     let wanted = vm.settings_at_start().patched(&change.settings);
     check_settings(map, &wanted)?;
+
     let needs_variables = wanted.uefi && vm.spec.uefi_variables.is_none();
     let inserts = change.settings.cdroms.as_ref().is_some_and(|images| !images.is_empty());
     if needs_variables
@@ -32,21 +33,26 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     {
         find_reconfigurable(map, id)?;
     }
+
     let before = vm.clone();
     let mut changed = vm.clone();
     let vm = changed.make_mut();
+
     change.disk.iter().try_for_each(|disk| change_disk(map, vm, disk))?;
     check_still_boots(&before, &wanted, &vm.spec.disks, None)?;
     naming::relabel(vm, &change.labels, change.now)?;
     super::order::reorder(map, vm, &change.start_order)?;
     let new_name = change.name.as_ref().filter(|name| **name != vm.name);
     new_name.iter().try_for_each(|name| naming::check_rename(map, vm, name))?;
+
     if needs_variables {
         let disk = change.uefi_variables.as_ref().ok_or(CommandError::MapChanged)?;
         let volume = create_derived_volume(map, &vm.name, disk, None, vm.data_host(), change.now)?;
         set_writer(map, volume, vm.run.map(|run| run.process));
         vm.spec.make_mut().uefi_variables = Some(volume);
     }
+
+    // A running VM takes only the live changes now. The other changes wait for its next start.
     if vm.run.is_some() {
         vm.insertions += u64::from(inserts);
         vm.ejecting.extend(map.cdrom_volumes(&vm.spec.settings));
@@ -56,15 +62,17 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     } else {
         *vm.settings_mut() = wanted;
     }
+
     vm.upgrades_hardware |= change.upgrade_hardware;
     new_name.into_iter().for_each(|name| naming::rename(map, vm, name));
-    let is_news = changed != before;
+
+    let has_changed = changed != before;
     let has_other_tags = changed.labels.tags != before.labels.tags;
     map.vms.insert(id, changed);
     if has_other_tags {
         crate::backups::rehearsal::note_plans(map, Some(Subject::Vm(id)));
     }
-    Ok((SingleResult::Done, if is_news { Changed::Yes } else { Changed::No }))
+    Ok((SingleResult::Done, if has_changed { Changed::Yes } else { Changed::No }))
 }
 
 fn change_disk(map: &ClusterMap, vm: &mut Vm, change: &VmDiskChange) -> Result<(), CommandError> {
@@ -208,6 +216,7 @@ pub(crate) fn change_interface(map: &mut ClusterMap, id: VmId, change: &Interfac
         let what = format!("interface {}", mac_text(change.mac));
         return Err(CommandError::NoSuchDevice { vm: vm.name.clone(), what });
     };
+
     let old = &vm.spec.interfaces[position];
     let mut new = old.clone();
     let Interface { network, settings, model, pending_model, .. } = new.make_mut();
@@ -216,10 +225,12 @@ pub(crate) fn change_interface(map: &mut ClusterMap, id: VmId, change: &Interfac
         (Some(wanted), None) => *model = wanted,
         (None, _) => {}
     }
+
     network.clone_from(change.network.as_ref().unwrap_or(&old.network));
     settings.is_down = change.is_down.unwrap_or(settings.is_down);
     settings.rate = change.rate.unwrap_or(settings.rate);
     settings.allowed = &(&settings.allowed | &change.allow) - &change.deny;
+
     if !new.is_bridged() && new.settings.rate.is_some() {
         return Err(CommandError::RateOnUserNetwork);
     }
@@ -231,6 +242,7 @@ pub(crate) fn change_interface(map: &mut ClusterMap, id: VmId, change: &Interfac
         networks::check_exists(map, &new.network)?;
         check_macs_are_free(map, core::slice::from_ref(&new))?;
     }
+
     if new == *old {
         return Ok((SingleResult::Done, Changed::No));
     }
@@ -284,14 +296,16 @@ pub(crate) fn remove(map: &mut ClusterMap, id: VmId, device: VmDevice) -> Outcom
         };
         return Err(CommandError::NoSuchDevice { vm: vm.name.clone(), what });
     }
+
     if let VmDevice::Disk(volume) = device {
-        let stay = vm.spec.disks.iter().filter(|disk| disk.volume != volume && !disk.detaching).count();
-        check(VmResource::Disks, stay as u64, 1, MAX_VM_DISKS as u64)?;
+        let remaining = vm.spec.disks.iter().filter(|disk| disk.volume != volume && !disk.detaching).count();
+        check(VmResource::Disks, remaining as u64, 1, MAX_VM_DISKS as u64)?;
         check_still_boots(vm, vm.settings_at_start(), &vm.spec.disks, Some(volume))?;
     }
-    let runs = vm.run.is_some();
+
+    let is_running = vm.run.is_some();
     change_vm(map, id, |vm| mark_for_removal(vm, device));
-    if !runs {
+    if !is_running {
         detach_marked(map, id, |its| its == device);
     }
     Ok((SingleResult::Done, Changed::Yes))

@@ -33,6 +33,7 @@ pub(crate) fn begin(
     if vm.migration.is_some() {
         return Err(CommandError::VmMigrates { name: vm.name.clone() });
     }
+
     let is_current =
         vm.run.is_some_and(|run| run.process == expect && run.host != host && !run.loading_memory);
     if !is_current || vm.wanted_of_process() != DesiredState::Running {
@@ -42,9 +43,11 @@ pub(crate) fn begin(
         return Err(CommandError::NoSuchHost(host));
     }
     map.check_rules_of_migration(vm, host)?;
-    // An operator who moves an evacuated VM on has chosen its place, so it no longer returns.
+
+    // An operator who migrates an evacuated VM again has chosen its new host, so the VM no longer returns home.
     let leaves_home = |home: &crate::Home| vm.hosts().eq([home.host]);
     let home = vm.home.filter(|home| task.actor.is_none() || leaves_home(home));
+
     let task = tasks::begin(map, task, TaskWork::Migrate(id), now)?;
     let process = ProcessId(map.version + 1);
     change(map, id, |vm| {
@@ -154,7 +157,7 @@ pub(crate) fn abort(map: &mut ClusterMap, id: VmId, why: &str, now: UnixSeconds)
 }
 
 fn mark_failed(map: &mut ClusterMap, id: VmId, now: UnixSeconds) {
-    // A VM that fails again and again says nothing about the target.
+    // If the migrations of one VM keep failing, the VM is the likely cause, so do not blame the target host.
     let telling = map.vms.get(&id).filter(|vm| vm.failed_migrations < crate::MAX_FAILED_MIGRATIONS);
     if let Some(target) = telling.and_then(|vm| map.hosts.get_mut(&vm.migration?.host)) {
         target.failed_arrivals = target.failed_arrivals.saturating_add(1);

@@ -27,12 +27,14 @@ pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         }
         return Ok((SingleResult::Vm(vm.id), Changed::No));
     }
+
     if new.checked_after.is_some_and(|last| last != map.last_vm) {
         return Err(CommandError::MapChanged);
     }
     if let Some(task) = new.imported_from.and_then(|origin| origin.task) {
         tasks::running(map, task)?;
     }
+
     naming::check_free(map, &new.name)?;
     check_limit("virtual machines", map.vms.len(), MAX_VMS)?;
     check_spec(map, new)?;
@@ -41,6 +43,7 @@ pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     let mut bridged = new.spec.interfaces.iter().filter(|interface| interface.is_bridged());
     bridged.try_for_each(|interface| networks::check_exists(map, &interface.network))?;
     devices::check_macs_are_free(map, &new.spec.interfaces)?;
+
     let before = map.clone();
     make(map, new).inspect_err(|_| *map = before)
 }
@@ -49,6 +52,7 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     let mut spec = new.spec.clone();
     let VmSpec { settings, disks, interfaces, uefi_variables, .. } = spec.make_mut();
     devices::assign_slots(interfaces);
+
     let first_host = new.hosts.get(map.last_vm as usize % new.hosts.len().max(1)).copied();
     for disk in &new.disks {
         let NewDisk { role, read_only, bus, slot, content, .. } = NewDisk::clone(disk);
@@ -63,23 +67,26 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
             disks.push(VmDisk { volume, role, read_only, slot, bus, content, ..VmDisk::default() }.into());
         }
     }
+
     // A snapshot without UEFI variables dates from before the change to UEFI, so its clone needs the BIOS.
     settings.make_mut().uefi &= uefi_variables.is_some();
     settings.make_mut().secure_boot &= uefi_variables.is_some();
     settings.make_mut().tpm &= uefi_variables.is_some();
+
     let id = VmId(map.last_vm + 1);
-    let made_by = new
+    let creator = new
         .task
         .as_ref()
         .map(|task| tasks::begin(map, task, TaskWork::CreateVm(id), new.created))
         .transpose()?;
-    if made_by.is_some() {
+    if creator.is_some() {
         spec.volumes().for_each(|volume| reserve_for_task(map, volume));
     }
     map.last_vm = id.0;
     if map.vms.is_empty() {
         map.cpu_baselines.clear();
     }
+
     let mut vm = Vm {
         id,
         name: new.name.clone(),
@@ -90,12 +97,13 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         image: new.image.clone(),
         labels: new.labels.clone(),
         start_order: new.start_order.clone(),
-        creation_task: made_by,
+        creation_task: creator,
         first_host,
         imported_from: new.imported_from,
         created: new.created,
         ..Vm::default()
     };
+
     order::admit(map, &mut vm);
     vm.renew_generation_id(map.version + 1);
     map.vms.insert(id, vm.into());
@@ -234,8 +242,9 @@ pub(crate) fn start(
     if !map.hosts.contains_key(&host_id) {
         return Err(CommandError::NoSuchHost(host_id));
     }
-    // An operator may have pinned the VM since the leader planned this start. A leader does not decide without an
-    // indispensable host.
+
+    // An operator may have pinned the VM since the leader planned this start. An indispensable host is exempt, because no
+    // leader can decide without that host.
     if let Some(host_id) = vm
         .run
         .map(|run| run.host)
@@ -244,14 +253,17 @@ pub(crate) fn start(
         return Err(CommandError::GuestMayRun { name: vm.name.clone(), host: map.host_name(host_id) });
     }
     map.check_rules_of_start(vm, host_id)?;
+
     migration::abort(map, id, "the machine was started anew meanwhile", now);
     devices::apply_pending_changes(map, id);
     let process = ProcessId(map.version + 1);
     let generation = assign_disks(map, id, Some(process));
+
     let hardware = map.capabilities(host_id).map(|host| hardware(&host.qemu));
     let settings = find(map, id)?.spec.settings.clone();
     let cpu = map.assign_cpu(host_id, &settings.cpu);
     let progress = order::progress_at_start(map, find(map, id)?);
+
     change(map, id, |vm| {
         vm.cpu = cpu;
         vm.start_progress = progress;
@@ -285,11 +297,13 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
     if migration::try_roll_back(map, id, ended) {
         return Ok((SingleResult::Done, Changed::Yes));
     }
+
     migration::abort(map, id, "the machine has ended", ended.at);
     let is_shut_down = map.is_shut_down();
     assign_disks(map, id, None);
     change(map, id, |vm| {
         vm.forget_moves();
+
         let crashes_before = vm.ended.as_ref().map_or(0, |before| before.crashes);
         let was_calm = ended.at.0.saturating_sub(run.since.0) >= CRASH_RESET_SECONDS;
         let mut ended = ended.clone();
@@ -299,15 +313,18 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
             VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked if was_calm => 1,
             VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked => crashes_before + 1,
         };
+
         let is_restart = vm.is_restarting
             || vm.restart.is_some_and(|asked| ended.at.0 <= asked.0 + RESTART_WINDOW_SECONDS);
         if vm.wanted == DesiredState::ShutDown || ended.ending == VmExitKind::ShutDown && !is_restart {
             vm.wanted = DesiredState::Stopped;
         }
+
         // A host that lost power during a shutdown may report that only after the cluster has resumed.
         vm.resumes_in_place &= is_shut_down || ended.ending == VmExitKind::Lost;
         vm.resumes_in_place |= matches!(ended.ending, VmExitKind::WithCluster | VmExitKind::ForcedOff);
         vm.resumes_in_place &= vm.wanted == DesiredState::Running;
+
         vm.restart = None;
         vm.is_restarting = false;
         vm.run = None;
@@ -315,6 +332,7 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
         vm.is_stopping = false;
         vm.stall = None;
     });
+
     devices::apply_pending_changes(map, id);
     Ok((SingleResult::Done, Changed::Yes))
 }

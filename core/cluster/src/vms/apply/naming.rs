@@ -25,7 +25,7 @@ pub(super) fn check_labels(labels: &Labels) -> Result<(), CommandError> {
 pub(super) fn relabel(vm: &mut Vm, change: &LabelChange, now: UnixSeconds) -> Result<(), CommandError> {
     let LabelChange { tags, add_tags, remove_tags, note } = change.clone();
     let old = Vec::from_iter(vm.labels.tags.iter().cloned());
-    // A tag that is absent is no error here, because a repeated command has removed it already.
+    // Removing an absent tag is no error here, because the first attempt of a retried command may have removed it.
     let tags = EditedList::new(&old, tags, &add_tags, &remove_tags).entries.into_iter().collect();
     let labels = Labels { tags, note: note.unwrap_or_else(|| vm.labels.note.clone()) };
     check_labels(&labels)?;
@@ -46,7 +46,7 @@ pub(super) fn check_rename(map: &ClusterMap, vm: &Vm, name: &str) -> Result<(), 
     busy.map_or(Ok(()), |task| Err(CommandError::TaskRuns(task.id)))
 }
 
-/// Renames a VM, and those of its own volumes that are named after it. Their mutes follow.
+/// Renames a VM, and those of its own volumes that are named after it. Muted alarms stay muted under the new names.
 pub(super) fn rename(map: &mut ClusterMap, vm: &mut Vm, name: &str) {
     let wishes = Vec::from_iter(vm.spec.own_volumes().filter_map(|id| {
         let old = &map.volumes.get(&id)?.name;

@@ -32,9 +32,11 @@ pub(super) fn reorder(map: &ClusterMap, vm: &mut Vm, change: &StartOrderChange) 
         };
         vm.start_order.after = after.iter().map(history).collect::<Result<_, _>>()?;
     }
+
     if change.ready.is_some_and(|ready| ready != vm.start_order.ready) {
         vm.start_progress.ready = None;
     }
+
     let order = &mut vm.start_order;
     order.wait_seconds = change.wait_seconds.unwrap_or(order.wait_seconds);
     order.ready = change.ready.unwrap_or(order.ready);

@@ -16,6 +16,7 @@ use holdfast_types::{DiskId, HostId, ReplicaRef, SegmentInfo, VolumeId, seal_quo
 
 pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may_lower: bool) -> Outcome {
     check_copies(copies)?;
+
     // A deleted volume may still be the origin of clones.
     let own = match subject {
         Subject::Volume(volume) if map.volumes.contains_key(&volume) => vec![volume],
@@ -24,6 +25,7 @@ pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may
     let inherited = own.iter().flat_map(|volume| origins(map, *volume));
     let weaker = inherited.filter(|origin| map.volumes[origin].copies < copies);
     let changing: BTreeSet<_> = own.iter().copied().chain(weaker).collect();
+
     let mut next = map.clone();
     let mut changed = Changed::No;
     let mut room = Room::new(map);
@@ -39,6 +41,7 @@ pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may
                 return Err(CommandError::WouldLower { name: volume.name.clone(), copies: volume.copies });
             }
         }
+
         next.volumes.entry(volume.id).and_modify(|volume| volume.copies = copies);
         next.balancing.retain(|segment, _| segment.volume != volume.id);
         for info in map.segments_of(volume.id) {
@@ -46,6 +49,7 @@ pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may
         }
         changed = Changed::Yes;
     }
+
     *map = next;
     Ok((SingleResult::Done, changed))
 }
@@ -107,6 +111,7 @@ fn add_members(
     let mut disks = candidates(map, &volume.pool);
     let mut awaited = map.awaited_snapshots();
     let snapshots = map.snapshot_count(volume.id);
+
     for info in map.segments_of(volume.id).cloned().collect::<Vec<_>>() {
         let segment = info.key.segment;
         let mut hosts: Vec<_> =
@@ -114,6 +119,7 @@ fn add_members(
         while hosts.len() < copies.into() {
             let headroom = |disk: DiskId| map.headroom(disk, 1, awaited.get(&disk).unwrap_or(&0) + snapshots);
             let to = place(map, (room, headroom), volume, &info, &disks, &hosts, copies)?;
+
             *awaited.entry(to.disk).or_default() += snapshots;
             disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);
             room.promise(to.disk, map.max_copy_bytes(segment));
@@ -122,6 +128,7 @@ fn add_members(
             hosts.push(to.host);
         }
     }
+
     let sizes = (volume.size, inherited_bytes(map, volume.id));
     if volume.is_hidden() {
         Ok(())
@@ -145,17 +152,21 @@ fn place(
     let free = || apart().filter(|disk| disk.up && !map.has_tombstone(info.key, &disk.replica));
     let roomy = || free().filter(|disk| room.on(disk.replica.disk) >= bytes);
     let open = roomy().filter(|disk| headroom(disk.replica.disk).copies > 0);
+
     replacement(open, &info.members[0], hosts, false, |_| Some(0)).ok_or_else(|| {
-        if let Some(full) = roomy().map(|disk| headroom(disk.replica.disk)).find(|left| left.copies == 0) {
+        if let Some(full) = roomy().map(|disk| headroom(disk.replica.disk)).find(|spare| spare.copies == 0) {
             return full.refusal(map);
         }
+
         let roomiest = free().map(|disk| disk.replica.disk).max_by_key(|disk| room.on(*disk));
         if let Some(shortage) = roomiest.and_then(|disk| room.shortage(disk, bytes)) {
             return CommandError::NoSpace(shortage.into());
         }
+
         if apart().any(|disk| disk.up) {
             return CommandError::CopiesAreFreed { name: volume.name.clone() };
         }
+
         let down = BTreeSet::from_iter(apart().map(|disk| disk.replica.host)).len();
         let pool = volume.pool.clone();
         let need = copies.into();

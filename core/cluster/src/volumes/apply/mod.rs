@@ -42,6 +42,7 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
     if !map.pools.contains_key(&new.pool) {
         return Err(CommandError::NoSuchName { what: ObjectType::Pool, name: new.pool });
     }
+
     let id = VolumeId(map.next_volume);
     let inherited = new.origin.map(|origin| snapshots::check_origin(map, origin)).transpose()?.unwrap_or(0);
     if new.size < inherited {
@@ -49,9 +50,11 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
     }
     check_capacity(map, &new.pool, new.copies, (new.size, inherited), None)?;
     let plan = plan_segments(map, &new.pool, new.copies, 0, new.size, new.near)?;
+
     map.next_volume += 1;
     let unique_id = unique_id(map.cluster, id);
     add_segments(map, id, new.copies, 0, plan);
+
     let NewVolume { name, size, copies, pool, created, origin, .. } = new;
     map.lineages.extend(origin.map(|_| (id, Lineage { origin, ..Lineage::default() }.into())));
     map.volumes.insert(
@@ -128,7 +131,7 @@ pub(crate) fn delete_unused(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// Takes a volume from its clients and frees its name.
+/// Makes a volume inaccessible to its clients, and frees its name.
 pub(crate) fn hide(map: &mut ClusterMap, volume: VolumeId) {
     if let Some(v) = map.volumes.get_mut(&volume).filter(|v| !v.is_hidden()) {
         v.former_name = Some(v.name.clone());

@@ -33,17 +33,20 @@ pub(crate) fn claim(map: &mut ClusterMap, task: TaskId, mut need: SpaceNeed) -> 
             return Ok((SingleResult::Done, Changed::No));
         }
     }
+
     if let Some(reason) = map.rehearsal_shortage(task, &need) {
         // A refusal would fail the restore, and count against the backup. The task has only just begun.
         return crate::backups::rehearsal::postpone(map, task, &reason, running.started);
     }
     map.check_space(&need).map_err(|shortage| CommandError::NoSpace(shortage.into()))?;
+
     // Record the sizes that the segments will reach. The claim then shrinks as their owners report the growth.
     for (&volume, list) in &mut need.extents {
         for (index, extents) in (0..).zip(list).filter(|(_, extents)| **extents > 0) {
             *extents = extents.saturating_add(map.copy_extents(SegmentId { volume, index }));
         }
     }
+
     if let Some(running) = map.tasks.get_mut(&task) {
         running.make_mut().claim.get_or_insert_default().make_mut().extents.extend(need.extents);
     }

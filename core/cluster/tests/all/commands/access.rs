@@ -38,19 +38,23 @@ fn a_request_is_carried_out_once_and_its_answer_kept_for_a_day() {
     let begin = |key, request: IdempotentRequest| {
         Command::Access(AccessCommand::BeginRequest { key, request: request.into() })
     };
+
     ok(&mut map, begin(key, attempt(1, NOW)));
     // A retried proposal has the same attempt ID and is accepted.
     ok(&mut map, begin(key, attempt(1, NOW)));
     assert_eq!(apply(&mut map, begin(key, attempt(2, NOW))), Err(CommandError::RequestKnown));
+
     let answer = |attempt, body: &str| {
         Command::Access(AccessCommand::EndRequest { key, attempt, status: 200, body: body.into() })
     };
     ok(&mut map, answer(2, "not mine"));
     ok(&mut map, answer(1, "done"));
     assert_eq!(map.requests[&key].response, Some((200, b"done".into())));
+
     let next_day = UnixSeconds(NOW.0 + REQUEST_RETENTION_SECONDS);
     ok(&mut map, begin(RequestKey([2; 32]), attempt(3, next_day)));
     assert!(!map.requests.contains_key(&key));
+
     ok(&mut map, Command::Access(AccessCommand::ForgetRequest { key: RequestKey([2; 32]), attempt: 3 }));
     assert!(map.requests.is_empty());
 }

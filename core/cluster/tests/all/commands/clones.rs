@@ -132,6 +132,7 @@ fn held_space_is_what_would_be_freed_without_the_holders() {
     let named = snapshot(&mut map, BASE, "named");
     let newest = snapshot(&mut map, BASE, "newest");
     clone(&mut map, newest, "other");
+
     let part = |id: SnapshotId, exclusive, held_last| SnapshotUsage {
         snapshot: id.number,
         blocks: 999,
@@ -144,10 +145,13 @@ fn held_space_is_what_would_be_freed_without_the_holders() {
         let holders = Holders::new(map);
         Vec::from_iter(holders.all().iter().map(|held| (held.is_deleted, holders.bytes(held, usage) / 4096)))
     };
+
     assert_eq!(held(&map, &usage), [], "a snapshot with a name is listed with its volume");
+
     delete(&mut map, gold);
     delete(&mut map, newest);
     assert_eq!(held(&map, &usage), [(false, 1 + 8)]);
+
     ok(&mut map, Command::Volume(VolumeCommand::Delete { volume: BASE }));
     usage.remove(1);
     assert_eq!(held(&map, &usage), [(true, 1 + 16 + 64)]);

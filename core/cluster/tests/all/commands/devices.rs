@@ -54,6 +54,7 @@ fn attaching_and_detaching_disks_of_a_running_vm_moves_no_other_disk() {
         refused(&mut map, Command::Volume(VolumeCommand::Delete { volume: VolumeId(2) }))
             .contains("is the disk of")
     );
+
     let gone = |process| {
         Command::Vm(VmCommand::DeviceGone { vm: VmId(1), device: VmDevice::Disk(VolumeId(2)), process })
     };
@@ -62,6 +63,7 @@ fn attaching_and_detaching_disks_of_a_running_vm_moves_no_other_disk() {
     ok(&mut map, gone(process));
     assert_eq!(disks(&map), [(1, 0), (3, 2)]);
     assert_eq!(map.writers[&VolumeId(2)].process, None, "whoever opens it may write to it");
+
     ok(&mut map, attach(2));
     assert_eq!(disks(&map), [(1, 0), (3, 2), (2, 1)]);
     assert!(refused(&mut map, attach(2)).contains("is the disk of virtual machine web"));
@@ -70,6 +72,7 @@ fn attaching_and_detaching_disks_of_a_running_vm_moves_no_other_disk() {
     ok(&mut map, remove(3));
     ok(&mut map, end(process, VmExitKind::Crashed, 1010));
     assert_eq!(disks(&map), [(1, 0), (2, 1)]);
+
     ok(&mut map, remove(1));
     assert_eq!(disks(&map), [(2, 1)], "one that does not run lets it go at once");
     assert_eq!(refused(&mut map, remove(2)), "a virtual machine has 1 to 16 disks, not 0");
@@ -123,19 +126,23 @@ fn cpu_and_memory_changes_take_effect_at_the_next_start() {
         (512, &None),
         "it does not run"
     );
+
     ok(&mut map, start(1, None, 1));
     ok(&mut map, memory(1024));
     ok(&mut map, set(VmSettingsPatch { cpus: Some(2), priority: Some(3), ..Default::default() }));
     assert_eq!((vm(&map).spec.settings.memory_mib(), vm(&map).memory_at_start()), (512, 1024));
     assert_eq!(vm(&map).spec.settings.priority, 3);
+
     // Restart the VM on host 2, as after a host failure. The pending CPU and memory changes must take effect.
     let first = run_of(&map).process;
     ok(&mut map, start(1, Some(first), 2));
     let spec = &vm(&map).spec;
     assert_eq!((spec.settings.cpus, spec.settings.memory_mib(), &vm(&map).pending_config), (2, 1024, &None));
+
     ok(&mut map, memory(512));
     ok(&mut map, memory(1024));
     assert_eq!(vm(&map).pending_config, None, "that is what it has");
+
     let no_image = set(VmSettingsPatch { cdroms: Some(vec!["cd".into()]), ..Default::default() });
     assert_eq!(refused(&mut map, no_image), "there is no image named 'cd'");
 }
@@ -162,6 +169,7 @@ fn bus_and_firmware_change_at_the_next_start() {
     let mut map = cluster(2);
     ok(&mut map, new_vm("web", &["a", "b"], false));
     ok(&mut map, start(1, None, 1));
+
     let disk = VmDiskChange { volume: VolumeId(2), bus: Some(DiskBus::Sata), boot_first: true };
     let variables = NewDisk {
         name: "web-uefi".into(),
@@ -179,12 +187,15 @@ fn bus_and_firmware_change_at_the_next_start() {
             ..uefi(true).into()
         }),
     );
+
     let hardware = |map: &ClusterMap| (vm(map).spec.disks[0].bus, vm(map).spec.settings.uefi);
     assert_eq!(hardware(&map), (DiskBus::Virtio, false));
+
     let process = run_of(&map).process;
     ok(&mut map, end(process, VmExitKind::Stopped, 1010));
     assert_eq!(hardware(&map), (DiskBus::Sata, true));
     assert_eq!(disks(&map), [(2, 1), (1, 0)], "the boot order moves no disk to another slot");
+
     ok(&mut map, set(uefi(false)));
     ok(&mut map, set(uefi(true)));
     assert_eq!(vm(&map).spec.uefi_variables, Some(VolumeId(3)), "the variables are kept");

@@ -249,18 +249,22 @@ fn a_slow_disk_serves_and_counts_as_slow_only_beside_faster_ones() {
     let incarnation = DiskIncarnation(1);
     let says = |disk, slow| Command::Disk(DiskCommand::Slow { disk: DiskId(disk), incarnation, slow });
     let slow = |map: &ClusterMap| (1..=3).filter(|d| map.is_slow(DiskId(*d))).collect::<Vec<_>>();
+
     ok(&mut map, says(1, true));
     assert_eq!(slow(&map), [1]);
     ok(&mut map, create("demo", 1 << 30, 3));
     assert_eq!(info(&map, 0).granted.set.len(), 3);
     assert_ne!(info(&map, 0).granted.owner, HostId(1));
+
     ok(&mut map, says(2, true));
     assert_eq!(slow(&map), [0u128; 0], "most are: no place is better");
     ok(&mut map, Command::Disk(DiskCommand::Missing { disk: DiskId(2), incarnation }));
     assert_eq!(slow(&map), [1], "one of two that serve");
+
     ok(&mut map, says(1, false));
     ok(&mut map, says(2, true));
     assert_eq!(slow(&map), [0u128; 0], "it does not serve");
+
     ok(
         &mut map,
         Command::Disk(DiskCommand::NewIncarnation { disk: DiskId(2), expect: incarnation, boot_nonce: 3 }),
@@ -301,6 +305,7 @@ fn a_volume_gets_segments_spread_over_disks_and_owners_in_the_first_epoch() {
 fn impossible_volumes_are_refused_with_figures() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 3));
+
     let table = [
         (create("demo", 4096, 1), "there is a volume named 'demo' already"),
         (create("v", 0, 1), "a volume of 0 bytes is not possible"),
@@ -320,14 +325,17 @@ fn impossible_volumes_are_refused_with_figures() {
             "a volume of 1 TiB is too large for pool 'default': with 3 copies the limit is 100 GiB, and 1 GiB is already provisioned",
         ),
     ];
+
     for (command, why) in table {
         let said = refused(&mut map, command);
         assert!(said.contains(why), "{said}");
     }
+
     let size = 100 << 40;
     ok(&mut map, Command::Disk(DiskCommand::Free { disk: DiskId(1), size, free: size }));
     let said = refused(&mut map, create("v", 65 << 40, 1));
     assert_eq!(said, "a volume of 65 TiB is too large: the maximum is 64 TiB");
+
     let no_pool = Command::Volume(VolumeCommand::Create {
         name: "v".into(),
         size: 4096,
@@ -388,8 +396,10 @@ fn grants_and_activations_are_compare_and_set() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 3));
     let all = info(&map, 0).members;
+
     assert_eq!(activate(&mut map), DONE);
     assert_eq!(info(&map, 0).active.epoch, Epoch(1));
+
     assert_eq!(grant(&mut map, 2, all.clone(), GrantReason::Takeover), DONE);
     let key = info(&map, 0).key;
     let stale = SegmentCommand::Grant {
@@ -401,6 +411,7 @@ fn grants_and_activations_are_compare_and_set() {
         reason: GrantReason::Takeover,
     };
     assert_eq!(segment(&mut map, stale), SegmentCommandResult::Stale { granted: Epoch(2) });
+
     let late = |epoch, lsn| SegmentCommand::Activated {
         segment: key,
         epoch: Epoch(epoch),
@@ -419,6 +430,7 @@ fn a_takeover_never_adds_and_only_the_active_owner_adds_a_resynced_member() {
     let all = info(&map, 0).members;
     let two = vec![all[0], all[1]];
     assert_eq!(activate(&mut map), DONE);
+
     let stranger = ReplicaRef { host: HostId(3), disk: DiskId(99), incarnation: DiskIncarnation(1) };
     assert_eq!(grant(&mut map, 1, vec![], GrantReason::Takeover), REFUSED);
     assert_eq!(
@@ -428,8 +440,10 @@ fn a_takeover_never_adds_and_only_the_active_owner_adds_a_resynced_member() {
     );
     assert_eq!(grant(&mut map, 1, vec![all[0], all[0]], GrantReason::Takeover), REFUSED);
     assert_eq!(grant(&mut map, 1, vec![all[0], stranger], GrantReason::Add), REFUSED);
+
     assert_eq!(grant(&mut map, 1, two.clone(), GrantReason::Drop), DONE);
     assert_eq!(grant(&mut map, 1, all.clone(), GrantReason::Add), REFUSED, "all of it is in active.S still");
+
     assert_eq!(activate(&mut map), DONE);
     assert_eq!(grant(&mut map, 1, all.clone(), GrantReason::Takeover), REFUSED, "a takeover never adds");
     assert_eq!(grant(&mut map, 1, two.clone(), GrantReason::Takeover), DONE);
@@ -438,10 +452,12 @@ fn a_takeover_never_adds_and_only_the_active_owner_adds_a_resynced_member() {
         REFUSED,
         "only an active owner has resynced"
     );
+
     assert_eq!(activate(&mut map), DONE);
     assert_eq!(grant(&mut map, 2, all.clone(), GrantReason::Add), REFUSED, "the owner stays the owner");
     assert_eq!(grant(&mut map, 1, all.clone(), GrantReason::Add), DONE);
     assert_eq!(activate(&mut map), DONE);
+
     assert_eq!(grant(&mut map, 2, two, GrantReason::FollowIo), REFUSED, "following changes no set");
     assert_eq!(grant(&mut map, 2, all, GrantReason::FollowIo), DONE);
 }
@@ -475,13 +491,16 @@ fn a_token_admits_one_host_once() {
             host: new_host(name, 2),
         })
     };
+
     assert_eq!(run(&mut map, spend(0, "n2")), Err(CommandError::NoSuchToken));
     ok(&mut map, Command::Access(AccessCommand::CreateJoinToken { hash, expires: UnixSeconds(100) }));
     assert_eq!(run(&mut map, spend(100, "n2")), Err(CommandError::TokenExpired));
     assert!(refused(&mut map, spend(99, "n1")).contains("there is a host named 'n1' already"));
+
     assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Host(HostId(2)));
     assert_eq!(run(&mut map, spend(99, "n3")), Err(CommandError::TokenUsed { by: "n2".into() }));
     assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Host(HostId(2)), "the answer was lost");
+
     // A retried join presents a new key. The key can be replaced only until the host first starts.
     let again = |n| {
         Command::Host(HostCommand::Join {
@@ -493,6 +512,7 @@ fn a_token_admits_one_host_once() {
     };
     assert_eq!(ok(&mut map, again(10)), CommandResult::Host(HostId(2)));
     assert_eq!(map.hosts[&HostId(2)].key, KeyHash([10; 32]));
+
     ok(&mut map, started(2, 1));
     // Once the host has started, a retried join must fail even with the host's own key. Host keys are public,
     // so anyone who finds the spent token could supply that key.
@@ -553,18 +573,22 @@ fn only_a_down_host_without_copies_can_be_removed() {
     let busy = members[0].host;
     let idle =
         (1..=3).map(HostId).find(|n| members.iter().all(|m| m.host != *n)).expect("three hosts, two copies");
+
     assert_eq!(
         run(&mut map, Command::Host(HostCommand::Remove { host: idle })),
         Err(CommandError::HostAnswers { host: map.host_name(idle) })
     );
+
     down(&mut map, busy);
     assert!(
         refused(&mut map, Command::Host(HostCommand::Remove { host: busy })).contains("still holds 1 copies")
     );
+
     down(&mut map, idle);
     assert!(!map.was_removed(idle));
     ok(&mut map, Command::Host(HostCommand::Remove { host: idle }));
     assert!(map.was_removed(idle) && map.disks_of(idle).next().is_none());
+
     // The removed host's daemon and disk cannot rejoin, and its ID is not reused.
     assert_eq!(run(&mut map, started(idle.0, 9)), Err(CommandError::NoSuchHost(idle)));
     let disk = DiskId(u128::from(idle.0));
@@ -575,6 +599,7 @@ fn only_a_down_host_without_copies_can_be_removed() {
         ok(&mut map, Command::Host(HostCommand::Add(new_host("new", 9)))),
         CommandResult::Host(HostId(4))
     );
+
     let never = HostId(5);
     assert_eq!(
         run(&mut map, Command::Host(HostCommand::Remove { host: never })),

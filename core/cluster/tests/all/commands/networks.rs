@@ -51,6 +51,7 @@ fn invalid_networks_are_rejected_with_a_reason() {
     let mut map = cluster(1);
     ok(&mut map, add("lan", "br0", None));
     ok(&mut map, add("dmz", "", Some(("eth1", Some(20)))));
+
     let cases = [
         (add("lan", "br1", None), "there is a network named 'lan' already"),
         (add("user", "br1", None), "there is a network named 'user' already"),
@@ -67,10 +68,12 @@ fn invalid_networks_are_rejected_with_a_reason() {
         (new_vm("web", "wan"), "there is no network named 'wan'"),
         (Command::Network(NetworkCommand::Delete { name: "wan".into() }), "there is no network named 'wan'"),
     ];
+
     for (command, why) in cases {
         let said = refused(&mut map, command);
         assert!(said.starts_with(why), "{said}");
     }
+
     ok(&mut map, add("untagged", "", Some(("eth1", None))));
 }
 
@@ -106,9 +109,11 @@ fn a_change_of_an_interface_keeps_its_other_settings() {
         ok(&mut map, add(network, network, None));
         ok(&mut map, new_vm(vm, network));
     }
+
     let change = |change: InterfaceChange| {
         Command::Vm(VmCommand::ChangeInterface { vm: VmId(1), change: change.into() })
     };
+
     let rate = "100M".parse().ok();
     ok(
         &mut map,
@@ -117,6 +122,7 @@ fn a_change_of_an_interface_keeps_its_other_settings() {
     ok(&mut map, change(InterfaceChange { deny: [Allowance::DhcpServer].into(), ..Default::default() }));
     let settings = &map.vms[&VmId(1)].spec.interfaces[0].settings;
     assert_eq!((settings.rate, settings.allowed.len()), (rate, 2));
+
     for (network, why) in [("wan", "no network named"), (USER_NETWORK, "rate limit"), ("dmz", "mail")] {
         let said = refused(
             &mut map,

@@ -127,6 +127,7 @@ fn a_session_is_not_renewed_once_its_initiator_had_another_path() {
         ok(&mut map, create("demo", 1 << 30, 2));
         log_in_as(&mut map, "iqn.a,i,0x2", 2);
         log_in_as(&mut map, "iqn.a,i,0x1", 1);
+
         if ends {
             let nexus = "iqn.a,i,0x2".into();
             let gateway = gateway_of(2);
@@ -137,6 +138,7 @@ fn a_session_is_not_renewed_once_its_initiator_had_another_path() {
                 volume: VolumeId(1),
             });
             ok(&mut map, end);
+
             // End enough sessions to evict the initiator's ended session on host 2 from the map. The renewal
             // on host 1 must still fail.
             for n in 0..MAX_ENDED_SESSIONS {
@@ -149,6 +151,7 @@ fn a_session_is_not_renewed_once_its_initiator_had_another_path() {
             }
             assert!(!map.sessions.keys().any(|k| k.nexus == "iqn.a,i,0x2"));
         }
+
         assert!(refused(&mut map, renew("iqn.a,i,0x1")).contains("is not the one registered"), "{ends}");
     }
 }
@@ -169,6 +172,7 @@ fn sessions_that_ended_are_remembered_up_to_a_bound() {
     let mut map = cluster(1);
     ok(&mut map, create("demo", 1 << 30, 1));
     let first = map.version + 1;
+
     for n in 0..MAX_ENDED_SESSIONS + 1 {
         let nexus = format!("iqn.{n}");
         let gateway = gateway_of(1);
@@ -187,6 +191,7 @@ fn sessions_that_ended_are_remembered_up_to_a_bound() {
         );
         ok(&mut map, Command::Session(SessionCommand::End { nexus, gateway, session, volume }));
     }
+
     assert_eq!(map.sessions.len(), MAX_ENDED_SESSIONS);
     assert_eq!(map.sessions_forgotten, first, "the oldest one");
 }
@@ -213,6 +218,7 @@ fn an_initiators_other_sessions_are_known_by_its_name() {
     log_in_as(&mut map, "iqn.a,i,0x1", 1);
     log_in_as(&mut map, "iqn.b,i,0x3", 1);
     log_in_as(&mut map, "iqn.a,i,0x2", 2);
+
     let beside = |map: &ClusterMap, seen| SiblingSessions::find(map, &key("iqn.a,i,0x2"), seen);
     let other = (key("iqn.a,i,0x1"), vec![target(1)]);
     assert_eq!(beside(&map, seen), SiblingSessions { open: [other.clone()].into(), is_overtaken: true });
@@ -223,11 +229,13 @@ fn an_initiators_other_sessions_are_known_by_its_name() {
         SiblingSessions::default(),
         "it has one session"
     );
+
     // The sibling nexus logs in again through host 3. Its session on host 1 is not fenced yet, so both
     // sessions must be listed as fence targets.
     log_in_as(&mut map, "iqn.a,i,0x1", 3);
     assert_eq!(beside(&map, seen).open.into_values().collect::<Vec<_>>(), [vec![target(1), target(3)]]);
     assert!(beside(&map, seen).is_overtaken);
+
     let nexus = "iqn.a,i,0x1".into();
     let gateway = gateway_of(3);
     let session = SESSION;

@@ -86,6 +86,7 @@ fn a_snapshot_keeps_its_disks_and_their_slots_when_all_disks_are_replaced() {
         ok(&mut map, command);
     }
     assert_eq!(listed(&map, WEB), [("good".into(), vec![1, 2])]);
+
     let again = NewSnapshot {
         subject: WEB,
         name: "good".into(),
@@ -99,6 +100,7 @@ fn a_snapshot_keeps_its_disks_and_their_slots_when_all_disks_are_replaced() {
     ok(&mut map, attach(2));
     assert_eq!(listed(&map, WEB), [("good".into(), vec![1, 2])]);
     assert_eq!(map.snapshot(ids[1]).and_then(|part| part.attachment).map(|disk| disk.slot), Some(1));
+
     ok(&mut map, Command::Volume(VolumeCommand::Delete { volume: VolumeId(1) }));
     assert_eq!(listed(&map, WEB), [("good".into(), vec![2])]);
     assert_eq!(map.left_out(WEB, &ids[1..]), [LeftOut::Deleted(VolumeId(1))]);

@@ -62,6 +62,7 @@ fn a_new_vm_process_gets_all_disks_under_a_new_generation() {
     ok(&mut map, start(1, None, 1));
     let first = run_of(&map);
     assert!(refused(&mut map, start(1, None, 2)).contains("restarted or migrated"));
+
     ok(&mut map, start(1, Some(first.process), 2));
     let second = run_of(&map);
     assert!(second.process > first.process && second.generation > first.generation);
@@ -72,10 +73,12 @@ fn a_new_vm_process_gets_all_disks_under_a_new_generation() {
         since: second.generation,
     };
     assert_eq!(map.writers.values().map(|w| **w).collect::<Vec<_>>(), [writer, writer]);
+
     // Reports about the superseded first process are ignored.
     let before = map.version;
     ok(&mut map, end(first.process, VmExitKind::Crashed, 1010));
     assert_eq!((map.version, run_of(&map)), (before, second));
+
     ok(&mut map, end(second.process, VmExitKind::ShutDown, 1010));
     let vm = &map.vms[&VmId(1)];
     assert_eq!((vm.run, vm.wanted), (None, DesiredState::Stopped), "a shutdown from inside is respected");
@@ -103,6 +106,7 @@ fn a_failed_task_deletes_its_unfinished_vm_or_image() {
         refused(&mut map, start(1, None, 1)).contains("restarted or migrated"),
         "its disk is not there yet"
     );
+
     let image = NewImage {
         name: "tiny".into(),
         disk: disk("image-tiny").into(),
@@ -115,15 +119,18 @@ fn a_failed_task_deletes_its_unfinished_vm_or_image() {
         refused(&mut map, Command::Image(ImageCommand::Delete { name: "tiny".into() })),
         "image tiny is still being created"
     );
+
     for task in [TaskId(1), TaskId(2)] {
         ok(&mut map, Command::Task(TaskCommand::End { task, error: Some("no room".into()), now: NOW }));
     }
     assert!(map.vms.is_empty() && map.images.is_empty() && map.volumes.is_empty());
     assert_eq!(map.tasks[&TaskId(1)].error.as_deref(), Some("no room"));
+
     ok(&mut map, image());
     ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(3), error: None, now: NOW }));
     let sealed = map.writers.values().next().and_then(|writer| writer.process);
     assert_eq!(sealed, Some(ProcessId::NOBODY), "what is made of it later is what it is now");
+
     ok(&mut map, Command::Image(ImageCommand::Delete { name: "tiny".into() }));
     assert!(map.volumes.is_empty());
 }
@@ -195,6 +202,7 @@ fn a_rename_takes_along_the_volumes_that_are_named_after_the_vm() {
     let mut map = cluster(3);
     ok(&mut map, new_vm("db", &["db", "db-2", "dbase"], true));
     ok(&mut map, new_vm("web", &["web"], false));
+
     let rename = |name: &str| {
         let change = VmChange { name: Some(name.into()), ..VmChange::default() }.into();
         Command::Vm(VmCommand::Change { vm: VmId(1), change })
@@ -202,6 +210,7 @@ fn a_rename_takes_along_the_volumes_that_are_named_after_the_vm() {
     assert!(refused(&mut map, rename("db-2")).contains("task 1"));
     ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(1), error: None, now: NOW }));
     assert!(refused(&mut map, rename("web")).contains("web"));
+
     let muted = [
         (ObjectType::Vm, "db"),
         (ObjectType::Volume, "db"),
@@ -214,6 +223,7 @@ fn a_rename_takes_along_the_volumes_that_are_named_after_the_vm() {
             Mute { id: 0, code: None, subject, until: NOW, reason: String::new(), actor: String::new() };
         assert_eq!(map.alarms.get_or_insert_default().make_mut().apply(AlarmChange::Mute(mute)), Ok(true));
     }
+
     ok(&mut map, rename("db-2"));
     let mutes = map.alarms.iter().flat_map(|alarms| alarms.mutes.values());
     let muted = Vec::from_iter(mutes.filter_map(|mute| Some(mute.subject.clone()?.id)));

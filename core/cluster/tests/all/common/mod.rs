@@ -39,6 +39,7 @@ pub fn cluster_in(format: Format, hosts: u16, copies: u8, segments: u64) -> Clus
     let first = Command::Bootstrap { cluster: ClusterId(7), name: "c".into(), first: new_host(1) };
     apply(&mut map, first).expect("a cluster");
     map.format = format;
+
     for n in 1..=hosts {
         if n > 1 {
             apply(&mut map, Command::Host(HostCommand::Add(new_host(n)))).expect("a host");
@@ -47,9 +48,11 @@ pub fn cluster_in(format: Format, hosts: u16, copies: u8, segments: u64) -> Clus
             Command::Host(HostCommand::Started { host: HostId(n), boot_nonce: 5, address: name(n) });
         apply(&mut map, started).expect("it runs");
     }
+
     for n in 1..=hosts {
         add_disk(&mut map, n, 0);
     }
+
     let create = Command::Volume(VolumeCommand::Create {
         name: "demo".into(),
         size: segments << 30,
@@ -175,11 +178,13 @@ pub fn settle(map: &mut ClusterMap, least: usize) {
             assert!(info.active.set.len() >= least && info.granted.set.len() >= least, "{info:?}");
         }
     };
+
     for _ in 0..50 {
         let version = map.version;
         lead(map);
         check(map);
         activate(map);
+
         for info in map.segments.clone().values() {
             if let Some(copy) = learner(info).filter(|copy| map.reachable(copy)) {
                 assert_eq!(add(map, info, copy), DONE);
@@ -187,6 +192,7 @@ pub fn settle(map: &mut ClusterMap, least: usize) {
         }
         check(map);
         activate(map);
+
         if map.version == version {
             return;
         }
