@@ -44,9 +44,9 @@ pub(crate) fn check(map: &ClusterMap) {
 
     let volumes =
         map.lineages.keys().chain(map.rollbacks.keys()).chain(map.bin.values().flat_map(|e| &e.volumes));
-    volumes.for_each(|volume| {
-        assert!(map.volumes.contains_key(volume), "records are deleted with their volume")
-    });
+    for volume in volumes {
+        assert!(map.volumes.contains_key(volume), "records are deleted with their volume");
+    }
     assert!(map.clones().all(|(_, origin)| map.snapshot(origin).is_some()), "the origin of a clone exists");
 
     for (&volume, Volume { space, pool, .. }) in &map.volumes {

@@ -121,11 +121,15 @@ fn set_target(map: &mut ClusterMap, name: String, new: &BackupTarget) -> Outcome
     let new = new.clone();
     if target.location != new.location {
         // The new location may hold an incomplete copy, so the checks of the old location no longer count.
-        checking.map_or(Ok(()), |task| Err(CommandError::TaskRuns(task)))?;
+        if let Some(task) = checking {
+            return Err(CommandError::TaskRuns(task));
+        }
         target.verified = None;
         target.described = None;
         target.integrity.make_mut().withdraw_all();
-        target.damage.iter_mut().for_each(|damage| damage.make_mut().is_located = false);
+        if let Some(damage) = &mut target.damage {
+            damage.make_mut().is_located = false;
+        }
     }
 
     if new.is_append_only {
@@ -318,7 +322,10 @@ fn damaged(
     has_spread: bool,
     now: UnixSeconds,
 ) -> Outcome {
-    differing.iter().chain(vanished.keys()).for_each(|backup| integrity::withdraw(map, backup));
+    for backup in differing.iter().chain(vanished.keys()) {
+        integrity::withdraw(map, backup);
+    }
+
     let pruning =
         map.backup_jobs().find(|(_, job)| job.target == name && job.work.prunes()).map(|(task, _)| *task);
 
@@ -391,10 +398,14 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
         // Verifying one backup says nothing about the other backups, and must not delay their check.
         BackupWork::Verify { backup: Some(_) } => {}
         BackupWork::Verify { .. } | BackupWork::Check => {
-            drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().verified = attempt))
+            if let Some(target) = map.backup_targets.get_mut(&target) {
+                target.make_mut().verified = attempt;
+            }
         }
         BackupWork::Prune | BackupWork::PruneNow => {
-            drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().pruned = attempt))
+            if let Some(target) = map.backup_targets.get_mut(&target) {
+                target.make_mut().pruned = attempt;
+            }
         }
         BackupWork::Restore { state, .. } if state.rehearsal.is_some() => {
             super::rehearsal::task_ended(map, &task)

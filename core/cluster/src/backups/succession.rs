@@ -108,8 +108,13 @@ impl ClusterMap {
                 let policy = policy.make_mut();
                 policy.excluded_disks.extend(excluded);
                 match &mut policy.all_vms_except {
-                    Some(except) => except.extend(membership.is_excepted.then_some(id)),
-                    None => policy.subjects.extend(membership.is_named.then_some(Subject::Vm(id))),
+                    Some(except) if membership.is_excepted => {
+                        except.insert(id);
+                    }
+                    None if membership.is_named => {
+                        policy.subjects.insert(Subject::Vm(id));
+                    }
+                    _ => {}
                 }
             }
         }

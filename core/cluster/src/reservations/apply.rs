@@ -66,8 +66,8 @@ impl ClusterMap {
         // logouts are not SCSI commands, so they are never refused here.
         let is_command = !matches!(change, ReservationChange::Reset { .. } | ReservationChange::NexusLoss);
         let is_own_port = |port: &str| initiator_of(port) == from.key.initiator();
-        if is_command && (state.aborted_since(nexus, from.seen) || state.fenced_since(is_own_port, from.seen))
-        {
+        let is_victim = state.aborted_since(nexus, from.seen) || state.fenced_since(is_own_port, from.seen);
+        if is_command && is_victim {
             return ChangeVerdict::Refused(ReservationError::Conflict);
         }
 

@@ -185,7 +185,9 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
         if drop.is_none()
             && let Some(command) = finish_move(map, info, is_lost)
         {
-            plan.drops.extend(may_drop.then_some(command));
+            if may_drop {
+                plan.drops.push(command);
+            }
             continue;
         }
 
@@ -230,7 +232,9 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
                 .map(|from| (*from, ReplacementReason::Evacuating));
         }
 
-        wanted.extend(next.map(|(from, reason)| Wanted { info, pool: pool(), from, reason }));
+        if let Some((from, reason)) = next {
+            wanted.push(Wanted { info, pool: pool(), from, reason });
+        }
     }
 
     (plan, wanted)

@@ -89,7 +89,9 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
             departures::filled(map, volume);
         }
     }
-    temporary.into_iter().for_each(|subject| delete_temporary(map, subject, now));
+    for subject in temporary {
+        delete_temporary(map, subject, now);
+    }
 
     let imported =
         map.vms.values().filter(|vm| vm.imported_from.is_some_and(|origin| origin.task == Some(id)));
@@ -117,7 +119,9 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
         match has_failed {
             true => drop(images::remove_image(map, &name)),
             false => {
-                map.images.get_mut(&name).into_iter().for_each(|image| image.make_mut().creation_task = None);
+                if let Some(image) = map.images.get_mut(&name) {
+                    image.make_mut().creation_task = None;
+                }
                 vms::make_read_only(map, volume);
             }
         }

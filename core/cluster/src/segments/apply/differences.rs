@@ -20,7 +20,8 @@ pub(crate) fn report(
     if let Err(result) = at_epoch(map, segment, expect) {
         return (SingleResult::Segment(result), Changed::No);
     }
-    // Never replace a decided difference. A new undecided report must not omit a copy that the earlier check has compared.
+    // Only a decided report replaces a difference, and only an undecided one. A second undecided report could omit
+    // a copy that the earlier check has compared.
     if map
         .differences
         .get(&segment.segment)

@@ -111,14 +111,16 @@ fn set_allowed(
         GrantReason::Add => {
             // Accept an addition only if the owner has activated its epoch and stays the owner. No other host
             // can have resynced the added copies.
-            info.granted.epoch == info.active.epoch
-                && owner == info.granted.owner
-                && !added.is_empty()
-                && added
-                    .iter()
-                    .all(|r| info.members.contains(r) && map.reachable(r) && may_join(map, info, r))
-                && info.active.set.iter().all(|r| set.iter().any(|new| new.host == r.host))
-                && !added.iter().any(|r| map.has_tombstone(info.key, r))
+            let is_active_owner = info.granted.epoch == info.active.epoch && owner == info.granted.owner;
+            let keeps_hosts = info.active.set.iter().all(|old| set.iter().any(|new| new.host == old.host));
+            let may_add = |copy: &ReplicaRef| {
+                info.members.contains(copy)
+                    && map.reachable(copy)
+                    && may_join(map, info, copy)
+                    && !map.has_tombstone(info.key, copy)
+            };
+
+            is_active_owner && keeps_hosts && !added.is_empty() && added.iter().copied().all(may_add)
         }
         GrantReason::FollowIo | GrantReason::Handover | GrantReason::SlowDisk => {
             info.granted.epoch == info.active.epoch && added.is_empty() && set.len() == info.active.set.len()

@@ -27,10 +27,8 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
 
     let needs_variables = wanted.uefi && vm.spec.uefi_variables.is_none();
     let inserts = change.settings.cdroms.as_ref().is_some_and(|images| !images.is_empty());
-    if needs_variables
-        || change.disk.is_some()
-        || vm.run.is_some() && (inserts || wanted.cdroms != vm.spec.settings.cdroms)
-    {
+    let changes_live_cdroms = vm.run.is_some() && (inserts || wanted.cdroms != vm.spec.settings.cdroms);
+    if needs_variables || change.disk.is_some() || changes_live_cdroms {
         find_reconfigurable(map, id)?;
     }
 
@@ -38,12 +36,16 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     let mut changed = vm.clone();
     let vm = changed.make_mut();
 
-    change.disk.iter().try_for_each(|disk| change_disk(map, vm, disk))?;
+    if let Some(disk) = &change.disk {
+        change_disk(map, vm, disk)?;
+    }
     check_still_boots(&before, &wanted, &vm.spec.disks, None)?;
     naming::relabel(vm, &change.labels, change.now)?;
     super::order::reorder(map, vm, &change.start_order)?;
     let new_name = change.name.as_ref().filter(|name| **name != vm.name);
-    new_name.iter().try_for_each(|name| naming::check_rename(map, vm, name))?;
+    if let Some(name) = new_name {
+        naming::check_rename(map, vm, name)?;
+    }
 
     if needs_variables {
         let disk = change.uefi_variables.as_ref().ok_or(CommandError::MapChanged)?;
@@ -64,7 +66,9 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     }
 
     vm.upgrades_hardware |= change.upgrade_hardware;
-    new_name.into_iter().for_each(|name| naming::rename(map, vm, name));
+    if let Some(name) = new_name {
+        naming::rename(map, vm, name);
+    }
 
     let has_changed = changed != before;
     let has_other_tags = changed.labels.tags != before.labels.tags;

@@ -74,12 +74,12 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     settings.make_mut().tpm &= uefi_variables.is_some();
 
     let id = VmId(map.last_vm + 1);
-    let creator = new
+    let creation_task = new
         .task
         .as_ref()
         .map(|task| tasks::begin(map, task, TaskWork::CreateVm(id), new.created))
         .transpose()?;
-    if creator.is_some() {
+    if creation_task.is_some() {
         spec.volumes().for_each(|volume| reserve_for_task(map, volume));
     }
     map.last_vm = id.0;
@@ -97,7 +97,7 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         image: new.image.clone(),
         labels: new.labels.clone(),
         start_order: new.start_order.clone(),
-        creation_task: creator,
+        creation_task,
         first_host,
         imported_from: new.imported_from,
         created: new.created,
@@ -316,7 +316,8 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
 
         let is_restart = vm.is_restarting
             || vm.restart.is_some_and(|asked| ended.at.0 <= asked.0 + RESTART_WINDOW_SECONDS);
-        if vm.wanted == DesiredState::ShutDown || ended.ending == VmExitKind::ShutDown && !is_restart {
+        let has_powered_off = ended.ending == VmExitKind::ShutDown && !is_restart;
+        if vm.wanted == DesiredState::ShutDown || has_powered_off {
             vm.wanted = DesiredState::Stopped;
         }
 

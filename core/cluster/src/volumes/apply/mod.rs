@@ -56,7 +56,9 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
     add_segments(map, id, new.copies, 0, plan);
 
     let NewVolume { name, size, copies, pool, created, origin, .. } = new;
-    map.lineages.extend(origin.map(|_| (id, Lineage { origin, ..Lineage::default() }.into())));
+    if origin.is_some() {
+        map.lineages.insert(id, Lineage { origin, ..Lineage::default() }.into());
+    }
     map.volumes.insert(
         id,
         Volume {
