@@ -7,13 +7,14 @@ use alloc::{format, string::String, vec::Vec};
 use holdfast_cluster::{BackupPlan, ClusterMap, Moment, Retention, Schedule, Subject, UnixSeconds};
 use holdfast_types::VmId;
 
-/// Number of objects that one sentence names.
+/// Maximum number of objects that one sentence names.
 const MAX_NAMES: usize = 100;
 
 /// The number of each subject's existing backups that a change deletes in one target, or the reason why it is unknown.
 pub type Deletions = Result<Vec<(Subject, usize)>, String>;
 
-/// The backups of one owner, oldest first. Each has a value of the caller, its time, and the names of its plans.
+/// The backups of one owner, oldest first. Each entry has a value that the caller chooses, the backup's time, and the
+/// names of its plans.
 pub type History<T> = Vec<(T, Moment, Vec<String>)>;
 
 /// The retention in one target, before and after a change. It ignores damage, which only postpones the deletions.
@@ -39,10 +40,11 @@ impl<'a> Comparison<'a> {
         new.difference(&old).count()
     }
 
-    /// Says what a subject loses that the change restores, if it already has more backups than its policies keep.
+    /// Describes the backups that retention would delete once the change has restored `subject`. Returns `None` unless the
+    /// subject already has more backups than its policies keep.
     pub fn restored<T>(&self, subject: Subject, history: &History<T>) -> Option<String> {
         let count = |with_due| self.expired(self.after, Owner::Existing(subject), history, with_due).len();
-        // Every backup displaces an old one, so the next one alone is no loss.
+        // Every new backup displaces an old one, so a deletion that only the next backup causes is not reported.
         (count(false) > 0).then(|| {
             format!(
                 "after the restore, retention would delete {} of the {} backups of {} in target {}",
@@ -54,7 +56,7 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Says what the deleted VMs with these names lose when they return.
+    /// Describes the backups that the named deleted VMs would lose if they were restored.
     pub fn deleted_vms<T>(&self, all: impl Iterator<Item = (String, History<T>)>) -> Option<String> {
         let counts = all.map(|(name, history)| (self.count(Owner::DeletedVm, &history), name));
         let each = Vec::from_iter(
@@ -93,13 +95,15 @@ impl<'a> Comparison<'a> {
         let covers_all = |map: &ClusterMap, name: &str| {
             map.backup_policies.get(name).is_some_and(|it| it.all_vms_except.is_some())
         };
-        // A deleted VM may return to any policy. One that is widened to all VMs may not have covered it before.
+        // A deleted VM may have belonged to any policy. A policy that the change widens to all VMs may not have covered
+        // it.
         let is_widened = |name| covers_all(self.after, name) && !covers_all(map, name);
         let all = map.backup_policies.iter().map(|(name, policy)| BackupPlan::unstarted(name, policy));
         all.filter(|plan| plan.target == self.target && !is_widened(plan.name)).collect()
     }
 
-    /// Returns the positions of the expired backups. `with_due` includes those that a backup which is due displaces.
+    /// Returns the positions of the expired backups in `history`. With `with_due`, also returns the backups that would
+    /// expire once a due backup is stored.
     fn expired<T>(
         &self,
         map: &'a ClusterMap,
@@ -137,7 +141,7 @@ pub fn targets_to_count<'a>(before: &ClusterMap, after: &'a ClusterMap) -> BTree
     let moved = BTreeSet::from_iter(
         after.vms.keys().filter_map(tags).flat_map(|(new, old)| new.symmetric_difference(old)),
     );
-    // A new policy counts too, because it takes over the backups of a former one with its name.
+    // A new policy counts as changed too, because it takes over the backups of a former policy of the same name.
     let changed = after.backup_policies.iter().filter(|(name, new)| {
         new.tags.iter().any(|tag| moved.contains(tag))
             || before.backup_policies.get(*name) != Some(new)
@@ -157,36 +161,42 @@ pub fn describe(
     after: &ClusterMap,
     deletions: &BTreeMap<&str, Deletions>,
 ) -> Vec<String> {
-    let mut all = Vec::new();
+    let mut sentences = Vec::new();
     let mut shortened = BTreeSet::new();
+
     for (name, old) in &before.backup_policies {
         let new = after.backup_policies.get(name);
         let rules = new.map(|new| shorter_rules(&old.schedule, &new.schedule)).unwrap_or_default();
         if !rules.is_empty() {
-            all.push(format!("Policy {name} will keep {}.", rules.join(", and ")));
+            sentences.push(format!("Policy {name} will keep {}.", rules.join(", and ")));
             shortened.extend(new.map(|new| new.target.as_str()));
         }
+
         if old.all_vms_except.is_some() && new.is_none_or(|new| new.all_vms_except.is_none()) {
-            all.push(format!("Policy {name} will no longer cover future virtual machines."));
+            sentences.push(format!("Policy {name} will no longer cover future virtual machines."));
         }
+
         let is_kept =
             |tag: &String| new.is_some_and(|new| new.all_vms_except.is_some() || new.tags.contains(tag));
         for tag in old.tags.iter().filter(|tag| !is_kept(tag)) {
-            all.push(format!("Policy {name} will no longer cover virtual machines that get the tag {tag}."));
+            sentences
+                .push(format!("Policy {name} will no longer cover virtual machines that get the tag {tag}."));
         }
     }
+
     for (target, counted) in deletions {
         match counted {
-            Ok(counts) => all.extend(deleted(after, target, counts)),
-            Err(reason) if shortened.contains(target) || !deletes(before, target) => all.push(format!(
+            Ok(counts) => sentences.extend(deleted(after, target, counts)),
+            Err(reason) if shortened.contains(target) || !deletes(before, target) => sentences.push(format!(
                 "Retention may delete existing backups in target {target}, which could not be counted: {reason}."
             )),
             Err(_) => {}
         }
     }
-    all.extend(left_out(before, after));
-    all.extend(removed_targets(before, after));
-    all
+
+    sentences.extend(left_out(before, after));
+    sentences.extend(removed_targets(before, after));
+    sentences
 }
 
 /// Warns if no policy covers a renamed VM. It may be a restored copy that takes the place of its original.
@@ -203,7 +213,8 @@ fn shorter_rules(old: &Schedule, new: &Schedule) -> Vec<String> {
         pairs.zip(["latest", "daily", "weekly", "monthly", "yearly"]).filter(|((old, new), _)| new < old);
     let mut all: Vec<String> =
         fewer.map(|((old, new), rule)| format!("{new} instead of {old} {rule} backups")).collect();
-    // A rule counts only the periods that have a backup, so any rule can reach less far back with more runs.
+    // A retention rule counts only the periods that have a backup. With more frequent backups, the oldest kept backup may
+    // therefore be younger.
     let reach = |schedule: &Schedule| {
         let periods = [0, 1, 7, 30, 365].map(|days| schedule.every_seconds.max(days * 24 * 3600));
         counts(schedule.retention)
@@ -233,17 +244,21 @@ fn left_out(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
     let mut dropped = BTreeMap::<_, Vec<_>>::new();
     let mut disks = BTreeMap::<_, Vec<_>>::new();
     let mut unprotected = Vec::new();
+
     for subject in before.backup_subjects() {
         let plans =
             |map| BTreeSet::from_iter(ClusterMap::backup_plans(map, subject).map(|it| (it.name, it.target)));
         let old = plans(before);
         let new = plans(after);
+
         for plan in old.difference(&new) {
             dropped.entry(*plan).or_default().push(before.describe(subject));
         }
+
         if new.is_empty() && !old.is_empty() {
             unprotected.push(before.describe(subject));
         }
+
         for target in BTreeSet::from_iter(old.iter().map(|(_, target)| *target)) {
             let kept = after.volumes_to_back_up(subject, target);
             for disk in before.volumes_to_back_up(subject, target).into_iter().filter(|it| !kept.contains(it))
@@ -253,45 +268,51 @@ fn left_out(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
             }
         }
     }
-    let mut all = Vec::from_iter(dropped.into_iter().map(|((policy, target), names)| {
+
+    let mut sentences = Vec::from_iter(dropped.into_iter().map(|((policy, target), names)| {
         format!(
             "Policy {policy} will no longer back up {} to target {target}. Existing backups stay.",
             list(names)
         )
     }));
-    all.extend((!unprotected.is_empty()).then(|| format!("No other policy covers {}.", list(unprotected))));
-    all.extend(
+    sentences
+        .extend((!unprotected.is_empty()).then(|| format!("No other policy covers {}.", list(unprotected))));
+    sentences.extend(
         disks
             .into_iter()
             .map(|(target, names)| format!("Backups to target {target} will leave out {}.", list(names))),
     );
-    all
+    sentences
 }
 
 fn removed_targets(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
-    let mut all = Vec::new();
+    let mut sentences = Vec::new();
     for (name, target) in
         before.backup_targets.iter().filter(|(name, _)| !after.backup_targets.contains_key(*name))
     {
-        all.push(format!(
+        sentences.push(format!(
             "The cluster will forget the password of target {name}, without which nothing can be restored."
         ));
         if target.is_password_unconfirmed {
-            all.push("Nobody has confirmed that this password is stored elsewhere.".into());
+            sentences.push("Nobody has confirmed that this password is stored elsewhere.".into());
         }
+
         for (policy, _) in before.backup_policies.iter().filter(|(_, policy)| policy.target == *name) {
-            all.push(format!("Policy {policy} will be removed too. It covers nothing that still exists."));
+            sentences
+                .push(format!("Policy {policy} will be removed too. It covers nothing that still exists."));
         }
+
         let subjects = before.last_backups(name).map(|(subject, _)| subject);
         let only_there =
             subjects.filter(|it| after.backup_states(*it).all(|(_, state)| state.last.is_none()));
         let names: Vec<String> = only_there.map(|subject| before.describe(subject)).collect();
-        all.extend(
+        sentences.extend(
             (!names.is_empty())
                 .then(|| format!("The cluster knows no backup of {} in another target.", list(names))),
         );
     }
-    all
+
+    sentences
 }
 
 fn list(names: Vec<String>) -> String {

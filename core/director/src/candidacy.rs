@@ -7,22 +7,24 @@
 use alloc::collections::BTreeSet;
 use holdfast_types::{Duration, HostId, Time};
 
-/// Number of flushes for which a leader may be silent, and that an election takes.
+/// Time for which a leader may be silent, and time that an election may take, as a number of disk flushes.
 const PATIENCE_FLUSHES: u64 = 4;
 /// Number of votes that a host stores in an election without a retry.
 const VOTES_PER_ELECTION: u64 = 3;
-/// Pause that each further vote adds before the next attempt, and its limit. The other voters may have slow disks.
+/// Pause that each further vote adds before the next election, because the other voters may have slow disks.
 const BACKOFF_STEP: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
 
 /// A voter's knowledge of whether the group needs an election.
 #[derive(Clone, Debug, Default)]
 pub struct Candidacy {
-    /// The time until which this host counts on its leader.
+    /// The time until which this host assumes that its leader is alive.
     led_until: Time,
-    /// The time until which the leader may be silent because it waits for its disk, if that is as slow as this host's.
+    /// The time until which a silent leader may just be waiting for its disk, assuming that disk is as slow as this
+    /// host's.
     leader_flushes_until: Time,
-    /// The time until which this host does not stand: it receives a snapshot, or an election may be under way.
+    /// The time until which this host does not stand for election, because it is receiving a snapshot or an election may
+    /// be under way.
     waits_until: Time,
     /// Number of votes that this host has stored since it last had a leader.
     votes: u64,
@@ -47,12 +49,13 @@ impl Candidacy {
         };
     }
 
-    /// Gives the leader that was just heard the time for a few flushes more.
+    /// Extends the current leader's lease by the time that a few disk flushes take.
     pub fn allow_for_flushes(&mut self, flush: Duration) {
         self.leader_flushes_until = self.led_until + Duration(PATIENCE_FLUSHES * flush.0);
     }
 
-    /// Returns true if this host must measure its disk before it stands. All disks may have just become slow.
+    /// Returns true if this host must measure its disk before it stands for election. The leader may be silent only
+    /// because all disks have just become slow.
     pub fn must_probe_disk(&self) -> bool {
         self.must_probe_disk
     }
@@ -82,7 +85,8 @@ impl Candidacy {
         self.waits_until = now + timeout;
     }
 
-    /// Records that the leader is dead. The host that `is_first` in line need not wait for its random timeout.
+    /// Records that the leader is dead. If this host `is_first` in the line of successors, it need not wait for its random
+    /// election timeout.
     pub fn leader_died(&mut self, is_first: bool) {
         self.is_urgent = is_first;
         self.leader_flushes_until = Time(0);
@@ -93,8 +97,8 @@ impl Candidacy {
         self.abstains = abstains;
     }
 
-    /// Returns the time for which this host still counts on its leader. `None` means that it has none: it then
-    /// agrees to the pre-votes of others, and holds its own.
+    /// Returns how much longer this host assumes that its leader is alive. `None` means that this host has no leader. It
+    /// then agrees to the pre-votes of other hosts, and holds its own pre-vote.
     pub fn remaining_lease(&self, now: Time) -> Option<Duration> {
         let until = if now < self.led_until { self.led_until } else { self.leader_flushes_until };
         (now < until).then(|| until.since(now))

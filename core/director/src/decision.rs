@@ -55,11 +55,15 @@ impl Decision {
             CommandResult::Batch(results) => results,
             _ => &[],
         };
+
         let mut outcome = DecisionOutcome::default();
         for (command, result) in self.commands.iter().zip(results) {
-            if let Some((_, step)) = self.mover.as_ref().filter(|(its, _)| its == command && result.is_ok()) {
+            if let Some((_, step)) =
+                self.mover.as_ref().filter(|(planned, _)| planned == command && result.is_ok())
+            {
                 outcome.mover = Some(step.clone());
             }
+
             match (command, result) {
                 (command @ (SingleCommand::Snapshot(_) | SingleCommand::Bin(_)), Ok(_)) => {
                     let found = self.reclaimed.iter().find(|(other, _)| other == command);
@@ -79,6 +83,7 @@ impl Decision {
                 _ => {}
             }
         }
+
         outcome
     }
 }

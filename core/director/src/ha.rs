@@ -29,10 +29,10 @@ pub fn predict_failover(
         .collect()
 }
 
-/// The things besides capacity that the cluster lacks while one host is down.
+/// The effects of one host's failure, apart from the loss of its capacity.
 #[derive(Default)]
 struct Outage {
-    /// The host, or `None` if only capacity counts.
+    /// The failed host, or `None` if only capacity is examined.
     host: Option<HostId>,
     lacks_majority: bool,
     /// The volumes with data that only this host has.
@@ -95,11 +95,11 @@ fn vms_by_host(map: &ClusterMap) -> BTreeMap<HostId, Vec<&Vm>> {
     by_host
 }
 
-/// A VM and the host on which it would restart, or the reason why it would not. The last part is a rule that
-/// it would break there.
+/// A VM and the host on which it would restart, or the reason why it would not. The third field names a placement rule
+/// that the VM would break on that host.
 type Restart<'a> = (&'a Vm, Result<HostId, String>, Option<&'a str>);
 
-/// Places the VMs in the scheduler's order, each on the memory that the earlier ones left.
+/// Places the VMs in the scheduler's order. Each VM can use only the memory that the earlier VMs have left free.
 fn restart<'a>(
     mut hosts: HostIndex<'a>,
     mut vms: Vec<&'a Vm>,
@@ -179,7 +179,7 @@ fn with_waiting_vms_started(map: &ClusterMap, clock: UnixSeconds) -> ClusterMap 
 pub struct Contact {
     /// The voters. There are two sets while they change, and none if this host has lost its Raft state.
     pub voter_sets: Vec<BTreeSet<HostId>>,
-    /// The hosts that are heard. The value is true if that host's map has this one as responsive.
+    /// The hosts whose heartbeats arrive. The value is true if the sender's map lists this host as responsive.
     pub heard: BTreeMap<HostId, bool>,
 }
 
@@ -207,7 +207,7 @@ pub fn may_run_elsewhere(map: &ClusterMap, me: HostId, contact: &Contact, vm: &V
         || !segments.all(|segment| map.has_write_quorum_among(segment, is_near))
 }
 
-/// Returns true for a host that is down and not heard. A host with a fault is heard.
+/// Returns true if the host is down and sends no heartbeats. A host that is down because of a fault still sends them.
 pub fn is_silent(map: &ClusterMap, host: HostId) -> bool {
     map.hosts.get(&host).is_some_and(|host| !host.state.is_responsive() && host.service.fault.is_none())
 }

@@ -70,6 +70,7 @@ impl<'a> HostIndex<'a> {
             rules: RuleBook::new(map).into(),
             planned: BTreeMap::new(),
         };
+
         let hosts = map.all_capabilities().map(|(host, capabilities)| HostLoad {
             host: *host,
             capabilities,
@@ -79,6 +80,7 @@ impl<'a> HostIndex<'a> {
             assigned_mib: 0,
         });
         index.hosts = hosts.collect();
+
         for vm in map.real_vms() {
             vm.hosts().for_each(|host| index.assign(host, vm.spec.settings.memory_mib()));
         }
@@ -99,6 +101,7 @@ impl<'a> HostIndex<'a> {
         if let Some(delay) = restart_delay(vm, clock) {
             return Err(delay);
         }
+
         let wishes = self.wishes(vm);
         if let Some(home) = self.pinned_host(vm) {
             let missing =
@@ -110,6 +113,7 @@ impl<'a> HostIndex<'a> {
                 false => Err(PendingReason::HostDown(home)),
             };
         }
+
         let refused =
             vm.ended.as_ref().filter(|ended| ended.ending == VmExitKind::Refused).map(|ended| ended.host);
         let needed_mib = needed_mib(vm.memory_at_start());
@@ -117,6 +121,7 @@ impl<'a> HostIndex<'a> {
         let roomy = || self.usable().filter(|host| host.free_mib() >= needed_mib);
         let allowed = roomy().filter(|host| wishes.forbids_start(host.host).is_none());
         let suits_group = |host: &HostLoad| self.can_start_group(vm, &wishes, host);
+
         self.best(vm, &wishes, allowed, refused, is_eligible, suits_group).ok_or_else(|| {
             let able = roomy().filter(|host| is_eligible(host)).map(|host| host.host);
             wishes.bans(able, false).unwrap_or_else(|| self.why_no_host(vm))
@@ -147,10 +152,12 @@ impl<'a> HostIndex<'a> {
         let mut best = None;
         let network = self.network_faults.ranking(self.map, vm);
         let has_strict_group = wishes.group.is_some_and(|(_, is_strict)| is_strict);
+
         for host in candidates {
             let copies = copies.get_or_insert_with(|| self.copies_by_host(vm))[usize::from(host.host.0)];
             let verdict = wishes.at(host.host);
             let network = network(host.host);
+
             let rank = |suits_group: bool| {
                 Some((
                     Some(host.host) != refused,
@@ -167,11 +174,13 @@ impl<'a> HostIndex<'a> {
                     host.host,
                 ))
             };
+
             // The two checks are expensive, so only a host that could win gets them.
             if rank(true) > best && is_eligible(host) {
                 best = best.max(rank(suits_group(host)));
             }
         }
+
         best.map(|(.., host_id)| host_id)
     }
 
@@ -186,12 +195,15 @@ impl<'a> HostIndex<'a> {
             PendingReason::CpuModel { .. } => "its CPU model",
             _ => "its networks",
         });
+
         if let Some(requirement) = first_missing.filter(|_| missing().all(|missing| missing.is_some())) {
             return requirement;
         }
+
         let first =
             self.hosts.iter().find(|host| host.is_available).filter(|_| self.usable().next().is_none());
         let lacks = first.map(|host| host.capabilities.lacks.clone());
+
         let memory_mib = needed_mib(vm.memory_at_start());
         let fits =
             |host: &HostLoad| host.free_mib() >= memory_mib && self.obstacle_to_start(vm, host).is_none();
@@ -278,7 +290,7 @@ impl<'a> HostIndex<'a> {
         index
     }
 
-    /// Keeps further VMs off the host.
+    /// Excludes the host from all further placements.
     pub(crate) fn exclude(&mut self, host_id: HostId) {
         self.host_mut(host_id).into_iter().for_each(|host| host.is_available = false);
     }

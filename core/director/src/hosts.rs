@@ -11,7 +11,7 @@ use holdfast_cluster::{
 use holdfast_liveness::Liveness;
 use holdfast_types::{Duration, HostId, ProcessIncarnation, Time, UnixSeconds};
 
-/// Time for which a host's map may stand still behind the leader's. It covers the transfer of a large map.
+/// Time for which a host's map may lag behind the leader's without advancing. It is long enough to transfer a large map.
 const OUTDATED_AFTER: Duration = Duration::from_secs(20);
 
 /// The leader's local view of a host, which may be the leader itself.
@@ -35,15 +35,15 @@ impl HostObservation {
     }
 }
 
-/// The leader's memory of the hosts whose maps lag.
+/// The leader's record of the hosts whose maps lag behind its own.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HostJudge {
-    /// The version at which each map stands, and the time at which it counts as outdated.
+    /// For each lagging host, the version of its map and the time from which that map counts as outdated.
     behind: BTreeMap<HostId, (u64, Time)>,
 }
 
 impl HostJudge {
-    /// Gives each lagging host its full time again. A host that is already outdated stays so.
+    /// Restarts the timeout of each host whose map lags. A host that already counts as outdated stays outdated.
     pub fn restart_timers(&mut self) {
         self.behind.clear();
     }
@@ -57,11 +57,13 @@ impl HostJudge {
     ) -> Decision {
         let started = map.members().filter(|host| host.incarnation.0 > 0);
         let hosts = Vec::from_iter(started.map(|host| (host, self.service(now, map, host, seen))));
+
         let liveness = |host: &Host| seen.get(&host.id).map(|it| it.liveness);
         let serves = |(host, service): &&(&Host, HostService)| {
             liveness(host) != Some(Liveness::Dead) && service.fault.is_none_or(HostFault::is_minor)
         };
         let most_serve = 2 * hosts.iter().filter(serves).count() > hosts.len();
+
         let mut decision = Decision::default();
         for (host, service) in hosts {
             let id = host.id;
@@ -73,6 +75,7 @@ impl HostJudge {
                     service,
                 }));
             }
+
             let has_failed = match service.fault {
                 Some(HostFault::CrashLoop | HostFault::DataThreadStuck | HostFault::LeaseThreadStuck) => true,
                 // A host with these faults still serves its copies. The cluster keeps them if it has few others, or
@@ -83,6 +86,7 @@ impl HostJudge {
                 Some(HostFault::CannotWrite | HostFault::WatchdogMissing) | None => false,
             };
             let is_alive = current(host, seen).is_some_and(|it| it.liveness == Liveness::Alive);
+
             if host.state.is_responsive() && (has_failed || liveness(host) == Some(Liveness::Dead)) {
                 decision.down.push(id);
                 decision.silent.extend((!has_failed).then_some(id));
@@ -92,6 +96,7 @@ impl HostJudge {
                 decision.commands.push(SingleCommand::Host(HostCommand::Up { host: id, incarnation }));
             }
         }
+
         decision
     }
 
@@ -105,23 +110,27 @@ impl HostJudge {
         let known = host.service;
         let behind = self.behind.remove(&host.id);
         let crash_loop = known.fault.filter(|fault| *fault == HostFault::CrashLoop);
+
         if seen.get(&host.id).is_some_and(|it| it.liveness == Liveness::Dead) {
             return HostService { fault: crash_loop, ..known };
         }
         let Some(HostObservation { service: report, map_version, .. }) = current(host, seen).copied() else {
             return known;
         };
+
         let mut outdated = None;
         if map_version < map.version {
-            let at = match behind {
-                Some((version, at)) if version == map_version => at,
-                // A new leader keeps the verdict of the last one.
+            let outdated_at = match behind {
+                Some((version, outdated_at)) if version == map_version => outdated_at,
+                // A new leader keeps the previous leader's verdict that the map is outdated.
                 None if known.fault == Some(HostFault::MapOutdated) => now,
                 _ => now + OUTDATED_AFTER,
             };
-            self.behind.insert(host.id, (map_version, at));
-            outdated = (now >= at).then_some(HostFault::MapOutdated);
+            self.behind.insert(host.id, (map_version, outdated_at));
+            outdated = (now >= outdated_at).then_some(HostFault::MapOutdated);
         }
+
+        // A serious fault comes first, then an outdated map, then a minor fault.
         let fault = report.fault.filter(|fault| !fault.is_minor()).or(outdated).or(report.fault);
         match report.phase {
             ServicePhase::Starting => HostService { fault: crash_loop.or(fault), ..known },

@@ -90,28 +90,35 @@ impl Leader {
     ) -> Decision {
         let mut decision = self.hosts.judge(now, clock, map, seen);
         self.vms.observe_hosts(map, seen);
+
         let mut next = Cow::Borrowed(map);
         for command in &decision.commands {
             // The commands were derived from this map, so they cannot fail.
             let _ = apply(next.to_mut(), command.clone());
         }
-        // New grants would drop the copies of the hosts that stop first, or boot last.
+
+        // While the cluster is halted, plan no grants. They would drop the copies of the hosts that stop first or boot
+        // last.
         if next.shutdown.phase == ShutdownPhase::Halted {
             return decision;
         }
+
         let stuck = self.stuck(now, &next);
         let grants = plan_grants(&next, &stuck);
         for id in &stuck {
             // Reset the activation timer, so that the segment's next owner gets the full timeout.
             self.unactivated.remove(id);
         }
+
         decision.waiting = grants.waiting;
         decision.is_partial = grants.is_partial;
         decision.commands.extend(grants.grants);
+
         if next.is_shut_down() {
             decision.commands.extend(self.vms.lost_migrations(now, clock, &next));
             return decision;
         }
+
         // Plan the replacement of lost copies on `next`, which lacks the grants planned above. If one of
         // these grants makes a replacement stale, the next decision plans that replacement again.
         let mut expired = self.outages.expired(now, self.terms.replace_after);
@@ -121,21 +128,26 @@ impl Leader {
         decision.commands.extend(lost.drops);
         decision.commands.extend(lost.replacements.iter().map(|r| r.command.clone()));
         decision.replacements = lost.replacements;
+
         if decision.commands.is_empty() {
             self.plan_optional_moves(now, &next, &mut decision);
         }
+
         decision.commands.extend(self.vms.lost_tasks(now, clock, &next));
         decision.commands.extend(self.vms.ended_with_their_host(now, clock, &next));
         decision.commands.extend(self.vms.lost_migrations(now, clock, &next));
         decision.commands.extend(self.vms.count_waits(now, clock, &next));
+
         for command in self.vms.migrations(clock, &next) {
             // The starts must see where these VMs go. A command that fails here fails in the batch too.
             let _ = apply(next.to_mut(), command.clone());
             decision.commands.push(command);
         }
+
         decision.starts = self.vms.plan(now, clock, &next);
         decision.commands.extend(self.rehearser.plan(now, clock, &next, &decision.starts));
         decision.commands.extend(decision.starts.iter().map(|start| start.command.clone()));
+
         self.mover.plan((now, clock), &next, seen, &mut decision);
         self.snapshots.plan(now, &next, &mut decision);
         decision.commands.extend(self.uptime.plan(now, &next));
@@ -154,8 +166,8 @@ impl Leader {
         }
     }
 
-    /// Returns the segments whose activation has timed out. A host activates many grants in turns, so their time
-    /// starts again whenever it has finished one.
+    /// Returns the segments whose activation has timed out. A host with many grants activates them in turns, so their
+    /// timeouts restart whenever that host completes an activation.
     fn stuck(&mut self, now: Time, map: &ClusterMap) -> BTreeSet<SegmentId> {
         let mut progress: BTreeMap<HostId, Progress> = BTreeMap::new();
         self.unactivated.retain(|id, (epoch, _)| {
@@ -173,19 +185,21 @@ impl Leader {
         let mut stuck = BTreeSet::new();
         for info in map.unsettled_segments().filter(|info| info.active.epoch != info.granted.epoch) {
             let (_, since) = self.unactivated.entry(info.key.segment).or_insert((info.granted.epoch, now));
+
             if progress
                 .get(&info.granted.owner)
                 .is_some_and(|it| it.has_activated && it.grants > ACTIVATION_WINDOW)
             {
                 *since = now;
             }
+
             stuck.extend((now >= *since + timeout).then_some(info.key.segment));
         }
         stuck
     }
 }
 
-/// A host's work on the grants that were unactivated at the last decision.
+/// A host's progress in activating the grants that were still unactivated at the last decision.
 #[derive(Default)]
 struct Progress {
     grants: usize,

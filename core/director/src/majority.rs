@@ -8,7 +8,8 @@ use holdfast_types::{Duration, HostId, Time};
 /// The shortest time without a majority that counts as an outage of the cluster. A few late heartbeats do not.
 const OUTAGE: Duration = Duration::from_secs(2);
 
-/// A host's count of the time with a majority. Its start counts as the end of an outage.
+/// A clock that advances only while the control plane has a majority. The start of the daemon counts as the end of an
+/// outage.
 #[derive(Clone, Debug, Default)]
 pub struct MajorityClock {
     counted: Time,
@@ -43,7 +44,7 @@ impl MajorityClock {
         }
     }
 
-    /// Returns the reading at the end of the last outage, if the host has not been heard since.
+    /// Returns this clock's time at the end of the last outage, if `host` has sent no heartbeat since.
     pub fn awaited_since(&self, host: HostId) -> Option<Time> {
         (!self.heard.contains(&host)).then_some(self.outage_ended)
     }

@@ -39,7 +39,7 @@ pub enum Obstacle {
     Unsupported(String),
     /// The host lacks one of the VM's networks, for the given reason.
     Network(String),
-    /// A network of the VM works on its host, but has an alarm on this one.
+    /// One of the VM's networks works on the VM's current host, but has an alarm on the target host.
     NetworkBroken,
     /// The host has too little free memory.
     Memory {
@@ -57,19 +57,19 @@ pub enum Obstacle {
     },
     /// The host cannot give the guest its CPU, for the given reason.
     Cpu(String),
-    /// The VM would break the rule of this name there.
+    /// The VM would break the named placement rule on the target host.
     Rule(String),
     /// The rule of this name keeps the VM together with others, which cannot all follow.
     Group(String),
 }
 
-/// The cause of a migration, which decides whether it may break a preference.
+/// The cause of a migration. It decides whether the migration may break a placement rule that is not strict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Motive {
-    /// An operator asks for it. It must not make the placement worse, because the mover would undo it.
+    /// An operator requests the migration. It must not make the placement worse, because the mover would undo it.
     Request,
     Evacuation,
-    /// The mover has planned it.
+    /// The mover has planned the migration.
     Improvement,
 }
 
@@ -102,7 +102,7 @@ impl<'a> HostIndex<'a> {
         self.check_migration(vm, &self.wishes(vm), host, Motive::Request)
     }
 
-    /// Returns the VMs of its group that go along if an operator migrates the VM to `host`.
+    /// Returns the other VMs of the VM's group that must migrate too if an operator migrates the VM to `host`.
     pub fn followers(&self, vm: &Vm, host: HostId) -> Vec<&'a Vm> {
         self.rest_of_group(vm, &self.wishes(vm), host, Motive::Request).unwrap_or_default()
     }
@@ -177,9 +177,11 @@ impl<'a> HostIndex<'a> {
         if map.is_tie_breaker(host_id) {
             return Err(Obstacle::Unsupported("it is a tie-breaker, which only votes".into()));
         }
+
         let is_up = map.hosts.get(&host_id).is_some_and(|n| n.state == HostState::Up);
         let Some(load) = self.host(host_id).filter(|_| is_up) else { return Err(Obstacle::HostDown) };
         let host = load.capabilities;
+
         if map.is_in_maintenance(host_id) {
             return Err(Obstacle::Maintenance);
         }
@@ -189,6 +191,7 @@ impl<'a> HostIndex<'a> {
         if !host.lacks.is_empty() {
             return Err(Obstacle::Unsupported(host.lacks.clone()));
         }
+
         match self.missing_requirement(vm, load) {
             Some(PendingReason::Network { name, why, .. }) => {
                 return Err(Obstacle::Network(format!("it lacks network {name}: {why}")));
@@ -197,16 +200,19 @@ impl<'a> HostIndex<'a> {
             Some(_) => return Err(Obstacle::Unsupported(NO_UEFI.into())),
             None => {}
         }
+
         let rank = self.network_faults.ranking(map, vm);
         if rank(host_id) == NetworkRank::Broken
             && source.is_some_and(|source| rank(source) != NetworkRank::Broken)
         {
             return Err(Obstacle::NetworkBroken);
         }
+
         if let Some(needs) = vm.hardware.as_ref().filter(|needs| !has_hardware(host, needs)) {
             return Err(Obstacle::Qemu { has: host.qemu.clone(), needs: needs.clone() });
         }
         host.cpu.can_run(&vm.cpu).map_err(Obstacle::Cpu)?;
+
         let free = load.free_mib();
         let needs = needed_mib(vm.spec.settings.memory_mib());
         if free < needs {
@@ -260,7 +266,7 @@ pub fn check_can_leave(vm: &Vm) -> Result<(), String> {
     }
 }
 
-/// Returns true if the VM's last migration failed so recently that no automatic one starts.
+/// Returns true if the VM's last migration failed so recently that no automatic migration may start yet.
 pub fn has_just_failed(vm: &Vm, clock: UnixSeconds) -> bool {
     // A failure that a wrong clock dated in the future must not delay the VM until then.
     vm.migration_failed.is_some_and(|failed| clock.0.abs_diff(failed.0) < RETRY_DELAY_SECONDS)
@@ -307,7 +313,7 @@ pub fn evacuation(map: &ClusterMap, host: HostId) -> Vec<PlannedMigration> {
     evacuate(map, &[host])
 }
 
-/// Makes one plan for several hosts, so that their VMs do not meet on a target against a rule.
+/// Plans the evacuation of several hosts together, so that VMs which a rule keeps apart do not get the same target.
 fn evacuate(map: &ClusterMap, sources: &[HostId]) -> Vec<PlannedMigration> {
     let is_here = |vm: &&Vm| vm.run.is_some_and(|run| sources.contains(&run.host)) && vm.migration.is_none();
     let here = map.real_vms().map(|vm| &**vm).filter(is_here);

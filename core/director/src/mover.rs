@@ -24,7 +24,7 @@ const STARTUP_SECONDS: u64 = 15;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MoverStep {
     Move(Move),
-    /// No move is left for the operator's requests. The VMs of these names could not return to their hosts.
+    /// The operator's requests need no further move. The named VMs could not return to their hosts.
     Finish {
         stranded: Vec<String>,
     },
@@ -60,6 +60,7 @@ impl Mover {
         }
         self.next_plan = now + PLAN_INTERVAL;
         self.observe_map(now, map);
+
         let is_up_for =
             |host, time| self.up_since.get(&host).is_some_and(|(_, since)| now.since(*since) >= time);
         for host in map.members().filter(|host| host.recent_failures > 0) {
@@ -68,12 +69,14 @@ impl Mover {
                 decision.commands.push(SingleCommand::Placement(forget));
             }
         }
+
         let is_heard = |host| seen.get(&host).is_some_and(|it| it.liveness == Liveness::Alive);
         let is_calm = expected_hosts(map)
             .all(|host| is_heard(host.id) && is_up_for(host.id, CALM_BEFORE_MOVES))
             && hold(map, clock).is_none()
             && decision.starts.is_empty()
             && map.vms.values().all(|vm| vm.migration.is_none());
+
         if is_calm {
             decision.mover = next_step(map, clock);
             decision.commands.extend(decision.mover.iter().map(|(command, _)| command.clone()));
@@ -94,7 +97,7 @@ fn next_step(map: &ClusterMap, clock: UnixSeconds) -> Option<(SingleCommand, Mov
         let stranded = away.map(|vm| vm.name.clone()).collect();
         return is_requested.then_some((end, MoverStep::Finish { stranded }));
     };
-    // A VM that waits for its turn may need the room on the target. Its wait has a time limit.
+    // A VM that is waiting for its predecessors to start may need the target's memory. That wait has a time limit.
     let order = StartGraph::new(map);
     if map.real_vms().any(|vm| order.is_waiting(vm)) {
         return None;

@@ -16,11 +16,13 @@ use holdfast_cluster::{BoundRule, ClusterMap, Host, HostState, MAX_FAILED_MIGRAT
 use holdfast_types::text::name_some;
 use holdfast_types::{HostId, VmId};
 
-/// Difference of two hosts' memory use, in thousandths, up to which no VM moves. The VM counts half on each host.
+/// Largest difference in memory use between two hosts, in thousandths, that causes no move. Half of the moving VM's memory
+/// is counted on each host.
 const TOLERANCE_PER_MILLE: u64 = 100;
 /// Number of recent failures that make a host count as flapping.
 const FLAPPING_FAILURES: u32 = 2;
-/// Number of failed migrations in a row after which a host gets no more. One VM alone cannot cause so many.
+/// Number of consecutive failed migrations to a host after which no further VM moves there. A single VM cannot cause this
+/// many failures.
 const MAX_FAILED_ARRIVALS: u32 = 2 * MAX_FAILED_MIGRATIONS;
 
 /// A migration that improves the placement.
@@ -71,7 +73,7 @@ pub(crate) fn expected_hosts(map: &ClusterMap) -> impl Iterator<Item = &Host> {
         .filter(|host| host.incarnation.0 > 0 && host.maintenance_since.is_none() && !map.is_lost(host.id))
 }
 
-/// Returns the reason why no move goes to a host that could run VMs.
+/// Returns the reason why a host that could run VMs is not used as the target of moves.
 pub fn why_avoided(map: &ClusterMap, host: HostId) -> Option<String> {
     match *map.hosts.get(&host)? {
         Host { recent_failures: failures @ FLAPPING_FAILURES.., .. } => Some(format!(
@@ -85,7 +87,7 @@ pub fn why_avoided(map: &ClusterMap, host: HostId) -> Option<String> {
     }
 }
 
-/// Returns the reason why no move takes a running VM.
+/// Returns the reason why a running VM is never moved automatically.
 pub fn why_unmovable(vm: &Vm) -> Option<String> {
     if !vm.spec.settings.high_availability || vm.is_temporary {
         Some("it has no high availability".into())
@@ -108,7 +110,8 @@ pub struct Plan<'a> {
     movable: Vec<&'a Vm>,
 }
 
-/// A VM's share of the potential, without the memory: breaches, absence from its home, and distance from its group.
+/// A VM's part of the potential that every move lowers, apart from memory: its rule breaches, its absence from its home
+/// host, and its distance from its group.
 type Share = ((u32, u32), bool, Reverse<usize>);
 
 impl<'a> Plan<'a> {
@@ -154,12 +157,13 @@ impl<'a> Plan<'a> {
         Some(format!("{}; {outlook}", name_some(places, 3)))
     }
 
-    /// Returns the VM's host, unless maintenance or a fault is in charge of it.
+    /// Returns the VM's host, or `None` if that host is down, faulty or in maintenance. The mover leaves such VMs alone.
     fn source(&self, vm: &Vm) -> Option<&HostLoad<'a>> {
         self.hosts.host(self.hosts.position_of(vm)?.host).filter(|load| load.is_available)
     }
 
-    /// Returns the host to which the VM is to return. Any move ends a recall.
+    /// Returns the host to which the VM should return. Returns `None` once the plan has moved the VM, because any move
+    /// ends a recall.
     fn home(&self, vm: &Vm) -> Option<HostId> {
         vm.recalled_to().filter(|_| !self.hosts.planned.contains_key(&vm.id))
     }
@@ -180,7 +184,8 @@ impl<'a> Plan<'a> {
         self.targets.iter().filter_map(|host| self.hosts.host(*host))
     }
 
-    /// Returns the move that lowers the VM's share the most, with the first term that it lowers.
+    /// Returns the move that lowers the VM's [`Share`] the most, and the first term of the potential that this move
+    /// lowers.
     fn improvement(&self, vm: &Vm) -> Option<(u8, Move)> {
         if self.home(vm).is_none() && self.hosts.rules.of(vm.id).next().is_none() {
             return None;
@@ -209,8 +214,8 @@ impl<'a> Plan<'a> {
         self.hosts.map.hosts[&to.host].failed_arrivals
     }
 
-    /// Returns the most urgent improvement. A group that has begun to move goes on, and otherwise recalled and
-    /// small VMs go first.
+    /// Returns the most urgent move that mends a rule or returns a VM. The rest of a partly moved group goes first, then
+    /// recalled VMs and small VMs.
     fn mend_or_return(&self) -> Option<Move> {
         let moves = self.movable.iter().filter_map(|vm| Some((*vm, self.improvement(vm)?)));
         let urgency = |vm: &Vm, term| {
@@ -226,39 +231,45 @@ impl<'a> Plan<'a> {
         for (vm, from) in self.movable.iter().filter_map(|vm| Some((*vm, self.source(vm)?))) {
             sources.entry((Reverse(fill(from, 0)), from.host)).or_insert((from, Vec::new())).1.push(vm);
         }
+
         let mut targets = Vec::from_iter(self.targets());
         targets.sort_by_key(|to| fill(to, 0));
         let refuge = self.last_refuge();
+
         sources.into_values().find_map(|(from, vms)| {
             let emptier =
                 &targets[..targets.partition_point(|to| fill(to, 0) + TOLERANCE_PER_MILLE < fill(from, 0))];
+
             let mut best = None;
             for vm in vms.into_iter().take_while(|_| !emptier.is_empty()) {
                 let wishes = self.hosts.wishes(vm);
                 let mib = size(vm);
-                let now = self.share(vm, &wishes, from.host);
+                let current_share = self.share(vm, &wishes, from.host);
+
                 for to in emptier {
                     let gap = fill(from, -(mib as i64)).saturating_sub(fill(to, mib as i64));
                     let rank = (Reverse(vm.failed_migrations + self.failed_arrivals(to)), gap * mib);
                     let takes_refuge = refuge.is_some_and(|(largest, host)| {
                         host == to.host && largest.id != vm.id && to.free_mib() < size(largest) + mib
                     });
+
                     if gap > TOLERANCE_PER_MILLE
                         && best.is_none_or(|(best, _, _)| rank > best)
                         && !takes_refuge
-                        && self.share(vm, &wishes, to.host) == now
+                        && self.share(vm, &wishes, to.host) == current_share
                         && self.accepts(vm, &wishes, to)
                     {
                         best = Some((rank, vm, to.host));
                     }
                 }
             }
+
             let (_, vm, to) = best?;
             Some(Move { vm: vm.id, name: vm.name.clone(), from: from.host, to, purpose: Purpose::Balance })
         })
     }
 
-    /// Returns the largest VM and the host to which it could fail over, if only one has the memory.
+    /// Returns the largest VM and its failover host, if only one host has enough free memory for that VM.
     fn last_refuge(&self) -> Option<(&'a Vm, HostId)> {
         let protected =
             self.hosts.map.real_vms().filter(|vm| vm.run.is_some() && vm.spec.settings.high_availability);

@@ -1,6 +1,6 @@
 //! Ranks hosts by the active alarms about their networks.
 //!
-//! The rank is only a preference. A check that blames every host must not leave a VM without one.
+//! The rank is only a preference. Even if every host has an alarm, a VM must still get a host.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

@@ -8,7 +8,7 @@ use holdfast_cluster::{ClusterMap, DiskContent, NewDisk, NewVm, Vm};
 use holdfast_types::{DiskRole, HostId};
 use holdfast_vm::{Seed, SeedAddress, SeedError, SeedInterface, SeedUser, uuid_text};
 
-/// Number of VMs that can be created from one map before their hosts repeat.
+/// Number of expected hosts that are planned for a new VM. VMs that are created from the same map use them in turn.
 const TURNS: usize = 16;
 
 /// The configuration that cloud-init gives a new guest.
@@ -55,10 +55,11 @@ pub fn build(
     first_boot: Option<&FirstBoot>,
 ) -> Result<(NewVm, Vec<Option<u16>>), SeedError> {
     let mut all = Vec::new();
-    let mut earlier = 0;
+    let mut earlier_disks = 0;
     for (position, (mut disk, rank)) in (0..).zip(disks) {
-        disk.name = volume_name(&new.name, disk.role, earlier);
-        earlier += usize::from(disk.role == DiskRole::Disk);
+        disk.name = volume_name(&new.name, disk.role, earlier_disks);
+        earlier_disks += usize::from(disk.role == DiskRole::Disk);
+
         let seed = first_boot.filter(|_| disk.role == DiskRole::Seed).map(|given| seed(&new, given));
         if let Some(seed) = &seed {
             disk.size = seed.image()?.len() as u64;
@@ -67,14 +68,17 @@ pub fn build(
         }
         all.push((disk, rank, seed.is_none().then_some(position)));
     }
+
     all.sort_by_key(|(disk, rank, _)| (disk.role, rank.is_none(), *rank));
     let positions = all.iter().map(|(.., position)| *position).collect();
     new.disks = all.into_iter().map(|(disk, ..)| disk.into()).collect();
+
     if let Some(FirstBoot { address: SeedAddress::Static { address, prefix, .. }, .. }) = first_boot
         && let Some(first) = new.spec.make_mut().interfaces.first_mut()
     {
         first.make_mut().static_address = Some(format!("{address}/{prefix}"));
     }
+
     new.hosts = expected_hosts(map, &new);
     Ok((new, positions))
 }
@@ -125,7 +129,8 @@ pub fn check_memory(map: &ClusterMap, wanted: u64) -> Result<(), NoRoom> {
     if needed > largest { Err(NoRoom::Memory { wanted, largest }) } else { Ok(()) }
 }
 
-/// Checks the failover capacity. The map refuses the returned VM if another VM is created first.
+/// Checks that the cluster keeps its failover capacity with the new VM. The control plane refuses the returned record if
+/// another VM is created first.
 pub fn within_capacity(map: &ClusterMap, new: &NewVm) -> Result<NewVm, NoRoom> {
     let checked = NewVm { checked_after: Some(map.last_vm), ..new.clone() };
     has_failover_capacity_for(map, new, new.created).then_some(checked).ok_or(NoRoom::Failover)

@@ -9,7 +9,8 @@ use holdfast_types::{Duration, SnapshotId, SnapshotKind, Time};
 
 /// Time for which a pending snapshot without progress may hold up the writes of ordinary clients.
 pub const HOLD_LIMIT: Duration = Duration::from_secs(10);
-/// The same for a snapshot that holds up nobody. After this time, an origin that no clone uses is deleted.
+/// Time for which a pending snapshot that blocks no writes may make no progress. An origin that no clone uses is also
+/// deleted after this time.
 pub const PENDING_LIMIT: Duration = Duration::from_secs(120);
 /// Interval between two checks of the bin and the free space.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(5);

@@ -48,7 +48,7 @@ fn reclaim_after(map: &ClusterMap, pool: &str) -> Option<u32> {
     map.pools.get(pool)?.reclaim_after_seconds
 }
 
-/// Returns the oldest recovery points that may be deleted, as many as end the disk's shortage.
+/// Returns the oldest recovery points that may be deleted, but only as many as are needed to end the disk's shortage.
 fn choose<'a>(map: &ClusterMap, disk: &'a Disk) -> Vec<&'a RecoveryPoint> {
     let mut items = map.reclaimable_on(disk);
     items.retain(|item| is_expendable(map, &item.point));

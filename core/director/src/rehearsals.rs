@@ -12,7 +12,8 @@ use holdfast_cluster::{
 };
 use holdfast_types::{Duration, HostId, Size, Time};
 
-/// The bytes that a guest has read when it loads a system. Firmware that finds none reads far less.
+/// Number of bytes that a guest reads at least when it loads an operating system. Firmware that finds no system reads far
+/// less.
 pub const BOOT_BYTES: u64 = 4 << 20;
 const DAY_SECONDS: u64 = 24 * 3600;
 /// Pause before a postponed rehearsal is tried again.
@@ -27,17 +28,18 @@ pub struct Due<'a> {
     pub target: &'a str,
     pub records: &'a Rehearsals,
     plan: RehearsalPlan,
-    /// The uptime at which it became due.
+    /// The cluster's uptime at which the rehearsal became due.
     since: u64,
 }
 
 impl Due<'_> {
-    /// Returns true after a whole further interval. All VMs become due at once, and need that long for their turns.
+    /// Returns true if the rehearsal has been due for a whole interval. All VMs become due at once, and may need that long
+    /// to take their turns.
     pub fn is_overdue(&self, map: &ClusterMap) -> bool {
         map.uptime.0 >= self.since + self.plan.every_seconds.max(DAY_SECONDS)
     }
 
-    /// Returns the uptime from which it may begin. A postponed rehearsal goes to the end of the queue.
+    /// Returns the uptime from which the rehearsal may begin. A postponed rehearsal goes to the end of the queue.
     fn turn(&self) -> u64 {
         self.records.postponed.as_ref().map_or(0, |(at, _)| at.0 + RETRY_SECONDS).max(self.since)
     }
@@ -77,8 +79,8 @@ impl HostIndex<'_> {
     }
 }
 
-/// Returns the command that starts a rehearsal. `asker` has the caller, if there is one. Without `wait_seconds`, the
-/// VM's policies decide.
+/// Returns the command that starts a rehearsal. `asker` identifies the user who requested it, if any. If `wait_seconds` is
+/// `None`, the wait comes from the VM's policies.
 pub fn begin(
     hosts: &HostIndex,
     (vm, target): (&Vm, &str),
@@ -125,15 +127,18 @@ impl Rehearser {
             };
             return Some(SingleCommand::Backup(BackupCommand::Rehearsal(command)));
         }
+
         if now < self.next_search || !starts.is_empty() {
             return None;
         }
         self.next_search = now + SEARCH_INTERVAL;
+
         let closed = Vec::from_iter(map.backup_jobs().filter(|(_, job)| job.work == BackupWork::PruneNow));
         let may_begin =
             |it: &Due| it.turn() <= map.uptime.0 && closed.iter().all(|(_, job)| job.target != it.target);
         let mut queue = Vec::from_iter(due(map).filter(may_begin));
         queue.sort_by_key(Due::turn);
+
         let hosts = (!queue.is_empty()).then(|| HostIndex::new(map))?;
         let first = queue
             .iter()
@@ -170,13 +175,14 @@ fn obstacle(map: &ClusterMap, task: &Task, starts: &[PlannedStart]) -> Option<St
 pub struct BootFacts {
     /// Time for which the guest ran and its QEMU answered.
     pub run_seconds: u64,
-    /// The most bytes that it has read from one disk.
+    /// The largest number of bytes that the guest has read from any one disk.
     pub read_bytes: u64,
     pub agent_answers: bool,
     pub original_agent_answers: bool,
 }
 
-/// Returns the verdict on a booting copy, or `None` while it has more time. An error is the reason why there will be none.
+/// Returns the verdict on a booting copy, or `None` while the copy still has time to boot. An error says why no verdict is
+/// possible.
 pub fn judge(
     order: &Rehearsing,
     copy: Option<&Vm>,
@@ -186,6 +192,7 @@ pub fn judge(
     let BootFacts { run_seconds, read_bytes, agent_answers, original_agent_answers } = facts;
     let copy = copy.ok_or("somebody deleted the copy")?;
     let failed = |error| Ok(Some(BootVerdict::Failed(error)));
+
     match &copy.ended {
         _ if agent_answers => return Ok(Some(BootVerdict::Booted)),
         Some(exit) if matches!(exit.ending, Crashed | Panicked | Refused | ShutDown) => {
@@ -194,13 +201,16 @@ pub fn judge(
         None if copy.wanted == DesiredState::Running => {}
         _ => return Err("the copy was stopped"),
     }
+
     if run_seconds < order.wait_seconds {
         return Ok(None);
     }
+
     let unread = (read_bytes < BOOT_BYTES)
         .then(|| format!("the guest read only {} and loaded no system", Size(read_bytes)));
     let silent = (order.had_agent || original_agent_answers)
         .then(|| "no guest agent answered, although the original has one".into());
+
     match Vec::from_iter(unread.into_iter().chain(silent)).join("; ") {
         faults if faults.is_empty() => Ok(Some(BootVerdict::Unconfirmed)),
         faults => failed(format!("within {run_seconds} s, {faults}")),

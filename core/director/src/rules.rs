@@ -9,7 +9,7 @@ use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{BoundRule, MAX_GROUP_VMS, RuleKind, UnixSeconds, Vm};
 use holdfast_types::HostId;
 
-/// The place of a VM that has a process, or gets one in the current plan.
+/// The location of a VM that has a process, or that the current plan starts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Position {
     /// The host on which the VM runs, or to which it migrates.
@@ -21,15 +21,16 @@ pub(crate) struct Position {
 /// The rules' verdict on one host for one VM.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Verdict<'a> {
-    /// The numbers of strict and of other breaches. Each VM that should be apart is one, and so is each list of
-    /// hosts without this one.
+    /// The number of breaches of strict rules, and of other rules. Each VM on this host that should be kept apart counts
+    /// as one breach. So does each list of allowed hosts that lacks this host.
     pub breaches: (u32, u32),
-    /// A strict rule among the breaches, and one that is not strict.
+    /// The name of a breached strict rule, if there is one.
     pub forbidden_by: Option<&'a str>,
+    /// The name of a breached rule that is not strict, if there is one.
     pub discouraged_by: Option<&'a str>,
-    /// The weight of the other VMs of its group on this host.
+    /// The total weight of the other members of the VM's group that are on this host.
     pub company: usize,
-    /// The number of VMs that should be apart from it, wait for a start, and have few hosts besides this one.
+    /// The number of waiting VMs that should be kept apart from this VM, and for which this host is one of few choices.
     pub claims: u32,
 }
 
@@ -50,7 +51,7 @@ pub(crate) struct Wishes<'a> {
     limits: Vec<(&'a BTreeSet<HostId>, &'a str, bool)>,
     /// The name and strictness of the VM's group.
     pub group: Option<(&'a str, bool)>,
-    /// The other VMs of its group.
+    /// The other members of the VM's group, with their positions.
     pub companions: Vec<(&'a Vm, Option<Position>)>,
 }
 
@@ -63,7 +64,7 @@ impl<'a> Wishes<'a> {
         verdict
     }
 
-    /// Returns the VM's group if that runs, but not on this host.
+    /// Returns the name and strictness of the VM's group if its other members run, but none of them on this host.
     pub fn group_elsewhere(&self, host: HostId) -> Option<(&'a str, bool)> {
         self.group
             .filter(|_| self.companions.iter().any(|(_, at)| at.is_some()) && self.at(host).company == 0)
@@ -83,12 +84,12 @@ impl<'a> Wishes<'a> {
         (!bans.is_empty()).then_some(PendingReason::Rule { bans, is_pinned })
     }
 
-    /// Returns a preference that the VM breaks on the host.
+    /// Returns the name of a non-strict rule that the VM would break on the host.
     pub fn broken_at(&self, host: HostId) -> Option<&'a str> {
         self.at(host).discouraged_by.or(self.group_elsewhere(host).map(|(rule, _)| rule))
     }
 
-    /// Returns a strict rule whose list of hosts lacks this one.
+    /// Returns the name of a strict rule whose list of allowed hosts lacks `host`.
     pub fn excludes(&self, host: HostId) -> Option<&'a str> {
         let mut strict = self.limits.iter().filter(|(.., is_strict)| *is_strict);
         strict.find(|(hosts, ..)| !hosts.contains(&host)).map(|(_, rule, _)| *rule)
@@ -99,17 +100,17 @@ impl<'a> HostIndex<'a> {
     pub(crate) fn wishes(&self, vm: &Vm) -> Wishes<'a> {
         let mut wishes = Wishes::default();
         for bound in self.rules.of(vm.id) {
-            let me = bound.members[&vm.id];
-            let others = bound.members.values().filter(|other| other.through != me.through);
+            let member = bound.members[&vm.id];
+            let others = bound.members.values().filter(|other| other.through != member.through);
             match &bound.rule.kind {
-                RuleKind::OnlyOn(hosts) => wishes.limits.push((hosts, bound.name, me.is_strict)),
+                RuleKind::OnlyOn(hosts) => wishes.limits.push((hosts, bound.name, member.is_strict)),
                 RuleKind::Apart => others.for_each(|other| match self.position_of(other.vm) {
                     Some(at) => at.leaves.into_iter().chain([at.host]).for_each(|host| {
                         wishes
                             .by_host
                             .entry(host)
                             .or_default()
-                            .breach(bound.name, me.is_strict && other.is_strict);
+                            .breach(bound.name, member.is_strict && other.is_strict);
                     }),
                     None if other.vm.should_run() => {
                         let listed =
@@ -121,11 +122,12 @@ impl<'a> HostIndex<'a> {
                     None => {}
                 }),
                 RuleKind::Together => {
-                    wishes.group = Some((bound.name, me.is_strict));
+                    wishes.group = Some((bound.name, member.is_strict));
                     wishes.companions.extend(others.map(|other| (other.vm, self.position_of(other.vm))));
                 }
             }
         }
+
         for (other, at) in wishes.companions.iter().filter_map(|(other, at)| Some((other, (*at)?))) {
             // A VM that cannot move outweighs all others, so that its group gathers around it.
             let weight = if other.spec.settings.high_availability { 1 } else { MAX_GROUP_VMS };
@@ -174,8 +176,8 @@ impl<'a> HostIndex<'a> {
         })
     }
 
-    /// Returns the key by which VMs of one priority are placed. Groups come first and in one piece, so that no other
-    /// VM takes the memory that their first VM has found for them.
+    /// Returns the sort key that orders the placement of VMs of equal priority. Groups come first, with their members
+    /// adjacent, so that no other VM takes the memory that a group needs.
     pub(crate) fn turn(&self, vm: &Vm) -> (bool, bool, Option<&'a str>) {
         let Wishes { group, companions, .. } = self.wishes(vm);
         let own = self.source_of(vm);

@@ -13,7 +13,7 @@ const VERIFY_SECONDS: u64 = 24 * HOUR_SECONDS;
 const DESCRIBE_SECONDS: u64 = 5 * 60;
 /// Longest pause before a failed backup is tried again.
 const RETRY_SECONDS: u64 = 15 * 60;
-/// Number of a host's jobs in one target from which it starts no further ones there by itself.
+/// Number of running jobs in one target at which a host stops starting scheduled jobs there.
 const MAX_JOBS_PER_HOST: usize = 2;
 
 /// Returns the subjects of which `host` must take a snapshot now.
@@ -31,8 +31,9 @@ pub fn due_backup_job(map: &ClusterMap, host: HostId, now: UnixSeconds) -> Optio
     if open.is_empty() || map.updating_host() == Some(host) {
         return None;
     }
+
     let up = hosts_up(map);
-    let mut all: Vec<(u64, BackupJob)> = Vec::new();
+    let mut jobs: Vec<(u64, BackupJob)> = Vec::new();
     for subject in map.backup_subjects().filter(|subject| host_for(map, *subject, &up) == Some(host)) {
         for plan in map.backup_plans(subject).filter(|plan| open.contains(&plan.target)) {
             let attempt = plan.state.and_then(|state| state.attempt.as_deref());
@@ -40,10 +41,11 @@ pub fn due_backup_job(map: &ClusterMap, host: HostId, now: UnixSeconds) -> Optio
             let due = plan.due(map.moment(now)).0.max(retry);
             if due <= now.0 && is_ready(map, subject) {
                 let work = BackupWork::Store { subject, is_scheduled: true };
-                all.push((due, BackupJob { target: plan.target.into(), work }));
+                jobs.push((due, BackupJob { target: plan.target.into(), work }));
             }
         }
     }
+
     for (name, target) in map.backup_targets.iter().filter(|_| up.first() == Some(&host)) {
         let job = |work| BackupJob { target: name.clone(), work };
         let first = after(target.created, HOUR_SECONDS, now);
@@ -54,21 +56,24 @@ pub fn due_backup_job(map: &ClusterMap, host: HostId, now: UnixSeconds) -> Optio
                 && target.integrity.bad_packs.len() < holdfast_cluster::MAX_FINDINGS;
             let retry = if can_locate { RETRY_SECONDS } else { 6 * HOUR_SECONDS };
             let verify = next(target.verified.as_deref(), now, pause, retry).max(first);
-            all.push((verify, job(BackupWork::Verify { backup: None })));
+            jobs.push((verify, job(BackupWork::Verify { backup: None })));
+
             if target.is_used && target.damage.is_none() && !target.is_append_only {
                 let prune = next(target.pruned.as_deref(), now, PRUNE_SECONDS, 6 * HOUR_SECONDS).max(first);
-                all.push((prune, job(BackupWork::Prune)));
+                jobs.push((prune, job(BackupWork::Prune)));
             }
         }
     }
-    all.retain(|(due, job)| *due <= now.0 && open.contains(&job.target.as_str()));
-    all.sort_by_key(|(due, _)| *due);
-    all.into_iter().map(|(_, job)| job).find(|job| map.conflicting_task(job).is_none())
+
+    jobs.retain(|(due, job)| *due <= now.0 && open.contains(&job.target.as_str()));
+    jobs.sort_by_key(|(due, _)| *due);
+    jobs.into_iter().map(|(_, job)| job).find(|job| map.conflicting_task(job).is_none())
 }
 
 /// Returns the targets in which `host` must store the cluster's description now. `digest` computes the current one.
 ///
-/// A target gets none before this cluster has stored a backup there, because it may belong to another cluster.
+/// A target gets no description before this cluster has stored a backup there, because the target may belong to another
+/// cluster.
 pub fn due_descriptions(
     map: &ClusterMap,
     host: HostId,
@@ -80,14 +85,15 @@ pub fn due_descriptions(
         target.is_used
             && after(target.created, DESCRIBE_SECONDS, now) <= now.0
             && has_waited(DESCRIBE_SECONDS)
-            // An unchanged description is looked for daily, because the target may have lost it.
+            // Even an unchanged description is due daily, because the target may have lost it.
             && (has_waited(VERIFY_SECONDS) || target.description_digest != digest(name))
     };
     let all = map.backup_targets.iter().filter(|_| hosts_up(map).first() == Some(&host));
     all.filter(|(name, target)| is_due(name, target)).map(|(name, _)| name.as_str()).collect()
 }
 
-/// Returns the targets in which `host` may start a job. Each has its own slots, so a hung one delays no other.
+/// Returns the targets in which `host` may start a job. Each target has its own job slots, so a hung target delays no
+/// other.
 fn targets_with_room(map: &ClusterMap, host: HostId) -> Vec<&str> {
     let has_room = |target: &&str| {
         let running = || map.backup_jobs().filter(|(_, job)| job.target == *target);

@@ -9,7 +9,8 @@ use holdfast_types::Duration;
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of rounds without an answer after which a part is stuck.
 const STUCK_ROUNDS: u32 = 20;
-/// Number of answers after which it works again. A single one between two long stalls must not put off the failover.
+/// Number of answers after which a stuck part counts as working again. A single answer between two long stalls must not
+/// delay the failover.
 const RECOVERY_ROUNDS: u32 = 6;
 /// Number of rounds for which a daemon must serve to end a crash loop, and to end the alarm about its restarts.
 const SERVING_ROUNDS: u32 = 10;
@@ -20,7 +21,8 @@ const STABLE_ROUNDS: u32 = 240;
 pub struct Probes {
     /// True once the daemon has a current map and has opened its disks.
     pub has_started: bool,
-    /// True if the previous daemon stopped on request. Without a majority, it could not tell the control plane.
+    /// True if the previous daemon stopped on request. It may have had no majority, and so could not tell the control
+    /// plane.
     pub follows_clean_stop: bool,
     pub data_thread_answered: bool,
     pub control_thread_answered: bool,
@@ -45,7 +47,7 @@ impl Probes {
 #[derive(Clone, Copy, Debug, Default)]
 struct Part {
     missed: u32,
-    /// Number of answers that are still needed. The part is stuck while this is not zero.
+    /// Number of answers that the part must still give to count as working. It is stuck while this is not zero.
     owed: u32,
 }
 
@@ -69,7 +71,7 @@ pub struct ServiceMonitor {
 }
 
 impl ServiceMonitor {
-    /// Records a round, and returns what the next heartbeats say.
+    /// Records the results of a round, and returns the report for the next heartbeats.
     pub fn record(&mut self, probes: Probes) -> ServiceReport {
         // The worst fault comes last.
         let results = [
@@ -84,7 +86,7 @@ impl ServiceMonitor {
         });
         self.served = self.served.saturating_add((probes.has_started && probes.data_thread_answered).into());
         let phase = match self.served {
-            // Other hosts take every later phase as proof that the disks are open.
+            // Require `has_started`, because other hosts take any phase after `Starting` as proof that the disks are open.
             _ if probes.follows_clean_stop && probes.has_started => ServicePhase::Stable,
             STABLE_ROUNDS.. => ServicePhase::Stable,
             SERVING_ROUNDS.. => ServicePhase::Serving,

@@ -16,7 +16,7 @@ use holdfast_types::{Duration, HostId, Time, VmId};
 /// Interval at which the waits are recorded in the map.
 const STEP_SECONDS: u32 = 5;
 
-/// The wait that came before a start.
+/// A summary of how a VM waited for its predecessors before it started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waited {
     pub seconds: u32,
@@ -38,7 +38,8 @@ impl Timer {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StartGate {
     timers: BTreeMap<VmId, Timer>,
-    /// The hosts whose current daemons the leader hears. After a power cut, the map still has the others as up.
+    /// The hosts whose current daemons send heartbeats to the leader. After a power cut, the map still lists the other
+    /// hosts as up.
     heard: BTreeSet<HostId>,
 }
 
@@ -76,6 +77,7 @@ impl StartGate {
         let graph = StartGraph::new(map);
         let mut waits = Vec::new();
         let mut is_needed = false;
+
         for vm in map.real_vms().filter(|vm| vm.should_run() && may_wait(vm)) {
             let Some(known) = vm.start_progress.wait else {
                 if self.holds(map, &graph, vm) && vm.creation_task.is_none() && is_due(vm) {
@@ -84,6 +86,7 @@ impl StartGate {
                 }
                 continue;
             };
+
             if known.room == StartRoom::Missing && is_due(vm) && has_room(vm) {
                 waits.push((
                     vm.id,
@@ -92,26 +95,33 @@ impl StartGate {
                 is_needed = true;
                 continue;
             }
+
             if vm.wait_seconds_left() == 0 {
                 continue;
             }
+
             let seconds = self.timers.get(&vm.id).map_or(0, |timer| timer.seconds(now)).max(known.seconds);
             let step = seconds - known.seconds;
-            // Without the excuse, all limits of a chain would pass at once. A VM that crashes waits again and again.
+            // Time spent behind a predecessor that is itself waiting does not count towards the limit. Otherwise all
+            // limits of a chain would pass at once. A predecessor that keeps crashing is no excuse, because it waits again
+            // and again.
             let excuses =
                 |it: &Vm| graph.is_waiting(it) && it.ended.as_ref().is_none_or(|end| end.crashes < 2);
             let excused = if graph.predecessors(vm).any(excuses) { step } else { 0 };
             let excused_seconds = known.excused_seconds.saturating_add(excused).min(MAX_WAIT_SECONDS);
+
             let wait = StartWait { seconds, excused_seconds, ..known };
             is_needed |= step >= STEP_SECONDS || wait.seconds_left(&vm.start_order) == 0;
             waits.extend((step > 0).then_some((vm.id, wait)));
         }
+
         for (id, wait) in waits.iter_mut().filter(|(_, wait)| is_needed && wait.room == StartRoom::Present) {
             let vm: &Vm = &map.vms[&*id];
             if is_due(vm) && !has_room(vm) {
                 wait.room = StartRoom::Missing;
             }
         }
+
         is_needed.then_some(SingleCommand::Vm(VmCommand::CountWaits(waits)))
     }
 }

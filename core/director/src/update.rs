@@ -22,15 +22,16 @@ use holdfast_cluster::{
 use holdfast_types::text::name_some;
 use holdfast_types::{Duration, HostId, ProcessIncarnation, Time, UnixSeconds, VolumeId};
 
-/// Time for which an obstacle may last.
+/// Maximum time for which an update waits for a [`Delay::Obstacle`] to clear.
 const OBSTACLE_SECONDS: u64 = 10 * 60;
-/// Time for the download, and again for the installation.
+/// Time limit for downloading the packages, and also for installing them.
 const APT_SECONDS: u64 = 60 * 60;
-/// Time for a step that waits for migrations, tasks or copies.
+/// Time limit for a step that waits for migrations, tasks or copies.
 const WORK_SECONDS: u64 = 6 * 3600;
-/// Time for which a host must keep its daemon in a healthy cluster, before its reboot and after its update.
+/// Time for which the cluster must be healthy and the host's daemon must not restart, both before the host's reboot and
+/// after its update.
 const STABLE_FOR: Duration = Duration::from_secs(10);
-/// Least time between two changes of a wait's reason, each of which changes the map.
+/// Minimum time between two updates of the reason for a wait, because each update changes the map.
 const REASON_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The reason why an update cannot take its next step.
@@ -72,7 +73,7 @@ pub struct Updater {
 }
 
 impl Updater {
-    /// Notes when a step begins, on a host that is not the leader.
+    /// Notes when a step begins. Hosts other than the leader call this instead of [`Self::plan`].
     pub fn follow(&mut self, now: Time, map: &ClusterMap) {
         let began = if self.attempt == map.update.attempt { self.began } else { now };
         *self = Self { attempt: map.update.attempt, began, ..Self::default() };
@@ -85,6 +86,7 @@ impl Updater {
         if self.attempt != update.attempt {
             self.follow(now, facts.map);
         }
+
         let obstructed_since = self.obstructed_since.take();
         let stable_since = self.stable_since.take();
         let delay = match facts.next(turn) {
@@ -103,6 +105,7 @@ impl Updater {
             Ok(change) => return Some(change),
             Err(delay) => delay,
         };
+
         self.obstructed_since = matches!(delay, Delay::Obstacle(_)).then(|| obstructed_since.unwrap_or(now));
         let limit = match update.step {
             UpdateStep::Refreshing | UpdateStep::Installing => APT_SECONDS,
@@ -110,11 +113,13 @@ impl Updater {
             _ => WORK_SECONDS,
         };
         let reason = delay.into_reason();
+
         for (since, seconds) in [(self.obstructed_since, OBSTACLE_SECONDS), (Some(self.began), limit)] {
             if since.is_some_and(|since| now.since(since).as_millis() / 1000 >= seconds) {
                 return Some(UpdateChange::Stop(format!("after {} min, {reason}", seconds / 60)));
             }
         }
+
         if now < self.next_reason || update.reason.as_ref() == Some(&reason) {
             return None;
         }
@@ -147,12 +152,14 @@ impl UpdateFacts<'_> {
         let map = self.map;
         let update = &self.map.update;
         let host = turn.host;
+
         let will_reboot = match update.terms.reboot {
             RebootPolicy::IfNeeded => turn.needs_reboot,
             RebootPolicy::Always => turn.needs_reboot || !turn.has_rebooted,
             RebootPolicy::Never => false,
         };
         let must_drain = will_reboot || turn.disturbs_guests && turn.pending > 0;
+
         match update.step {
             Checking => match why_skipped(map, turn) {
                 Some(reason) => Ok(End(TurnEnd::Skipped(reason.into()))),
@@ -204,7 +211,8 @@ impl UpdateFacts<'_> {
         self.check_up(host).and(self.problem.clone().map_or(Ok(()), Err))
     }
 
-    /// Checks that the host offers its guests all that it did before. A loss raises no alarm while it has no guests.
+    /// Checks that the host still has all the capabilities that it had before the update. A lost capability raises no
+    /// alarm while the host has no guests.
     fn check_capabilities(&self, turn: &UpdateTurn) -> Result<(), Delay> {
         let Some((before, now)) = turn.before.as_ref().zip(self.map.capabilities(turn.host)) else {
             return Ok(());
@@ -229,7 +237,7 @@ impl UpdateFacts<'_> {
     /// Checks that the host's daemon may restart, which ends its tasks.
     fn check_restart(&self, host: HostId) -> Result<(), Delay> {
         self.check_health(host)?;
-        // Fewer than three voters can never spare one. Their clients wait for the restart.
+        // A cluster with fewer than three voters loses its majority in any restart. Its clients just wait for the restart.
         let must_keep_majority = self.voters.len() > 2 && !self.map.update.terms.allows_downtime;
         if let Some(loss) = self.majority_loss(host).filter(|_| must_keep_majority) {
             return Err(Delay::Obstacle(loss));
@@ -259,7 +267,7 @@ impl UpdateFacts<'_> {
             let reason = format!("the migrations of {} fail; `holdfast task ls` shows why", vm.name);
             return Err(Delay::Obstacle(reason));
         }
-        // Tasks come before the downtime, because their workers count as clients.
+        // Check the tasks before the downtime, because a task's workers count as clients too.
         self.check_restart(host)?;
         match self.downtime(host) {
             losses if losses.is_empty() || self.map.update.terms.allows_downtime => Ok(()),
@@ -277,7 +285,7 @@ impl UpdateFacts<'_> {
         }
     }
 
-    /// Checks that the mover has ended the recall. It also does so for VMs that cannot return.
+    /// Checks that the mover has finished returning the host's VMs. The mover also finishes if some VMs cannot return.
     fn check_returned(&self, host: HostId) -> Result<(), Delay> {
         let is_away = |vm: &&Vm| vm.recalled_to() == Some(host);
         let Some(vm) = self.map.real_vms().map(|vm| &**vm).find(is_away) else { return Ok(()) };

@@ -6,7 +6,8 @@
 use holdfast_cluster::{ClusterMap, SingleCommand, Uptime};
 use holdfast_types::{Duration, Time};
 
-/// Longest delay of a step that the next step makes up for. Without that, the uptime would lag more with each step.
+/// Longest delay of an uptime step that the next step compensates. Without compensation, the uptime would lag further with
+/// each step.
 const MAX_CARRY: Duration = Duration::from_secs(2);
 
 /// The timer for the next step. Every host keeps it, so that a new leader continues the step that has begun.

@@ -97,7 +97,7 @@ pub(crate) const NO_UEFI: &str = "it has no UEFI for guests: apt-get install ovm
 pub(crate) const NO_TPM: &str = "that host has no TPM emulator: apt-get install swtpm";
 
 impl PendingReason {
-    /// Words the reason, with the hosts' names from `map`.
+    /// Returns the reason as text, with the hosts' names from `map`.
     pub fn describe(&self, map: &ClusterMap) -> String {
         let name_of = |host: &HostId| map.host_name(*host);
         match self {
@@ -180,10 +180,10 @@ pub struct PlannedStart {
     pub command: SingleCommand,
 }
 
-/// The time for which a host is down.
+/// A period during which a host is down.
 #[derive(Clone, Copy, Debug)]
 struct Absence {
-    /// The number of the outage, which tells it from the host's earlier ones.
+    /// The number of the outage, which distinguishes it from the host's earlier outages.
     outage: u64,
     since: Time,
     /// The time at which the finite leases of its guests have certainly ended.
@@ -199,7 +199,8 @@ pub struct VmScheduler {
     awaited_since: BTreeMap<HostId, Time>,
     /// The time at which each host last became responsive again.
     returned_at: BTreeMap<HostId, Time>,
-    /// The time until which each host may hold a lease from beyond a partition. It may return with a fault, and stay down.
+    /// The time until which each host may still hold a lease on the other side of a partition. A host whose heartbeats
+    /// return with a fault stays down, so its state does not show this.
     silent_until: BTreeMap<HostId, Time>,
 }
 
@@ -207,20 +208,24 @@ impl VmScheduler {
     /// Records which hosts are down. Call for every new map, on every host.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
         self.gate.observe_map(now, map);
+
         let has_returned = |id: &&HostId| map.is_responsive(**id);
         self.returned_at.extend(self.absences.keys().filter(has_returned).map(|id| (*id, now)));
+
         self.silent_until.retain(|id, until| {
             *until = (*until).min(now + map.takeover_time_of(*id));
             now < *until
         });
         self.silent_until
             .extend(map.hosts.keys().filter(|id| is_silent(map, **id)).map(|id| (*id, Time::NEVER)));
-        // A removed host keeps its time, because its guests may still run.
+
+        // A removed host's absence is kept until its takeover time has passed, because its guests may still run.
         self.absences.retain(|id, absence| {
             map.hosts.get(id).map_or(now < absence.lost_at, |host| {
                 !host.state.is_responsive() && host.outages == absence.outage
             })
         });
+
         for host in map.hosts.values().filter(|host| !host.state.is_responsive()) {
             let absence = self.absences.entry(host.id).or_insert(Absence {
                 outage: host.outages,
@@ -263,15 +268,19 @@ impl VmScheduler {
         if due.is_empty() {
             return Vec::new();
         }
+
         let mut hosts = HostIndex::new(map);
         let mut just_started = just_started(map, clock);
+
         // After a shutdown, a VM gets its old place before one whose host stays away, or one that did not run.
         let claim = |vm: &Vm| vm.resumes_on().map(|host| map.is_responsive(host));
         due.sort_by_cached_key(|vm| (Reverse((vm.spec.settings.priority, claim(vm))), hosts.turn(vm)));
+
         let mut starts = Vec::new();
         let is_open =
             |host: &&HostLoad| just_started.get(&host.host).is_none_or(|n| *n < MAX_STARTS_PER_WINDOW);
         let mut open: BTreeSet<HostId> = hosts.usable().filter(is_open).map(|host| host.host).collect();
+
         // A waiting VM is placed only for the sake of the VMs behind it.
         while due.pop_if(|vm| self.gate.holds(map, &hosts.start_graph, vm)).is_some() {}
         for vm in due {
@@ -279,12 +288,14 @@ impl VmScheduler {
             if open.is_empty() && vm.spec.settings.high_availability {
                 continue;
             }
+
             let Ok(host_id) = hosts.place(vm, clock) else { continue };
             if self.gate.holds(map, &hosts.start_graph, vm) {
-                // Keep its room. Otherwise the VMs with a lower priority would take it during the wait.
+                // Reserve the waiting VM's memory. Otherwise VMs with a lower priority would take it during the wait.
                 hosts.start(vm, host_id);
                 continue;
             }
+
             let started = just_started.entry(host_id).or_default();
             if *started >= MAX_STARTS_PER_WINDOW {
                 continue;
@@ -293,6 +304,7 @@ impl VmScheduler {
             if *started == MAX_STARTS_PER_WINDOW {
                 open.remove(&host_id);
             }
+
             hosts.start(vm, host_id);
             let expect = vm.run.map(|run| run.process);
             starts.push(PlannedStart {
@@ -303,6 +315,7 @@ impl VmScheduler {
                 command: SingleCommand::Vm(VmCommand::Start { vm: vm.id, expect, host: host_id, now: clock }),
             });
         }
+
         starts
     }
 
@@ -346,8 +359,8 @@ impl VmScheduler {
         lost.filter_map(end).collect()
     }
 
-    /// Returns true if a VM's guest on `host` has certainly lost its lease. Beyond a partition, it keeps the lease
-    /// while its disks work there. A successor could not use them anyway.
+    /// Returns true if a VM's guest on `host` has certainly lost its lease. Behind a partition, a guest keeps its lease
+    /// while its disks work on that side. A replacement process could not use those disks anyway.
     pub(crate) fn is_guest_lost(&self, now: Time, map: &ClusterMap, vm: &Vm, host: HostId) -> bool {
         let was_away = |id| {
             self.absences.contains_key(&id)

@@ -24,7 +24,7 @@ pub struct VoterPlanner(BTreeMap<HostId, Time>);
 
 impl VoterPlanner {
     /// Returns the next swap. `candidates` are the non-voters whose logs are current. Call this regularly on every host,
-    /// so that a new leader knows the times.
+    /// so that a new leader knows how long each voter has been unfit.
     pub fn plan(
         &mut self,
         now: Time,

@@ -1,4 +1,4 @@
-//! Vectors for the outputs of the engine's components, kept so that a call allocates none.
+//! Reusable vectors for the outputs of the engine's components, so that calling a component allocates no memory.
 
 use crate::gateway::GatewayOutput;
 use alloc::vec::Vec;
@@ -18,7 +18,7 @@ pub(crate) struct Buffers {
     pub(crate) store: Pool<StoreOutput>,
 }
 
-/// Empty vectors. There are several, because the calls nest.
+/// A stock of empty vectors. Several are needed, because calls to components nest.
 pub(crate) struct Pool<T>(Vec<Vec<T>>);
 
 impl<T> Default for Pool<T> {

@@ -121,7 +121,7 @@ pub enum Input {
     },
     /// The session's initiator has since logged in through another gateway, so this session must be closed.
     SessionMoved(ConnectionId),
-    /// The session's registration takes long, so its login is answered without it.
+    /// The session's registration is taking too long, so the engine should answer the login without waiting for it.
     RegistrationDelayed(ConnectionId),
     /// The response to an [`Output::ServeReservations`]. The engine already has the resulting map.
     ReservationsServed {
@@ -184,7 +184,7 @@ pub enum Input {
 pub enum SnapshotQuery {
     /// Lists at least the extents in which two snapshots differ. Answer: [`SnapshotAnswer::Changed`].
     Changed { since: SnapshotNumber, until: SnapshotNumber },
-    /// Answer: [`SnapshotAnswer::Usage`].
+    /// Counts the blocks that the snapshots use. Answer: [`SnapshotAnswer::Usage`].
     Usage,
     /// Finds the blocks that the volume itself has. Answer: [`SnapshotAnswer::Blocks`], without data.
     Own,
@@ -213,10 +213,10 @@ pub enum Lane {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerConnection {
     pub host: HostId,
-    /// The peer's shard that dialled it.
+    /// The peer's shard that opened the connection.
     pub shard: ShardId,
     pub lane: Lane,
-    /// A number above that of the connection that this one replaces.
+    /// A number that is higher than the number of the connection that this connection replaces.
     pub number: u64,
 }
 
@@ -309,7 +309,7 @@ pub enum Output {
     /// Requests a new gateway incarnation from the control plane, because the gateway was fenced while the
     /// host was unresponsive. The response is [`Input::GatewayRenewed`]. See [`crate::shards::Dispatcher::begins_renewal`].
     RenewGateway { ended: ProcessIncarnation },
-    /// A copy no longer uses any space on this disk. `map_version` is that of the engine's map.
+    /// A copy no longer uses any space on this disk. `map_version` is the version of the engine's map.
     Freed { segment: SegmentKey, disk: DiskId, map_version: u64 },
     /// A disk is ready.
     DiskOpened { disk: DiskId, report: OpenReport },

@@ -210,6 +210,7 @@ impl Engine {
             Input::Checkpoint => self.checkpoint(now, out),
             Input::Timer => self.timer(now, out),
         }
+
         self.drain_work(now, out);
     }
 
@@ -230,7 +231,7 @@ impl Engine {
         }
         self.pump_disks(now, out);
         self.drain_work(now, out);
-        // The last work may have called owners and stores again.
+        // The work that was just processed may have called owners and stores again.
         for segment in self.copies.touched.iter() {
             self.timers.set(TimerKey::Owner(*segment), self.copies.owner_timer(*segment));
         }

@@ -150,7 +150,7 @@ impl fmt::Display for DropReason {
 impl fmt::Display for ReplicationEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use ReplicationEvent as E;
-        let on = |r: &ReplicaRef| r.host;
+        let host_of = |r: &ReplicaRef| r.host;
         match self {
             E::Phase { epoch, phase } => write!(f, "epoch {epoch}: {phase}"),
             E::Activated { epoch, tail, took } => {
@@ -167,30 +167,42 @@ impl fmt::Display for ReplicationEvent {
                 f.write_str("the local copy lost data: another host must take over and repair it")
             }
             E::Dropping { replica, behind, why } => {
-                write!(f, "copy on host {} leaves the set ({why}), {behind} records behind", on(replica))
+                write!(f, "copy on host {} leaves the set ({why}), {behind} records behind", host_of(replica))
             }
-            E::OneCopyLeft { replica } => write!(f, "only the copy on host {} is left", on(replica)),
-            E::Adding { replica } => write!(f, "copy on host {} is complete and enters the set", on(replica)),
+            E::OneCopyLeft { replica } => write!(f, "only the copy on host {} is left", host_of(replica)),
+            E::Adding { replica } => {
+                write!(f, "copy on host {} is complete and enters the set", host_of(replica))
+            }
             E::ResyncStarted { replica, extents, since } => {
-                write!(f, "resync of the copy on host {}: {extents} extents newer than {since}", on(replica))
+                write!(
+                    f,
+                    "resync of the copy on host {}: {extents} extents newer than {since}",
+                    host_of(replica)
+                )
             }
             E::ResyncFinished { replica, images, bytes, took } => write!(
                 f,
                 "resync of the copy on host {} done: {images} images, {bytes} bytes, {:.1} s",
-                on(replica),
+                host_of(replica),
                 took.as_secs_f64()
             ),
             E::ResyncDiffers { replica, blocks } => {
-                write!(f, "{blocks} blocks on host {} differ; copied again", on(replica))
+                write!(f, "{blocks} blocks on host {} differ; copied again", host_of(replica))
             }
             E::ResyncConflicts { replica } => {
-                write!(f, "the copy on host {} holds other data than the owner's", on(replica))
+                write!(f, "the copy on host {} holds other data than the owner's", host_of(replica))
             }
             E::BadBlock { replica, block } => {
-                write!(f, "block {} on host {} is damaged", block.0, on(replica))
+                write!(f, "block {} on host {} is damaged", block.0, host_of(replica))
             }
             E::Healed { replica, block, from } => {
-                write!(f, "block {} on host {} repaired from host {}", block.0, on(replica), on(from))
+                write!(
+                    f,
+                    "block {} on host {} repaired from host {}",
+                    block.0,
+                    host_of(replica),
+                    host_of(from)
+                )
             }
             E::Unreadable { block } => write!(f, "no copy of block {} is readable", block.0),
             E::Stalled { requests, since } => {
@@ -198,22 +210,28 @@ impl fmt::Display for ReplicationEvent {
             }
             E::Resumed => f.write_str("requests have resumed"),
             E::Regressed { replica, acknowledged, last } => {
-                write!(f, "copy on host {} acknowledged {acknowledged} and now ends at {last}", on(replica))
+                write!(
+                    f,
+                    "copy on host {} acknowledged {acknowledged} and now ends at {last}",
+                    host_of(replica)
+                )
             }
             E::Diverged { replica, applied, at } => {
                 write!(
                     f,
                     "copy on host {} applied {applied}, but the owner's log diverges at {at}",
-                    on(replica)
+                    host_of(replica)
                 )
             }
             E::DiskFull { replica } => write!(
                 f,
                 "disk of host {} is full: new data is refused with \"no space\"; `holdfast status` says how to free space",
-                on(replica)
+                host_of(replica)
             ),
-            E::SpaceAvailable { replica } => write!(f, "disk of host {} has free space again", on(replica)),
-            E::StoreRefused { replica, reason } => write!(f, "store of host {}: {reason}", on(replica)),
+            E::SpaceAvailable { replica } => {
+                write!(f, "disk of host {} has free space again", host_of(replica))
+            }
+            E::StoreRefused { replica, reason } => write!(f, "store of host {}: {reason}", host_of(replica)),
         }
     }
 }

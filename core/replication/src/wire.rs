@@ -186,18 +186,23 @@ enum ResultHead {
 pub fn encode(message: &Message) -> Frame {
     let mut payload = Vec::new();
     let head = match message {
-        Message::Replication(e) => {
-            let body = body_head(&e.body, &mut payload);
-            Head::Replication { segment: e.segment, epoch: e.epoch, replica: e.replica, body }
+        Message::Replication(envelope) => {
+            let body = body_head(&envelope.body, &mut payload);
+            Head::Replication {
+                segment: envelope.segment,
+                epoch: envelope.epoch,
+                replica: envelope.replica,
+                body,
+            }
         }
-        Message::Request(r) => {
-            let op = op_head(&r.op, &mut payload);
-            let SegmentRequest { id, session, generation, low, segment, .. } = *r;
+        Message::Request(request) => {
+            let op = op_head(&request.op, &mut payload);
+            let SegmentRequest { id, session, generation, low, segment, .. } = *request;
             Head::Request { id, session, generation, low, segment, op }
         }
-        Message::Reply(r) => {
-            let result = result_head(&r.result, &mut payload);
-            Head::Reply { id: r.id, segment: r.segment, epoch: r.epoch, result }
+        Message::Reply(reply) => {
+            let result = result_head(&reply.result, &mut payload);
+            Head::Reply { id: reply.id, segment: reply.segment, epoch: reply.epoch, result }
         }
         Message::SnapshotRequest { id, segment, op } => {
             Head::SnapshotRequest { id: *id, segment: *segment, op: op.clone() }
@@ -206,6 +211,7 @@ pub fn encode(message: &Message) -> Frame {
             Head::SnapshotReply { id: *id, answer: snapshots::answer_head(answer, &mut payload) }
         }
     };
+
     let mut header = Vec::with_capacity(USUAL_HEADER_BYTES);
     header.push(VERSION);
     match postcard::to_extend(&head, header) {
@@ -313,10 +319,12 @@ pub fn decode(header: &[u8], payload: Bytes) -> Result<Message, WireError> {
     if *version != VERSION {
         return Err(WireError::Version { found: *version });
     }
+
     let (head, rest) = postcard::take_from_bytes::<Head>(head).map_err(|_| WireError::Header)?;
     if !rest.is_empty() {
         return Err(WireError::Header);
     }
+
     let mut data = PayloadReader { payload, at: 0 };
     let message = match head {
         Head::Replication { segment, epoch, replica, body } => {
@@ -336,6 +344,7 @@ pub fn decode(header: &[u8], payload: Bytes) -> Result<Message, WireError> {
             Message::SnapshotReply { id, answer: snapshots::answer_of(answer, &mut data)? }
         }
     };
+
     data.finish()?;
     Ok(message)
 }
@@ -393,10 +402,11 @@ fn body_of(head: BodyHead, data: &mut PayloadReader) -> Result<Body, WireError> 
         BodyHead::Image { number, blocks } => {
             ensure(blocks.len() <= EXTENT_BLOCKS as usize, "blocks")?;
             let blocks = blocks.into_iter().map(|b| block_of(b, data)).collect::<Result<Vec<_>, _>>()?;
-            let one = blocks
+
+            let is_rising_in_one_extent = blocks
                 .windows(2)
                 .all(|w| w[0].block < w[1].block && w[0].block.extent() == w[1].block.extent());
-            ensure(one, "blocks")?;
+            ensure(is_rising_in_one_extent, "blocks")?;
             Body::Image { number, blocks }
         }
     })
@@ -430,12 +440,14 @@ fn validate_plain(body: &Body) -> Result<(), WireError> {
 fn records_of(heads: Vec<RecordHead>, data: &mut PayloadReader) -> Result<Vec<Record>, WireError> {
     ensure(heads.len() <= MAX_RECORDS, "records")?;
     let mut records: Vec<Record> = Vec::with_capacity(heads.len());
+
     for head in heads {
         let position = head.position;
         ensure(position.lsn.0 > 0 && position.lsn.0 < u64::MAX, "position")?;
         if let Some(before) = records.last().map(|r| r.position) {
             ensure(before.lsn.next() == position.lsn && before.epoch <= position.epoch, "position")?;
         }
+
         let body = match head.kind {
             KindHead::Start => RecordBody::Start,
             KindHead::Zero(range) => {
@@ -450,8 +462,10 @@ fn records_of(heads: Vec<RecordHead>, data: &mut PayloadReader) -> Result<Vec<Re
             }
             KindHead::Fence { gateway, session } => RecordBody::Fence { gateway, session },
         };
+
         records.push(Record { position, body, request: head.request });
     }
+
     Ok(records)
 }
 

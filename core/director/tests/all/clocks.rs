@@ -22,7 +22,8 @@ const ERRORS: [(&str, Error); 8] = [
     ("ahead for two days", |since| if since < 2 * DAY { 30 } else { 0 }),
     ("behind for two days", |since| if since < 2 * DAY { -30 } else { 0 }),
     ("one day behind for two days", |since| if since < 2 * DAY { -1 } else { 0 }),
-    // A lasting error of a part of a week would move the end of the week, and so choose other weekly snapshots.
+    // The error is a whole week. Any other lasting error would move the end of the week, and so keep different weekly
+    // snapshots.
     ("behind for good", |_| -7),
     ("ahead for good", |_| 350),
     ("jumping to and fro", |since| if since < DAY { (since / TICK % 2 * 30) as i64 } else { 0 }),
@@ -141,10 +142,12 @@ fn attempts_that_are_dated_in_the_future_delay_no_job() {
     let mut map = start();
     let ahead = UnixSeconds(MONDAY + 30 * DAY);
     let attempt = |error: Option<&str>| Some(Attempt { ended: ahead, error: error.map(String::from) }.into());
+
     let verified = attempt(None);
     let pruned = attempt(Some("failed"));
     let target = BackupTarget { created: ahead, is_used: true, verified, pruned, ..BackupTarget::default() };
     map.backup_targets.insert("nas".into(), target.into());
+
     let schedule = Schedule { every_seconds: DAY, since: map.moment(ahead), ..Schedule::default() };
     let policy = BackupPolicy {
         target: "nas".into(),
@@ -153,15 +156,19 @@ fn attempts_that_are_dated_in_the_future_delay_no_job() {
         ..BackupPolicy::default()
     };
     map.backup_policies.insert("nightly".into(), policy.into());
+
     let state = BackupState { attempt: attempt(Some("failed")), ..BackupState::default() };
     map.backups.insert((DEMO, "nas".into()), state.into());
+
     for _ in 0..3 {
         let job = (1..=3).find_map(|host| due_backup_job(&map, HostId(host), UnixSeconds(MONDAY)));
         let job = job.expect("a backup, a verification and a pruning are due");
+
         let task = NewTask::default().into();
         let now = UnixSeconds(MONDAY);
         let is_backup = matches!(job.work, BackupWork::Store { .. });
         must_apply(&mut map, Command::Task(TaskCommand::Begin { task, work: TaskWork::Backup(job), now }));
+
         if !is_backup {
             let task = TaskId(map.last_task);
             must_apply(&mut map, Command::Task(TaskCommand::End { task, error: None, now }));

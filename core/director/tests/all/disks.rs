@@ -188,6 +188,7 @@ fn a_drives_warning_stays_until_an_operator_keeps_the_disk_and_a_new_one_counts_
         DiskCommand::ReportSmart { disk, report }
     };
     let keep = DiskCommand::Evacuate { disk, on: false };
+
     let fails = [
         report(None),
         report(Some("a")),

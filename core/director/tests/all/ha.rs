@@ -110,11 +110,13 @@ fn a_disarmed_cluster_starts_no_vm_of_a_dead_host() {
 fn an_isolated_host_assumes_failover_unless_it_holds_the_vms_disks() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 400);
+
     let alone = |map: &ClusterMap, hears: &[u16]| {
         let host = map.segments.values().next().unwrap().members[0].host;
         may_run_elsewhere(map, host, &contact(3, hears.iter().copied()), &map.vms[&VmId(1)])
     };
     assert!(!alone(&map, &[]), "its disk has one copy, which is here");
+
     let members = map.segments.values().next().unwrap().members.clone();
     let elsewhere = (1..=3).map(HostId).find(|n| *n != members[0].host).unwrap();
     let vm = map.vms[&VmId(1)].clone();
@@ -128,6 +130,7 @@ fn an_isolated_host_assumes_failover_unless_it_holds_the_vms_disks() {
         ),
         "it hears a majority"
     );
+
     map.vms.get_mut(&VmId(1)).unwrap().make_mut().settings_mut().high_availability = false;
     assert!(
         !may_run_elsewhere(&map, elsewhere, &contact(3, []), &map.vms[&VmId(1)]),

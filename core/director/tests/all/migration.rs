@@ -65,16 +65,19 @@ fn an_evacuation_lists_a_guest_that_has_not_shut_down_yet() {
 #[test]
 fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
     let mut map = on_host_1(&["a", "b", "c", "d", "e"], 400);
+
     let plan = evacuation(&map, HostId(1));
     let stays: Vec<&str> = plan.iter().filter(|l| l.to.is_err()).map(|l| l.name.as_str()).collect();
     assert_eq!(stays, ["e"], "two fit each of the others");
     assert!(map.in_maintenance().next().is_none(), "it was only asked");
+
     must_apply(
         &mut map,
         Command::Host(HostCommand::SetMaintenance { host: HostId(1), on: true, now: CLOCK }),
     );
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map);
+
     let mut moved = 0;
     for round in 0..4 {
         leader.observe_map(at(round), &map);
@@ -84,6 +87,7 @@ fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
         let moves: Vec<SingleCommand> = moves.cloned().collect();
         assert!(moves.len() <= 2, "{moves:?}");
         moved += moves.len();
+
         for command in moves {
             let SingleCommand::Vm(VmCommand::Migrate { vm, .. }) = command else { continue };
             apply(&mut map, command).expect("it is allowed");
@@ -92,6 +96,7 @@ fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
             must_apply(&mut map, Command::Vm(VmCommand::Loaded { vm, process, now: CLOCK }));
         }
     }
+
     assert_eq!(moved, 4);
     assert_eq!(map.vms.values().filter(|vm| vm.run.unwrap().host == HostId(1)).count(), 1);
 }
@@ -103,6 +108,7 @@ fn a_failed_migration_is_retried_after_a_delay() {
         &mut map,
         Command::Host(HostCommand::SetMaintenance { host: HostId(1), on: true, now: CLOCK }),
     );
+
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map);
     let mut moves = |map: &ClusterMap, clock: u64| {
@@ -110,14 +116,17 @@ fn a_failed_migration_is_retried_after_a_delay() {
         let commands = leader.decide(at(0), UnixSeconds(clock), map, &seen).commands;
         commands.into_iter().find(|c| matches!(c, SingleCommand::Vm(VmCommand::Migrate { .. })))
     };
+
     let begin = moves(&map, 1000).expect("it leaves");
     apply(&mut map, begin).expect("it is allowed");
     assert_eq!(moves(&map, 1001), None, "it is on its way");
+
     let task = map.vms[&VmId(1)].migration.expect("it moves").task;
     must_apply(
         &mut map,
         Command::Task(TaskCommand::End { task, error: Some("no".into()), now: UnixSeconds(1002) }),
     );
+
     assert_eq!(moves(&map, 1061), None);
     assert!(moves(&map, 1062).is_some());
 }
@@ -151,6 +160,7 @@ fn a_migration_source_beyond_a_partition_is_not_taken_for_exited() {
 #[test]
 fn a_vm_continues_on_the_source_if_the_migration_target_is_lost() {
     let mut map = on_host_1(&["a"], 400);
+
     let task = NewTask { host: HostId(1), run: map.hosts[&HostId(1)].incarnation, ..NewTask::default() };
     let source = map.vms[&VmId(1)].run.unwrap();
     let command = Command::Vm(VmCommand::Migrate {
@@ -161,17 +171,21 @@ fn a_vm_continues_on_the_source_if_the_migration_target_is_lost() {
         now: CLOCK,
     });
     must_apply(&mut map, command);
+
     let process = map.vms[&VmId(1)].migration.unwrap().process;
     must_apply(&mut map, Command::Vm(VmCommand::Switch { vm: VmId(1), process }));
+
     let incarnation = map.hosts[&HostId(2)].incarnation;
     must_apply(&mut map, Command::Host(HostCommand::Down { host: HostId(2), incarnation }));
     let mut leader = Leader::new(TERMS);
     let mut seen = all_alive(&map);
     seen.get_mut(&HostId(2)).unwrap().liveness = Liveness::Dead;
+
     leader.observe_map(at(0), &map);
     assert!(leader.decide(at(9), CLOCK, &map, &seen).starts.is_empty());
     let decision = leader.decide(at(10), CLOCK, &map, &seen);
     assert!(decision.starts.is_empty());
+
     crate::common::apply_decision(&mut map, &decision);
     let run = map.vms[&VmId(1)].run.unwrap();
     assert_eq!((run.process, run.loading_memory, map.vms[&VmId(1)].migration), (source.process, false, None));
@@ -199,6 +213,7 @@ fn a_host_with_a_broken_network_is_the_last_choice_but_stays_a_choice() {
     (1..=3).for_each(|host_id| facts(&mut map, host_id, |host| host.networks = vec![7]));
     let spec = map.vms.get_mut(&VmId(1)).unwrap().make_mut().spec.make_mut();
     spec.interfaces.push(Interface { network: "lan".into(), ..Interface::default() }.into());
+
     let choices = |alarms: &[(Code, Subject)]| {
         let mut map = map.clone();
         let raised = alarms.iter().cloned().map(|(code, subject)| Problem::new(code, subject, String::new()));
@@ -208,13 +223,16 @@ fn a_host_with_a_broken_network_is_the_last_choice_but_stays_a_choice() {
         let start = HostIndex::new(&map).place(&map.vms[&VmId(1)], CLOCK).unwrap();
         (start.0, evacuation(&map, HostId(1))[0].to.clone().map_or(0, |host_id| host_id.0))
     };
+
     let cut = |host_id, name| (Code::NetworkUnreachable, Subject::link(HostId(host_id), name));
     let lossy = |host_id| (Code::PacketsLost, Subject::new(ObjectType::Host, host_id));
+
     for (good, bad) in [(2, 3), (3, 2)] {
         assert_eq!(choices(&[cut(1, "lan"), cut(bad, "br0"), cut(good, "dmz")]), (good, good));
         assert_eq!(choices(&[lossy(1), lossy(bad)]), (good, good));
         assert_eq!(choices(&[cut(1, "lan"), cut(bad, "lan"), lossy(good)]), (good, good));
     }
+
     assert_eq!(choices(&[cut(1, "lan"), cut(2, "lan"), cut(3, "lan")]), choices(&[]));
     assert_eq!(
         choices(&[cut(2, "lan"), cut(3, "lan")]),

@@ -129,6 +129,7 @@ fn the_mover_pauses_while_the_cluster_shuts_down() {
 fn potential(map: &ClusterMap) -> [u128; 5] {
     let mut terms = [0; 5];
     let host = |vm: &Vm| vm.run.unwrap().host;
+
     for bound in RuleBook::new(map).rules {
         for one in bound.members.values() {
             terms[usize::from(!one.is_strict)] +=
@@ -143,7 +144,9 @@ fn potential(map: &ClusterMap) -> [u128; 5] {
             }
         }
     }
+
     terms[2] = map.vms.values().filter(|vm| vm.recalled_to().is_some()).count() as u128;
+
     let denominator: u128 = map.all_capabilities().map(|(_, it)| u128::from(usable_mib(it))).product();
     for (id, capabilities) in map.all_capabilities() {
         let here = map.vms.values().filter(|vm| host(vm) == *id);
@@ -151,6 +154,7 @@ fn potential(map: &ClusterMap) -> [u128; 5] {
         assert!(assigned <= usable_mib(capabilities));
         terms[4] += u128::from(assigned).pow(2) * (denominator / u128::from(usable_mib(capabilities)));
     }
+
     terms
 }
 
@@ -172,7 +176,7 @@ fn random_cluster(mut state: u64) -> Rig {
     for _ in 0..below(8) {
         let vms = String::from_iter((0..2 + below(3)).map(|_| char::from(b'a' + below(10) as u8)));
         let hosts = only_on(&[1 + below(4) as u16, 1 + below(4) as u16]);
-        // A contradiction is left out.
+        // Ignore the error: a rule that contradicts an earlier rule is simply not added.
         let _ = rig.try_rule([Apart, Together, hosts][below(3) as usize].clone(), &vms, below(2) == 0);
     }
     rig

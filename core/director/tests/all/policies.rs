@@ -125,6 +125,7 @@ fn a_policy_covers_a_vm_while_it_has_the_tag() {
     let policy = map.backup_policies.get_mut("daily").expect("it was added").make_mut();
     policy.all_vms_except = None;
     policy.tags = ["prod".into()].into();
+
     let now = UnixSeconds(100 * DAY);
     let tagged = |tag: &str| {
         let mut map = map.clone();
@@ -133,15 +134,18 @@ fn a_policy_covers_a_vm_while_it_has_the_tag() {
         must_apply(&mut map, Command::Vm(VmCommand::Change { vm, change }));
         map
     };
+
     let prod = tagged("prod");
     let test = tagged("test");
     let overdue =
         Vec::from_iter(prod.backup_plans(Subject::Vm(vm)).map(|plan| plan.is_overdue(right(now.0))));
     assert_eq!(overdue, [false]);
+
     let mut used = [test.clone(), prod.clone()];
     used.iter_mut()
         .for_each(|map| map.backup_targets.get_mut("nas").expect("a target").make_mut().is_used = true);
     assert_eq!(holdfast_director::backup_losses::targets_to_count(&used[0], &used[1]), ["nas"].into());
+
     let said = holdfast_director::backup_losses::describe(&prod, &test, &Default::default()).join(" ");
     assert!(
         said.contains("Policy daily will no longer back up") && said.contains("No other policy"),
@@ -158,14 +162,18 @@ fn a_vm_returns_from_the_bin_with_its_last_backup_unless_that_is_gone() {
     for target in ["nas", "other"] {
         map.backup_targets.entry(target.into()).or_default();
     }
+
     let backup = StoredBackup { target: "nas".into(), id: id.into(), ..StoredBackup::default() }.into();
     must_apply(&mut map, Command::Backup(BackupCommand::Stored { subject, backup, plans: Vec::new() }));
+
     for vm in [VmId(1), VmId(2)] {
         map.vms.get_mut(&vm).expect("a VM").make_mut().labels.make_mut().tags.insert("prod".into());
         must_apply(&mut map, Command::Bin(BinCommand::Add { subject: Subject::Vm(vm), now: UnixSeconds(0) }));
     }
+
     let places = ["nas", "other"].map(|target| map.backup_targets[target].deleted_vms.len());
     assert_eq!(places, [1, 0], "a target remembers only the VMs that it can bring back");
+
     let has_backup_after = |command| {
         let entry = *map.bin.keys().next().expect("an entry");
         let mut map = map.clone();
@@ -173,6 +181,7 @@ fn a_vm_returns_from_the_bin_with_its_last_backup_unless_that_is_gone() {
         must_apply(&mut map, Command::Bin(BinCommand::Restore { entry, name: "web".into(), identity: None }));
         map.last_backups("nas").any(|(of, last)| of == subject && last.id == id)
     };
+
     assert!(has_backup_after(BackupCommand::RemoveTarget { name: "other".into() }));
     assert!(!has_backup_after(BackupCommand::RemoveTarget { name: "nas".into() }));
     assert!(!has_backup_after(BackupCommand::Forget { backup: id.into() }));

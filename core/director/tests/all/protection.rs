@@ -245,6 +245,7 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
         &mut map,
         Command::Backup(BackupCommand::AddTarget { name: "nas".into(), target, last_sequence: 0 }),
     );
+
     let retention = Retention { last: 1, ..Retention::default() };
     let schedule = Schedule {
         every_seconds: DAY,
@@ -254,6 +255,7 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
         ..Schedule::default()
     };
     must_apply(&mut map, Command::Backup(add_nightly(schedule)));
+
     let mut attempts = Vec::new();
     let mut prunings = 0;
     let mut verifications = 0;
@@ -262,12 +264,14 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
     {
         let now = UnixSeconds(seconds);
         let Some(job) = due_backup_job(&map, host, now) else { continue };
+
         let task = NewTask { host, run: map.hosts[&host].incarnation, ..NewTask::default() };
         must_apply(
             &mut map,
             Command::Backup(BackupCommand::Begin { job: job.clone(), task: task.into(), now }),
         );
         assert_ne!(due_backup_job(&map, host, now).as_ref(), Some(&job), "a running job is not due");
+
         let mut error = None;
         match job.work {
             BackupWork::Store { .. } if attempts.is_empty() => error = Some("the share is full".into()),
@@ -289,10 +293,12 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
             BackupWork::Prune => prunings += 1,
             _ => verifications += 1,
         }
+
         attempts.extend(matches!(job.work, BackupWork::Store { .. }).then_some(seconds - BEGIN));
         let task = TaskId(map.last_task);
         must_apply(&mut map, Command::Task(TaskCommand::End { task, error, now }));
     }
+
     assert_eq!(attempts[..4], [0, 900, DAY, 2 * DAY], "a failure is retried after 15 minutes");
     assert_eq!((attempts.len(), prunings, verifications, names(&map).len()), (15, 14, 14, 1));
 }

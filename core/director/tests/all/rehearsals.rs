@@ -7,7 +7,7 @@ use holdfast_director::rehearsals::{BOOT_BYTES, BootFacts, give_way, judge};
 use holdfast_director::{Leader, ha};
 use holdfast_types::{SegmentId, VmId};
 
-/// Lets a new leader decide. Returns the original of the rehearsal that runs afterwards.
+/// Lets a new leader decide. Returns the ID of the VM whose backup is then being rehearsed, if any.
 fn decide(map: &mut ClusterMap) -> Option<u64> {
     let decision = Leader::new(TERMS).decide(at(0), CLOCK, map, &all_alive(map));
     apply_decision(map, &decision);
@@ -23,6 +23,7 @@ fn rehearsing() -> (ClusterMap, TaskId) {
     let mut map = cluster(3, 3, 1);
     vms_with_copies(&mut map, &[&"a".repeat(MAX_NAME_CHARS), "b"], 1000, 3);
     map.backup_targets.entry("nas".into()).or_default();
+
     let retention = Retention { last: 1, ..Retention::default() };
     let policy = BackupPolicy {
         target: "nas".into(),
@@ -36,13 +37,16 @@ fn rehearsing() -> (ClusterMap, TaskId) {
         Command::Backup(BackupCommand::SetPolicy { name: "p".into(), policy: policy.into(), is_new: true }),
     );
     assert_eq!([decide(&mut map), decide(&mut map)], [None; 2], "there is no backup yet");
+
     for subject in [1, 2].map(|id| Subject::Vm(VmId(id))) {
         let backup = StoredBackup { target: "nas".into(), ..StoredBackup::default() }.into();
         must_apply(&mut map, Command::Backup(BackupCommand::Stored { subject, backup, plans: vec![] }));
     }
+
     assert_eq!(decide(&mut map), Some(1));
     let task = TaskId(map.last_task);
     let name = rehearsal_name(&map.vms[&VmId(1)].name, task);
+
     let disk = NewDisk {
         name: name.clone(),
         size: 1 << 20,
@@ -136,11 +140,13 @@ fn vms_take_turns_and_the_outcome_decides_the_pause() {
         Command::Task(TaskCommand::End { task, error: Some("cancelled".into()), now: CLOCK }),
     );
     assert_postponed(&map, "cancelled");
+
     let mut begun = Vec::new();
     for hour in 0..8 * 24 {
         map.uptime = Uptime(hour * HOUR);
         while let Some(vm) = decide(&mut map) {
             begun.push((hour, vm));
+
             let task = TaskId(map.last_task);
             let ended = map.moment(CLOCK);
             let verdict = if hour == 0 { BootVerdict::Failed("no".into()) } else { BootVerdict::Booted };
@@ -153,10 +159,12 @@ fn vms_take_turns_and_the_outcome_decides_the_pause() {
                 boot_seconds: 1,
                 picture_on: None,
             };
+
             step(&mut map, RehearsalCommand::Record(result.into()));
             must_apply(&mut map, Command::Task(TaskCommand::End { task, error: None, now: CLOCK }));
         }
     }
+
     assert_eq!(begun, [(0, 2), (1, 1), (24, 2), (169, 1)]);
 }
 

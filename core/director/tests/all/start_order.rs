@@ -21,14 +21,14 @@ fn start_after(vm: VmId, after: &[VmId]) -> Command {
 struct Chain {
     map: ClusterMap,
     leader: Leader,
-    /// A host that the leader has neither heard nor given up.
+    /// A host that has sent no heartbeat to the leader, but is not declared dead yet.
     unheard: Option<HostId>,
 }
 
 impl Chain {
     fn new() -> Self {
         let mut map = cluster(3, 3, 3);
-        // Each host has room for one.
+        // Each host has memory for only one VM.
         vms_with_copies(&mut map, &["db", "app", "web"], 1000, 3);
         must_apply(&mut map, start_after(APP, &[DB]));
         must_apply(&mut map, start_after(WEB, &[APP]));

@@ -18,6 +18,7 @@ fn vms_start_where_memory_is_free_and_fail_over_after_the_timeout() {
     let mut leader = Leader::new(TERMS);
     leader.observe_map(at(0), &map);
     let seen = all_alive(&map);
+
     let decision = leader.decide(at(1), CLOCK, &map, &seen);
     let outcome = apply_decision(&mut map, &decision);
     let hosts: Vec<u16> = starts(&outcome).iter().map(|(_, host, _)| *host).collect();
@@ -26,6 +27,7 @@ fn vms_start_where_memory_is_free_and_fail_over_after_the_timeout() {
         (1..=3).all(|host| hosts.iter().filter(|n| **n == host).count() <= 2),
         "two fit a host: {hosts:?}"
     );
+
     let home = hosts[0];
     let down = Command::Host(HostCommand::Down {
         host: HostId(home),
@@ -35,8 +37,10 @@ fn vms_start_where_memory_is_free_and_fail_over_after_the_timeout() {
     leader.observe_map(at(2), &map);
     let mut seen = seen;
     seen.get_mut(&HostId(home)).expect("it was seen").liveness = Liveness::Dead;
+
     let early = leader.decide(at(2 + 9), CLOCK, &map, &seen);
     assert_eq!(early.starts, [], "a host may come back");
+
     let decision = leader.decide(at(2 + 10), CLOCK, &map, &seen);
     let outcome = apply_decision(&mut map, &decision);
     assert!(!outcome.started.is_empty());
@@ -87,6 +91,7 @@ fn a_host_that_returns_late_keeps_the_vms_that_no_other_host_has_taken() {
 fn a_vm_that_crashes_at_once_waits_longer_each_time_and_says_so() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 400);
+
     let mut clock = 10_000;
     let mut pauses = Vec::new();
     for _ in 0..9 {
@@ -95,6 +100,7 @@ fn a_vm_that_crashes_at_once_waits_longer_each_time_and_says_so() {
             clock += 1;
         }
         pauses.push(clock - waited);
+
         let now = UnixSeconds(clock);
         must_apply(
             &mut map,
@@ -104,7 +110,9 @@ fn a_vm_that_crashes_at_once_waits_longer_each_time_and_says_so() {
         let ended = VmExit { ending: VmExitKind::Crashed, at: now, ..VmExit::default() };
         must_apply(&mut map, Command::Vm(VmCommand::Ended { vm: VmId(1), process, ended: ended.into() }));
     }
+
     assert_eq!(pauses, [0, 0, 5, 10, 20, 40, 80, 160, 300]);
+
     let said = HostIndex::new(&map)
         .place(&map.vms[&VmId(1)], UnixSeconds(clock))
         .expect_err("it waits")
@@ -159,8 +167,10 @@ fn a_vm_waits_for_a_host_with_its_tpm_emulator_and_its_firmware() {
     vms(&mut map, &["a"], 100);
     let mut vm = Vm::clone(&map.vms[&VmId(1)]);
     vm.spec.make_mut().settings.make_mut().tpm = true;
+
     let said = HostIndex::new(&map).place(&vm, CLOCK).expect_err("it waits").describe(&map);
     assert!(said.ends_with("apt-get install swtpm"), "{said}");
+
     let facts = HostCapabilities {
         tpm: true,
         cpus: 4,
@@ -182,6 +192,7 @@ fn a_vm_waits_for_a_host_with_its_tpm_emulator_and_its_firmware() {
     must_apply(&mut map, report(3, false));
     let said = HostIndex::new(&map).place(&vm, CLOCK).expect_err("it waits").describe(&map);
     assert!(said.ends_with("apt-get install ovmf"), "{said}");
+
     must_apply(&mut map, report(3, true));
     assert_eq!(HostIndex::new(&map).place(&vm, CLOCK).ok(), Some(HostId(3)));
 }
@@ -194,6 +205,7 @@ fn a_vm_starts_only_where_its_network_is_and_says_why_it_waits() {
     must_apply(&mut map, Command::Network(NetworkCommand::Create(network.into())));
     let interfaces = vec![Interface { network: "lan".into(), ..Interface::default() }.into()];
     let vm = Vm { spec: VmSpec { interfaces, ..VmSpec::sized(1, 400) }.into(), ..Vm::default() };
+
     let lan = map.networks["lan"].id;
     let facts = |networks: &[u64], why: &str, memory_mib| {
         let network_errors = [(lan, why.to_owned())].into_iter().filter(|_| !why.is_empty()).collect();
@@ -204,6 +216,7 @@ fn a_vm_starts_only_where_its_network_is_and_says_why_it_waits() {
             ..HostCapabilities::default()
         }
     };
+
     let mut tell = |host, facts: HostCapabilities| {
         must_apply(
             &mut map,
@@ -211,6 +224,7 @@ fn a_vm_starts_only_where_its_network_is_and_says_why_it_waits() {
         );
         HostIndex::new(&map).place(&vm, CLOCK).map_err(|waits| waits.describe(&map))
     };
+
     assert_eq!(
         tell(1, facts(&[], "eth0 has an address", 9000)),
         Err("no host has network lan: on n1 eth0 has an address".into())
@@ -244,9 +258,11 @@ fn a_task_ends_when_its_daemon_restarts() {
             NewImage { name: "i".into(), disk: disk.into(), task: task.into(), ..NewImage::default() }.into(),
         )),
     );
+
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map);
     assert_eq!(leader.decide(at(1), CLOCK, &map, &seen).commands, []);
+
     must_apply(
         &mut map,
         Command::Host(HostCommand::Started { host: HostId(2), boot_nonce: 99, address: "10.0.0.2".into() }),
@@ -254,6 +270,7 @@ fn a_task_ends_when_its_daemon_restarts() {
     let seen = all_alive(&map);
     let decision = leader.decide(at(2), CLOCK, &map, &seen);
     apply_decision(&mut map, &decision);
+
     assert!(
         map.images.is_empty()
             && map
@@ -313,9 +330,11 @@ fn only_a_windows_guest_keeps_its_hardware_until_it_is_upgraded() {
         must_apply(map, Command::Vm(VmCommand::Start { vm: VmId(1), expect, host: HostId(1), now: CLOCK }));
         Ok::<_, String>(map.vms[&VmId(1)].hardware.clone().expect("the VM has started"))
     };
+
     let none = VmChange::default;
     assert_eq!(restart_with(&mut map, "7.2.22", none()), Ok("7.2".into()));
     assert_eq!(restart_with(&mut map, "8.2.0", none()), Ok("8.2".into()));
+
     assert_eq!(
         restart_with(
             &mut map,
@@ -325,6 +344,7 @@ fn only_a_windows_guest_keeps_its_hardware_until_it_is_upgraded() {
         Ok("8.2".into())
     );
     assert!(restart_with(&mut map, "7.2.22", none()).is_err_and(|why| why.contains("hardware of QEMU 8.2")));
+
     assert_eq!(
         restart_with(&mut map, "10.0.2", VmChange { upgrade_hardware: true, ..none() }),
         Ok("10.0".into())

@@ -41,8 +41,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(10);
 /// Time after which an unanswered segment request is resent to the same owner. If the original is still
 /// pending there, the duplicate is harmless.
 const RESEND_AFTER: Duration = Duration::from_secs(5);
-/// Minimum time between two resends to a peer that has reconnected. Its shards reconnect one by one, and a resend for
-/// each could overflow the link.
+/// Minimum time between two resends to a peer that has reconnected. The peer's shards reconnect one by one, and a resend
+/// for each shard could overflow the link.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum distance, per segment, between the lowest unanswered and the highest sent sequence number. Must
 /// not exceed the owners' deduplication window.
@@ -112,8 +112,9 @@ pub struct Gateway {
     traffic: BTreeMap<VolumeId, VolumeTraffic>,
     /// Time of the next check for parts to resend. May be earlier than needed, but never later.
     wake: Option<Time>,
-    /// The segments that may need a notice ([`retire`]), and the time of their next check.
+    /// The segments whose owners may need a notice that all writes are answered ([`retire`]).
     retiring: BTreeSet<SegmentKey>,
+    /// Time of the next check of `retiring`.
     retire_at: Option<Time>,
 }
 
@@ -215,14 +216,17 @@ impl Gateway {
     ) {
         let Origin { session, tag, generation } = from;
         let generation = self.processes.get(&session).copied().unwrap_or(generation);
+
         let flush = request == BlockRequest::Flush;
         let io = Io::from_request(&request);
         let write = io.is_some_and(|io| !io.is_read);
+
         let split = |size| split::split(request, size, generation.snapshot().0 > 0);
         let pieces = match volume.1.ok_or(BlockError::Gone).and_then(split) {
             Ok(pieces) => pieces,
             Err(error) => return out.push(GatewayOutput::Complete { session, tag, result: Err(error) }),
         };
+
         let number = self.next_request;
         self.next_request += 1;
         let flushes = self.flushes.entry(session).or_default();
@@ -230,16 +234,19 @@ impl Gateway {
             flushes.flush(number, tag);
             return self.complete_flushes(session, out);
         }
+
         if write && !pieces.is_empty() {
             flushes.write_began(number);
         }
         if pieces.is_empty() {
             return out.push(GatewayOutput::Complete { session, tag, result: split::join(Vec::new()) });
         }
+
         let left = pieces.len();
         let results = alloc::vec![None; left];
         let asked = Request { volume: volume.0, began: now, io, session, tag, write, results, left };
         self.requests.insert(number, asked);
+
         for (index, piece) in pieces.into_iter().enumerate() {
             match key(SegmentId { volume: volume.0, index: piece.segment }) {
                 Some(key) => {
@@ -265,7 +272,7 @@ impl Gateway {
         self.enqueue(now, key, Part::new((number, 0), OWN_SESSION, generation, op), out);
     }
 
-    /// Records a request of one part that is no client's I/O, and returns its number.
+    /// Records an internal request that has a single part and is not counted as client I/O. Returns the request's number.
     fn begin_single(&mut self, now: Time, session: SessionId, tag: u64, volume: VolumeId) -> u64 {
         let number = self.next_request;
         let results = alloc::vec![None];
@@ -310,7 +317,9 @@ impl Gateway {
     /// Handles a reply from an owner.
     pub fn reply(&mut self, now: Time, reply: SegmentReply, out: &mut Vec<GatewayOutput>) {
         let Some(queue) = self.queues.get_mut(&reply.segment) else { return };
-        let again = match reply.result {
+
+        // `Ok` is the part's final result. `Err` is the time at which to send the part again.
+        let outcome = match reply.result {
             SegmentResult::Ok(ok) => Ok(Ok(ok)),
             SegmentResult::Failed(BlockError::Fenced) => {
                 let moved = queue.parts.get(&reply.id).map(|part| part.session);
@@ -357,7 +366,8 @@ impl Gateway {
                 return self.send(now, reply.segment, out);
             }
         };
-        match again {
+
+        match outcome {
             Ok(result) => {
                 let Some(part) = queue.parts.remove(&reply.id) else { return };
                 queue.unsent.remove(&reply.id);
@@ -517,6 +527,7 @@ impl Gateway {
             self.retiring.insert(key);
             self.retire_at.get_or_insert(now + retire::CHECK_INTERVAL);
         }
+
         if queue.parts.is_empty() && queue.waiting.is_empty() {
             self.busy.remove(&key);
             return;
@@ -524,36 +535,45 @@ impl Gateway {
         if !self.started {
             return;
         }
+
         let given_up = |id: &RequestId| queue.parts.get(id).is_some_and(|p| p.abandoned && p.sent.is_none());
         for id in queue.unsent.iter().copied().filter(given_up).collect::<Vec<_>>() {
             queue.requeue(id);
         }
+
         let id = self.id;
         let numbered_before = queue.next_seq;
         // Hold back new writes while a write of an earlier gateway incarnation is unanswered. A new write
         // makes the owner forget the earlier incarnation and ignore its retries (see
         // `holdfast_replication::dedup`).
-        let earlier = queue.parts.keys().take_while(|r| r.gateway != id).any(|r| r.seq < READ_SEQ_BASE);
+        let has_earlier_write =
+            queue.parts.keys().take_while(|r| r.gateway != id).any(|r| r.seq < READ_SEQ_BASE);
+
         while !queue.waiting.is_empty() {
-            let in_span = queue.next_seq + 1 - queue.low(id).min(queue.next_seq + 1) < WRITE_SEQ_WINDOW;
+            let is_in_window = queue.next_seq + 1 - queue.low(id).min(queue.next_seq + 1) < WRITE_SEQ_WINDOW;
             // Pick the oldest waiting part that may be sent. Parts of held sessions are skipped and stay in
             // the queue.
-            let free = |p: &Part| p.superseded_by.is_none() && !self.held.contains(&p.session);
+            let is_free = |p: &Part| p.superseded_by.is_none() && !self.held.contains(&p.session);
             let only_reads =
                 |p: &Part| p.generation == Generation::NONE && self.processes.contains_key(&p.session);
-            let goes = |p: &Part| free(p) && (p.op.is_read() || in_span && !earlier && !only_reads(p));
-            let Some(next) = queue.waiting.iter().position(goes) else { break };
+            let may_send = |p: &Part| {
+                is_free(p) && (p.op.is_read() || is_in_window && !has_earlier_write && !only_reads(p))
+            };
+            let Some(next) = queue.waiting.iter().position(may_send) else { break };
+
             if let Some(part) = queue.waiting.remove(next) {
                 let request_id = RequestId { gateway: id, seq: queue.number(part.op.is_read()) };
                 queue.parts.insert(request_id, part);
                 queue.unsent.insert(request_id);
             }
         }
+
         let low = queue.low(id);
         if queue.next_seq > numbered_before {
             queue.remembered = (queue.next_seq + 1).saturating_sub(low);
             queue.has_new_write = true;
         }
+
         let Some(route) = queue.route.filter(|r| self.links.contains(&r.owner)) else { return };
         let mut wake = None;
         queue.unsent.retain(|request_id| {
@@ -562,6 +582,7 @@ impl Gateway {
                 wake = Some(part.not_before.min(wake.unwrap_or(Time::NEVER)));
                 return true;
             }
+
             part.sent = Some((route, now));
             // Send `low` as 0 for a part of an earlier gateway incarnation, because `low` refers to the
             // current incarnation's sequence numbers.
@@ -575,9 +596,11 @@ impl Gateway {
                 op: part.op.clone(),
             };
             out.push(GatewayOutput::Send { to: route.owner, request });
+
             wake = Some((now + RESEND_AFTER).min(wake.unwrap_or(Time::NEVER)));
             false
         });
+
         if let Some(at) = wake {
             self.wake_at(at);
         }

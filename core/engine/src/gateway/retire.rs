@@ -18,7 +18,8 @@ use holdfast_types::{Duration, GatewayId, Generation, RequestId, SECTOR_BYTES, T
 
 /// Time between two checks. A segment gets its notice after a whole interval without a new write.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Number of remembered writes that cause no notice, so that scattered small writes cost no further record.
+/// Number of writes that the copies may remember without causing a notice. Scattered small writes thus cost no extra
+/// record.
 const TOLERATED_WRITES: u64 = 4;
 
 impl Queue {

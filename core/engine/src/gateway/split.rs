@@ -35,6 +35,7 @@ pub fn split(request: BlockRequest, volume_size: u64, had_snapshots: bool) -> Re
     if offset > volume_size || len > volume_size - offset {
         return Err(BlockError::OutOfRange);
     }
+
     Ok(match request {
         BlockRequest::Read { offset, len } => spans(offset, u64::from(len), MAX_RECORD_BYTES as u64)
             .map(|(segment, offset, len)| Piece { segment, op: SegmentOp::Read { offset, len: len as u32 } })
@@ -140,6 +141,7 @@ pub fn join(results: impl IntoIterator<Item = BlockResult>) -> BlockResult {
             }
         }
     }
+
     Ok(if !data.is_empty() {
         BlockReply::Data(data)
     } else if !status.is_empty() {

@@ -125,7 +125,7 @@ fn requests_are_resent_when_the_owner_reconnects() {
     assert!(out.is_empty());
     gateway.link(later, HostId(2), true, &mut out);
     assert_eq!(sent(&out), [(2, 1, 1)]);
-    // The owner's other shards cause one more resend together.
+    // The reconnections of the owner's other shards together cause only one more resend.
     out.clear();
     (0..7).for_each(|_| gateway.peer_up(later, HostId(2), &mut out));
     assert_eq!(gateway.next_timer(), Some(later + RECONNECT_PAUSE));
@@ -495,7 +495,7 @@ fn traffic_is_counted_when_a_request_succeeds() {
 
 #[test]
 fn only_a_deep_and_wholly_answered_burst_is_followed_by_a_notice() {
-    // The columns are the writes, the first one that is answered, and the notices.
+    // Each case lists the number of writes, the first write that is answered, and the expected notices.
     for (writes, first_answered, notices) in
         [(4, 1, vec![]), (64, 2, vec![]), (64, 1, vec![(2, READ_SEQ_BASE + 1, 65)])]
     {

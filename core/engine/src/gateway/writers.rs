@@ -58,8 +58,9 @@ impl Gateway {
         volumes.into_iter().flat_map(of_volume).collect()
     }
 
-    /// Completes `tag` once the volume's first segment has committed the generation of this host's map, and knows no
-    /// later one (replication.md P9). The request reads no data, so a damaged block cannot fail it.
+    /// Confirms that this host's map is current for the volume (replication.md P9). Completes `tag` once the volume's
+    /// first segment has committed the map's generation and knows no later generation. The request reads no data, so a
+    /// damaged block cannot fail it.
     pub fn confirm_map(
         &mut self,
         now: Time,
@@ -78,7 +79,7 @@ impl Gateway {
         self.enqueue(now, first.key, Part { confirms_map: true, ..part }, out);
     }
 
-    /// Decides about the requests of ordinary clients that a later generation has superseded, once `map` has that
+    /// Resends or fails the requests of ordinary clients that a later generation has superseded, once `map` has that
     /// generation. `check_access` applies the reservations of `map`.
     pub fn review_superseded(
         &mut self,
@@ -90,6 +91,7 @@ impl Gateway {
         for key in core::mem::take(&mut self.superseded) {
             let Some(queue) = self.queues.get_mut(&key) else { continue };
             let volume = key.segment.volume;
+
             let mut failed = Vec::new();
             queue.waiting.retain_mut(|part| {
                 let Some(next) = part.next_generation(map, volume) else { return true };
@@ -98,6 +100,7 @@ impl Gateway {
                     true => Access::Read,
                     false => Access::Write,
                 };
+
                 let verdict = check_access(part.session, volume, access).and(next);
                 match verdict {
                     Ok(generation) => (part.generation, part.superseded_by) = (generation, None),
@@ -105,9 +108,11 @@ impl Gateway {
                 }
                 verdict.is_ok()
             });
+
             if queue.waiting.iter().any(|part| part.superseded_by.is_some()) {
                 self.superseded.insert(key);
             }
+
             for (request, index, error) in failed {
                 self.part_done(now, request, index, Err(error), out);
             }

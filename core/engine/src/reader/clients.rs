@@ -99,6 +99,7 @@ impl Engine {
             Ok(pieces) if pieces.iter().any(|piece| !piece.op.is_read()) => Err(BlockError::InUse),
             other => other,
         };
+
         let pieces = match pieces {
             Ok(pieces) if !pieces.is_empty() => pieces,
             other => {
@@ -106,10 +107,12 @@ impl Engine {
                 return self.work.push_back(Work::Complete { session, tag, result });
             }
         };
+
         let request = self.reader.number();
         self.reader
             .requests
             .insert(request, SessionRequest { session, tag, results: vec![None; pieces.len()] });
+
         for (part, piece) in pieces.into_iter().enumerate() {
             let (offset, len) = piece.op.span();
             let wanted =
@@ -154,6 +157,7 @@ impl Engine {
                 Task::Read(LayeredRead::new(live, segment.index, range, Wanted::Inherited, &self.map))
             }
         };
+
         self.start_task(now, Client::Shell { number, until: now + QUERY_TIMEOUT }, task, out);
     }
 

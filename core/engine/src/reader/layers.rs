@@ -28,9 +28,9 @@ enum Block {
 pub(super) enum Wanted {
     Data,
     Status,
-    /// The status in which only the blocks of origins are present.
+    /// An allocation status in which only blocks that are inherited from an origin count as present.
     Inherited,
-    /// The status in which only lost blocks are present.
+    /// An allocation status in which only lost blocks count as present.
     Lost,
 }
 
@@ -100,7 +100,7 @@ impl LayeredRead {
         blocks.filter(|block| **block == Block::Open).for_each(|block| *block = Block::Lost);
     }
 
-    /// Returns the smallest range with all open blocks.
+    /// Returns the smallest range that contains all blocks about which no layer has decided yet.
     fn open_range(&self) -> Option<BlockRange> {
         let is_open = |block: &Block| *block == Block::Open;
         let first = self.blocks.iter().position(is_open)?;
@@ -144,6 +144,7 @@ impl LayeredRead {
             for (block, _) in blocks.filter(|(block, bit)| **block == Block::Open && is_set(&bits, *bit)) {
                 *block = Block::Absent;
             }
+
             lost.into_iter().for_each(|lost| self.lose_open_blocks(lost));
             self.layer = origin.unwrap_or(self.layer);
         } else if self.data.is_some()
@@ -158,13 +159,14 @@ impl LayeredRead {
                 Wanted::Inherited => self.layer != self.top,
                 Wanted::Lost => false,
             };
-            for (i, _) in
+
+            for (index, _) in
                 (skipped..self.blocks.len()).zip(presence(runs)).filter(|(_, is_present)| *is_present)
             {
                 let content = content.next();
-                if self.blocks[i] == Block::Open {
-                    self.blocks[i] = if counts { Block::Present } else { Block::Absent };
-                    self.data.iter_mut().zip(content).for_each(|(data, content)| data[i] = content);
+                if self.blocks[index] == Block::Open {
+                    self.blocks[index] = if counts { Block::Present } else { Block::Absent };
+                    self.data.iter_mut().zip(content).for_each(|(data, content)| data[index] = content);
                 }
             }
             self.wants_bits = true;

@@ -22,7 +22,7 @@ use task::Task;
 
 /// Time after which another copy is asked too.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
-/// The same for a count of blocks, which reads all of a copy's pages.
+/// Replaces `READ_TIMEOUT` for a usage query, which must read all of a copy's pages.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after every copy has refused, or while none is reachable.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
@@ -66,7 +66,8 @@ impl Reader {
 }
 
 impl Engine {
-    /// Returns the ID of a request. It names the daemon incarnation, so that a reply to an earlier one is ignored.
+    /// Returns the ID of a request. The ID includes the daemon incarnation, so that replies to an earlier incarnation are
+    /// ignored.
     fn read_id(&self, seq: u64) -> RequestId {
         let incarnation = self.incarnation.unwrap_or_default();
         RequestId { gateway: GatewayId { host: self.config.host, incarnation }, seq }
@@ -86,6 +87,7 @@ impl Engine {
         if job.task.restart_if_flattened(&map) {
             return self.start_task(now, job.client, job.task, out);
         }
+
         let (segment, op) = job.task.request();
         let info =
             map.segments.get(&segment).filter(|_| !job.task.is_gone(&map) && !job.client.has_expired(now));
@@ -93,13 +95,16 @@ impl Engine {
         if let Some(done) = job.task.finish_from_map(&map) {
             return self.finish_task(now, job.client, Ok(done), out);
         }
+
         if let (Client::Owner { copy, .. }, true) = (job.client, is_live(&op)) {
             self.reader.jobs.insert(number, job);
             return self.serve_from(now, (self.config.host, id), copy, op, out);
         }
+
         if info.active.set.iter().all(|copy| job.damaged.contains(&copy.host)) {
             return self.finish_task(now, job.client, Err(BlockError::Unreadable), out);
         }
+
         job.retry_at = now + RETRY_AFTER;
         match self.choose_copy(info, &job) {
             Some(host) => {
@@ -109,6 +114,7 @@ impl Engine {
             }
             None => job.asked.clear(),
         }
+
         self.reader.wake = Some(self.reader.wake.map_or(job.retry_at, |wake| wake.min(job.retry_at)));
         self.reader.jobs.insert(number, job);
     }

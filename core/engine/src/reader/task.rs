@@ -36,7 +36,7 @@ pub(super) struct Changes {
     until: SnapshotNumber,
     /// The extents that the store listed.
     extents: Option<BTreeSet<ExtentIndex>>,
-    /// The discard bits of `since`. A clone's discard of inherited blocks changes nothing else.
+    /// The discard bits of `since`. They are needed because a clone's discard of inherited blocks changes only these bits.
     bits: Option<Vec<Bytes>>,
 }
 

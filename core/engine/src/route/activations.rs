@@ -17,7 +17,7 @@ use holdfast_types::{Duration, SegmentKey, Time, VolumeId};
 /// Time after which an activation leaves the window, because it may be waiting for an absent host.
 const TURN: Duration = Duration::from_secs(1);
 
-/// A place in a volume's queue. An owner that comes again goes behind the others, so that it cannot starve them.
+/// A position in a volume's queue. An owner that is queued again goes behind the others, so that it cannot starve them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     work: QueuedWork,
@@ -78,8 +78,8 @@ impl Activations {
         self.turns.len() <= ACTIVATION_WINDOW / 2
     }
 
-    /// Ends the turns that are over, and returns the number of new ones. These begin together, so that they share
-    /// their flushes and their change of the cluster map.
+    /// Ends the turns that are over, and returns how many new turns may begin. New turns begin together, so that they
+    /// share their flushes and their change of the cluster map.
     fn free_turns(&mut self, now: Time, uses_turn: impl Fn(&SegmentKey) -> bool) -> usize {
         if self.queued.is_empty() {
             return 0;

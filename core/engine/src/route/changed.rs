@@ -34,6 +34,8 @@ impl MapDiff {
     /// Returns the changes from `before` to `map`.
     pub(crate) fn since(before: &ClusterMap, map: &ClusterMap, host: HostId) -> Self {
         let mut changed = MapDiff::default();
+
+        // Both maps list their segments in ID order, so a single pass over both finds the differences.
         let mut old = before.segments.unshared_with(&map.segments).peekable();
         for info in map.segments.unshared_with(&before.segments) {
             let id = info.key.segment;
@@ -46,6 +48,7 @@ impl MapDiff {
             changed.infos.push(info.clone());
         }
         changed.gone.extend(old.map(|was| was.key));
+
         let mut old = before.tombstones.iter().peekable();
         for (key, tombstone) in &map.tombstones {
             while old.next_if(|(o, _)| *o < key).is_some() {}
@@ -55,15 +58,18 @@ impl MapDiff {
                 changed.freed.push(*key);
             }
         }
+
         // A member whose copy has been freed starts again empty.
         for (key, was) in &before.tombstones {
             if was.copies.iter().any(|copy| copy.host == host && !map.has_tombstone(*key, copy)) {
                 changed.infos.extend(map.segments.get(&key.segment).cloned());
             }
         }
+
         let snapshots =
             map.lineages.iter().filter(|(volume, lineage)| before.lineages.get(volume) != Some(lineage));
         changed.lineages.extend(snapshots.map(|(volume, _)| *volume));
+
         // Reconcile all segments if any host or local disk has changed. These determine which local copies
         // may be used and where requests may go.
         let of_disk = |d: &Disk| (d.id, d.incarnation, d.boot_nonce, d.state);
@@ -176,11 +182,14 @@ mod tests {
             assert_eq!(changed.infos.len(), if changed.is_everything { 5 } else { 0 });
             changed.is_everything
         };
-        let set = |of: HostId, change: &dyn Fn(&mut Disk)| {
-            everything(&|map| map.disks.values_mut().filter(|d| d.host == of).for_each(change))
+
+        let set = |host: HostId, change: &dyn Fn(&mut Disk)| {
+            everything(&|map| map.disks.values_mut().filter(|d| d.host == host).for_each(change))
         };
+
         assert!(set(ME, &|d| d.state = DiskState::Failed) && set(ME, &|d| d.boot_nonce = 2));
         assert!(!set(ME, &|d| d.free = 49) && !set(HostId(2), &|d| d.state = DiskState::Failed));
+
         let host = Host {
             id: HostId(3),
             name: "n".into(),
@@ -205,6 +214,7 @@ mod tests {
             guard: None,
             witness: Default::default(),
         };
+
         assert!(everything(&|map| drop(map.hosts.insert(host.id, host.clone()))));
     }
 }

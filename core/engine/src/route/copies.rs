@@ -132,7 +132,7 @@ impl Engine {
 
     pub(crate) fn pump_owner(&mut self, now: Time, segment: SegmentKey, out: &mut Outputs) {
         self.with_owner(now, segment, out, |owner, o| owner.pump(now, o));
-        // Any work that results from the owner's outputs sets the mark again.
+        // If the owner's outputs cause further work for it, that work adds the segment to `touched` again.
         self.copies.touched.remove(&segment);
         self.timers.set(TimerKey::Owner(segment), self.copies.owner_timer(segment));
     }
@@ -159,9 +159,10 @@ impl Engine {
             }
             OwnerOutput::RequestTakeover { hosts } => {
                 let Some(info) = self.map.segments.get(&segment.segment) else { return };
-                let may = self.owner_candidates(info).filter(|n| hosts.contains(n));
-                let to = may.min_by_key(|n| self.has_slow_disk(info, *n));
+                let candidates = self.owner_candidates(info).filter(|n| hosts.contains(n));
+                let to = candidates.min_by_key(|n| self.has_slow_disk(info, *n));
                 let Some(host) = to.and_then(|n| self.map.hosts.get(&n)) else { return };
+
                 let id = host.id;
                 let incarnation = host.incarnation;
                 self.with_owner(now, segment, out, |owner, o| {

@@ -20,7 +20,7 @@ impl Engine {
         self.failure_reports().chain(members).chain(strays).collect()
     }
 
-    /// Returns the report about a copy that a disk holds without a replica.
+    /// Returns the report about a stray copy: one that is stored on a disk although no replica runs for it.
     fn stray_report(&self, segment: SegmentKey, disk: DiskId) -> Option<SingleCommand> {
         if self.copies.replicas.contains_key(&(segment, disk)) {
             return None;
@@ -58,8 +58,8 @@ impl Engine {
             .then(|| SingleCommand::Copy(CopyCommand::Report { segment, epoch, copy, report: report.into() }))
     }
 
-    /// Lets a new owner log the fence of the volume's generation before it serves, if a salvage may have taken that
-    /// fence back. It is also the boundary without which the segment serves no snapshot.
+    /// Makes a new owner log the fence of the volume's generation before it serves, if a salvage may have removed that
+    /// fence. The fence is also the snapshot boundary, without which the segment serves no snapshot.
     pub(super) fn restore_fence(&mut self, now: Time, segment: SegmentKey, out: &mut Outputs) {
         let volume = segment.segment.volume;
         let was_salvaged = self.map.lineages.get(&volume).is_some_and(|lineage| lineage.salvages > 0);

@@ -68,7 +68,8 @@ impl Engine {
         let has_failed =
             is_listed_as_failed || self.disks.slots.get(&disk).is_some_and(|it| it.store.has_failed());
 
-        // An owner would take the new store for its copy, which may have lost records or be empty.
+        // End the disk's owners first. They would mistake the new store for their copy, although it may have lost records
+        // or be empty.
         if is_listed_as_failed || matches!(open, DiskOpen::Format(_)) {
             self.owned_on(disk).into_iter().for_each(|segment| self.lose_owner(segment, out));
         }
@@ -168,6 +169,7 @@ impl Engine {
                             boot_nonce: identity.boot_nonce,
                         };
                     }
+
                     out.push(Output::DiskOpened { disk, report });
                     self.refresh(now, out);
                 }
@@ -191,10 +193,12 @@ impl Engine {
                         StoreEvent::DiskAnswers { .. } => self.disk_silent(now, disk, false, out),
                         _ => {}
                     }
+
                     out.push(Output::Event(EngineEvent::Store { disk, event }));
                 }
             }
         }
+
         self.buffers.store.put(orders);
     }
 

@@ -11,12 +11,13 @@ use holdfast_types::{DiskId, Duration, Time};
 const REOPEN_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Engine {
-    /// Returns the failures that the cluster map lacks. A late opening can overtake the first report.
+    /// Returns reports for the disk failures that the cluster map does not show. A failure may need a second report,
+    /// because a delayed report of the disk's opening can overwrite the first.
     pub(super) fn failure_reports(&self) -> impl Iterator<Item = SingleCommand> {
         self.disks.slots.iter().filter(|(_, slot)| slot.store.has_failed()).filter_map(|(id, slot)| {
             let disk = self.map.disks.get(id).filter(|disk| disk.state != DiskState::Failed)?;
             let is_news = match slot.phase {
-                // The first format calls this disk missing, because a failure would be final.
+                // In the cluster's first format, a failure would be final. The disk is therefore left to count as missing.
                 DiskPhase::Refused => self.map.format >= Format::V0_2,
                 _ => self.disk_in_use(*id).is_some(),
             };
@@ -27,7 +28,7 @@ impl Engine {
         })
     }
 
-    /// Starts the delay of each failed disk that may return. Call this when the map or a disk has changed.
+    /// Starts the timer for reopening each failed disk that may recover. Call this when the map or a disk has changed.
     pub(super) fn watch_failed_disks(&mut self, now: Time) {
         for disk in self.disks.slots.keys().filter_map(|id| self.map.disks.get(id)) {
             let timer = TimerKey::Reopen(disk.id);

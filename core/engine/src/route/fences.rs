@@ -18,10 +18,10 @@ use holdfast_types::{Duration, SegmentKey, Time};
 pub const REPLY_AFTER: Duration = Duration::from_millis(200);
 /// Largest window of a shard. One batch of the journal holds about this many fences.
 const MAX_WINDOW: usize = 1024;
-/// Smallest share of a request, which it keeps however many others wait for stalled segments.
+/// Number of uncommitted fences that each request may always have, however many other requests wait for stalled segments.
 const MIN_SHARE: usize = 16;
-/// Size of a journal that allows one uncommitted fence. The ledger reserves about 10 KiB for each, and a disk also
-/// stores the fences of other owners.
+/// Bytes of journal that are needed per uncommitted fence. The ledger reserves about 10 KiB for each fence, and a disk
+/// also stores the fences of other owners.
 const JOURNAL_BYTES_PER_FENCE: u64 = 128 << 10;
 
 /// The requests for fences that this shard has not answered yet.
@@ -89,7 +89,8 @@ impl Engine {
         target: FenceTarget,
         segments: &[SegmentKey],
     ) {
-        // A snapshot's fence makes the clients of its segment wait for all others, so segments in use come last.
+        // Fence the segments in use last. A snapshot's fence makes a segment's clients wait until all other segments are
+        // fenced.
         let last_use = |key: &SegmentKey| Some((self.copies.owners.get(key)?.owner.last_request(), *key));
         let mut owned: Vec<_> = segments.iter().filter_map(last_use).collect();
         owned.sort_unstable_by_key(|entry| Reverse(*entry));

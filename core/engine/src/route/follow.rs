@@ -35,7 +35,8 @@ const MAX_VM_MOVES: usize = 16;
 #[derive(Debug, Default)]
 pub struct IoSourceTracker {
     segments: HintedMap<SegmentKey, Counts>,
-    /// The segments with requests in this window or a candidate from the last one. A segment may be listed twice.
+    /// The segments that had requests in this window, or got a candidate owner in the last window. A segment may be listed
+    /// twice.
     active: Vec<SegmentKey>,
     window_ends: Option<Time>,
 }
@@ -78,21 +79,25 @@ impl IoSourceTracker {
         let mut busy = false;
         self.active.sort_unstable();
         self.active.dedup();
+
         for segment in core::mem::take(&mut self.active) {
             let Some(counts) = self.segments.get_mut(&segment) else { continue };
             let total: u64 = counts.by_host.values().sum();
             busy |= core::mem::take(&mut counts.is_used);
+
             if total < MIN_REQUESTS && has_one_client(segment) {
                 continue;
             }
-            let most = counts.by_host.iter().max_by_key(|(_, n)| **n).map(|(host, n)| (*host, *n));
+
+            let busiest = counts.by_host.iter().max_by_key(|(_, n)| **n).map(|(host, n)| (*host, *n));
             counts.by_host.clear();
-            let clear = most.filter(|(_, n)| total >= MIN_REQUESTS && n * 100 >= total * SHARE_PERCENT);
-            counts.candidate = clear.map(|(host, _)| match counts.candidate {
+            let dominant = busiest.filter(|(_, n)| total >= MIN_REQUESTS && n * 100 >= total * SHARE_PERCENT);
+            counts.candidate = dominant.map(|(host, _)| match counts.candidate {
                 Some((same, windows)) if same == host => (host, windows + 1),
                 _ => (host, 1),
             });
             self.active.extend(counts.candidate.map(|_| segment));
+
             if let Some((host, windows)) = counts.candidate
                 && windows >= WINDOWS_TO_MOVE
                 && now >= counts.cooldown_until
@@ -101,6 +106,7 @@ impl IoSourceTracker {
                 moves.push((segment, host));
             }
         }
+
         self.window_ends = busy.then_some(now + WINDOW);
         moves
     }

@@ -21,7 +21,7 @@ impl Engine {
     /// Starts to serve once the control plane has registered this daemon incarnation. The gateway uses the
     /// same number as its first incarnation.
     pub(crate) fn started(&mut self, now: Time, incarnation: ProcessIncarnation, out: &mut Outputs) {
-        // A transferred session may have brought the news first.
+        // A session from another shard may already have delivered this incarnation.
         if self.incarnation.replace(incarnation) == Some(incarnation) {
             return;
         }
@@ -45,11 +45,13 @@ impl Engine {
         if map.version <= self.map.version {
             return;
         }
+
         let before = core::mem::replace(&mut self.map, map);
         // Aborts come first, before any request can get this map's generation (replication.md P4).
         if before.reservations != self.map.reservations {
             self.reservations_changed(now, &before, out);
         }
+
         let exports = self.map.exports();
         if exports != self.exports {
             self.exports = exports;
@@ -58,11 +60,13 @@ impl Engine {
         if before.iscsi_disconnects != self.map.iscsi_disconnects {
             self.end_iscsi_sessions(now, out);
         }
+
         self.end_replaced_sessions(now, &before, out);
         if before.writers != self.map.writers {
             self.writers_changed(now, out);
         }
         self.review_superseded(now, out);
+
         let changed = MapDiff::since(&before, &self.map, self.config.host);
         self.reconcile(now, &changed, out);
         self.close_removed_disks(now, &before, out);
@@ -89,22 +93,27 @@ impl Engine {
             self.with_gateway(out, |gateway, o| gateway.segment_removed(now, *key, error, o));
             self.lose_owner(*key, out);
         }
+
         self.refresh_copies(now, changed, out);
         for volume in &changed.lineages {
             self.keep_snapshots_of(now, *volume, out);
         }
         self.free_deleted(now, &map, changed, out);
+
         for info in &changed.infos {
             self.accept_loss(now, info, out);
             self.refresh_owner(now, info, out);
             if self.layout.of_volume(info.key.segment.volume).is_some_and(|shard| shard != self.shard) {
                 continue;
             }
+
             let route = Route { owner: info.granted.owner, epoch: info.granted.epoch };
             self.with_gateway(out, |gateway, o| gateway.route(now, info.key, route, o));
         }
+
         self.leave_slow_disks(now, out);
         self.fence_dead_gateways(now, &map, changed, out);
+
         let (own, _) = self.gateway.id();
         if own.incarnation.0 > 0 && map.is_gateway_dead(own) {
             self.with_gateway(out, |gateway, o| gateway.end_incarnation(o));
@@ -115,6 +124,7 @@ impl Engine {
         let host = self.config.host;
         let mine = |r: &&ReplicaRef| r.host == host;
         let members = changed.infos.iter().flat_map(|s| s.members.iter().filter(mine).map(|r| (s.key, *r)));
+
         let is_usable = |(key, r): &(SegmentKey, ReplicaRef)| {
             self.disk_in_use(r.disk) == Some(r.incarnation)
                 && !self.map.has_tombstone(*key, r)
@@ -122,6 +132,7 @@ impl Engine {
         };
         let wanted: Vec<(SegmentKey, ReplicaRef)> = members.filter(is_usable).collect();
         let keep: BTreeSet<_> = wanted.iter().map(|(key, r)| (*key, r.disk)).collect();
+
         match changed.is_everything {
             true => self.copies.end_replicas(.., |copy| !keep.contains(copy)),
             false => {
@@ -130,21 +141,25 @@ impl Engine {
                 ended.for_each(|of| self.copies.end_replicas(of, |copy| !keep.contains(copy)));
             }
         }
-        for &(key, me) in &wanted {
-            if self.copies.replicas.contains_key(&(key, me.disk)) {
+
+        for &(key, copy) in &wanted {
+            if self.copies.replicas.contains_key(&(key, copy.disk)) {
                 continue;
             }
+
             let mut state = None;
-            self.with_store(now, me.disk, out, |store, o| {
+            self.with_store(now, copy.disk, out, |store, o| {
                 store.create_replica(key, o);
                 state = store.replica_state(key);
             });
+
             if let Some(state) = state {
-                let replica = Replica::new(now, key, me, state, self.config.replica.clone());
+                let replica = Replica::new(now, key, copy, state, self.config.replica.clone());
                 let replica = replica.numbered_from(self.copies.first_unused_number.max(1));
-                self.copies.replicas.insert((key, me.disk), replica);
+                self.copies.replicas.insert((key, copy.disk), replica);
             }
         }
+
         self.keep_snapshots(now, &wanted, out);
     }
 
@@ -159,7 +174,7 @@ impl Engine {
         }
     }
 
-    /// Tells the stores about a volume whose snapshots have changed. Its owners and routes need no visit.
+    /// Tells the stores about a volume whose snapshots have changed. The volume's owners and routes are not affected.
     fn keep_snapshots_of(&mut self, now: Time, volume: VolumeId, out: &mut Outputs) {
         let first =
             SegmentKey { segment: SegmentId { volume, index: 0 }, incarnation: SegmentIncarnation(0) };
@@ -188,16 +203,18 @@ impl Engine {
 
     fn refresh_owner(&mut self, now: Time, info: &SegmentInfo, out: &mut Outputs) {
         let grant = &info.granted;
-        let mine = grant.owner == self.config.host && Some(grant.owner_incarnation) == self.incarnation;
+        let is_mine = grant.owner == self.config.host && Some(grant.owner_incarnation) == self.incarnation;
+
         if let Some(owned) = self.copies.owners.get(&info.key) {
-            let current = mine && owned.epoch == grant.epoch;
+            let is_current = is_mine && owned.epoch == grant.epoch;
             self.with_owner(now, info.key, out, |owner, o| owner.info_changed(now, info, o));
-            if current {
+            if is_current {
                 return;
             }
             self.lose_owner(info.key, out);
         }
-        if !mine {
+
+        if !is_mine {
             return;
         }
         let own = grant.set.iter().find(|r| r.host == self.config.host);
@@ -206,6 +223,7 @@ impl Engine {
             // when it is.
             return;
         };
+
         let config = self.config.owner.clone();
         let mut owner = Owner::new(now, self.config.host, info, &self.links, config);
         owner.disk_silent(self.disks.slots.get(&own.disk).is_some_and(|slot| slot.store.is_silent()));
@@ -214,6 +232,7 @@ impl Engine {
         if self.map.has_base(oldest, info.key.segment.index) {
             owner.note_origin();
         }
+
         let disk = own.disk;
         let epoch = grant.epoch;
         let owned = OwnedSegment { owner, epoch, disk, checks: Vec::new(), fenced: BTreeSet::new() };

@@ -34,8 +34,8 @@ impl Engine {
         }
     }
 
-    /// Delivers a peer's message, unless a later connection has overtaken it. The peer has then sent it again, or has
-    /// given it up and relies on its next request coming last.
+    /// Delivers a peer's message, unless a newer connection from that peer has already delivered one. In that case the
+    /// peer has resent the message, or has abandoned it and relies on it not arriving after its next request.
     pub(crate) fn deliver_in_order(
         &mut self,
         now: Time,
@@ -110,7 +110,7 @@ impl Engine {
         if !request.op.is_read() && self.map.is_gateway_dead(request.id.gateway) {
             self.fence_gateway(now, request.segment, request.id.gateway, out);
         }
-        // A rewrite must not draw the segment away from its client.
+        // Do not count a rewrite as the segment's I/O, because that could move the ownership away from the real client.
         if !request.op.is_rewrite() {
             self.follow.note(now, request.segment, from);
         }

@@ -30,15 +30,15 @@ pub(crate) struct ResyncQueue {
 struct Lane {
     /// The segments that wait for their turn.
     waiting: BTreeSet<Rank>,
-    /// The segments that have their turn, and wait for an operation of another to end.
+    /// The segments that have their turn, but wait for another segment's operation to end.
     blocked: BTreeSet<Rank>,
     /// The number of segments that have their turn and are not stuck.
     turns: usize,
     ops_in_flight: usize,
 }
 
-/// A group of segments that ignores the operations of later groups, because those may last until their timeout.
-/// The order agrees with that of [`Rank`], so no blocked segment can continue unless the first one can.
+/// A priority class of segments. A class does not count the operations of lower classes, because those may last until
+/// their timeout. The order agrees with that of [`Rank`], so no blocked segment can continue unless the first one can.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Tier {
     WritesWait,
@@ -113,7 +113,8 @@ impl ResyncQueue {
         ResyncShare { has_turn: true, other_ops: in_flight - place.ops_in_flight + ahead }
     }
 
-    /// Records the state of a segment after a call of its owner. Without a demand, it leaves the queue.
+    /// Records the state of a segment after its owner was called. If `demand` is `None`, removes the segment from the
+    /// queue.
     pub(crate) fn update(&mut self, segment: SegmentKey, demand: Option<ResyncDemand>, ops_in_flight: usize) {
         let before = self.places.get(&segment).copied();
         let after = demand.map(|demand| match before {
@@ -131,7 +132,7 @@ impl ResyncQueue {
         }
     }
 
-    /// Gives the first waiting segment its turn, unless `max_turns` segments that are as urgent have theirs.
+    /// Gives the first waiting segment its turn, unless `max_turns` segments of at least its urgency already have a turn.
     fn grant_turn(&mut self, max_turns: usize) -> Option<SegmentKey> {
         let firsts = self.lanes.values().filter_map(|lane| Some(lane.waiting.first()?.with_load(lane.turns)));
         let Rank { urgency, segment, .. } = firsts.min()?;
@@ -190,7 +191,8 @@ impl Engine {
                 self.with_owner(now, segment, out, |owner, o| owner.resume_resyncs(now, o));
             }
 
-            // If the first can start an operation or must pause, its place changes and the next round follows.
+            // Resume only the first blocked segment. If it starts an operation or must pause, the queue changes and the
+            // loop runs again.
             if let Some(first) = self.copies.resyncs.first_blocked() {
                 self.with_owner(now, first, out, |owner, o| owner.resume_resyncs(now, o));
             }

@@ -10,7 +10,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use holdfast_types::{DiskId, Duration, GrantReason, HostId, SegmentInfo, SegmentKey, Time};
 
-/// Length from which a burst of inputs could make a disk seem slow.
+/// Processing time from which a burst of inputs could make a disk seem slow.
 const LONG_BURST: Duration = Duration::from_millis(20);
 
 impl Engine {
@@ -30,20 +30,25 @@ impl Engine {
         if slow.is_empty() {
             return;
         }
+
         let owned = self.copies.owners.iter().filter(|(_, owned)| slow.contains(&owned.disk));
         let owned: Vec<SegmentKey> = owned.map(|(segment, _)| *segment).collect();
         if owned.is_empty() {
             return;
         }
+
         let mut load = self.map.owned_by_host();
         for segment in owned {
             let Some(info) = self.map.segments.get(&segment.segment) else { continue };
             let Some(owned) = self.copies.owners.get(&segment) else { continue };
-            let follow = owned.owner.caught_up_hosts();
-            let may =
-                self.owner_candidates(info).filter(|n| follow.contains(n) && !self.has_slow_disk(info, *n));
-            let to = may.min_by_key(|n| (load.get(n).copied().unwrap_or(0), *n));
+
+            let caught_up = owned.owner.caught_up_hosts();
+            let candidates = self
+                .owner_candidates(info)
+                .filter(|n| caught_up.contains(n) && !self.has_slow_disk(info, *n));
+            let to = candidates.min_by_key(|n| (load.get(n).copied().unwrap_or(0), *n));
             let Some(host) = to.and_then(|n| self.map.hosts.get(&n)) else { continue };
+
             let to = host.id;
             let incarnation = host.incarnation;
             *load.entry(to).or_default() += 1;

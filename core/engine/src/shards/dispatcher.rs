@@ -37,7 +37,8 @@ impl Dispatcher {
         (self.layout.clone(), self.map.clone())
     }
 
-    /// Returns the shard to which a disk must be attached. The others learn it with the map that lists the disk.
+    /// Returns the shard to which a disk must be attached. The other shards learn the assignment with the map that lists
+    /// the disk.
     pub fn assign_disk(&mut self, disk: DiskId) -> ShardId {
         Arc::make_mut(&mut self.layout).assign_disk(&self.map, disk)
     }
@@ -101,6 +102,7 @@ impl Dispatcher {
                 unreachable!("only inputs of the control plane are dispatched")
             }
         };
+
         // Any shard can answer that the segment is not here.
         vec![(shard.unwrap_or_default(), input)]
     }
@@ -115,7 +117,8 @@ impl Dispatcher {
         self.to_all(|| Input::Layout { layout: self.layout.clone(), map: self.map.clone() })
     }
 
-    /// Gives each shard the segments that it owns. A shard without any is left out, because it may hang.
+    /// Splits a fence request by the shards that own its segments. A shard that owns none of them is not asked, because it
+    /// may hang.
     fn split_fence(
         &self,
         number: u64,

@@ -31,7 +31,7 @@ pub(crate) enum Content {
 }
 
 impl ShardMessage {
-    /// Returns the memory that this message may be the last to hold. A request outlives a session that closes.
+    /// Returns the bytes of memory that this message may keep alive. A request can outlive the session that sent it.
     pub fn bytes(&self) -> usize {
         size_of::<Self>()
             + match &self.0 {
@@ -56,7 +56,7 @@ impl Engine {
         self.map_changed(now, map, out);
     }
 
-    /// Passes a message to the shard that it is for. Returns it if this shard must handle it.
+    /// Forwards a message to the shard that it is addressed to. Returns the message instead if this shard must handle it.
     pub(crate) fn forward(
         &self,
         message: Message,

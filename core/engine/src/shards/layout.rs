@@ -15,7 +15,7 @@ use holdfast_types::{DiskId, HostId, SegmentId, SnapshotId, VolumeId};
 pub struct Layout {
     host: HostId,
     shards: u8,
-    /// Rises with each change.
+    /// A counter that rises with each change of the layout.
     version: u64,
     disks: BTreeMap<DiskId, ShardId>,
     volumes: BTreeMap<VolumeId, ShardId>,
@@ -104,7 +104,7 @@ impl Layout {
         let new: Vec<VolumeId> =
             map.volumes.keys().filter(|id| !self.volumes.contains_key(id)).copied().collect();
         for volume in new {
-            // A volume prefers the shards that store it. It then depends on no further one.
+            // Prefer a shard that stores the volume's copies, so that the volume does not depend on an additional shard.
             let storing: BTreeSet<ShardId> =
                 map.segments_of(volume).filter_map(|info| self.of_owner(map, info.key.segment)).collect();
             let shard = self

@@ -35,7 +35,7 @@ impl ShardId {
         counter * u64::from(MAX_SHARDS) + u64::from(self.0)
     }
 
-    /// Returns the shard that made a number.
+    /// Returns the shard whose [`Self::number`] produced `number`.
     pub(crate) fn of_number(number: u64) -> ShardId {
         ShardId((number % u64::from(MAX_SHARDS)) as u8)
     }

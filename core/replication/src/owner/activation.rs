@@ -208,10 +208,12 @@ impl Owner {
         if counted.iter().filter(|r| heard(r)).count() >= self.base_seal_quorum() {
             counted.retain(heard);
         }
+
         let Some(own) = seals.get(&self.own) else { return };
         if own.incomplete_since.is_some() {
             return self.report_own_unusable(ReplicationEvent::OwnCopyIncomplete, out);
         }
+
         let Some(best) = counted.iter().copied().max_by_key(|r| seals.get(r).map(|s| s.index.last())) else {
             return;
         };
@@ -219,6 +221,7 @@ impl Owner {
         if counted.len() < self.base_seal_quorum() {
             return;
         }
+
         // A seal quorum holds the last START record, unless the map was recovered from a time before these copies were
         // freed. New START records would let their empty logs pass for current.
         if best_index.last().lsn < self.base.tail.lsn {
@@ -227,10 +230,12 @@ impl Owner {
                 out,
             );
         }
+
         let Some(common) = own.index.common(&best_index) else {
             let event = ReplicationEvent::OwnCopyTooOld { last: own.index.last() };
             return self.report_own_unusable(event, out);
         };
+
         let mut index = own.index.clone();
         self.dedup = own.dedup.clone().unwrap_or_default();
         if best_index.last() > index.last() {
@@ -238,6 +243,7 @@ impl Owner {
             self.dedup.cut_after(common.lsn);
         }
         self.log = super::Log::new(index);
+
         if best_index.last() <= self.log.last() {
             return self.start(now, out);
         }
@@ -302,7 +308,9 @@ impl Owner {
         if fetch.from != copy || fetch.request.is_none_or(|(n, _)| n != number) {
             return;
         }
+
         fetch.request = None;
+
         let mut last = self.log.last();
         for record in &records {
             let follows = record.position.lsn == last.lsn.next() && fetch.index.has(record.position);
@@ -312,17 +320,20 @@ impl Owner {
             }
             last = record.position;
         }
+
         let empty = records.is_empty();
         let done = last == fetch.index.last();
         for record in records {
             self.dedup.note(&record);
             self.log.push(now, record);
         }
+
         if empty {
             // The copy cannot read its next record, for example because the data is damaged.
             self.activation.failed_sources.insert(copy);
             return self.reseal(now, out);
         }
+
         self.activation.stuck_check_at = now + self.config.activation_timeout;
         if done {
             self.start(now, out);

@@ -71,8 +71,8 @@ impl CheckDifference {
 
     /// Returns the intact copies that hold wrong data, or `None` if the right data cannot be proved.
     ///
-    /// Only an older write beside a newer one is a proof. A majority is none, because a new copy is built from a
-    /// single other one, and inherits its faults.
+    /// The only proof is that one copy holds an older write than another. A majority proves nothing, because a new copy is
+    /// built from a single other copy and inherits its faults.
     pub fn wrong_copies(&self) -> Option<Vec<ReplicaRef>> {
         let written = self.intact().map(|(_, digest)| digest).filter(|d| d.content != BlockContent::Absent);
         let Some(newest) = written.max_by_key(|digest| digest.lsn) else { return Some(Vec::new()) };
@@ -177,6 +177,7 @@ impl CheckReport {
         let block = version.block;
         let kind = DifferenceKind::Content;
         let digest = |sum| BlockDigest { block, lsn: Lsn(0), content: BlockContent::Good(sum) };
+
         let is_same = |known: &&mut CheckDifference| {
             (known.block, known.kind) == (block, kind)
                 && known.snapshots.as_ref().is_some_and(|range| range.contains(&version.last))
@@ -188,6 +189,7 @@ impl CheckReport {
                 .filter(|(it, _)| *it == copy)
                 .for_each(|(_, it)| *it = digest(checksum));
         }
+
         let copies = compared
             .iter()
             .map(|it| (*it, digest(if *it == copy { checksum } else { version.checksum })))
@@ -210,16 +212,16 @@ impl CheckReport {
 /// The extents that a check compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckScope {
-    /// Those that any copy lists.
+    /// The extents that at least one copy lists.
     Listed,
-    /// All, because a copy of version 0.1 cannot list them.
+    /// All extents, because a copy of version 0.1 cannot list its extents.
     All,
 }
 
 /// State of a check in progress.
 #[derive(Debug)]
 pub(crate) struct Check {
-    /// The extent that is being compared. `None` while the copies list theirs.
+    /// The extent that is being compared. `None` while the copies are listing their extents.
     extent: Option<ExtentIndex>,
     remaining: BTreeSet<ExtentIndex>,
     /// True while no copy has listed anything, so that there are no versions either.
@@ -306,6 +308,7 @@ impl Owner {
             versions: None,
             report: CheckReport { epoch: self.epoch, ..CheckReport::default() },
         });
+
         self.begin(now, out);
         self.ask_digests(now, out);
     }
@@ -376,7 +379,8 @@ impl Owner {
         }
         check.asked.remove(&number);
         match self.copies.get(&copy).is_some_and(|c| c.lost) {
-            // The copy is known to lack data, and is about to leave S. Its gaps are no differences.
+            // Exclude a copy that is known to lack data and is about to leave the in-sync set. Its gaps must not count as
+            // differences.
             true => check.leave_out(copy),
             false => _ = check.replies.insert(copy, (at, blocks.to_vec())),
         }
@@ -393,18 +397,21 @@ impl Owner {
             .iter()
             .map(|(r, (_, blocks))| (*r, blocks.iter().map(|b| (b.block, *b)).collect()))
             .collect();
-        let every: BTreeSet<BlockIndex> = tables.iter().flat_map(|(_, t)| t.keys().copied()).collect();
+        let all_blocks: BTreeSet<BlockIndex> = tables.iter().flat_map(|(_, t)| t.keys().copied()).collect();
+
         let wanted = check.wanted.take();
         let mut moving = BTreeSet::new();
         let mut bad = Vec::new();
-        for block in every.into_iter().filter(|b| wanted.as_ref().is_none_or(|w| w.contains(b))) {
+        for block in all_blocks.into_iter().filter(|b| wanted.as_ref().is_none_or(|w| w.contains(b))) {
             let absent = BlockDigest { block, lsn: Lsn(0), content: BlockContent::Absent };
             let copies: Vec<(ReplicaRef, BlockDigest)> =
                 tables.iter().map(|(r, t)| (*r, t.get(&block).copied().unwrap_or(absent))).collect();
+
             if copies.iter().any(|(_, d)| d.lsn > settled) || check.may_be_discarded(&copies, settled) {
                 moving.insert(block);
                 continue;
             }
+
             check.report.bytes += BLOCK_BYTES as u64;
             let equal = copies.windows(2).all(|w| w[0].1.agrees(&w[1].1));
             let damaged: Vec<ReplicaRef> = copies
@@ -415,17 +422,20 @@ impl Owner {
             if equal && damaged.is_empty() {
                 continue;
             }
+
             let kind =
                 if damaged.is_empty() { DifferenceKind::Content } else { DifferenceKind::WrongChecksum };
             check.report.add(CheckDifference { block, snapshots: None, kind, copies, healed: Vec::new() });
             bad.extend(damaged.into_iter().map(|r| (r, block)));
         }
+
         if !moving.is_empty() && check.rounds < MAX_ROUNDS {
             check.wanted = Some(moving);
             check.pause = Some(now + ROUND_PAUSE);
         } else {
             check.report.unsettled += moving.len() as u64;
         }
+
         check.repairing = bad.len();
         for (copy, block) in bad {
             self.repair(now, copy, alloc::vec![block], FoundBy::Check, out);
@@ -439,10 +449,12 @@ impl Owner {
         if check.repairing > 0 || check.wanted.is_some() || !check.asked.is_empty() {
             return;
         }
+
         check.rounds = 0;
         check.absent_at.clear();
         // Only a clone has discard bits, which follow its data.
         check.extent = check.remaining.pop_first().filter(|next| self.has_origin || *next != DISCARD_EXTENT);
+
         if check.extent.is_none() || check.copies.is_empty() {
             let copies = check.copies.iter().copied().collect();
             let has_versions = !check.is_empty && self.had_snapshots();
@@ -450,21 +462,23 @@ impl Owner {
             return self.check_versions(now, sync, out);
         }
 
-        let read = check.replies.values().any(|(_, blocks)| !blocks.is_empty());
+        let has_read = check.replies.values().any(|(_, blocks)| !blocks.is_empty());
         let active = is_recent(self.last_client_activity.max(self.last_request), now);
         let share = if active { PAUSE_FACTOR } else { 0 };
         let pause = (now.since(check.began).0 * share).min(MAX_PAUSE.0);
         let pause = Duration(pause.max(check.pace.0));
-        if read && pause > Duration::ZERO {
+
+        if has_read && pause > Duration::ZERO {
             check.pause = Some(now + pause);
             return;
         }
         self.ask_digests(now, out);
     }
 
-    /// Continues the comparison of versions. Ends the check when it has ended, or if there is none.
+    /// Continues the comparison of versions. Ends the check once that comparison has ended, or if `sync` is `None`.
     fn check_versions(&mut self, now: Time, mut sync: Option<VersionSync>, out: &mut Vec<OwnerOutput>) {
         sync.iter_mut().for_each(|sync| sync.send(now, self, out));
+
         let Some(mut check) = self.check.take() else { return };
         if let Some(mut sync) = sync {
             for finding in sync.findings.drain(..) {
@@ -475,19 +489,23 @@ impl Owner {
                     _ => check.report.add_finding(&finding, out),
                 }
             }
+
             if !sync.has_ended() {
                 self.check = Some(Check { versions: Some(sync), ..check });
                 return;
             }
+
             check.report.bytes += sync.listed * BLOCK_BYTES as u64;
             sync.skipped.retain(|copy| !check.report.skipped.contains(copy));
             check.report.skipped.append(&mut sync.skipped);
         }
+
         if let Verdict::Wrong(wrong) = &check.report.verdict
             && check.copies.is_subset(wrong)
         {
             check.report.verdict = Verdict::InDoubt;
         }
+
         check.report.compared =
             check.copies.into_iter().filter(|copy| !check.report.skipped.contains(copy)).collect();
         out.push(OwnerOutput::CheckDone(check.report));

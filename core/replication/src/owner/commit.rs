@@ -31,6 +31,7 @@ impl Owner {
         if lsn <= self.commit {
             return;
         }
+
         // Add the newly committed records to the latency counters. Skip records that are not in memory: a new
         // owner starts at commit LSN 0, and would otherwise loop over every LSN ever written.
         for committed in self.log.first_kept().0.max(self.commit.0 + 1)..=lsn.0 {
@@ -43,6 +44,7 @@ impl Owner {
                 self.write_latency.0 += took.0 / 8;
             }
         }
+
         self.commit = lsn;
         while let Some((to, id)) = self.requests.pop_committed(lsn) {
             self.reply(to, id, SegmentResult::Ok(BlockReply::Done), out);
@@ -51,6 +53,7 @@ impl Owner {
             self.dedup.fold(lsn);
             out.push(OwnerOutput::Fenced { gateway, session });
         }
+
         if self.commit_due.is_none() {
             self.commit_due = Some(now + self.config.commit_heartbeat);
         }

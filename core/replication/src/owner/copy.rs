@@ -107,10 +107,10 @@ impl Copy {
         self.next.filter(|_| self.up && self.has_replied && self.refused.is_none() && !self.loading)
     }
 
-    /// Returns true if the copy must have space for further records. A copy that is too far behind gets none, so
-    /// its reservations would stay unused.
+    /// Returns true if the copy must reserve space for further records. A copy that is too far behind receives no records,
+    /// so its reservations would stay unused.
     pub(crate) fn needs_space(&self, commit: Lsn) -> bool {
-        // A late reply can flag a copy that still follows. The write quorum may depend on that copy.
+        // A late reply can set `too_far_behind` for a copy that still keeps up. The write quorum may depend on that copy.
         let gets_records = !self.too_far_behind || self.matched >= commit;
         self.counts && self.up && gets_records
     }

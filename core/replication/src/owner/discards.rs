@@ -11,8 +11,8 @@ use alloc::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use holdfast_types::{BlockIndex, BlockRange, DISCARD_BITS_PER_BLOCK, RecordBody};
 
-/// Returns the record that gives the bits of `range` a value, or `None` if they all have it. `blocks` holds the current
-/// content of the range's bits.
+/// Returns the record that sets or clears the discard bits of `range`, or `None` if no bit would change. `blocks` holds
+/// the current content of these bits.
 pub(super) fn set_bits(
     range: BlockRange,
     value: bool,

@@ -98,8 +98,9 @@ impl Owner {
         if self.proposals.grant_pending() {
             return;
         }
-        // A move to another disk of this host changes the holder of the leases too. Reads do not pause for a move
-        // back to the copy that this epoch displaced: it is a learner until it is freed, but is normally refused.
+        // A move to another disk of this host also changes the holder of the leases, so release them. The exception is a
+        // move back to the copy that this epoch displaced. That copy is a learner until it is freed, but the control plane
+        // normally refuses it.
         let is_new_disk =
             |r: &ReplicaRef| r.host == self.host && *r != self.own && !self.base.set.contains(r);
         if owner == self.host && set.iter().any(is_new_disk) {
@@ -253,6 +254,7 @@ impl Owner {
         if !self.active() || early || self.proposals.grant_pending() {
             return;
         }
+
         self.proposals.next_drop_check = None;
         let leave: Vec<(ReplicaRef, DropReason)> = self
             .copies
@@ -263,6 +265,7 @@ impl Owner {
         if leave.is_empty() {
             return;
         }
+
         let stay: Vec<ReplicaRef> =
             self.set.iter().filter(|r| !leave.iter().any(|(l, _)| l == *r)).copied().collect();
         // A copy that leaves only because it needs a resync can still be sealed.
@@ -270,6 +273,7 @@ impl Owner {
             matches!(why, DropReason::Incomplete | DropReason::TooFarBehind)
                 && self.links.contains(&copy.host)
         };
+
         if self.own_is_lost() || stay.len() + leave.iter().filter(seals).count() < seal_quorum(self.set.len())
         {
             // The drop could remove the last complete copy, or the new epoch would lack a seal quorum. Check
@@ -277,6 +281,7 @@ impl Owner {
             self.proposals.next_drop_check = Some(now + DROP_RECHECK_INTERVAL);
             return;
         }
+
         if !self.defer_to_turn(now) {
             self.propose_drop(now, leave, stay, out);
         }

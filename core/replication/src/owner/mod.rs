@@ -197,6 +197,7 @@ impl Owner {
         let set = info.granted.set.clone();
         let own = set.iter().find(|r| r.host == host).copied().unwrap_or_default();
         assert_eq!(own.host, host, "S holds a copy on the owner's host");
+
         let mut owner = Self {
             host,
             key: info.key,
@@ -239,6 +240,7 @@ impl Owner {
             has_deferred_grant: false,
             config,
         };
+
         owner.links.insert(host);
         owner.set_members(now, info);
         owner
@@ -248,10 +250,11 @@ impl Owner {
     /// unknown copies.
     pub fn receive(&mut self, now: Time, from: HostId, message: Envelope, out: &mut Vec<OwnerOutput>) {
         let copy = message.replica;
-        let mine = message.segment == self.key && message.epoch == self.epoch && copy.host == from;
-        if !mine || self.ended() || !self.copies.contains_key(&copy) {
+        let is_mine = message.segment == self.key && message.epoch == self.epoch && copy.host == from;
+        if !is_mine || self.ended() || !self.copies.contains_key(&copy) {
             return;
         }
+
         match message.body {
             Body::SealReply(state) => self.sealed(now, copy, state, out),
             Body::Appended { matched, committed } => self.appended(now, copy, matched, committed, out),
@@ -284,8 +287,9 @@ impl Owner {
             // The remaining messages are addressed to copies and are filtered out by `is_for_owner`.
             _ => {}
         }
-        if let Some(c) = self.copies.get_mut(&copy) {
-            c.has_replied = true;
+
+        if let Some(state) = self.copies.get_mut(&copy) {
+            state.has_replied = true;
         }
     }
 
@@ -481,7 +485,7 @@ impl Owner {
     fn base_seal_quorum(&self) -> usize {
         seal_quorum(self.base.set.len().max(1))
     }
-    /// Returns true if the local copy has lost data, so that no other copy may be judged by it.
+    /// Returns true if the local copy has lost data. It must then not be the reference for any other copy.
     fn own_is_lost(&self) -> bool {
         self.copies.get(&self.own).is_some_and(|own| own.lost)
     }
@@ -508,7 +512,7 @@ impl Owner {
         let listed: BTreeSet<ReplicaRef> =
             info.members.iter().chain(&self.set).chain(base).copied().collect();
         if self.active() && info.members.iter().any(|member| !self.members.contains(member)) {
-            // A new copy holds slots of two disks, so its resync begins at once.
+            // Begin a new copy's resync at once, because the copy occupies slots on two disks until it is complete.
             self.begin_resyncs_at = Some(now);
         }
         self.members = info.members.iter().copied().collect();

@@ -25,8 +25,8 @@ pub(crate) enum Purpose {
     Data { to: HostId, id: RequestId, offset: u64, len: u64 },
     /// An allocation status request.
     Status { to: HostId, id: RequestId, offset: u64, len: u64 },
-    /// A partial-block write or a compare that needs the block's current content, or a rewrite that needs that of
-    /// the blocks from `block` on.
+    /// A partial-block write or a compare that needs the current content of `block`, or a rewrite that needs the content
+    /// of the blocks from `block` on.
     Merge { merge: u64, block: BlockIndex },
 }
 

@@ -191,6 +191,7 @@ impl Owner {
         if self.ended() || request.segment != self.key {
             return self.reply(from, id, SegmentResult::NotOwner, out);
         }
+
         let (offset, len) = request.op.span();
         let sector = SECTOR_BYTES as u64;
         let valid = offset.is_multiple_of(sector)
@@ -201,15 +202,18 @@ impl Owner {
         if !valid {
             return self.reply(from, id, SegmentResult::Failed(BlockError::Invalid), out);
         }
+
         if request.session == RETIRE_SESSION && request.op.is_read() {
             return self.retire(now, id.gateway, request.low);
         }
+
         if let Some(waiting) = self.requests.queued_mut(id) {
             // A retry may carry a later generation, for example after a snapshot.
             waiting.request.generation = waiting.request.generation.max(request.generation);
             waiting.to = from;
             return;
         }
+
         match self.requests.failed(id) {
             // Repeat a miscompare only after confirming that no newer owner exists, as for the original
             // reply.
@@ -220,6 +224,7 @@ impl Owner {
         if request.op.is_read() && self.is_being_read(id) {
             return;
         }
+
         let full = match request.op.is_read() {
             true => self.requests.reads.len() + self.reads.waiting() >= self.config.queued_requests,
             false => {
@@ -230,12 +235,14 @@ impl Owner {
         if full {
             return self.reply(from, id, SegmentResult::Busy, out);
         }
+
         self.dedup.raise_low(id.gateway, request.low);
         self.requests.forget_failed(id.gateway, request.low);
         let waiting = QueuedRequest { to: from, request, since: now };
         if waiting.request.op.is_read() {
             return self.take_read(now, waiting, out);
         }
+
         self.requests.since.get_or_insert(now);
         self.requests.push(waiting);
         self.advance(now, out);
@@ -246,7 +253,7 @@ impl Owner {
         let takes_writes = self.active() && self.set.len() >= self.min_copies;
         let is_current = self.dedup.has_written(gateway) && self.dedup.fenced(gateway, None).is_none();
         if takes_writes && is_current {
-            // No request has the number 0, so the tag marks none as done.
+            // No request has the sequence number 0, so this tag marks no request as done.
             let tag = holdfast_types::RequestTag { gateway, session: RETIRE_SESSION, seq: 0, low };
             self.append_record(now, RecordBody::Start, Some(tag));
         }
@@ -290,6 +297,7 @@ impl Owner {
             let id = front.request.id;
             let session = front.request.session;
             let to = front.to;
+
             if let Some(lsn) = self.dedup.done(id) {
                 self.requests.pop();
                 if lsn <= self.commit {
@@ -299,6 +307,7 @@ impl Owner {
                 }
                 continue;
             }
+
             if let Some(fence) = self.dedup.fenced(id.gateway, Some(session)) {
                 if fence.lsn > self.commit {
                     break;
@@ -311,10 +320,12 @@ impl Owner {
                 self.reply(to, id, result, out);
                 continue;
             }
+
             if self.dedup.is_stale(id) {
                 self.requests.pop();
                 continue;
             }
+
             let uncommitted = self.log.last().lsn.0 - self.commit.0;
             // The others may commit without the local copy, but a record stays in memory until that copy has it.
             let stored = self.copies.get(&self.own).map_or(self.commit, |own| own.matched.min(self.commit));
@@ -324,6 +335,7 @@ impl Owner {
             {
                 break;
             }
+
             let needed = super::space::needed_extents(&front.request.op, self.has_origin);
             let changed = super::space::changed_blocks(&front.request.op);
             let is_discard = front.request.op.is_discard();
@@ -331,12 +343,14 @@ impl Owner {
             if !is_admitted {
                 continue;
             }
+
             // Ask for credit last. Requests that cannot use it yet would take it from each other without end.
             let is_ready = self.ensure_space(now, needed, out) && !self.requests.front_would_overtake();
             if !is_ready || self.had_snapshots() && !self.ensure_credit(now, changed, is_discard, out) {
                 self.requests.set_aside();
                 continue;
             }
+
             if !self.append_front(now, out) {
                 break;
             }
@@ -404,7 +418,8 @@ impl Owner {
 
         self.fences.wanted.insert((gateway, session));
 
-        // A client waits for a session's fence. A gateway's fence may come for all segments at once, and takes its turn.
+        // A client waits for a session's fence, so activate at once. A gateway's fence may arrive for all segments
+        // together, so it waits for the owner's turn.
         if session.is_some() {
             self.begin(now, out);
         }

@@ -34,7 +34,7 @@ const GRACE: Duration = Duration::from_millis(50);
 /// Maximum time that a write waits for space that a copy is about to free. After that, the write fails with
 /// `NoSpace`.
 pub(crate) const WAIT_FOR_SPACE: Duration = Duration::from_secs(2);
-/// Pause before a discard asks again that a copy has told to wait.
+/// Pause before the reservation for a discard is requested again, after a copy has told the discard to wait.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
 /// Time after which an unused reservation must be requested again. The copies release it after twice this
 /// time.
@@ -50,12 +50,12 @@ enum Reservation {
     Used,
 }
 
-/// The changes for whose versions the copies have space.
+/// An allowance of block changes. The copies have reserved space for the old versions of that many blocks.
 #[derive(Debug, Default)]
 struct Credit {
     /// The value up to which `Reservations::changed_blocks` may grow.
     limit: u64,
-    /// The value from which the credit is renewed. `None` once that has been tried.
+    /// The value of `changed_blocks` at which the credit is renewed. `None` once a renewal has been requested.
     renew_from: Option<u64>,
     /// The blocks of a request that may be logged once, even beyond `limit`.
     range: Option<BlockRange>,
@@ -66,10 +66,11 @@ struct Credit {
 #[derive(Debug)]
 struct ReservationRequest {
     number: u64,
-    /// For a credit, the blocks of the request that waits for it, and `Reservations::changed_blocks` at the start.
+    /// For a credit, the blocks of the write or discard that waits for it.
     range: Option<BlockRange>,
+    /// The value of `Reservations::changed_blocks` when this reservation was first requested.
     changed_blocks: u64,
-    /// True if that request is a discard.
+    /// True if the request that waits for the credit is a discard.
     is_discard: bool,
     /// The credits that copies have granted, or their refusals.
     answers: BTreeMap<ReplicaRef, Result<u32, StoreRefusal>>,
@@ -121,10 +122,11 @@ impl Reservations {
         if let RecordBody::Write(WriteData { range, .. }) | RecordBody::Zero(range) = body {
             self.credit.range.take_if(|granted| granted.overlaps(*range));
         }
+
         match body {
-            RecordBody::Write(w) => {
-                self.changed_blocks += u64::from(w.range.count);
-                for extent in w.range.extents() {
+            RecordBody::Write(write) => {
+                self.changed_blocks += u64::from(write.range.count);
+                for extent in write.range.extents() {
                     if self.open.get(&extent) != Some(&Reservation::Used) {
                         self.opened(extent, Reservation::Used);
                     }
@@ -180,7 +182,8 @@ pub(super) fn changed_blocks(op: &SegmentOp) -> BlockRange {
 }
 
 impl Owner {
-    /// Returns true if the copies have space for the versions of `range`. Otherwise asks them for it.
+    /// Returns true if the copies have space for the old versions of the blocks in `range`. Otherwise asks the copies to
+    /// reserve that space.
     pub(super) fn ensure_credit(
         &mut self,
         now: Time,
@@ -276,8 +279,9 @@ impl Owner {
         let snapshot = self.last_snapshot();
         let Reservations { pending, credit, changed_blocks, .. } = &mut self.reservations;
         let Some(ask) = pending.get_mut(&extent) else { return };
+
         let wanted = if extent == VERSION_EXTENT {
-            // The new reservation replaces the old one on the copies, so it must include what is left of that.
+            // The new reservation replaces the old one on the copies, so it must include the old one's unused credit.
             let left = credit.limit.saturating_sub(*changed_blocks);
             let blocks = if now < credit.until { left as u32 } else { 0 };
             credit.range = None;
@@ -286,17 +290,20 @@ impl Owner {
         } else {
             WantedSpace::Extent(extent)
         };
-        // A copy that has fallen silent since must not keep the discard waiting.
+
+        // Forget the `Backlog` answers. A copy that has fallen silent since its answer must not keep the discard waiting.
         if ask.answers.extract_if(.., |_, answer| *answer == Err(StoreRefusal::Backlog)).count() > 0 {
             ask.grace = Some(now + GRACE);
             ask.step = self.config.resend;
             ask.later_since = None;
         }
+
         ask.number = number;
         ask.resend_at = now + ask.step;
         if ask.later_since.is_none() {
             ask.step = Duration((ask.step.0 * 2).min(max.0));
         }
+
         let copies: Vec<ReplicaRef> =
             self.copies.values().filter(|c| c.needs_space(self.commit)).map(|c| c.replica).collect();
         for copy in copies {
@@ -313,7 +320,7 @@ impl Owner {
         spare: u64,
         out: &mut Vec<OwnerOutput>,
     ) {
-        // A disk without space for versions is not full yet for other volumes.
+        // A disk that lacks space for versions may still have space for other volumes, so it does not count as full.
         let is_for_versions =
             self.reservations.pending.get(&VERSION_EXTENT).is_some_and(|ask| ask.number == number);
         if answer == Err(StoreRefusal::Full) && !is_for_versions {
@@ -321,10 +328,12 @@ impl Owner {
         } else if answer.is_ok() && spare > 0 {
             self.note_full(copy, false, out);
         }
-        if let Some(c) = self.copies.get_mut(&copy) {
-            c.silent = false;
-            c.spare = spare;
+
+        if let Some(state) = self.copies.get_mut(&copy) {
+            state.silent = false;
+            state.spare = spare;
         }
+
         let Some((extent, ask)) = self.reservations.pending.iter_mut().find(|(_, ask)| ask.number == number)
         else {
             return;
@@ -333,6 +342,7 @@ impl Owner {
         if answer == Err(StoreRefusal::Backlog) {
             ask.resend_at = ask.resend_at.min(now + BACKLOG_PAUSE);
         }
+
         let extent = *extent;
         self.resolve_reservation(now, extent, out);
         self.advance(now, out);
@@ -350,8 +360,9 @@ impl Owner {
     }
 
     fn resolve_reservation(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
-        let w = self.write_quorum_size();
+        let quorum = self.write_quorum_size();
         let Some(ask) = self.reservations.pending.get_mut(&extent) else { return };
+
         let counted = || self.copies.values().filter(|c| c.counts);
         let answers: Vec<StoreRefusal> = counted()
             .filter(|c| c.needs_space(self.commit))
@@ -371,23 +382,29 @@ impl Owner {
             }
             return;
         }
+
         let credits = counted().filter_map(|c| ask.answers.get(&c.replica)?.ok());
-        let keep = credits.clone().count();
+        let granted = credits.clone().count();
         let credit = u64::from(credits.min().unwrap_or(0));
         let answered = |c: &&super::Copy| ask.answers.contains_key(&c.replica);
         let awaited = counted().filter(|c| c.needs_space(self.commit) && !c.silent && !answered(c)).count();
-        if keep < w || (awaited > 0 && ask.grace.is_some_and(|at| now < at)) {
+        if granted < quorum || (awaited > 0 && ask.grace.is_some_and(|at| now < at)) {
             return;
         }
-        for c in self.copies.values_mut().filter(|c| c.counts && !ask.answers.contains_key(&c.replica)) {
-            c.silent = true;
+
+        for copy in
+            self.copies.values_mut().filter(|copy| copy.counts && !ask.answers.contains_key(&copy.replica))
+        {
+            copy.silent = true;
         }
+
         let until = now + RESERVATION_TTL;
         let start = ask.changed_blocks;
         let range = ask.range;
         if extent != VERSION_EXTENT {
             return self.reservations.opened(extent, Reservation::Reserved { until });
         }
+
         self.reservations.credit =
             Credit { limit: start + credit, renew_from: Some(start + credit.div_ceil(2)), range, until };
         self.reservations.decided |= self.reservations.pending.remove(&extent).is_some();

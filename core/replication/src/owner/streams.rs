@@ -96,7 +96,8 @@ impl Owner {
 
     /// Sends all copies the records that they lack, and the local copy the commit LSN.
     pub(super) fn stream_all(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
-        // Reads wait for this LSN. An append with records would deliver it only after their flush.
+        // Send the commit LSN to the local copy separately, because reads wait for it. An append with records would
+        // deliver it only after their flush.
         let own =
             self.copies.get(&self.own).filter(|c| c.sent_commit < self.commit && c.streams_from().is_some());
         if own.is_some_and(|c| !self.may_delay_commit(c.sent_commit)) {
@@ -190,35 +191,41 @@ impl Owner {
         let last = self.log.last().lsn;
         let commit = self.commit;
         let step = self.config.resend;
-        let Some(c) = self.copies.get_mut(&copy) else { return };
-        let Some(next) = c.next.filter(|_| matched <= last) else { return };
+        let Some(state) = self.copies.get_mut(&copy) else { return };
+        let Some(next) = state.next.filter(|_| matched <= last) else { return };
+
         // Replies may be reordered, so never move backwards.
-        let before = c.matched;
-        c.matched = before.max(matched);
-        c.in_flight.acknowledged(c.matched);
-        if c.matched > before {
-            c.batch = (c.batch * 2).min(APPEND_RECORDS);
+        let before = state.matched;
+        state.matched = before.max(matched);
+        state.in_flight.acknowledged(state.matched);
+        if state.matched > before {
+            state.batch = (state.batch * 2).min(APPEND_RECORDS);
         }
-        let has_committed = committed.min(commit) > c.committed;
-        c.committed = c.committed.max(committed.min(commit));
-        if next <= c.matched {
-            c.next = Some(c.matched.next());
+
+        let has_committed = committed.min(commit) > state.committed;
+        state.committed = state.committed.max(committed.min(commit));
+        if next <= state.matched {
+            state.next = Some(state.matched.next());
         }
+
         // Reset the copy's timeouts only if it has advanced or has nothing outstanding. A copy that replies
         // but keeps refusing records must still time out.
-        let all = c.next == Some(c.matched.next()) && c.refused.is_none();
-        if c.matched > before || all {
-            c.note_reply(now, all, step);
+        let is_caught_up = state.next == Some(state.matched.next()) && state.refused.is_none();
+        if state.matched > before || is_caught_up {
+            state.note_reply(now, is_caught_up, step);
         }
-        let after = c.matched;
+
+        let after = state.matched;
         self.note_times(now, copy, before, after);
         if !self.active() {
             self.equalised(now, out);
         }
+
         self.recompute_commit(now, out);
         if has_committed || self.log.settled_bytes() > 0 {
             self.release_log();
         }
+
         if copy == self.own {
             self.start_reads(now, out);
             self.advance(now, out);
@@ -237,30 +244,31 @@ impl Owner {
         out: &mut Vec<OwnerOutput>,
     ) {
         let common = self.log.index().common(&index);
-        let Some(c) = self.copies.get_mut(&copy) else { return };
-        if c.next.is_none() && !c.counts {
+        let Some(state) = self.copies.get_mut(&copy) else { return };
+        if state.next.is_none() && !state.counts {
             // Ignore a learner that is not being sent records yet. Only its reply to `Seal` or `Learn` may
             // start the stream.
             return;
         }
+
         match common {
-            Some(position) if position.lsn < c.matched => {
-                c.regress_hints += 1;
-                if c.regress_hints == REGRESSED_AFTER && c.counts {
-                    let acknowledged = c.matched;
+            Some(position) if position.lsn < state.matched => {
+                state.regress_hints += 1;
+                if state.regress_hints == REGRESSED_AFTER && state.counts {
+                    let acknowledged = state.matched;
                     let last = index.last();
                     self.event(ReplicationEvent::Regressed { replica: copy, acknowledged, last }, out);
                     self.consider_drop(now, out);
-                } else if c.regress_hints >= REGRESSED_AFTER && !c.counts {
+                } else if state.regress_hints >= REGRESSED_AFTER && !state.counts {
                     self.learner_regressed(now, copy, out);
                 }
             }
             Some(position) => {
-                c.send_from(Some(position.lsn.next()));
-                c.note_sent(now);
+                state.send_from(Some(position.lsn.next()));
+                state.note_sent(now);
             }
-            None if c.counts => {
-                c.too_far_behind = true;
+            None if state.counts => {
+                state.too_far_behind = true;
                 self.consider_drop(now, out);
             }
             None => self.fell_behind(now, copy, out),
@@ -284,29 +292,34 @@ impl Owner {
         if reason == StoreRefusal::Full {
             self.note_full(copy, true, out);
         }
+
         let is_own = copy == self.own;
-        let Some(c) = self.copies.get_mut(&copy) else { return };
-        c.lost |=
-            c.counts && (reason == StoreRefusal::Incomplete || (is_own && reason == StoreRefusal::Failed));
+        let Some(state) = self.copies.get_mut(&copy) else { return };
+        state.lost |= state.counts
+            && (reason == StoreRefusal::Incomplete || (is_own && reason == StoreRefusal::Failed));
         if reason == StoreRefusal::Incomplete {
             // Consider dropping the copy, but do not resend any records. A copy that reports lost data still
             // logs the records that it acknowledges.
             return self.consider_drop(now, out);
         }
+
         // Emit an event only for a new `Failed` or `Unknown` refusal. `note_full` has already reported
         // `Full`, and `Later` is too transient to report.
-        if c.refused != Some(reason) && matches!(reason, StoreRefusal::Failed | StoreRefusal::Unknown) {
+        if state.refused != Some(reason) && matches!(reason, StoreRefusal::Failed | StoreRefusal::Unknown) {
             self.event(ReplicationEvent::StoreRefused { replica: copy, reason }, out);
         }
-        let Some(c) = self.copies.get_mut(&copy) else { return };
-        c.refused = Some(reason);
-        let was_single = c.batch == 1;
+
+        let Some(state) = self.copies.get_mut(&copy) else { return };
+        state.refused = Some(reason);
+        let was_single = state.batch == 1;
+
         // Retry with fewer records per append. An append is all-or-nothing, so a smaller one may let the copy
         // store a discard that frees space for the later records.
-        c.batch = (c.batch / 8).max(1);
-        c.waiting_since.get_or_insert(now);
-        c.send_from(c.next.map(|_| c.matched.next()));
-        c.back_off(now, max);
+        state.batch = (state.batch / 8).max(1);
+        state.waiting_since.get_or_insert(now);
+        state.send_from(state.next.map(|_| state.matched.next()));
+        state.back_off(now, max);
+
         if reason == StoreRefusal::Full && was_single {
             self.learner_out_of_space(now, copy, out);
         }
@@ -315,31 +328,35 @@ impl Owner {
     pub(super) fn copy_link(&mut self, now: Time, copy: ReplicaRef, up: bool, out: &mut Vec<OwnerOutput>) {
         let step = self.config.resend;
         let is_own = copy == self.own;
-        let Some(c) = self.copies.get_mut(&copy) else { return };
-        c.up = up;
-        c.has_replied = false;
+        let Some(state) = self.copies.get_mut(&copy) else { return };
+
+        state.up = up;
+        state.has_replied = false;
         // Treat the appends in flight as lost, because the link has changed. The copy must report the end of
         // its log before more are sent.
-        c.in_flight = Default::default();
+        state.in_flight = Default::default();
+
         if !up {
             if !is_own {
                 // Forget the copy's commit LSN. Its host may restart while it is disconnected, and must then
                 // receive that LSN again.
-                c.committed = Lsn(0);
+                state.committed = Lsn(0);
             }
-            c.down_since.get_or_insert(now);
-            c.resend_at = None;
+            state.down_since.get_or_insert(now);
+            state.resend_at = None;
             self.repairs_link_down(now, copy, out);
             return self.learner_lost(copy);
         }
-        c.down_since = None;
-        c.waiting_since = None;
-        c.resend_interval = step;
-        c.refused = None;
+
+        state.down_since = None;
+        state.waiting_since = None;
+        state.resend_interval = step;
+        state.refused = None;
+
         if let Phase::Queued = self.phase {
             return;
         }
-        c.note_sent(now);
+        state.note_sent(now);
         self.reservations_link_up(now);
         self.probe_copy(now, copy, out);
         self.begin_resyncs(now, out);
@@ -351,15 +368,16 @@ impl Owner {
             .copies
             .values_mut()
             .filter(|c| c.up && c.resend_at.is_some_and(|at| at <= now))
-            .map(|c| {
-                c.back_off(now, max);
-                c.refused = None;
-                c.replica
+            .map(|copy| {
+                copy.back_off(now, max);
+                copy.refused = None;
+                copy.replica
             })
             .collect();
         for copy in due {
             self.probe_copy(now, copy, out);
         }
+
         if self.commit_due.is_some_and(|at| at <= now) {
             self.commit_due = None;
             let behind: Vec<ReplicaRef> = self

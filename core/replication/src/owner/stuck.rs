@@ -40,6 +40,7 @@ impl Owner {
         if self.stuck_timer_at().is_none_or(|at| at > now) {
             return;
         }
+
         self.activation.stuck_check_at = now + self.config.activation_timeout;
         match &self.phase {
             Phase::Sealing => {
@@ -62,8 +63,9 @@ impl Owner {
                 if silent(&self.own) {
                     return self.request_takeover(out);
                 }
-                let cannot = |c: &super::Copy| cannot_follow(c, now, self.config.activation_timeout);
-                let hopeless = |r: &&ReplicaRef| silent(r) && self.copies.get(*r).is_some_and(cannot);
+
+                let is_left_behind = |c: &super::Copy| cannot_follow(c, now, self.config.activation_timeout);
+                let hopeless = |r: &&ReplicaRef| silent(r) && self.copies.get(*r).is_some_and(is_left_behind);
                 let useful = self.set.len() - self.set.iter().filter(hopeless).count();
                 let stay = self.grantable_copies().into_iter().filter(|r| !silent(r)).collect();
                 self.leave_out(now, stay, useful, out);

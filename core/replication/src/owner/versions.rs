@@ -25,7 +25,7 @@ use holdfast_types::{Duration, LOST_BLOCK, Lsn, ReplicaRef, SnapshotAnswer, Snap
 const RESEND_AFTER: Duration = Duration::from_secs(2);
 /// Pause before a refused request is sent again.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Time without an answer after which a copy is given up.
+/// Time without an answer after which the comparison skips a copy.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
 /// A damaged, missing or different version on a copy.
@@ -51,9 +51,9 @@ pub(super) enum Supply {
 /// The use of a copy's list of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pass {
-    /// The copy itself reads the versions.
+    /// The copy reads and verifies the versions in its own list.
     Verify,
-    /// The other copies look them up.
+    /// The other copies check whether they hold the listed versions.
     Compare,
 }
 
@@ -70,14 +70,16 @@ pub(super) struct VersionSync {
     base: Option<Lsn>,
     /// The LSN up to which a copy must have written back before it lists its versions.
     after: Lsn,
-    /// The position of the next group, and the store's count of moves when the listing began.
+    /// The position in the listing at which the next group of versions begins.
     next: u32,
+    /// The store's count of moved versions when the listing began. The listing restarts if the count changes.
     moves: Option<u64>,
     group: Vec<Version>,
     /// The copies that have not been compared with `group` yet. The last one is being compared.
     waiting: Vec<ReplicaRef>,
-    /// The versions that this copy lacks, and the sources that have not been asked for them yet.
+    /// The versions that the copy being compared lacks.
     lacking: Vec<Version>,
+    /// The copies that have not been asked for the versions in `lacking` yet.
     sources: Vec<ReplicaRef>,
     /// The current request. `None` when the comparison has ended.
     request: Option<(ReplicaRef, SnapshotOp)>,
@@ -87,7 +89,7 @@ pub(super) struct VersionSync {
     give_up_at: Time,
     /// Findings of a check that the caller has not taken yet.
     pub findings: Vec<Finding>,
-    /// Copies that did not answer, or could not be completed because of one that did not.
+    /// Copies that did not answer, or that could not be completed because another copy did not answer.
     pub skipped: Vec<ReplicaRef>,
     /// Number of versions that the owner has listed.
     pub listed: u64,
@@ -190,6 +192,7 @@ impl VersionSync {
                 if versions.is_empty() {
                     return self.next_lister(now);
                 }
+
                 self.listed += if is_own { versions.len() as u64 } else { 0 };
                 self.waiting = self
                     .targets
@@ -274,6 +277,7 @@ impl VersionSync {
 
     fn fetched(&mut self, now: Time, source: ReplicaRef, versions: &[Version], data: &[Bytes]) {
         let Some(&copy) = self.waiting.last().filter(|_| versions.len() == data.len()) else { return };
+
         let all = versions.iter().copied().zip(data.iter().cloned());
         let (intact, mut unreadable): (Vec<_>, Vec<_>) =
             all.partition(|(version, data)| block_checksum(data) == version.checksum);
@@ -284,10 +288,12 @@ impl VersionSync {
             supply: Supply::Differs(block_checksum(&data)),
         }));
         self.lacking = unreadable.into_iter().map(|(version, _)| version).collect();
+
         let (versions, data): (Vec<Version>, Vec<Bytes>) = intact.into_iter().unzip();
         if versions.is_empty() || source == copy {
             return self.fetch_next(now);
         }
+
         if self.base.is_none() {
             self.findings.extend(versions.iter().map(|&version| Finding {
                 copy,
@@ -295,6 +301,7 @@ impl VersionSync {
                 supply: Supply::From(source),
             }));
         }
+
         self.ask(now, copy, SnapshotOp::Install { versions, data });
     }
 

@@ -18,7 +18,7 @@ pub enum QueuedWork {
 }
 
 impl Owner {
-    /// Tells the owner whether it has its turn in the window. An owner that is never told has it always.
+    /// Tells the owner whether it has its turn in the window. Until this is first called, the owner has its turn.
     pub fn set_turn(&mut self, has_turn: bool) {
         self.has_turn = has_turn;
     }

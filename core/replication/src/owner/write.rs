@@ -61,10 +61,12 @@ impl Owner {
         let (offset, len) = front.request.op.span();
         let range = BlockRange::covering(offset, len);
         let compare = matches!(front.request.op, SegmentOp::CompareAndWrite { .. });
+
         let is_aligned = (offset | len).is_multiple_of(BLOCK_BYTES as u64);
         if is_aligned && matches!(front.request.op, SegmentOp::Write { .. }) {
             return self.append_unmerged(now);
         }
+
         let mut blocks = if compare { range.blocks().collect() } else { partial_blocks(offset, len) };
         let is_discard = self.has_origin && front.request.op.is_discard();
         let bits = whole_blocks(offset, len).filter(|_| is_discard).map(BlockRange::discard_bits);
@@ -76,10 +78,12 @@ impl Owner {
         if reads.is_empty() {
             return self.append_unmerged(now);
         }
+
         // Merges and compares use committed state, so wait until overlapping writes are committed.
         if [Some(range), bits].into_iter().flatten().any(|range| self.log.touches(self.commit, range)) {
             return false;
         }
+
         let merge = self.number();
         self.requests.merge =
             Some(Merge { number: merge, blocks: reads.iter().map(|read| (read.start, None)).collect() });
@@ -115,12 +119,14 @@ impl Owner {
             }
             return self.advance(now, out);
         };
+
         if let Some(place) = merge.blocks.get_mut(&block) {
             *place = Some(data);
         }
         if merge.blocks.values().any(Option::is_none) {
             return;
         }
+
         let Some(merge) = self.requests.merge.take() else { return };
         let blocks: BTreeMap<BlockIndex, Bytes> =
             merge.blocks.into_iter().filter_map(|(block, data)| Some((block, data?))).collect();
@@ -132,6 +138,7 @@ impl Owner {
             // A fence entered the log while the blocks were being read, so the request must not be applied.
             return self.advance(now, out);
         }
+
         let Some(waiting) = self.requests.pop() else { return };
         if let Some(at) = first_mismatch(&waiting.request.op, &blocks) {
             self.requests.note_failed(waiting.request.id, BlockError::Miscompare { at });
@@ -139,11 +146,12 @@ impl Owner {
             // it may have written matching data.
             self.prove_miscompare(now, waiting.to, waiting.request.id, at, out);
         } else if waiting.request.op.is_rewrite() && blocks.values().all(|data| is_zero(data)) {
-            // A deposed owner may say so too: a committed block of zeros never needs the origin again.
+            // This reply is safe even from a deposed owner: a committed block of zeros never needs the origin again.
             self.reply(waiting.to, waiting.request.id, SegmentResult::Ok(BlockReply::Done), out);
         } else {
             self.append_request(now, waiting, &blocks);
         }
+
         self.advance(now, out);
     }
 
@@ -157,6 +165,7 @@ impl Owner {
             low: request.low,
         };
         self.counters.times.queue = self.counters.times.queue + now.since(waiting.since);
+
         let bodies = match &request.op {
             SegmentOp::Write { offset, data } => alloc::vec![write_body(*offset, data, blocks)],
             SegmentOp::CompareAndWrite { offset, data, .. } => {
@@ -173,10 +182,11 @@ impl Owner {
             }
             SegmentOp::Read { .. } | SegmentOp::Status { .. } => Vec::new(),
         };
+
         let count = bodies.len();
-        for (i, body) in bodies.into_iter().enumerate() {
-            let lsn = self.append_record(now, body, (i + 1 == count).then_some(tag));
-            if i + 1 == count {
+        for (index, body) in bodies.into_iter().enumerate() {
+            let lsn = self.append_record(now, body, (index + 1 == count).then_some(tag));
+            if index + 1 == count {
                 self.requests.attach(lsn, waiting.to, request.id);
             }
         }

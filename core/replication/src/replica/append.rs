@@ -114,6 +114,7 @@ impl Replica {
     ) {
         self.promise(peer);
         self.report_incomplete(peer, out);
+
         if !self.index.has(prev) {
             // Reject the append and report the log index, because the log has no record with the epoch and
             // LSN of `prev`. Accepting the append would leave a gap or extend a diverged log (replication.md
@@ -121,9 +122,10 @@ impl Replica {
             self.persist_promise(peer, out);
             return self.send(peer, Body::Need { index: self.index.clone() }, out);
         }
+
         let matched = records.last().map_or(prev.lsn, |r| r.position.lsn);
-        let same = records.iter().take_while(|r| self.index.has(r.position)).count();
-        let new = if same == 0 { records } else { records.split_off(same) };
+        let known = records.iter().take_while(|r| self.index.has(r.position)).count();
+        let new = if known == 0 { records } else { records.split_off(known) };
         let Some(first) = new.first() else {
             self.persist_promise(peer, out);
             self.ack_append(peer, matched, commit, now, out);
@@ -133,16 +135,19 @@ impl Replica {
             }
             return;
         };
+
         let keep = Lsn(first.position.lsn.0 - 1);
         if !self.is_valid_sequence(&new) {
             return self.send(peer, Body::Need { index: self.index.clone() }, out);
         }
+
         let cuts = keep < self.index.last().lsn;
         if cuts && keep < self.committed {
             self.halted = true;
             let event = ReplicationEvent::Diverged { replica: self.me, applied: self.committed, at: keep };
             return out.push(ReplicaOutput::Event(event));
         }
+
         let before = if cuts {
             let before = Rollback::All(self.index.clone(), self.dedup.clone());
             self.index.cut_after(keep);
@@ -152,11 +157,13 @@ impl Replica {
         } else {
             Rollback::End(keep)
         };
+
         for record in &new {
             self.index.push(record.position);
             self.dedup.note(record);
         }
         self.index.fold(self.committed);
+
         let cut_after = cuts.then_some(keep);
         let kind = LogOrderKind::Append { before, records: new.len() as u64, since: now };
         let order = StoreOrder::Append { cut_after, records: new, sealed: peer.epoch };
@@ -352,6 +359,7 @@ impl Replica {
     fn send_ready_acks(&mut self, now: Time, out: &mut Vec<ReplicaOutput>) {
         let first = self.log_orders.keys().next().map_or(u64::MAX, |number| *number);
         let mut appended = None;
+
         while self.acks.front().is_some_and(|(after, _)| *after < first) {
             let Some((_, ack)) = self.acks.pop_front() else { break };
             match ack {
@@ -371,6 +379,7 @@ impl Replica {
                 Ack::Append { .. } | Ack::Seal { .. } | Ack::Learn { .. } | Ack::Finish { .. } => {}
             }
         }
+
         if let Some(peer) = appended {
             self.acknowledge(peer, out);
         }

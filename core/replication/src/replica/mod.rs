@@ -95,7 +95,8 @@ pub struct Replica {
     lost: bool,
     /// The LSN after which the log was last restarted.
     restarted_at: Lsn,
-    /// True once a learner keeps versions again. A late image could then overwrite a block without keeping it.
+    /// True once a learner has resumed keeping old versions for snapshots. A late image could then overwrite a block
+    /// without keeping its old version.
     keeps_versions: bool,
     /// The owner of the promised epoch, once it has sent a message.
     owner: Option<Peer>,

@@ -50,6 +50,7 @@ impl Replica {
         {
             return;
         }
+
         let (service, order) = match body {
             Body::Lease { number, owner_disk } => {
                 let granted = self.lease.grant(now, (peer.host, owner_disk), (peer.epoch, number));
@@ -71,6 +72,7 @@ impl Replica {
                     // A copy that lags is not damaged. Without a reply the owner asks again.
                     return;
                 }
+
                 // An image has the content and the LSN of the same instant, even if the block keeps changing.
                 let order = StoreOrder::ReadImage { extent: block.extent(), since: Lsn(0) };
                 (Service::Read { peer, number, block }, order)
@@ -106,11 +108,12 @@ impl Replica {
             // The remaining messages are replies, which copies never receive, or were handled by `receive`.
             _ => return,
         };
+
         let order = self.submit(order, out);
         self.services.insert(order, service);
     }
 
-    /// Returns false for a step of an earlier resync, and for versions that were damaged on the way.
+    /// Returns false if the operation belongs to an earlier resync, or carries versions that were damaged in transit.
     fn accepts(&self, op: &SnapshotOp) -> bool {
         match op {
             SnapshotOp::Resume { base, .. } => {
@@ -129,6 +132,7 @@ impl Replica {
         if self.halted || peer.epoch != self.promised {
             return;
         }
+
         let body = match (service, outcome) {
             (Service::Fetch { number, .. }, StoreOutcome::Log { records }) => {
                 Body::FetchReply { number, records }
@@ -170,6 +174,7 @@ impl Replica {
             // Send no reply if the store refused. The owner will retry.
             (Service::Digest { .. } | Service::ListExtents { .. }, _) => return,
         };
+
         self.send(peer, body, out);
     }
 }

@@ -70,6 +70,7 @@ fn bodies() -> Vec<Body> {
     };
     let digest = |block, content| BlockDigest { block: BlockIndex(block), lsn: Lsn(2), content };
     let absent = ImageBlock { block: BlockIndex(4), lsn: Lsn(6), checksum: 0, data: None };
+
     vec![
         Body::Seal { with_dedup: true, owner_disk: DiskId(78) },
         Body::SealReply(seal.clone()),
@@ -139,6 +140,7 @@ fn every_request_and_reply_round_trips() {
         SegmentOp::CompareAndWrite { offset: 4096, compare: data.slice(..512), data: data.slice(512..) },
         SegmentOp::Status { offset: 0, len: 4096 },
     ];
+
     for op in ops {
         for generation in [Generation::NONE, Generation(9)] {
             let session = SessionId(3);
@@ -153,6 +155,7 @@ fn every_request_and_reply_round_trips() {
             }));
         }
     }
+
     let results = [
         SegmentResult::Ok(BlockReply::Done),
         SegmentResult::Ok(BlockReply::Data(vec![data])),
@@ -165,6 +168,7 @@ fn every_request_and_reply_round_trips() {
         SegmentResult::Superseded { by: Generation(9) },
         SegmentResult::Failed(BlockError::InUse),
     ];
+
     for result in results {
         round_trip(&Message::Reply(SegmentReply { id, segment: key(), epoch: Epoch(6), result }));
     }

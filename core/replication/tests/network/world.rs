@@ -98,6 +98,7 @@ impl World {
         };
         let active = ActiveConfig { epoch: Epoch(0), set: members.clone(), tail: LogPosition::ZERO };
         let info = SegmentInfo { key: key(), active, granted, members, min_copies: 1 };
+
         let host = || Host {
             up: false,
             life: 0,
@@ -107,6 +108,7 @@ impl World {
             info: info.clone(),
             orders: VecDeque::new(),
         };
+
         let mut world = Self {
             rng: Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1),
             now: Time(1),
@@ -125,6 +127,7 @@ impl World {
             committed: BTreeMap::new(),
             applied_requests: BTreeMap::new(),
         };
+
         (0..copies).for_each(|n| world.start(n));
         world.at(Duration::from_millis(1), Event::Tick);
         world
@@ -295,7 +298,9 @@ impl World {
             }
             _ => SegmentCommandResult::Stale { granted },
         };
+
         (0..self.hosts.len()).for_each(|n| self.learn(n));
+
         let result = if self.faults && self.rng.chance(100) { SegmentCommandResult::Unknown } else { result };
         let life = self.hosts[n].life;
         let epoch = self.hosts[n].info.granted.epoch;
@@ -314,11 +319,13 @@ impl World {
         if !((dead || stuck) && self.rng.chance(30) || self.faults && self.rng.chance(1)) {
             return;
         }
+
         let up = |r: &&ReplicaRef| self.hosts[usize::from(r.host.0) - 1].up;
         let reachable: Vec<ReplicaRef> = self.info.active.set.iter().filter(up).copied().collect();
         if reachable.len() < seal_quorum(self.info.active.set.len()) {
             return;
         }
+
         self.granted_at = self.now;
         let whole = reachable.len() >= write_quorum(self.info.active.set.len());
         let owner = reachable[self.rng.below(reachable.len() as u64) as usize].host;
@@ -328,6 +335,7 @@ impl World {
             owner_incarnation: ProcessIncarnation(self.hosts[usize::from(owner.0) - 1].life),
             set: if whole { self.info.active.set.clone() } else { reachable },
         };
+
         (0..self.hosts.len()).for_each(|n| self.learn(n));
     }
 
@@ -379,6 +387,7 @@ impl World {
         let now = self.now;
         let gateway = GatewayId { host: CLIENT, incarnation: ProcessIncarnation(1) };
         let block = self.rng.below(u64::from(BLOCKS)) as u32;
+
         if !self.pending.contains_key(&block) && self.faults {
             let seq = self.next_seq;
             self.next_seq += 1;
@@ -389,6 +398,7 @@ impl World {
             } else {
                 SegmentOp::Read { offset, len: BLOCK_BYTES as u32 }
             };
+
             let id = RequestId { gateway, seq };
             let request = SegmentRequest {
                 id,
@@ -401,17 +411,19 @@ impl World {
             let value = if write { seq } else { 0 };
             self.pending.insert(block, Pending { request, value, sent: Time(0) });
         }
+
         let low = self.pending.values().map(|p| p.request.id.seq).min().unwrap_or(self.next_seq);
         let to = self.info.granted.owner;
-        let mut again = Vec::new();
-        for p in self.pending.values_mut() {
-            if p.sent == Time(0) || now.since(p.sent) > Duration::from_millis(100) {
-                p.sent = now;
-                p.request.low = low;
-                again.push(p.request.clone());
+        let mut due = Vec::new();
+        for pending in self.pending.values_mut() {
+            if pending.sent == Time(0) || now.since(pending.sent) > Duration::from_millis(100) {
+                pending.sent = now;
+                pending.request.low = low;
+                due.push(pending.request.clone());
             }
         }
-        for request in again {
+
+        for request in due {
             self.send(CLIENT, to, Message::Request(request));
         }
     }

@@ -154,32 +154,38 @@ fn a_copy_whose_link_is_lost_is_not_waited_for() {
 fn a_copy_that_does_not_answer_is_asked_again_and_left_out_in_the_end() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     start(&mut script, Duration::ZERO);
+
     for host in [1, 2] {
         let number = digest_request(&script, host, 0).expect("every copy is asked");
         script.reply_from(host, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
     }
     let lost = digest_request(&script, 3, 0).expect("every copy is asked");
+
     let forget = |script: &mut Script| {
         script.fakes.values_mut().for_each(|fake| fake.received.clear());
     };
     forget(&mut script);
     script.advance(milliseconds(1999));
     assert_eq!(digest_request(&script, 3, 0), None, "too early");
+
     script.advance(milliseconds(1));
     assert_eq!(digest_request(&script, 3, 0), Some(lost));
     assert_eq!(digest_request(&script, 1, 0), None, "the first copy answered");
     script.reply_from(3, Body::DigestReply { number: lost, at: Lsn(9), blocks: Vec::new() });
+
     // Copy 3 never replies for the next extent, despite the resends. After 30 seconds, the check must
     // continue without it.
     for host in [1, 2] {
         let number = digest_request(&script, host, 1).expect("every copy is asked");
         script.reply_from(host, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
     }
+
     for _ in 0..14 {
         forget(&mut script);
         script.advance(milliseconds(2000));
         assert!(digest_request(&script, 3, 1).is_some());
     }
+
     script.advance(milliseconds(2000));
     assert!(digest_request(&script, 1, 2).is_some(), "the others go on");
     assert_eq!(digest_request(&script, 3, 2), None);
@@ -217,9 +223,11 @@ fn a_copy_is_called_wrong_only_if_the_right_data_is_proved() {
         (vec![[absent, absent, data(5, 1)]], Verdict::InDoubt),
         (vec![[data(4, 2), data(4, 2), data(5, 1)], [data(7, 1), data(7, 1), data(6, 1)]], Verdict::InDoubt),
     ];
+
     for (blocks, verdict) in cases {
         let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
         start(&mut script, Duration::ZERO);
+
         answer_with(&mut script, 0, |host| {
             let own = blocks.iter().map(|copies| copies[usize::from(host) - 1]);
             let digest = |(n, (lsn, content))| BlockDigest { block: BlockIndex(n), lsn: Lsn(lsn), content };
@@ -227,6 +235,7 @@ fn a_copy_is_called_wrong_only_if_the_right_data_is_proved() {
         });
         script.advance(milliseconds(200));
         (1..SEGMENT_EXTENTS).for_each(|extent| answer(&mut script, extent, false));
+
         assert_eq!(script.checks[0].verdict, verdict, "{blocks:?}");
     }
 }
@@ -237,11 +246,13 @@ fn a_damaged_version_is_not_called_unreadable_while_other_copies_are_out_of_reac
     let mut request = write(1, 1);
     request.generation = Generation::new(1, SnapshotNumber(1));
     script.request(request);
+
     start(&mut script, Duration::ZERO);
     (0..SEGMENT_EXTENTS).for_each(|extent| answer(&mut script, extent, false));
     for host in [2, 3] {
         script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, HostId(host), false, out));
     }
+
     let version =
         Version { block: BlockIndex(7), first: SnapshotNumber(1), last: SnapshotNumber(1), checksum: 1 };
     for answer in [
@@ -258,6 +269,7 @@ fn a_damaged_version_is_not_called_unreadable_while_other_copies_are_out_of_reac
         });
         script.reply_from(1, Body::SnapshotReply { number: asked.expect("the own copy is asked"), answer });
     }
+
     assert_eq!((script.checks[0].differing, script.checks[0].has_unreadable_block()), (1, None));
     assert!(!script.events.iter().any(|event| matches!(event, ReplicationEvent::Unreadable { .. })));
 }

@@ -34,6 +34,7 @@ impl Segment {
             let replica = Replica::new(now, key(), *me, ReplicaState::default(), ReplicaConfig::default());
             (*me, (replica, Store::default()))
         };
+
         let active = ActiveConfig { epoch: Epoch(0), set: set.clone(), tail: LogPosition::ZERO };
         let granted =
             Grant { epoch: OLD, owner: HOST, owner_incarnation: ProcessIncarnation(1), set: set.clone() };
@@ -46,6 +47,7 @@ impl Segment {
             proposed: None,
             replies: BTreeMap::new(),
         };
+
         segment.grant(OLD, set);
         assert_eq!(segment.ask(OLD, write(1, 1)), Some(SegmentResult::Ok(BlockReply::Done)));
         assert_eq!(segment.ask(OLD, read(2)), Some(data(1)));
@@ -92,6 +94,7 @@ impl Segment {
         let mut out = Vec::new();
         call(owner, now, &mut out);
         owner.pump(now, &mut out);
+
         while !out.is_empty() {
             match out.remove(0) {
                 OwnerOutput::Send { message, .. }

@@ -122,6 +122,7 @@ fn unproved_reads_are_deduplicated_and_bounded() {
     setting.fakes.values_mut().for_each(|f| f.ignores_leases = true);
     let mut script = setting.active();
     let long = |seq| request(seq, SegmentOp::Read { offset: 0, len: MAX_RECORD_BYTES as u32 });
+
     for seq in 1..=8 {
         script.request(long(seq));
         assert!(script.orders.len() == 1 && !script.answered(seq));
@@ -130,12 +131,15 @@ fn unproved_reads_are_deduplicated_and_bounded() {
         script.request(long(seq));
         assert!(script.orders.is_empty(), "it is read again");
     }
+
     (0..2).for_each(|_| script.request(read(9)));
     assert!(script.orders.is_empty(), "no more is read");
+
     script
         .request(request(10, SegmentOp::Write { offset: 0, data: vec![Bytes::from(vec![5; SECTOR_BYTES])] }));
     script.store_reads(7);
     assert!(script.done(10), "what a write needs is read all the same");
+
     script.fakes.values_mut().for_each(|f| f.ignores_leases = false);
     script.advance(milliseconds(200));
     assert_eq!(script.replies.len(), 9, "each is answered once");

@@ -97,15 +97,18 @@ fn a_copy_that_lost_data_reports_incomplete_until_it_is_resynced() {
     let incomplete = Body::Refused { reason: StoreRefusal::Incomplete };
     let mut copy = Copy::new();
     copy.deliver(Body::Append { prev: LogPosition::ZERO, records: Vec::new(), commit: Lsn(0) });
+
     let mut lost = Vec::new();
     copy.replica.lost_part(&mut lost);
     assert_eq!(sent_bodies(lost), std::slice::from_ref(&incomplete));
+
     let out = sent_bodies(copy.deliver(Body::Append {
         prev: LogPosition::ZERO,
         records: Vec::new(),
         commit: Lsn(0),
     }));
     assert!(out.contains(&incomplete), "that was not lost on the way: {out:?}");
+
     // The copy loses more data at the end of its resync. It must refuse `Finish` and stay incomplete.
     let base = at(9, 2);
     copy.deliver(Body::Learn { base });
@@ -115,12 +118,13 @@ fn a_copy_that_lost_data_reports_incomplete_until_it_is_resynced() {
         !sent_bodies(copy.deliver(Body::Append { prev: base, records: Vec::new(), commit: Lsn(2) }))
             .contains(&incomplete)
     );
+
     copy.replica.lost_part(&mut Vec::new());
     assert_eq!(sent_bodies(copy.deliver(Body::Finish { dedup: DedupState::default() })), [incomplete]);
     assert_eq!(copy.replica.status().incomplete_since, Some(Lsn(0)));
 }
 
-/// A refusal would make the owner repeat the image for ever. After a timeout, it sends `Learn` again.
+/// A refusal would make the owner repeat the image for ever. Without a reply, the owner times out and sends `Learn` again.
 #[test]
 fn a_copy_that_is_not_learning_ignores_an_image() {
     assert_eq!(sent_bodies(Copy::new().deliver(Body::Image { number: 7, blocks: Vec::new() })), []);

@@ -160,11 +160,13 @@ impl Setting {
         let members = refs(&self.members);
         let min_copies = self.min_copies;
         let info = SegmentInfo { key: key(), active, granted, members, min_copies };
+
         let now = Time(1_000_000_000);
         let mut out = Vec::new();
         let links: BTreeSet<HostId> = self.fakes.keys().map(|n| HostId(*n)).collect();
         let mut owner = Owner::new(now, HostId(1), &info, &links, self.config);
         owner.begin(now, &mut out);
+
         let (replies, proposals, orders, fenced, events) = Default::default();
         let (passed_on, checks) = Default::default();
         let mut script = Script {
@@ -181,6 +183,7 @@ impl Setting {
             checks,
             events,
         };
+
         script.take(out);
         script
     }
@@ -224,6 +227,7 @@ impl Script {
     fn deliver(&mut self, to: HostId, message: Envelope) -> Option<(u16, Body)> {
         let fake = self.fakes.get_mut(&to.0)?;
         fake.received.push(message.body.clone());
+
         // Even a silent copy answers reservations, because most tests cover the steps that follow them.
         if let Body::ReserveSpace { number, wanted, .. } = &message.body {
             let Space { extent, spare, version_blocks, credit } = fake.space;
@@ -235,6 +239,7 @@ impl Script {
             };
             return Some((to.0, Body::ReserveSpaceReply { number: *number, refusal, spare, credit }));
         }
+
         if fake.silent {
             return None;
         }
@@ -244,6 +249,7 @@ impl Script {
                 if !fake.index.has(prev) {
                     return Some((to.0, Body::Need { index: fake.index.clone() }));
                 }
+
                 let matched = records.last().map_or(prev.lsn, |r| r.position.lsn);
                 for record in records {
                     if !fake.index.has(record.position) {

@@ -54,6 +54,7 @@ impl Rig {
         let mut out = Vec::new();
         let mut owner = Owner::new(now, info.granted.owner, &info, &links, OwnerConfig::default());
         owner.begin(now, &mut out);
+
         let proposals = Vec::new();
         let passed_on = Vec::new();
         let replies = Vec::new();
@@ -71,6 +72,7 @@ impl Rig {
             replies,
             events,
         };
+
         rig.process_outputs(out);
         rig
     }
@@ -109,6 +111,7 @@ impl Rig {
         let now = self.now;
         let me = self.info.granted.owner;
         let mut work: VecDeque<OwnerOutput> = out.into();
+
         while let Some(order) = work.pop_front() {
             let mut more = Vec::new();
             match order {
@@ -133,6 +136,7 @@ impl Rig {
                 OwnerOutput::Reply { reply, .. } => self.replies.push(reply.result),
                 _ => {}
             }
+
             self.owner.pump(now, &mut more);
             work.extend(more);
         }
@@ -146,10 +150,12 @@ impl Rig {
         if self.mute && to != from {
             return Vec::new();
         }
+
         let (replica, store) = self.copies.get_mut(&to).expect("only members are spoken to");
         let mut out = Vec::new();
         let mut answers = Vec::new();
         replica.receive(now, from, message, &mut out);
+
         while !out.is_empty() {
             for order in std::mem::take(&mut out) {
                 match order {
@@ -166,6 +172,7 @@ impl Rig {
                 }
             }
         }
+
         answers
     }
 
@@ -235,25 +242,30 @@ fn an_owner_with_a_hung_disk_hands_over_to_a_responsive_host() {
 fn an_owner_with_an_incomplete_copy_is_replaced_and_its_copy_dropped() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
+
     // Host 1 restarts, and its store reports the copy as incomplete.
     let (_, mut store) = rig.copies.remove(&HostId(1)).expect("it is there");
     store.order(StoreOrder::Reset { base: store.state().last, sealed: Epoch(1) }, &mut Vec::new());
     let replica = Replica::new(rig.now, key(), copy(1), store.state(), ReplicaConfig::default());
     rig.copies.insert(HostId(1), (replica, store));
+
     let owner = HostId(1);
     let owner_incarnation = ProcessIncarnation(2);
     rig.info.granted = Grant { epoch: Epoch(2), owner, owner_incarnation, set: rig.info.granted.set.clone() };
     let mut rig = Rig::with(rig.now, rig.info, rig.copies, rig.hung);
     rig.advance(ms(2000));
+
     assert!(rig.proposals.is_empty(), "it must not serve: {:?}", rig.proposals);
     assert!(rig.events.contains(&ReplicationEvent::OwnCopyIncomplete));
     assert_eq!(rig.takeover_candidates, [HostId(2), HostId(3)]);
+
     rig.call(|owner, now, out| owner.propose_takeover(now, HostId(2), ProcessIncarnation(1), out));
     let mut rig = rig.granted();
     rig.advance(ms(1500));
     rig.activate();
     rig.read(1);
     assert!(matches!(rig.replies[..], [SegmentResult::Ok(_)]), "{:?}", rig.replies);
+
     rig.advance(ms(100));
     assert_eq!(rig.sets(), [(HostId(2), vec![2, 3])]);
 }
@@ -360,6 +372,7 @@ fn activation_does_not_wait_for_a_copy_that_is_too_far_behind() {
     (1..=3).for_each(|seq| rig.write(seq));
     rig.advance(ms(500));
     assert_eq!(rig.replies.len(), 3, "two of three have it");
+
     // The owner, host 1, is down. Host 2 has trimmed the records that host 3 needs.
     let mut copies = BTreeMap::new();
     for (host, (_, mut store)) in rig.copies {
@@ -369,18 +382,21 @@ fn activation_does_not_wait_for_a_copy_that_is_too_far_behind() {
         let replica = Replica::new(rig.now, key(), copy(host.0), store.state(), ReplicaConfig::default());
         copies.insert(host, (replica, store));
     }
+
     let owner = HostId(2);
     let owner_incarnation = ProcessIncarnation(1);
     rig.info.granted = Grant { epoch: Epoch(2), owner, owner_incarnation, set: rig.info.granted.set.clone() };
     let mut rig = Rig::with(rig.now, rig.info, copies, BTreeSet::from([HostId(1)]));
     rig.advance(ms(900));
     assert_eq!(rig.sets(), [(HostId(2), vec![2])]);
+
     let leaves = |e: &ReplicationEvent| match e {
         ReplicationEvent::Dropping { replica, why, .. } => Some((replica.host.0, *why)),
         _ => None,
     };
     let left: Vec<_> = rig.events.iter().filter_map(leaves).collect();
     assert_eq!(left, [(1, DropReason::Stuck), (3, DropReason::TooFarBehind)]);
+
     let mut rig = rig.granted();
     rig.advance(ms(1500));
     rig.activate();

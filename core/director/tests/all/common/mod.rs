@@ -29,7 +29,7 @@ pub fn at(seconds: u64) -> Time {
     Time(seconds * 1_000_000_000)
 }
 
-/// Returns observations in which every host is alive and supports the format `knows`.
+/// Returns observations in which every host is alive.
 pub fn all_alive(map: &ClusterMap) -> BTreeMap<HostId, HostObservation> {
     let alive = |run| HostObservation::new(Liveness::Alive, run);
     map.hosts.values().map(|n| (n.id, alive(n.incarnation))).collect()
@@ -51,6 +51,7 @@ pub fn vms_with_copies(map: &mut ClusterMap, names: &[&str], memory_mib: u32, co
     for host in map.hosts.keys().copied().collect::<Vec<_>>() {
         must_apply(map, Command::Host(HostCommand::SetCapabilities { host, facts: facts.clone().into() }));
     }
+
     for name in names {
         let disk = NewDisk {
             name: (*name).into(),
@@ -64,6 +65,7 @@ pub fn vms_with_copies(map: &mut ClusterMap, names: &[&str], memory_mib: u32, co
         let name = (*name).into();
         let disks = vec![disk.into()];
         let wanted = DesiredState::Running;
+
         must_apply(
             map,
             Command::Vm(VmCommand::Create(
@@ -77,7 +79,7 @@ pub fn must_apply(map: &mut ClusterMap, command: Command) {
     apply(map, command).expect("it is allowed");
 }
 
-/// Returns the view of a host that hears these others, in a cluster whose first hosts vote.
+/// Returns the view of a host that receives heartbeats from the hosts in `heard`. The first `voters` hosts are the voters.
 pub fn contact(voters: u16, heard: impl IntoIterator<Item = u16>) -> holdfast_director::ha::Contact {
     let heard = heard.into_iter().map(|host| (HostId(host), true)).collect();
     holdfast_director::ha::Contact { voter_sets: vec![(1..=voters).map(HostId).collect()], heard }

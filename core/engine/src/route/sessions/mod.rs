@@ -176,6 +176,7 @@ impl Engine {
                 FrontEnd::Nbd(alloc::boxed::Box::new(holdfast_nbd::Session::new(now, id, config)))
             }
         };
+
         self.timers.set(TimerKey::Session(connection), front.next_timer());
         self.sessions.open.insert(
             connection,
@@ -192,6 +193,7 @@ impl Engine {
                 changes: reservations::Changes::default(),
             },
         );
+
         self.with_session(now, connection, out, |front, _, o| front.start(o));
     }
 
@@ -374,6 +376,7 @@ impl Engine {
         let access = Access::of_request(&request);
         let is_read = access == Access::Read;
         let writer = map.writers.get(&volume).map(|writer| **writer).unwrap_or_default();
+
         if let Some(session) = self.sessions.open.get_mut(&connection) {
             session.requests += 1;
             let is_bystander = session.login.as_ref().is_none_or(|login| login.process.is_none());
@@ -387,15 +390,18 @@ impl Engine {
                 );
             }
         }
+
         if let Some(snapshot) = SnapshotId::from_export_id(volume) {
             return self.read_for_session(now, (SessionId(connection.0), tag), snapshot, request, out);
         }
+
         let size = map.volumes.get(&volume).filter(|_| self.is_gateway_of(volume)).map(|v| v.size);
         let key = |segment| map.segments.get(&segment).map(|info| -> SegmentKey { info.key });
         let session = SessionId(connection.0);
         if let Err(conflict) = self.sessions.check_access(&map, session, volume, access) {
             return self.work.push_back(Work::Complete { session, tag, result: Err(conflict) });
         }
+
         let generation = match (writer.process, is_read) {
             (Some(_), true) => Generation::NONE,
             // A client may write back what it has read, so its reads must fence the previous process too
@@ -403,6 +409,7 @@ impl Engine {
             (None, true) => writer.generation.max(Generation::INITIAL),
             (_, false) => writer.generation,
         };
+
         let from = gateway::Origin { session, tag, generation };
         self.with_gateway(out, |gateway: &mut gateway::Gateway, o| {
             gateway.submit(now, from, (volume, size), request, key, o);
@@ -469,7 +476,7 @@ impl Engine {
         }
     }
 
-    /// Judges the requests again that a later generation has superseded (replication.md P3).
+    /// Re-evaluates the requests that a later generation has superseded (replication.md P3).
     pub(crate) fn review_superseded(&mut self, now: Time, out: &mut Outputs) {
         let mut actions = Vec::new();
         let check = |session, volume, access| self.sessions.check_access(&self.map, session, volume, access);
@@ -578,8 +585,8 @@ impl Engine {
         }
     }
 
-    /// Closes the sessions of a newly salvaged volume that the map has replaced or ended. Only their fences have kept
-    /// them from writing, and the salvage may have taken those back.
+    /// Closes those sessions of a newly salvaged volume that the map has replaced or ended. Only their fences kept these
+    /// sessions from writing, and the salvage may have removed the fences.
     pub(crate) fn end_replaced_sessions(&mut self, now: Time, before: &ClusterMap, out: &mut Outputs) {
         let salvages =
             |map: &ClusterMap, volume| map.lineages.get(&volume).map_or(0, |lineage| lineage.salvages);
@@ -621,8 +628,8 @@ impl Engine {
         self.sessions.open.get(&connection).map(|s| s.held_output.is_none())
     }
 
-    /// Returns whether a session's login was answered, or its initiator has not waited for that. Returns `None` if the
-    /// session does not exist.
+    /// Returns whether a session's login was answered, or its initiator has sent requests without waiting for the answer.
+    /// Returns `None` if the session does not exist.
     pub fn is_logged_in(&self, connection: ConnectionId) -> Option<bool> {
         self.sessions.open.get(&connection).map(|s| s.held_output.is_none() || s.requests > 0)
     }

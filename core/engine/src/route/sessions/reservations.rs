@@ -12,10 +12,12 @@ use holdfast_types::{
     ReservationRequest, SessionId, SnapshotId, Time, VolumeId,
 };
 
-/// Maximum number of a session's changes that wait. The command window does not limit aborted ones.
+/// Maximum number of reservation changes that a session may have queued. The command window is no limit, because aborted
+/// changes leave it.
 const MAX_WAITING_CHANGES: usize = 1024;
 
-/// A session's unanswered changes. They run one at a time, because the map remembers only the last one (P6).
+/// A session's unanswered reservation changes. They run one at a time, because the map remembers only the last change
+/// (P6).
 #[derive(Default)]
 pub(super) struct Changes {
     /// The tag of the change in progress.
@@ -91,6 +93,7 @@ impl Engine {
             };
             return self.answer_reservations(connection, tag, result);
         }
+
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
         session.requests += 1;
         let from = Requester {
@@ -100,6 +103,7 @@ impl Engine {
             tag,
             seen: self.map.reservations_version(volume),
         };
+
         match request {
             ReservationRequest::Refresh => out.push(Output::ServeReservations { from, request }),
             ReservationRequest::Change(change) if session.changes.waiting.len() < MAX_WAITING_CHANGES => {
@@ -129,7 +133,8 @@ impl Engine {
         }
     }
 
-    /// Answers a request. A report or a registration first has the map confirmed by the volume (P9).
+    /// Answers a reservation request. Before a report or a registration is answered, the volume must confirm that this
+    /// host's map is current (P9).
     pub(crate) fn reservations_served(
         &mut self,
         now: Time,

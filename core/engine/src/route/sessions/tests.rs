@@ -30,6 +30,7 @@ fn engine() -> Engine {
         space: Default::default(),
         departures: Default::default(),
     };
+
     // List this host in the map; otherwise it serves no client.
     let host = Host {
         id: HOST,
@@ -56,11 +57,13 @@ fn engine() -> Engine {
         witness: Default::default(),
     };
     map.hosts.insert(host.id, host);
+
     let segment = SegmentId { volume: volume.id, index: 0 };
     let key = SegmentKey { segment, incarnation: SegmentIncarnation(1) };
     let granted = Grant { epoch: Epoch(1), owner: HostId(2), ..Grant::default() };
     map.volumes.insert(volume.id, volume);
     map.segments.insert(SegmentInfo { key, granted, ..SegmentInfo::default() });
+
     let mut engine = crate::route::early::tests::engine();
     handle(&mut engine, Input::Map(Arc::new(map)));
     handle(&mut engine, Input::Started(ProcessIncarnation(1)));
@@ -266,6 +269,7 @@ fn a_host_with_an_old_map_reports_the_keys_of_the_new_one_even_to_a_client_that_
         let mut read_keys =
             pdu([0x41, 0xc0], [0x5e, 0, 0, 0, 0, 0, 0, 0, 16, 0, 0, 0, 0, 0, 0, 0], &[]).to_vec();
         read_keys[23] = 16;
+
         let request = confirmation_of(&mut engine, read_keys.into());
         let generation = Generation(9);
         assert_eq!(request.generation, Generation(2));
@@ -280,6 +284,7 @@ fn a_host_with_an_old_map_reports_the_keys_of_the_new_one_even_to_a_client_that_
         assert!(state.apply(8, "b", register).is_ok() && state.apply(9, "b", reserve).is_ok());
         map.writers.insert(VolumeId(1), VolumeWriter { generation, ..VolumeWriter::default() }.into());
         map.version = 9;
+
         let again = sent_request(handle(&mut engine, Input::Map(Arc::new(map)))).expect("it asks again");
         assert_eq!(again.generation, generation);
         assert_eq!(answer(&mut engine, &again, confirmed())[56..64], key.0.to_be_bytes());
@@ -305,7 +310,7 @@ fn a_vm_process_is_known_by_its_socket_whatever_export_name_it_sends() {
     }
     assert!(open_export(&mut engine, 9, ClientKind::Vm(ProcessId(5)), "demo"));
     assert_eq!(generation_of_read(&mut engine, 9), Some(5));
-    // Leaving out its name must not give the process the rights of an ordinary client once the VM has stopped.
+    // A process that omits its name must not get the rights of an ordinary client once the VM has stopped.
     set_writer(&mut engine, None, 8);
     assert_eq!(generation_of_read(&mut engine, 9), None);
 }

@@ -19,7 +19,7 @@ pub struct SessionTransfer {
     outputs: Vec<SessionOutput>,
     /// Input that the protocol has not seen.
     received: Vec<Bytes>,
-    /// The state that admitted the login. The other shard may not have it yet.
+    /// The layout, map and incarnation that admitted the login. The receiving shard may not have them yet.
     layout: Arc<Layout>,
     map: Arc<ClusterMap>,
     incarnation: Option<ProcessIncarnation>,
@@ -75,14 +75,14 @@ impl Engine {
         }
         let is_disconnected =
             session.kind == FrontEndKind::Iscsi && map.iscsi_disconnects != self.map.iscsi_disconnects;
-        // A login that a slow shard has held up must not replace the initiator's next one.
+        // A login that a slow shard has delayed must not replace a later login of the same initiator.
         if is_disconnected || self.sessions_of_nexus(&login).iter().any(|other| *other > connection) {
             return out.push(Output::SessionClose { connection, reason: CloseReason::Logout });
         }
         self.sessions.open.insert(connection, session);
         self.logged_in(now, connection, login, map.version, out);
         self.session_outputs(now, connection, outputs.into_iter(), out);
-        // This shard's map may be the newer one.
+        // Update the session's exports, because this shard's map may be newer than the sending shard's.
         self.with_session(now, connection, out, |front, exports, o| front.exports_changed(now, exports, o));
         received.into_iter().for_each(|bytes| self.session_bytes(now, connection, bytes, out));
     }

@@ -75,6 +75,7 @@ impl Owner {
         if !ready {
             return;
         }
+
         resync.note_progress(now);
         let Some(Comparison { own: Some(own), theirs: Some(theirs), .. }) = resync.comparing.remove(&extent)
         else {
@@ -84,6 +85,7 @@ impl Owner {
             // No disk was read, so the next comparison need not wait.
             resync.not_before = now;
         }
+
         let Differences { to_copy, has_conflict, undiscarded, own_bad, their_bad } =
             differences(&own, &theirs);
         if to_copy + undiscarded == 0 {
@@ -91,17 +93,20 @@ impl Owner {
         } else {
             resync.to_copy.push_back(extent);
         }
+
         if has_conflict {
             self.event(ReplicationEvent::ResyncConflicts { replica: copy }, out);
         } else if to_copy > 0 && !resync.resumed {
             // In a resumed resync, extents that were not copied yet are expected to differ.
             self.event(ReplicationEvent::ResyncDiffers { replica: copy, blocks: to_copy }, out);
         }
+
         for (bad, blocks) in [(self.own, own_bad), (copy, their_bad)] {
             if !blocks.is_empty() {
                 self.repair(now, bad, blocks, FoundBy::Resync, out);
             }
         }
+
         self.drive(now, copy, out);
     }
 }

@@ -9,11 +9,13 @@ use holdfast_types::{BlockContent, BlockDigest, BlockIndex, Lsn};
 pub(super) struct Differences {
     /// Number of blocks whose data the learner lacks.
     pub to_copy: u32,
-    /// True if the learner holds other intact data that is not older. No image replaces such data.
+    /// True if the learner holds different intact data whose LSN is not older than the owner's. An image cannot replace
+    /// such data.
     pub has_conflict: bool,
     /// Number of blocks that the learner holds although they were discarded.
     pub undiscarded: u32,
-    /// Damaged blocks of the owner. They do not keep the learner out, because no copy may be able to repair them.
+    /// Damaged blocks of the owner. They do not keep the learner out of the in-sync set, because it may be impossible to
+    /// repair them.
     pub own_bad: Vec<BlockIndex>,
     /// Damaged blocks of the learner whose LSN is current. An outdated block is copied again instead.
     pub their_bad: Vec<BlockIndex>,
@@ -29,6 +31,7 @@ pub(super) fn differences(own: &(Lsn, Vec<BlockDigest>), theirs: &(Lsn, Vec<Bloc
             pairs.entry(digest.block).or_insert([absent; 2])[side] = *digest;
         }
     }
+
     let settled = own.0.min(theirs.0);
     let is_bad = |digest: &BlockDigest| matches!(digest.content, BlockContent::Bad(_));
     let mut found = Differences::default();
@@ -36,8 +39,10 @@ pub(super) fn differences(own: &(Lsn, Vec<BlockDigest>), theirs: &(Lsn, Vec<Bloc
         let is_current = own.lsn == theirs.lsn;
         found.own_bad.extend(is_bad(own).then_some(own.block));
         found.their_bad.extend((is_bad(theirs) && is_current).then_some(own.block));
+
         let are_intact = [own, theirs].iter().all(|digest| matches!(digest.content, BlockContent::Good(_)));
         found.has_conflict |= are_intact && theirs.lsn >= own.lsn && !own.agrees(theirs);
+
         match own.content {
             _ if own.agrees(theirs) => {}
             BlockContent::Bad(_) if is_current => {}
@@ -45,5 +50,6 @@ pub(super) fn differences(own: &(Lsn, Vec<BlockDigest>), theirs: &(Lsn, Vec<Bloc
             BlockContent::Good(_) | BlockContent::Bad(_) => found.to_copy += 1,
         }
     }
+
     found
 }

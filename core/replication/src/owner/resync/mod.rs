@@ -40,8 +40,8 @@ use holdfast_types::{
 /// otherwise a step on a slow disk would restart forever.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_STEP_TIMEOUT: Duration = Duration::from_secs(64);
-/// Multiple of the timeout that images and comparisons get, so that theirs begins at [`REPLY_TIMEOUT`]. They queue
-/// behind other resyncs even if no record is acknowledged, and a retry only lengthens that queue.
+/// Factor by which the step timeout is longer for images and comparisons, so that it begins at [`REPLY_TIMEOUT`]. These
+/// operations queue behind other resyncs even if no record is acknowledged, and a retry only lengthens that queue.
 const QUEUED_STEP_FACTOR: u64 = REPLY_TIMEOUT.0 / STEP_TIMEOUT.0;
 /// Time to which a shorter resync step timeout is extended while the learner keeps acknowledging records, and
 /// so may just be slow. The extension is limited because the awaited reply may have been lost.
@@ -268,11 +268,11 @@ impl Owner {
     /// Makes the learner restart its log after the current commit LSN, once the segment has its turn.
     fn learn(&mut self, now: Time, copy: ReplicaRef, resumed: bool, out: &mut Vec<OwnerOutput>) {
         let Some(base) = self.log.index().position(self.commit) else { return };
-        if let Some(c) = self.copies.get_mut(&copy) {
-            c.send_from(None);
-            c.matched = Lsn(0);
-            c.too_far_behind = false;
-            c.regress_hints = 0;
+        if let Some(state) = self.copies.get_mut(&copy) {
+            state.send_from(None);
+            state.matched = Lsn(0);
+            state.too_far_behind = false;
+            state.regress_hints = 0;
         }
 
         let stage = if self.resync_share.has_turn { Stage::Learning } else { Stage::Queued };
@@ -349,10 +349,12 @@ impl Owner {
         if resync.stage != Stage::Listing {
             return;
         }
+
         let total = extents.len() as u32;
         let since = resync.since;
         resync.total = total;
         resync.not_before = now;
+
         // Look for missed discards first, because the learner may need their space.
         if resync.learned && !resync.was_empty {
             resync.to_compare = maybe_discarded.into();
@@ -362,8 +364,10 @@ impl Owner {
         } else {
             resync.to_compare.extend(extents);
         }
+
         resync.changed = resync.to_copy.iter().copied().collect();
         resync.step(now, if resync.to_compare.is_empty() { Stage::Copying } else { Stage::Comparing });
+
         if !resync.learned {
             resync.done = total;
         } else if resync.reported.replace((total, since)) != Some((total, since)) {
@@ -393,10 +397,11 @@ impl Owner {
 
     /// Starts the next extent transfers or comparisons for a learner, within the throttling limits.
     fn drive(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
-        let (pause, window, most) = self.resync_limits(now);
+        let (pause, window, max_ops) = self.resync_limits(now);
         loop {
-            let is_free = self.resync_share.has_turn && self.resync_ops_in_flight() < most;
+            let is_free = self.resync_share.has_turn && self.resync_ops_in_flight() < max_ops;
             let Some(resync) = self.resyncs.get_mut(&copy) else { return };
+
             match resync.stage {
                 Stage::Copying => {
                     if resync.to_copy.is_empty() && resync.reading.is_empty() && resync.sent.is_empty() {
@@ -407,6 +412,7 @@ impl Owner {
                     if resync.to_copy.is_empty() || !resync.may_start_next(now, window, is_free) {
                         return;
                     }
+
                     let Some(extent) = resync.to_copy.pop_front() else { return };
                     resync.reading.insert(extent);
                     resync.not_before = now + pause;
@@ -424,6 +430,7 @@ impl Owner {
                     if resync.to_compare.is_empty() || !resync.may_start_next(now, window, is_free) {
                         return;
                     }
+
                     let Some(extent) = resync.to_compare.pop_front() else { return };
                     resync.not_before = now + pause;
                     let number = self.next_number;
@@ -458,6 +465,7 @@ impl Owner {
         if !resync.reading.remove(&extent) {
             return;
         }
+
         resync.note_progress(now);
         match outcome {
             StoreOutcome::Image { at, blocks } if at >= resync.base.lsn => {
@@ -478,6 +486,7 @@ impl Owner {
                 return;
             }
         }
+
         self.drive(now, copy, out);
     }
 
@@ -521,12 +530,14 @@ impl Owner {
             resync.not_before = now + self.config.resend;
             return resync.note_progress(now);
         }
+
         if !resync.to_copy.is_empty() {
             resync.changed = resync.to_copy.iter().copied().collect();
             if core::mem::take(&mut resync.resumed) {
                 resync.step(now, Stage::Copying);
                 return self.drive(now, copy, out);
             }
+
             resync.rounds += 1;
             if resync.rounds >= COMPARE_ROUNDS || !resync.learned {
                 // Restart the resync from the beginning. The copies still differ after too many rounds of
@@ -536,6 +547,7 @@ impl Owner {
             resync.not_before = now + self.config.resend;
             return resync.step(now, Stage::Copying);
         }
+
         let has_learned = resync.learned;
         match has_learned {
             true if self.had_snapshots() => self.start_versions(now, copy, out),
@@ -571,7 +583,8 @@ impl Owner {
             return;
         }
         if self.proposals.grant_pending() {
-            // The control plane may refuse another learner for ever, so this one must not keep step with it.
+            // Retry on a different interval than the pending proposal. The control plane may refuse another learner for
+            // ever, and this learner must not always find that proposal pending.
             self.resyncs.entry(copy).and_modify(|resync| resync.step_until = now + RETRY_INTERVAL);
             return;
         }
@@ -587,7 +600,8 @@ impl Owner {
         self.propose_grant(now, host, incarnation, set, GrantReason::Add, out);
     }
 
-    /// Lets the learner in a `set` that was not granted wait, so that the other learners get their turns.
+    /// Delays the next proposal of the learner in `set`, whose grant has failed, so that the other learners get their
+    /// turns.
     pub(super) fn postpone_add(&mut self, now: Time, set: &[ReplicaRef]) {
         for (_, resync) in self.resyncs.iter_mut().filter(|(copy, _)| set.contains(copy)) {
             resync.note_progress(now);
@@ -648,6 +662,7 @@ impl Owner {
             let Some(resync) = self.resyncs.get_mut(&copy).filter(|resync| !resync.is_waiting()) else {
                 continue;
             };
+
             let late = resync.step_until <= now;
             match resync.stage {
                 Stage::Listing if resync.not_before <= now => self.list(now, copy, out),
@@ -672,6 +687,7 @@ impl Owner {
                 _ => {}
             }
         }
+
         if self.begin_resyncs_at.is_some_and(|at| at <= now) {
             self.begin_resyncs_at = None;
             self.begin_resyncs(now, out);

@@ -10,7 +10,7 @@ use holdfast_types::{DiskId, ReplicaRef, Time};
 
 /// Number of restarts from which a resync counts as stuck.
 const STUCK_AFTER_RESTARTS: u32 = 2;
-/// The same for images that the learner has refused in a row.
+/// Number of consecutively refused images from which a resync counts as stuck.
 const STUCK_AFTER_REFUSALS: usize = 3;
 
 /// The urgency of a segment's resyncs, the highest first.
@@ -45,7 +45,7 @@ pub struct ResyncShare {
 }
 
 impl ResyncShare {
-    /// The share of a shard's only owner.
+    /// The share of an owner that has its shard to itself.
     pub const ALONE: Self = Self { has_turn: true, other_ops: 0 };
 }
 
