@@ -275,13 +275,12 @@ fn left_out(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
             list(names)
         )
     }));
-    sentences
-        .extend((!unprotected.is_empty()).then(|| format!("No other policy covers {}.", list(unprotected))));
-    sentences.extend(
-        disks
-            .into_iter()
-            .map(|(target, names)| format!("Backups to target {target} will leave out {}.", list(names))),
-    );
+    if !unprotected.is_empty() {
+        sentences.push(format!("No other policy covers {}.", list(unprotected)));
+    }
+    for (target, names) in disks {
+        sentences.push(format!("Backups to target {target} will leave out {}.", list(names)));
+    }
     sentences
 }
 
@@ -306,10 +305,9 @@ fn removed_targets(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
         let only_there =
             subjects.filter(|it| after.backup_states(*it).all(|(_, state)| state.last.is_none()));
         let names: Vec<String> = only_there.map(|subject| before.describe(subject)).collect();
-        sentences.extend(
-            (!names.is_empty())
-                .then(|| format!("The cluster knows no backup of {} in another target.", list(names))),
-        );
+        if !names.is_empty() {
+            sentences.push(format!("The cluster knows no backup of {} in another target.", list(names)));
+        }
     }
 
     sentences

@@ -106,12 +106,14 @@ impl<'a> HostIndex<'a> {
         if let Some(home) = self.pinned_host(vm) {
             let missing =
                 || self.obstacle_to_start(vm, self.host(home)?).or_else(|| wishes.bans([home], true));
-            // Maintenance lets such a VM run on, so it also returns after a shutdown of the cluster.
-            return match self.map.is_in_maintenance(home) && vm.resumes_on() != Some(home) {
-                true => Err(PendingReason::Maintenance(home)),
-                false if self.is_up(home) => missing().map_or(Ok(home), Err),
-                false => Err(PendingReason::HostDown(home)),
-            };
+            // A pinned VM keeps running during maintenance, so it may also resume there after a cluster shutdown.
+            if self.map.is_in_maintenance(home) && vm.resumes_on() != Some(home) {
+                return Err(PendingReason::Maintenance(home));
+            }
+            if !self.is_up(home) {
+                return Err(PendingReason::HostDown(home));
+            }
+            return missing().map_or(Ok(home), Err);
         }
 
         let refused =

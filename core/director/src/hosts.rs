@@ -89,7 +89,9 @@ impl HostJudge {
 
             if host.state.is_responsive() && (has_failed || liveness(host) == Some(Liveness::Dead)) {
                 decision.down.push(id);
-                decision.silent.extend((!has_failed).then_some(id));
+                if !has_failed {
+                    decision.silent.push(id);
+                }
                 decision.commands.push(SingleCommand::Host(HostCommand::Down { host: id, incarnation }));
             } else if host.state == HostState::Down && is_alive && !has_failed {
                 decision.up.push(id);

@@ -193,7 +193,9 @@ impl Leader {
                 *since = now;
             }
 
-            stuck.extend((now >= *since + timeout).then_some(info.key.segment));
+            if now >= *since + timeout {
+                stuck.insert(info.key.segment);
+            }
         }
         stuck
     }

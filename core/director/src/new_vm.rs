@@ -89,7 +89,9 @@ pub fn expected_hosts(map: &ClusterMap, new: &NewVm) -> Vec<HostId> {
     let mut index = HostIndex::new(map);
     // VMs that are imported or restored together all get their volumes before the first one starts.
     for vm in map.real_vms().filter(|vm| vm.run.is_none() && vm.ended.is_none()) {
-        vm.first_host.into_iter().for_each(|host| index.assign(host, vm.memory_at_start()));
+        if let Some(host) = vm.first_host {
+            index.assign(host, vm.memory_at_start());
+        }
     }
     let disks = new.disks.first().into_iter().flat_map(|disk| map.disks_to_balance(&disk.pool));
     let with_disks: BTreeSet<HostId> = disks.map(|disk| disk.host).collect();

@@ -104,23 +104,32 @@ impl<'a> HostIndex<'a> {
             let others = bound.members.values().filter(|other| other.through != member.through);
             match &bound.rule.kind {
                 RuleKind::OnlyOn(hosts) => wishes.limits.push((hosts, bound.name, member.is_strict)),
-                RuleKind::Apart => others.for_each(|other| match self.position_of(other.vm) {
-                    Some(at) => at.leaves.into_iter().chain([at.host]).for_each(|host| {
-                        wishes
-                            .by_host
-                            .entry(host)
-                            .or_default()
-                            .breach(bound.name, member.is_strict && other.is_strict);
-                    }),
-                    None if other.vm.should_run() => {
-                        let listed =
-                            self.rules.of(other.vm.id).filter_map(BoundRule::hosts).flatten().copied();
-                        for host in listed.chain(self.pinned_host(other.vm)) {
-                            wishes.by_host.entry(host).or_default().claims += 1;
+                RuleKind::Apart => {
+                    for other in others {
+                        match self.position_of(other.vm) {
+                            // A migrating VM counts on both its source and its target.
+                            Some(position) => {
+                                let is_strict = member.is_strict && other.is_strict;
+                                for host in position.leaves.into_iter().chain([position.host]) {
+                                    wishes.by_host.entry(host).or_default().breach(bound.name, is_strict);
+                                }
+                            }
+                            // A VM that waits for its start claims the hosts to which it is limited.
+                            None if other.vm.should_run() => {
+                                let listed = self
+                                    .rules
+                                    .of(other.vm.id)
+                                    .filter_map(BoundRule::hosts)
+                                    .flatten()
+                                    .copied();
+                                for host in listed.chain(self.pinned_host(other.vm)) {
+                                    wishes.by_host.entry(host).or_default().claims += 1;
+                                }
+                            }
+                            None => {}
                         }
                     }
-                    None => {}
-                }),
+                }
                 RuleKind::Together => {
                     wishes.group = Some((bound.name, member.is_strict));
                     wishes.companions.extend(others.map(|other| (other.vm, self.position_of(other.vm))));

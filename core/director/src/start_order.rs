@@ -112,7 +112,9 @@ impl StartGate {
 
             let wait = StartWait { seconds, excused_seconds, ..known };
             is_needed |= step >= STEP_SECONDS || wait.seconds_left(&vm.start_order) == 0;
-            waits.extend((step > 0).then_some((vm.id, wait)));
+            if step > 0 {
+                waits.push((vm.id, wait));
+            }
         }
 
         for (id, wait) in waits.iter_mut().filter(|(_, wait)| is_needed && wait.room == StartRoom::Present) {

@@ -294,7 +294,9 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
             _ => verifications += 1,
         }
 
-        attempts.extend(matches!(job.work, BackupWork::Store { .. }).then_some(seconds - BEGIN));
+        if matches!(job.work, BackupWork::Store { .. }) {
+            attempts.push(seconds - BEGIN);
+        }
         let task = TaskId(map.last_task);
         must_apply(&mut map, Command::Task(TaskCommand::End { task, error, now }));
     }

@@ -145,7 +145,9 @@ impl LayeredRead {
                 *block = Block::Absent;
             }
 
-            lost.into_iter().for_each(|lost| self.lose_open_blocks(lost));
+            if let Some(lost) = lost {
+                self.lose_open_blocks(lost);
+            }
             self.layer = origin.unwrap_or(self.layer);
         } else if self.data.is_some()
             && runs == [(self.range.count, true)]
@@ -166,7 +168,9 @@ impl LayeredRead {
                 let content = content.next();
                 if self.blocks[index] == Block::Open {
                     self.blocks[index] = if counts { Block::Present } else { Block::Absent };
-                    self.data.iter_mut().zip(content).for_each(|(data, content)| data[index] = content);
+                    if let (Some(data), Some(content)) = (&mut self.data, content) {
+                        data[index] = content;
+                    }
                 }
             }
             self.wants_bits = true;

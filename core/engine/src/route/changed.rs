@@ -76,11 +76,11 @@ impl MapDiff {
         let disks = |map: &ClusterMap| map.disks_of(host).map(of_disk).collect::<Vec<_>>();
         // A host's name and its reports do not concern the engine.
         let of_host = |n: &Host| (n.id, n.incarnation, n.highest_incarnation, n.state, n.service, n.outages);
-        match before.hosts.values().map(of_host).eq(map.hosts.values().map(of_host))
-            && disks(before) == disks(map)
-        {
-            true => changed,
-            false => Self::everything(map, changed.gone),
+        let has_same_hosts = before.hosts.values().map(of_host).eq(map.hosts.values().map(of_host));
+        if has_same_hosts && disks(before) == disks(map) {
+            changed
+        } else {
+            Self::everything(map, changed.gone)
         }
     }
 }

@@ -71,7 +71,9 @@ impl Engine {
         // End the disk's owners first. They would mistake the new store for their copy, although it may have lost records
         // or be empty.
         if is_listed_as_failed || matches!(open, DiskOpen::Format(_)) {
-            self.owned_on(disk).into_iter().for_each(|segment| self.lose_owner(segment, out));
+            for segment in self.owned_on(disk) {
+                self.lose_owner(segment, out);
+            }
         }
 
         let store = match open {

@@ -96,7 +96,9 @@ impl IoSourceTracker {
                 Some((same, windows)) if same == host => (host, windows + 1),
                 _ => (host, 1),
             });
-            self.active.extend(counts.candidate.map(|_| segment));
+            if counts.candidate.is_some() {
+                self.active.push(segment);
+            }
 
             if let Some((host, windows)) = counts.candidate
                 && windows >= WINDOWS_TO_MOVE

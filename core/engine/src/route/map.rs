@@ -133,12 +133,12 @@ impl Engine {
         let wanted: Vec<(SegmentKey, ReplicaRef)> = members.filter(is_usable).collect();
         let keep: BTreeSet<_> = wanted.iter().map(|(key, r)| (*key, r.disk)).collect();
 
-        match changed.is_everything {
-            true => self.copies.end_replicas(.., |copy| !keep.contains(copy)),
-            false => {
-                let keys = changed.infos.iter().map(|s| s.key).chain(changed.gone.iter().copied());
-                let ended = keys.map(|key| (key, DiskId(0))..=(key, DiskId(u128::MAX)));
-                ended.for_each(|of| self.copies.end_replicas(of, |copy| !keep.contains(copy)));
+        if changed.is_everything {
+            self.copies.end_replicas(.., |copy| !keep.contains(copy));
+        } else {
+            for key in changed.infos.iter().map(|s| s.key).chain(changed.gone.iter().copied()) {
+                let on_any_disk = (key, DiskId(0))..=(key, DiskId(u128::MAX));
+                self.copies.end_replicas(on_any_disk, |copy| !keep.contains(copy));
             }
         }
 

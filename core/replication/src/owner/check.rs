@@ -183,11 +183,12 @@ impl CheckReport {
                 && known.snapshots.as_ref().is_some_and(|range| range.contains(&version.last))
         };
         if let Some(known) = self.differences.iter_mut().find(is_same) {
-            return known
-                .copies
-                .iter_mut()
-                .filter(|(it, _)| *it == copy)
-                .for_each(|(_, it)| *it = digest(checksum));
+            for (holder, held) in &mut known.copies {
+                if *holder == copy {
+                    *held = digest(checksum);
+                }
+            }
+            return;
         }
 
         let copies = compared
@@ -477,7 +478,9 @@ impl Owner {
 
     /// Continues the comparison of versions. Ends the check once that comparison has ended, or if `sync` is `None`.
     fn check_versions(&mut self, now: Time, mut sync: Option<VersionSync>, out: &mut Vec<OwnerOutput>) {
-        sync.iter_mut().for_each(|sync| sync.send(now, self, out));
+        if let Some(sync) = &mut sync {
+            sync.send(now, self, out);
+        }
 
         let Some(mut check) = self.check.take() else { return };
         if let Some(mut sync) = sync {

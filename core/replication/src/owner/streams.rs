@@ -295,8 +295,8 @@ impl Owner {
 
         let is_own = copy == self.own;
         let Some(state) = self.copies.get_mut(&copy) else { return };
-        state.lost |= state.counts
-            && (reason == StoreRefusal::Incomplete || (is_own && reason == StoreRefusal::Failed));
+        let has_lost_data = reason == StoreRefusal::Incomplete || (is_own && reason == StoreRefusal::Failed);
+        state.lost |= state.counts && has_lost_data;
         if reason == StoreRefusal::Incomplete {
             // Consider dropping the copy, but do not resend any records. A copy that reports lost data still
             // logs the records that it acknowledges.
@@ -364,16 +364,12 @@ impl Owner {
 
     pub(super) fn streams_timer(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let max = self.config.resend_max;
-        let due: Vec<ReplicaRef> = self
-            .copies
-            .values_mut()
-            .filter(|c| c.up && c.resend_at.is_some_and(|at| at <= now))
-            .map(|copy| {
-                copy.back_off(now, max);
-                copy.refused = None;
-                copy.replica
-            })
-            .collect();
+        let mut due = Vec::new();
+        for copy in self.copies.values_mut().filter(|c| c.up && c.resend_at.is_some_and(|at| at <= now)) {
+            copy.back_off(now, max);
+            copy.refused = None;
+            due.push(copy.replica);
+        }
         for copy in due {
             self.probe_copy(now, copy, out);
         }

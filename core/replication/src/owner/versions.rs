@@ -186,14 +186,18 @@ impl VersionSync {
                 let is_own = *copy == self.own && self.verifies();
                 if self.moves.replace(*moves).is_some_and(|before| before != *moves) {
                     self.next = 0;
-                    self.listed = if is_own { 0 } else { self.listed };
+                    if is_own {
+                        self.listed = 0;
+                    }
                     return self.compare_next(now);
                 }
                 if versions.is_empty() {
                     return self.next_lister(now);
                 }
 
-                self.listed += if is_own { versions.len() as u64 } else { 0 };
+                if is_own {
+                    self.listed += versions.len() as u64;
+                }
                 self.waiting = self
                     .targets
                     .iter()
@@ -208,7 +212,9 @@ impl VersionSync {
                 self.lacking = versions.clone();
                 self.sources = self.set.iter().copied().filter(|source| source != copy).collect();
                 self.sources.sort_by_key(|source| *source == self.own);
-                self.sources.extend((self.base.is_none() && !self.verifies()).then_some(*copy));
+                if self.base.is_none() && !self.verifies() {
+                    self.sources.push(*copy);
+                }
                 self.fetch_next(now);
             }
             (SnapshotOp::Fetch { .. }, SnapshotAnswer::Versions { versions, data }) => {

@@ -316,7 +316,9 @@ impl World {
         // Also replace an owner that does not activate in time, as the real control plane does.
         let late = self.now.since(self.granted_at) > Duration::from_secs(3);
         let stuck = late && self.info.active.epoch != self.info.granted.epoch;
-        if !((dead || stuck) && self.rng.chance(30) || self.faults && self.rng.chance(1)) {
+        let is_detected = (dead || stuck) && self.rng.chance(30);
+        let takes_over = is_detected || (self.faults && self.rng.chance(1));
+        if !takes_over {
             return;
         }
 

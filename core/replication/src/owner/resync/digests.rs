@@ -37,8 +37,12 @@ pub(super) fn differences(own: &(Lsn, Vec<BlockDigest>), theirs: &(Lsn, Vec<Bloc
     let mut found = Differences::default();
     for [own, theirs] in pairs.values().filter(|pair| pair.iter().all(|digest| digest.lsn <= settled)) {
         let is_current = own.lsn == theirs.lsn;
-        found.own_bad.extend(is_bad(own).then_some(own.block));
-        found.their_bad.extend((is_bad(theirs) && is_current).then_some(own.block));
+        if is_bad(own) {
+            found.own_bad.push(own.block);
+        }
+        if is_bad(theirs) && is_current {
+            found.their_bad.push(own.block);
+        }
 
         let are_intact = [own, theirs].iter().all(|digest| matches!(digest.content, BlockContent::Good(_)));
         found.has_conflict |= are_intact && theirs.lsn >= own.lsn && !own.agrees(theirs);
