@@ -83,7 +83,7 @@ Development:
   package          build target/package/holdfast_VERSION_ARCHITECTURE.deb
     --quick          pack the tests' build, which is slow and has no address randomisation, into target/package/quick
   deny             check the dependencies' licences, and look for security advisories (needs the internet)
-  release [CHECK...]    run the checks of a release that have not passed yet, and write docs/verification.md (many hours)
+  release [CHECK...]    run the checks of a release that have not passed yet, and write to docs/releases/ (many hours)
     --status         only list the checks with their results
     --again          also run those that have passed
     --from BINARY    absolute path of the last release's program, for the suite upgrade (default: this build)

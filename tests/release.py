@@ -1,4 +1,4 @@
-"""Runs the checks of a release, and writes their results to docs/verification.md. `./x release` calls this script.
+"""Runs the checks of a release, and writes their results to docs/releases/VERSION.md. `./x release` calls this script.
 
 Each finished run is appended to docs/verification.json, so an interruption loses only the running check. A result counts
 until a later commit affects its check. A commit affects all checks, unless it changes only documents, or its message
@@ -18,7 +18,8 @@ import sys
 import time
 from pathlib import Path
 
-PAGE, RUNS = Path("docs/verification.md"), Path("docs/verification.json")
+PAGES = Path("docs/releases")
+RUNS = Path("docs/verification.json")
 MARK = "<!-- ./x release writes the rest of this page. -->\n"
 # All paths except the documents, and the corpus that the fuzzers renew.
 CODE = [".", ":!*.md", ":!docs/*.png", f":!{RUNS}", ":!tests/fuzz/corpus/*.tar.gz"]
@@ -138,6 +139,17 @@ def replace(path, text):
     temporary.replace(path)
 
 
+def write_page(results):
+    """Renews the page of the release, and keeps the text above its mark."""
+    # Cargo.toml keeps its version after a release, so later runs would overwrite that release's results.
+    version = re.search(r"^## (\S+)", Path("CHANGELOG.md").read_text(), re.M)[1]
+    page = PAGES / f"{version.lower()}.md"
+    preface = page.read_text().partition(MARK)[0] if page.exists() else "# The checks of this release\n\n"
+
+    PAGES.mkdir(exist_ok=True)
+    replace(page, preface + MARK + results.page())
+
+
 def record(checks, folder, runs):
     """Adds these runs, and renews the page. Several processes may do so at once."""
     with (folder / "lock").open("w") as lock:
@@ -145,7 +157,7 @@ def record(checks, folder, runs):
         results = Results(checks)
         results.runs += runs
         replace(RUNS, json.dumps(results.runs, indent=1) + "\n")
-        replace(PAGE, PAGE.read_text().partition(MARK)[0] + MARK + results.page())
+        write_page(results)
     return results
 
 

@@ -6,7 +6,8 @@ const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/release.py");
 /// An `x` that records its calls. Each run of seeds counts as two of the four hours.
 const SETUP: &str = r#"
     git init -q; git config user.name test; git config user.email test@localhost; git config commit.gpgsign false
-    mkdir docs target; echo /target >.gitignore; echo Preface >docs/verification.md
+    mkdir -p docs/releases target; echo /target >.gitignore
+    echo '## 1.2.3 - 2027-01-02' >CHANGELOG.md; echo Preface >docs/releases/1.2.3.md
     printf '%s\n' '#!/bin/sh' 'echo $1 >>target/calls' '[ $1 != "$KILLED" ] || kill -9 $PPID' \
         '[ -z "$SEED" ] || echo FAILED seed 1' 'echo figure: 7200 processor seconds' '[ $1 != "$FAILS" ]' >x
     chmod +x x; git add .; git commit -qm First"#;
@@ -30,14 +31,21 @@ fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it(
         (fix("No trailer"), all, true),
         (fix("Affects: deny") + "; echo >>code", "", false),
         ("git checkout -q code".into(), "deny", true),
+        // Work on the next version must leave the page of the released one alone.
+        (fix("Affects: deny") + "; echo '## Unreleased' >CHANGELOG.md; export FAILS=deny", "deny", false),
     ] {
         let line = format!("{before}\n: >target/calls; python3 -B \"$0\" target upgrade ''");
         let output = Command::new("sh").args(["-ec", &line, SCRIPT]).current_dir(&folder).output();
         let output = output.expect("a shell runs");
         assert_eq!(read("target/calls").trim().replace('\n', " "), calls, "{before}: {output:?}");
         assert_eq!(output.status.success(), passes, "{before}: {output:?}");
-        assert_eq!(read("docs/verification.md").contains("5 of 5 checks have passed"), passes, "{before}");
+
+        let is_released = !before.contains("Unreleased");
+        let page = read(if is_released { "docs/releases/1.2.3.md" } else { "docs/releases/unreleased.md" });
+        assert_eq!(page.contains("5 of 5 checks have passed"), passes, "{before}");
     }
-    let page = read("docs/verification.md");
+
+    let page = read("docs/releases/1.2.3.md");
+    assert!(page.contains("5 of 5 checks have passed"), "{page}");
     assert!(page.starts_with("Preface\n") && page.contains("| Fix | deny |"), "{page}");
 }
