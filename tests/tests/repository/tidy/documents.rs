@@ -26,6 +26,30 @@ fn documents_name_only_paths_that_exist() {
     assert_no_violations("dead paths in documents", broken);
 }
 
+/// Returns the pages in `folder` for which `index` has no list item. The item must begin with a link to the
+/// page, whose path is `link_prefix` and the file's name.
+fn pages_missing_from(index: &str, folder: &str, link_prefix: &str) -> Vec<String> {
+    let text = std::fs::read_to_string(root().join(index)).expect("the index exists");
+    let items = text.lines().filter(|line| line.starts_with("- ["));
+    let links: Vec<&str> = items.filter_map(|item| item.split_once("](")?.1.split(')').next()).collect();
+
+    let mut missing = Vec::new();
+    for page in files(&[".md"]) {
+        let Some(name) = page.path.strip_prefix(folder) else { continue };
+        let is_listed = links.iter().any(|link| link.strip_prefix(link_prefix) == Some(name));
+        if !is_listed && page.path != index {
+            missing.push(page.path);
+        }
+    }
+    missing
+}
+
+#[test]
+fn each_decision_is_in_the_index_of_decisions() {
+    let missing = pages_missing_from("docs/decisions/README.md", "docs/decisions/", "");
+    assert_no_violations("add these to their areas in docs/decisions/README.md", missing);
+}
+
 #[test]
 fn every_folder_of_the_workspace_has_its_sentence_in_the_architecture() {
     let text =
