@@ -51,6 +51,12 @@ fn each_decision_is_in_the_index_of_decisions() {
 }
 
 #[test]
+fn each_page_of_the_manual_is_in_its_index() {
+    let missing = pages_missing_from("docs/README.md", "docs/manual/", "manual/");
+    assert_no_violations("give each of these a line in docs/README.md", missing);
+}
+
+#[test]
 fn every_folder_of_the_workspace_has_its_sentence_in_the_architecture() {
     let text =
         std::fs::read_to_string(root().join("docs/architecture.md")).expect("docs/architecture.md is there");
