@@ -56,6 +56,39 @@ fn each_page_of_the_manual_is_in_its_index() {
     assert_no_violations("give each of these a line in docs/README.md", missing);
 }
 
+/// Returns the words of a text in lower case, each between spaces, so that a search finds only whole words.
+fn spaced_words(text: &str) -> String {
+    let words = text.split(|c: char| !c.is_alphanumeric() && c != '-');
+    let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
+    format!(" {} ", words.join(" ").to_lowercase())
+}
+
+#[test]
+fn each_term_in_the_manuals_index_occurs_on_the_page_that_it_links_to() {
+    let docs = root().join("docs");
+    let index = std::fs::read_to_string(docs.join("README.md")).expect("the index exists");
+    let table = index.lines().skip_while(|line| !line.starts_with("| You look for |")).skip(2);
+    let rows: Vec<&str> = table.take_while(|line| line.starts_with('|')).collect();
+    assert!(!rows.is_empty(), "the table is missing");
+
+    let mut broken = Vec::new();
+    for row in rows {
+        let terms = row.split('|').nth(1).expect("the row has a cell");
+        let (_, link) = row.split_once("](").expect("the row has a link");
+        let path = link.split([')', '#']).next().unwrap_or_default();
+        let page = std::fs::read_to_string(docs.join(path)).expect("the linked page exists");
+        let words = spaced_words(&page);
+
+        // A product in parentheses counts as a term of its own.
+        for term in terms.split([',', '(']) {
+            if !words.contains(&spaced_words(term)) {
+                broken.push(format!("{path}: {}", term.trim()));
+            }
+        }
+    }
+    assert_no_violations("a term of docs/README.md that its page does not use", broken);
+}
+
 #[test]
 fn every_folder_of_the_workspace_has_its_sentence_in_the_architecture() {
     let text =
