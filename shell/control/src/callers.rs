@@ -100,8 +100,8 @@ impl Caller {
         self.rights.cluster_role() == Some(holdfast_cluster::Role::Admin)
     }
 
-    /// Returns the name under which the caller's use of resources is counted. A named token shares it with its
-    /// sessions, and so does a person. All other callers share it by role.
+    /// Returns the name under which the caller's use of resources is counted. A named token or a person has one name for
+    /// all its sessions. All other callers with the same role share a name.
     pub fn account(&self) -> String {
         match self.login.as_ref().map(|login| &login.person) {
             Some(Person::Local { id, .. }) => format!("user-{}", id.0),
@@ -281,12 +281,14 @@ impl AcceptedTokens {
     pub fn authenticate(&self, text: &str) -> Result<Caller, ApiError> {
         let refused = |what: &str, hint: &str| Err(ApiError::new(ErrorKind::Unauthorized, what).hint(hint));
         let help = "use admin.token from a host's data directory, or create a token with `holdfast api-token create`";
+
         if text.is_empty() {
             return refused("no token was given", help);
         }
         let Ok(AdminToken { secret, .. }) = text.parse() else {
             return refused("the token is malformed", help);
         };
+
         let hash = secret.hash();
         let mut holders = self.write();
         if same_secret(&hash, &holders.admin) {
@@ -296,6 +298,7 @@ impl AcceptedTokens {
                 ..Caller::default()
             });
         }
+
         let Some(token) = holders.named.iter().find(|token| same_secret(&hash, &token.hash)).cloned() else {
             return refused("the token is unknown or has been revoked", help);
         };
@@ -303,6 +306,7 @@ impl AcceptedTokens {
         if token.expires.is_some_and(|expires| expires <= now) {
             return refused(&format!("the token {} has expired", token.name), "ask an admin for another one");
         }
+
         holders.used.insert(token.name.clone(), now);
         let rights = Rights::from_iter([(stored_role(token.role), token.tag.clone())]);
         Ok(Caller { who: token.name.clone(), rights, token: Some(token.id()), ..Caller::default() })

@@ -20,6 +20,7 @@ pub async fn drive<'a, P: Procedure>(
     let mut open = FuturesUnordered::new();
     let mut handles = BTreeMap::new();
     let mut answer = None;
+
     loop {
         let now = boot_time();
         let map = maps.borrow_and_update().clone();
@@ -27,6 +28,7 @@ pub async fn drive<'a, P: Procedure>(
         if let Some(outcome) = running.handle(now, &map, answer.take(), &mut outputs) {
             return outcome;
         }
+
         for output in outputs {
             match output {
                 Output::Start(ticket, order) => {
@@ -39,6 +41,7 @@ pub async fn drive<'a, P: Procedure>(
                 }
             }
         }
+
         let timer = running.next_timer().map(|at| tokio::time::sleep(Duration::from_nanos(at.since(now).0)));
         tokio::select! {
             biased;

@@ -30,8 +30,8 @@ host_requests! {
     GetClientsIfReady {} -> Option<BTreeSet<VolumeId>>;
 }
 
-/// Answers [`GetClientsIfReady`]. The copies of idle volumes count as in sync before their disks are open,
-/// so the health cannot replace this check.
+/// Answers [`GetClientsIfReady`]. The cluster's health cannot replace this check, because the copies of idle volumes count
+/// as in sync before their disks are open.
 pub(crate) async fn clients_if_ready(shared: &Shared, vms: &LocalVms) -> Option<BTreeSet<VolumeId>> {
     shutdown::client_volumes(shared).await.filter(|_| vms.shutdown.is_ready())
 }
@@ -60,16 +60,20 @@ async fn step(shared: &Shared, findings: &Findings, updater: &mut Updater) -> Op
     let host = before.updating_host()?;
     let attempt = before.update.attempt;
     let clients = shared.peers.ask_host(&before, host, ANSWER_TIMEOUT, GetClientsIfReady {}).await.flatten();
+
     // A host may have fallen silent too recently for the map to say so.
     let map = map_with_silent_down(shared, &Connectivity::now(shared));
     let turn = map.update.running_turn().filter(|_| map.update.attempt == attempt)?;
+
     let now = unix_seconds();
     let voters = shared.control.metrics().voters;
     let problem = update_delay(&map, &findings.problems(shared, &map, None));
     let change = updater
         .plan(boot_time(), &UpdateFacts { map: &map, clock: now, voters: &voters, problem, clients })?;
+
     let command = UpdateCommand::Advance { attempt, change: change.clone(), now };
     shared.control.propose(Command::Update(command)).await.ok()?;
+
     match change {
         UpdateChange::Wait(_) | UpdateChange::Enter(UpdateStep::Preparing) => {}
         UpdateChange::Enter(step) => shared.events.record(UpdateEvent::Step { host, words: step.words() }),
@@ -84,7 +88,7 @@ async fn step(shared: &Shared, findings: &Findings, updater: &mut Updater) -> Op
     Some(())
 }
 
-/// Words the end of a turn, to follow the host's name.
+/// Describes the end of a host's turn, as a phrase that follows the host's name.
 fn result(turn: &UpdateTurn, end: &TurnEnd) -> String {
     let mut text = match (end, turn.installed) {
         (TurnEnd::Skipped(reason), _) => return format!("is left out, because {reason}"),
@@ -109,6 +113,7 @@ pub fn status(map: &ClusterMap) -> UpdateStatus {
         UpdatePhase::Stopped => UpdateState::Stopped,
         UpdatePhase::Cancelled => UpdateState::Cancelled,
     };
+
     let current = update.turn().map(|turn| turn.host);
     let hosts = update.turns.iter().map(|turn| {
         let (state, mut summary) = match &turn.end {
@@ -121,6 +126,7 @@ pub fn status(map: &ClusterMap) -> UpdateStatus {
         if state != UpdateState::Running && turn.holds_maintenance && map.is_in_maintenance(turn.host) {
             summary += "; it is still in maintenance";
         }
+
         HostUpdate {
             name: map.host_name(turn.host),
             state,
@@ -132,6 +138,7 @@ pub fn status(map: &ClusterMap) -> UpdateStatus {
             downtime: Vec::new(),
         }
     });
+
     UpdateStatus {
         number: update.number,
         sequence: update.attempt,
@@ -147,21 +154,25 @@ pub async fn preview(shared: &Shared, map: &ClusterMap, problem: Option<Delay>) 
     let hosts = map.update.turns.iter().map(|turn| turn.host).collect();
     let answers = shared.peers.ask_hosts(map, hosts, ANSWER_TIMEOUT, |_| GetClientsIfReady {}, |it| it);
     let mut answered = answers.await.answered;
+
     let voters = shared.control.metrics().voters;
     let problem = problem.or_else(|| check_returns_possible(map, unix_seconds()).err());
     let mut plan = UpdateStatus { reason: problem.map(Delay::into_reason), ..status(map) };
+
     for (turn, row) in map.update.turns.iter().zip(&mut plan.hosts) {
         if let Some(reason) = why_skipped(map, turn) {
             row.state = UpdateState::Skipped;
             row.summary = result(turn, &TurnEnd::Skipped(reason.into()));
             continue;
         }
+
         let leaving = evacuation(map, turn.host).into_iter().filter(|it| it.to.is_ok()).map(|it| it.name);
         row.state = UpdateState::Pending;
         row.summary = match name_some(leaving, 5) {
             names if names.is_empty() => "would migrate no VM".into(),
             names => format!("would migrate {names} before a reboot"),
         };
+
         let clients = answered.remove(&turn.host);
         let facts = UpdateFacts { map, clock: unix_seconds(), voters: &voters, problem: None, clients };
         row.downtime = facts.downtime(turn.host);

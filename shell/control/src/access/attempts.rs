@@ -14,7 +14,8 @@ const MAX_BUDGETS: usize = 4 * holdfast_cluster::MAX_USERS;
 /// Number of failures within [`ALARM_PERIOD`] that raise the alarm.
 const ALARM_FAILURES: usize = 10;
 const ALARM_PERIOD: Duration = Duration::from_secs(15 * 60);
-/// The period for the wrong codes of one user. Their budget allows too few within [`ALARM_PERIOD`] to raise the alarm.
+/// The period in which the wrong codes of one user are counted. The budget for codes allows too few attempts within
+/// [`ALARM_PERIOD`] to raise the alarm.
 const CODES_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
 /// A group of attempts that share a limit.

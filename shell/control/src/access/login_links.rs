@@ -74,22 +74,28 @@ impl Links {
             return Err(ApiError::new(ErrorKind::Forbidden, what)
                 .hint("run `holdfast web-console` on a host to get a link"));
         }
+
         let role = asked.role.unwrap_or(caller.role());
         if role > caller.role() {
             let what = format!("{} cannot grant a higher role than its own", caller.who);
             return Err(ApiError::new(ErrorKind::Forbidden, what).hint("request a lower role").field("role"));
         }
+
         let code = format!("{host}-{}", Secret::generate().to_hex());
         let now = now_seconds();
         let expires = now + LINK_SECONDS;
         let guest = ConsoleUser { who: caller.who.clone(), token: caller.token.clone(), role };
+
         let mut waiting = self.waiting();
         waiting.retain(|link| link.expires > now);
+
+        // Makes room for the new link among those of the same token.
         let mut own = (0..waiting.len()).filter(|at| waiting[*at].guest.token == guest.token);
         if let Some(oldest) = own.nth_back(MAX_LINKS - 1) {
             waiting.remove(oldest);
         }
         waiting.push_back(PendingLink { proof: Self::proof(&code, session_key), expires, guest });
+
         let url = |certificate| format!("{}/login?code={code}", console_url(certificate, api));
         Ok(LoginLink {
             url: url(certificate),

@@ -41,6 +41,7 @@ pub async fn current(shared: &Shared) -> Option<AdminToken> {
 pub async fn sync_named_tokens(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Result<()> {
     let mut maps = crate::membership::members::recent_maps(&shared).await?;
     accepted.follow_people(maps.clone());
+
     let mut known = None;
     let mut people = maps.borrow().people.clone();
     loop {
@@ -49,6 +50,7 @@ pub async fn sync_named_tokens(shared: Arc<Shared>, accepted: AcceptedTokens) ->
         if std::mem::replace(&mut people, map.people.clone()) != map.people {
             accepted.announce_change();
         }
+
         if known.as_ref() != Some(&map.api_tokens) {
             let token = |token: &Growing<ApiToken>| NamedToken {
                 name: token.name.clone(),
@@ -60,6 +62,7 @@ pub async fn sync_named_tokens(shared: Arc<Shared>, accepted: AcceptedTokens) ->
             accepted.set_named_tokens(map.api_tokens.values().map(token).collect());
             known = Some(map.api_tokens.clone());
         }
+
         for (name, at) in accepted.take_used() {
             let is_news = map
                 .api_tokens
@@ -70,6 +73,7 @@ pub async fn sync_named_tokens(shared: Arc<Shared>, accepted: AcceptedTokens) ->
                 tracing::debug!(%error, "cannot record the use of a token in the control plane");
             }
         }
+
         if let Ok(ended) = timeout(USAGE_POLL_INTERVAL, maps.changed()).await {
             ended.context("consensus has ended")?;
         }
@@ -117,7 +121,7 @@ async fn replace_revoked(shared: &Shared) -> anyhow::Result<()> {
     }
     let token = AdminToken { pin: crate::access::trust::pin(shared).await, secret: Secret::generate() };
     let hash = TokenHash(token.secret.hash());
-    // Save it first, so that a power cut cannot leave a valid token that nobody has.
+    // Save the token first, so that a power cut cannot leave a valid token that nobody has.
     shared.with_dir(move |dir| dir.save_admin_token(&token)).await?;
     shared.control.propose(Command::Access(AccessCommand::RotateAdminToken { hash })).await?;
     Ok(())

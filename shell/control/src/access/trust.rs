@@ -48,7 +48,7 @@ pub fn session_secret(authority: &Authority) -> String {
     authority.secret_for("sessions of the web console")
 }
 
-/// Returns the authority for a peer, if it is the current one and no old key can receive it.
+/// Returns the authority for a peer, if it is the current one and this host accepts no outdated key.
 pub(crate) async fn share_authority(shared: &Shared) -> Option<AuthorityPem> {
     let authority = shared.with_dir(|dir| Authority::load(&dir.identity())).await.ok()?;
     (shared.map().trust.authority == Some(authority.pin().0) && members::has_current_keys(shared))
@@ -64,6 +64,7 @@ pub async fn run(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Resul
     let mut seen = None;
     let mut since = Instant::now();
     let mut has_failed = false;
+
     loop {
         drop(maps.wait_for(has_work).await.context("consensus has ended")?);
         let Some(map) = shared.control.linearizable_map().await else {
@@ -72,11 +73,13 @@ pub async fn run(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Resul
             sleep(POLL_INTERVAL).await;
             continue;
         };
+
         let state = Some((map.trust.reset.as_ref().map(|reset| reset.stage), map.trust.authority));
         if seen != state {
             seen = state;
             since = Instant::now();
         }
+
         let stepped = step(&shared, &accepted, map, since.elapsed()).await;
         if let (Err(error), false) = (&stepped, has_failed) {
             tracing::warn!(
@@ -85,6 +88,7 @@ pub async fn run(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Resul
             );
         }
         has_failed = stepped.is_err();
+
         if !stepped.unwrap_or(false) {
             sleep(POLL_INTERVAL).await;
         }
@@ -123,6 +127,7 @@ async fn step(
     let Some(step) = read_facts(shared, &map, waited).await?.next_step(&map) else {
         return Ok(false);
     };
+
     tracing::debug!(?step, "trust reset");
     let identity = shared.identity.clone();
     match step {
@@ -131,7 +136,7 @@ async fn step(
             store_new_token(shared).await?;
             shared.with_dir(move |dir| replacement::create_next_key(&dir.identity(), reset)).await?;
         }
-        // `members::follow_map` is the only writer of that file, and retries by itself.
+        // `members::follow_map` is the only writer of `members.json`, and retries by itself.
         TrustStep::StoreRoster => return Ok(false),
         TrustStep::SwitchKey { reset } => {
             let key = shared.with_dir(move |dir| replacement::next_key(&dir.identity(), reset)).await?;

@@ -27,7 +27,7 @@ fn name_some(what: &str, all: impl IntoIterator<Item = String>) -> Option<String
 /// Backups that the repository should have but lacks: the ID and a description of each.
 type Vanished = BTreeMap<String, String>;
 
-/// Returns the keys under which a backup may be recorded. The first one survives `restic tag`.
+/// Returns the keys under which a backup may be recorded. `restic tag` does not change the first key.
 fn keys(backup: &Backup) -> impl Iterator<Item = BackupKey> {
     backup.ids().filter_map(|id| BackupKey::of(id))
 }
@@ -53,8 +53,8 @@ impl Repository<'_> {
         map.backup_targets.get(self.name).map(|target| target.integrity.bad_packs.clone()).unwrap_or_default()
     }
 
-    /// Records the damage that an operation has met, and returns its result. A finished check has its own record.
-    /// `backup` is the one that the operation has read.
+    /// Records the damage that an operation has met, and returns the operation's result. A check that has finished records
+    /// its own findings. `backup` is the backup that the operation has read.
     pub(super) async fn record_findings<T>(
         &self,
         ended: Result<Ended<T>, Error>,
@@ -70,6 +70,7 @@ impl Repository<'_> {
                 unlocked: None,
             });
         self.shared.backup_program.keys.lock().extend(unlocked.map(|key| (self.name.to_owned(), key)));
+
         let failure = result.as_ref().err().filter(|error| error.kind == ErrorKind::Damaged);
         let reason = failure.map(|error| error.message.clone()).or(bypassed);
         let reason = reason.or_else(|| name_some("damaged packs", bad_packs.iter().cloned()));
@@ -85,6 +86,7 @@ impl Repository<'_> {
             let has_spread = (failure.is_some() || is_shared) && !is_expected;
             self.propose_damage(reason, None, Vanished::new(), bad_packs, has_spread).await;
         }
+
         result
     }
 
@@ -116,6 +118,7 @@ impl Repository<'_> {
             // The withheld file may hold any missing backup, because `restic tag` changes IDs.
             return Ok((listing, None));
         }
+
         let all = &listing.readable;
         let after = self.shared.wait_for_newest_map().await;
         let recorded = before.last_backups(self.name).filter(|(subject, last)| {
@@ -127,10 +130,12 @@ impl Repository<'_> {
         let recorded = recorded.map(|(subject, last)| {
             (last.id.clone(), format!("{:.8} of {}", last.id, after.describe(subject)))
         });
+
         // A later backup replaces the record of a vanished one, so the damage remembers it.
         let known = after.backup_damage(self.name).map(|damage| damage.vanished.clone()).unwrap_or_default();
         let listed: BTreeSet<BackupKey> = all.iter().flat_map(keys).collect();
         let mut missing = BTreeMap::new();
+
         if let Some((old, new)) =
             before.backup_targets.get(self.name).zip(after.backup_targets.get(self.name))
         {
@@ -139,11 +144,12 @@ impl Repository<'_> {
             let unknown =
                 all.iter().filter_map(|backup| keys(backup).next()).filter(|key| new.ledger_lacks(*key));
             let gone = old.ledger.released().difference(&listed).copied();
-            // Later listings bring the rest.
+            // A command holds only a limited number of keys. Later listings record the rest.
             let limit = BackupKey::PER_COMMAND;
             self.update_ledger(before.version, unknown.take(limit).collect(), gone.take(limit).collect())
                 .await;
         }
+
         let described = known
             .clone()
             .into_iter()
@@ -151,6 +157,7 @@ impl Repository<'_> {
             .filter_map(|entry| Some((BackupKey::of(&entry.0)?, entry)));
         missing.extend(described.filter(|(key, _)| !listed.contains(key)));
         let vanished: Vanished = missing.into_values().take(MAX_VANISHED_BACKUPS).collect();
+
         let reason = describe(&vanished);
         if let Some(reason) = reason.clone().filter(|_| vanished.keys().any(|id| !known.contains_key(id))) {
             self.propose_damage(reason, None, vanished, BTreeSet::new(), false).await;
@@ -166,7 +173,7 @@ impl Repository<'_> {
         }
     }
 
-    /// Records that backups are about to be deleted, so that nobody misses them.
+    /// Records that backups are about to be deleted, so that they do not count as vanished.
     pub async fn release(&self, ids: &[String]) {
         let all: Vec<BackupKey> = ids.iter().filter_map(|id| BackupKey::of(id)).collect();
         for some in all.chunks(BackupKey::PER_COMMAND) {
@@ -191,9 +198,11 @@ impl Repository<'_> {
         let Findings { files, snapshots, backups, bad_packs, unread_from, read_bytes } = self
             .run(Operation::Check { reading, is_damaged: map.backup_damage(self.name).is_some() })
             .await?;
+
         for some in files.chunks(MAX_NAMED) {
             tracing::warn!("backup target {} has damaged files: {}", self.name, some.join(", "));
         }
+
         let names: BTreeMap<&String, &String> = all.iter().map(|backup| (&backup.id, &backup.name)).collect();
         let differs =
             |id: &String| map.backup_damage(self.name).is_some_and(|damage| damage.differing.contains(id));
@@ -202,11 +211,13 @@ impl Repository<'_> {
         let describe = |id: &String| {
             names.get(id).map_or_else(|| format!("{id:.8}"), |name| format!("{id:.8} of {name}"))
         };
+
         // The list may have come from this host's copy of a snapshot file that is wrong in the target.
         let has_passed = |backup: &&Backup| {
             !affected.contains(&backup.id) && !snapshots.iter().any(|path| path.ends_with(&backup.id))
         };
         let passed = newest(&map, all.iter().filter(has_passed));
+
         let found = [
             name_some("damaged files", files.clone()).filter(|_| !affected.is_empty()),
             name_some("affected backups", affected.iter().map(describe)),
@@ -225,9 +236,11 @@ impl Repository<'_> {
             cleared_packs: &self.bad_packs(&map) - &bad_packs,
             bad_packs: bad_packs.into_iter().take(MAX_FINDINGS).collect(),
         };
+
         let command = BackupCommand::Checked { target: self.name.into(), result: result.into() };
         // This command is never refused.
         let _ = self.shared.propose_until_done(Command::Backup(command)).await;
+
         match self.shared.wait_for_newest_map().await.backup_damage(self.name) {
             None => Ok((
                 TargetReport {

@@ -84,7 +84,8 @@ impl Repository<'_> {
         Ok(ids.or_else(|| withheld.contains_key(id).then(|| vec![id.into()])))
     }
 
-    /// The last backup of a subject keeps its name and place, so that the name does not lead to an older one.
+    /// Describes a withheld backup. If it is a subject's last backup, it keeps its name and place, so that the name does
+    /// not select an older backup.
     fn show_withheld(&self, id: String, error: &Error) -> (api::Backup, Option<VmId>) {
         let map = self.shared.map();
         let known = map.last_backups(self.name).find(|(_, last)| last.id == id);

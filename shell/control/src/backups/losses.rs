@@ -25,6 +25,7 @@ pub async fn between(shared: &Arc<Shared>, before: &ClusterMap, after: &ClusterM
                     (subject, comparison.count(Owner::Existing(subject), &history))
                 };
                 let counts = after.backup_subjects().map(count).collect();
+
                 let own = format!("{VM_OWNER}{}.", after.cluster);
                 all.retain(|owner, _| owner.starts_with(&own));
                 let named =
@@ -39,6 +40,7 @@ pub async fn between(shared: &Arc<Shared>, before: &ClusterMap, after: &ClusterM
         };
         deletions.insert(target, counted);
     }
+
     [describe(before, after, &deletions), risks].concat()
 }
 

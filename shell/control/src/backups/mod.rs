@@ -42,7 +42,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(50);
 /// Time after which a request reports the progress of its listing. The client then repeats the request.
 const LISTING_TIME: Duration = Duration::from_secs(20);
 
-/// The start of a backup's `owner` if it is of a VM. The rest is the cluster's ID and the VM's history.
+/// The prefix of the `owner` of a VM's backup. The rest is the cluster's ID and the VM's history.
 const VM_OWNER: &str = "vm.";
 /// The start of a backup's `source` if a schedule made it.
 const SCHEDULED_SOURCE: &str = "scheduled.";
@@ -254,6 +254,7 @@ pub(super) async fn execute(
 ) -> Result<String, ApiError> {
     let job = map.backup_job(task).ok_or_else(deleted)?;
     let repository = Repository { task: Some(task), ..Repository::find(shared, map, &job.target)? };
+
     match &job.work {
         &BackupWork::Store { subject, is_scheduled } => {
             Ok(json!(repository.store(subject, is_scheduled).await?).to_string())
@@ -277,11 +278,13 @@ pub(super) async fn execute(
 }
 
 impl Repository<'_> {
-    /// Reads a backup back. Without `id`, checks all backups first, and takes the last backup of another subject
-    /// each time. Returns `None` if the repository is rightly empty, or if the target's limit leaves no room for that backup.
+    /// Reads a backup back. Without `id`, checks all backups first, and takes the last backup of another subject each
+    /// time. Returns `None` if the repository has no backup and none is recorded, or if the backup exceeds what is left of
+    /// the target's read limit.
     async fn verify(&self, map: &ClusterMap, id: Option<&str>) -> Result<Option<VerifyReport>, ApiError> {
         let target = map.backup_targets.get(self.name).ok_or_else(deleted)?;
         let turn = target.integrity.slices_read;
+
         let mut room = None;
         if id.is_none() {
             let reading = match &target.damage {
@@ -296,15 +299,18 @@ impl Repository<'_> {
             let (_, read_bytes) = self.check(reading).await?;
             room = target.check_bytes.map(|limit| limit.saturating_sub(read_bytes));
         }
+
         let map = &*self.shared.wait_for_newest_map().await;
         let recorded: Vec<&StoredBackup> = map.last_backups(self.name).map(|(_, last)| last).collect();
         let in_turn = recorded.get(turn as usize % recorded.len().max(1));
         let id = id.or(in_turn.map(|last| last.id.as_str()));
+
         let mut listing = self.list().await?;
-        listing.withheld.retain(|its, _| id.is_none_or(|id| its == id));
+        listing.withheld.retain(|listed_id, _| id.is_none_or(|id| listed_id == id));
         let mut all = listing.complete()?;
-        all.retain(|backup| id.is_none_or(|id| backup.ids().any(|its| its == id)));
-        // Any snapshot can claim a former ID, so the real holder wins.
+        all.retain(|backup| id.is_none_or(|id| backup.ids().any(|listed_id| listed_id == id)));
+
+        // Any snapshot file can claim `id` as a former ID, so prefer the backup whose current ID it is.
         all.sort_by_key(|backup| id == Some(&backup.id));
         let Some(backup) = all.pop() else {
             let missing = |id| {
@@ -312,15 +318,17 @@ impl Repository<'_> {
             };
             return id.map_or(Ok(None), |id| Err(missing(id)));
         };
+
         if room.is_some_and(|room| backup.size > room) {
             return Ok(None);
         }
+
         let last = recorded.iter().find(|last| last.id == backup.id);
         let compared = self.read_back(map, &backup.id, last.map_or(&[], |last| &last.snapshots)).await?;
         Ok(Some(VerifyReport { compared, backup: self.show(backup) }))
     }
 
-    /// Reads a backup, and compares it with `snapshots` if they are intact. Returns true if it did.
+    /// Reads a backup, and compares it with `snapshots` if they are intact. Returns true if it was compared.
     async fn read_back(
         &self,
         map: &ClusterMap,
@@ -344,10 +352,12 @@ impl Repository<'_> {
         let Err(error) = self.outcome::<()>(verify(expected)).await? else {
             return Ok(exports(map).is_some());
         };
+
         if exports(map) != exports(&*self.shared.newest_map().await) {
-            // The next backup has replaced the snapshots meanwhile. That says nothing against this one.
+            // The next backup has replaced the snapshots meanwhile, so repeat the read without the comparison.
             return self.run(verify(None)).await.map(|()| false);
         }
+
         if error.kind == BackupError::Differs {
             self.record_damage(&error.message, Some(backup)).await;
         }

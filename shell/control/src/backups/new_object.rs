@@ -34,6 +34,7 @@ pub fn restored(
     let description: Description = serde_json::from_str(&manifest.description).map_err(|_| unknown())?;
     let (blueprint, mut originals) = description.whole(manifest);
     originals.retain(|disk| only.is_none() || disk.position == only);
+
     let mut sources = Vec::new();
     let exists = |pool: &str| pool == DEFAULT_POOL || map.pools.contains_key(pool);
     let first_stored = originals.iter().find(|disk| disk.position.is_some());
@@ -49,24 +50,29 @@ pub fn restored(
         }
         sources.push(NewDisk { size: disk.size, pool, copies, ..NewDisk::default() });
     }
+
     let Some(mut blueprint) = blueprint.filter(|_| only.is_none()) else {
         let disk = sources.into_iter().next().ok_or_else(unknown)?;
         return Ok(Restored::Volume(NewDisk { name, ..disk }.into(), only.unwrap_or(0)));
     };
+
     let replacements =
         networks::replacements(&networks::names(&blueprint), request.network.as_deref(), &request.networks)?;
     let mut missing = MissingNetworks::default();
     missing.connect(map, &mut blueprint, &description.networks, &replacements);
     missing.check()?;
+
     let is_copy = request.new_identity || map.vms.values().any(|vm| blueprint.clashes_with(vm));
     let identity = if is_copy { Identity::New } else { Identity::Original };
     let (mut new, order) = blueprint.new_vm(map, &name, &sources, identity)?;
+
     let originals: Vec<_> = order.into_iter().map(|at| originals.get(usize::from(at?))).collect();
     for (disk, old) in new.disks.iter_mut().zip(&originals) {
         let Some(old) = old else { continue };
         disk.make_mut().name =
             follow_owner(&old.name, &description.name, &name).unwrap_or_else(|| old.name.clone());
     }
+
     let positions = originals.iter().map(|&old| old?.position).collect();
     let identities = originals.iter().map_while(|&old| old?.identity.clone().filter(|_| !is_copy)).collect();
     Ok(Restored::Vm(new.into(), positions, blueprint.hardware, identities))

@@ -39,6 +39,7 @@ pub fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::
     let invalid = |field: &str, what: &str, hint: &str| {
         Err(ApiError::new(ErrorKind::Invalid, what).hint(hint).field(field))
     };
+
     let selects_vms = !given.vms.is_empty() || !given.tags.is_empty();
     if !given.all && !selects_vms && given.volumes.is_empty() {
         return invalid("all", "the policy covers nothing", "give `all`, `vms`, `tags` or `volumes`");
@@ -57,6 +58,7 @@ pub fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::
             "use `all`, or omit `except`",
         );
     }
+
     let vms = |names: &[String]| -> Result<BTreeSet<VmId>, ApiError> {
         let find = |name: &String| {
             map.vm_named(name).map(|vm| vm.id).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))
@@ -66,19 +68,21 @@ pub fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::
     let volumes = |names: &[String]| -> Result<BTreeSet<VolumeId>, ApiError> {
         let find = |name: &String| {
             map.volume_named(name)
-                .map(|it| it.id)
+                .map(|attachment| attachment.id)
                 .ok_or_else(|| ApiError::not_found(ObjectType::Volume, name))
         };
         names.iter().map(find).collect()
     };
+
     let excluded_disks = volumes(&given.exclude_disks)?;
     let mut attached = map.vms.values().flat_map(|vm| vm.attachments());
-    if let Some((volume, _)) =
-        attached.find(|(volume, it)| it.role != DiskRole::Disk && excluded_disks.contains(volume))
+    if let Some((volume, _)) = attached
+        .find(|(volume, attachment)| attachment.role != DiskRole::Disk && excluded_disks.contains(volume))
     {
         let what = format!("{} holds firmware or cloud-init data", map.describe(Subject::Volume(volume)));
         return invalid("exclude_disks", &what, "exclude only ordinary disks");
     }
+
     let named = vms(&given.vms)?.into_iter().map(Subject::Vm);
     Ok(cluster::BackupPolicy {
         subjects: named.chain(volumes(&given.volumes)?.into_iter().map(Subject::Volume)).collect(),

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 /// The limit on NBD connections. Each has its own copy of the index, and `nbdcopy` opens four.
 static NBD_CLIENTS: Semaphore = Semaphore::const_new(8);
-/// The limit on appliances, which take memory from the host's guests.
+/// The limit on connections that read files. Each runs an appliance, which takes memory from the host's guests.
 static FILE_CLIENTS: Semaphore = Semaphore::const_new(2);
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -31,8 +31,10 @@ impl Repository<'_> {
             ApiError::new(ErrorKind::Conflict, "too many backups are open on this host")
                 .hint("close one, or use another host")
         })?;
+
         // The target comes from the map, which any member can change.
         self.target.host_files().try_for_each(|path| self.shared.config.paths.check_ssh_file(path))?;
+
         let late = |_| {
             let what = format!("backup {backup:.8} in target {} did not open in time", self.name);
             ApiError::new(ErrorKind::Refused, what).hint("check that this host reaches the target")
@@ -53,6 +55,7 @@ impl Repository<'_> {
             }
             drop((child, turn));
         });
+
         let shared = self.shared.clone();
         let name = self.name.to_owned();
         tokio::spawn(async move {
@@ -62,6 +65,7 @@ impl Repository<'_> {
                 let _ = repository.next_report(&mut reports).await;
             }
         });
+
         Ok(Box::new(near))
     }
 

@@ -54,7 +54,7 @@ async fn propose(shared: &Shared, step: RehearsalCommand) -> Result<Arc<ClusterM
     Ok(shared.wait_for_newest_map().await)
 }
 
-/// Returns the command that creates the copy. Its disks lie where those of the original do.
+/// Returns the command that creates the copy. Its disks are placed like those of the original.
 fn creation(
     map: &ClusterMap,
     task: TaskId,
@@ -85,7 +85,7 @@ fn creation(
 }
 
 impl Repository<'_> {
-    /// Runs a rehearsal and records its verdict. An error before that only postpones it.
+    /// Runs a rehearsal and records its verdict. An error before there is a verdict only postpones the rehearsal.
     pub(super) async fn rehearse(
         &self,
         vms: &LocalVms,
@@ -97,15 +97,18 @@ impl Repository<'_> {
         let began = Instant::now();
         let restored = self.restore_copy(task, backup, order.original).await?;
         let restore_seconds = began.elapsed().as_secs();
+
         let (verdict, boot_seconds, process) = match restored {
             Ok(()) => boot(shared, vms, task, &order).await?,
             Err(error) => (BootVerdict::Failed(format!("the backup cannot be restored: {error}")), 0, None),
         };
+
         let picture = async {
             let png = timeout(ANSWER_TIMEOUT, process?.screen()).await.ok()?.ok()?;
             pictures::save(shared, task, png).await.then_some(shared.host)
         };
         let picture_on = picture.await;
+
         let ended = shared.map().moment(unix_seconds());
         let result = Rehearsal {
             task,
@@ -118,10 +121,11 @@ impl Repository<'_> {
         };
         propose(shared, RehearsalCommand::Record(result.clone().into())).await?;
         pictures::sweep(shared).await;
+
         result.error().map_or(Ok(show(&result)), |error| Err(refused(error)))
     }
 
-    /// Creates and fills the copy. The inner error counts against the backup.
+    /// Creates and fills the copy. The inner error is a fault of the backup, and fails the rehearsal.
     async fn restore_copy(
         &self,
         task: TaskId,
@@ -161,6 +165,7 @@ async fn boot(
     let original_agent_answers = ask_original(shared, order.original).await;
     let mut facts = BootFacts { original_agent_answers, ..BootFacts::default() };
     propose(shared, RehearsalCommand::Boot { task, now: unix_seconds() }).await?;
+
     let began = Instant::now();
     let mut ran = Duration::ZERO;
     let mut process = None;
@@ -171,6 +176,7 @@ async fn boot(
         if let Some(verdict) = judge(order, copy, facts).map_err(refused)? {
             return Ok((verdict, facts.run_seconds, process));
         }
+
         process = process.or_else(|| vms.process(copy?.run?.process));
         sleep(POLL_INTERVAL).await;
         if let Some(process) = process.as_ref().filter(|it| *it.state().borrow() == Lifecycle::Running)
@@ -181,6 +187,7 @@ async fn boot(
             facts = BootFacts { run_seconds: ran.as_secs(), read_bytes, agent_answers, ..facts };
         }
     }
+
     Err(refused("the copy stood still for too long; `holdfast status` shows whether its disks work"))
 }
 

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 /// Time without progress after which a restore stops waiting for its target.
 const TARGET_PATIENCE: Duration = Duration::from_secs(6 * 3600);
-/// The same for a failing worker or volume.
+/// Time without progress after which a restore stops waiting for a failing worker or volume.
 const LOCAL_PATIENCE: Duration = Duration::from_secs(120);
 /// Limits for the pause between attempts, which grows with the outage.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ fn former_snapshot(map: &ClusterMap, volumes: &[(VolumeId, u16)]) -> Option<Stri
     all.min_by_key(|snapshot| snapshot.generation.version()).map(|snapshot| snapshot.name.clone())
 }
 
-/// Returns the snapshots that an interrupted attempt has begun. They would block the next one until they time out.
+/// Returns the snapshots that an interrupted attempt has begun. They would block the next attempt until they time out.
 fn unfinished_snapshots(map: &ClusterMap, subject: Subject) -> Vec<SnapshotId> {
     let unfinished = |&volume: &VolumeId| {
         let pending = map.lineages.get(&volume)?.pending()?;
@@ -91,8 +91,10 @@ impl Repository<'_> {
         if !state.accept_loss {
             check_nothing_missing(&manifest, volumes)?;
         }
+
         // A single disk can be restored even if the description is unreadable.
         let description: Description = serde_json::from_str(&manifest.description).unwrap_or_default();
+
         // The claim is the last step before the first write.
         if map.tasks.get(&task).is_some_and(|task| task.claim.is_none()) {
             let ranges: Vec<Vec<Range<u64>>> =
@@ -101,6 +103,7 @@ impl Repository<'_> {
             for &(volume, position) in volumes {
                 need.add_ranges(volume, ranges.get(usize::from(position)).into_iter().flatten().cloned());
             }
+
             if let Some(subject) = state.in_place {
                 let snapshots = unfinished_snapshots(&map, subject);
                 if !snapshots.is_empty() {
@@ -115,8 +118,10 @@ impl Repository<'_> {
                 )
                 .await?;
             }
+
             space::claim(self.shared, task, need).await?;
         }
+
         let write = |map: &ClusterMap, state| {
             let disk =
                 |&(volume, position): &(VolumeId, u16)| Ok((position.into(), task_export(map, volume)?));
@@ -131,6 +136,7 @@ impl Repository<'_> {
                 }
                 None => error,
             })?;
+
         let new_vm = map.vms.values().find(|vm| vm.creation_task == Some(task)).map(|vm| &**vm);
         if new_vm.is_some() {
             // A VM with a new identity gets a new cloud-init seed.
@@ -138,6 +144,7 @@ impl Repository<'_> {
                 .await
                 .map_err(|e| ApiError::new(ErrorKind::Refused, e))?;
         }
+
         let show = |(disk, range): (usize, Range<u64>)| LostRange {
             volume: volumes.get(disk).and_then(|(volume, _)| map.export_name(*volume)).unwrap_or_default(),
             offset: range.start,
@@ -163,7 +170,7 @@ impl Repository<'_> {
         Ok((map, state))
     }
 
-    /// Repeats an operation while its failure may pass.
+    /// Repeats an operation for as long as its failure may be temporary.
     pub(super) async fn persist<T: DeserializeOwned>(
         &self,
         task: TaskId,
@@ -175,6 +182,7 @@ impl Repository<'_> {
             // The target's credentials may have changed.
             let repository =
                 Repository { task: Some(task), ..Repository::find(self.shared, &map, self.name)? };
+
             let (patience, error) = match repository.outcome(operation(&map, state.clone())?).await {
                 Ok(Ok(result)) => return Ok(result),
                 Ok(Err(error)) => match error.kind {
@@ -186,13 +194,17 @@ impl Repository<'_> {
                 },
                 Err(error) => (LOCAL_PATIENCE, error),
             };
+
+            // The time limit starts anew after progress, and after another kind of failure.
             let has_advanced = self.own_restore(task).await?.1.point != state.point;
             failing.take_if(|(earlier, _)| has_advanced || *earlier != patience);
             let waited = failing.get_or_insert((patience, Instant::now())).1.elapsed();
+
             // A rehearsal is retried later, and must not keep those of other targets waiting.
             if waited > patience || state.rehearsal.is_some() && waited > LOCAL_PATIENCE {
                 return Err(error);
             }
+
             tracing::warn!(%error, task = task.0, "a restore is interrupted, and will continue");
             tokio::time::sleep(waited.clamp(MIN_PAUSE, MAX_PAUSE)).await;
         }

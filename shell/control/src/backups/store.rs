@@ -19,7 +19,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The starts of the names of snapshots for manual and for scheduled backups.
+/// The prefixes of the names of snapshots for manual and for scheduled backups.
 const MANUAL_SNAPSHOT: &str = "backup-";
 const SCHEDULED_SNAPSHOT: &str = "auto-backup-";
 
@@ -80,7 +80,8 @@ fn expired_ids(map: &ClusterMap, target: &str, subjects: &[Subject], listed: &[B
     expired.map(|backup| backup.id.clone()).collect()
 }
 
-/// Returns true if all later backups of the same owner lack lost blocks. Only this one can bring those back.
+/// Returns true if all later backups of the same owner lack blocks that were lost. Only `backup` can then restore those
+/// blocks.
 fn is_last_whole(backup: &Backup, listed: &[Backup]) -> bool {
     let later = listed.iter().filter(|other| other.owner == backup.owner && other.sequence > backup.sequence);
     backup.missing_bytes == 0 && later.map(|other| other.missing_bytes).min().is_some_and(|least| least > 0)
@@ -114,12 +115,14 @@ fn describe(
 ) -> Result<Description, ApiError> {
     let pools = ids.iter().map(|id| map.volumes.get(&id.volume).map(|v| (v.pool.clone(), v.copies)));
     let pools = pools.collect::<Option<Vec<_>>>().ok_or_else(deleted)?;
+
     let vm = match subject {
         Subject::Vm(id) => {
             Some(map.vms.get(&id).and_then(|vm| Blueprint::of(map, vm, ids)).ok_or_else(deleted)?)
         }
         Subject::Volume(_) => None,
     };
+
     let snapshot = ids.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?;
     let excluded = snapshot.group.iter().filter(|volume| ids.iter().all(|id| id.volume != **volume));
     let excluded: Vec<_> = excluded.copied().collect();
@@ -127,6 +130,7 @@ fn describe(
     let identities = ids.iter().map(|id| map.disk_identity(machine, id.volume)).collect();
     let name = String::from(map.name_of(subject).unwrap_or_default());
     let gaps = machine.zip(vm.as_ref()).map(|(vm, stored)| super::disks::gaps(map, vm, stored, &excluded));
+
     let mut description = Description {
         name,
         excluded: excluded
@@ -153,7 +157,7 @@ impl Repository<'_> {
         let map = self.shared.wait_for_newest_map().await;
         let resumed = match interrupted(&map, subject, self.name) {
             Some(ids) => match self.store_snapshots(subject, ids, &existing).await? {
-                // A new snapshot helps only if the old one cannot be read.
+                // New snapshots help only if those of the interrupted backup cannot be read.
                 Err(error) if error.kind == holdfast_backup_core::ErrorKind::Disk => BackupReport::default(),
                 other => other.map_err(worker::api_error)?,
             },
@@ -209,15 +213,17 @@ impl Repository<'_> {
     ) -> Result<Result<BackupReport, holdfast_backup_core::Error>, ApiError> {
         let source = self.source(&*self.shared.wait_for_newest_map().await, subject, &ids, existing).await?;
         let missing = missing_ranges(&source.disks);
+
         let (backup, Statistics { read_bytes, added_bytes }) =
             match existing.iter().find(|b| b.source == source.source) {
-                // The interruption came after the repository had the backup.
+                // An interrupted attempt has already stored this backup, but has not recorded it.
                 Some(backup) => (backup.clone(), Statistics::default()),
                 None => match self.outcome(Operation::Store(source.into())).await? {
                     Ok(stored) => stored,
                     Err(error) => return Ok(Err(error)),
                 },
             };
+
         let target = self.name.into();
         let created = moment(&backup);
         let stored = StoredBackup {
@@ -228,6 +234,7 @@ impl Repository<'_> {
             sequence: backup.sequence,
         }
         .into();
+
         let plans = plans(&backup);
         let backup = self.show(backup);
         let command = Command::Backup(BackupCommand::Stored { subject, backup: stored, plans });
@@ -257,11 +264,13 @@ impl Repository<'_> {
                 Some(base) => queries::changed(self.shared, map, *base, id).await.ok(),
                 None => None,
             };
+
             let name = map.export_name(id.volume).ok_or_else(deleted)?;
             let missing = queries::lost(self.shared, map, id).await?;
             let empty = queries::empty_segments(self.shared, map, id, changed.as_deref()).await;
             disks.push(SourceDisk { name, export: snapshot_export(map, id)?, changed, missing, empty });
         }
+
         let snapshot = ids.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?;
         let kind = if snapshot.name.starts_with(SCHEDULED_SNAPSHOT) {
             format!(
@@ -271,6 +280,7 @@ impl Repository<'_> {
         } else {
             String::new()
         };
+
         let owner = owner(map, subject);
         let description = describe(map, subject, ids, &disks)?;
         Ok(Source {
@@ -297,6 +307,7 @@ impl Repository<'_> {
         let Ok(listed) = self.list().await?.complete() else { return Ok(()) };
         // Read the map last, so that it has the damage that the listing has found.
         let map = self.shared.wait_for_newest_map().await;
+
         let mut backups = expired_ids(&map, self.name, subjects, &listed);
         // A backup that still runs may be listed already. Its predecessor would then count as vanished.
         let recorded: std::collections::BTreeSet<&String> =
@@ -306,9 +317,11 @@ impl Repository<'_> {
             backups.binary_search(&backup.id).is_ok()
                 && backup.ids().all(|id| !recorded.contains(id) && map.restore_from(id).is_none())
         });
+
         self.release(&Vec::from_iter(expired.iter().flat_map(Backup::ids).cloned())).await;
         let backups: Vec<String> = expired.into_iter().map(|backup| backup.id).collect();
         let left: std::collections::BTreeSet<&String> = left.iter().flat_map(Backup::ids).collect();
+
         let verified = subjects.iter().filter(|it| map.last_verified_backup(**it, self.name).is_some());
         let verified: Vec<_> = verified.filter_map(|it| map.passed_backup(*it, self.name)).collect();
         for passed in verified {
@@ -318,6 +331,7 @@ impl Repository<'_> {
                 let _ = self.shared.propose_until_done(Command::Backup(expired)).await;
             }
         }
+
         if backups.is_empty() { Ok(()) } else { self.run(Operation::Forget { backups }).await }
     }
 }

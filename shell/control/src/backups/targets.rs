@@ -65,7 +65,7 @@ impl Repository<'_> {
             .hint("see \"Prune from another computer\" in the manual"))
     }
 
-    /// Restores the reserve and records the used space. After a failure, the next job does that.
+    /// Restores the target's reserve and records its used space. After a failure, the next job tries again.
     pub(super) async fn measure(&self) {
         if let Ok(used_bytes) = self.run(Operation::Measure).await {
             self.record_size(used_bytes).await;

@@ -139,10 +139,12 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         let reason = "the host's name cannot be set here; delete this line, and use `holdfast host rename`";
         return Err((line_of(text, name.span().start), reason.into()));
     }
-    let file: FileConfig = toml::from_str(text).map_err(|e| {
-        let line = e.span().map_or(1, |span| line_of(text, span.start));
-        (line, e.message().replace('\n', " "))
+
+    let file: FileConfig = toml::from_str(text).map_err(|error| {
+        let line = error.span().map_or(1, |span| line_of(text, span.start));
+        (line, error.message().replace('\n', " "))
     })?;
+
     let at = |span: std::ops::Range<usize>, reason: String| (line_of(text, span.start), reason);
     let ip = |key: &str, value: &Spanned<String>| {
         let text = value.as_ref();
@@ -160,8 +162,10 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         ip if super::names_one_host(ip) => Ok(ip),
         ip => Err(at(value.span(), format!("{key} {ip} must be one address of this host"))),
     };
+
     let address = host("address", &file.address)?;
     let api = file.listen.api.as_ref().map_or(Ok(address), |value| host("listen.api", value))?;
+
     let reads = match file.reads.as_ref().map(|value| (value.as_ref().as_str(), value.span())) {
         None | Some(("lease", _)) => ReadCheck::Lease,
         Some(("quorum", _)) => ReadCheck::Quorum,
@@ -169,6 +173,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
             return Err(at(span, format!("reads {other:?} is neither \"lease\" nor \"quorum\"")));
         }
     };
+
     let number = |key: &str, given: &Option<Spanned<i64>>, least: u64, most: u64, unit: &str| {
         let Some(given) = given else { return Ok(None) };
         match u64::try_from(*given.as_ref()) {
@@ -176,6 +181,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
             _ => Err(at(given.span(), format!("{key} {} must be {least} to {most}{unit}", given.as_ref()))),
         }
     };
+
     let busy_poll =
         number("busy_poll_us", &file.busy_poll_us, 0, MAX_BUSY_POLL.as_micros(), " microseconds")?
             .map_or(BUSY_POLL, Duration::from_micros);
@@ -183,6 +189,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
     let metadata_cache_percent =
         number("metadata_cache_percent", &file.metadata_cache_percent, 1, MAX_CACHE_PER_CENT, "")?
             .unwrap_or(CACHE_PER_CENT);
+
     let listen = |key: &str, value: &Option<Spanned<String>>| match value {
         Some(value) => ip(key, value),
         None => Ok(local_address(address)),
@@ -191,6 +198,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         let wrong = |_| at(address.span(), format!("moved: {host_id:?} is not a host ID, like 2"));
         Ok((HostId(host_id.parse().map_err(wrong)?), ip(&format!("moved.{host_id}"), address)?))
     };
+
     Ok(Config {
         address,
         reads,
@@ -217,6 +225,7 @@ fn ports(text: &str, file: &FilePorts) -> Result<Ports, LineError> {
         ("ports.iscsi", &file.iscsi, &mut ports.iscsi),
         ("ports.nbd", &file.nbd, &mut ports.nbd),
     ];
+
     let mut taken: Vec<(u16, &str, Option<usize>)> = Vec::new();
     for (key, given, slot) in keys {
         let line = given.as_ref().map(|g| line_of(text, g.span().start));
@@ -225,12 +234,14 @@ fn ports(text: &str, file: &FilePorts) -> Result<Ports, LineError> {
             let wrong = || (line.unwrap_or(1), format!("{key} {} is not a port, 1 to 65535", given.as_ref()));
             *slot = port.ok_or_else(wrong)?;
         }
+
         if let Some((port, other, at)) = taken.iter().find(|(port, ..)| port == slot) {
             // Report the line of either conflicting port. A port left at its default has no line, but two
             // defaults never conflict.
             let line = line.or(*at).unwrap_or(1);
             return Err((line, format!("{key} is {port}, and so is {other}: the ports must differ")));
         }
+
         taken.push((*slot, key, line));
         if key == "ports.host" {
             let next = slot.checked_add(DATA_PORT_OFFSET);
@@ -239,6 +250,7 @@ fn ports(text: &str, file: &FilePorts) -> Result<Ports, LineError> {
             taken.push((next.ok_or_else(none)?, "the port after ports.host", line));
         }
     }
+
     Ok(ports)
 }
 
@@ -262,6 +274,7 @@ fn line_of(text: &str, at: usize) -> usize {
 pub fn render(config: &Config) -> String {
     let mut text = String::from("# `holdfast config explain` says what can be set here.\n");
     text.push_str(&format!("address = \"{}\"\n", config.address));
+
     if config.reads == ReadCheck::Quorum {
         text.push_str("reads = \"quorum\"\n");
     }
@@ -274,6 +287,7 @@ pub fn render(config: &Config) -> String {
     if config.metadata_cache_percent != CACHE_PER_CENT {
         text.push_str(&format!("metadata_cache_percent = {}\n", config.metadata_cache_percent));
     }
+
     let ours = config.ports;
     let default = Ports::default();
     let ports = [
@@ -288,6 +302,7 @@ pub fn render(config: &Config) -> String {
         let changed = ports.into_iter().filter(|(_, ours, default)| ours != default);
         changed.for_each(|(key, port, _)| text.push_str(&format!("{key} = {port}\n")));
     }
+
     let local = local_address(config.address);
     let listen =
         [("api", config.api, config.address), ("iscsi", config.iscsi, local), ("nbd", config.nbd, local)];
@@ -298,9 +313,11 @@ pub fn render(config: &Config) -> String {
         .map(|(key, ip, _)| format!("{key} = \"{ip}\"\n"))
         .chain(accounts.map(|(key, names)| format!("{key} = {names:?}\n")))
         .peekable();
+
     if changed.peek().is_some() {
         text.push_str("\n[listen]\n");
         text.extend(changed);
     }
+
     text
 }

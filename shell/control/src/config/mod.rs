@@ -356,7 +356,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Returns the number of data threads with which this host starts if it has so many disks.
+    /// Returns the number of data threads with which this host starts if it has `disks` disks.
     pub fn shards_for(&self, disks: usize) -> u8 {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         self.shards.unwrap_or(holdfast_engine::shards::default_count(disks, processors))

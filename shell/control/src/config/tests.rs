@@ -81,6 +81,7 @@ fn every_mistake_is_named_with_its_line_and_what_is_allowed() {
     .iter()
     .map(|text| mistake(text))
     .collect();
+
     insta::assert_snapshot!(mistakes.join("\n"));
 }
 

@@ -46,7 +46,7 @@ const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// Time for which a request waits until the other copies are confirmed. A daemon confirms its disks some seconds
 /// after it has opened them.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(10);
-/// Interval between two looks at the length of a disk file.
+/// Interval between two checks of the length of a disk file.
 const LENGTH_INTERVAL: Duration = Duration::from_secs(3);
 /// Interval between two records of the disks' generations.
 const GENERATION_INTERVAL: Duration = Duration::from_secs(10);
@@ -56,7 +56,8 @@ const GENERATION_INTERVAL: Duration = Duration::from_secs(10);
 pub struct DiskService {
     pub local: tokio::sync::Mutex<LocalDisks>,
     pub adding: preparing::AddedDisk,
-    /// The turn to prepare a new disk, which two paths may name. It is taken before `local`.
+    /// A lock that lets one new disk be prepared at a time, because two paths may name the same disk. It is taken before
+    /// `local`.
     pub turn_to_add: tokio::sync::Mutex<()>,
     search: search::DiskSearch,
 }
@@ -93,7 +94,7 @@ fn heard_hosts(shared: &Shared, map: &ClusterMap) -> BTreeSet<HostId> {
     shared.peers.heartbeats().confirmed_hosts(map)
 }
 
-/// Returns true if the other copies can do without the disk. Waits some seconds while they are only unconfirmed.
+/// Returns true if the other copies make the disk's data unnecessary. Waits some seconds while they are only unconfirmed.
 pub async fn may_empty(shared: &Shared, disk: DiskId) -> bool {
     let deadline = Instant::now() + CONFIRMATION_WAIT;
     loop {
@@ -237,6 +238,7 @@ impl LocalDisks {
         pool: &str,
     ) -> anyhow::Result<()> {
         let PreparedDisk { disk, size, file } = prepared;
+
         let nonce = fresh_nonce();
         let path = disk.path.display().to_string();
         let command = Command::Disk(DiskCommand::Add {
@@ -250,6 +252,7 @@ impl LocalDisks {
         let CommandResult::DiskIncarnation(incarnation) = shared.propose_until_done(command).await? else {
             anyhow::bail!("unexpected response from the control plane: expected a disk incarnation");
         };
+
         // After a crash, the disk may already be registered with an earlier nonce. Use the nonce from the
         // map.
         let known =
@@ -258,6 +261,7 @@ impl LocalDisks {
         let host = shared.host;
         let boot_nonce = known.unwrap_or(nonce);
         self.save_nonces(shared, disk.id, OpenNonces::accepted(boot_nonce)).await?;
+
         let identity = DiskIdentity { cluster, host, disk: disk.id, incarnation, boot_nonce };
         attach(shared, disk.id, file, DiskOpen::Format(identity));
         self.list(shared, &disk).await
@@ -279,7 +283,8 @@ impl LocalDisks {
         }
     }
 
-    /// Reports as missing the disks that seem to serve at the path of `new`. Their files have been deleted.
+    /// Reports as missing the disks that the map still shows as working at the path of `new`. Their files have been
+    /// deleted.
     pub async fn supersede(&mut self, shared: &Shared, new: &LocalDisk) {
         let path = new.path.display().to_string();
         let map = shared.map();
@@ -372,7 +377,8 @@ async fn locate(id: DiskId, path: PathBuf) -> anyhow::Result<LocalDisk> {
     Ok(spawn_blocking(move || LocalDisk { id, medium: Some(holdfast_disk::medium_ids(&path)), path }).await?)
 }
 
-/// Finds a listed disk, and takes it. Returns its new entry in `disks.json`, the former one, and what the device holds.
+/// Finds a listed disk, and opens its device. Returns its new entry in `disks.json`, the former entry, and what the device
+/// holds.
 async fn find(
     shared: &Shared,
     service: &DiskService,
@@ -423,6 +429,7 @@ async fn open(
             tokio::join!(report_silent(shared, id), finding).1
         }
     }?;
+
     let boot_nonce = fresh_nonce();
     let path = disk.path.display().to_string();
     let mut disks = service.local.lock().await;
@@ -430,6 +437,7 @@ async fn open(
     let map = shared.map();
     openings.begin_opening(&map, &heard_hosts(shared, &map), id, found.boot_nonce, boot_nonce)?;
     disks.current_openings.begin_next(id);
+
     // With a saved nonce, an old image would pass for the disk itself after an interrupted opening.
     if !found.is_old_image || openings.is_reformatting() {
         disks.save_nonces(shared, id, openings).await?;
@@ -445,6 +453,7 @@ async fn open(
         });
     }
     drop(disks);
+
     if shared
         .map()
         .disks
@@ -453,6 +462,7 @@ async fn open(
     {
         shared.propose_until_done(Command::Disk(DiskCommand::Found { disk: id, path })).await?;
     }
+
     attach(shared, id, file, DiskOpen::Existing { boot_nonce });
     Ok(())
 }
@@ -615,20 +625,25 @@ pub async fn open_disks(
     bootstrap: Option<&Bootstrap>,
     map: &ClusterMap,
 ) -> anyhow::Result<()> {
-    let (listed, removed): (Vec<_>, Vec<_>) =
-        shared.with_dir(DataDir::load_disks).await?.into_iter().partition(|d| map.disks.contains_key(&d.id));
+    let (listed, removed): (Vec<_>, Vec<_>) = shared
+        .with_dir(DataDir::load_disks)
+        .await?
+        .into_iter()
+        .partition(|known| map.disks.contains_key(&known.id));
     removed.iter().for_each(|disk| {
         shared.events.record(DiskEvent::Skipped { disk: disk.id, path: disk.path.display().to_string() })
     });
+
     let (hold, mut holds) = mpsc::channel(1);
     let mut disks = service.local.lock().await;
     listed.iter().for_each(|disk| disks.start_opening(shared, service, disk.id, hold.clone()));
     drop((disks, hold));
     holds.recv().await;
+
     // Report this host's disks as missing if they are in the cluster map but not in `disks.json`.
     let first = bootstrap.map_or(&[][..], |b| &b.disks);
-    let is_unknown = |d: &&Disk| !listed.iter().chain(first).any(|of| of.id == d.id);
-    let serves = |d: &&Disk| !matches!(d.state, DiskState::Failed | DiskState::Missing);
+    let is_unknown = |known: &&Disk| !listed.iter().chain(first).any(|of| of.id == known.id);
+    let serves = |known: &&Disk| !matches!(known.state, DiskState::Failed | DiskState::Missing);
     for disk in map.disks_of(shared.host).filter(is_unknown).filter(serves) {
         let why = format!(
             "{} is not listed in this host's disks.json: `holdfast disk add` was \

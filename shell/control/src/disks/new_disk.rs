@@ -208,6 +208,7 @@ impl DiskSpec {
         if disk.has_deleted_file() {
             return Err(RefusedReason::FileDeleted);
         }
+
         let have = disk.size();
         if let Some(want) = self.size.filter(|s| *s != have) {
             return Err(RefusedReason::OtherSize { have: size::show(have), want: size::show(want) });
@@ -215,6 +216,7 @@ impl DiskSpec {
         if have < MIN_DISK_BYTES {
             return Err(RefusedReason::TooSmall(size::show(have)));
         }
+
         let signatures =
             holdfast_disk::signatures(&self.path).map_err(|e| RefusedReason::Unusable(e.kind))?;
         match content(&disk.read_head(HEAD_BYTES)?, signatures) {

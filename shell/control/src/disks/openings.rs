@@ -1,7 +1,7 @@
 //! Ends the work on an opening of a disk when the next opening begins.
 //!
-//! The acceptance of an opening may wait for a long time, and knows nothing of a later opening. It would take that one's
-//! nonce for a sign of an old image, and empty the disk.
+//! The acceptance of an opening may wait for a long time, and knows nothing of a later opening. It would mistake the later
+//! opening's nonce for a sign of an old image, and empty the disk.
 
 use holdfast_types::DiskId;
 use std::collections::BTreeMap;

@@ -51,14 +51,17 @@ pub async fn report(shared: Arc<Shared>, pending: Arc<DiskReports>) -> anyhow::R
     loop {
         let _ = tokio::time::timeout(POLL_INTERVAL, pending.disk_health_changed.notified()).await;
         let Some(status) = shared.data.partial_disk_status().await else { continue };
+
         // Report sizes first, so that no plan explains the used space by copies that seem smaller than they are.
         for report in status.size_reports {
             try_propose(&shared, Command::Batch(vec![report])).await;
         }
+
         let map = shared.map();
         for (id, phase, usage) in &status.disks {
             let Some(disk) = map.disks.get(id).filter(|d| in_use(d, *phase)) else { continue };
             let incarnation = disk.incarnation;
+
             // Report a disk as responsive only after it has been opened.
             let is_open = *phase != DiskPhase::Opening;
             if usage.is_silent != (disk.state == DiskState::Silent) && (is_open || usage.is_silent) {
@@ -67,6 +70,7 @@ pub async fn report(shared: Arc<Shared>, pending: Arc<DiskReports>) -> anyhow::R
                 try_propose(&shared, command).await;
                 continue;
             }
+
             if usage.is_slow != disk.slow && is_open {
                 try_propose(
                     &shared,
@@ -74,21 +78,26 @@ pub async fn report(shared: Arc<Shared>, pending: Arc<DiskReports>) -> anyhow::R
                 )
                 .await;
             }
-            // The journal comes before the size, which would let larger volumes onto a disk that has grown.
+
+            // Report the journal's fill before the disk's size, because the new size of a grown disk admits larger
+            // volumes.
             if let Some(report) = map.journal_report(disk, usage.journal_fill).filter(|_| is_open) {
                 try_propose(&shared, Command::Disk(report)).await;
             }
+
             let Some(free) = free_space_to_report(disk, usage).filter(|_| is_open) else { continue };
             shared.events.disk_space_changed(disk, free);
             let command =
                 Command::Disk(DiskCommand::Free { disk: *id, size: disk.size.max(usage.disk_bytes), free });
             try_propose(&shared, command).await;
         }
+
         let found = std::mem::take(&mut *pending.unreadable.lock());
         for segment in found {
             report_unreadable(&shared, segment, true).await;
         }
         report_damage(&shared, &pending).await;
+
         if !status.copy_reports.is_empty() {
             try_propose(&shared, Command::Batch(status.copy_reports.into_iter().take(MAX_BATCH).collect()))
                 .await;
@@ -130,6 +139,7 @@ pub fn note_damage(pending: &DiskReports, event: &EngineEvent) {
         }
         _ => return,
     };
+
     let mut damage = pending.damage.lock();
     let extents = damage.entry(disk).or_default();
     if extents.len() < FAILING_EXTENTS {

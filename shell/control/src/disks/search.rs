@@ -54,7 +54,7 @@ impl Found {
 
 type Probe = Shared<BoxFuture<'static, Content>>;
 
-/// The probes that have not ended, each with its start. A device that hangs thus blocks only one thread.
+/// The probes that have not ended, each with its start time. A device that hangs thus blocks only one thread.
 #[derive(Default)]
 pub struct DiskSearch(Mutex<BTreeMap<PathBuf, (Instant, Probe)>>);
 
@@ -82,12 +82,14 @@ impl DiskSearch {
             }
             _ => false,
         };
+
         loop {
             let (_, hint) = self.probe(&disk.path);
             let at_hint = timeout_at(Instant::now() + PROBE_TIMEOUT, hint).await.ok();
             if let Some(content) = at_hint.as_ref().filter(|content| is_current(content)) {
                 return Ok(Found::at(&disk.path, content));
             }
+
             let path = disk.path.display();
             let at_hint = match (&self.search(listed, is_current).await?[..], at_hint) {
                 ([(found, content)], _) => return Ok(Found::at(found, content)),
@@ -100,6 +102,7 @@ impl DiskSearch {
                 ([], None) => continue,
                 ([], Some(content)) => content,
             };
+
             let there = match at_hint {
                 Content::Disk { identity: old, generation, .. }
                     if old.disk == disk.id && nonces.is_reverted(map, &old, generation) =>
@@ -140,6 +143,7 @@ impl DiskSearch {
                 }
                 Content::Unknown(why) => why,
             };
+
             anyhow::bail!(
                 "no device holds this disk, and {there}; connect the disk, or name its new place with `holdfast disk add \
                  PATH`; if it is gone, run `holdfast disk lost {}`",

@@ -1,4 +1,4 @@
-//! Reads what this host's drives say of themselves, through smartctl(8), and reports it to the control plane.
+//! Reads the health data of this host's drives through smartctl(8), and reports it to the control plane.
 
 use crate::Shared;
 use holdfast_cluster::{Command, DiskCommand, Smart};
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 /// Interval between two readings of a drive.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// Interval between two looks for disks that were opened.
+/// Interval between two checks for newly opened disks.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum length of a text that comes from a drive.
 const MAX_TEXT_CHARS: usize = 64;
@@ -78,6 +78,7 @@ fn parse(answer: &Value) -> Option<Smart> {
     let has_passed = answer["smart_status"]["passed"].as_bool()?;
     let nvme = &answer["nvme_smart_health_information_log"];
     let attributes = || answer["ata_smart_attributes"]["table"].as_array().into_iter().flatten();
+
     let (hot, failed): (Vec<_>, Vec<_>) = attributes()
         .filter(|it| it["when_failed"] == "now")
         .filter_map(|it| short(&it["name"]))
@@ -88,6 +89,7 @@ fn parse(answer: &Value) -> Option<Smart> {
     let is_hot = bits.unwrap_or(0) & NVME_TEMPERATURE != 0
         || !hot.is_empty()
         || sense["asc"] == 0x0b && sense["ascq"] == 1;
+
     let warnings = match bits {
         Some(bits) => {
             NVME_WARNINGS.iter().filter(|(bit, _)| bits & bit != 0).map(|(_, text)| (*text).into()).collect()
@@ -95,11 +97,13 @@ fn parse(answer: &Value) -> Option<Smart> {
         None if has_passed || is_hot && failed.is_empty() => [].into(),
         None => failed.into_iter().chain(["failure predicted".into()]).collect(),
     };
+
     let left = attributes()
         .find(|it| ATA_ENDURANCE.iter().any(|name| it["name"] == *name))
         .and_then(|it| it["value"].as_u64());
     let used =
         nvme["percentage_used"].as_u64().or(answer["scsi_percentage_used_endurance_indicator"].as_u64());
+
     Some(Smart {
         model: short(&answer["model_name"]).or_else(|| short(&answer["scsi_model_name"])).unwrap_or_default(),
         serial: short(&answer["serial_number"]).unwrap_or_default(),

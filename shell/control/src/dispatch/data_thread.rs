@@ -48,6 +48,7 @@ pub async fn handle_reports(
 ) -> anyhow::Result<()> {
     let shared = &services.shared;
     let mut registrations = sessions::Registrations::default();
+
     while let Some(report) = reports.recv().await {
         match report {
             Report::Propose { number, command } => proposals.push(number, command),
@@ -89,6 +90,7 @@ pub async fn handle_reports(
             Report::Event(event) => {
                 shared.events.engine(&event);
                 reports::note_damage(&services.disk_reports, &event);
+
                 match event {
                     EngineEvent::Store { disk, event: StoreEvent::DiskFailed { .. } } => {
                         tokio::spawn(disk_failed(shared.clone(), disk));

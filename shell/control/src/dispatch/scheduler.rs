@@ -28,9 +28,11 @@ pub async fn take_snapshots(shared: Arc<Shared>) -> anyhow::Result<()> {
         if due_snapshots(&shared.map(), shared.host, unix_seconds()).is_empty() {
             continue;
         }
+
         let map = shared.wait_for_newest_map().await;
         let mut due = due_snapshots(&map, shared.host, unix_seconds());
         due.retain(|subject| !paused.contains_key(subject));
+
         let take = |subject| {
             let shared = shared.clone();
             let name = timed_name(&map, subject, "auto-");
@@ -38,6 +40,7 @@ pub async fn take_snapshots(shared: Arc<Shared>) -> anyhow::Result<()> {
         };
         let results: Vec<_> =
             stream::iter(due).map(take).buffer_unordered(MAX_CONCURRENT_SNAPSHOTS).collect().await;
+
         for (subject, error) in
             results.into_iter().filter_map(|(subject, result)| Some((subject, result.err()?)))
         {

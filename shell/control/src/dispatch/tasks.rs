@@ -48,6 +48,7 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
             images::fill(shared, &services.offers, &map, task).await.map(|()| String::new())
         }
     };
+
     if map.restore_state(task).is_some()
         && shared.wait_for_newest_map().await.tasks.get(&task).is_some_and(|now| now.host != shared.host)
     {
@@ -55,6 +56,7 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
         shared.tasks.end(task);
         return;
     }
+
     let now = unix_seconds();
     let command = match done {
         Ok(result) if result.is_empty() => Command::Task(TaskCommand::End { task, error: None, now }),
@@ -66,9 +68,11 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
             Command::Task(TaskCommand::End { task, error: Some(error), now })
         }
     };
+
     if let Err(error) = shared.propose_until_done(command).await {
         tracing::warn!(%error, task = task.0, "cannot report a finished task to the control plane");
     }
+
     // Wait until the local map shows that the task has ended. With a stale map, `start_assigned` would start
     // it again.
     shared.wait_for_newest_map().await;

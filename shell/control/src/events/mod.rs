@@ -72,8 +72,8 @@ impl Events {
         self.append_action(self.describe_action(caller, event.into()));
     }
 
-    /// Logs a login link or a login. A viewer can cause any number of these, so those of a caller below the role admin
-    /// are counted once they repeat.
+    /// Logs a login link or a login. A viewer can cause any number of these events, so repeats are only counted unless the
+    /// caller is an admin.
     pub fn audit_login(&self, caller: &Caller, event: impl Into<Event>) {
         let entry = self.describe_action(caller, event.into());
         let is_counted = !caller.is_admin() && (caller.token.is_some() || caller.login.is_some());
@@ -162,7 +162,7 @@ impl Events {
         }
     }
 
-    /// Logs each SIGCONT, which tells a suspended daemon from a frozen host. Runs until the host stops.
+    /// Logs each SIGCONT, so that a suspended daemon can be told apart from a frozen host. Runs until the host stops.
     pub async fn log_continuations(self) -> anyhow::Result<()> {
         let mut signals = signal(SignalKind::from_raw(rustix::process::Signal::CONT.as_raw()))?;
         while signals.recv().await.is_some() {
@@ -312,8 +312,9 @@ impl Events {
                     self.record(VmEvent::Started { host: *host, failed_host: *failed_host }.of(name));
                 }
             }
-            DirectorEvent::Mover(MoverStep::Move(it)) => self.record(
-                VmEvent::MigrationPlanned { to: it.to, purpose: it.purpose.to_string() }.of(&it.name),
+            DirectorEvent::Mover(MoverStep::Move(planned)) => self.record(
+                VmEvent::MigrationPlanned { to: planned.to, purpose: planned.purpose.to_string() }
+                    .of(&planned.name),
             ),
             DirectorEvent::Mover(MoverStep::Finish { stranded }) => {
                 stranded.iter().for_each(|vm| self.record(VmEvent::NotReturned.of(vm)))
@@ -370,10 +371,12 @@ impl Events {
             | ReplicationEvent::Resumed => EventLevel::Info,
             _ => EventLevel::Warning,
         };
+
         if matches!(event, ReplicationEvent::Activated { .. }) {
             let summaries = self.repeats().end(Instant::now(), segment);
             self.append_all(summaries);
         }
+
         let report = replication::report(event, |host| self.host_name(host));
         let logged: Event = match event {
             ReplicationEvent::Stalled { since, .. } => {
@@ -386,6 +389,7 @@ impl Events {
             _ => CopyEvent::Replication { segment, level, report }.into(),
         };
         let logged = with_change(self.describe(logged), event, |host| self.host_name(host));
+
         let is_moving = self.map.as_ref().is_some_and(|map| map.borrow().balancing.contains_key(&segment));
         if self.repeats().is_step_of_move(Instant::now(), segment, is_moving, event) {
             return self.append_unless_repeated(None, Topic::Moves, logged);

@@ -1,4 +1,4 @@
-//! Words the events of the replication for operators. The replication itself knows hosts only by their numbers.
+//! Describes the events of the replication for operators. The replication itself knows hosts only by their numbers.
 
 use holdfast_replication::ReplicationEvent as E;
 use holdfast_types::{HostId, ReplicaRef};

@@ -63,6 +63,7 @@ async fn measure(shared: &Shared, map: &ClusterMap, imports: &[Import<'_>]) -> R
     for import in imports {
         allocated.push(allocated_runs(shared, import).await?);
     }
+
     let need = |allocated: &[Vec<Run>]| {
         let mut need = SpaceNeed::default();
         imports
@@ -71,8 +72,10 @@ async fn measure(shared: &Shared, map: &ClusterMap, imports: &[Import<'_>]) -> R
             .for_each(|(import, runs)| need.add_ranges(import.volume, runs.iter().map(Run::range)));
         need
     };
+
     if map.check_space(&need(&allocated)).is_err() {
-        // A block device or a preallocated file may hold mostly zeros, which are not copied. Only reading tells.
+        // A block device or a preallocated file may hold mostly zeros, which are not copied. They can be found only by
+        // reading the data.
         for (import, runs) in imports.iter().zip(&mut allocated) {
             let Origin::File(image) = import.origin else { continue };
             *runs = match &image.reader {
@@ -86,6 +89,7 @@ async fn measure(shared: &Shared, map: &ClusterMap, imports: &[Import<'_>]) -> R
             };
         }
     }
+
     Ok(need(&allocated))
 }
 

@@ -39,10 +39,12 @@ async fn curl(url: &str, may_be_local: bool) -> Result<Curl, ApiError> {
     curl.set("connect-timeout", CONNECT_TIMEOUT_SECONDS);
     // Abort if the server stops sending data.
     curl.set("speed-limit", "1").set("speed-time", STALL_TIMEOUT_SECONDS);
+
     if may_be_local {
         curl.flag("location");
         return Ok(curl);
     }
+
     let shown = without_secrets(url);
     let failed = |what: String| {
         ApiError::new(ErrorKind::Refused, format!("{shown}: {what}"))
@@ -57,11 +59,13 @@ async fn curl(url: &str, may_be_local: bool) -> Result<Curl, ApiError> {
         }
         Err(error) => return Err(failed(error.to_string())),
     };
+
     if let Some(address) = addresses.iter().find(|address| is_local(**address)) {
         return Err(only_at_socket(format!("download {shown}, which has the local address {address}")));
     }
+
     if !host.starts_with('[') {
-        // A second lookup could get another answer.
+        // Pin the checked addresses, because curl's own lookup could get another answer.
         let list = addresses.iter().map(|ip| if ip.is_ipv6() { format!("[{ip}]") } else { ip.to_string() });
         curl.set("resolve", &format!("{host}:{port}:{}", Vec::from_iter(list).join(",")));
     }
@@ -116,16 +120,19 @@ async fn request_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Answ
     if !may_be_local {
         curl.set("write-out", "%{stderr}%{redirect_url}");
     }
+
     let failed =
         |what: String| ApiError::new(ErrorKind::Refused, format!("{}: {what}", without_secrets(url)));
     // Print the headers of all responses, including redirects, before the body.
     let child = curl.set("dump-header", "-").spawn(Stdio::piped()).await;
     let mut child =
         child.map_err(|e| failed(format!("cannot run curl: {e}")).hint("apt-get install curl"))?;
+
     let mut said = Vec::new();
     if let Some(stdout) = child.stdout.take() {
         stdout.take(most + (64 << 10)).read_to_end(&mut said).await.map_err(|e| failed(e.to_string()))?;
     }
+
     let mut length = None;
     let mut content = said.as_slice();
     let mut is_redirect = false;
@@ -140,6 +147,7 @@ async fn request_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Answ
         is_redirect = head.split(' ').nth(1).is_some_and(|status| status.starts_with('3'));
         content = &content[end + 4..];
     }
+
     if is_redirect && !may_be_local {
         return Ok(Answer::Redirect(last_stderr_line(&mut child).await));
     }
@@ -148,6 +156,7 @@ async fn request_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Answ
             failed(last_stderr_line(&mut child).await).hint("check the URL, and that this host can reach it")
         );
     }
+
     let bytes = content[..content.len().min(most as usize)].to_vec();
     Ok(Answer::Content(Prefix { url: url.into(), bytes, length }))
 }
@@ -240,6 +249,7 @@ pub(super) async fn fetch(
     let Prefix { url: target, length, .. } =
         fetch_prefix(url, may_be_local, 1).await.map_err(|e| e.to_string())?;
     check_space(file, length.unwrap_or(0)).await?;
+
     let mut curl = curl(&target, may_be_local).await.map_err(|e| e.to_string())?;
     if !may_be_local {
         // A further redirect must fail, or its text would become the image.
@@ -252,6 +262,7 @@ pub(super) async fn fetch(
         .spawn(Stdio::piped())
         .await;
     let mut child = child.map_err(|e| e.to_string())?;
+
     let url = without_secrets(url);
     let total_bytes = length.unwrap_or(0);
     loop {
@@ -270,6 +281,7 @@ pub(super) async fn fetch(
             }
         }
     }
+
     // curl may have bypassed the proxy for a name that the daemon could not resolve.
     let server = child.wait_with_output().await.map_err(|e| e.to_string())?.stdout;
     let server = String::from_utf8_lossy(&server);

@@ -108,7 +108,7 @@ impl ImageFile {
     /// Checks `file`, which messages call `path`.
     ///
     /// A stated `format` is never questioned, because a raw disk may hold anything. `caller` has named the path on this
-    /// host; an upload or a download has none, and no neighbours.
+    /// host. It is `None` for an upload or a download, which may not refer to other files.
     pub(crate) async fn probe(
         shared: &Shared,
         path: &str,
@@ -119,20 +119,25 @@ impl ImageFile {
         format.map_or(Ok(()), |format| check_format(path, format))?;
         let opened = &file.opened;
         let medium = Medium::file(path, &opened.path, opened.is_device);
+
         // An allowed folder may itself be a link, so only the socket can use the resolved path.
         let place =
             if caller.is_some_and(|caller| caller.is_at_socket) { opened.resolved.as_str() } else { path };
         let (folder, name) = place.split_at(place.rfind('/').map_or(0, |slash| slash + 1));
+
         let is_called_vmdk = names::is_vmdk(name) || format == Some(VMDK);
         if !is_called_vmdk && (format.is_some() || !SparseHeader::has_magic(&opened.head)) {
             return Self::probe_with_qemu(shared, path, file, medium, format).await;
         }
-        // The content alone gives no right to the neighbours, because a guest may have written it.
+
+        // Allow the neighbouring files only if the name or the stated format says VMDK. The content alone is not enough,
+        // because a guest may have written it.
         let folder = match caller.filter(|_| is_called_vmdk && !opened.is_device) {
             Some(caller) => LocalFolder::open(shared, caller, folder).await?,
             None => LocalFolder::of_file(name, &file).await?,
         };
         let files = Files::list(Arc::new(folder)).await?;
+
         if files.get(&format!("{name}.lck")).is_some() {
             return Err(refused(path, DiskError::InUse));
         } else if format.is_some_and(|format| format != VMDK) {
@@ -147,6 +152,7 @@ impl ImageFile {
             }
             return Self::probe_with_qemu(shared, path, file, medium, None).await;
         }
+
         if ForeignFile::detect(&opened.head) != Some(ForeignFile::VmdkDescriptor) {
             check_not_foreign(path, &opened.head)?;
         }

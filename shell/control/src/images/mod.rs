@@ -105,12 +105,14 @@ fn volumes_to_fill(
         let before = Progress { done_bytes: 0, total_bytes: 0 };
         Target { id: volume.id, bytes: volume.size, before, medium: export(volume, writer) }
     };
+
     if let Some(image) = map.images.values().find(|image| image.creation_task == Some(task)) {
         let volume = map.volumes.get(&image.volume).ok_or(DELETED)?;
         let source = offers.take(&volume.name, &image.source)?;
         let checksum = image.checksum.clone();
         return Ok(vec![(target(volume), Content::Foreign { source, checksum })]);
     }
+
     let vm = map.vms.values().find(|vm| vm.creation_task == Some(task)).ok_or(DELETED)?;
     let mut all = Vec::new();
     for disk in &vm.spec.disks {
@@ -128,6 +130,7 @@ fn volumes_to_fill(
         };
         all.push((target(volume), content));
     }
+
     let is_clone = |id| map.lineages.get(&id).is_some_and(|it| it.origin.is_some());
     let uefi = vm.spec.uefi_variables.and_then(|id| map.volumes.get(&id));
     let cloned = uefi.filter(|volume| is_clone(volume.id) && volume.size >= TPM_AREA.end);
@@ -170,6 +173,7 @@ pub(crate) async fn fill(
 ) -> Result<(), String> {
     let mut all = volumes_to_fill(map, task, offers)?;
     divide_progress(&mut all);
+
     // The size of a download's content is known only afterwards.
     let local = all.iter().filter_map(|(volume, content)| match content {
         Content::Foreign { source: Source::File(file), .. } => Some(Import::of_file(file, volume.id)),
@@ -177,6 +181,7 @@ pub(crate) async fn fill(
         _ => None,
     });
     let local: Vec<Import> = local.collect();
+
     let copy = async {
         allocation::claim(shared, task, &local).await?;
         for (volume, content) in &all {
@@ -191,6 +196,7 @@ pub(crate) async fn fill(
         }
         Ok(())
     };
+
     // Watch for the deletion of any of the volumes. This also detects cancellation, because cancelling a task
     // deletes its volumes.
     let mut maps = shared.control.map();
@@ -201,6 +207,7 @@ pub(crate) async fn fill(
         _ = deleted => Err("cancelled".to_owned()),
         error = space::exhausted(shared, task) => Err(error.to_string()),
     };
+
     // Ignore the error, because the temporary file may never have been created.
     let _ = tokio::fs::remove_file(temporary_file(shared, task)).await;
     done

@@ -118,16 +118,19 @@ pub(super) async fn query(
             (command, source.inherited("0").argument(), Some(server))
         }
     };
+
     command
         .args([action, "--output=json"])
         .args(format.into_iter().flat_map(|format| ["-f", format]))
         .arg(argument);
+
     let mut child = spawn(command).await?;
     let answer = read_limited(child.stdout.take(), ANSWER_BYTES);
     let messages = read_limited(child.stderr.take(), MESSAGE_BYTES);
     let exit = async { child.wait().await.map_err(|e| e.to_string()) };
     let (answer, messages, status) =
         in_time(QUERY_TIMEOUT, futures::future::try_join3(answer, messages, exit)).await??;
+
     match status.success() {
         true => Ok(answer),
         false => Err(source.reword(&failure_of(server).await.unwrap_or_else(|| last_line(&messages)))),
@@ -156,8 +159,10 @@ pub(super) async fn convert(
             )
         }
     };
+
     command.args(["convert", "-p", "-n", "--target-is-zero", "-W", "-O", RAW, "-f", format]).args(arguments);
     let mut child = spawn(command).await?;
+
     let mut complaint = None;
     if let Some(stdout) = child.stdout.take() {
         let mut parts = BufReader::new(stdout.take(MESSAGE_BYTES)).split(b'\r');
@@ -169,6 +174,7 @@ pub(super) async fn convert(
             }
         }
     }
+
     // Drain stderr before waiting, because a full pipe would keep the child from exiting.
     let why = complaint.unwrap_or(last_stderr_line(&mut child).await);
     match in_time(STEP_TIMEOUT, child.wait()).await?.map_err(|e| e.to_string())?.success() {
@@ -216,6 +222,7 @@ async fn confined() -> Result<Command, String> {
             command = piped("unshare");
             command.args(NAMESPACES).arg("setpriv");
         }
+
         command.arg("--bounding-set=-all");
         if tokio::fs::read_to_string("/proc/self/uid_map").await.ok().is_none_or(|map| has_parser_id(&map)) {
             command.args([
@@ -225,14 +232,17 @@ async fn confined() -> Result<Command, String> {
             ]);
         }
     }
+
     command.args(["--inh-caps=-all", "--no-new-privs", "--"]).current_dir("/");
     // The environment may have a proxy's password.
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+
     blocking(move || {
         let mut readable = Vec::from(SYSTEM_FILES.map(PathBuf::from));
         for folder in std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()) {
             readable.extend([PROGRAM, "setpriv", "sh", "unshare"].map(|program| folder.join(program)));
         }
+
         confine::limit_memory(command.as_std_mut(), PARSER_MEMORY_BYTES);
         if !confine::limit_files(command.as_std_mut(), &readable)
             .map_err(|e| format!("cannot confine {PROGRAM}: {e}"))?

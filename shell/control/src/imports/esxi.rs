@@ -20,12 +20,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 pub(super) const DATASTORES: &str = "/vmfs/volumes";
-/// Time for which a server may stay away. After that, each further VM gets one attempt.
+/// Time for which an unreachable server is retried. After that, each further VM gets one attempt.
 const PATIENCE: Duration = Duration::from_secs(30 * 60);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// Time without a byte after which a connection is replaced, although its server still answers keepalives.
 const STALL_TIMEOUT: Duration = Duration::from_secs(180);
-/// Time for a failed client to explain itself.
+/// Time for a failed SSH client to print its error and exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_COMPLAINT_BYTES: u64 = 4096;
 
@@ -42,7 +42,7 @@ struct Link {
     /// False until the first answer.
     has_worked: bool,
     broken_since: Option<Instant>,
-    /// The failure of a login. No other one is tried, because ESXi would lock the account.
+    /// The failure of a login. No further login is tried, because ESXi would lock the account.
     denial: Option<ApiError>,
 }
 
@@ -158,7 +158,7 @@ impl Esxi {
     }
 }
 
-/// Replaces the error of a broken connection with the client's own words.
+/// Replaces the error of a broken connection with the SSH client's message.
 ///
 /// OpenSSH has the same exit code for all failures. A login counts as denied if it fails after it has used the password.
 async fn explain(fault: Fault, mut client: Child, is_login: bool) -> Fault {

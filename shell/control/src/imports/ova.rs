@@ -33,11 +33,13 @@ impl Ova {
             if at >= ova.archive.length && ova.members.keys().any(|name| has_extension(name, &["mf"])) {
                 return Ok(ova);
             }
+
             let Some((header, size)) = ova.header(at).await? else { return Ok(ova) };
             let place = ova.place(at + BLOCK_BYTES, next_size.take().unwrap_or(size))?;
             at = place.end.next_multiple_of(BLOCK_BYTES);
             let name = next_name.take().unwrap_or_else(|| text(&header.path_bytes()));
             let is_short = place.end - place.start <= MAX_EXTENSION_BYTES;
+
             match header.entry_type() {
                 EntryType::Regular => ova.add(&name, place)?,
                 EntryType::Directory | EntryType::XGlobalHeader => {}
@@ -184,6 +186,7 @@ mod tests {
             header.set_cksum();
             header.as_bytes().to_vec()
         };
+
         let parts = Arc::new(Parts(BTreeMap::from([
             (0, header("gnu", EntryType::Regular, LARGE)),
             (LARGE + 512, header("records", EntryType::XHeader, 19)),
@@ -197,6 +200,7 @@ mod tests {
             )
         };
         let end = 2 * LARGE + 2048;
+
         let ova = open(end + 1024).await.unwrap();
         assert!(ova.read("gnu", LARGE - 1, 2).await.is_err());
         assert_eq!(Vec::from_iter(ova.members.into_values()), [512..LARGE + 512, LARGE + 2048..end]);

@@ -130,6 +130,7 @@ impl Package {
             Algorithm::Sha256 => &digest::SHA256,
             Algorithm::Sha512 => &digest::SHA512,
         });
+
         let mut pieces = pieces(&*self.folder, &file.name, 0..file.length);
         let mut done = 0;
         while let Some(piece) = pieces.try_next().await? {
@@ -141,6 +142,7 @@ impl Package {
             .await;
             tell(done);
         }
+
         let found = String::from_iter(context.finish().as_ref().iter().map(|byte| format!("{byte:02x}")));
         if found == stated.hex {
             return Ok(());
@@ -167,7 +169,7 @@ pub(super) fn has_format(vms: &[Found], format: Format) -> bool {
     vms.iter().any(|vm| vm.description.as_ref().is_ok_and(|it| it.format == format))
 }
 
-/// Returns the names with an extension. macOS adds a hidden twin to each file.
+/// Returns the names that have this extension, without the hidden companion files that macOS adds.
 fn named<'a>(entries: &'a [Entry], extension: &str) -> Vec<&'a str> {
     let names = entries.iter().map(|entry| entry.name.as_str());
     names.filter(|name| !name.starts_with('.') && has_extension(name, &[extension])).collect()

@@ -70,7 +70,7 @@ impl<'a> Described<'a> {
         let found = found.ok_or_else(|| invalid(format!("{path} has changed")).hint("repeat the import"))?;
         let description = found.description.map_err(refused)?;
         let package = package.filter(|_| description.format != Format::Libvirt);
-        // libvirt's XML may be anywhere, so the paths of the disks are its place.
+        // libvirt's XML may be stored anywhere, so the paths of the disks stand for the VM's location.
         let paths = description.disks.iter().map(|disk| match &disk.source {
             DiskSource::Path { path, .. } => path,
             _ => &path,
@@ -80,7 +80,8 @@ impl<'a> Described<'a> {
         Ok(Self { source, candidate, package, description, task, identity })
     }
 
-    /// Returns the name of the VM that an earlier import has made of this one. Another given name asks for another VM.
+    /// Returns the name of the VM that an earlier import has made from this source VM. A request that gives a different
+    /// name asks for a new VM.
     pub async fn imported_as(&self, map: &ClusterMap) -> Result<Option<String>, ApiError> {
         let Some((name, origin)) = self.earlier_import(map)? else { return Ok(None) };
         let what = match self.open_disks().await?.content {
@@ -114,6 +115,7 @@ impl<'a> Described<'a> {
         let mut images = BTreeMap::new();
         row.vm = Some(request.clone());
         self.candidate.ambiguity.clone().map_or(Ok(()), Err)?;
+
         let disks = self.open_disks().await?;
         for (opened, disk) in disks.images.into_iter().zip(&mut request.disks) {
             let Some((name, image)) = opened else { continue };
@@ -126,10 +128,12 @@ impl<'a> Described<'a> {
                 );
                 return Err(invalid(what).hint(format!("export it again; if this is the right disk, correct its capacity in the OVF file to {size} bytes")));
             }
+
             disk.source = Some(name.clone());
             disk.size = disk.size.max(Some(size));
             images.insert(name, Arc::new(image));
         }
+
         if let Some(package) = self.package.as_ref().filter(|_| self.description.format == Format::Vmx) {
             let others = package.other_disks(&files_of(&images));
             if !others.is_empty() {
@@ -138,10 +142,12 @@ impl<'a> Described<'a> {
                     .insert(0, format!("disk files in its folder that its VMX file does not use: {others}"));
             }
         }
+
         let mut checksums = Vec::new();
         if let Some(package) = self.package.as_ref().filter(|_| self.description.format == Format::Ovf) {
             checksums = package.checksums(files_of(&images)).await?;
         }
+
         let origin = ImportOrigin {
             task: Some(self.task),
             identity: self.identity,
@@ -166,13 +172,16 @@ impl<'a> Described<'a> {
             model: request.interface_model,
             new_identity: request.new_identity,
         };
-        let networks = view::networks(map).map(|it| Network {
-            name: it.name,
-            bridge: it.bridge,
-            vlan: it.vlan,
-            trunk: it.trunk,
+
+        let networks = view::networks(map).map(|network| Network {
+            name: network.name,
+            bridge: network.bridge,
+            vlan: network.vlan,
+            trunk: network.trunk,
         });
         let plan = holdfast_import::plan(&self.description, &choices, &Vec::from_iter(networks));
+
+        // The draft uses placeholders for the name and the networks, in case the real plan is refused.
         choices.name.get_or_insert_default();
         choices.networks_in_order = vec![String::new(); self.description.interfaces.len()];
         if let Ok(draft) = plan.clone().or_else(|_| holdfast_import::plan(&self.description, &choices, &[])) {
@@ -265,12 +274,14 @@ fn creation(request: &ImportVms, plan: &Plan) -> CreateVm {
             ..CreateDisk::default()
         }
     });
-    let interfaces = plan.interfaces.iter().map(|it| CreateInterface {
-        network: it.network.clone(),
-        mac: it.mac.map(mac_text),
-        model: Some(it.model),
-        down: it.down,
+
+    let interfaces = plan.interfaces.iter().map(|interface| CreateInterface {
+        network: interface.network.clone(),
+        mac: interface.mac.map(mac_text),
+        model: Some(interface.model),
+        down: interface.down,
     });
+
     CreateVm {
         name: plan.name.clone(),
         note: plan.note.clone(),

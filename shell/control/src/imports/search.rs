@@ -20,7 +20,7 @@ const MAX_FOLDERS: usize = 5000;
 const OLD_FILES: [&str; 6] =
     ["lost+found", "#snapshot", "#recycle", "~snapshot", "@Recently-Snapshot", "@Recycle"];
 
-/// A VM of a source. Its files are read again at its turn, which may be hours later.
+/// A VM of a source. Its files are read again when it is imported, which may be hours after the search.
 pub struct Candidate {
     /// The first form of its row in the report.
     pub row: ImportedVm,
@@ -43,6 +43,7 @@ pub async fn search(source: &Source) -> Result<Vec<Candidate>, ApiError> {
     let mut all = Vec::new();
     let mut unknown_networks = Vec::from_iter(request.networks.keys());
     let mut has_interfaces = false;
+
     for (key, path) in descriptors(source).await? {
         let opened = async { Ok::<_, ApiError>((path.clone()?, read(source, &path?).await?)) };
         let (path, (package, vms)) = match opened.await {
@@ -53,6 +54,7 @@ pub async fn search(source: &Source) -> Result<Vec<Candidate>, ApiError> {
                 continue;
             }
         };
+
         for (position, vm) in vms.iter().enumerate() {
             let key = if vms.len() > 1 { format!("{key}#{}", position + 1) } else { key.clone() };
             let mut candidate = Candidate::new(request, &key, &vm.name, Ok((path.clone(), position)));
@@ -71,6 +73,7 @@ pub async fn search(source: &Source) -> Result<Vec<Candidate>, ApiError> {
         }
         check_count(all.len(), MAX_VMS, "virtual machines")?;
     }
+
     match unknown_networks.first().filter(|_| has_interfaces) {
         Some(name) => Err(invalid(format!("no virtual machine of the source uses the network {name:?}"))
             .hint("a dry run without `networks` shows their networks")
@@ -97,7 +100,7 @@ fn identifiers(vm: &Description) -> BTreeSet<String> {
     macs.map(|mac| format!("the MAC address {}", mac_text(mac))).chain(uuid).collect()
 }
 
-/// Refuses all VMs that exclude each other. One may be a stale copy, and only the operator knows which.
+/// Refuses all VMs that share a name or an identifier. One of them may be a stale copy, and only the operator knows which.
 fn with_ambiguities(mut all: Vec<Candidate>) -> Vec<Candidate> {
     let mut claims = BTreeMap::<_, Vec<usize>>::new();
     for (position, vm) in all.iter().enumerate() {
@@ -139,11 +142,13 @@ async fn descriptors(source: &Source) -> Result<Vec<Located>, ApiError> {
     if !is_folder {
         return Ok(vec![(split(&root).1.to_owned(), Ok(root))]);
     }
+
     let mut open = VecDeque::from([(String::new(), root)]);
     if let Some(esxi) = source.esxi.as_ref().filter(|esxi| esxi.login.address.path.is_empty()) {
         let names = esxi.datastores().await?;
         open = names.iter().map(|name| (format!("{name}/"), format!("{DATASTORES}/{name}"))).collect();
     }
+
     let mut found = Vec::new();
     let mut seen = BTreeSet::new();
     while let Some((prefix, path)) = open.pop_front() {
@@ -160,6 +165,7 @@ async fn descriptors(source: &Source) -> Result<Vec<Located>, ApiError> {
             }
             listed => listed?,
         };
+
         // Hidden folders hold the metadata of VMFS, and a file server's snapshots of all VMs.
         for entry in
             entries.iter().filter(|it| !it.name.starts_with('.') && !OLD_FILES.contains(&it.name.as_str()))
@@ -172,9 +178,11 @@ async fn descriptors(source: &Source) -> Result<Vec<Located>, ApiError> {
                 found.push((key, Ok(path)));
             }
         }
+
         check_count(found.len(), MAX_VMS, "virtual machines")?;
         check_count(seen.len() + open.len(), MAX_FOLDERS, "folders")?;
     }
+
     found.sort_by(|a, b| a.0.cmp(&b.0));
     Ok(found)
 }
@@ -215,6 +223,7 @@ fn select(request: &ImportVms, mut all: Vec<Candidate>) -> Result<Vec<Candidate>
             .hint("check that the share is mounted; name libvirt's XML files one by one")
             .field("source"));
     }
+
     let unknown = |name: &&String| !all.iter().any(|vm| vm.is_one_of(std::slice::from_ref(*name)));
     let is_unused =
         |name: &&String| all.iter().all(|vm| ![&vm.row.key, &vm.row.original_name].contains(name));
@@ -229,9 +238,11 @@ fn select(request: &ImportVms, mut all: Vec<Candidate>) -> Result<Vec<Candidate>
             .hint(format!("it has {}", name_some(&keys, MAX_NAMES)))
             .field(field));
     }
+
     all.retain(|vm| {
         (request.only.is_empty() || vm.is_one_of(&request.only)) && !vm.is_one_of(&request.except)
     });
+
     match (&request.name, &mut all[..]) {
         (_, []) => return Err(invalid("`except` leaves no virtual machine").field("except")),
         (Some(name), [only]) => (only.row.name, only.given_name) = (name.clone(), Some(name.clone())),

@@ -1,4 +1,4 @@
-//! A blocking SFTP client that knows no request that changes a file.
+//! A blocking SFTP client that can only read.
 //!
 //! Source: draft-ietf-secsh-filexfer-02, which is version 3 of the protocol.
 
@@ -29,7 +29,7 @@ const STATUS_EOF: u32 = 1;
 const FOR_READING: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 0];
 /// The length of a read that every server supports (section 3).
 const PIECE_BYTES: usize = 32 << 10;
-/// The limit of OpenSSH.
+/// The largest packet that OpenSSH allows.
 const MAX_PACKET_BYTES: usize = 256 << 10;
 const MAX_LISTING_BYTES: usize = 16 << 20;
 const MAX_OPEN_FILES: usize = 32;
@@ -103,12 +103,13 @@ impl Session {
         Ok(entries)
     }
 
-    /// Reads exactly `length` bytes. All pieces are requested at once, so that the line stays busy.
+    /// Reads exactly `length` bytes. All pieces are requested at once, so that the connection stays busy.
     pub(super) fn read(&mut self, path: &str, offset: u64, length: usize) -> Result<Vec<u8>, Fault> {
         let handle = self.open(path)?;
         let mut data = vec![0; length];
         let starts = (0..length).step_by(PIECE_BYTES);
         let mut missing = Vec::from_iter(starts.map(|start| start..length.min(start + PIECE_BYTES)));
+
         while !missing.is_empty() {
             let mut asked = BTreeMap::from_iter((0..).zip(std::mem::take(&mut missing)));
             let requests = asked.iter().flat_map(|(id, piece)| {
@@ -116,17 +117,20 @@ impl Session {
                 request(READ, *id, &handle, &[&start[..], &(piece.len() as u32).to_be_bytes()].concat())
             });
             self.stream.write_all(&Vec::from_iter(requests))?;
+
             // Receive all answers before looking at one, so that a refusal leaves the session usable.
             let answers: Vec<_> = asked.keys().map(|_| self.receive(DATA)).collect::<Result<_, _>>()?;
             for (id, answer) in answers {
                 let bytes = take_string(&mut answer?)?;
                 let piece = asked.remove(&id).filter(|piece| (1..=piece.len()).contains(&bytes.len()));
                 let piece = piece.ok_or(Fault::Protocol)?;
+
                 let end = piece.start + bytes.len();
                 data[piece.start..end].copy_from_slice(&bytes);
                 missing.extend((end < piece.end).then_some(end..piece.end));
             }
         }
+
         Ok(data)
     }
 

@@ -79,10 +79,12 @@ impl Address {
         let found = tokio::net::lookup_host((host.as_str(), *port)).await;
         let found =
             found.map_err(|error| invalid(format!("cannot resolve {host}: {error}")).field("source"))?;
+
         for server in found {
             if !caller.is_at_socket && is_local(server.ip()) {
                 return Err(only_at_socket(format!("connect to {host}, which has a local address")));
             }
+
             let mut command = Command::new("ssh-keyscan");
             command.args([
                 "-T20",
@@ -96,11 +98,13 @@ impl Address {
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => continue,
                 output => output.map_err(not_installed)?,
             };
+
             let keys = Vec::from_iter(String::from_utf8_lossy(&output.stdout).lines().filter_map(host_key));
             if !keys.is_empty() {
                 return Ok((server, keys));
             }
         }
+
         Err(ApiError::new(ErrorKind::Refused, format!("no SSH server answers at {host}, port {port}"))
             .hint("start the service TSM-SSH on the ESXi host, and check its firewall"))
     }

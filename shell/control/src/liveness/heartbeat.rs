@@ -83,7 +83,7 @@ impl Heartbeats {
         self.recent(|beat| beat.status.clone())
     }
 
-    /// Returns the formats that the same hosts support.
+    /// Returns the formats that this host and all hosts with a recent heartbeat support.
     pub fn format_support(&self) -> BTreeMap<HostId, FormatSupport> {
         self.recent(|beat| beat.support)
     }
@@ -141,6 +141,7 @@ impl Heartbeats {
 impl HeartbeatNetwork for Heartbeats {
     fn send(&self, to: HostId, address: &str, path: PeerPath, beat: Bytes) {
         let Ok(address) = address.parse::<SocketAddr>() else { return };
+
         let mut peers = self.peers.lock();
         let alive = peers.get(&(to, path)).is_some_and(|(a, beats)| *a == address && !beats.is_closed());
         if !alive {
@@ -160,6 +161,7 @@ impl HeartbeatNetwork for Heartbeats {
             };
             peers.insert((to, path), (address, beats));
         }
+
         if let Some((_, beats)) = peers.get(&(to, path)) {
             let _ = beats.try_send(beat);
         }

@@ -102,12 +102,14 @@ impl RpcClient {
         let address: SocketAddr = address.parse().map_err(|_| {
             fault(TransportFault::NotSent { why: format!("{address:?} is not an address with a port") })
         })?;
+
         let (answer, wait) = oneshot::channel();
         let requests = self.requests(to, address);
         let no_answer = || fault(TransportFault::NoAnswer { why: "the connection ended".into() });
         if requests.send(Request { kind, payload, answer }).await.is_err() {
             return Err(no_answer());
         }
+
         let limit = match kind {
             RpcKind::Consensus => CONSENSUS_TIMEOUT,
             RpcKind::Host => HOST_TIMEOUT,
@@ -162,6 +164,7 @@ async fn run_peer(
         Ok(dialled) => dialled,
         Err(error) => return fail_queued(first, requests, &error),
     };
+
     let waiting: Mutex<BTreeMap<u64, ReplySender>> = Mutex::default();
     let (read, write) = stream.into_split();
     let answers = async {
@@ -175,6 +178,7 @@ async fn run_peer(
             }
         }
     };
+
     let asking = async {
         let mut writer = FrameWriter::new(write);
         let mut number = 0_u64;
@@ -187,6 +191,7 @@ async fn run_peer(
                 waiting.retain(|_, answer| !answer.is_closed());
                 waiting.insert(number, request.answer);
             }
+
             let header = [&number.to_le_bytes()[..], &[request.kind.code()]].concat();
             if writer.queue(header.into(), vec![request.payload]).is_err() || writer.flush().await.is_err() {
                 return;
@@ -194,6 +199,7 @@ async fn run_peer(
             next = requests.recv().await;
         }
     };
+
     tokio::select! {
         () = answers => {}
         () = asking => {}
@@ -242,6 +248,7 @@ pub(super) async fn serve(from: HostId, stream: HostStream, control: Control, wo
     let mut reader = FrameReader::new(read);
     let (answers, mut to_write) = mpsc::channel::<(Bytes, Bytes)>(MAX_IN_FLIGHT);
     let [consensus_permits, host_permits] = [(); 2].map(|()| Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
+
     let writing = tokio::spawn(async move {
         let mut writer = FrameWriter::new(write);
         while let Some((header, payload)) = to_write.recv().await {
@@ -250,10 +257,12 @@ pub(super) async fn serve(from: HostId, stream: HostStream, control: Control, wo
             }
         }
     });
+
     while let Ok(Some(frame)) = reader.read().await {
         let Some((number, rest)) = frame.header.split_first_chunk::<8>() else { break };
         let Some(kind) = rest.first().and_then(|code| RpcKind::from_code(*code)) else { break };
         let header = Bytes::copy_from_slice(number);
+
         // Further consensus requests wait in the socket. Further host requests are refused instead, because
         // a busy control thread would otherwise hold up the consensus requests behind them.
         let permit = match kind {
@@ -265,6 +274,7 @@ pub(super) async fn serve(from: HostId, stream: HostStream, control: Control, wo
             let _ = answers.send((header, Bytes::new())).await;
             continue;
         };
+
         let control = control.clone();
         let work = work.clone();
         let answers = answers.clone();
@@ -277,6 +287,7 @@ pub(super) async fn serve(from: HostId, stream: HostStream, control: Control, wo
             drop(permit);
         });
     }
+
     writing.abort();
 }
 

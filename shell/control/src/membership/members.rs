@@ -27,7 +27,8 @@ use tokio::time::{sleep, timeout};
 
 /// Timeout for a request to another member.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time for which a starting daemon waits to hear whether its host runs already, and then for the proof.
+/// Time for which a starting daemon waits to hear whether another daemon of its host runs, and then for that daemon's
+/// proof.
 const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(2);
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Minimum delay between rounds of roster requests.
@@ -128,6 +129,7 @@ pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = recent_maps(&shared).await?;
     // Treat an unreadable file as empty, so that it is rewritten.
     let mut saved = shared.with_dir(|dir| dir.load_members()).await.ok().flatten().unwrap_or_default();
+
     loop {
         let map = maps.borrow_and_update().clone();
         let known = roster(&map);
@@ -139,6 +141,7 @@ pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
             {
                 shared.events.record(HostEvent::ShutOut { host });
             }
+
             // Use the new roster even if saving it fails. A host that later starts from an outdated
             // `members.json` requests a newer roster as soon as an unknown peer connects.
             shared.identity.members().set(known.clone());
@@ -153,6 +156,7 @@ pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
                 }
             }
         }
+
         maps.changed().await.context("consensus has ended")?;
     }
 }
@@ -222,7 +226,7 @@ async fn send<R: HostRequest>(rpc: &RpcClient, host: HostId, address: &str, requ
 /// A member's word is no proof, because the saved roster may list an expelled host. The other daemon must show in a
 /// handshake that it has this host's key (docs/decisions/0110).
 pub async fn find_duplicate(dir: &crate::config::DataDir, liveness: &Liveness) -> Option<HostId> {
-    // The saved roster may list revoked keys, so the daemon's own identity must not get it.
+    // Load a separate identity, because the saved roster may list revoked keys that the daemon must not accept.
     let identity = Identity::load(&dir.identity()).ok()?;
     let roster = dir.load_members().ok()??;
     identity.members().set(roster.clone());
@@ -293,6 +297,7 @@ mod tests {
                 address: format!("10.0.0.{n}:7400"),
             })
         };
+
         let first = Command::Bootstrap { cluster: ClusterId(1), name: "test".into(), first: new(1) };
         let mut map = ClusterMap::default();
         for command in [
@@ -304,11 +309,13 @@ mod tests {
         ] {
             apply(&mut map, command).unwrap();
         }
+
         let forged =
             |n| (HostId(n), Member { address: String::new(), key: KeyHash([9; 32]), next_key: None });
         let newer = Roster { version: 99, next_host: 5, members: [2, 3, 4].map(forged).into() };
         let keys: Vec<u8> =
             keeping_known_members(newer, &roster(&map), &map).members.values().map(|m| m.key.0[0]).collect();
+
         // Host 3 has not run yet, so it may have repeated its join with a new key.
         assert_eq!(keys, [1, 2, 9, 9]);
     }

@@ -63,6 +63,7 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
     // logged only once.
     let mut strangers = BTreeSet::new();
     let mut voters = VoterPlanner::default();
+
     loop {
         let map = maps.borrow_and_update().clone();
         let group = shared.control.metrics();
@@ -77,12 +78,14 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
                     }
                 }
             }
+
             for host in &changes.admit {
                 let Some(entry) = map.hosts.get(host) else { continue };
                 // Skip hosts that do not reply, because adding a voter that is not running could cost the
                 // group its quorum.
                 let Some(is_new) = ask_if_new(&shared, *host).await else { continue };
-                // The daemon of a new host may yet exit because of its disks.
+
+                // A new host gets no vote yet, because its daemon may still exit if it cannot open its disks.
                 let added = match is_new {
                     true if group.learners.contains(host) => continue,
                     true => shared.control.add_learner(*host, entry.address.clone()),
@@ -100,6 +103,7 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
                     }
                 }
             }
+
             // Complete an interrupted voter change, which leaves Raft in joint consensus. Do this last,
             // because each voter change above also ends an interrupted change, and may revert it instead of
             // completing it.
@@ -108,7 +112,9 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
                 tracing::info!(ended, "found an interrupted change of the control plane's voters");
             }
         }
+
         swap_voter(&shared, &mut voters).await;
+
         let other = async {
             tokio::select! {
                 map = maps.changed() => map,
@@ -123,7 +129,7 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// Returns true if a vote is free for this host, which does not have it yet.
+/// Returns true if a voter slot is free, and this host is not a voter yet.
 pub(crate) fn awaits_vote(shared: &Shared) -> bool {
     let voters = shared.control.metrics().voters;
     voters.len() < MAX_VOTERS && !voters.contains(&shared.host)
@@ -200,12 +206,14 @@ pub async fn notice_removal(shared: Arc<Shared>) -> anyhow::Result<()> {
             }
         }
     };
+
     tokio::select! {
         told = standing.wait_for(|standing| crate::exclusion(*standing).is_some()) => {
             drop(told.context("consensus has ended")?);
         }
         () = asking => {}
     }
+
     if let Some(exclusion) = crate::exclusion(*standing.borrow()) {
         tracing::error!(host = shared.host.0, "{}", exclusion.advice());
         shared.events.record(MemberEvent::Excluded { exclusion });

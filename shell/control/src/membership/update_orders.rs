@@ -25,15 +25,18 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Runs for as long as the daemon does.
 pub async fn follow(shared: Arc<Shared>) -> anyhow::Result<()> {
     let is_packaged = !shared.options.is_demo && unit::is_inside();
+
     // Each start of a demo's daemon counts as a boot.
     let mut random = [0; 16];
     holdfast_net::pin::random(&mut random);
     let demo_boot = BootId(u128::from_le_bytes(random));
+
     let host = shared.host;
     let mut maps = shared.control.map();
     loop {
         maps.wait_for(|map| map.update_order(host).is_some()).await?;
         let Some(order) = shared.map().update_order(host) else { continue };
+
         let outcome = if is_packaged {
             advance(&shared, order).await
         } else if shared.is_demo() {
@@ -44,11 +47,13 @@ pub async fn follow(shared: Arc<Shared>) -> anyhow::Result<()> {
                 "its daemon does not run as the package's service. Update this host by hand",
             ))
         };
+
         let failed = |error: io::Error| UpdateReport { error: Some(error.to_string()), ..Default::default() };
         let Some(report) = outcome.unwrap_or_else(|error| Some(failed(error))) else {
             tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         };
+
         let report = UpdateCommand::Report { host, attempt: order.attempt, report: report.into() };
         if let Err(error) = shared.propose_until_done(Command::Update(report)).await {
             tracing::warn!(%error, "cannot report on a step of the update");
@@ -62,21 +67,25 @@ async fn advance(shared: &Shared, order: UpdateOrder) -> io::Result<Option<Updat
     let boot = u128::from_str_radix(&holdfast_qemu::boot_id().replace('-', ""), 16)
         .map(BootId)
         .map_err(|_| io::Error::other("the daemon cannot read the kernel's boot ID"))?;
+
     let action = match order.action {
         UpdateAction::Refresh => "refresh",
         UpdateAction::Install => "install",
         UpdateAction::Reboot { from } if from == boot => "restart-host",
         UpdateAction::Reboot { .. } => return Ok(Some(UpdateReport { boot, ..UpdateReport::default() })),
     };
+
     if !is_idle().await {
         return Ok(None);
     }
+
     let request = format!("{action} {:x}-{}\n", shared.map().cluster.0, order.attempt);
     if read("order").await? == request {
         let report = parse_result(&read("result").await?, boot)?;
         // Only the next boot completes a reboot.
         return Ok((order.action != UpdateAction::Reboot { from: boot }).then_some(report));
     }
+
     // The local map may be old, after a start or in a partition.
     let confirmed = shared.control.linearizable_map().await;
     if confirmed.is_some_and(|map| map.update_order(shared.host) == Some(order)) {

@@ -16,12 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval between two looks at this host's guests and clients.
+/// Interval between two checks of this host's guests and clients.
 const CLIENT_INTERVAL: Duration = Duration::from_secs(2);
-/// Shortest interval between two looks at the missing copies.
+/// Shortest interval between two counts of the missing copies.
 const REBUILD_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_REBUILD_INTERVAL: Duration = Duration::from_secs(20);
-/// Within these limits, the interval is this multiple of the time that a look takes.
+/// The interval between two counts as a multiple of the time that one count takes, within the limits above.
 const REBUILD_REST_FACTOR: u32 = 100;
 
 /// The evidence for problems that this host has gathered, beside the map and the heartbeats.
@@ -68,6 +68,7 @@ pub fn problems(
     let others = said.iter().filter(|(host, said)| said.write_stalled && **host != shared.host);
     let hosts = findings.alarms.hosts();
     let room = findings.alarms.space_history();
+
     let mut problems = health::problems(&HealthFacts {
         me: shared.host,
         now: unix_seconds(),
@@ -95,17 +96,20 @@ pub fn problems(
         hosts: &hosts,
         space_history: &room,
     });
+
     problems.extend(findings.login_providers.problems(map));
     problems.extend(findings.network_check.problems(map));
     if let Some(summary) = findings.shutdown.excuse(map) {
         health::excuse_for_shutdown(map, summary, &mut problems);
     }
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
+
     let untold = findings.alarms.delivery_errors();
     problems.extend(untold.into_iter().map(|(target, why)| {
         let what = format!("cannot notify alarm target {target}: {why}");
         Problem::new(Code::NotificationsFailing, Subject::new(ObjectType::Alarm, target), what)
     }));
+
     first_seen(findings).update(unix_seconds(), &mut problems);
     let alarms = || map.alarms.iter().flat_map(|book| book.active());
     let by_key: BTreeMap<_, _> = alarms().map(|alarm| (alarm.key(), alarm)).collect();
@@ -114,6 +118,7 @@ pub fn problems(
         let since = by_key.get(&problem.key()).map(|alarm| alarm.since.as_millis());
         problem.since_ms = since.or(problem.since_ms);
     }
+
     // If the leader took problems from the alarms too, each alarm would keep itself active.
     if !shared.control.is_leader() {
         let found: BTreeSet<Code> = problems.iter().map(|problem| problem.code).collect();
@@ -121,6 +126,7 @@ pub fn problems(
             alarms().filter(|alarm| alarm.code.entry().is_leader_only && !found.contains(&alarm.code));
         problems.extend(missing.map(Alarm::last_problem));
     }
+
     problems
 }
 

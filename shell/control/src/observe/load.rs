@@ -21,7 +21,7 @@ host_requests! {
 }
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Age from which a measurement no longer stands for the present.
+/// Age from which a measurement is outdated.
 const MAX_AGE: Duration = Duration::from_secs(20);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 

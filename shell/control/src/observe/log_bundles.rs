@@ -52,7 +52,7 @@ pub async fn run(mut command: Command, deadline: Instant) -> Result<Vec<u8>, Str
         .await
         .map_err(|error| format!("cannot start {PROGRAM}: {error}"))?;
     if let Some(id) = child.id() {
-        // The work is right without these, and the child may have exited already.
+        // Ignore errors, because the child works without these settings and may have exited already.
         _ = rustix::process::setpriority_process(rustix::process::Pid::from_raw(id as i32), NICE);
         _ = std::fs::write(format!("/proc/{id}/oom_score_adj"), OOM_SCORE);
     }

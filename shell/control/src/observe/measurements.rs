@@ -58,6 +58,7 @@ pub(crate) async fn link(shared: &Shared, to: HostId) -> anyhow::Result<Link> {
     let address = shared.map().hosts.get(&to).context("the host was removed")?.address.parse()?;
     let mut stream =
         connect(&shared.identity, to, address, Purpose::Throughput, ProcessIncarnation(0)).await?;
+
     let began = Instant::now();
     let mut chunk = vec![0; CHUNK_BYTES];
     let mut bits = 0;
@@ -71,6 +72,7 @@ pub(crate) async fn link(shared: &Shared, to: HostId) -> anyhow::Result<Link> {
         stream.read_u8().await
     };
     timeout(LINK_TIMEOUT, send).await.context("the data did not arrive in time")??;
+
     let delivery = stream.delivery().context("the kernel has no figures for the connection")?;
     Ok(Link {
         bits_per_second: (bits as f64 / began.elapsed().as_secs_f64()) as u64,
@@ -79,7 +81,7 @@ pub(crate) async fn link(shared: &Shared, to: HostId) -> anyhow::Result<Link> {
     })
 }
 
-/// Is the other end of [`link`].
+/// Receives the chunks that [`link`] sends, and answers the last one.
 pub(crate) async fn receive(mut stream: HostStream) -> std::io::Result<()> {
     let mut chunk = vec![0; CHUNK_BYTES];
     while chunk[0] == 0 {

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use tokio::time::{Duration, sleep, timeout};
 
-/// Interval between looks at this host's devices.
+/// Interval between checks of this host's devices.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time that the probe frames of a round have to arrive.
 const TRAVEL_TIME: Duration = Duration::from_secs(2);
@@ -116,6 +116,7 @@ async fn probe(shared: &Shared, vms: &LocalVms, findings: &Findings, listeners: 
         Ok(authority) => probe_key(&authority),
         Err(error) => return tracing::warn!(%error, "cannot check this host's networks"),
     };
+
     let new = || HostProbes::new(key, shared.host, shared.config.host_address(), vms.bridges());
     let probes = findings.network_check.probes.get_or_init(new);
     let peers = || {
@@ -123,6 +124,7 @@ async fn probe(shared: &Shared, vms: &LocalVms, findings: &Findings, listeners: 
         let others = map.members().filter(|host| host.id != shared.host);
         others.filter_map(|host| Some((host.id, host.address.parse().ok()?))).collect()
     };
+
     let look = async {
         loop {
             let current = shared.identity.pin();
@@ -136,11 +138,13 @@ async fn probe(shared: &Shared, vms: &LocalVms, findings: &Findings, listeners: 
             sleep(LOOK_INTERVAL).await;
         }
     };
+
     let ping = async {
         let socket =
             listeners.bind_with(shared.config.host_address(), holdfast_bridges::probes::ping_socket).await;
         probes.ping(socket, unix_ms(), peers).await;
     };
+
     tokio::join!(ping, look);
 }
 
@@ -193,24 +197,28 @@ async fn round(shared: &Shared, findings: &Findings) {
     let mut secret = [0; 32];
     pin::random(&mut secret);
     let key = Key::new(secret);
+
     let topology = topology(&map);
     let all = BTreeSet::from_iter(map.members().map(|host| host.id));
     let probing = if map.networks.is_empty() { BTreeSet::new() } else { all.clone() };
     let listening =
         peers.ask_hosts(&map, probing, REPORT_TIMEOUT, |_| ListenForProbes { key }, |it| it).await;
+
     let orders = findings.network_check.judge().plan(&topology, &listening.answered);
     let send = |host| SendProbes { key, orders: orders[&host].clone() };
     let senders = orders.keys().copied().collect();
     let has_sent = |has: bool| has.then_some(());
     let sent = peers.ask_hosts(&shared.map(), senders, REPORT_TIMEOUT, send, has_sent).await.answered;
+
     sleep(TRAVEL_TIME).await;
     let mut reports =
         peers.ask_hosts(&shared.map(), all, REPORT_TIMEOUT, |_| ReportProbes { key }, |it| it).await.answered;
-    // The frames of a late host may still be under way.
+    // Ignore the taps of a host that has not confirmed its sending, because its frames may still be under way.
     reports
         .iter_mut()
         .filter(|(host, _)| !sent.contains_key(host))
         .for_each(|(_, report)| report.taps.clear());
+
     findings.network_check.judge().conclude(&topology, reports, &alarmed(&shared.map()));
 }
 
@@ -218,6 +226,7 @@ pub(crate) fn table(shared: &Shared, findings: &Findings) -> NetworkCheck {
     let map = view::observed_map(shared);
     let mut faults = findings.problems(shared, &map, None);
     faults.retain(|problem| problem.code.is_network_fault());
+
     let judge = findings.network_check.judge();
     let result = |member, scope, is_missing| match judge.cell(member, scope) {
         CellState::Faulty(code) => code.into(),
@@ -226,6 +235,7 @@ pub(crate) fn table(shared: &Shared, findings: &Findings) -> NetworkCheck {
         CellState::Checking => NetworkState::Checking.into(),
         CellState::Untested => NetworkState::Untested.into(),
     };
+
     let host = |member: &Host| {
         let lacks = |network: &Network| {
             map.capabilities(member.id).is_some_and(|it| it.lacks_network(network).is_some())
@@ -239,13 +249,14 @@ pub(crate) fn table(shared: &Shared, findings: &Findings) -> NetworkCheck {
             networks: map
                 .networks
                 .values()
-                .map(|it| match member.is_tie_breaker {
+                .map(|network| match member.is_tie_breaker {
                     true => NetworkState::Unused.into(),
-                    false => result(member.id, Scope::Guest(it.id), lacks(it)),
+                    false => result(member.id, Scope::Guest(network.id), lacks(network)),
                 })
                 .collect(),
         }
     };
+
     let hosts = map.members().map(host).collect();
     NetworkCheck { round: judge.rounds(), networks: map.networks.keys().cloned().collect(), hosts, faults }
 }

@@ -87,17 +87,19 @@ pub(crate) async fn report(shared: &Shared, vms: &LocalVms, service: &DiskServic
     let Some(status) = shared.data.status().await else {
         return HostReport { api, preparing, vms, tasks, ..HostReport::default() };
     };
+
     let map = shared.map();
-    let session = |s: &holdfast_engine::route::sessions::SessionStatus| Session {
-        protocol: match s.kind {
+    let session = |status: &holdfast_engine::route::sessions::SessionStatus| Session {
+        protocol: match status.kind {
             FrontEndKind::Iscsi => "iscsi".into(),
             FrontEndKind::Nbd => "nbd".into(),
         },
-        initiator: s.initiator.clone(),
-        of_vm: s.is_vm,
-        volume: s.volume.and_then(|volume| map.export_name(volume)),
+        initiator: status.initiator.clone(),
+        of_vm: status.is_vm,
+        volume: status.volume.and_then(|volume| map.export_name(volume)),
         host: shared.host.0,
     };
+
     let resyncs = status.owned.iter().flat_map(|(segment, owner)| {
         owner.copies.iter().filter_map(move |copy| {
             let resync = copy.resync.as_ref()?;
@@ -114,6 +116,7 @@ pub(crate) async fn report(shared: &Shared, vms: &LocalVms, service: &DiskServic
             Some(Resync { segment: *segment, disk: copy.replica.disk.to_string(), progress })
         })
     });
+
     HostReport {
         api,
         sessions: status.sessions.iter().map(session).collect(),

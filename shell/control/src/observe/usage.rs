@@ -65,7 +65,7 @@ async fn totals(shared: &Shared, vms: &LocalVms) -> Totals {
 fn notes(minute: u64, before: &Totals, now: &Totals) -> Vec<RecordData> {
     let volumes = now.volumes.iter().filter_map(|(volume, now)| {
         let before = before.volumes.get(volume).copied().unwrap_or_default();
-        let since = |of: fn(&VolumeTraffic) -> u64| of(now).saturating_sub(of(&before));
+        let since = |counter: fn(&VolumeTraffic) -> u64| counter(now).saturating_sub(counter(&before));
         let io = Io {
             reads: since(|t| t.reads.requests),
             writes: since(|t| t.writes.requests),
@@ -76,6 +76,7 @@ fn notes(minute: u64, before: &Totals, now: &Totals) -> Vec<RecordData> {
         };
         (io != Io::default()).then_some(VolumeUse { volume: volume.0, io })
     });
+
     // Record no VM load if `before.vms` is `None`. Without earlier counters to subtract, a VM that outlived a
     // daemon restart would show all its past load in this minute.
     let vms = before.vms.iter().flat_map(|before| now.vms.iter().flatten().map(move |now| (before, now)));
@@ -88,6 +89,7 @@ fn notes(minute: u64, before: &Totals, now: &Totals) -> Vec<RecordData> {
         };
         VmUse { vm: vm.0, load }
     });
+
     let volumes: Vec<_> = volumes.collect();
     let vms: Vec<_> = vms.collect();
     let mut notes: Vec<RecordData> = volumes
@@ -118,8 +120,10 @@ mod tests {
             volumes: volumes.iter().map(|(id, reads)| (VolumeId(*id), volume(*reads))).collect(),
             vms: Some(vms.iter().map(|(process, cpu_ms)| (*process, vm(*cpu_ms))).collect()),
         };
+
         let before = totals(&[(1, 10), (2, 7)], &[(40, 900)]);
         let now = totals(&[(1, 25), (2, 7)], &[(40, 930), (41, 50)]);
+
         let io = Io { reads: 15, ..Io::default() };
         let uses = |cpu_ms| VmUse { vm: 5, load: VmLoad { cpu_ms, ..VmLoad::default() } };
         let expected = [
@@ -127,8 +131,10 @@ mod tests {
             RecordData::Vms { minute: 3, uses: vec![uses(30), uses(50)] },
         ];
         assert_eq!(notes(3, &before, &now), expected);
+
         let found = notes(3, &Totals::default(), &now);
         assert!(!found.iter().any(|note| matches!(note, RecordData::Vms { .. })), "{found:?}");
+
         let idle = notes(4, &totals(&[], &[]), &totals(&[], &[]));
         assert_eq!(idle, [RecordData::Volumes { minute: 4, uses: vec![] }]);
     }

@@ -46,6 +46,7 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
     let segments = map.segments_to_flatten(volume).map_err(rejected)?;
     let salvages = map.lineages.get(&volume).ok_or_else(deleted)?.salvages;
     let inherited_bytes = segments.last().map_or(0, |last| u64::from(last.index + 1) * SEGMENT_BYTES);
+
     check_no_lost_disk(&map, volume)?;
     check_nothing_lost(shared, SnapshotId::live(volume)).await?;
 
@@ -57,13 +58,14 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
     let measured = stream::iter(segments.clone()).map(measure).buffered(CONCURRENT_SEGMENTS);
     let (to_copy, new_extents): (Vec<u64>, Vec<(SegmentId, Vec<ExtentIndex>)>) =
         measured.try_collect().await?;
+
     let mut need = SpaceNeed::default();
     let mut zeroed = BTreeMap::<SegmentId, Vec<ExtentIndex>>::new();
     new_extents
         .iter()
         .for_each(|(segment, extents)| need.add(*segment, (extents.len() * EXTENT_BYTES) as u64));
     if shared.map().check_space(&need).is_err() {
-        // The origin may hold written zeros, which are not copied. Only reading tells.
+        // The origin may hold written zeros, which are not copied. They can be found only by reading the data.
         need = SpaceNeed::default();
         for (segment, extents) in new_extents.into_iter().filter(|(_, extents)| !extents.is_empty()) {
             let export = volume_export(&map, volume)?;
@@ -74,14 +76,16 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
             zeroed.insert(segment, zeros);
         }
     }
+
     space::claim(shared, task, need).await?;
+
     let done = &AtomicU64::new(0);
     let total_bytes = to_copy.iter().sum();
     let zeroed = &zeroed;
     // Plan each segment again, because the plans of a large volume would take much memory.
     let copy = |segment| async move {
         for range in plan(shared, segment).await?.ranges {
-            // Even a rewrite of zeros reserves its extent for some seconds, and the claim does not cover these.
+            // Skip extents of zeros. Even their rewrite reserves space for some seconds, which the claim does not cover.
             if zeroed.get(&segment).is_none_or(|zeros| zeros.binary_search(&range.start.extent()).is_err()) {
                 rewrite(shared, segment, range).await?;
             }
@@ -92,8 +96,9 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
         Ok::<_, ApiError>(())
     };
     stream::iter(segments).map(copy).buffer_unordered(CONCURRENT_SEGMENTS).try_collect::<()>().await?;
+
     wait_for_all_copies(shared, volume, inherited_bytes).await?;
-    // The wait passes over a disk that was declared lost meanwhile.
+    // Check again, because the wait ignores a disk that was declared lost meanwhile.
     check_no_lost_disk(&shared.map(), volume)?;
 
     let command = Command::Snapshot(SnapshotCommand::Flattened { volume, salvages });
@@ -134,7 +139,8 @@ async fn check_nothing_lost(shared: &Shared, state: SnapshotId) -> Result<(), Ap
 
 /// Waits until no salvage can take the copied blocks back (docs/decisions/0145).
 ///
-/// The boundary of a snapshot follows these blocks in each log, so a copy that has it has them too.
+/// It takes a snapshot, whose boundary follows these blocks in each log. A copy that has the boundary thus has the blocks
+/// too.
 async fn wait_for_all_copies(
     shared: &Shared,
     volume: VolumeId,

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 /// Maximum number of segments with data that are asked at once. Their answers may need reads.
 const MAX_CONCURRENT_QUERIES: usize = 16;
-/// The same for segments with little or no data, of which a large volume has thousands.
+/// Maximum number of segments with little or no data that are asked at once. A large volume has thousands of them.
 const MAX_CONCURRENT_EMPTY_QUERIES: usize = 256;
 
 /// Calls `ask` for the `indexes` of a volume's segments, and returns the answers by index. Ends at the first error.

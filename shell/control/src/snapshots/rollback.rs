@@ -34,6 +34,7 @@ pub async fn check_before_stop(
     if map.check_space(&need).is_ok() {
         return Ok(());
     }
+
     // The leader deletes a nameless snapshot if this host fails.
     let taken = take(&shared, subject, String::new(), SnapshotKind::Origin).await?;
     let estimate = async {
@@ -45,11 +46,13 @@ pub async fn check_before_stop(
         Ok::<_, ApiError>(need)
     };
     let need = estimate.await;
+
     shared
         .control
         .propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: taken }))
         .await
         .map_err(api_error)?;
+
     shared.map().check_space(&need?).map_err(|shortage| {
         rejected(CommandError::NoSpace(shortage.into())).hint(
             "this is an estimate; free space, or shut the VM down and roll back again for an exact count",

@@ -58,7 +58,7 @@ impl Curl {
 /// Returns the reason why curl has failed, or `None` if it has succeeded.
 pub(crate) fn failure(output: &Output) -> Option<String> {
     let said = String::from_utf8_lossy(&output.stderr);
-    // General advice follows an error about a certificate.
+    // After an error about a certificate, curl prints general advice, so the reason need not be the last line.
     let reason = said.lines().rev().find_map(|line| line.strip_prefix("curl: "));
     (!output.status.success()).then(|| reason.unwrap_or("curl failed without an error message").into())
 }

@@ -66,6 +66,7 @@ impl HostPaths {
         if wipe {
             return Err(only_at_socket(format!("wipe {path}")).field("wipe"));
         }
+
         let whole = PathBuf::from(path);
         let is_device = move || {
             // The last part may be a link that udev has made.
@@ -77,6 +78,7 @@ impl HostPaths {
         if blocking(is_device).await {
             return Ok(());
         }
+
         self.check_writable(caller, path).await?;
         // A file that starts with zeros may still hold data.
         let whole = PathBuf::from(path);
@@ -168,6 +170,7 @@ fn open_path(path: &str, place: Option<&Place>, is_folder: bool) -> Result<File,
                 }
             }
         });
+
         match found.metadata()?.file_type() {
             kind if is_folder && kind.is_dir() => File::open(descriptor_path(&found)).map(Some),
             _ if is_folder => Err(io::ErrorKind::NotADirectory.into()),
@@ -177,6 +180,7 @@ fn open_path(path: &str, place: Option<&Place>, is_folder: bool) -> Result<File,
             _ => Err(io::Error::other("it is neither a file nor a block device")),
         }
     };
+
     let opened = open().map_err(|error| {
         ApiError::new(ErrorKind::Invalid, format!("{path}: {error}"))
             .hint("the file must be on the host that receives the request")

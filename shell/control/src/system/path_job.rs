@@ -153,7 +153,7 @@ pub(super) fn unreadable(name: &str, error: impl std::fmt::Display) -> ApiError 
     ApiError::new(ErrorKind::Invalid, format!("cannot read {name}: {error}"))
 }
 
-/// The code of [`refused`], which tells a verdict on a file from a failure to read it.
+/// The error code of [`refused`], which distinguishes an unsuitable file from a failure to read it.
 pub(crate) const DISK_REFUSED: &str = "disk-refused";
 
 /// Returns the refusal of the disk file `name`.
@@ -177,10 +177,11 @@ fn check_length(path: &str, name: &str, format: &str, length: u64) -> Result<(),
     })
 }
 
-/// Runs the job's side.
+/// Answers the daemon's question. This is the entry point of the child process.
 pub fn run() -> io::Result<()> {
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
+
     match serde_json::from_str(&line).map_err(|_| io::Error::other("only the daemon runs this command"))? {
         Question::Open { path, place } => match host_paths::open_file(&path, place.as_ref()) {
             Ok(file) => answer_and_wait(Opened::of(&file).map_err(|error| unreadable(&path, error))),
@@ -245,11 +246,13 @@ fn without_zeros(path: &str, runs: Vec<Run>) -> io::Result<Vec<Run>> {
     let zeros = vec![0; EXTENT_BYTES];
     let mut found = Vec::new();
     let mut data = Vec::with_capacity(EXTENT_BYTES);
+
     for run in runs {
         let Some(offset) = run.offset else {
             found.push(run);
             continue;
         };
+
         file.seek(SeekFrom::Start(offset))?;
         let Range { mut start, end } = run.range();
         while start < end {

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 /// Time without progress after which a worker is killed. Its target may be a share that never answers again.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The same for pruning, which reports no progress.
+/// Time after which a worker that prunes is killed. Pruning reports no progress.
 const PRUNE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 
 /// Starts the backup worker, which reads its job from `input`.
@@ -177,6 +177,6 @@ pub fn deleted() -> ApiError {
 async fn advance_restore(shared: &Shared, task: Option<TaskId>, point: RestorePoint) {
     let Some(task) = task else { return };
     let command = BackupCommand::Restoring(RestoreCommand::Advance { task, host: shared.host, point });
-    // After a failure, an interruption only repeats more work.
+    // Ignore the error. Without the record, an interrupted restore only repeats more work.
     let _ = shared.control.propose(holdfast_cluster::Command::Backup(command)).await;
 }

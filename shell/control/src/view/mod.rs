@@ -50,6 +50,7 @@ pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
             "copies move to emptier disks, or to the hosts of their VMs".into(),
         );
     }
+
     if !map.is_uneven(pool) {
         return (BalanceState::Balanced, "the disks are about equally full".into());
     }
@@ -58,6 +59,7 @@ pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
                       their hosts already have a copy of each segment; add a disk to the host with the fullest disk";
         return (BalanceState::Uneven, reason.into());
     }
+
     let reason = match map.move_obstacle(pool) {
         None => return moving,
         Some(MoveObstacle::HostAway(host)) => {
@@ -122,6 +124,7 @@ fn guard(map: &ClusterMap, host: HostId, summary: &holdfast_alarm::GuardSummary)
             advice: finding.advice,
             since_ms: finding.since.map(|since| since.as_millis()),
         });
+
     let open =
         summary.approvals.iter().filter(|it| it.ended.is_none() && it.until() >= crate::unix_seconds());
     let approvals = open.filter(|_| !map.is_expelled(host)).map(|approval| api_hosts::HostApproval {
@@ -129,6 +132,7 @@ fn guard(map: &ClusterMap, host: HostId, summary: &holdfast_alarm::GuardSummary)
         text: approval.to_string(),
         until_ms: approval.until().as_millis(),
     });
+
     api_hosts::Guard {
         approvals: approvals.collect(),
         running: summary.is_running,
@@ -167,6 +171,7 @@ fn disk_with(
             available_bytes: waiting.shortage.map_or(0, |shortage| shortage.available()),
         }
     });
+
     disks::Disk {
         id: disk.id.to_string(),
         host: disk.host.0,

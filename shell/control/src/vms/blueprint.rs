@@ -39,7 +39,7 @@ pub fn new_mac() -> [u8; 6] {
 pub struct Blueprint {
     /// The original's UUID.
     uuid: String,
-    /// See [`Vm::history`]. Without it, the UUID counts.
+    /// See [`Vm::history`]. If it is absent, the UUID takes its place.
     #[serde(default)]
     history: Option<String>,
     settings: VmSettings,
@@ -269,6 +269,7 @@ impl Blueprint {
         let is_new = identity == Identity::New;
         let kept =
             |text: &str| u128::from_str_radix(&text.replace(['-', ':'], ""), 16).ok().filter(|_| !is_new);
+
         let interface = |adapter: &Adapter| {
             let mac = kept(&adapter.mac)
                 .and_then(|mac| mac.to_be_bytes().last_chunk().copied())
@@ -284,6 +285,7 @@ impl Blueprint {
             let static_address = adapter.static_address.clone().filter(|_| !is_new);
             Interface { mac, network, slot, model, settings, static_address, ..Interface::default() }.into()
         };
+
         let mut settings = self.settings.clone();
         settings.cdroms.retain(|image| map.images.contains_key(image));
         let spec = VmSpec {
@@ -291,12 +293,14 @@ impl Blueprint {
             interfaces: self.interfaces.iter().map(interface).collect(),
             ..VmSpec::default()
         };
+
         let origin = self.imported_from.filter(|_| !is_new);
         let start_order = self.start_order.as_ref().map(|stored| {
             let StoredOrder { wait_seconds, ready, ready_delay_seconds, .. } = *stored;
             let after = stored.after.iter().filter_map(|history| kept(history)).collect();
             StartOrder { after, wait_seconds, ready, ready_delay_seconds }
         });
+
         let new = NewVm {
             start_order: start_order.unwrap_or_default(),
             name: name.into(),
@@ -309,6 +313,7 @@ impl Blueprint {
             created: unix_seconds(),
             ..NewVm::default()
         };
+
         let disks = self.disks.iter().zip(sources).map(|(&Disk { role, slot, bus, read_only }, source)| {
             let slot = (role != DiskRole::Uefi).then_some(slot);
             (NewDisk { role, slot, bus, read_only, ..source.clone() }, None)
@@ -323,7 +328,7 @@ impl Blueprint {
 mod tests {
     use super::*;
 
-    /// Backups hold this text. Never adapt it to the code.
+    /// A blueprint as existing backups hold it. Never adapt this text to the code.
     const STORED: &str = r#"{"uuid":"","settings":{"cpus":2,"memory":314572800,"uefi":true,"windows":true,
         "boot":["disk"],"cdroms":[],"high_availability":false,"priority":7},
         "disks":[{"role":"disk","slot":1,"bus":"sata","read_only":false}],

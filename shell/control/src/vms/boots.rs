@@ -13,7 +13,7 @@ pub(super) fn record_start(dir: &DataDir) -> (Vec<u64>, bool) {
     let before = load(dir);
     let has_ended_well = before.last().is_some_and(|boot| boot.ended_well);
     let boots = boots_with(before, &holdfast_qemu::boot_id(), unix_seconds().0);
-    // A mark that cannot be cleared would hide every later crash.
+    // Report a clean stop only if its record could be cleared. Otherwise the record would hide every later crash.
     (resets(&boots), save(dir, &boots) && has_ended_well)
 }
 

@@ -1,6 +1,7 @@
-//! Renews the leases of this host's guests, and tells them to the watchdog.
+//! Renews the leases of this host's guests, and sends them to the watchdog.
 //!
-//! This has a thread of its own. A stall of the control thread must not freeze guests while their host counts as up.
+//! The renewals run on a thread of their own. A stall of the control thread must not freeze guests while their host counts
+//! as up.
 
 use super::LocalVms;
 use crate::Shared;
@@ -72,6 +73,7 @@ async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receive
     let mut maps = shared.control.map();
     let mut confirmations = JoinSet::new();
     let mut freezes = Freezes { earlier: watchdog.frozen_guests().await, ..Freezes::default() };
+
     loop {
         let before = Vec::from_iter(leases.processes());
         let map = shared.map();
@@ -80,11 +82,14 @@ async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receive
             let lease = Duration::from_nanos(lease_length(map.takeover_time()).0);
             grants.spawn(async move { (boot_time(), control.linearizable_map_within(lease).await) });
         }
+
         let as_unit = vms.driver.get().is_some_and(|driver| driver.processes.host().systemd);
         let is_told = watchdog.tell(&guests(&vms, &leases), as_unit).await;
         vms.renewals.send_replace(is_told);
         freezes.update(&shared, &vms, &leases, &before);
-        // The watchdog may be left out until the running processes are adopted. A failed proposal is repeated.
+
+        // Until the running processes are adopted, the renewals may leave the watchdog out, so confirm nothing before
+        // that. A failed proposal is repeated.
         confirmations.try_join_next();
         if is_told
             && vms.driver.get().is_some()
@@ -97,6 +102,7 @@ async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receive
                 control.linearizable_map().await;
             });
         }
+
         drop(stopping.take());
         tokio::select! {
             Some(Ok((asked_at, Some(map)))) = grants.join_next() => leases.grant(asked_at, &map),
@@ -141,6 +147,7 @@ impl Freezes {
         let known = vms.frozen.borrow().clone();
         let mut frozen = BTreeSet::new();
         let without_lease = std::mem::take(&mut self.without_lease);
+
         for process in vms.all().into_iter().flatten().filter(|it| it.state().borrow().is_alive()) {
             let id = ProcessId(process.launch().process);
             let was_frozen = self.earlier.remove(&id);
@@ -155,12 +162,14 @@ impl Freezes {
                         .then_some(id),
                 );
             }
+
             if was_frozen || frozen.contains(&id) && !known.contains(&id) {
                 shared
                     .events
                     .record(VmEvent::Frozen.of(super::view::current_name(&shared.map(), &process.launch())));
             }
         }
+
         vms.frozen.send_replace(frozen);
     }
 }

@@ -190,7 +190,8 @@ pub(crate) async fn receive(shared: &Shared, vms: &LocalVms, Accepted { host, st
     }
 }
 
-/// Returns the transfer to the caller that has a migration's first stream. The later streams are passed to that caller.
+/// Collects the streams of a migration. The call with the first stream returns the transfer. The calls with later streams
+/// pass them to that call, and return `None`.
 async fn gather(
     shared: &Shared,
     vms: &LocalVms,
@@ -200,6 +201,7 @@ async fn gather(
     let id = ProcessId(stream.read_u64().await?);
     let Migrations { carriers, gathering } = &vms.migrations;
     let process = wait_for_incoming_process(vms, id).await;
+
     let map = shared.map();
     let vm = map.vms.values().find(|vm| vm.migration.is_some_and(|target| target.process == id));
     ensure!(
@@ -207,21 +209,25 @@ async fn gather(
         "{} is not its source",
         map.host_name(from)
     );
+
     gathering.lock().retain(|_, first| !first.is_closed());
     if let Some(first) = gathering.lock().get(&id) {
         _ = first.try_send(stream);
         return Ok(None);
     }
+
     // QEMU refuses a second attempt.
     let (memory, link) = tokio::join!(process.receive_memory(), link_speed(shared));
     let memory = memory?.into_std()?;
     let (sender, mut later) = mpsc::channel(1);
     gathering.lock().insert(id, sender);
+
     remote::confirm(&mut stream).await?;
     let count = stream.read_u8().await?;
     ensure!((1..=THREADS).contains(&count), "{} announced {count} streams", map.host_name(from));
     stream.write_u64(link.map_or(0, NonZeroU64::get)).await?;
     stream.flush().await?;
+
     let mut streams = vec![stream];
     for _ in 1..count {
         // The source sends nothing before all streams are confirmed, so this read ends only if it gives up.
@@ -232,6 +238,7 @@ async fn gather(
         remote::confirm(&mut next).await?;
         streams.push(next);
     }
+
     Ok(Some(carriers.carry(memory, streams, None)?))
 }
 

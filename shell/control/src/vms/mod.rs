@@ -44,7 +44,7 @@ use tokio::time::timeout;
 const ADDRESS_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time in which QEMU must accept a reset.
 const RESET_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval between two looks at KVM, QEMU and the memory.
+/// Interval between two checks of KVM, QEMU and the memory.
 const HOST_INTERVAL: Duration = Duration::from_secs(15);
 /// Delay between attempts to open an unusable VM directory.
 const DIRECTORY_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -97,10 +97,12 @@ impl Driver {
             life: process.state().borrow().clone(),
             is_unresponsive: process.is_unresponsive(),
         };
+
         // Lock the agent first. The map and the processes then show the effects of all finished steps.
         let mut agent = self.agent();
         let map = shared.map();
         let processes: Vec<LocalProcess> = self.processes.all().iter().map(observe).collect();
+
         for step in agent.plan(self.now(), &map, &processes, &contact) {
             let driver = self.clone();
             let shared = shared.clone();
@@ -277,6 +279,7 @@ pub async fn run(
     let (host, (resets, follows_clean_stop)) =
         tokio::join!(blocking(Hypervisor::detect), shared.with_dir(boots::record_start));
     vms.follows_clean_stop.send_replace(follows_clean_stop);
+
     let processes = loop {
         match find_processes(&shared, &vms, &sockets, &host).await {
             Ok(processes) => break processes,
@@ -287,14 +290,17 @@ pub async fn run(
             }
         }
     };
+
     let agent = Mutex::new(Agent::new(shared.host, features(&host)));
     let driver = vms.driver.get_or_init(|| Arc::new(Driver { agent, processes, began: Instant::now() }));
     images::remove_temporary_files(&shared).await;
+
     // Wait for the latest map before starting any VM. A stale map may assign this host a VM that already runs
     // elsewhere.
     shared.wait_for_newest_map().await;
     let addresses = isolation::start(shared.clone(), driver.clone()).await;
     tokio::spawn(watch_host(driver.clone()));
+
     let mut maps = shared.control.map();
     loop {
         let map = maps.borrow_and_update().clone();
@@ -304,6 +310,7 @@ pub async fn run(
         if vms.bridges.status().is_some() && known.is_none_or(|known| **known == facts) {
             vms.shutdown.has_reported_host.store(true, std::sync::atomic::Ordering::Relaxed);
         }
+
         // A new host gets no VMs before its vote, because the leases of a cluster of two rest on both votes.
         if known.map_or_else(|| !awaits_vote(&shared), |known| **known != facts) {
             let command =
@@ -313,6 +320,7 @@ pub async fn run(
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }
+
         driver.plan(&shared, &vms);
         start_tasks(&map);
         tokio::select! {
@@ -373,6 +381,7 @@ fn host_capabilities(
         let known = map.capabilities(shared.host).map(|known| Facts::clone(known)).unwrap_or_default();
         BridgeStatus { networks: known.networks, missing: known.network_errors, switch_fault: None }
     });
+
     let CpuSupport { vendor, models, flags } = host.cpu.clone();
     Facts {
         cpus: host.cpus,

@@ -12,6 +12,7 @@ pub fn create_command(request: AddNetwork) -> Result<Command, ApiError> {
     let invalid = |field: &str, what: &str, next: &str| {
         Err(ApiError::new(ErrorKind::Invalid, what).hint(next).field(field))
     };
+
     let bad_trunk = |error: VlanSetError| ApiError::new(ErrorKind::Invalid, error.to_string()).field("trunk");
     let vlans = match (vlan, trunk) {
         (None, None) => Vlans::Untagged,
@@ -19,6 +20,7 @@ pub fn create_command(request: AddNetwork) -> Result<Command, ApiError> {
         (None, Some(trunk)) => Vlans::Trunk(trunk.parse().map_err(bad_trunk)?),
         _ => return invalid("trunk", "a network is either one VLAN or a trunk", "use `vlan` or `trunk`"),
     };
+
     let bridge = match (bridge, &uplink) {
         (Some(bridge), None) => bridge,
         (None, Some(_)) => String::new(),
@@ -30,6 +32,7 @@ pub fn create_command(request: AddNetwork) -> Result<Command, ApiError> {
             );
         }
     };
+
     let network = Network { name, bridge, uplink, vlans, created: unix_seconds(), ..Default::default() };
     Ok(Command::Network(NetworkCommand::Create(network.into())))
 }

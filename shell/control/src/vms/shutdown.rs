@@ -142,7 +142,7 @@ pub async fn preview(shared: &Shared, order: ShutdownOrder) -> ShutdownStatus {
     describe(&map, (order, order.length), answers.await.answered, None)
 }
 
-/// `clients` has an entry for each host that has answered.
+/// Returns the status of a running shutdown. `clients` has an entry for each host that has answered.
 fn describe(
     map: &ClusterMap,
     (order, left): (ShutdownOrder, holdfast_types::Duration),
@@ -153,12 +153,14 @@ fn describe(
     let elapsed = order.length - left.min(order.length);
     let forced =
         BTreeSet::from_iter(participant.iter().flat_map(|it| it.reports()).flat_map(|(_, it)| &it.forced));
+
     let mut vms = Vec::from_iter(map.real_vms().filter_map(|vm| {
         let ended = vm
             .ended
             .as_ref()
             .filter(|_| vm.run.is_none() && (vm.resumes_in_place || forced.contains(&vm.id)));
         let host = vm.run.map(|run| run.host).or(ended.map(|it| it.host))?;
+
         let turn = table.turn(vm);
         let step = match (ended, participant.and_then(Participant::running)) {
             _ if forced.contains(&vm.id) => GuestStep::ForcedOff,
@@ -171,6 +173,7 @@ fn describe(
             (_, Some(running)) if table.is_due(vm, elapsed, running) => GuestStep::ShuttingDown,
             _ => GuestStep::Running,
         };
+
         let [ask_seconds, force_seconds] = [turn.ask, turn.force].map(|time| time.as_millis() / 1000);
         Some(GuestShutdown {
             name: vm.name.clone(),
@@ -180,6 +183,7 @@ fn describe(
             force_seconds,
         })
     }));
+
     vms.sort_by_key(|vm| (vm.ask_seconds, vm.force_seconds));
     ShutdownStatus {
         state: ShutdownState::Running,
@@ -214,13 +218,20 @@ pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
     let mut clients = BTreeSet::new();
     let mut before = Activity::Idle;
     let mut missing = Vec::new();
+
     loop {
         let map = shared.map();
         let facts = facts(shared, vms, &map, clients.clone());
         let (round, activity, memory, awaited) = {
-            let mut it = local.participant.lock();
-            (it.plan(boot_time(), &facts), it.activity(&map), it.memory().clone(), it.missing_hosts(&map))
+            let mut participant = local.participant.lock();
+            (
+                participant.plan(boot_time(), &facts),
+                participant.activity(&map),
+                participant.memory().clone(),
+                participant.missing_hosts(&map),
+            )
         };
+
         let missing = std::mem::replace(&mut missing, awaited);
         if (std::mem::replace(&mut before, activity), activity) == (Activity::AwaitingHosts, Activity::Idle)
             && shared.control.is_leader()
@@ -228,6 +239,7 @@ pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
             let missing = missing.into_iter().filter(|host| !map.is_responsive(*host)).collect();
             shared.events.record(ClusterAction::Resumed { missing });
         }
+
         saves.try_join_next();
         if saved != memory && saves.is_empty() {
             let dir = shared.dir.clone();
@@ -238,12 +250,14 @@ pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
             });
             _ = timeout(ANSWER_TIMEOUT, saves.join_next()).await;
         }
+
         stop_guests(vms, &round);
         proposals.try_join_next();
         if let Some(command) = round.propose.filter(|_| proposals.is_empty()) {
             let control = shared.control.clone();
             proposals.spawn(async move { drop(control.propose(Command::Shutdown(command)).await) });
         }
+
         match activity {
             Activity::Idle => sleep(ROUND_INTERVAL).await,
             Activity::AwaitingHosts => _ = tokio::join!(exchange(shared, local, &map), sleep(ROUND_INTERVAL)),

@@ -71,6 +71,7 @@ pub(super) async fn execute(
         }
         (Action::Grow(sizes), Some(process)) => within(LIMIT, grow(&process, sizes)).await,
     };
+
     if let (Outcome::Failed(error), false) = (&outcome, step.is_repeat) {
         let vm = step.vm.and_then(|vm| map.vms.get(&vm)).map(|vm| vm.name.as_str());
         tracing::warn!(vm, process = step.process.0, action = ?step.action, error, "an action on a VM process failed");

@@ -37,6 +37,7 @@ pub fn vm(
     let lacks_interface = |i: &Interface| {
         process.is_some_and(|p| !has_interface(map, ProcessId(p.process), &p.plugged.interfaces, i))
     };
+
     let disk = |disk: &holdfast_cluster::VmDisk| {
         let volume = map.volumes.get(&disk.volume);
         VmDisk {
@@ -50,6 +51,7 @@ pub fn vm(
             outlives_vm: disk.outlives_vm,
         }
     };
+
     let writer = vm.spec.disks.first().and_then(|disk| map.writers.get(&disk.volume));
     Vm {
         name: vm.name.clone(),
@@ -196,6 +198,7 @@ fn state(
     if let Some(task) = vm.creation_task {
         return (VmState::Creating, Some(format!("task {} is creating its disks", task.0)));
     }
+
     let Some(run) = vm.run else {
         if vm.wanted != DesiredState::Running {
             return (VmState::Stopped, None);
@@ -209,6 +212,7 @@ fn state(
         let failure = last_failure(map, vm).map(|failure| format!("{failure}; ")).unwrap_or_default();
         return (VmState::Pending, Some(failure + &reason));
     };
+
     let host_id = run.host;
     let is_frozen = report_of(vm, reports).is_some_and(|report| report.state == ProcessState::Frozen);
     if !is_frozen && !map.is_responsive(host_id) {
@@ -246,12 +250,14 @@ _ if map.is_shut_down() => "the VM waits until the cluster resumes after its shu
         };
         return (VmState::Unknown, Some(format!("{host} does not answer: {next}")));
     }
+
     if !reports.contains_key(&host_id) {
         return (
             VmState::Unknown,
             Some(format!("{} does not report the state of its VMs", map.host_name(host_id))),
         );
     }
+
     match report_of(vm, reports).map(|report| &report.state) {
         Some(ProcessState::Frozen) => {
             (VmState::Frozen, Some("its host cannot reach a majority, so another host may start it".into()))
@@ -368,10 +374,12 @@ pub fn task(map: &ClusterMap, task: &holdfast_cluster::Task, progress: Option<Pr
         (Some(_), true) => TaskState::Done,
         (Some(_), false) => TaskState::Failed,
     };
+
     let vm = task.work.subject().filter(|_| task.ended.is_none()).and_then(|subject| match subject {
         holdfast_cluster::Subject::Vm(id) => map.vms.get(&id),
         holdfast_cluster::Subject::Volume(id) => map.vm_with_disk(id),
     });
+
     Task {
         is_import: matches!(task.work, holdfast_cluster::TaskWork::Import { .. }),
         id: task.id.0,

@@ -20,8 +20,8 @@ use tokio::task::JoinHandle;
 
 /// Maximum number of commands per proposal. A full batch is far below the size limit for proposals.
 const MAX_BATCH: usize = 256;
-/// The same for freed copies. Each proposal makes every host copy and compare all tombstones, so a large volume must need
-/// only a few.
+/// Maximum number of freed copies per proposal. Each proposal makes every host copy and compare all tombstones, so a large
+/// volume must need only a few proposals.
 const MAX_FREED_BATCH: usize = holdfast_cluster::MAX_BATCH;
 /// Time after which an unanswered batch of additions no longer holds up the next one. Slow system disks extend it.
 const ADDITIONS_PATIENCE: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ struct Backlog {
 }
 
 impl Backlog {
-    /// Queues a proposal. If it takes the place of an earlier one, returns the number of that one.
+    /// Queues a proposal. If it replaces an earlier proposal, returns the number of the earlier one.
     fn push(&mut self, (number, command): Proposal) -> Option<u64> {
         let (SegmentCommand::Grant { segment, .. } | SegmentCommand::Activated { segment, .. }) = command;
         let replaced = self.latest.insert(segment, (number, command));

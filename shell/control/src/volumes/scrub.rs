@@ -56,6 +56,7 @@ pub async fn run(shared: Arc<Shared>, scrubbed: Arc<ScrubCounters>) -> anyhow::R
     if every == 0 {
         std::future::pending::<()>().await;
     }
+
     let look_every = (shared.options.scrub_every / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
     let mut through = match shared.with_dir(|dir| dir.load_scrub()).await {
         Ok(kept) => kept.map_or_else(unix_seconds, |kept| UnixSeconds(kept.through_unix_seconds)),
@@ -64,6 +65,7 @@ pub async fn run(shared: Arc<Shared>, scrubbed: Arc<ScrubCounters>) -> anyhow::R
             unix_seconds()
         }
     };
+
     loop {
         tokio::time::sleep(look_every).await;
         let now = unix_seconds();
@@ -71,8 +73,10 @@ pub async fn run(shared: Arc<Shared>, scrubbed: Arc<ScrubCounters>) -> anyhow::R
         if through < earliest {
             shared.events.record(CopyEvent::ScrubBehind { seconds: earliest.0 - through.0 });
         }
+
         // Catch up on at most one scrub period. The upper bound `now` matters if the clock was set back.
         through = through.clamp(earliest, now);
+
         let due = due_for_scrub(&shared.map(), shared.host, through, now, every);
         let any = !due.is_empty();
         for (at, segment) in due {
@@ -90,6 +94,7 @@ pub async fn run(shared: Arc<Shared>, scrubbed: Arc<ScrubCounters>) -> anyhow::R
             }
             save_progress(&shared, at).await;
         }
+
         through = now;
         if any {
             save_progress(&shared, now).await;

@@ -57,7 +57,7 @@ impl Watchdog {
         self.connect().await;
         let mut line = String::new();
         if let Some(stream) = &mut self.stream {
-            // Without the greeting, only an event is missing.
+            // Ignore the error. Without the greeting, only the event about a frozen guest is missing.
             _ = timeout(TIMEOUT, BufReader::new(stream).read_line(&mut line)).await;
         }
         serde_json::from_str(&line).unwrap_or_default()
@@ -90,7 +90,7 @@ impl Watchdog {
         if self.stream.is_none() {
             self.start(as_unit).await?;
         }
-        // A stream with half a line in it is not put back.
+        // The stream is put back only after a complete write, so that no later line follows half a line.
         let mut stream = loop {
             match self.stream.take() {
                 Some(stream) => break stream,

@@ -40,13 +40,16 @@ struct Watched {
 pub fn run(folder: &Path) -> io::Result<()> {
     let lock = File::open(folder)?;
     lock.try_lock().map_err(|_| io::Error::other(format!("{} has a watchdog already", folder.display())))?;
-    // `killall holdfast` must spare the watchdog. The work is right without the name.
+
+    // Rename the process, so that `killall holdfast` spares it. The watchdog also works if that fails.
     _ = std::fs::write("/proc/self/comm", "hf-watchdog");
+
     let (sender, messages) = sync_channel(1);
     std::thread::Builder::new().spawn(move || listen(&lock, &sender))?;
     if let Err(error) = holdfast_disk::lock_memory() {
         tracing::warn!(%error, "cannot lock the memory of the watchdog, so a disk that hangs may delay it");
     }
+
     let mut guests = BTreeMap::<ProcessId, Watched>::new();
     let mut is_connected = None;
     let began = Instant::now();
@@ -62,6 +65,7 @@ pub fn run(folder: &Path) -> io::Result<()> {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Err(io::Error::other("its listener has ended")),
         }
+
         guests.retain(|_, guest| !is_readable(&guest.pidfd, 0));
         for (process, guest) in guests.iter_mut().filter(|(_, guest)| guest.deadline.has_passed(boot_time()))
         {
@@ -106,24 +110,28 @@ fn open_qemu(pid: u32) -> Option<OwnedFd> {
         .then_some(pidfd)
 }
 
-/// Serves one daemon after the other. Puts the socket back if somebody deletes it, or no guest could ever be thawed.
+/// Serves one daemon after the other. Creates the socket again if somebody deletes it, because otherwise no guest could
+/// ever be thawed.
 fn listen(folder: &File, messages: &SyncSender<Message>) -> Option<()> {
     let socket = Path::new("/proc/self/fd").join(folder.as_raw_fd().to_string()).join(SOCKET);
     loop {
-        // Binding fails if this does.
+        // Ignore the error. If an old socket remains, the binding below fails.
         _ = std::fs::remove_file(&socket);
         let Ok(listener) = UnixListener::bind(&socket) else {
             std::thread::sleep(TICK);
             continue;
         };
+
         while socket.exists() {
             let Some(Ok((stream, _))) = is_readable(&listener, 1).then(|| listener.accept()) else {
                 continue;
             };
+
             let (greeting, frozen) = sync_channel(1);
             messages.send(Message::Connected(greeting)).ok()?;
             // The daemon may be gone already.
             _ = writeln!(&stream, "{}", serde_json::to_string(&frozen.recv().ok()?).ok()?);
+
             for leases in
                 BufReader::new(stream).lines().map_while(|line| serde_json::from_str(&line.ok()?).ok())
             {

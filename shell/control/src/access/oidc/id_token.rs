@@ -131,7 +131,7 @@ fn signed_claims(token: &str, keys: &[Key]) -> Result<Value, TokenFault> {
     let (header, claims) = signed.split_once('.').ok_or(TokenFault::Malformed)?;
     let header = json(header)?;
     let claims = json(claims)?;
-    // RFC 7515, section 4.1.11: a critical extension must be understood, and none is.
+    // RFC 7515, section 4.1.11: a verifier must understand each critical extension, and this module knows none.
     let signature =
         decode(signature).filter(|_| header.get("crit").is_none()).ok_or(TokenFault::Malformed)?;
     let algorithm = header["alg"].as_str().and_then(Algorithm::named).ok_or(TokenFault::Algorithm)?;
@@ -278,6 +278,7 @@ mod tests {
     fn a_forged_token_is_refused() {
         let (pair, key) = new_key();
         let (forger, Key { x, y, .. }) = new_key();
+
         for (signer, header, expected) in [
             (&pair, json!({"kid": null}), None),
             (&forger, json!({}), Some(Signature)),
@@ -294,10 +295,12 @@ mod tests {
         ] {
             assert_eq!(fault(&token(signer, header.clone(), json!({})), &key), expected, "{header}");
         }
+
         let good = token(&pair, json!({}), json!({}));
         let other = token(&forger, json!({}), json!({"sub": "1"}));
         let changed = format!("{}.{}", other.rsplit_once('.').unwrap().0, good.rsplit_once('.').unwrap().1);
         assert_eq!(fault(&changed, &key), Some(Signature));
+
         assert_eq!(fault(&good, &Key { r#use: Some("enc".into()), ..key.clone() }), Some(Signature));
         assert_eq!(fault(&good, &Key { alg: Some("ES384".into()), ..key.clone() }), Some(Signature));
         assert!((0..good.len()).all(|end| fault(&good[..end], &key).is_some()));

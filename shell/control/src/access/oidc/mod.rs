@@ -22,9 +22,9 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Time for which a provider's endpoints and keys are reused. A withdrawn key counts for so long.
+/// Time for which a provider's endpoints and keys are reused. A withdrawn key is still accepted for this long.
 const METADATA_AGE: Duration = Duration::from_secs(60);
-/// Time for which a failure keeps its turn. It limits the processes and requests that a flood causes.
+/// Time for which a failed request delays the next one. This limits the processes and requests that a flood causes.
 const FAILURE_REST: Duration = Duration::from_secs(1);
 const MAX_RUNNING: usize = 2;
 const MAX_QUEUED: usize = 64;

@@ -87,7 +87,8 @@ impl Metadata {
         if keys.is_empty() { Err(ProviderError::NoKey) } else { Ok(Self { keys, ..found }) }
     }
 
-    /// Checks the client's secret by redeeming an invented code. A provider that checks the code first passes.
+    /// Checks the client's secret by redeeming an invented code. If the provider checks the code first, a wrong secret
+    /// goes unnoticed.
     pub async fn check_client(
         &self,
         provider: &LoginProvider,
@@ -116,6 +117,7 @@ impl Metadata {
             ("redirect_uri", redirect_url),
         ];
         let mut curl = Curl::default();
+
         let methods = self.token_endpoint_auth_methods_supported.as_ref();
         if methods.is_none_or(|all| all.iter().any(|it| it == "client_secret_basic")) {
             // Section 2.3.1: both parts are form-encoded first.
@@ -124,6 +126,7 @@ impl Metadata {
             form.extend([("client_id", provider.client_id.as_str()), ("client_secret", secret)]);
         }
         curl.set("data-raw", &encoded(&form));
+
         let answer = send(provider, &self.token_endpoint, curl).await?;
         match (answer.body["error"].as_str(), answer.status) {
             (Some("invalid_client" | "unauthorized_client"), _) | (_, 401) => {
@@ -151,7 +154,7 @@ fn encoded(form: &[(&str, &str)]) -> String {
     serde_urlencoded::to_string(form).expect("texts can be encoded")
 }
 
-/// Admits a provider's text to curl's configuration. A NUL there would join two lines.
+/// Returns a provider's text if it is safe in curl's configuration, where a NUL would join two lines.
 fn plain<'a>(url: &str, text: &'a str) -> Result<&'a str, ProviderError> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic());
     is_plain.then_some(text).ok_or_else(|| failed(url, "its URL or access token has illegal characters"))

@@ -73,7 +73,7 @@ impl<'a> Successors<'a> {
         parts.iter_mut().for_each(|part| part.here = self.of_any(&part.object.owners));
     }
 
-    /// Returns the object that is, or continues, one of these owners.
+    /// Returns the VM or volume that is one of these owners, or that was restored from one of them.
     pub fn of_any(&self, owners: &[String]) -> Option<Subject> {
         owners
             .iter()
@@ -133,6 +133,7 @@ pub fn plan(
     if let Some((task, _)) = map.site_restore() {
         return Err(rejected(CommandError::TaskRuns(*task)));
     }
+
     let chosen = Chosen::among(map, inventory.sites, request.cluster.as_deref())?;
     // A cluster that has restored itself from a target that it added anew must still claim that target.
     let is_awaited = map.backup_targets.get(target).is_some_and(|it| it.awaits_adoption);
@@ -142,6 +143,7 @@ pub fn plan(
         return Err(ApiError::new(ErrorKind::Refused, what)
             .hint("to back up to this target, use `holdfast backup policy add`"));
     }
+
     let number = inventory.last_adoption.saturating_add(1);
     // A cluster that has only taken its target back has rejected all backups of this one, and is adopted as usual.
     if chosen
@@ -152,6 +154,7 @@ pub fn plan(
     {
         return Ok(take_back(map, target, chosen, number));
     }
+
     let (mut parts, _) = pair(&chosen, inventory.backups);
     Successors::new(map).find(&mut parts);
     let Chosen { stored, site, .. } = chosen;
@@ -159,6 +162,7 @@ pub fn plan(
         return Err(ApiError::new(ErrorKind::Refused, format!("nothing of cluster {} is here", site.name))
             .hint("run `holdfast backup restore --all` first"));
     }
+
     let whole = RestoreSite { except: Vec::new(), ..request.clone() };
     let with_step = |step| Vec::from_iter(parts.iter().filter(|part| step_for(map, part, &whole) == step));
     let names =
@@ -173,10 +177,12 @@ pub fn plan(
         return Err(ApiError::new(ErrorKind::Conflict, what)
             .hint("remove them and repeat `holdfast backup restore --all`, or use `force`"));
     }
+
     let mut predecessors = super::stored(map, target).predecessors;
     predecessors.extend(stored.predecessors);
     predecessors.insert(stored.cluster, request.before_ms.map_or(u64::MAX, |ms| ms / 1000));
     predecessors.remove(&map.cluster.to_string());
+
     let left_behind = absent
         .iter()
         .filter_map(|part| part.backup())
@@ -185,11 +191,13 @@ pub fn plan(
         .collect();
     let adopted = AdoptedBackups { number, predecessors, left_behind }.into();
     let mut commands = vec![BackupCommand::Site(SiteCommand::Adopt { target: target.into(), adopted })];
+
     let mut adoption = Adoption { cluster: site.name, ..Adoption::default() };
     adoption.losses.push(format!("This cluster takes over target {target}. If the old site is alive, its backups there fail from now on."));
     if !absent.is_empty() {
         adoption.losses.push(format!("These were not restored, and their backups stay: {}.", names(&absent)));
     }
+
     let new_names = NewNames::new(map, &site.objects);
     for policy in site.policies {
         let policy = BackupPolicy { target: target.into(), ..policy };
@@ -201,8 +209,8 @@ pub fn plan(
 /// The time from which a predecessor's backups are rejected if the target was only taken back from it.
 const ALL_REJECTED: u64 = 0;
 
-/// Undoes the adoption of this cluster's backups by another. The VMs here do not continue that cluster's backups, so
-/// all of those are rejected.
+/// Undoes the adoption of this cluster's backups by another cluster. The VMs here do not continue the other cluster's
+/// backups, so all of its backups are rejected.
 fn take_back(map: &ClusterMap, target: &str, other: Chosen, number: u64) -> (Vec<BackupCommand>, Adoption) {
     let mut adopted = map.backup_targets.get(target).map(|it| it.adopted.clone()).unwrap_or_default();
     adopted.make_mut().number = number;
@@ -232,9 +240,11 @@ fn adopt_policy(
             return Ok(None);
         }
     };
+
     if let Some(own) = map.backup_policies.get(&name) {
-        let is_dropped =
-            |it: &Subject| policy.covers(map, *it) && !(own.target == policy.target && own.covers(map, *it));
+        let is_dropped = |subject: &Subject| {
+            policy.covers(map, *subject) && !(own.target == policy.target && own.covers(map, *subject))
+        };
         let all =
             map.vms.keys().copied().map(Subject::Vm).chain(map.volumes.keys().copied().map(Subject::Volume));
         let dropped =
@@ -247,15 +257,18 @@ fn adopt_policy(
             return Err(ApiError::new(ErrorKind::Conflict, what)
                 .hint("remove that policy to get the old site's, or keep it with `force`"));
         }
+
         adoption.losses.push(format!("This cluster has a policy {name} already, which stays as it is."));
         return Ok(None);
     }
+
     if !absent.is_empty() {
         adoption.losses.push(format!(
             "Policy {name} forgets the members, exceptions and excluded disks that are not here: {}.",
             some_names(&absent)
         ));
     }
+
     adoption.policies.push(name.clone());
     Ok(Some(BackupCommand::SetPolicy { name, policy: policy.into(), is_new: true }))
 }

@@ -49,7 +49,7 @@ pub(super) struct Object {
 }
 
 impl Object {
-    /// Returns true if `other` is a predecessor in the start order, and ran.
+    /// Returns true if `other` is a predecessor in the start order, and was running at the site.
     pub fn waits_for(&self, other: &Object) -> bool {
         other.ran
             && self.machine.as_ref().zip(other.machine.as_ref()).is_some_and(|(it, its)| it.starts_after(its))
@@ -58,7 +58,8 @@ impl Object {
 
 impl Site {
     pub fn of(map: &ClusterMap, target: &str) -> Self {
-        // The patterns of a description have no `..`, so that the author of a new field must choose its fate.
+        // The patterns of a description have no `..`, so that the author of a new field must choose whether it is
+        // described.
         let ClusterMap {
             name,
             vms,
@@ -128,6 +129,7 @@ impl Site {
 
         let mut inherited = BTreeMap::<Subject, Vec<String>>::new();
         heirs.iter().for_each(|(owner, heir)| inherited.entry(heir.subject).or_default().push(owner.clone()));
+
         let object = |subject, subject_type| Object {
             subject_type,
             name: map.name_of(subject).unwrap_or_default().into(),
@@ -190,7 +192,7 @@ impl Site {
     }
 }
 
-/// The description that a request means.
+/// The description that a request selects among those in a target.
 pub(super) struct Chosen {
     pub stored: StoredSite,
     pub site: Site,
@@ -203,6 +205,7 @@ impl Chosen {
     pub fn among(map: &ClusterMap, sites: Vec<StoredSite>, wanted: Option<&str>) -> Result<Self, ApiError> {
         let read = |stored: StoredSite| (serde_json::from_str::<Site>(&stored.text), stored);
         let mut all: Vec<_> = sites.into_iter().map(read).collect();
+
         let name = |at: usize| all[at].0.as_ref().map_or("unknown", |site| &site.name);
         let is_foreign = |at: &usize| all[*at].1.cluster != map.cluster.to_string();
         let has_successor = |old: &StoredSite| {
@@ -217,6 +220,7 @@ impl Chosen {
             let changed = jiff::Timestamp::from_second(*created as i64).unwrap_or_default();
             format!("{} (ID {cluster:.8}, changed {changed})", name(at))
         };
+
         let mut others = Vec::from_iter((0..all.len()).map(describe));
         let at = match Vec::from_iter((0..all.len()).filter(fits))[..] {
             [at] => at,
@@ -231,6 +235,7 @@ impl Chosen {
                     .field("cluster"));
             }
         };
+
         let (site, stored) = all.remove(at);
         let shown = others.remove(at);
         let site = site.map_err(|error| {
@@ -243,7 +248,7 @@ impl Chosen {
         Ok(Self { stored, site, others })
     }
 
-    /// Returns true if the backups of this cluster belong to the site.
+    /// Returns true if the backups of `cluster` belong to the site.
     pub fn includes(&self, cluster: &str) -> bool {
         self.stored.cluster == cluster || self.stored.predecessors.contains_key(cluster)
     }

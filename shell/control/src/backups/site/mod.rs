@@ -29,7 +29,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval between two looks at the descriptions. Each may walk over all VMs.
+/// Interval between two checks whether a description has changed. Each check may walk over all VMs.
 const LOOK_INTERVAL: Duration = Duration::from_secs(20);
 /// Number of digits of a cluster's ID in messages.
 const SHORT_ID: usize = 8;
@@ -41,7 +41,8 @@ fn some_names(names: &[String]) -> String {
     holdfast_types::text::name_some(names, MAX_NAMES)
 }
 
-/// Returns the description for a target as text, and its digest. Another digest in a later version only costs a look.
+/// Returns the description for a target as text, and its digest. If a later version computes another digest, that only
+/// causes one more comparison with the target.
 fn current(map: &ClusterMap, target: &str) -> (String, u64) {
     // Serialising strings and lists cannot fail.
     let text = serde_json::to_string(&Site::of(map, target)).unwrap_or_default();
@@ -130,7 +131,7 @@ impl Repository<'_> {
         stored
     }
 
-    /// Stores the description after a backup, unless the last attempt has stored the same.
+    /// Stores the description after a backup, unless the last attempt has stored the same description.
     pub(super) async fn describe_changed_site(&self) {
         let map = self.shared.wait_for_newest_map().await;
         let (text, digest) = current(&map, self.name);
@@ -139,7 +140,7 @@ impl Repository<'_> {
                 && target.description_digest == digest
         });
         if !is_current {
-            // The backup is good without it, and the failure has its own alarm.
+            // The backup is valid without the description, and the failure has its own alarm.
             let _ = self.store_description(&map, (text, digest)).await;
         }
     }

@@ -86,13 +86,15 @@ pub(super) fn pair(chosen: &Chosen, mut backups: Vec<LatestBackup>) -> (Vec<Part
         SubjectType::Vm if chosen.includes(cluster_of(owner)) => owner.replace(cluster_of(owner), ""),
         _ => owner.clone(),
     };
-    // The site may have ended between a backup and the next description.
-    let is_newer = |it: &Backup| {
-        cluster_of(&it.owner) == chosen.stored.cluster && map_version(it) > chosen.stored.version
+    // The site may have been lost after a backup, but before it stored its next description.
+    let is_newer = |backup: &Backup| {
+        cluster_of(&backup.owner) == chosen.stored.cluster && map_version(backup) > chosen.stored.version
     };
+
     backups.retain(|it| !chosen.stored.has_rejected(&it.backup));
     backups.sort_by_key(|it| it.backup.sequence);
     let mut left: BTreeMap<_, _> = backups.into_iter().map(|it| (key(&it.backup.owner), it)).collect();
+
     let mut alive = Vec::new();
     let mut deleted = Vec::new();
     for object in &chosen.site.objects {
@@ -103,6 +105,7 @@ pub(super) fn pair(chosen: &Chosen, mut backups: Vec<LatestBackup>) -> (Vec<Part
         }
         alive.push(part);
     }
+
     for latest in left.into_values().filter(|it| chosen.includes(cluster_of(&it.backup.owner))) {
         let Backup { owner, name, .. } = latest.backup.clone();
         let existed = is_newer(&latest.backup) || chosen.site.left_behind.contains(&owner);
@@ -111,6 +114,7 @@ pub(super) fn pair(chosen: &Chosen, mut backups: Vec<LatestBackup>) -> (Vec<Part
         let list = if existed { &mut alive } else { &mut deleted };
         list.push(Part::new(object, Some(latest)));
     }
+
     drop_covered_disks(&mut alive);
     put_in_order(&mut alive);
     (alive, deleted)
@@ -132,7 +136,8 @@ fn drop_covered_disks(parts: &mut Vec<Part>) {
 
 /// Puts the highest priority first, and within one priority the VMs that ran. Volumes come last.
 fn put_in_order(parts: &mut [Part]) {
-    // A volume that a VM has or had as a disk holds the newer data. It comes first, so that it gets the name.
+    // A volume that a VM has or had as a disk holds newer data than the VM's backup. It is restored before the VM, so that
+    // it keeps its name.
     let vms = parts.iter().filter(|part| part.object.subject_type == SubjectType::Vm);
     let manifests = vms.flat_map(|part| &part.latest).flat_map(|latest| &latest.manifest);
     let disks: BTreeSet<String> = manifests.flat_map(|it| &it.disks).map(|disk| disk.name.clone()).collect();

@@ -1,6 +1,7 @@
-//! The users and grants in a cluster's description, and their return.
+//! Describes the users and grants of a cluster, and plans their restore.
 //!
-//! A forged or old description lets nobody in. Users return without passwords, and only a provider that is off gets grants.
+//! A forged or old description lets nobody in. Users are restored without passwords, and grants only for a provider that
+//! has no client secret yet.
 
 use super::plan::Planner;
 use super::some_names;
@@ -51,12 +52,14 @@ impl DescribedPeople {
                 }
             }
         }
+
         if !added.is_empty() {
             planner.warn(format!(
                 "Backups have no passwords or second factors. Give these users new passwords with `holdfast user set`: {}.",
                 some_names(&added)
             ));
         }
+
         for grant in &self.provider_grants {
             let map = &planner.map;
             let what = planner.map.people.describe(grant);

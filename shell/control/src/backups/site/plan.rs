@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const DELETED_HERE: &str = "These were restored and then deleted here, and return only with `afresh`";
 
-/// The plan for people, and the same plan for the task.
+/// The plan as it is shown to operators, with the steps that the task executes.
 #[derive(Default)]
 pub(super) struct Plan {
     pub shown: SitePlan,
@@ -82,6 +82,7 @@ impl Plan {
         let mut chosen = Chosen::among(map, inventory.sites, request.cluster.as_deref())?;
         let (mut parts, deleted) = pair(&chosen, inventory.backups);
         Successors::new(map).find(&mut parts);
+
         // A backup may need a network that is newer than the description.
         let networks = &mut chosen.site.settings.networks;
         for old in parts.iter().filter_map(Part::description).flat_map(|it| &it.networks) {
@@ -89,13 +90,16 @@ impl Plan {
                 networks.push(old.clone());
             }
         }
+
         let (plan, totals) = Default::default();
         let mut planner = Planner { map: map.clone(), target, request, devices, plan, totals };
         planner.check_source(&chosen, &inventory.unreadable);
         chosen.site.settings.plan(&mut planner);
+
         for name in request.except.iter().filter(|name| parts.iter().all(|part| part.object.name != **name)) {
             planner.refuse(format!("The site has no virtual machine or volume {name} to leave out."));
         }
+
         let known: BTreeSet<Subject> = parts.iter().filter_map(|part| part.here).collect();
         for (_, heir) in map.heirs.iter().filter(|(owner, _)| cluster_of(owner) == chosen.stored.cluster) {
             if let Some(name) = map
@@ -106,6 +110,7 @@ impl Plan {
                     .warn_of(name, "An earlier restore has brought these, but this description lacks them");
             }
         }
+
         for part in parts {
             let step = step_for(map, &part, request);
             planner.add(part, step);
@@ -161,8 +166,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Works like [`Self::set`], but returns false if an operator has removed the setting since an earlier restore.
-    /// This suits all settings without which the data can return.
+    /// Works like [`Self::set`], but returns false if an operator has removed the setting since an earlier restore. Use
+    /// this for each setting that the restore of the data does not need.
     pub fn set_once(&mut self, what: String, command: Command) -> bool {
         let key = (self.plan.shown.cluster_id.clone(), what.clone());
         if !self.request.afresh && self.map.restored_settings.contains(&key) {
@@ -189,18 +194,21 @@ impl Planner<'_> {
                 .backup_targets
                 .get(self.target)
                 .is_some_and(|it| it.adopted.predecessors.contains_key(&stored.cluster));
+
         if !others.is_empty() {
             self.warn(format!(
                 "The target also describes {}; `cluster` ID chooses another cluster.",
                 some_names(others)
             ));
         }
+
         if !unreadable.is_empty() {
             self.refuse(format!(
                 "These files of the target cannot be read, and may be newer than the rest: {}. `force` does without them.",
                 some_names(unreadable)
             ));
         }
+
         if let Some(damage) = self.map.backup_damage(self.target) {
             self.warn(format!(
                 "The target is damaged, so older backups replace those that a check has rejected: {}.",
@@ -213,6 +221,7 @@ impl Planner<'_> {
         let Object { subject_type, name, priority, ran, disk_of, .. } = part.object.clone();
         let backup = part.backup();
         let restored_from = heir_of(&self.map, &part).map(|heir| heir.content.0);
+
         match step {
             SiteStep::NoBackup => self.warn_of(&name, "This target has no backup of"),
             SiteStep::DeletedHere => self.warn_of(&name, DELETED_HERE),
@@ -224,6 +233,7 @@ impl Planner<'_> {
             }
             _ => {}
         }
+
         if let Some(vm) =
             disk_of.filter(|_| step == SiteStep::Restore || part.here.and(restored_from).is_some())
         {
@@ -232,6 +242,7 @@ impl Planner<'_> {
             self.warn_of(&format!("{name} of {vm}"), warning);
             self.plan.held.insert(vm);
         }
+
         let content = if part.here.is_some() { restored_from } else { backup.map(|it| it.created) };
         self.plan.shown.objects.push(SiteObject {
             subject_type,
@@ -243,6 +254,7 @@ impl Planner<'_> {
             backup_ms: content.map(|seconds| seconds.saturating_mul(1000)),
             data_bytes: part.data_bytes(),
         });
+
         if matches!(step, SiteStep::Restore | SiteStep::Restoring | SiteStep::Exists | SiteStep::Differs) {
             self.plan.parts.push(part);
         }
@@ -254,6 +266,7 @@ impl Planner<'_> {
         let Some((latest, old)) = part.latest.as_ref().zip(part.description()) else {
             return Ok(());
         };
+
         let disks: Vec<(&NewDisk, Option<u16>)> = match &new {
             Restored::Volume(disk, position) => vec![(disk, Some(*position))],
             Restored::Vm(vm, positions, ..) => {
@@ -270,6 +283,7 @@ impl Planner<'_> {
                 vm.disks.iter().map(|disk| &**disk).zip(positions.iter().copied()).collect()
             }
         };
+
         for (name, _) in part.object.disks.iter().filter(|(_, identity)| !old.identities.contains(identity)) {
             let what = if old.excluded.contains(name) {
                 "were excluded from their VMs' backups, so those VMs get empty ones"
@@ -278,6 +292,7 @@ impl Planner<'_> {
             };
             self.warn_of(name, format!("These disks {what}"));
         }
+
         for (disk, position) in disks.iter().filter_map(|(disk, at)| Some((disk, usize::from((*at)?)))) {
             let data = latest.data_bytes.get(position).map_or(disk.size, |bytes| disk.size.min(*bytes));
             let (one, all) = self.totals.bytes.entry(disk.pool.clone()).or_default();
@@ -289,6 +304,7 @@ impl Planner<'_> {
                 self.warn_of(&disk.name, "Unless you have enough hosts and give `copies`, these volumes may get fewer copies than they had");
             }
         }
+
         // A pool without disks is one obstacle, and not one for each of its volumes.
         if disks.iter().any(|(disk, at)| at.is_some() && self.map.room_by_host(&disk.pool).is_empty()) {
             return Ok(());
@@ -298,12 +314,14 @@ impl Planner<'_> {
 
     fn finish(mut self) -> Plan {
         let Totals { obstacles, warnings, bytes, memory_mib, differing } = std::mem::take(&mut self.totals);
+
         if !differing.is_empty() {
             self.refuse(format!(
                 "These came from other backups than the plan would take: {}. Remove them to restore them anew, or keep them with `force`.",
                 some_names(&differing)
             ));
         }
+
         for (pool, (one_copy, needed_bytes)) in bytes {
             let room = self.map.room_by_host(&pool);
             // A host holds at most one copy of anything.
@@ -321,12 +339,15 @@ impl Planner<'_> {
                     show(usable)
                 ));
             }
+
             self.plan.shown.space.push(PoolSpace { pool, needed_bytes, free_bytes: room.values().sum() });
         }
+
         obstacles.iter().for_each(|(error, names)| {
             self.refuse(format!("The restore of {} would fail: {error}.", some_names(names)))
         });
         warnings.iter().for_each(|(warning, names)| self.warn(format!("{warning}: {}.", some_names(names))));
+
         let hosts_mib: u64 = self.map.all_capabilities().map(|(_, host)| usable_mib(host)).sum();
         if memory_mib > hosts_mib {
             let [needed, there] = [memory_mib, hosts_mib].map(|mib| show(mib << 20));

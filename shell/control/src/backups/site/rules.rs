@@ -1,4 +1,5 @@
-//! The placement rules in a cluster's description. They return before their VMs, so that the first starts keep them.
+//! The placement rules in a cluster's description. They are restored before their VMs, so that even the first starts obey
+//! them.
 
 use super::plan::Planner;
 use super::some_names;
@@ -70,6 +71,7 @@ impl StoredRule {
         let missing =
             Vec::from_iter(self.hosts.iter().filter(|host| map.host_named(host).is_none()).cloned());
         let hosts = BTreeSet::from_iter(self.hosts.iter().filter_map(|host| Some(map.host_named(host)?.id)));
+
         let (kind, demand, fits) = match self.kind {
             api::RuleKind::Apart => {
                 (RuleKind::Apart, "apart".into(), self.vms.len() <= map.working_hosts().count())
@@ -81,12 +83,14 @@ impl StoredRule {
         };
         let vms = self.vms.values().filter_map(|history| u128::from_str_radix(history, 16).ok()).collect();
         let rule = Rule { kind, vms, is_strict: self.strict };
+
         if let Some(here) = map.rules.get(name) {
             if **here != rule {
                 planner.warn_of(name, "These rules stay as they are here, but were different at the site");
             }
             return;
         }
+
         let command = Command::Placement(PlacementCommand::AddRule { name: name.clone(), rule: rule.into() });
         if fits && apply(&mut map.clone(), command.clone()).is_ok() {
             if planner.set_once(format!("rule {name}"), command) && !missing.is_empty() {
@@ -97,6 +101,7 @@ impl StoredRule {
             }
             return;
         }
+
         planner.warn(format!(
             "Rule {name} kept {} {demand}. It is not possible in this cluster, so its VMs start without it. \
              `holdfast rule add` adds another.",

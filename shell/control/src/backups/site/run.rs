@@ -46,7 +46,7 @@ struct Run<'a> {
     /// The restored VMs that are yet to be switched on.
     unstarted: Vec<(VmId, Object)>,
     report: SiteReport,
-    /// The data of the objects that have ended.
+    /// The number of data bytes of the objects whose restores have ended.
     ended_bytes: u64,
 }
 
@@ -59,9 +59,11 @@ impl Repository<'_> {
         let request: RestoreSite = serde_json::from_str(request).map_err(|error| {
             ApiError::new(ErrorKind::Refused, format!("this host cannot read the request: {error}"))
         })?;
+
         let inventory =
             self.persist(task, |map, _| Ok(self.inventory_operation(map, request.before_ms))).await?;
         let plan = self.plan(inventory, &request).await?;
+
         let report = SiteReport { total: plan.parts.len() as u64, ..SiteReport::default() };
         let mut run = Run {
             repository: self,
@@ -73,17 +75,20 @@ impl Repository<'_> {
             report,
             ended_bytes: 0,
         };
+
         for (what, command) in plan.shown.settings.iter().zip(plan.settings) {
             if let Err(error) = run.propose(command).await {
                 note(&mut run.report.failures, format!("{what}: {error}"));
                 continue;
             }
+
             let record = SiteCommand::SettingRestored {
                 cluster: plan.shown.cluster_id.clone(),
                 setting: what.clone(),
             };
             run.propose(Command::Backup(BackupCommand::Site(record))).await?;
         }
+
         run.restore_all(plan.parts).await?;
         let SiteReport { restored, total, .. } = run.report;
         match run.report.failures.first() {
@@ -120,6 +125,7 @@ impl Run<'_> {
     async fn restore_all(&mut self, parts: Vec<Part>) -> Result<(), ApiError> {
         let Repository { shared, name, .. } = self.repository;
         let total_bytes = parts.iter().map(Part::data_bytes).fold(0, u64::saturating_add);
+
         let mut waiting = VecDeque::new();
         for part in parts {
             match part.here.map(|subject| filling_task(&shared.map(), subject)) {
@@ -128,11 +134,13 @@ impl Run<'_> {
                 Some(None) => self.end(part, Ok(())).await,
             }
         }
+
         let unable = if waiting.is_empty() {
             BTreeMap::new()
         } else {
             open_elsewhere(shared, name, SURVEY_TIMEOUT).await
         };
+
         let mut maps = shared.control.map();
         let mut reported = SiteReport::default();
         loop {
@@ -140,17 +148,21 @@ impl Run<'_> {
             let (map, _) = self.repository.own_restore(self.task).await?;
             self.collect(&map).await;
             self.start_vms(&mut waiting).await;
+
             if reported != self.report {
                 reported = self.report.clone();
                 let result = json!(reported).to_string();
                 self.propose(Command::Task(TaskCommand::Report { task: self.task, result })).await?;
             }
+
             let written = self.running.iter().filter_map(|(task, part)| written_bytes(&map, *task, part));
             let done_bytes = written.fold(self.ended_bytes, u64::saturating_add);
             shared.tasks.set_progress(self.task, Progress { done_bytes, total_bytes });
+
             if waiting.is_empty() && self.running.is_empty() {
                 return Ok(());
             }
+
             match self.free_host(&map, &unable).and_then(|host| Some((host, waiting.pop_front()?))) {
                 Some((host, part)) => match self.begin(&map, host, &part).await {
                     Ok(Some(task)) => _ = self.running.insert(task, part),
@@ -168,10 +180,13 @@ impl Run<'_> {
         let map = self.repository.shared.map();
         let stages = StartGraph::new(&map).stages();
         unstarted.sort_by_key(|(vm, _)| stages.get(vm));
+
         for (vm, object) in unstarted {
             let begun = self.running.values().map(|part| &part.object);
             let mut is_held =
                 begun.chain(self.unstarted.iter().map(|(_, it)| it)).any(|it| object.waits_for(it));
+
+            // Moves a predecessor whose restore has not begun to the front of the queue.
             if !is_held && let Some(at) = waiting.iter().position(|part| object.waits_for(&part.object)) {
                 waiting.make_contiguous()[..=at].rotate_right(1);
                 is_held = true;
@@ -180,6 +195,7 @@ impl Run<'_> {
                 self.unstarted.push((vm, object));
                 continue;
             }
+
             // A VM that has run here and is off now was stopped on purpose.
             if map.vms.get(&vm).is_some_and(|vm| vm.run.is_none() && vm.ended.is_none()) {
                 let start =
@@ -192,7 +208,8 @@ impl Run<'_> {
         }
     }
 
-    /// Returns the host with the fewest restores, if it may take another. `unable` has those that miss the target.
+    /// Returns the host with the fewest restores, if it may take another. `unable` has the hosts that cannot open the
+    /// target.
     fn free_host(&self, map: &ClusterMap, unable: &BTreeMap<String, String>) -> Option<HostId> {
         let load = |host| {
             self.running.keys().filter(|id| map.tasks.get(id).is_some_and(|it| it.host == host)).count()
@@ -212,6 +229,7 @@ impl Run<'_> {
         if let Some(subject) = Successors::new(map).of_any(&owners) {
             return Ok(filling_task(map, subject));
         }
+
         let (backup, new) = part.restored(map, &self.request)?;
         let sequence = backup.sequence;
         let content = UnixSeconds(backup.created);
@@ -219,11 +237,13 @@ impl Run<'_> {
         if !self.request.force {
             losses::check_restore(shared, map, &after_restore(map, target, new.clone())?, target).await?;
         }
+
         let task = NewTask {
             actor: map.tasks.get(&self.task).and_then(|site| site.actor.clone()),
             is_by_admin: true,
             ..local_task(host, None, map, format!("restore backup {backup:.8} as {}", part.object.name))
         };
+
         let site = self.task;
         let accept_loss = self.request.accept_loss;
         let now = unix_seconds();
@@ -238,6 +258,7 @@ impl Run<'_> {
             task: task.into(),
             now,
         };
+
         self.propose(Command::Backup(BackupCommand::Site(command))).await?.into_task().map(Some)
     }
 

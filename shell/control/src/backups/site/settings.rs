@@ -1,4 +1,4 @@
-//! The settings of a cluster in its description, and their return.
+//! Describes the settings of a cluster, and plans their restore.
 //!
 //! To add a kind of setting, give it a field, fill that in [`Settings::of`], and add a step to [`Settings::plan`]. A step
 //! never changes what the new cluster has already.
@@ -64,22 +64,25 @@ impl Settings {
             let holdfast_cluster::Pool { name, reclaim_after_seconds, is_balancing_paused: _ } = pool;
             Pool { name: name.clone(), reclaim_after_seconds: *reclaim_after_seconds }
         });
+
         let notifications =
-            map.alarms.iter().flat_map(|registry| registry.targets.values()).map(|it| Notification {
-                target: shown_target(it),
-                mail: match &it.kind {
+            map.alarms.iter().flat_map(|registry| registry.targets.values()).map(|recipient| Notification {
+                target: shown_target(recipient),
+                mail: match &recipient.kind {
                     DeliveryMethod::Mail { server, from, .. } => {
                         Some((without_secrets(server), from.clone()))
                     }
                     _ => None,
                 },
             });
+
         let others =
-            map.backup_targets.iter().filter(|(name, _)| *name != target).map(|(name, it)| OtherTarget {
+            map.backup_targets.iter().filter(|(name, _)| *name != target).map(|(name, other)| OtherTarget {
                 name: name.clone(),
-                location: without_secrets(&it.location),
-                repository: it.repository.clone(),
+                location: without_secrets(&other.location),
+                repository: other.repository.clone(),
             });
+
         Self {
             networks: map.networks.values().map(|network| definition(network)).collect(),
             pools: pools.collect(),
@@ -124,9 +127,11 @@ impl Settings {
                 }
                 continue;
             }
+
             check_device(planner, old);
             planner.set(format!("network {name} {}", place(old)), create_command(old.clone()));
         }
+
         let names: Vec<String> =
             self.networks.iter().map(|it| it.name.clone()).chain([USER_NETWORK.into()]).collect();
         for (old, new) in replacements {
@@ -171,6 +176,7 @@ impl Settings {
                     Ok(Command::Pool(PoolCommand::Create { name: name.clone() })),
                 );
             }
+
             // This setting deletes recovery points, so it must not reach the volumes that the new cluster has.
             let is_empty = planner.map.volumes.values().all(|volume| volume.pool != *name);
             let is_unset =
@@ -188,10 +194,11 @@ impl Settings {
         }
     }
 
-    /// Names what needs a secret or data that no backup has.
+    /// Warns of the settings that an operator must add again, because no backup has their secrets or data.
     fn warn_of_manual_steps(&self, planner: &mut Planner<'_>) {
         let map = &planner.map;
         let mut all = Vec::new();
+
         for Notification { target: AlarmTarget { name, kind, to, min_severity, .. }, mail } in
             &self.notification_targets
         {
@@ -205,11 +212,13 @@ impl Settings {
                 ));
             }
         }
+
         for OtherTarget { name, location, repository } in &self.other_targets {
             if map.backup_targets.values().all(|target| target.repository != *repository) {
                 all.push(format!("The site also had backup target {name} at {location}, which may have other or newer backups."));
             }
         }
+
         let images = Vec::from_iter(self.images.iter().filter(|it| !map.images.contains_key(*it)).cloned());
         let tokens =
             Vec::from_iter(self.api_tokens.iter().filter(|it| !map.api_tokens.contains_key(*it)).cloned());
@@ -221,9 +230,11 @@ impl Settings {
                 some_names(names)
             ));
         }
+
         if self.has_chap && map.chap.is_none() {
             all.push("The site had a CHAP account for iSCSI. Set one with `holdfast chap set`.".into());
         }
+
         all.into_iter().for_each(|warning| planner.warn(warning));
     }
 }

@@ -12,7 +12,7 @@ use holdfast_backup_core::{Backup, Error};
 use holdfast_cluster::{ClusterMap, Heir, Subject, TaskId, UnixSeconds};
 use holdfast_types::VmId;
 
-/// Targets hold this text. Never adapt it to the code.
+/// A description as existing targets hold it. Never adapt this text to the code.
 const STORED: &str = r#"{"name":"office","left_behind":["vm.first.3"],
     "networks":[{"name":"lan","bridge":null,"uplink":"eth7","vlan":20,"trunk":null}],
     "pools":[{"name":"fast","reclaim_after_seconds":null}],"takeover_seconds":null,
@@ -88,7 +88,9 @@ fn identities_decide_what_returns_and_names_do_not() {
         backup("late", "vm.second.8", 60),
         backup("archive", "volume.first.4", 70),
     ];
+
     let plan = plan(&["second"], backups).unwrap();
+
     let found = plan.objects.iter().map(|it| (&*it.name, it.step, it.backup.as_deref().unwrap_or_default()));
     let expected = [
         ("db-2", SiteStep::Restore, "volume.second.5"),
@@ -176,13 +178,16 @@ fn users_return_with_their_roles_but_without_their_passwords() {
     let empty = ClusterMap { cluster: holdfast_types::ClusterId(1), ..ClusterMap::default() };
     let mut old = empty.clone();
     let mut new = empty;
+
     let password = Some(PasswordHash("argon".into()));
     let roles = vec![(Role::Operator, Some("lab".into()))];
     let add =
         PeopleCommand::AddUser { name: "bob".into(), password, roles: roles.clone(), now: UnixSeconds(1) };
     apply(&mut old, Command::Access(AccessCommand::People(add))).unwrap();
+
     let text = serde_json::to_string(&super::description::Site::of(&old, "offsite")).unwrap();
     assert!(!text.contains("argon"));
+
     for expected in [1, 0] {
         let sites = vec![StoredSite { text: text.clone(), ..site("first") }];
         let inventory = Inventory { sites, ..Inventory::default() };
@@ -191,6 +196,7 @@ fn users_return_with_their_roles_but_without_their_passwords() {
         assert_eq!(plan.settings.len(), expected);
         plan.settings.into_iter().for_each(|command| _ = apply(&mut new, command).unwrap());
     }
+
     let bob = new.people.user_named("bob").unwrap();
     assert_eq!(
         (&bob.password, new.people.rights_of(&bob.person(), Role::Admin)),
@@ -205,12 +211,14 @@ fn a_repeated_restore_leaves_out_removed_users_and_rules_and_names_those_that_di
         {"name":"shop","kind":"together","vms":{"a":"1","b":"2"},"hosts":[],"strict":false}]},"#
         .replace("ROLE", &serde_json::to_string(&holdfast_cluster::Role::Admin).unwrap())
         + &STORED[1..];
+
     let plan = |map: &ClusterMap, text: &str, afresh| {
         let sites = vec![StoredSite { text: text.into(), ..site("first") }];
         let inventory = Inventory { sites, ..Inventory::default() };
         let request = RestoreSite { afresh, ..RestoreSite::default() };
         Plan::new(map, "offsite", inventory, &request, &Devices([].into())).unwrap()
     };
+
     let mut emptied = ClusterMap { cluster: holdfast_types::ClusterId(1), ..ClusterMap::default() };
     let first = plan(&emptied, &text, false);
     let mut restored = emptied.clone();
@@ -219,6 +227,7 @@ fn a_repeated_restore_leaves_out_removed_users_and_rules_and_names_those_that_di
         let record = SiteCommand::SettingRestored { cluster: "first".into(), setting };
         apply(&mut emptied, Command::Backup(BackupCommand::Site(record))).unwrap();
     }
+
     let again = plan(&emptied, &text, false).shown;
     assert_eq!(again.settings, ["network lan on uplink eth7 with VLAN 20", "pool fast"]);
     assert!(again.warnings.concat().contains("`afresh`: rule shop, user eve."), "{:?}", again.warnings);

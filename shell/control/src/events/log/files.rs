@@ -39,6 +39,7 @@ impl Files {
         let starts = starts(folder)?;
         let written = LogReader { folder: folder.into(), starts: Arc::new(Mutex::new(starts.clone())) };
         let mut files = Self { written, current: None, next_seq: 1, damaged: 0 };
+
         let mut newest = VecDeque::new();
         let mut is_last_readable = true;
         for start in starts {
@@ -50,6 +51,7 @@ impl Files {
                 files.damaged = files.damaged + 1;
                 continue;
             };
+
             files.next_seq = start;
             let (events, damaged) = parse(&content);
             files.damaged += damaged;
@@ -57,6 +59,7 @@ impl Files {
             let surplus = newest.len().saturating_sub(keep);
             newest.drain(..surplus);
         }
+
         if let Some(last) = newest.back() {
             files.next_seq = files.next_seq.max(last.seq + 1);
         }

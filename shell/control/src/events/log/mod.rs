@@ -139,12 +139,14 @@ impl EventLog {
             host_name: event.host_name,
             clue: event.clue.and_then(|clue| serde_json::to_value(clue).ok()),
         };
+
         // Queue the event while still holding the lock, so that the writer thread receives events in sequence
         // order.
         inner.writer.write(event.clone());
         inner.recent.push_back(event);
         inner.trim_recent();
         drop(inner);
+
         // Notify subscribers only if `seq` is the highest number so far. The lock has been released, so
         // concurrent appends may arrive here out of order.
         self.0.last.send_if_modified(|last| {

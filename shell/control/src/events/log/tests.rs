@@ -118,10 +118,12 @@ fn an_unreadable_file_is_skipped_and_its_numbers_are_not_reused() {
 fn the_history_of_a_vm_names_its_hosts_and_outlasts_a_flood_of_sessions() {
     use holdfast_events::{Clue, ConnectionEvent, Hosts, VmEvent};
     use holdfast_types::HostId;
+
     let folder = tempfile::tempdir().unwrap();
     let log = EventLog::open(folder.path(), 3).unwrap();
     let name_of = |host| Some(format!("kvm{host}"));
     let record = |event: holdfast_events::Event| log.append(event.describe(&Hosts::new(HostId(3), &name_of)));
+
     record(VmEvent::Paused.of("web"));
     record(VmEvent::Paused.of("db"));
     flush(&log);

@@ -110,11 +110,13 @@ impl Files {
             let content = Content::Flat { file: file.clone(), offset: 0 };
             return Ok((vec![vec![Extent { range: 0..file.length, content }]], vec![file.clone()]));
         }
+
         let mut layers = Vec::new();
         let mut used = Used::default();
         let mut descriptor = self.descriptor(file).await?;
         let cid = descriptor.cid;
         used.add_once(file)?;
+
         loop {
             layers.push(self.layer(file, &descriptor, &mut used).await?);
             let Some(parent) = &descriptor.parent else { break };
@@ -125,6 +127,7 @@ impl Files {
             file = parent;
             descriptor = older;
         }
+
         self.check_neighbours(name, (named == Named::ByVm).then_some(cid)).await?;
         layers.reverse();
         Ok((layers, used.files.into_values().collect()))
@@ -140,6 +143,7 @@ impl Files {
     ) -> Result<(), ApiError> {
         let is_other = |it: &&Entry| it.name != name && !it.is_folder && names::is_vmdk(&it.name);
         let others: Vec<&Entry> = self.entries.values().filter(is_other).collect();
+
         let mut harmless = BTreeSet::new();
         for other in others {
             // ESXi locks the flat files and the deltas of running VMs, so these are not even read.
@@ -149,11 +153,14 @@ impl Files {
             if is_data || names::is_slice(&other.name, 's') {
                 continue;
             }
+
             let descriptor = match self.descriptor(other).await {
-                // Only a verdict skips a file. One that cannot be read may be the descriptor of a snapshot.
+                // Skip a file only if its content was refused. A file that cannot be read may be the descriptor of a
+                // snapshot.
                 Err(error) if &*error.code == DISK_REFUSED => continue,
                 descriptor => descriptor?,
             };
+
             if descriptor.extents.iter().any(|extent| extent.file == name) {
                 return Err(refused(name, DiskError::PartOf { descriptor: other.name.clone() }));
             } else if let Some(parent) = descriptor.parent
@@ -162,11 +169,13 @@ impl Files {
             {
                 return Err(refused(name, DiskError::HasSnapshot { snapshot: other.name.clone() }));
             }
+
             if cid.is_some() && descriptor.is_complete {
                 harmless.insert(other.name.clone());
                 harmless.extend(descriptor.extents.into_iter().map(|extent| extent.file));
             }
         }
+
         self.check_no_snapshot_names_but(name, &harmless)
     }
 
@@ -193,6 +202,7 @@ impl Files {
         if is_large && (names::is_flat(&file.name) || names::is_slice(&file.name, 'f')) {
             return Err(refuse(DiskError::Part));
         }
+
         let head = self.read(file, 0..if is_large { SECTOR } else { file.length }).await?;
         if !SparseHeader::has_magic(&head) {
             let parsed = match ForeignFile::detect(&head) {
@@ -203,13 +213,15 @@ impl Files {
             };
             return parsed.map_err(refuse);
         }
+
         let text = self.read(file, SparseHeader::parse(&head).map_err(refuse)?.descriptor).await?;
         let mut descriptor = match Descriptor::parse(&text) {
             Err(DiskError::NotVmdk) => return Err(refuse(DiskError::Part)),
             parsed => parsed.map_err(refuse)?,
         };
+
         match &mut descriptor.extents[..] {
-            // The text has the name under which the file was created.
+            // The descriptor has the name under which the file was created, and the file may have been renamed since.
             [only] if only.kind == ExtentKind::Sparse => only.file.clone_from(&file.name),
             _ => return Err(refuse(DiskError::Damaged("list of extents"))),
         }
@@ -227,6 +239,7 @@ impl Files {
         if let Some(error) = descriptor.refusal.clone().or(cut) {
             return Err(refused(&by.name, error));
         }
+
         let mut extents = Vec::new();
         let mut start = 0;
         let is_single = descriptor.extents.len() == 1;
@@ -253,6 +266,7 @@ impl Files {
                     Content::Sparse(self.sparse(file, extent.bytes, &by.name, used).await?)
                 }
             };
+
             extents.push(Extent { range: start..start + extent.bytes, content });
             start += extent.bytes;
         }

@@ -55,6 +55,7 @@ impl Extent {
                 bytes += part.end - part.start;
             }
         };
+
         let file = match &self.content {
             Content::Zeros => return Ok(0),
             Content::Flat { file, offset } => {
@@ -74,10 +75,11 @@ impl Extent {
                 &sparse.file
             }
         };
+
         Ok(bytes.min(file.length))
     }
 
-    /// Writes the extent's data from its byte `start` over `data`. It leaves what comes from the parent.
+    /// Writes the extent's data from its byte `start` over `data`. The parts that come from the parent stay unchanged.
     pub(super) async fn read(&self, files: &Files, start: u64, data: &mut [u8]) -> Result<(), ApiError> {
         let end = start + data.len() as u64;
         match &self.content {
@@ -170,6 +172,7 @@ impl Sparse {
                 note(range);
             }
         }
+
         if self.header.is_compressed && end > 0 {
             end += compressed_length(
                 &files.read(&self.file, end..(end + SECTOR).min(self.file.length).max(end)).await?,
@@ -193,10 +196,12 @@ impl Sparse {
                 }
             }
         }
+
         let reads = batches(wanted).into_iter().map(|(place, pieces)| async move {
             files.read(&self.file, place.clone()).await.map(|bytes| (place.start, bytes, pieces))
         });
         let mut reads = stream::iter(reads).buffer_unordered(READS_IN_FLIGHT);
+
         while let Some((start, bytes, pieces)) = reads.try_next().await? {
             for (place, piece) in pieces {
                 let mut content = &bytes[within(&place, start)];

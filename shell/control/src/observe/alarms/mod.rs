@@ -149,6 +149,7 @@ impl Notifier {
         let has_leader =
             shared.control.is_leader() || said.values().any(|it| it.lead.is_some() && !it.write_stalled);
         let is_overdue = self.registry_worked_at.elapsed() >= NO_QUORUM_GRACE;
+
         // After a power cut, a host may never have had a majority.
         if alone.lost_majority() || !has_leader {
             self.debouncer = Debouncer::default();
@@ -158,7 +159,7 @@ impl Notifier {
             let heard = map.hosts.keys().find(|host| !alone.silent.contains(host) && !is_stuck(*host));
             let speaks = heard == Some(&shared.host) && is_overdue;
             let has_own_alarms = speaks || self.own.registry().active().next().is_some();
-            // No alarm of the cluster dates the problems now, so every host keeps looking.
+            // Without a majority, no alarm records when a problem began, so every host keeps checking for problems.
             if has_own_alarms || health::first_seen(&findings).is_due(now) {
                 let map = view::map_with_silent_down(&shared, &alone);
                 let problems = findings.problems(&shared, &map, Some(&alone));
@@ -168,6 +169,7 @@ impl Notifier {
             }
             return;
         }
+
         // A leader cannot commit while most data directories are full, although it hears their hosts.
         let cannot_commit = is_overdue && self.has_failed && shared.control.is_leader();
         let problems = if cannot_commit || self.own.is_busy() { self.problems(&map) } else { Vec::new() };
@@ -175,11 +177,13 @@ impl Notifier {
         if !std::mem::take(&mut self.has_failed) {
             self.registry_worked_at = Instant::now();
         }
+
         findings.alarms.space_history.lock().sample(now, &map);
         if !shared.control.is_leader() {
             self.debouncer = Debouncer::default();
             return;
         }
+
         self.poll_hosts().await;
         let problems = self.problems(&map);
         let book = map.alarms.clone().unwrap_or_default();
@@ -190,6 +194,7 @@ impl Notifier {
             }
             log(&shared, &book, &change);
         }
+
         let book = shared.map().alarms.clone().unwrap_or_default();
         for message in due_messages(&book, now) {
             if let Some(told) = self.notify_targets(&book, &message).await {
@@ -235,7 +240,8 @@ impl Notifier {
         }
     }
 
-    /// Repeats the open alarms that were sent, to each Alertmanager. Only the leader knows that the cluster's are open.
+    /// Sends the open alarms again to each Alertmanager that has received them. Only the leader repeats the cluster's
+    /// alarms, because only it knows that they are still open.
     async fn renew_alerts(&self, cluster: &AlarmRegistry, is_leader: bool) {
         let open = cluster.active().filter(|_| is_leader).chain(self.own.registry().active());
         let alarms = open.filter(|alarm| alarm.was_sent()).cloned().collect();
@@ -334,8 +340,8 @@ impl Notifier {
     }
 }
 
-/// Sends a witness's notice to the targets that are not in `told`, whatever the registry says, and adds those that take
-/// it. Returns true if all have it now.
+/// Sends a witness's notice to the targets that are not in `told`, regardless of the alarm registry. Adds the targets that
+/// accept it to `told`. Returns true if all targets now have the notice.
 pub(crate) async fn send_notice(
     shared: &Shared,
     targets: &[NotificationTarget],

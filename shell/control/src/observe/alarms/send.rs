@@ -31,6 +31,7 @@ pub async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Re
     let host_name = &map.host_name(shared.host);
     let from =
         text::Sender { cluster: &map.name, host: shared.host.0, host_name, console, registry: &registry };
+
     let mut config = Curl::default();
     config.set("connect-timeout", "10").set("max-time", SEND_TIMEOUT_SECONDS);
     let letter = match to {
@@ -66,11 +67,13 @@ pub async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Re
             text::alertmanager(&from, message)
         }
     };
+
     let path = config.file(&letter).map_err(|e| e.to_string())?;
     match to {
         DeliveryMethod::Mail { .. } => config.set("upload-file", &path),
         _ => config.set("data-binary", &format!("@{path}")),
     };
+
     let child = config.spawn(Stdio::null()).await;
     let child = child.map_err(|e| format!("cannot run curl: {e}; install it on every host"))?;
     let output = child.wait_with_output().await.map_err(|e| e.to_string())?;

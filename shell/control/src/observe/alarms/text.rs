@@ -62,6 +62,7 @@ pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
             text += &format!("  until         {}\n", format_utc(ended.as_millis()));
             continue;
         }
+
         text += &format!("  impact        {}\n", entry.impact);
         if !alarm.advice.is_empty() {
             text += &format!("  what to do    {}\n", alarm.advice);
@@ -76,10 +77,12 @@ pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
                      or acknowledged. Use `holdfast status`.\n";
         }
     }
+
     if !message.effects.is_empty() {
         text += "\nResulting alarms (not notified separately):\n";
         message.effects.iter().for_each(|alarm| text += &format!("  {}\n", alarm.summary));
     }
+
     text + &format!("\nCluster {}, sent by {}.\n", from.cluster, from.host_name)
 }
 
@@ -134,6 +137,7 @@ pub(super) fn alertmanager(from: &Sender<'_>, message: &Message) -> String {
         let at = i64::try_from(seconds).ok().and_then(|s| time::OffsetDateTime::from_unix_timestamp(s).ok());
         at.and_then(|at| at.format(&time::format_description::well_known::Rfc3339).ok()).unwrap_or_default()
     };
+
     let alert = |alarm: &Alarm| {
         let entry = alarm.code.entry();
         let mut alert = json!({
@@ -156,6 +160,7 @@ pub(super) fn alertmanager(from: &Sender<'_>, message: &Message) -> String {
         }
         alert
     };
+
     let test = json!({
         "labels": {"alertname": "Holdfast test", "severity": "info", "cluster": from.cluster},
         "annotations": {"summary": headline(from, message)},
@@ -188,6 +193,7 @@ mod tests {
             affected: 0,
             worsened: None,
         };
+
         Message {
             kind: about,
             alarms: vec![alarm(4, Code::HostDown, "b\u{f6}ta does not answer")],

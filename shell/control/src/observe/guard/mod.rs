@@ -77,13 +77,14 @@ async fn follow(shared: &Shared, latest: &watch::Sender<Option<GuardSummary>>) {
             log_changes(shared, &known.unwrap_or_default(), &summary);
             latest.send_replace(Some(summary));
         } else if answered.elapsed() >= STOPPED_AFTER {
-            // Silence does not close a finding.
+            // The findings stay open while the guard does not answer.
             latest.send_replace(known.map(|known| GuardSummary { is_running: false, ..known }));
         }
     }
 }
 
-/// Returns the guards whose approvals count. An intruder may have given those of an expelled host.
+/// Returns the guards whose approvals count. An expelled host is left out, because an intruder may have given its
+/// approvals.
 fn approving_guards(map: &ClusterMap) -> impl Iterator<Item = (HostId, &GuardSummary)> {
     map.guards().filter(|(host, _)| !map.is_expelled(**host)).map(|(host, summary)| (*host, &**summary))
 }

@@ -15,13 +15,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Time that the second witness leaves to the first, so that operators get one message.
+/// Time for which the second witness waits for the first to send a notice, so that operators get only one message.
 const FIRST_WITNESS_TIME: Duration = Duration::from_secs(15);
 /// Time within which the witnesses of another host have fetched an approval that is already in use.
 const APPROVAL_TIME: Duration = Duration::from_secs(20);
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-/// Number of attempts to reach a target while another one has the notice, or after the target was removed.
+/// Number of attempts to reach a target if another target already has the notice, or if the target was removed.
 const MAX_TRIES: usize = 5;
 
 /// The progress of one notice.
@@ -33,18 +33,21 @@ struct Delivery {
 }
 
 pub(super) async fn deliver(shared: &Shared, witnessed: &Witnesses) {
-    // All silences of a guard have the same keys, and two of them may wait for a target that is down.
+    // The notices about a silent guard all have the same keys. Two of them may wait for a target that is down, so the
+    // start time tells them apart.
     let identity = |notice: &Notice| (notice.keys.clone(), notice.problem.since_ms);
     let mut deliveries: BTreeMap<_, Delivery> = BTreeMap::new();
     loop {
         sleep(TICK_INTERVAL).await;
         let notices = witnessed.undelivered();
         deliveries.retain(|known, _| notices.iter().any(|(_, notice)| identity(notice) == *known));
+
         for (host, notice) in notices {
             if is_approved(shared, host, &notice).await {
                 witnessed.delivered(host, &notice);
                 continue;
             }
+
             let map = shared.map();
             let witnesses = running_witnesses(&map, host);
             let delivery = deliveries.entry(identity(&notice)).or_insert_with(|| {
@@ -53,15 +56,18 @@ pub(super) async fn deliver(shared: &Shared, witnessed: &Witnesses) {
                 let delay = delay + notice.approval.as_ref().map_or(Duration::ZERO, |_| APPROVAL_TIME);
                 Delivery { next_try: Instant::now() + delay, tries: 0, told: BTreeSet::new() }
             });
+
             if Instant::now() < delivery.next_try {
                 continue;
             } else if delivery.tries == 0 {
                 shared.events.record(AlarmEvent::Witnessed { host, problem: notice.problem.clone() });
             }
+
             let targets = map.alarms.iter().flat_map(|registry| registry.targets.values());
             let targets = Vec::from_iter(targets.map(|target| NotificationTarget::clone(target)));
             let is_done = has_delivered(shared, witnesses, host, &notice).await
                 || alarms::send_notice(shared, &targets, &notice.problem, &mut delivery.told).await;
+
             delivery.next_try = Instant::now() + RETRY_DELAY;
             delivery.tries = delivery.tries + 1;
             if is_done || delivery.tries >= MAX_TRIES && !delivery.told.is_empty() {
@@ -71,8 +77,8 @@ pub(super) async fn deliver(shared: &Shared, witnessed: &Witnesses) {
     }
 }
 
-/// Returns true if a notice is about acceptances under an approval that has its own notice. The word of `host` does not
-/// count, because its root may be the intruder.
+/// Returns true if a notice is about acceptances under an approval that has its own notice. `host` itself is not trusted
+/// here, because its root may be the intruder.
 async fn is_approved(shared: &Shared, host: HostId, notice: &Notice) -> bool {
     let Some(key) = &notice.approval else { return false };
     let map = shared.map();
@@ -96,14 +102,16 @@ async fn has_delivered(shared: &Shared, witnesses: Vec<HostId>, host: HostId, no
     !shared.peers.ask_hosts(&shared.map(), others, ASK_TIMEOUT, request, read).await.answered.is_empty()
 }
 
-/// Tells the targets when somebody removes or mutes them. Two hosts do so, because one of them may be the intruder's.
+/// Notifies the targets when somebody removes or mutes them. Two hosts do so, because an intruder may control one of them.
 pub(super) async fn announce_overrulings(shared: &Arc<Shared>) {
     // A starting host replays changes that were announced long ago.
     let mut before = shared.wait_for_newest_map().await.alarms.clone().unwrap_or_default();
     let mut maps = shared.control.map();
+
     while maps.changed().await.is_ok() {
         let map = maps.borrow_and_update().clone();
         let after = map.alarms.clone().unwrap_or_default();
+
         let running = map.hosts.values().filter(|host| host.state.is_responsive());
         if running.take(WITNESSES).any(|host| host.id == shared.host) {
             for (problem, targets) in overrulings(&before, &after) {
@@ -119,6 +127,7 @@ pub(super) async fn announce_overrulings(shared: &Arc<Shared>) {
                 });
             }
         }
+
         before = after;
     }
 }

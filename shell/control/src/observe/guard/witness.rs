@@ -21,7 +21,7 @@ const FETCH_INTERVAL: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval at which the other loops look for work.
 pub(super) const TICK_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of a host's entries that wait for a disk which takes no writes. The oldest ones stay.
+/// Maximum number of a host's entries that are kept in memory while the disk takes no writes. The oldest entries stay.
 const MAX_UNSAVED: usize = 10_000;
 
 struct Witnessed {
@@ -72,28 +72,31 @@ pub(super) async fn fetch(shared: &Shared, witnessed: &Witnesses) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+
         let map = view::observed_map(shared);
         let wanted = choose_hosts(shared, witnessed, &map).await;
         let request = |host| super::GetJournal { from: wanted.get(&host).copied().unwrap_or(0) };
         let hosts = wanted.keys().copied().collect();
         let mut pages = shared.peers.ask_hosts(&map, hosts, FETCH_TIMEOUT, request, Some).await.answered;
+
         // The map of a host that has booted before the others still shows them as up.
         let has_majority = view::Connectivity::now(shared).hears_majority();
-        for (host, it) in witnessed.lock().iter_mut() {
+        for (host, watched) in witnessed.lock().iter_mut() {
             let is_up = has_majority && map.is_responsive(*host);
             let reply = match pages.remove(host) {
                 Some(Some(page)) => JournalReply::Page(page),
                 None if !is_up => JournalReply::HostAway,
                 _ => JournalReply::Silent,
             };
-            map.alarms.iter().for_each(|registry| it.witness.follow_alarms(registry));
-            map.hosts.get(host).into_iter().for_each(|member| it.witness.rename(&member.name));
-            let new = it.witness.observe(boot_time(), unix_seconds(), map.guard(*host).is_some(), reply);
+
+            map.alarms.iter().for_each(|registry| watched.witness.follow_alarms(registry));
+            map.hosts.get(host).into_iter().for_each(|member| watched.witness.rename(&member.name));
+            let new = watched.witness.observe(boot_time(), unix_seconds(), map.guard(*host).is_some(), reply);
             if new.len() + 1 >= PAGE_ENTRIES {
                 ticks.reset_immediately();
             }
-            it.unsaved.extend(new);
-            it.unsaved.truncate(MAX_UNSAVED);
+            watched.unsaved.extend(new);
+            watched.unsaved.truncate(MAX_UNSAVED);
         }
     }
 }
@@ -103,17 +106,20 @@ async fn choose_hosts(shared: &Shared, witnessed: &Witnesses, map: &ClusterMap) 
     let members = view::hosts_with_liveness(map);
     let rank = |host| witnesses_of(host, &members).iter().position(|host_id| *host_id == shared.host);
     let hosts = BTreeMap::from_iter(members.iter().filter_map(|(host, _)| Some((*host, rank(*host)?))));
-    witnessed.lock().retain(|host, it| {
+
+    witnessed.lock().retain(|host, watched| {
         hosts.contains_key(host)
-            || !it.unsaved.is_empty()
-            || it.witness.is_busy() && map.hosts.contains_key(host)
+            || !watched.unsaved.is_empty()
+            || watched.witness.is_busy() && map.hosts.contains_key(host)
     });
+
     for (host, rank) in hosts {
         if !witnessed.lock().contains_key(&host) {
             let loaded = shared.with_dir(move |dir| JournalCopy::new(dir.path(), host).load()).await;
             let loaded = loaded.inspect_err(
                 |error| tracing::warn!(%host, %error, "cannot read the state of a witness; it starts anew"),
             );
+
             let (name, saved) = loaded.unwrap_or_default();
             let saved_name = Some(name).filter(|name| !name.is_empty());
             let witness = if rank < WITNESSES { Witness::new } else { Witness::substitute }(
@@ -127,6 +133,7 @@ async fn choose_hosts(shared: &Shared, witnessed: &Witnesses, map: &ClusterMap) 
             );
         }
     }
+
     witnessed.is_loaded.store(true, Ordering::Relaxed);
     witnessed.lock().iter().map(|(host, it)| (*host, it.witness.wanted())).collect()
 }
@@ -135,28 +142,36 @@ pub(super) async fn store(shared: &Shared, witnessed: &Witnesses) {
     loop {
         sleep(TICK_INTERVAL).await;
         let map = shared.map();
-        let work = Vec::from_iter(witnessed.lock().iter().filter_map(|(host, it)| {
-            let name = map.hosts.get(host).map(|member| &member.name).or(it.saved_name.as_ref());
-            let is_renamed = it.saved_name.is_some() && it.saved_name.as_ref() != name;
-            let is_due = is_renamed || !it.unsaved.is_empty() || *it.witness.memory() != it.saved;
+        let work = Vec::from_iter(witnessed.lock().iter().filter_map(|(host, watched)| {
+            let name = map.hosts.get(host).map(|member| &member.name).or(watched.saved_name.as_ref());
+            let is_renamed = watched.saved_name.is_some() && watched.saved_name.as_ref() != name;
+            let is_due =
+                is_renamed || !watched.unsaved.is_empty() || *watched.witness.memory() != watched.saved;
             is_due.then(|| {
-                (*host, name.cloned().unwrap_or_default(), it.unsaved.clone(), it.witness.memory().clone())
+                (
+                    *host,
+                    name.cloned().unwrap_or_default(),
+                    watched.unsaved.clone(),
+                    watched.witness.memory().clone(),
+                )
             })
         }));
+
         for (host, name, entries, memory) in work {
             let copy = JournalCopy::new(shared.dir.path(), host);
             let count = entries.len();
             let stored =
                 blocking(move || copy.store(&name, &entries, &memory).map(|()| (name, memory))).await;
-            witnessed.lock().entry(host).and_modify(|it| match stored {
+
+            witnessed.lock().entry(host).and_modify(|watched| match stored {
                 Ok((name, memory)) => {
-                    it.unsaved.drain(..count.min(it.unsaved.len()));
-                    it.saved = memory;
-                    it.saved_name = Some(name);
-                    it.write_error = None;
+                    watched.unsaved.drain(..count.min(watched.unsaved.len()));
+                    watched.saved = memory;
+                    watched.saved_name = Some(name);
+                    watched.write_error = None;
                 }
                 Err(error) => {
-                    it.write_error = Some(format!(
+                    watched.write_error = Some(format!(
                         "{} cannot store this host's journal: {error}",
                         map.host_name(shared.host)
                     ))

@@ -117,6 +117,7 @@ fn block_findings(map: &ClusterMap, segment: SegmentKey, report: &Comparison) ->
             .as_ref()
             .map(|range| in_snapshots(map, segment.segment.volume, range))
             .unwrap_or_default();
+
         for (replica, digest) in &difference.copies {
             let what = match digest.content {
                 BlockContent::Bad(_) => "wrong checksum",
@@ -129,6 +130,7 @@ fn block_findings(map: &ClusterMap, segment: SegmentKey, report: &Comparison) ->
                 _ if report.verdict == Verdict::InDoubt => IN_DOUBT,
                 _ => "holds an older write than the other copies, and is being rebuilt from them",
             };
+
             findings.push(CheckFinding {
                 segment: segment.segment.index,
                 offset: start + difference.block.byte_offset(),
@@ -214,6 +216,7 @@ pub(crate) async fn volume(
     let is_wanted = |index| only.is_none_or(|only| only.binary_search(&index).is_ok());
     let mut segments: VecDeque<_> =
         map.segments_of(id).filter(|info| is_wanted(info.key.segment.index)).cloned().collect();
+
     let total = segments.len() as u32;
     let mut report = CheckReport { volume: volume.name.clone(), segments: total, ..Default::default() };
     let mut skipped = BTreeSet::new();
@@ -221,10 +224,12 @@ pub(crate) async fn volume(
     let mut until = None;
     let mut earlier = Vec::new();
     let mut owners = Owners::new(shared);
+
     while let Some(info) = segments.front() {
         if shared.map().tasks.get(&task).is_none_or(|task| task.ended.is_some()) {
             return Err("cancelled".into());
         }
+
         owners.check_empty_ahead(&segments).await;
         let Some(mut checked) = owners.check(info.key).await? else {
             report.segments -= 1;
@@ -240,6 +245,7 @@ pub(crate) async fn volume(
             true => shared.map(),
             false => shared.newest_map().await,
         };
+
         let current = map.segments.get(&info.key.segment).unwrap_or(info);
         // Equal copies prove nothing if they cannot be activated, because all of them may be outdated.
         let is_stuck = checked.skipped.is_empty() && current.active.epoch < info.granted.epoch;
@@ -260,6 +266,7 @@ pub(crate) async fn volume(
             report.segments -= 1;
             checked.findings.splice(..0, segment_findings(current, volume.size, problem));
         }
+
         let is_in_doubt = |map: &ClusterMap| map.differences.contains_key(&info.key.segment);
         if checked.findings.iter().all(|it| it.repaired)
             && is_in_doubt(&map)
@@ -267,6 +274,7 @@ pub(crate) async fn volume(
         {
             checked.findings.splice(..0, segment_findings(current, volume.size, STILL_IN_DOUBT));
         }
+
         behind.extend(current.members.iter().filter(|m| !current.active.set.contains(m)).map(|m| m.host));
         segments.pop_front();
         report.bytes += checked.bytes;
@@ -274,11 +282,13 @@ pub(crate) async fn volume(
         report.omitted_blocks += checked.unlisted;
         add_findings(&mut report, checked.findings);
         skipped.extend(checked.skipped);
+
         let done = u64::from(total) - segments.len() as u64;
         let progress =
             Progress { done_bytes: done * SEGMENT_BYTES, total_bytes: u64::from(total) * SEGMENT_BYTES };
         shared.tasks.set_progress(task, progress);
     }
+
     let map = shared.map();
     report.skipped = skipped.iter().map(|host| why_skipped(&map, *host)).collect();
     report.skipped.extend(
@@ -289,9 +299,10 @@ pub(crate) async fn volume(
     Ok(json!(report).to_string())
 }
 
-/// Returns the deadline for waits after a segment that needs none. `None` gives the next wait its full time.
+/// Returns the deadline for waits after a segment that needed no wait. `None` gives the next wait its full time.
 ///
-/// A wait that has failed is remembered for as long as it took. Otherwise each segment of a silent disk would cost one.
+/// A wait that has failed is remembered for as long as it took. Otherwise each segment of a silent disk would cost a full
+/// wait.
 fn deadline_after_progress(until: Option<Instant>, now: Instant) -> Option<Instant> {
     until.filter(|until| (*until..*until + WAIT_FOR_COPIES).contains(&now))
 }

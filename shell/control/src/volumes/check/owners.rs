@@ -1,7 +1,7 @@
 //! Has the segments of a volume checked by their owners (docs/decisions/0148).
 //!
 //! Segments with data are checked one at a time, to spare the clients. Empty ones cost no reads, so hundreds of them share
-//! one request. An owner that does not answer costs one wait, and its own segments until it is back.
+//! one request. The check waits only once for an owner that does not answer, and then skips its segments until it is back.
 
 use super::{
     CheckEmptySegments, CheckSegment, DELETED, OWNER_RETRY_DELAY, SegmentCheckResult, WAIT_FOR_COPIES,
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 /// Number of segments among which the empty ones are checked together.
 const SEGMENTS_AHEAD: usize = 1024;
-/// Time after which these are left to single checks. It exceeds an owner's wait for a silent copy.
+/// Time after which the empty segments are checked one at a time instead. It exceeds an owner's wait for a silent copy.
 const AHEAD_TIMEOUT: Duration = Duration::from_secs(40);
 /// Time for which a segment may lack an owner that checks it, as during a failover.
 const WAIT_FOR_OWNER: Duration = WAIT_FOR_COPIES;
@@ -79,7 +79,8 @@ impl<'a> Owners<'a> {
         Self { shared, ahead: BTreeMap::new(), next_ahead: 0, unchecked: BTreeMap::new() }
     }
 
-    /// Checks the empty segments among the first of the `remaining` ones, unless an earlier call has covered the next.
+    /// Checks the empty segments among the first of the `remaining` ones, unless an earlier call has covered the next
+    /// segment.
     pub(super) async fn check_empty_ahead(&mut self, remaining: &VecDeque<Arc<SegmentInfo>>) {
         let map = self.shared.map();
         let Some(next) = remaining.front().map(|info| info.key.segment) else { return };
