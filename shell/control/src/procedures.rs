@@ -37,7 +37,9 @@ pub async fn drive<'a, P: Procedure>(
                     open.push(async move { (ticket, work.await) });
                 }
                 Output::Cancel(ticket) => {
-                    handles.remove(&ticket).into_iter().for_each(|handle| handle.abort())
+                    if let Some(handle) = handles.remove(&ticket) {
+                        handle.abort();
+                    }
                 }
             }
         }

@@ -69,13 +69,17 @@ impl Repository<'_> {
                 bad_packs: BTreeSet::new(),
                 unlocked: None,
             });
-        self.shared.backup_program.keys.lock().extend(unlocked.map(|key| (self.name.to_owned(), key)));
+        if let Some(key) = unlocked {
+            self.shared.backup_program.keys.lock().insert(self.name.to_owned(), key);
+        }
 
         let failure = result.as_ref().err().filter(|error| error.kind == ErrorKind::Damaged);
         let reason = failure.map(|error| error.message.clone()).or(bypassed);
         let reason = reason.or_else(|| name_some("damaged packs", bad_packs.iter().cloned()));
-        if let Some(reason) =
-            reason.filter(|_| self.target.repository.is_some() && !(is_check && result.is_ok()))
+        let is_finished_check = is_check && result.is_ok();
+        if let Some(reason) = reason
+            && self.target.repository.is_some()
+            && !is_finished_check
         {
             let bad_packs = bad_packs.into_iter().take(MAX_FINDINGS).collect();
             let map = self.shared.map();

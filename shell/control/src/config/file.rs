@@ -9,6 +9,7 @@ use holdfast_replication::ReadCheck;
 use holdfast_types::{Duration, HostId};
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use toml::Spanned;
 
@@ -146,18 +147,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
     })?;
 
     let at = |span: std::ops::Range<usize>, reason: String| (line_of(text, span.start), reason);
-    let ip = |key: &str, value: &Spanned<String>| {
-        let text = value.as_ref();
-        let wrong =
-            || at(value.span(), format!("{key} {text:?} is not an IP address, like 192.0.2.1 or ::1"));
-        match text.parse().map_err(|_| wrong())? {
-            ip if super::is_usable(ip) => Ok(ip),
-            ip => Err(at(
-                value.span(),
-                format!("{key} {ip} is a link-local or multicast address; use another one"),
-            )),
-        }
-    };
+    let ip = |key: &str, value: &Spanned<String>| ip_address(text, key, value);
     let host = |key: &str, value: &Spanned<String>| match ip(key, value)? {
         ip if super::names_one_host(ip) => Ok(ip),
         ip => Err(at(value.span(), format!("{key} {ip} must be one address of this host"))),
@@ -181,7 +171,6 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
             _ => Err(at(given.span(), format!("{key} {} must be {least} to {most}{unit}", given.as_ref()))),
         }
     };
-
     let busy_poll =
         number("busy_poll_us", &file.busy_poll_us, 0, MAX_BUSY_POLL.as_micros(), " microseconds")?
             .map_or(BUSY_POLL, Duration::from_micros);
@@ -214,6 +203,17 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         metadata_cache_percent,
         moved: file.moved.iter().map(moved).collect::<Result<_, LineError>>()?,
     })
+}
+
+/// Parses the `value` of `key` as an address on which a host can listen. `text` is the whole file.
+fn ip_address(text: &str, key: &str, value: &Spanned<String>) -> Result<IpAddr, LineError> {
+    let line = line_of(text, value.span().start);
+    let given: &String = value.as_ref();
+    match given.parse::<IpAddr>() {
+        Ok(ip) if super::is_usable(ip) => Ok(ip),
+        Ok(ip) => Err((line, format!("{key} {ip} is a link-local or multicast address; use another one"))),
+        Err(_) => Err((line, format!("{key} {given:?} is not an IP address, like 192.0.2.1 or ::1"))),
+    }
 }
 
 fn ports(text: &str, file: &FilePorts) -> Result<Ports, LineError> {
@@ -299,8 +299,9 @@ pub fn render(config: &Config) -> String {
     ];
     if ours != default {
         text.push_str("\n[ports]\n");
-        let changed = ports.into_iter().filter(|(_, ours, default)| ours != default);
-        changed.for_each(|(key, port, _)| text.push_str(&format!("{key} = {port}\n")));
+        for (key, port, _) in ports.into_iter().filter(|(_, ours, default)| ours != default) {
+            text.push_str(&format!("{key} = {port}\n"));
+        }
     }
 
     let local = local_address(config.address);

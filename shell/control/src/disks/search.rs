@@ -90,7 +90,6 @@ impl DiskSearch {
                 return Ok(Found::at(&disk.path, content));
             }
 
-            let path = disk.path.display();
             let at_hint = match (&self.search(listed, is_current).await?[..], at_hint) {
                 ([(found, content)], _) => return Ok(Found::at(found, content)),
                 ([(first, _), (second, _), ..], _) => anyhow::bail!(
@@ -102,53 +101,7 @@ impl DiskSearch {
                 ([], None) => continue,
                 ([], Some(content)) => content,
             };
-
-            let there = match at_hint {
-                Content::Disk { identity: old, generation, .. }
-                    if old.disk == disk.id && nonces.is_reverted(map, &old, generation) =>
-                {
-                    anyhow::bail!(
-                        "{path} holds an older state of this disk, and may lack its last writes; connect the disk \
-                         itself, or run `holdfast disk lost {}` to rebuild it; if no other copy is left, `holdfast disk \
-                         add {path}` continues without those writes",
-                        disk.id
-                    )
-                }
-                Content::Disk { identity: copy, .. }
-                    if copy.disk == disk.id && !nonces.is_old_image(map, &copy) =>
-                {
-                    anyhow::bail!(
-                        "{path} is not the device or file that held this disk, and may lack its last writes; connect the \
-                     disk itself, or run `holdfast disk add {path}` if this is a complete copy of it"
-                    )
-                }
-                Content::Disk { identity: old, .. } if old.disk == disk.id => {
-                    match map.check_may_empty(disk.id, heard) {
-                        Ok(()) if !may_hold_stray_copy(map, disk) => {
-                            return Ok(Found { is_old_image: true, ..Found::at(&disk.path, &at_hint) });
-                        }
-                        _ => format!("{path} holds an older state of it, which is left unchanged"),
-                    }
-                }
-                Content::Disk { identity: DiskIdentity { disk, cluster, .. }, .. } => {
-                    format!("{path} holds disk {disk} of cluster {cluster}")
-                }
-                // The store explains what to do with a disk of another format.
-                Content::NoSuperblock(SuperblockError::Version(_)) => {
-                    return Ok(Found::at(&disk.path, &at_hint));
-                }
-                Content::NoSuperblock(SuperblockError::Blank) => format!("{path} is blank"),
-                Content::NoSuperblock(SuperblockError::Damaged) => {
-                    format!("{path} holds other data or is damaged")
-                }
-                Content::Unknown(why) => why,
-            };
-
-            anyhow::bail!(
-                "no device holds this disk, and {there}; connect the disk, or name its new place with `holdfast disk add \
-                 PATH`; if it is gone, run `holdfast disk lost {}`",
-                disk.id
-            );
+            return judge_hint(map, heard, disk, nonces, at_hint);
         }
     }
 
@@ -204,6 +157,62 @@ impl DiskSearch {
         };
         probes.entry(path.to_owned()).or_insert_with(start).clone()
     }
+}
+
+/// Decides about the content at a disk's hint, after no device was found to hold the disk's current state. Returns the
+/// hint if it may be opened anyway. Otherwise fails with advice for the operator.
+fn judge_hint(
+    map: &ClusterMap,
+    heard: &BTreeSet<HostId>,
+    disk: &LocalDisk,
+    nonces: &OpenNonces,
+    at_hint: Content,
+) -> anyhow::Result<Found> {
+    let path = disk.path.display();
+    let there = match at_hint {
+        Content::Disk { identity: old, generation, .. }
+            if old.disk == disk.id && nonces.is_reverted(map, &old, generation) =>
+        {
+            anyhow::bail!(
+                "{path} holds an older state of this disk, and may lack its last writes; connect the disk \
+                 itself, or run `holdfast disk lost {}` to rebuild it; if no other copy is left, `holdfast disk \
+                 add {path}` continues without those writes",
+                disk.id
+            )
+        }
+        Content::Disk { identity: copy, .. } if copy.disk == disk.id && !nonces.is_old_image(map, &copy) => {
+            anyhow::bail!(
+                "{path} is not the device or file that held this disk, and may lack its last writes; connect the \
+             disk itself, or run `holdfast disk add {path}` if this is a complete copy of it"
+            )
+        }
+        Content::Disk { identity: old, .. } if old.disk == disk.id => {
+            match map.check_may_empty(disk.id, heard) {
+                Ok(()) if !may_hold_stray_copy(map, disk) => {
+                    return Ok(Found { is_old_image: true, ..Found::at(&disk.path, &at_hint) });
+                }
+                _ => format!("{path} holds an older state of it, which is left unchanged"),
+            }
+        }
+        Content::Disk { identity: DiskIdentity { disk, cluster, .. }, .. } => {
+            format!("{path} holds disk {disk} of cluster {cluster}")
+        }
+        // The store explains what to do with a disk of another format.
+        Content::NoSuperblock(SuperblockError::Version(_)) => {
+            return Ok(Found::at(&disk.path, &at_hint));
+        }
+        Content::NoSuperblock(SuperblockError::Blank) => format!("{path} is blank"),
+        Content::NoSuperblock(SuperblockError::Damaged) => {
+            format!("{path} holds other data or is damaged")
+        }
+        Content::Unknown(why) => why,
+    };
+
+    anyhow::bail!(
+        "no device holds this disk, and {there}; connect the disk, or name its new place with `holdfast disk add \
+         PATH`; if it is gone, run `holdfast disk lost {}`",
+        disk.id
+    )
 }
 
 /// Returns true if a recovery may have forgotten both the disk's last opening and a copy that a segment waits for.

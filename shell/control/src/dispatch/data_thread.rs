@@ -87,37 +87,38 @@ pub async fn handle_reports(
                 shared.replies.snapshot_queries.complete(number, answer)
             }
             Report::Rewritten { number, result } => shared.replies.rewrites.complete(number, result),
-            Report::Event(event) => {
-                shared.events.engine(&event);
-                reports::note_damage(&services.disk_reports, &event);
-
-                match event {
-                    EngineEvent::Store { disk, event: StoreEvent::DiskFailed { .. } } => {
-                        tokio::spawn(disk_failed(shared.clone(), disk));
-                    }
-                    EngineEvent::Store {
-                        event:
-                            StoreEvent::DiskSilent { .. }
-                            | StoreEvent::DiskAnswers { .. }
-                            | StoreEvent::DiskSlow { .. }
-                            | StoreEvent::DiskKeepsUp { .. },
-                        ..
-                    } => services.disk_reports.note_health_change(),
-                    EngineEvent::Replication { segment, event: ReplicationEvent::Unreadable { .. } } => {
-                        services.disk_reports.note_unreadable(segment.segment);
-                    }
-                    EngineEvent::Replication {
-                        segment,
-                        event: ReplicationEvent::ResyncConflicts { replica },
-                    } => {
-                        tokio::spawn(check::report_conflict(shared.clone(), segment, replica));
-                    }
-                    _ => {}
-                }
-            }
+            Report::Event(event) => handle_event(&services, event),
         }
     }
     anyhow::bail!("the data threads have ended")
+}
+
+/// Logs an event of the engine, and passes it to the service that must react to it.
+fn handle_event(services: &Services, event: EngineEvent) {
+    let shared = &services.shared;
+    shared.events.engine(&event);
+    reports::note_damage(&services.disk_reports, &event);
+
+    match event {
+        EngineEvent::Store { disk, event: StoreEvent::DiskFailed { .. } } => {
+            tokio::spawn(disk_failed(shared.clone(), disk));
+        }
+        EngineEvent::Store {
+            event:
+                StoreEvent::DiskSilent { .. }
+                | StoreEvent::DiskAnswers { .. }
+                | StoreEvent::DiskSlow { .. }
+                | StoreEvent::DiskKeepsUp { .. },
+            ..
+        } => services.disk_reports.note_health_change(),
+        EngineEvent::Replication { segment, event: ReplicationEvent::Unreadable { .. } } => {
+            services.disk_reports.note_unreadable(segment.segment);
+        }
+        EngineEvent::Replication { segment, event: ReplicationEvent::ResyncConflicts { replica } } => {
+            tokio::spawn(check::report_conflict(shared.clone(), segment, replica));
+        }
+        _ => {}
+    }
 }
 
 async fn fetch_map_for_engine(shared: Arc<Shared>, shard: ShardId) {

@@ -66,10 +66,9 @@ async fn measure(shared: &Shared, map: &ClusterMap, imports: &[Import<'_>]) -> R
 
     let need = |allocated: &[Vec<Run>]| {
         let mut need = SpaceNeed::default();
-        imports
-            .iter()
-            .zip(allocated)
-            .for_each(|(import, runs)| need.add_ranges(import.volume, runs.iter().map(Run::range)));
+        for (import, runs) in imports.iter().zip(allocated) {
+            need.add_ranges(import.volume, runs.iter().map(Run::range));
+        }
         need
     };
 

@@ -114,7 +114,9 @@ impl<'a> Described<'a> {
         let mut request = creation(&self.source.request, &plan);
         let mut images = BTreeMap::new();
         row.vm = Some(request.clone());
-        self.candidate.ambiguity.clone().map_or(Ok(()), Err)?;
+        if let Some(error) = &self.candidate.ambiguity {
+            return Err(error.clone());
+        }
 
         let disks = self.open_disks().await?;
         for (opened, disk) in disks.images.into_iter().zip(&mut request.disks) {

@@ -127,7 +127,9 @@ impl Session {
 
                 let end = piece.start + bytes.len();
                 data[piece.start..end].copy_from_slice(&bytes);
-                missing.extend((end < piece.end).then_some(end..piece.end));
+                if end < piece.end {
+                    missing.push(end..piece.end);
+                }
             }
         }
 

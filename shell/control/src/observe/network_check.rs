@@ -214,10 +214,11 @@ async fn round(shared: &Shared, findings: &Findings) {
     let mut reports =
         peers.ask_hosts(&shared.map(), all, REPORT_TIMEOUT, |_| ReportProbes { key }, |it| it).await.answered;
     // Ignore the taps of a host that has not confirmed its sending, because its frames may still be under way.
-    reports
-        .iter_mut()
-        .filter(|(host, _)| !sent.contains_key(host))
-        .for_each(|(_, report)| report.taps.clear());
+    for (host, report) in &mut reports {
+        if !sent.contains_key(host) {
+            report.taps.clear();
+        }
+    }
 
     findings.network_check.judge().conclude(&topology, reports, &alarmed(&shared.map()));
 }

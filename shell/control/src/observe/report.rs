@@ -89,14 +89,14 @@ pub(crate) async fn report(shared: &Shared, vms: &LocalVms, service: &DiskServic
     };
 
     let map = shared.map();
-    let session = |status: &holdfast_engine::route::sessions::SessionStatus| Session {
-        protocol: match status.kind {
+    let session = |client: &holdfast_engine::route::sessions::SessionStatus| Session {
+        protocol: match client.kind {
             FrontEndKind::Iscsi => "iscsi".into(),
             FrontEndKind::Nbd => "nbd".into(),
         },
-        initiator: status.initiator.clone(),
-        of_vm: status.is_vm,
-        volume: status.volume.and_then(|volume| map.export_name(volume)),
+        initiator: client.initiator.clone(),
+        of_vm: client.is_vm,
+        volume: client.volume.and_then(|volume| map.export_name(volume)),
         host: shared.host.0,
     };
 

@@ -61,9 +61,9 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
 
     let mut need = SpaceNeed::default();
     let mut zeroed = BTreeMap::<SegmentId, Vec<ExtentIndex>>::new();
-    new_extents
-        .iter()
-        .for_each(|(segment, extents)| need.add(*segment, (extents.len() * EXTENT_BYTES) as u64));
+    for (segment, extents) in &new_extents {
+        need.add(*segment, (extents.len() * EXTENT_BYTES) as u64);
+    }
     if shared.map().check_space(&need).is_err() {
         // The origin may hold written zeros, which are not copied. They can be found only by reading the data.
         need = SpaceNeed::default();

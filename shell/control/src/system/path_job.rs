@@ -259,12 +259,9 @@ fn without_zeros(path: &str, runs: Vec<Run>) -> io::Result<Vec<Run>> {
             let length = (start + 1).next_multiple_of(EXTENT_BYTES as u64).min(end) - start;
             data.clear();
             (&mut file).take(length).read_to_end(&mut data)?;
-            found.extend((data != zeros[..data.len()]).then_some(Run {
-                start,
-                length,
-                zero: false,
-                offset: None,
-            }));
+            if data != zeros[..data.len()] {
+                found.push(Run { start, length, zero: false, offset: None });
+            }
             start += length;
         }
     }

@@ -157,10 +157,10 @@ impl Freezes {
                     .entry(id)
                     .or_insert(without_lease.get(&id).copied().unwrap_or_else(Instant::now));
                 let has_lost_lease = was_frozen || known.contains(&id) || before.contains(&id);
-                frozen.extend(
-                    (has_lost_lease || since.elapsed() >= FIRST_LEASE_WITHIN && process.is_stopped())
-                        .then_some(id),
-                );
+                let is_lease_overdue = since.elapsed() >= FIRST_LEASE_WITHIN;
+                if has_lost_lease || is_lease_overdue && process.is_stopped() {
+                    frozen.insert(id);
+                }
             }
 
             if was_frozen || frozen.contains(&id) && !known.contains(&id) {

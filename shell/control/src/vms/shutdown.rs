@@ -233,9 +233,9 @@ pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
         };
 
         let missing = std::mem::replace(&mut missing, awaited);
-        if (std::mem::replace(&mut before, activity), activity) == (Activity::AwaitingHosts, Activity::Idle)
-            && shared.control.is_leader()
-        {
+        let has_resumed = before == Activity::AwaitingHosts && activity == Activity::Idle;
+        before = activity;
+        if has_resumed && shared.control.is_leader() {
             let missing = missing.into_iter().filter(|host| !map.is_responsive(*host)).collect();
             shared.events.record(ClusterAction::Resumed { missing });
         }

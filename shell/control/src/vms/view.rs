@@ -34,10 +34,6 @@ pub fn vm(
     let (state, reason) = state(map, hosts, vm, reports, clock, has_majority);
     let process = report_of(vm, reports);
     let lacks_disk = |slot| process.is_some_and(|process| !process.plugged.disks.contains(&slot));
-    let lacks_interface = |i: &Interface| {
-        process.is_some_and(|p| !has_interface(map, ProcessId(p.process), &p.plugged.interfaces, i))
-    };
-
     let disk = |disk: &holdfast_cluster::VmDisk| {
         let volume = map.volumes.get(&disk.volume);
         VmDisk {
@@ -50,6 +46,20 @@ pub fn vm(
             attaching: !disk.detaching && lacks_disk(disk.slot),
             outlives_vm: disk.outlives_vm,
         }
+    };
+
+    let lacks_interface = |i: &Interface| {
+        process.is_some_and(|p| !has_interface(map, ProcessId(p.process), &p.plugged.interfaces, i))
+    };
+    let show_interface = |adapter: &Interface| VmInterface {
+        attaching: !adapter.detaching && lacks_interface(adapter),
+        dropped_frames: process
+            .iter()
+            .flat_map(|it| &it.drops)
+            .filter(|(mac, _)| *mac == adapter.mac)
+            .flat_map(|(_, drops)| drops.clone())
+            .collect(),
+        ..interface(adapter, process.map_or(&[], |process| &process.interfaces))
     };
 
     let writer = vm.spec.disks.first().and_then(|disk| map.writers.get(&disk.volume));
@@ -74,21 +84,7 @@ pub fn vm(
         local_data_percent: map.local_data_percent(vm),
         changing_cdroms: !vm.ejecting.is_empty()
             || process.is_some_and(|process| !has_cdroms(map, vm, &process.plugged.cdroms)),
-        interfaces: vm
-            .spec
-            .interfaces
-            .iter()
-            .map(|i| VmInterface {
-                attaching: !i.detaching && lacks_interface(i),
-                dropped_frames: process
-                    .iter()
-                    .flat_map(|it| &it.drops)
-                    .filter(|(mac, _)| *mac == i.mac)
-                    .flat_map(|(_, drops)| drops.clone())
-                    .collect(),
-                ..interface(i, process.map_or(&[], |process| &process.interfaces))
-            })
-            .collect(),
+        interfaces: vm.spec.interfaces.iter().map(|it| show_interface(it)).collect(),
         pending_config: vm.pending_config.clone(),
         task: vm.creation_task.map(|task| task.0),
         starts_on: (state == VmState::Pending && has_majority && !hosts.start_graph.is_waiting(vm))
@@ -101,22 +97,7 @@ pub fn vm(
             .filter(|_| vm.run.is_some_and(|run| !run.loading_memory))
             .map(|target| target.host.0),
         started_ms: vm.run.map(|run| run.since.as_millis()),
-        ended: vm.ended.as_ref().map(|ended| VmEnded {
-            cause: match ended.ending {
-                VmExitKind::Stopped => "stopped",
-                VmExitKind::ShutDown => "shut-down",
-                VmExitKind::Crashed | VmExitKind::Panicked => "crashed",
-                VmExitKind::WithCluster => "cluster-shutdown",
-                VmExitKind::ForcedOff => "forced-off",
-                VmExitKind::Lost => "lost",
-                VmExitKind::Refused => "refused",
-            }
-            .into(),
-            reason: ended.reason.clone(),
-            host: ended.host.0,
-            host_name: map.host_name(ended.host),
-            at_ms: ended.at.as_millis(),
-        }),
+        ended: last_exit(map, vm),
         created_ms: vm.created.as_millis(),
         revision: revision(vm),
     }
@@ -216,38 +197,8 @@ fn state(
     let host_id = run.host;
     let is_frozen = report_of(vm, reports).is_some_and(|report| report.state == ProcessState::Frozen);
     if !is_frozen && !map.is_responsive(host_id) {
-        let stays = !vm.spec.settings.high_availability
-            && vm.wanted == DesiredState::Running
-            && !map.is_expelled(host_id);
         let host = map.host_name(host_id);
-        let takeover = map.takeover_time_of(host_id).as_millis() / 1000;
-        let obstacle =
-            || hosts.kept_off_by_rule(vm, clock).or_else(|| wait_text(map, &hosts.start_graph, vm));
-        let next: &str = match (map.hosts.get(&host_id).map(|n| n.state), vm.spec.settings.high_availability)
-        {
-            _ if has_majority && !stays && needs_confirmation(map, host_id, vm) => &format!(
-                "the VM may still run there; if that host is powered off, run `holdfast host confirm-off {host}`"
-            ),
-            _ if vm.wanted != DesiredState::Running => {
-                "the VM was requested to stop, and will be marked as stopped"
-            }
-            _ if has_majority && map.is_expelled(host_id) => {
-                "it was expelled; after the takeover time, the VM will restart on another host that has capacity"
-            }
-            (_, false) => &format!(
-                "the VM has no high availability and waits for that host; `holdfast vm set {} --ha` lets it move",
-                vm.name
-            ),
-            (Some(HostState::Stopped), _) if !hosts.start_graph.is_waiting(vm) => {
-                "its daemon was stopped; the VM continues when the daemon is back, or restarts elsewhere if that takes long"
-            }
-            _ if !has_majority => "the VM cannot restart elsewhere until the control plane has a majority",
-_ if map.is_shut_down() => "the VM waits until the cluster resumes after its shutdown",
-            _ if clock < map.disarmed_until => "the VM waits, because high availability is disarmed",
-            _ => &obstacle().unwrap_or_else(|| format!(
-                "after the takeover time of {takeover} s, the VM will restart on another host that has capacity"
-            )),
-        };
+        let next = outlook_on_silent_host(map, hosts, vm, host_id, clock, has_majority);
         return (VmState::Unknown, Some(format!("{host} does not answer: {next}")));
     }
 
@@ -281,6 +232,70 @@ _ if map.is_shut_down() => "the VM waits until the cluster resumes after its shu
         Some(ProcessState::Paused(why)) => (VmState::Paused, Some(why.clone())),
         Some(ProcessState::Ending) => (VmState::ShuttingDown, None),
     }
+}
+
+/// Says what happens next to a VM whose host does not answer.
+fn outlook_on_silent_host(
+    map: &ClusterMap,
+    hosts: &HostIndex,
+    vm: &holdfast_cluster::Vm,
+    host_id: HostId,
+    clock: UnixSeconds,
+    has_majority: bool,
+) -> String {
+    let stays = !vm.spec.settings.high_availability
+        && vm.wanted == DesiredState::Running
+        && !map.is_expelled(host_id);
+    let host = map.host_name(host_id);
+    let takeover = map.takeover_time_of(host_id).as_millis() / 1000;
+    let obstacle = || hosts.kept_off_by_rule(vm, clock).or_else(|| wait_text(map, &hosts.start_graph, vm));
+
+    let next: &str = match (map.hosts.get(&host_id).map(|n| n.state), vm.spec.settings.high_availability)
+    {
+        _ if has_majority && !stays && needs_confirmation(map, host_id, vm) => &format!(
+            "the VM may still run there; if that host is powered off, run `holdfast host confirm-off {host}`"
+        ),
+        _ if vm.wanted != DesiredState::Running => {
+            "the VM was requested to stop, and will be marked as stopped"
+        }
+        _ if has_majority && map.is_expelled(host_id) => {
+            "it was expelled; after the takeover time, the VM will restart on another host that has capacity"
+        }
+        (_, false) => &format!(
+            "the VM has no high availability and waits for that host; `holdfast vm set {} --ha` lets it move",
+            vm.name
+        ),
+        (Some(HostState::Stopped), _) if !hosts.start_graph.is_waiting(vm) => {
+            "its daemon was stopped; the VM continues when the daemon is back, or restarts elsewhere if that takes long"
+        }
+        _ if !has_majority => "the VM cannot restart elsewhere until the control plane has a majority",
+        _ if map.is_shut_down() => "the VM waits until the cluster resumes after its shutdown",
+        _ if clock < map.disarmed_until => "the VM waits, because high availability is disarmed",
+        _ => &obstacle().unwrap_or_else(|| format!(
+            "after the takeover time of {takeover} s, the VM will restart on another host that has capacity"
+        )),
+    };
+    next.to_owned()
+}
+
+/// Returns the API representation of the end of a VM's last process.
+fn last_exit(map: &ClusterMap, vm: &holdfast_cluster::Vm) -> Option<VmEnded> {
+    vm.ended.as_ref().map(|ended| VmEnded {
+        cause: match ended.ending {
+            VmExitKind::Stopped => "stopped",
+            VmExitKind::ShutDown => "shut-down",
+            VmExitKind::Crashed | VmExitKind::Panicked => "crashed",
+            VmExitKind::WithCluster => "cluster-shutdown",
+            VmExitKind::ForcedOff => "forced-off",
+            VmExitKind::Lost => "lost",
+            VmExitKind::Refused => "refused",
+        }
+        .into(),
+        reason: ended.reason.clone(),
+        host: ended.host.0,
+        host_name: map.host_name(ended.host),
+        at_ms: ended.at.as_millis(),
+    })
 }
 
 /// Describes the last exit of a VM that a host could not start, or that keeps crashing.

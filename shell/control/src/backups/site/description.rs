@@ -62,14 +62,15 @@ impl Site {
         // described.
         let ClusterMap {
             name,
-            vms,
-            volumes,
-            snapshot_schedules,
             backup_targets,
             backup_policies,
-            heirs,
-            images,
-            tasks,
+            // `objects` describes these.
+            vms: _,
+            volumes: _,
+            snapshot_schedules: _,
+            heirs: _,
+            images: _,
+            tasks: _,
             // `Settings::of` describes these.
             pools: _,
             networks: _,
@@ -127,57 +128,6 @@ impl Site {
             last_task: _,
         } = map;
 
-        let mut inherited = BTreeMap::<Subject, Vec<String>>::new();
-        heirs.iter().for_each(|(owner, heir)| inherited.entry(heir.subject).or_default().push(owner.clone()));
-
-        let object = |subject, subject_type| Object {
-            subject_type,
-            name: map.name_of(subject).unwrap_or_default().into(),
-            owners: [owner(map, subject)]
-                .iter()
-                .chain(inherited.get(&subject).into_iter().flatten())
-                .cloned()
-                .collect(),
-            snapshot_schedule: snapshot_schedules.get(&subject).map(|schedule| api_schedule(schedule)),
-            ..Object::default()
-        };
-
-        let machines = vms.values().filter(|vm| !vm.is_temporary).map(|vm| {
-            let disk = |id| Some((map.export_name(id)?, map.disk_identity(Some(vm), id)));
-            Object {
-                priority: Some(vm.settings_at_start().priority),
-                machine: Some(Blueprint::without_disks(vm)),
-                ran: vm.wanted == DesiredState::Running,
-                disks: vm.spec.volumes().filter_map(disk).collect(),
-                ..object(Subject::Vm(vm.id), SubjectType::Vm)
-            }
-        });
-
-        let users: BTreeMap<_, _> =
-            vms.values().flat_map(|vm| vm.spec.volumes().map(|id| (id, &vm.name))).collect();
-        let temporary = tasks.values().flat_map(|task| &task.temporary).flat_map(|it| map.volumes_of(*it));
-        let skipped: BTreeSet<_> = images.values().map(|it| it.volume).chain(temporary).collect();
-        let volumes =
-            volumes.values().filter(|it| !it.is_hidden() && !skipped.contains(&it.id)).map(|volume| {
-                // Each backup of a volume has its size, its pool and its number of copies.
-                let Volume {
-                    id,
-                    name: _,
-                    size: _,
-                    pool: _,
-                    copies: _,
-                    unique_id: _,
-                    created: _,
-                    former_name: _,
-                    space: _,
-                    departures: _,
-                } = volume;
-                Object {
-                    disk_of: users.get(id).copied().cloned(),
-                    ..object(Subject::Volume(*id), SubjectType::Volume)
-                }
-            });
-
         let policies = backup_policies.iter().filter(|(_, policy)| policy.target == target);
         Self {
             name: name.clone(),
@@ -187,9 +137,67 @@ impl Site {
                 .unwrap_or_default(),
             settings: Settings::of(map, target),
             policies: policies.map(|(name, policy)| api_policy(map, name, policy)).collect(),
-            objects: machines.chain(volumes).collect(),
+            objects: objects(map),
         }
     }
+}
+
+/// Describes the VMs of a cluster, and then its volumes.
+fn objects(map: &ClusterMap) -> Vec<Object> {
+    let ClusterMap { vms, volumes, snapshot_schedules, heirs, images, tasks, .. } = map;
+    let mut inherited = BTreeMap::<Subject, Vec<String>>::new();
+    for (owner, heir) in heirs.iter() {
+        inherited.entry(heir.subject).or_default().push(owner.clone());
+    }
+
+    let object = |subject, subject_type| Object {
+        subject_type,
+        name: map.name_of(subject).unwrap_or_default().into(),
+        owners: [owner(map, subject)]
+            .iter()
+            .chain(inherited.get(&subject).into_iter().flatten())
+            .cloned()
+            .collect(),
+        snapshot_schedule: snapshot_schedules.get(&subject).map(|schedule| api_schedule(schedule)),
+        ..Object::default()
+    };
+
+    let machines = vms.values().filter(|vm| !vm.is_temporary).map(|vm| {
+        let disk = |id| Some((map.export_name(id)?, map.disk_identity(Some(vm), id)));
+        Object {
+            priority: Some(vm.settings_at_start().priority),
+            machine: Some(Blueprint::without_disks(vm)),
+            ran: vm.wanted == DesiredState::Running,
+            disks: vm.spec.volumes().filter_map(disk).collect(),
+            ..object(Subject::Vm(vm.id), SubjectType::Vm)
+        }
+    });
+
+    let users: BTreeMap<_, _> =
+        vms.values().flat_map(|vm| vm.spec.volumes().map(|id| (id, &vm.name))).collect();
+    let temporary = tasks.values().flat_map(|task| &task.temporary).flat_map(|it| map.volumes_of(*it));
+    let skipped: BTreeSet<_> = images.values().map(|it| it.volume).chain(temporary).collect();
+    let volumes = volumes.values().filter(|it| !it.is_hidden() && !skipped.contains(&it.id)).map(|volume| {
+        // Each backup of a volume has its size, its pool and its number of copies.
+        let Volume {
+            id,
+            name: _,
+            size: _,
+            pool: _,
+            copies: _,
+            unique_id: _,
+            created: _,
+            former_name: _,
+            space: _,
+            departures: _,
+        } = volume;
+        Object {
+            disk_of: users.get(id).copied().cloned(),
+            ..object(Subject::Volume(*id), SubjectType::Volume)
+        }
+    });
+
+    machines.chain(volumes).collect()
 }
 
 /// The description that a request selects among those in a target.

@@ -115,7 +115,9 @@ impl Plan {
             let step = step_for(map, &part, request);
             planner.add(part, step);
         }
-        deleted.into_iter().for_each(|part| planner.add(part, SiteStep::Deleted));
+        for part in deleted {
+            planner.add(part, SiteStep::Deleted);
+        }
         Ok(planner.finish())
     }
 }
@@ -343,10 +345,12 @@ impl Planner<'_> {
             self.plan.shown.space.push(PoolSpace { pool, needed_bytes, free_bytes: room.values().sum() });
         }
 
-        obstacles.iter().for_each(|(error, names)| {
-            self.refuse(format!("The restore of {} would fail: {error}.", some_names(names)))
-        });
-        warnings.iter().for_each(|(warning, names)| self.warn(format!("{warning}: {}.", some_names(names))));
+        for (error, names) in &obstacles {
+            self.refuse(format!("The restore of {} would fail: {error}.", some_names(names)));
+        }
+        for (warning, names) in &warnings {
+            self.warn(format!("{warning}: {}.", some_names(names)));
+        }
 
         let hosts_mib: u64 = self.map.all_capabilities().map(|(_, host)| usable_mib(host)).sum();
         if memory_mib > hosts_mib {

@@ -89,8 +89,13 @@ pub(super) async fn fetch(shared: &Shared, witnessed: &Witnesses) {
                 _ => JournalReply::Silent,
             };
 
-            map.alarms.iter().for_each(|registry| watched.witness.follow_alarms(registry));
-            map.hosts.get(host).into_iter().for_each(|member| watched.witness.rename(&member.name));
+            if let Some(registry) = &map.alarms {
+                watched.witness.follow_alarms(registry);
+            }
+            if let Some(member) = map.hosts.get(host) {
+                watched.witness.rename(&member.name);
+            }
+
             let new = watched.witness.observe(boot_time(), unix_seconds(), map.guard(*host).is_some(), reply);
             if new.len() + 1 >= PAGE_ENTRIES {
                 ticks.reset_immediately();
@@ -122,11 +127,8 @@ async fn choose_hosts(shared: &Shared, witnessed: &Witnesses, map: &ClusterMap) 
 
             let (name, saved) = loaded.unwrap_or_default();
             let saved_name = Some(name).filter(|name| !name.is_empty());
-            let witness = if rank < WITNESSES { Witness::new } else { Witness::substitute }(
-                host,
-                map.host_name(host),
-                saved.clone(),
-            );
+            let create = if rank < WITNESSES { Witness::new } else { Witness::substitute };
+            let witness = create(host, map.host_name(host), saved.clone());
             witnessed.lock().insert(
                 host,
                 Witnessed { witness, unsaved: Vec::new(), saved, saved_name, write_error: None },

@@ -119,14 +119,13 @@ fn block_findings(map: &ClusterMap, segment: SegmentKey, report: &Comparison) ->
             .unwrap_or_default();
 
         for (replica, digest) in &difference.copies {
+            let is_right = || match &wrong {
+                Some(wrong) => !wrong.contains(replica),
+                None => difference.has_majority(digest),
+            };
             let what = match digest.content {
                 BlockContent::Bad(_) => "wrong checksum",
-                _ if wrong
-                    .as_ref()
-                    .map_or(difference.has_majority(digest), |wrong| !wrong.contains(replica)) =>
-                {
-                    continue;
-                }
+                _ if is_right() => continue,
                 _ if report.verdict == Verdict::InDoubt => IN_DOUBT,
                 _ => "holds an older write than the other copies, and is being rebuilt from them",
             };
@@ -290,13 +289,23 @@ pub(crate) async fn volume(
     }
 
     let map = shared.map();
-    report.skipped = skipped.iter().map(|host| why_skipped(&map, *host)).collect();
-    report.skipped.extend(
-        behind.difference(&skipped).map(|host| format!("a copy on {} is not in sync", map.host_name(*host))),
-    );
-    report.skipped_hosts = skipped.union(&behind).map(|host| host.0).collect();
+    report_skipped(&map, &skipped, &behind, &mut report);
     owners.report_unchecked(&map, volume.size, &mut report);
     Ok(json!(report).to_string())
+}
+
+/// Lists the hosts whose copies were not compared: those that were `skipped`, and those whose copies are `behind`.
+fn report_skipped(
+    map: &ClusterMap,
+    skipped: &BTreeSet<HostId>,
+    behind: &BTreeSet<HostId>,
+    report: &mut CheckReport,
+) {
+    report.skipped = skipped.iter().map(|host| why_skipped(map, *host)).collect();
+    report.skipped.extend(
+        behind.difference(skipped).map(|host| format!("a copy on {} is not in sync", map.host_name(*host))),
+    );
+    report.skipped_hosts = skipped.union(behind).map(|host| host.0).collect();
 }
 
 /// Returns the deadline for waits after a segment that needed no wait. `None` gives the next wait its full time.
