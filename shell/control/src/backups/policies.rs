@@ -68,7 +68,7 @@ pub fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::
     let volumes = |names: &[String]| -> Result<BTreeSet<VolumeId>, ApiError> {
         let find = |name: &String| {
             map.volume_named(name)
-                .map(|attachment| attachment.id)
+                .map(|volume| volume.id)
                 .ok_or_else(|| ApiError::not_found(ObjectType::Volume, name))
         };
         names.iter().map(find).collect()

@@ -629,7 +629,7 @@ pub async fn open_disks(
         .with_dir(DataDir::load_disks)
         .await?
         .into_iter()
-        .partition(|known| map.disks.contains_key(&known.id));
+        .partition(|disk| map.disks.contains_key(&disk.id));
     removed.iter().for_each(|disk| {
         shared.events.record(DiskEvent::Skipped { disk: disk.id, path: disk.path.display().to_string() })
     });
@@ -642,7 +642,7 @@ pub async fn open_disks(
 
     // Report this host's disks as missing if they are in the cluster map but not in `disks.json`.
     let first = bootstrap.map_or(&[][..], |b| &b.disks);
-    let is_unknown = |known: &&Disk| !listed.iter().chain(first).any(|of| of.id == known.id);
+    let is_unknown = |known: &&Disk| !listed.iter().chain(first).any(|local| local.id == known.id);
     let serves = |known: &&Disk| !matches!(known.state, DiskState::Failed | DiskState::Missing);
     for disk in map.disks_of(shared.host).filter(is_unknown).filter(serves) {
         let why = format!(
