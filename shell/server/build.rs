@@ -14,6 +14,7 @@ fn main() -> io::Result<()> {
     let console = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../console");
     let out =
         PathBuf::from(env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("cargo says where to write"))?);
+
     let mut paths = Vec::new();
     for part in ["dist", "vendor", "style.css", "icon.svg"] {
         println!("cargo::rerun-if-changed={}", console.join(part).display());
@@ -21,8 +22,10 @@ fn main() -> io::Result<()> {
     }
     println!("cargo::rerun-if-changed={}", console.join("index.html").display());
     paths.sort();
+
     let mut first_view = BTreeSet::new();
     collect_imports(&console.join("dist/main.js"), &mut first_view)?;
+
     let mut hasher = DefaultHasher::new();
     let mut files = String::new();
     let mut preload = String::new();
@@ -31,19 +34,23 @@ fn main() -> io::Result<()> {
         let content = fs::read(console.join(path))?;
         hasher.write(path.as_bytes());
         hasher.write(&content);
+
         let mut packer = GzEncoder::new(Vec::new(), Compression::best());
         packer.write_all(&content)?;
         fs::write(out.join(format!("{number}.gz")), packer.finish()?)?;
         let packed = format!("include_bytes!(concat!(env!(\"OUT_DIR\"), \"/{number}.gz\"))");
         let _ = writeln!(files, "    File {{ path: {path:?}, kind: {kind:?}, packed: {packed} }},");
+
         if first_view.contains(&console.join(path).canonicalize()?) {
             let _ = writeln!(preload, "<link rel=\"modulepreload\" href=\"{{base}}/{path}\">");
         }
     }
+
     let page = fs::read_to_string(console.join("index.html"))?;
     hasher.write(page.as_bytes());
     let build = format!("{:016x}", hasher.finish());
     let page = page.replace("{preload}", preload.trim_end()).replace("{base}", &format!("/ui/{build}"));
+
     let code = format!(
         "const BUILD: &str = {build:?};\nconst PAGE: &str = {page:?};\nstatic FILES: &[File] = &[\n{files}];\n"
     );

@@ -1,13 +1,14 @@
-//! The lock, the patience and the bandwidth of each operation on a repository (docs/decisions/0086).
+//! Decides for each operation on a repository which lock it takes, how long it waits for that lock, and whether the
+//! bandwidth limit applies (docs/decisions/0086).
 
 use holdfast_backup::{Access, Error, ErrorKind, Repository, Target};
 use holdfast_worker::{Operation, report_progress};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// Wait for a lock in jobs whose failure raises an alarm. It outlasts a usual `restic prune`.
+/// Time to wait for a lock in jobs whose failure raises an alarm. It is longer than a usual `restic prune`.
 const LONG_PATIENCE: Duration = Duration::from_secs(6 * 3600);
-/// Wait for a lock in other jobs. A person then learns the reason, and a schedule tries again.
+/// Time to wait for a lock in other jobs. After that, a user sees the reason and a schedule tries again.
 const SHORT_PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -36,20 +37,21 @@ pub(super) fn run(
     operation: Operation,
     execute: impl Fn(&Repository, Operation) -> Result<Value, Error>,
 ) -> Result<Value, Error> {
-    // The request for a restore must succeed under another program's lock. Its task then waits.
+    // A restore must be accepted even while another program locks the repository. Its task then waits for the lock.
     if let Operation::Manifest { backup } = &operation
         && let Some(manifest) = repository.manifest_copy(backup)?
     {
         return Ok(serde_json::json!(manifest));
     }
     let (access, patience) = match operation {
-        // These read no packs, except for pruning, which may have to make room for its lock first.
+        // These operations need no lock, because they read no packs. Pruning does read packs, but takes its lock itself,
+        // because it may first have to free space for the lock.
         Operation::Connect { .. }
         | Operation::Open
         | Operation::Measure
         | Operation::ListReadable
         | Operation::Prune { .. } => return execute(repository, operation),
-        // The plan of a restore must succeed under another program's lock too. It seldom reads packs.
+        // Planning a restore must also succeed while another program locks the repository. It seldom reads packs.
         Operation::Inventory { .. } => return execute(repository, operation),
         Operation::Store(_) | Operation::StoreSite(_) => (Access::Add, SHORT_PATIENCE),
         Operation::Verify { .. } | Operation::Check { .. } => (Access::Read, LONG_PATIENCE),
@@ -68,7 +70,7 @@ pub(super) fn prune(repository: &Repository, is_now: bool) -> Result<u64, Error>
         true => patiently(SHORT_PATIENCE, || repository.prune_now()),
         false => patiently(LONG_PATIENCE, || repository.prune()),
     };
-    // The reserve must return after a failure too, before a backup takes its space.
+    // Measuring restores the repository's space reserve. Do that after a failure too, before a backup takes the space.
     pruned.and(repository.measure())
 }
 
@@ -77,7 +79,7 @@ fn patiently<T>(patience: Duration, mut attempt: impl FnMut() -> Result<T, Error
     loop {
         match attempt() {
             Err(error) if error.kind == ErrorKind::Locked && began.elapsed() < patience => {
-                // The daemon kills a silent worker.
+                // Report progress, because the daemon kills a worker that stays silent.
                 report_progress(0, 0);
                 std::thread::sleep((began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX));
             }

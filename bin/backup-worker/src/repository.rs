@@ -17,7 +17,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Environment variable with which tests shorten the distance between checkpoints, in bytes.
 const CHECKPOINT_BYTES: &str = "HOLDFAST_BACKUP_CHECKPOINT_BYTES";
 
-/// A reader that is idle half of the time, and so yields more to clients the busier the disks are.
+/// A reader that pauses after each read for as long as the read took. It thus leaves busy disks more time for clients.
 struct PacedReader {
     nbd: Mutex<Nbd>,
     /// Ascending byte ranges that read as zeros. Over NBD, each empty GiB would take many requests.

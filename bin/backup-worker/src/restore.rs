@@ -7,7 +7,7 @@ use std::io;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// Time between two points. Each is a change of the cluster map.
+/// Time between two reports of the restore's position. Each report changes the cluster map.
 const POINT_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) fn run(
@@ -19,13 +19,16 @@ pub(super) fn run(
     let reader = repository.reader(backup, report_progress)?;
     let sizes = disks.iter().map(|(position, _)| Ok(reader.disk(*position)?.size));
     let sizes: Vec<u64> = sizes.collect::<Result<_, Error>>()?;
+
     let mut point = state.point.clone();
     let mut due = Instant::now();
     // If the daemon is gone, the closed input ends this process.
     let report = |point: &RestorePoint| _ = send(&Report::Restored(point.clone()));
+
     while let Some((position, export)) = disks.get(point.disk) {
         let disk = reader.disk(*position)?;
         let mut volume = Nbd::connect(export).map_err(volume_error)?;
+
         let read = reader.read_disk(*position, point.offset, |piece| {
             if !state.accept_loss {
                 piece.check_whole(&disk.name).map_err(|error| Error {
@@ -33,6 +36,7 @@ pub(super) fn run(
                     ..error
                 })?;
             }
+
             let end = piece.range.end;
             let mut lost = piece.lost.clone();
             lost.extend(
@@ -45,6 +49,7 @@ pub(super) fn run(
             // An acknowledged write is durable.
             point.offset = end;
             lost.into_iter().for_each(|range| point.lose(range));
+
             if Instant::now() >= due {
                 report(&point);
                 due = Instant::now() + POINT_INTERVAL;
@@ -53,6 +58,7 @@ pub(super) fn run(
             Ok(())
         });
         read.inspect_err(|_| report(&point))?;
+
         // The volume may have grown since the backup.
         clear(disk.size..volume.size, &mut volume).map_err(volume_error)?;
         point.disk = point.disk + 1;
@@ -81,7 +87,7 @@ fn write(volume: &mut Nbd, piece: Piece, is_in_place: bool) -> io::Result<()> {
 }
 
 fn clear(range: Range<u64>, volume: &mut Nbd) -> io::Result<()> {
-    // A question about a long range takes fewer requests than one for each part.
+    // Check the whole range for data first, which takes fewer requests than checking each part.
     if range.is_empty() || !volume.has_data(range.start, range.end - range.start)? {
         return Ok(());
     }

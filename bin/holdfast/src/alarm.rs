@@ -59,6 +59,7 @@ impl Alarm {
                 }
                 output::table(COLUMNS, rows(&alarms), "No alarms.")
             }
+
             Alarm::Show { alarm } => match Code::named(&alarm) {
                 Some(code) => {
                     let entry = code.entry();
@@ -78,6 +79,7 @@ impl Alarm {
                     output::line(&text(&alarm))
                 }
             },
+
             Alarm::Ack { alarm: id } => {
                 let alarm = context.ask(&ACKNOWLEDGE_ALARM, id)?;
                 output::done(
@@ -86,6 +88,7 @@ impl Alarm {
                     &format!("Alarm {id} is acknowledged: {}", output::printable(&alarm.summary)),
                 )
             }
+
             Alarm::Mute(mute) => mute.run(context),
             Alarm::Target(target) => target.run(context),
         }
@@ -94,7 +97,7 @@ impl Alarm {
 
 const COLUMNS: [&str; 5] = ["ALARM", "SEVERITY", "SINCE", "SUMMARY", "STATE"];
 
-/// Returns a row for each alarm. Those that follow from another one are indented below it.
+/// Returns a row for each alarm. An alarm that another alarm causes is indented below its cause.
 fn rows(alarms: &[alarms::Alarm]) -> Vec<[String; 5]> {
     let mut sorted: Vec<&alarms::Alarm> = alarms.iter().collect();
     sorted.sort_by_key(|alarm| {

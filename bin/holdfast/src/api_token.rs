@@ -88,6 +88,7 @@ impl ApiToken {
                 if context.json() {
                     return output::json(&made);
                 }
+
                 let until = made.about.expires_ms.map(|at| format!(" and expires at {}", output::time(at)));
                 output::line(&format!(
                     "{}\nToken {} has the role {}{}. Save it now; it is not shown again.",
@@ -97,6 +98,7 @@ impl ApiToken {
                     until.unwrap_or_default()
                 ))
             }
+
             ApiToken::Ls => {
                 let all = context.all_pages(&API_TOKENS, ())?;
                 if context.json() {
@@ -105,6 +107,7 @@ impl ApiToken {
                 let empty = "No named tokens; `holdfast api-token create NAME` creates one.";
                 output::table(COLUMNS, all.iter().map(row).collect(), empty)
             }
+
             ApiToken::Show { name } => {
                 let token = context.find(&API_TOKENS, ObjectType::ApiToken, &name, |it| it.name.clone())?;
                 output::record(
@@ -115,6 +118,7 @@ impl ApiToken {
                     &[("created", output::time(token.created_ms))],
                 )
             }
+
             ApiToken::Rm { name } => {
                 let done = context.ask(&DELETE_API_TOKEN, &name)?;
                 output::done(context.json(), &done, &format!("Token {name} is revoked."))

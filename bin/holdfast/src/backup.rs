@@ -308,12 +308,14 @@ async fn verify(
         }
         None => target.all(client).await?.into_iter().map(|target| (target, None)).collect(),
     };
+
     let mut all = Vec::new();
     let mut lines = Vec::new();
     for (target, backup) in chosen {
         let task = client.send(&VERIFY_BACKUP, &target, &VerifyBackup { backup }).await?;
         let done: Option<VerifyReport> =
             report(client, task.id, json, "do not rely on this target until a verification succeeds").await?;
+
         lines.push(match &done {
             Some(VerifyReport { backup, compared }) => {
                 let outcome =
@@ -327,6 +329,7 @@ async fn verify(
         });
         all.extend(done);
     }
+
     output::done(json, &all, &lines.join("\n"))
 }
 

@@ -75,6 +75,7 @@ impl Bin {
                     false => output::line("\nClones hold further space; `holdfast bin held` lists it."),
                 }
             }
+
             Bin::Show { entry } => {
                 let all = context.all_pages(&BIN, ())?;
                 let named = all.iter().filter(|it| it.name == entry).max_by_key(|it| it.id);
@@ -82,6 +83,7 @@ impl Bin {
                 let found = found.ok_or_else(|| ApiError::not_found(ObjectType::BinEntry, &entry))?;
                 output::record(context.json(), found, COLUMNS, row(found), &[])
             }
+
             Bin::Held => held(context),
             Bin::Restore { entry, name, new_identity, force } => {
                 let done =
@@ -92,6 +94,7 @@ impl Bin {
                     &format!("The {} {} is restored.", done.subject_type.object_type(), done.name),
                 )
             }
+
             Bin::Rm { entry } => {
                 let entry = &entry;
                 let done = context.ask(&DELETE_FROM_BIN, entry)?;

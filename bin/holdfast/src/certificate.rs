@@ -53,6 +53,7 @@ impl Certificate {
                     .certificate
                     .map(|_| format!(" It replaces the certificate of {}.", old.url))
                     .unwrap_or_default();
+
                 let status = context.dry_run(dry_run).send(&SET_CERTIFICATE, (), &request)?;
                 let outcome = match dry_run {
                     true => format!("The certificate can be installed.{replaced} Nothing was changed."),
@@ -60,10 +61,12 @@ impl Certificate {
                 };
                 output::done(context.json(), &status, &format!("{outcome}\n{}", describe(&status)))
             }
+
             Certificate::Show => {
                 let status = context.ask(&CERTIFICATE, ())?;
                 output::done(context.json(), &status, &describe(&status))
             }
+
             Certificate::Rm => {
                 let done = context.ask(&REMOVE_CERTIFICATE, ())?;
                 output::done(context.json(), &done, "The console uses the cluster's own certificates.")

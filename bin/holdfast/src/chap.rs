@@ -54,6 +54,7 @@ impl Chap {
                 if let Some(old) = context.ask(&CHAP, ())?.user.filter(|old| *old != chap.user) {
                     replaced = format!(" User {} can no longer log in.", output::printable(&old));
                 }
+
                 let done = context.send(&SET_CHAP, (), &chap)?;
                 match disconnect {
                     true => {
@@ -62,6 +63,7 @@ impl Chap {
                     false => (done, "New iSCSI logins require CHAP. Existing sessions stay connected."),
                 }
             }
+
             Chap::Show => {
                 let status = context.ask(&CHAP, ())?;
                 let text = match &status.user {
@@ -70,11 +72,13 @@ impl Chap {
                 };
                 return output::done(context.json(), &status, &text);
             }
+
             Chap::Rm => {
                 let done = context.ask(&CLEAR_CHAP, ())?;
                 (done, "iSCSI logins no longer require CHAP.")
             }
         };
+
         output::done(context.json(), &done, &format!("{text}{replaced}"))
     }
 }

@@ -105,6 +105,7 @@ impl Cluster {
                 return output::done(context.json(), &context.ask(&RESUME_CLUSTER, ())?, text);
             }
         };
+
         let client = context.client()?;
         let id = context.send(&TEST_CLUSTER, (), &request)?.id;
         let task = context.block_on(async {
@@ -144,12 +145,12 @@ pub fn show(context: &Context, report: TestReport, error: Option<String>) -> Res
     Err(ApiError::new(ErrorKind::Refused, what).hint(next).into())
 }
 
-/// Returns `None` unless the task is a test that has begun.
+/// Returns the report of a cluster test, or `None` unless the task is a test that has begun.
 pub fn report_of(task: &Task) -> Option<TestReport> {
     task.result.clone().and_then(|result| serde_json::from_value(result).ok())
 }
 
-/// Names each step on the standard error, until the task has ended.
+/// Prints each step to standard error, until the task has ended.
 async fn follow(client: &Client, id: u64, quiet: bool) -> Result<Task, Failure> {
     let mut shown = String::new();
     loop {

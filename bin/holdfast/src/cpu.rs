@@ -53,6 +53,7 @@ fn text(cpus: &Cpus) -> String {
         ["HOST", "CPUS", "MEMORY", "KVM", "BEST MODEL", "PROCESSOR"],
         cpus.hosts.iter().map(row).collect(),
     );
+
     let mut rows = Vec::from_iter(cpus.baselines.iter().flat_map(baseline_rows));
     rows.extend(
         cpus.hosts.iter().filter_map(|host| {

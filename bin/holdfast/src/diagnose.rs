@@ -37,6 +37,7 @@ pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failur
     let [at_ms, since_ms, until_ms] =
         ["at", "since", "until"].map(|name| arguments.get_one::<u64>(name).copied());
     let client = context.client()?;
+
     let logs = context.block_on(async {
         let hosts = client.all_pages(&HOSTS, ()).await?;
         let answers = futures::stream::iter(&hosts).map(|host| async {
@@ -45,6 +46,7 @@ pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failur
         let mut answers = answers.buffer_unordered(HOSTS_AT_ONCE).enumerate();
         let mut logs = ClusterLogs::default();
         let mut errors = Vec::new();
+
         // The conclusion is about all hosts. If it fails, the logs are still worth reading.
         if !arguments.contains_id("host") {
             match client.query(&WHY_CLUSTER, (), &ClusterWhyQuery { at_ms, since_ms, until_ms }).await {
@@ -52,18 +54,21 @@ pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failur
                 Err(error) => errors.push(error),
             }
         }
+
         progress(&format!("Collecting the logs of {} hosts", hosts.len()));
         while let Some((done, (name, bundle))) = answers.next().await {
             logs.add(name, bundle.map_err(|error| errors.push(error)).ok()).map_err(Failure::Runtime)?;
             progress(&format!("Collecting the logs: {} of {} hosts", done + 1, hosts.len()));
         }
         progress("");
+
         if logs.is_empty() && !errors.is_empty() {
             return Err(errors.remove(0).into());
         }
         errors.iter().for_each(|error| _ = writeln!(std::io::stderr(), "holdfast: {error}"));
         Ok(logs)
     })?;
+
     let mut more = logs.arguments(at_ms);
     more.extend(time_argument("since", since_ms).into_iter().chain(time_argument("until", until_ms)));
     forward::run(holdfast_grammar::PROGRAM, &more)

@@ -112,6 +112,7 @@ impl Disk {
                 let path = path.display().to_string();
                 let request = AddDisk { path, size: disk.size, pool, wipe: wipe_disk };
                 let disk = context.about(&request.path, "").send(&ADD_DISK, (), &request)?;
+
                 if context.json() {
                     return output::json(&disk);
                 }
@@ -127,11 +128,13 @@ impl Disk {
                     disk.pool
                 ))
             }
+
             Disk::Evacuate { disk, cancel, dry_run } => {
                 let disk =
                     context.dry_run(dry_run).send(&EVACUATE_DISK, &disk, &SetEvacuation { on: !cancel })?;
                 output::done(context.json(), &disk, &evacuation_text(&disk, dry_run))
             }
+
             Disk::Lost { disk, accept_loss, dry_run } => {
                 let done = context.dry_run(dry_run).send(&LOSE_DISK, &disk, &DeclareLost { accept_loss })?;
                 let what = if dry_run {
@@ -141,10 +144,12 @@ impl Disk {
                 };
                 output::done(context.json(), &done, &format!("Disk {disk} {what}."))
             }
+
             Disk::Rm { disk } => {
                 let done = context.ask(&REMOVE_DISK, &disk)?;
                 output::done(context.json(), &done, &format!("Disk {disk} is removed."))
             }
+
             Disk::Ls => {
                 let disks = context.all_pages(&DISKS, ())?;
                 if context.json() {
@@ -156,6 +161,7 @@ impl Disk {
                     "No disks; `holdfast disk add PATH` adds one.",
                 )
             }
+
             Disk::Show { disk } => {
                 let disk = context.ask(&DISK, &disk)?;
                 if context.json() {
@@ -223,20 +229,21 @@ fn journal_text(journal: disks::Journal) -> String {
     format!("{}; copies and snapshots fill {} % of their room", show(journal.size), journal.fill_percent)
 }
 
-fn text(d: &disks::Disk, names: &HostNames) -> String {
+fn text(disk: &disks::Disk, names: &HostNames) -> String {
     let mut rows = vec![
-        ("disk", d.id.clone()),
-        ("host", names.of(d.host)),
-        ("path", d.path.clone()),
-        ("state", output::api_name(&d.state)),
-        ("incarnation", d.incarnation.to_string()),
-        ("pool", d.pool.clone()),
-        ("size", show(d.size)),
-        ("free", show(d.free)),
-        ("copies", d.copies.to_string()),
-        ("journal", output::or_dash(d.journal.map(journal_text))),
+        ("disk", disk.id.clone()),
+        ("host", names.of(disk.host)),
+        ("path", disk.path.clone()),
+        ("state", output::api_name(&disk.state)),
+        ("incarnation", disk.incarnation.to_string()),
+        ("pool", disk.pool.clone()),
+        ("size", show(disk.size)),
+        ("free", show(disk.free)),
+        ("copies", disk.copies.to_string()),
+        ("journal", output::or_dash(disk.journal.map(journal_text))),
     ];
-    match &d.smart {
+
+    match &disk.smart {
         None => rows.push(("smart", "unknown; it needs smartmontools, and a drive that answers it".into())),
         Some(smart) => rows.extend([
             ("model", smart.model.clone()),

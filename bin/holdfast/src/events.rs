@@ -59,6 +59,7 @@ impl Events {
             host: self.recorded_by.map(find).transpose()?,
             about,
         };
+
         if !self.follow {
             let events = context.query(&EVENTS, (), &query)?;
             let has_no_history = events.items.is_empty() && events.unreachable_hosts.is_empty();
@@ -66,6 +67,7 @@ impl Events {
                 // Fail for an unknown name.
                 context.ask(&VM, name)?;
             }
+
             if context.json() {
                 return output::json(&events.items);
             }
@@ -76,6 +78,7 @@ impl Events {
             let silent = context.host_names()?.list(&events.unreachable_hosts);
             return output::line(&format!("Events of unreachable hosts are missing: {silent}."));
         }
+
         let client = context.client()?;
         context.block_on(async {
             let mut stream = client.lines(&FOLLOW_EVENTS, (), &query).await?;
@@ -86,6 +89,7 @@ impl Events {
                     false => output::line(&text(&event))?,
                 }
             }
+
             let ended = ApiError::new(ErrorKind::Unavailable, "the host has ended the stream of events");
             Err(ended.hint("its daemon has stopped, or your access has ended; continue with --since").into())
         })

@@ -164,6 +164,7 @@ pub fn usage(error: &clap::Error, tree: &clap::Command) -> ExitCode {
     let typed = Vec::from_iter(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()));
     let json = typed.iter().any(|word| word == "--json");
     let text = error.render().to_string();
+
     match error.kind() {
         ClapKind::DisplayHelp | ClapKind::DisplayVersion => {
             // Ignore a write error, because the reader may close the pipe early, as in
@@ -177,12 +178,14 @@ pub fn usage(error: &clap::Error, tree: &clap::Command) -> ExitCode {
         }
         _ => {}
     }
+
     // Keep only the first paragraph of clap's message, which describes the error, and join it into one line.
     let first = text.split("\n\n").next().unwrap_or_default();
     let words: Vec<String> = first.trim_start_matches("error: ").split_whitespace().map(shorten).collect();
     let next = crate::grammar::suggestion(tree, error, &typed);
     let what =
         format!("{}; {}", words.join(" "), next.as_deref().unwrap_or("add --help to see what is allowed"));
+
     print_error(&match json {
         true => serde_json::to_string(&ApiError::new(ErrorKind::Invalid, what)).unwrap_or_default(),
         false => format!("holdfast: {}", crate::output::printable(&what)),

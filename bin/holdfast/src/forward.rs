@@ -8,10 +8,10 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-/// The exit code of these programs for a failure. 1 would pass for a verdict.
+/// The exit code of these programs for a failure. Exit code 1 would be mistaken for the result of an analysis.
 pub const UNUSABLE: u8 = 2;
 
-/// Returns the program that implements a subcommand, unless this one does.
+/// Returns the separate program that implements a subcommand, or `None` if `holdfast` implements it itself.
 pub fn program_of(subcommand: &str) -> Option<&'static str> {
     match subcommand {
         "diagnose" | "collect" => Some(holdfast_grammar::PROGRAM),

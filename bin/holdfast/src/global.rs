@@ -67,7 +67,7 @@ impl Context {
     pub fn dry_run(&self, is_dry_run: bool) -> Self {
         Self { is_dry_run, ..self.clone() }
     }
-    /// Returns a context whose question, if the route has one, begins with `facts` and asks for `name`.
+    /// Returns a context for a request that may need confirmation. The prompt shows `facts`, and may ask to type `name`.
     pub fn about(&self, name: &str, facts: &str) -> Self {
         let asker = Asker { name: Some(name.into()), facts: facts.into(), ..self.asker.clone() };
         Self { asker, ..self.clone() }
@@ -112,7 +112,7 @@ impl Context {
         let Some(remote) = &self.global.connect else {
             let socket = self.local_dir()?.api_socket();
             if self.is_for_unit() && is_closed(&socket) {
-                // A daemon that waits for its address cannot say so itself.
+                // Check the address here, because a daemon that waits for its address cannot report that itself.
                 self.dir().load_config().iter().try_for_each(Config::check_address)?;
                 wait_for_starting_service(&socket)?;
             }
@@ -120,7 +120,7 @@ impl Context {
         };
         let Some(path) = self.global.token_file.clone() else { return crate::login::saved_client(remote) };
         let address = remote.address()?;
-        // The error for a missing file would repeat the secret.
+        // Detect a token that was given in place of a path, because the error for a missing file would print the secret.
         if Client::with_token(address, &path.to_string_lossy()).is_ok() {
             let error = ApiError::new(ErrorKind::Invalid, "--token-file takes a file, not the token itself");
             return Err(error.hint("store the token in a file that only you can read").into());

@@ -46,12 +46,12 @@ pub fn tree() -> Command {
     root.help_template(help + "\nOptions:\n{options}{after-help}")
 }
 
-/// Returns [`tree`] without the finished texts of its help, which a valid command does not need.
+/// Returns [`tree`] without its final help texts, which are not needed to parse a valid command.
 pub fn parser() -> Command {
     completed(crate::Arguments::command())
 }
 
-/// Replaces an answer of [`parser`] that shows the help with that of [`tree`].
+/// If [`parser`] has answered with a help text, returns the final help text of [`tree`] instead.
 pub fn with_finished_help(error: clap::Error) -> clap::Error {
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
@@ -83,7 +83,10 @@ pub fn suggestion(root: &Command, error: &clap::Error, words: &[String]) -> Opti
     if error.kind() != ErrorKind::InvalidSubcommand {
         return detail(error, ContextKind::SuggestedArg).map(|option| format!("did you mean `{option}`?"));
     }
+
     let wrong = detail(error, ContextKind::InvalidSubcommand)?;
+
+    // Follow the typed words down to the last command that exists.
     let mut noun = root;
     let mut path = root.get_name().to_owned();
     for word in words {
@@ -93,6 +96,8 @@ pub fn suggestion(root: &Command, error: &clap::Error, words: &[String]) -> Opti
             None => {}
         }
     }
+
+    // Prefer a synonym, or a command one level deeper that has this verb. Otherwise, take a similar spelling.
     let names = Vec::from_iter(visible(noun).map(Command::get_name));
     let synonyms =
         SYNONYMS.iter().filter(|(foreign, _)| foreign.contains(&wrong)).flat_map(|(_, ours)| *ours);
@@ -105,6 +110,7 @@ pub fn suggestion(root: &Command, error: &clap::Error, words: &[String]) -> Opti
         let similar = detail(error, ContextKind::SuggestedSubcommand).filter(is_visible);
         meant.extend(similar.map(|name| format!("`{path} {name}`")));
     }
+
     meant.truncate(MAX_SUGGESTIONS);
     match meant.is_empty() {
         true => {

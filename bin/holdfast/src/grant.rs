@@ -53,12 +53,14 @@ impl Grant {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let find =
             |id: u64| context.find(&GRANTS, ObjectType::Grant, &id.to_string(), |it| it.id.to_string());
+
         match self {
             Self::Add { user, group, provider, role, tag } => {
                 let request = AddGrant { provider, user, group, role: role.into(), tag };
                 let grant = context.send(&ADD_GRANT, (), &request)?;
                 output::done(context.json(), &grant, &sentence(&grant))
             }
+
             Self::Ls => {
                 let all = context.all_pages(&GRANTS, ())?;
                 if context.json() {
@@ -70,11 +72,13 @@ impl Grant {
                     "No grants; `holdfast grant add` adds one.",
                 )
             }
+
             Self::Show { id } => {
                 let grant = find(id)?;
                 let more = [("created", output::time(grant.created_ms))];
                 output::record(context.json(), &grant, COLUMNS, row(&grant), &more)
             }
+
             Self::Rm { id } => {
                 let done = context.about(&id.to_string(), &sentence(&find(id)?)).ask(&DELETE_GRANT, id)?;
                 output::done(context.json(), &done, &format!("Grant {id} is removed."))

@@ -56,6 +56,7 @@ impl Ha {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let names = context.host_names()?;
         let disarm = |seconds| context.send(&DISARM, (), &Disarm { seconds });
+
         let status = match self {
             Ha::WhatIf { name } => {
                 let loss = context.ask(&WHAT_IF, &name)?;
@@ -76,6 +77,7 @@ impl Ha {
             }
             Ha::Arm => disarm(0)?,
         };
+
         if context.json() { output::json(&status) } else { output::line(&text(&status, &names)) }
     }
 }
@@ -96,6 +98,7 @@ fn text(status: &HaStatus, names: &HostNames) -> String {
             .into(),
     }];
     lines.push(format!("The takeover time is {} s.", status.takeover_seconds));
+
     if status.is_shut_down {
         lines.push("No VM restarts until the cluster resumes after its shutdown.".into());
     } else if status.failure_loses_majority {
@@ -103,6 +106,7 @@ fn text(status: &HaStatus, names: &HostNames) -> String {
     } else if status.unprotected_vms.is_empty() {
         lines.push("There is capacity to restart the VMs of any one host.".into());
     }
+
     for loss in &status.unprotected_vms {
         let vms: Vec<String> = loss.vms.iter().map(|vm| output::printable(&vm.vm)).collect();
         let host = names.of(loss.host);

@@ -234,6 +234,7 @@ impl Host {
                 };
                 holdfast_daemon::run(&options).map_err(Failure::Daemon)
             }
+
             Host::Stop { name } => {
                 let name = name_or_connected_host(context, name)?;
                 let done = context.ask(&STOP_HOST, &name)?;
@@ -243,6 +244,7 @@ impl Host {
                     &format!("Host {name} will hand over its segments and stop."),
                 )
             }
+
             Host::Lost { name, accept_loss, dry_run } => {
                 let done = context.dry_run(dry_run).send(&LOSE_HOST, &name, &DeclareLost { accept_loss })?;
                 let text = if dry_run {
@@ -253,6 +255,7 @@ impl Host {
                 };
                 output::done(context.json(), &done, &text)
             }
+
             Host::ConfirmOff { name } => confirm_off(context, &name),
             Host::EndQuarantine { name } => {
                 let done = context.ask(&hosts::END_QUARANTINE, &name)?;
@@ -266,6 +269,7 @@ impl Host {
                 return_vms,
                 dry_run,
             ),
+
             Host::Rm { name } => {
                 let done = context.ask(&REMOVE_HOST, &name)?;
                 let said = format!(
@@ -275,17 +279,20 @@ impl Host {
                 );
                 output::done(context.json(), &done, &said)
             }
+
             Host::Rename { name, new_name } => {
                 let said = format!("Host {name} is now named {new_name}.");
                 let done = context.send(&RENAME_HOST, &name, &hosts::RenameHost { name: new_name })?;
                 output::done(context.json(), &done, &said)
             }
+
             Host::Set { name, failure_domain } => {
                 let said = format!("Host {name} is changed.");
                 let request = hosts::ChangeHost { failure_domain };
                 let done = context.send(&CHANGE_HOST, &name, &request)?;
                 output::done(context.json(), &done, &said)
             }
+
             Host::Ls => {
                 let hosts = context.all_pages(&HOSTS, ())?;
                 if context.json() {
@@ -293,6 +300,7 @@ impl Host {
                 }
                 output::table(COLUMNS, rows(&hosts), "No hosts.")
             }
+
             Host::Show { name } => {
                 let name = name_or_connected_host(context, name)?;
                 let host = context.ask(&HOST, &name)?;
@@ -342,42 +350,46 @@ pub fn rows(hosts: &[hosts::Host]) -> Vec<[String; 7]> {
 }
 
 fn text(detail: &hosts::HostDetail, names: &HostNames) -> String {
-    let n = &detail.host;
+    let info = &detail.host;
     let local = |address: Option<std::net::SocketAddr>| {
         address.map_or("shown only on that host".into(), |it| it.to_string())
     };
     let mut text = format!(
         "host     {} (ID {})\nstate    {}\naddress  {}\napi      {}\niscsi    {}\nnbd      {}\nowned    {} segments\n",
-        n.name,
-        n.id,
-        output::api_name(&n.state),
-        n.address,
+        info.name,
+        info.id,
+        output::api_name(&info.state),
+        info.address,
         output::or_dash(detail.api),
         local(detail.iscsi),
         local(detail.nbd),
-        n.owned_segments
+        info.owned_segments
     );
-    text.push_str(if n.voter { "voter    yes\n" } else { "voter    no\n" });
-    if let Some(host) = &detail.hardware {
-        let guests = match (host.qemu.as_str(), host.kvm) {
-            _ if n.tie_breaker => "none, because this host is a tie-breaker".into(),
+    text.push_str(if info.voter { "voter    yes\n" } else { "voter    no\n" });
+
+    if let Some(hardware) = &detail.hardware {
+        let guests = match (hardware.qemu.as_str(), hardware.kvm) {
+            _ if info.tie_breaker => "none, because this host is a tie-breaker".into(),
             ("", _) => "none, because QEMU is not installed".into(),
             (qemu, true) => format!("KVM, QEMU {qemu}"),
             (qemu, false) => format!("emulated without KVM, QEMU {qemu}"),
         };
-        let cpu = format!("{} x {}", host.cpus, host.processor);
-        let memory = holdfast_api::size::show(host.memory);
+        let cpu = format!("{} x {}", hardware.cpus, hardware.processor);
+        let memory = holdfast_api::size::show(hardware.memory);
         text += &(output::fields(9, &[("cpu", cpu), ("memory", memory), ("guests", guests)]) + "\n");
     }
+
     if let Some(live) = &detail.live {
         let load = live.load.zip(detail.hardware.as_ref());
         let load = load.map(|(load, has)| crate::summary::load_text(load, has.cpus.into(), has.memory));
         let version = format!("Holdfast {}, Linux {}", live.version, live.kernel);
         text += &(output::fields(9, &[("load", output::or_dash(load)), ("version", version)]) + "\n");
     }
-    text.extend(n.failure_domain.iter().map(|name| format!("domain   {name}\n")));
-    text.extend(n.fault.iter().map(|fault| format!("fault    {fault}\n")));
-    if let Some(guard) = &n.guard {
+
+    text.extend(info.failure_domain.iter().map(|name| format!("domain   {name}\n")));
+    text.extend(info.fault.iter().map(|fault| format!("fault    {fault}\n")));
+
+    if let Some(guard) = &info.guard {
         let state = if guard.running { "running" } else { "not running" };
         let witnesses =
             Vec::from_iter(guard.witnesses.iter().map(|host_id| names.of(*host_id))).join(" and ");
@@ -386,6 +398,7 @@ fn text(detail: &hosts::HostDetail, names: &HostNames) -> String {
             "guard    {state}, witnessed by {witnesses}, open findings: {}\n",
             guard.total
         ));
+
         for finding in &guard.findings {
             text.push_str(&format!("  {} {} {}\n", finding.severity, finding.id, finding.text));
         }
@@ -395,12 +408,14 @@ fn text(detail: &hosts::HostDetail, names: &HostNames) -> String {
         }
         text.extend(guard.not_checked.iter().map(|what| format!("  not checked: {what}\n")));
     }
-    if let Some(reason) = &n.quarantine_reason {
+
+    if let Some(reason) = &info.quarantine_reason {
         text.push_str(&format!(
             "\nThis host is quarantined: {reason}. See `holdfast why host:{name}`.\n",
-            name = n.name
+            name = info.name
         ));
     }
+
     text.push_str(&format!("\n{}\n", output::table_text(disk::COLUMNS, disk::rows(&detail.attached, names))));
     text.push_str(&format!(
         "\n{}",

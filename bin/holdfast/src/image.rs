@@ -115,6 +115,7 @@ impl Image {
                     pool,
                     copies,
                 };
+
                 let done = context.block_on(async {
                     let making = match upload {
                         true => upload::run(&client, request, context.json()).await?,
@@ -122,17 +123,20 @@ impl Image {
                     };
                     task::follow(&client, making.id, context.json()).await
                 })?;
+
                 if context.json() {
                     output::json(&done)
                 } else {
                     output::line(&format!("Image {name} is added."))
                 }
             }
+
             Image::Ls => {
                 let all = context.all_pages(&IMAGES, ())?;
                 if context.json() {
                     return output::json(&all);
                 }
+
                 let row = |image: &images::Image| {
                     [
                         image.name.clone(),
@@ -149,15 +153,18 @@ impl Image {
                     empty,
                 )
             }
+
             Image::Show { name } => {
                 let image = context.ask(&IMAGE, name)?;
                 output::done(context.json(), &image, describe(&image).trim_end())
             }
+
             Image::Set { name, kind } => {
                 let image = context.send(&CHANGE_IMAGE, &name, &ChangeImage { kind: kind.into() })?;
                 let text = format!("Image {name} now has the kind {}.", output::api_name(&image.kind));
                 output::done(context.json(), &image, &text)
             }
+
             Image::Rm { name } => {
                 let done = context.ask(&DELETE_IMAGE, &name)?;
                 output::done(

@@ -90,6 +90,7 @@ pub struct Init {
 impl Init {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let options = self.setup.options(context)?;
+
         let bar = output::progress(0, context.json());
         bar.set_message("reserving disk space");
         let done = setup::init(&options, &self.name, &mut |done, total| {
@@ -98,6 +99,7 @@ impl Init {
         });
         bar.finish_and_clear();
         let done = done?;
+
         let dir = options.dir.display().to_string();
         let command = join_command(&done.token);
         if context.json() {
@@ -109,6 +111,7 @@ impl Init {
                 token,
             });
         }
+
         output::line(&format!(
             "Cluster {} is created; this host is {}.\n\n\
              {}\n\n\

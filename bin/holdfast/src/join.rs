@@ -42,6 +42,7 @@ pub fn token(text: &str) -> Result<JoinToken, String> {
 impl Join {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let options = self.setup.options(context)?;
+
         let bar = output::progress(0, context.json());
         bar.set_message("reserving disk space");
         let done = context.block_on(async {
@@ -53,12 +54,14 @@ impl Join {
         });
         bar.finish_and_clear();
         let done = done?;
+
         let dir = options.dir.display().to_string();
         if context.json() {
             let cluster = done.cluster.to_string();
             let name = done.cluster_name;
             return output::json(&JoinReport { cluster, name, host: done.host.0, dir });
         }
+
         let role = if self.tie_breaker { ", a tie-breaker" } else { "" };
         let outgrown = match done.outgrown_volumes {
             0 => String::new(),

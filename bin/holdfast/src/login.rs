@@ -53,7 +53,7 @@ impl Login {
         let client = Client::with_token(remote.address()?, &token).map_err(|_| {
             ApiError::new(ErrorKind::Invalid, "this is not a token").hint("copy all of it from the browser")
         })?;
-        // The saved token decides who gets the next password.
+        // Refuse an unexpected fingerprint, because the saved token decides which cluster receives the next password.
         if pin.is_some() && pin != fingerprint(&token).parse().ok() {
             let what = format!("this token has another fingerprint than the one expected for {remote}");
             let hint = "after a trust reset, give --fingerprint; `holdfast trust show` on a host prints it";

@@ -126,6 +126,7 @@ impl LoginProvider {
                     name_claim,
                     scopes,
                 };
+
                 let added = context.dry_run(dry_run).send(&ADD_LOGIN_PROVIDER, (), &request)?;
                 let api::LoginProvider { name, redirect_url, .. } = &added;
                 let text = format!(
@@ -134,6 +135,7 @@ impl LoginProvider {
                 );
                 output::done(context.json(), &added, if dry_run { CHECKED } else { &text })
             }
+
             Self::Ls => {
                 let all = context.all_pages(&LOGIN_PROVIDERS, ())?;
                 if context.json() {
@@ -145,6 +147,7 @@ impl LoginProvider {
                     "No login providers; `holdfast login-provider add` adds one.",
                 )
             }
+
             Self::Show { name } => {
                 let it =
                     context.find(&LOGIN_PROVIDERS, ObjectType::LoginProvider, &name, |it| it.name.clone())?;
@@ -158,6 +161,7 @@ impl LoginProvider {
                 ];
                 output::record(context.json(), &it, COLUMNS, row(&it), &more)
             }
+
             Self::Set {
                 name,
                 client_id,
@@ -173,10 +177,12 @@ impl LoginProvider {
                 let ca = ca.map(read_pem).transpose()?.or(no_ca.then(String::new));
                 let request =
                     SetLoginProvider { client_id, client_secret, ca, groups_claim, name_claim, scopes };
+
                 let changed = context.dry_run(dry_run).send(&SET_LOGIN_PROVIDER, &name, &request)?;
                 let text = format!("The next logins at {name} use these settings.");
                 output::done(context.json(), &changed, if dry_run { CHECKED } else { &text })
             }
+
             Self::Rm { name } => {
                 let done = context.ask(&REMOVE_LOGIN_PROVIDER, &name)?;
                 output::done(context.json(), &done, &format!("Login provider {name} is removed."))

@@ -236,50 +236,50 @@ fn main() -> ExitCode {
 fn run(arguments: Arguments, flags: wording::Flags) -> Result<(), Failure> {
     let context = Context::new(arguments.global, flags);
     match arguments.command {
-        Command::Init(c) => {
+        Command::Init(subcommand) => {
             holdfast_daemon::keep_files_private();
-            c.run(&context)
+            subcommand.run(&context)
         }
-        Command::Join(c) => {
+        Command::Join(subcommand) => {
             holdfast_daemon::keep_files_private();
-            c.run(&context)
+            subcommand.run(&context)
         }
-        Command::User(c) => c.run(&context),
-        Command::Grant(c) => c.run(&context),
-        Command::Login(c) => c.run(&context),
-        Command::Logout(c) => c.run(&context),
-        Command::JoinToken(c) => c.run(&context),
-        Command::AdminToken(c) => c.run(&context),
-        Command::ApiToken(c) => c.run(&context),
-        Command::Trust(c) => c.run(&context),
-        Command::WebConsole(c) => c.run(&context),
-        Command::Certificate(c) => c.run(&context),
-        Command::Status(c) => c.run(&context),
-        Command::Cluster(c) => c.run(&context),
-        Command::Cpu(c) => c.run(&context),
-        Command::Host(c) => c.run(&context),
-        Command::Disk(c) => c.run(&context),
-        Command::Pool(c) => c.run(&context),
-        Command::Volume(c) => c.run(&context),
-        Command::Vm(c) => c.run(&context),
-        Command::Backup(c) => c.run(&context),
-        Command::Bin(c) => c.run(&context),
-        Command::Ha(c) => c.run(&context),
-        Command::Image(c) => c.run(&context),
-        Command::Rule(c) => c.run(&context),
-        Command::Network(c) => c.run(&context),
-        Command::Task(c) => c.run(&context),
-        Command::Alarm(c) => c.run(&context),
-        Command::Events(c) => c.run(&context),
-        Command::Why(c) => c.run(&context),
-        Command::Stats(c) => c.run(&context),
-        Command::Recording(c) => c.run(&context),
-        Command::LoginProvider(c) => c.run(&context),
-        Command::Chap(c) => c.run(&context),
-        Command::Config(c) => c.run(&context),
-        Command::Recover(c) => {
+        Command::User(subcommand) => subcommand.run(&context),
+        Command::Grant(subcommand) => subcommand.run(&context),
+        Command::Login(subcommand) => subcommand.run(&context),
+        Command::Logout(subcommand) => subcommand.run(&context),
+        Command::JoinToken(subcommand) => subcommand.run(&context),
+        Command::AdminToken(subcommand) => subcommand.run(&context),
+        Command::ApiToken(subcommand) => subcommand.run(&context),
+        Command::Trust(subcommand) => subcommand.run(&context),
+        Command::WebConsole(subcommand) => subcommand.run(&context),
+        Command::Certificate(subcommand) => subcommand.run(&context),
+        Command::Status(subcommand) => subcommand.run(&context),
+        Command::Cluster(subcommand) => subcommand.run(&context),
+        Command::Cpu(subcommand) => subcommand.run(&context),
+        Command::Host(subcommand) => subcommand.run(&context),
+        Command::Disk(subcommand) => subcommand.run(&context),
+        Command::Pool(subcommand) => subcommand.run(&context),
+        Command::Volume(subcommand) => subcommand.run(&context),
+        Command::Vm(subcommand) => subcommand.run(&context),
+        Command::Backup(subcommand) => subcommand.run(&context),
+        Command::Bin(subcommand) => subcommand.run(&context),
+        Command::Ha(subcommand) => subcommand.run(&context),
+        Command::Image(subcommand) => subcommand.run(&context),
+        Command::Rule(subcommand) => subcommand.run(&context),
+        Command::Network(subcommand) => subcommand.run(&context),
+        Command::Task(subcommand) => subcommand.run(&context),
+        Command::Alarm(subcommand) => subcommand.run(&context),
+        Command::Events(subcommand) => subcommand.run(&context),
+        Command::Why(subcommand) => subcommand.run(&context),
+        Command::Stats(subcommand) => subcommand.run(&context),
+        Command::Recording(subcommand) => subcommand.run(&context),
+        Command::LoginProvider(subcommand) => subcommand.run(&context),
+        Command::Chap(subcommand) => subcommand.run(&context),
+        Command::Config(subcommand) => subcommand.run(&context),
+        Command::Recover(subcommand) => {
             holdfast_daemon::keep_files_private();
-            c.run(&context)
+            subcommand.run(&context)
         }
         Command::Watchdog { folder } => {
             let _log = log::start(log::LogFormat::Text)?;

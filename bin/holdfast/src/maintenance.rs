@@ -58,33 +58,37 @@ pub fn run(
 /// Waits for the VMs that return to a host, and says which of them have arrived.
 fn await_return(
     context: &Context,
-    now: Maintenance,
+    status: Maintenance,
     dry_run: bool,
     names: &HostNames,
 ) -> Result<(), Failure> {
-    print_result(&now, false, dry_run, context.json(), names)?;
+    print_result(&status, false, dry_run, context.json(), names)?;
+
     let say = |text: String| if context.json() { Ok(()) } else { output::line(&text) };
-    if now.returning.is_empty() {
+    if status.returning.is_empty() {
         return say("No VM is waiting to return.".into());
     }
+
     say(format!(
         "These VMs {} asked to return: {}.",
         if dry_run { "would be" } else { "are" },
-        now.returning.join(", ")
+        status.returning.join(", ")
     ))?;
     if dry_run {
         return Ok(());
     }
+
     if let Some(why) = rebalance::follow(context)?.waiting_reason {
         return say(format!("Migrations wait while {why}, and then continue by themselves."));
     }
-    let away = context.all_pages(&VMS, ())?.into_iter().filter(|vm| vm.host != Some(now.host));
-    match Vec::from_iter(away.map(|vm| vm.name).filter(|vm| now.returning.contains(vm))) {
+
+    let away = context.all_pages(&VMS, ())?.into_iter().filter(|vm| vm.host != Some(status.host));
+    match Vec::from_iter(away.map(|vm| vm.name).filter(|vm| status.returning.contains(vm))) {
         away if away.is_empty() => say("They have returned.".into()),
         away => say(format!(
             "These VMs run elsewhere or have stopped: {}. Try `holdfast vm migrate VM --to {}`.",
             away.join(", "),
-            names.of(now.host)
+            names.of(status.host)
         )),
     }
 }
@@ -96,16 +100,17 @@ pub fn remark(vm: &VmRelocation) -> String {
 }
 
 fn print_result(
-    now: &Maintenance,
+    status: &Maintenance,
     on: bool,
     dry_run: bool,
     json: bool,
     names: &HostNames,
 ) -> Result<(), Failure> {
     if json {
-        return output::json(now);
+        return output::json(status);
     }
-    let name = names.of(now.host);
+
+    let name = names.of(status.host);
     if !on {
         let outcome = match dry_run {
             true => "would leave maintenance. Nothing was changed",
@@ -113,43 +118,47 @@ fn print_result(
         };
         return output::line(&format!("Host {name} {outcome}."));
     }
+
     let row = |leaving: &VmRelocation| {
         let to = leaving.to.map_or_else(|| "none".to_owned(), |to| names.of(to));
         [leaving.vm.clone(), to, remark(leaving)]
     };
-    if !now.vms.is_empty() {
+    if !status.vms.is_empty() {
         output::line(&output::table_text(
             ["VM", "DESTINATION", "REASON"],
-            now.vms.iter().map(row).collect(),
+            status.vms.iter().map(row).collect(),
         ))?;
     }
-    let said = match (dry_run, now.vms.is_empty()) {
+
+    let said = match (dry_run, status.vms.is_empty()) {
         (true, true) => "would enter maintenance and has no VMs to migrate. Nothing was changed",
         (true, false) => "would enter maintenance. Nothing was changed",
         (false, true) => "is in maintenance and has no virtual machines",
         (false, false) => "is in maintenance; the VMs above cannot migrate and stay on it",
     };
     output::line(&format!("Host {name} {said}."))?;
-    warnings(now).iter().try_for_each(|warning| output::line(warning))
+    warnings(status).iter().try_for_each(|warning| output::line(warning))
 }
 
 /// Returns what the operator must know before stopping the host.
-fn warnings(now: &Maintenance) -> Vec<String> {
+fn warnings(status: &Maintenance) -> Vec<String> {
     let mut warnings = Vec::new();
-    if !now.degraded_volumes.is_empty() {
+    if !status.degraded_volumes.is_empty() {
         warnings.push(format!(
             "Do not stop it yet: these volumes would wait for it, because too few of their other copies are in \
              sync: {}. Wait until `holdfast status` is healthy.",
-            now.degraded_volumes.join(", ")
+            status.degraded_volumes.join(", ")
         ));
     }
-    if !now.single_copy_volumes.is_empty() {
+
+    if !status.single_copy_volumes.is_empty() {
         warnings.push(format!(
             "These volumes have their only copy on this host, and wait while it is stopped: {}.",
-            now.single_copy_volumes.join(", ")
+            status.single_copy_volumes.join(", ")
         ));
     }
-    if now.stop_loses_majority {
+
+    if status.stop_loses_majority {
         warnings.push(
             "The control plane has no majority while this host is stopped: nothing can be changed, and nothing \
              fails over."

@@ -104,6 +104,7 @@ fn mentioned_commands_and_options_exist() {
         }
         assert!(checked > 0, "found no commands in {place}");
     }
+
     assert!(wrong.is_empty(), "unknown subcommands or options:\n{}", wrong.join("\n"));
 }
 

@@ -82,17 +82,20 @@ impl Network {
                 if context.json() {
                     return output::json(&network);
                 }
+
                 let name = &network.name;
                 output::line(&format!(
                     "Network {name} is added; `holdfast network show {name}` lists the hosts that have it."
                 ))
             }
+
             Network::Check(check) => check.run(context),
             Network::Ls => {
                 let all = context.all_pages(&NETWORKS, ())?;
                 if context.json() {
                     return output::json(&all);
                 }
+
                 let row = |network: &networks::Network| {
                     let hosts = network.hosts.len();
                     let hosts = format!("{hosts} of {}", hosts + network.missing.len());
@@ -101,6 +104,7 @@ impl Network {
                 let empty = "No networks; `holdfast network add NAME --bridge BRIDGE` adds one.";
                 output::table(["NETWORK", "DEVICE", "HOSTS", "VMS"], all.iter().map(row).collect(), empty)
             }
+
             Network::Show { name } => {
                 let network = context.ask(&NETWORK, &name)?;
                 if context.json() {
@@ -109,6 +113,7 @@ impl Network {
                     output::line(&text(&network, &context.host_names()?))
                 }
             }
+
             Network::Rm { name } => {
                 let done = context.ask(&DELETE_NETWORK, &name)?;
                 output::done(context.json(), &done, &format!("Network {name} is deleted."))

@@ -104,28 +104,34 @@ impl Pool {
                 }
                 output::table(COLUMNS, rows(&pools), "No pools.")
             }
+
             Pool::Show { name } => {
                 let pool = context.find(&POOLS, ObjectType::Pool, &name, |it| it.name.clone())?;
                 output::record(context.json(), &pool, COLUMNS, row(&pool), &[])
             }
+
             Pool::Create { name } => {
                 let said =
                     format!("Pool {name} is created. Add disks with `holdfast disk add PATH --pool {name}`.");
                 let pool = context.send(&CREATE_POOL, (), &CreatePool { name })?;
                 output::done(context.json(), &pool, &said)
             }
+
             Pool::Rm { name } => {
                 let done = context.ask(&DELETE_POOL, &name)?;
                 output::done(context.json(), &done, &format!("Pool {name} is deleted."))
             }
+
             Pool::Rebalance { pool, dry_run: true, .. } => {
                 let plan = context.ask(&REBALANCING, &pool)?;
                 output::done(context.json(), &plan, &plan_text(&plan, &context.host_names()?))
             }
+
             Pool::Rebalance { pool, pause, .. } => {
                 let plan = context.send(&SET_REBALANCING, &pool, &SetRebalancing { paused: pause })?;
                 output::done(context.json(), &plan, &state_text(&plan))
             }
+
             Pool::Set { pool, reclaim_after: after, .. } => {
                 let pool = context.send(&SET_RECLAIM, &pool, &SetReclaim { after_seconds: after })?;
                 let name = output::printable(&pool.name);
@@ -167,13 +173,23 @@ fn plan_text(plan: &Rebalancing, names: &HostNames) -> String {
     let disk = |d: &DiskFill| [id(d), names.of(d.host), show(d.size), used(d), d.path.clone()];
     let disks = plan.disks.iter().map(disk).collect();
     let disks = output::table_text(["DISK", "HOST", "SIZE", "USED", "PATH"], disks);
+
     let place = |d: &DiskFill| format!("{} on {}", id(d), names.of(d.host));
-    let copy = |m: &CopyMove| {
-        let state = if m.running { "moving" } else { "planned" };
-        let why = format!("{} used, target {}", used(&m.from), used(&m.to));
-        let segment = m.segment.to_string();
-        [m.volume.clone(), segment, place(&m.from), place(&m.to), show(m.max_bytes), state.into(), why]
+    let copy = |copy_move: &CopyMove| {
+        let state = if copy_move.running { "moving" } else { "planned" };
+        let why = format!("{} used, target {}", used(&copy_move.from), used(&copy_move.to));
+        let segment = copy_move.segment.to_string();
+        [
+            copy_move.volume.clone(),
+            segment,
+            place(&copy_move.from),
+            place(&copy_move.to),
+            show(copy_move.max_bytes),
+            state.into(),
+            why,
+        ]
     };
+
     let moves = match plan.moves.is_empty() {
         true => "No copy would move.".to_owned(),
         false => {
@@ -185,6 +201,7 @@ fn plan_text(plan: &Rebalancing, names: &HostNames) -> String {
             )
         }
     };
+
     format!("{}\n\n{disks}\n\n{moves} Nothing was changed.", state_text(plan))
 }
 

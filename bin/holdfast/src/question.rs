@@ -11,7 +11,7 @@ pub struct Asker {
     /// True if `--yes` has answered all questions.
     pub yes: bool,
     pub json: bool,
-    /// The name to type, if the path of the request has none that a person knows.
+    /// The name that the user types to confirm, if the request's path has no name that the user would know.
     pub name: Option<String>,
     /// Lines that precede the warnings at a terminal.
     pub facts: String,
@@ -31,6 +31,7 @@ impl Asker {
     ) -> Result<(), ApiError> {
         let lines = |texts: &[String]| texts.iter().map(|text| printable(text) + "\n").collect::<String>();
         let refusal = |what: String| ApiError::new(ErrorKind::Refused, what).code("not-confirmed");
+
         if self.yes {
             // With --json, the error stream is for programs. A closed stream must not fail the command.
             if !self.json {
@@ -38,6 +39,7 @@ impl Asker {
             }
             return Ok(());
         }
+
         let warnings = [&question.warnings[..], &question.losses[..]].concat();
         let Some(mut terminal) = terminal else {
             return match question.harm {
@@ -48,12 +50,14 @@ impl Asker {
                 }
             };
         };
+
         let name = self.name.as_deref().or(question.name.as_deref()).unwrap_or("yes");
         let (prompt, accepted) = match question.harm {
             Harm::Disruptive => ("Continue? [y/N]".to_owned(), vec!["y", "Y", "yes"]),
             Harm::Irreversible => (format!("Type {} to confirm:", printable(name)), vec![name]),
         };
         let facts: Vec<String> = self.facts.lines().map(String::from).collect();
+
         let mut answer = String::new();
         let asked = write!(out, "{}{}{prompt} ", lines(&facts), lines(&warnings));
         match asked.and_then(|()| terminal.read_line(&mut answer)) {

@@ -61,6 +61,7 @@ impl Recover {
         if let Some(ticket) = &self.follow {
             return follow(context, stopped, ticket, self.discard);
         }
+
         let choice =
             RecoveryPlan { lost: self.lost, survivors: self.survivor, accept_loss: self.accept_loss };
         let mut report = report(&stopped);
@@ -68,21 +69,25 @@ impl Recover {
             let text = format!("{}\n\n{}", table(&stopped), what_next(&stopped, &dir));
             return print(context, &report, &text);
         }
+
         let (lost, losses) = stopped.validate(&choice)?;
         report.lost = lost.iter().map(|n| n.0).collect();
         report.losses = losses.iter().map(loss).collect();
         if self.dry_run {
             return print(context, &report, &format!("{}\nNothing was changed.", loss_table(&losses)));
         }
+
         let name = stopped.map().host_name(stopped.host());
         let without = if lost.is_empty() {
             String::new()
         } else {
             format!(", without {}", stopped.map().host_names(lost))
         };
+
         let done = stopped.recover(&choice)?;
         report.ticket = Some(done.ticket.clone());
         report.backup_path = Some(done.kept.display().to_string());
+
         let mut text = format!(
             "Host {name} is now the whole control plane of cluster {}{without}.\n\n{}\n\nThen, on every other surviving \
              host, stop the daemon and run:\n  holdfast recover --follow {ticket}\n\nIf a lost host comes \
@@ -162,12 +167,14 @@ fn what_next(stopped: &StoppedHost, dir: &str) -> String {
             RaftPosition::NONE
         );
     };
+
     let others: Vec<String> = stopped.others().map(|n| stopped.map().host_name(n)).collect();
     let mut text =
         format!("The log of {} ends at position {position}.", stopped.map().host_name(stopped.host()));
     if others.is_empty() {
         return text + " It is the only host, so no recovery is needed: start its daemon.";
     }
+
     text += &format!(
         "\n\nNothing was changed. Recover only if a majority of the voters is permanently lost, and only on\n\
          the surviving host with the highest position. If all other hosts are lost, run:\n  \

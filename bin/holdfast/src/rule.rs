@@ -133,6 +133,7 @@ impl Rule {
                 )?;
                 print_saved(context, &rule, "added.", dry_run)
             }
+
             Rule::Ls => {
                 let all = context.all_pages(&RULES, ())?;
                 if context.json() {
@@ -145,10 +146,12 @@ impl Rule {
                     empty,
                 )
             }
+
             Rule::Show { name } => {
                 let rule = context.ask(&RULE, &name)?;
                 output::done(context.json(), &rule, &text(&rule))
             }
+
             Rule::Set(set) => set.run(context),
             Rule::Rm { name } => {
                 let done = context.ask(&DELETE_RULE, &name)?;

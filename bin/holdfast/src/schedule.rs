@@ -67,10 +67,12 @@ pub fn text(schedule: Schedule) -> String {
         keep_yearly,
         zone,
     } = schedule;
+
     let zone = zone.as_deref().unwrap_or("UTC");
     let interval = value::duration_text(every);
     let at = (offset > 0 || interval.ends_with('d'))
         .then(|| format!(" at {:02}:{:02} {zone}", offset / 3600, offset / 60 % 60));
+
     let rules = [
         (keep, "latest"),
         (keep_daily, "daily"),
@@ -81,5 +83,6 @@ pub fn text(schedule: Schedule) -> String {
     .into_iter();
     let rules: Vec<String> =
         rules.filter(|(count, _)| *count > 0).map(|(count, rule)| format!("{count} {rule}")).collect();
+
     format!("every {interval}{}, keeping {}", at.unwrap_or_default(), rules.join(" and "))
 }

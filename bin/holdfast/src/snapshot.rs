@@ -153,7 +153,7 @@ impl Rollback {
     pub fn run(
         self,
         context: &Context,
-        of: SubjectType,
+        subject_type: SubjectType,
         (restart, partial): (bool, bool),
     ) -> Result<(), Failure> {
         let Self { name, snapshot, force } = self;
@@ -161,7 +161,7 @@ impl Rollback {
         context.block_on(async {
             let begun = client
                 .send(
-                    &of.endpoints().rollback,
+                    &subject_type.endpoints().rollback,
                     (String::from(&name), String::from(&snapshot)),
                     &snapshots::Rollback { restart, force, partial },
                 )
@@ -169,17 +169,20 @@ impl Rollback {
             let done = task::follow(&client, begun.id, context.json())
                 .await
                 .map_err(|failure| failure.hint("remove the cause, then run the rollback again"))?;
-            let all = snapshots_after_task(&client, of, &name).await?;
+
+            let all = snapshots_after_task(&client, subject_type, &name).await?;
             let previous = all.iter().rfind(|snapshot| snapshot.kind == snapshots::SnapshotKind::Rollback);
             let kept = previous.map(|kept| format!(" Its previous state is snapshot {}.", kept.name));
+
             let wanted = all.iter().filter(|other| other.name == snapshot);
             let left_out: Vec<&str> =
                 wanted.flat_map(|s| s.detached.iter().chain(&s.missing)).map(String::as_str).collect();
             let left_out =
                 (!left_out.is_empty()).then(|| format!(" Disks left out: {}.", left_out.join(", ")));
+
             let text = format!(
                 "The {} {name} is back at snapshot {snapshot}.{}{}",
-                of.object_type(),
+                subject_type.object_type(),
                 kept.unwrap_or_default(),
                 left_out.unwrap_or_default()
             );

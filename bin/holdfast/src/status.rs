@@ -69,19 +69,22 @@ fn text(status: &cluster::Status, summary: &str) -> String {
         None if whole.control_quorum => "electing a leader".to_owned(),
         None => "without a majority; I/O continues where possible, changes are blocked".to_owned(),
     };
-    let s = whole.segments;
+
+    let segments = whole.segments;
     let rebuild = whole.rebuild.map(rebuild_line).unwrap_or_default();
     let mut text = format!(
         "cluster   {} ({})\nhealth    {}\ncontrol   {leader}\nsegments  {}: {} healthy, {} degraded, {} resyncing, {} stalled\n{rebuild}{summary}\n",
         whole.name,
         whole.cluster,
         output::api_name(&whole.health),
-        s.total,
-        s.healthy,
-        s.degraded,
-        s.resyncing,
-        s.stalled,
+        segments.total,
+        segments.healthy,
+        segments.degraded,
+        segments.resyncing,
+        segments.stalled,
     );
+
+    // A problem that another one causes is listed below its cause.
     let causes =
         Vec::from_iter(whole.problems.iter().map(|problem| (problem, problem.cause_in(&whole.problems))));
     for (problem, _) in causes.iter().filter(|(_, cause)| cause.is_none()) {
@@ -95,6 +98,7 @@ fn text(status: &cluster::Status, summary: &str) -> String {
             text.push_str(&format!("      so {}\n", output::printable(&effect.summary)));
         }
     }
+
     text.push_str(&format!("\n{}\n", output::table_text(host::COLUMNS, host::rows(&status.hosts))));
     text.push_str(&format!("\n{}\n", output::table_text(pool::COLUMNS, pool::rows(&status.pools))));
     if status.volumes.is_empty() {

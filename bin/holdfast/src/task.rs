@@ -53,16 +53,19 @@ impl Task {
                 let names = context.host_names()?;
                 output::table(COLUMNS, all.iter().map(|task| row(task, &names)).collect(), "No tasks.")
             }
+
             Task::Show { id } => {
                 let task = context.query(&TASK, id, &Wait { wait_ms: 0 })?;
                 let ended = ("ended", output::or_dash(task.ended_ms.map(output::time)));
                 output::record(context.json(), &task, COLUMNS, row(&task, &context.host_names()?), &[ended])
             }
+
             Task::Wait { id } => {
                 let client = context.client()?;
                 if context.block_on(async { Ok(poll(&client, id).await?) })?.is_import {
                     return context.block_on(crate::vm::import::wait(context, &client, id));
                 }
+
                 let task = context.block_on(follow(&client, id, context.json()))?;
                 if let Some(report) = crate::cluster::report_of(&task) {
                     crate::cluster::show(context, report, None)
@@ -72,6 +75,7 @@ impl Task {
                     output::line(&format!("Task {id} is done."))
                 }
             }
+
             Task::Cancel { id } => {
                 let task = context.ask(&CANCEL_TASK, id)?;
                 let said = match task.state {

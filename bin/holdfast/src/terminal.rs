@@ -67,6 +67,7 @@ pub fn ask_secret(prompt: &str) -> Result<Option<String>, Failure> {
 pub async fn attach(console: Console) -> Result<(), Failure> {
     let raw = ModeGuard::enter(Termios::make_raw)?;
     let (mut shown, mut typed) = tokio::io::split(console);
+
     let showing = async {
         let mut out = tokio::io::stdout();
         let mut piece = vec![0; 16 << 10];
@@ -77,6 +78,7 @@ pub async fn attach(console: Console) -> Result<(), Failure> {
         }
         io::Result::Ok(())
     };
+
     let typing = async {
         let mut input = tokio::io::stdin();
         let mut piece = vec![0; 1024];
@@ -93,11 +95,13 @@ pub async fn attach(console: Console) -> Result<(), Failure> {
         // `select!` below keeps showing console output.
         std::future::pending().await
     };
+
     let ended = tokio::select! {
         ended = showing => ended,
         ended = typing => ended,
     };
     drop(raw);
+
     // End with `process::exit` instead of returning. Otherwise the runtime's shutdown would wait for the
     // pending read of stdin until a key is pressed.
     ended.map_err(Failure::Output)?;

@@ -68,10 +68,12 @@ impl Trust {
                 let own = setup::fingerprints(&context.local_dir()?)?;
                 output::done(context.json(), &own, &own_text(&own))
             }
+
             Trust::Show { local: false } => {
                 let status = context.ask(&TRUST, ())?;
                 output::done(context.json(), &status, &status_text(&status))
             }
+
             Trust::Reset { since, lock_out, dry_run } => {
                 let request = ResetTrust { since_ms: since, lock_out };
                 let plan = context.dry_run(true).send(&RESET_TRUST, (), &request)?;
@@ -80,9 +82,11 @@ impl Trust {
                     let text = format!("{}\n\n{effect}\nNothing was changed.", review_text(&plan));
                     return output::done(context.json(), &plan, &text);
                 }
+
                 let name = &plan.status.cluster_name;
                 reset(&context.about(name, &format!("{effect}\nThis is cluster {name}.")), &request)
             }
+
             Trust::Rejoin { token } => {
                 let dir = context.local_dir()?;
                 context.block_on(async { Ok(setup::rejoin(&dir, &token).await?) })?;
@@ -104,6 +108,7 @@ fn reset(context: &Context, request: &ResetTrust) -> Result<(), Failure> {
             effect_text(&report)
         ))?;
     }
+
     report.status = match wait_for_end(context) {
         Ok(status) => status,
         Err(error) => {
@@ -114,6 +119,7 @@ fn reset(context: &Context, request: &ResetTrust) -> Result<(), Failure> {
             return Err(error.hint("the reset continues by itself; follow it with `holdfast trust show`"));
         }
     };
+
     let text = format!(
         "{}\n\nThe trust is reset. Compare each key with `holdfast trust show --local` on that host.\n\
          Then copy the new admin.token, create new API tokens, and back up each host again.",

@@ -110,6 +110,7 @@ impl User {
                 let password = new_password(password_file)?;
                 add(context, &AddUser { name, password, role, tag })
             }
+
             Self::Ls => {
                 let all = context.all_pages(&USERS, ())?;
                 if context.json() {
@@ -118,11 +119,13 @@ impl User {
                 let empty = "No users; `holdfast user add NAME --role admin` adds one.";
                 output::table(COLUMNS, all.iter().map(row).collect(), empty)
             }
+
             Self::Show { name } => {
                 let user = context.ask(&USER, &name)?;
                 let more = [("created", output::time(user.created_ms))];
                 output::record(context.json(), &user, COLUMNS, row(&user), &more)
             }
+
             Self::Set { name, ask_password, password_file, remove_totp } => {
                 let password = (ask_password || password_file.is_some()).then(|| new_password(password_file));
                 let request = ChangeUser { password: password.transpose()?, remove_totp };
@@ -133,16 +136,19 @@ impl User {
                     &format!("User {name} is changed, and must log in again."),
                 )
             }
+
             Self::Rm { name } => {
                 let done = context.ask(&DELETE_USER, &name)?;
                 output::done(context.json(), &done, &format!("User {name} is removed."))
             }
+
             Self::ChangePassword { old_password_file, password_file } => {
                 let old_password = secret(old_password_file, "Current password", "--old-password-file")?;
                 let request = ChangePassword { old_password, password: new_password(password_file)? };
                 let done = context.send(&CHANGE_PASSWORD, (), &request)?;
                 output::done(context.json(), &done, "Your password is changed. Log in again.")
             }
+
             Self::EnableTotp { password_file } => enable_totp(context, password_file),
             Self::DisableTotp { password_file } => {
                 let password = secret(password_file, "Password", "--password-file")?;

@@ -452,6 +452,7 @@ fn text(vm: &vms::Vm) -> String {
     rows.extend((!vm.tags.is_empty()).then(|| ("tags", vm.tags.join(", "))));
     rows.extend(vm.note.lines().map(|line| ("note", line.to_owned())));
     rows.extend(vm.image.clone().map(|image| ("image", image)));
+
     rows.extend(settings::rows(vm));
     rows.extend(start_order::rows(&vm.start_order));
     rows.extend(
@@ -460,6 +461,7 @@ fn text(vm: &vms::Vm) -> String {
     rows.extend(
         vm.pending_config.as_ref().map(|next| ("pending", settings::pending_text(&vm.settings, next))),
     );
+
     let change = |attaching, detaching| match (attaching, detaching) {
         (_, true) => ", detaching (waiting for the guest)",
         (true, _) => ", attaching (once the VM runs, and its QEMU and network answer)",
@@ -479,28 +481,33 @@ fn text(vm: &vms::Vm) -> String {
             ),
         )
     }));
-    rows.extend(vm.interfaces.iter().map(|i| {
-        let pending = pending_text(i.pending_model);
-        let given = i.static_address.iter().map(|address| format!(", created with {address}"));
+
+    rows.extend(vm.interfaces.iter().map(|interface| {
+        let pending = pending_text(interface.pending_model);
+        let given = interface.static_address.iter().map(|address| format!(", created with {address}"));
         let addresses: String =
-            i.addresses.iter().map(|address| format!(", {address}")).chain(given).collect();
-        let model =
-            if i.model == InterfaceModel::Virtio { String::new() } else { format!(", {}", i.model.name()) };
+            interface.addresses.iter().map(|address| format!(", {address}")).chain(given).collect();
+        let model = if interface.model == InterfaceModel::Virtio {
+            String::new()
+        } else {
+            format!(", {}", interface.model.name())
+        };
         (
             "network",
             format!(
                 "{}, {}{model}{pending}{addresses}{}{}",
-                i.network,
-                i.mac,
-                i.settings_text()
-                    + &String::from_iter(i.dropped_frames.iter().map(|(rule, frames)| format!(
+                interface.network,
+                interface.mac,
+                interface.settings_text()
+                    + &String::from_iter(interface.dropped_frames.iter().map(|(rule, frames)| format!(
                         ", {frames} frames dropped ({})",
                         output::printable(rule)
                     ))),
-                change(i.attaching, i.detaching)
+                change(interface.attaching, interface.detaching)
             ),
         )
     }));
+
     rows.extend(vm.ended.as_ref().map(|ended| {
         let when = output::time(ended.at_ms);
         (

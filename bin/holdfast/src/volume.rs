@@ -219,6 +219,7 @@ impl Volume {
                 let volume = context.send(&CREATE_VOLUME, (), &request)?;
                 changed(context, &volume, "is created")
             }
+
             Volume::Ls => {
                 let volumes = context.all_pages(&VOLUMES, ())?;
                 if context.json() {
@@ -227,6 +228,7 @@ impl Volume {
                 let empty = "No volumes; `holdfast volume create demo --size 4G` creates one.";
                 output::table(COLUMNS, rows(&volumes), empty)
             }
+
             Volume::Show { name } => {
                 let detail = context.ask(&VOLUME, &name)?;
                 if context.json() {
@@ -235,14 +237,17 @@ impl Volume {
                 let losses = losses_line(context, &detail.volume);
                 output::line(&text(&detail, &losses, &context.host_names()?))
             }
+
             Volume::Resize { name, size } => {
                 let volume = context.send(&RESIZE_VOLUME, &name, &ResizeVolume { size })?;
                 changed(context, &volume, "is resized")
             }
+
             Volume::Set { name, copies } => {
                 let changed = set_copies(context, SubjectType::Volume, &name, copies)?;
                 output::done(context.json(), &changed, &changed_copies_text(&changed, copies))
             }
+
             Volume::Snapshot(command) => command.run(context),
             Volume::SnapshotSchedule(command) => command.run(context),
             Volume::Rollback(rollback) => rollback.run(context, SubjectType::Volume, (false, false)),
@@ -253,6 +258,7 @@ impl Volume {
             }
             Volume::Flatten { name } => snapshot::flatten(context, &name),
             Volume::Check { name } => check::run(context, &name),
+
             Volume::Resolve { name, keep } => {
                 let text =
                     format!("The other copies of volume {name} are being rebuilt from those on {keep}.");
@@ -262,8 +268,10 @@ impl Volume {
                 let done = context.send(&RESOLVE_VOLUME, &name, &request)?;
                 output::done(context.json(), &done, &text)
             }
+
             Volume::Salvage { name, dry_run, .. } => salvage(context, name, dry_run),
             Volume::Losses { name: (name, snapshot) } => losses(context, &name, snapshot),
+
             Volume::Unreserve { name } => {
                 let reservations = context.ask(&VOLUME, &name)?.reservations;
                 // This host's view may be old, so the request is made in any case.
@@ -279,6 +287,7 @@ impl Volume {
                     &format!("Volume {name} has no reservation and no keys now."),
                 )
             }
+
             Volume::Rm { name, force, now } => {
                 let done = context.query(&DELETE_VOLUME, &name, &DeleteVolume { force, now })?;
                 output::done(
@@ -399,7 +408,7 @@ fn health_text(volume: &volumes::Volume) -> String {
     }
 }
 
-/// Returns the line on lost blocks, or nothing if none is left. Only the copies know which were written again.
+/// Returns the line about lost blocks, or nothing if none remain. Only the copies know which lost blocks were rewritten.
 fn losses_line(context: &Context, volume: &volumes::Volume) -> String {
     if volume.lost_segments == 0 {
         return String::new();
@@ -415,25 +424,27 @@ fn losses_line(context: &Context, volume: &volumes::Volume) -> String {
 }
 
 fn text(detail: &volumes::VolumeDetail, losses: &str, names: &HostNames) -> String {
-    let v = &detail.volume;
+    let volume = &detail.volume;
     let mut text = format!(
         "volume   {} (ID {})\nsize     {}\ncopies   {} in pool {}\nhealth   {}\ncreated  {}\niqn      {}\n",
-        v.name,
-        v.id,
-        show(v.size),
-        v.copies,
-        v.pool,
-        health_text(v),
-        output::time(v.created_ms),
-        v.iqn
+        volume.name,
+        volume.id,
+        show(volume.size),
+        volume.copies,
+        volume.pool,
+        health_text(volume),
+        output::time(volume.created_ms),
+        volume.iqn
     );
-    text.extend(v.origin.iter().map(|origin| format!("clone of {origin}\n")));
+    text.extend(volume.origin.iter().map(|origin| format!("clone of {origin}\n")));
     text.push_str(losses);
     text.push('\n');
+
     let urls = detail.urls.iter().map(|u| [names.of(u.host), u.iscsi.clone(), u.nbd.clone()]).collect();
     text.push_str(&format!("{}\n\n", output::table_text(["HOST", "ISCSI", "NBD"], urls)));
     let segments = detail.segments.iter().map(|segment| segment_row(segment, names)).collect();
     text.push_str(&output::table_text(["SEGMENT", "OWNER", "EPOCH", "COPIES"], segments));
+
     if !detail.sessions.is_empty() {
         let sessions = host::session_rows(&detail.sessions, names);
         text.push_str(&format!("\n\n{}", output::table_text(host::SESSION_COLUMNS, sessions)));

@@ -1,5 +1,5 @@
-//! Puts the server's words into the terms of the command line: its defaults into `--help`, and the fields of its
-//! messages as flags (decision 0119).
+//! Adapts the server's texts to the command line. It writes the server's defaults into `--help`, and replaces the field
+//! names in its messages with flags (decision 0119).
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
@@ -57,7 +57,7 @@ impl Flags {
         let mut all = Vec::from_iter(
             same.chain(renamed.map(|(field, flag)| ((*field).to_owned(), format!("--{flag}")))),
         );
-        // If several flags set a field, the typed one names it.
+        // If several flags set the same field, messages use the flag that the user typed.
         let is_typed = |option: &&clap::Arg| {
             matches.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine)
         };
@@ -72,7 +72,8 @@ impl Flags {
         self.0.iter().fold(text.to_owned(), |text, (field, flag)| text.replace(&format!("`{field}`"), flag))
     }
 
-    /// Words an error. Its message begins with the flag of the wrong field, unless its texts name that flag.
+    /// Rewrites an error in terms of flags. The message gets the invalid field's flag as a prefix, unless the error
+    /// already names that flag.
     pub fn word_error(&self, error: &mut ApiError) {
         error.message = self.word(&error.message);
         error.hint = error.hint.as_deref().map(|hint| self.word(hint));

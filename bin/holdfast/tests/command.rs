@@ -125,6 +125,7 @@ fn tables_match_their_snapshot() {
         text.push_str(&format!("$ holdfast {line}\n{}\n", cluster.ok(line)));
     }
     insta::assert_snapshot!(text);
+
     for (request, field, value) in [
         ("POST /v1/volumes", "size", json!(4_u64 << 30)),
         ("POST /v1/volumes/demo/resize", "size", json!(8_u64 << 30)),
@@ -452,6 +453,7 @@ fn log(cluster: &Cluster, text: &str) {
 fn events_are_followed_and_cannot_drive_the_terminal() {
     let cluster = Cluster::real();
     log(&cluster, "one \u{1b}[2J");
+
     let mut child = command(&cluster.dir(), "events --follow").stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap())
         .lines()
@@ -459,8 +461,10 @@ fn events_are_followed_and_cannot_drive_the_terminal() {
         .filter(|line| line.contains("muted"));
     let first = lines.next().unwrap();
     assert!(first.contains(": one \u{fffd}[2J"), "{first:?}");
+
     log(&cluster, "two");
     assert!(lines.next().unwrap().ends_with(": two"));
+
     // Close the pipe. The command must exit silently with code 0 on its next write.
     drop(lines);
     // Keep logging events until the command exits. Its first write to the closed pipe may still succeed,
@@ -507,16 +511,19 @@ fn diagnose_and_collect_run_the_program_beside_the_command_or_on_the_path() {
         .map(|name| tempfile::Builder::new().prefix(name).tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
     let holdfast = own.path().join("holdfast");
     std::fs::hard_link(env!("CARGO_BIN_EXE_holdfast"), &holdfast).unwrap();
+
     let run = |line: &str| {
         let mut command = Command::new(&holdfast);
         command.args(line.split(' ')).current_dir(own.path()).env("PATH", path.path()).output().unwrap()
     };
+
     for line in ["diagnose b", "collect -o b.tar.gz"] {
         let missing = run(line);
         let err = String::from_utf8(missing.stderr).unwrap();
         assert_eq!((missing.status.code(), err.lines().count()), (Some(2), 1), "{err}");
         assert!(err.contains("holdfast-diagnose") && err.contains("install it there"), "{err}");
     }
+
     // Use `/bin/sh` as a stand-in for `holdfast-diagnose`. The shell treats the argument `diagnose` as the
     // name of this script. The script's output and exit code must reach the caller.
     std::fs::write(own.path().join("diagnose"), "echo \"$@\"\nexit 7\n").unwrap();

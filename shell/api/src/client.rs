@@ -219,6 +219,7 @@ impl Client {
         let parse = |bytes: Bytes| {
             serde_json::from_slice::<serde_json::Map<String, Value>>(&bytes).map_err(|e| not_understood(&e))
         };
+
         let mut losses: Vec<String> = Vec::new();
         if risk.dangers.contains(&Danger::LOSSES) {
             let mut plan = parse(self.clone().dry_run().exchange(request.clone()).await?)?;
@@ -228,10 +229,12 @@ impl Client {
         if let Some(question) = risk.question(&losses) {
             confirm(&question)?;
         }
+
         let answer = self.exchange(request).await?;
         if losses.is_empty() {
             return Ok(answer);
         }
+
         let mut answer = parse(answer)?;
         answer.insert("losses".into(), losses.into());
         Ok(Value::Object(answer).to_string().into())
@@ -311,16 +314,19 @@ impl Client {
             Verb::Patch => Method::PATCH,
             Verb::Delete => Method::DELETE,
         };
+
         if self.is_dry_run && verb != Verb::Get {
             query = format!("{query}{}dry_run=true", if query.is_empty() { "" } else { "&" });
         }
         let path = format!("{path}{}{query}", if query.is_empty() { "" } else { "?" });
+
         let bytes = match verb {
             Verb::Get | Verb::Delete => Vec::new(),
             _ => body,
         };
         let kind = if content.is_some() { "application/octet-stream" } else { "application/json" };
         let body = content.unwrap_or_else(|| Body::new(Full::new(Bytes::from(bytes))));
+
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -328,11 +334,13 @@ impl Client {
             .header(header::CONTENT_TYPE, kind);
         let mut request = request.body(body).map_err(internal)?;
         request.headers_mut().extend(self.authorization());
+
         let (mut sender, connection) = self.open().await?;
         let response = sender.send_request(request).await.map_err(|e| lost(&e))?;
         if response.status().is_success() {
             return Ok((response, connection));
         }
+
         let status = response.status();
         let bytes = collect(response.into_body()).await?;
         let unnamed =
@@ -373,6 +381,7 @@ impl Client {
                 }
             }
         };
+
         timeout(CONNECT_TIMEOUT, attempt).await.map_err(|_| match &self.to {
             Target::Socket(path) => no_daemon(path, &io::ErrorKind::TimedOut.into()),
             Target::Tls { address, .. } => unreachable(*address, &io::ErrorKind::TimedOut.into()),

@@ -56,6 +56,7 @@ impl Client {
 async fn relay_client_end<S: AsyncRead + AsyncWrite + Unpin>(socket: WebSocketStream<S>, user: DuplexStream) {
     let (mut to_host, mut from_host) = socket.split();
     let (mut typed, mut shown) = tokio::io::split(user);
+
     let sending = async {
         let mut piece = vec![0; CHUNK_BYTES];
         while let Ok(count @ 1..) = typed.read(&mut piece).await {
@@ -66,6 +67,7 @@ async fn relay_client_end<S: AsyncRead + AsyncWrite + Unpin>(socket: WebSocketSt
         }
         let _ = to_host.send(tungstenite::Message::Close(None)).await;
     };
+
     let receiving = async {
         while let Some(Ok(message)) = from_host.next().await {
             if message.is_close() || shown.write_all(&message.into_data()).await.is_err() {
@@ -73,6 +75,7 @@ async fn relay_client_end<S: AsyncRead + AsyncWrite + Unpin>(socket: WebSocketSt
             }
         }
     };
+
     tokio::select! {
         () = sending => {}
         () = receiving => {}

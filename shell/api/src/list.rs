@@ -75,6 +75,7 @@ impl ListQuery {
             Some((_, Some(by))) => (Some(by), true),
             Some((by, None)) => (Some(by), false),
         };
+
         let mut entries = Vec::new();
         for item in all {
             let mut sort = Value::Null;
@@ -89,16 +90,19 @@ impl ListQuery {
             let key = key(&item);
             entries.push(Entry { item, sort, key });
         }
+
         let place = |(a, a_key): (&Value, &str), (b, b_key): (&Value, &str)| {
             let by_value = compare(a, b);
             (if descends { by_value.reverse() } else { by_value }).then_with(|| a_key.cmp(b_key))
         };
         entries.sort_by(|a, b| place((&a.sort, &a.key), (&b.sort, &b.key)));
         let total = entries.len() as u64;
+
         if let Some(after) = &self.after {
             let (sort, key) = read_cursor(after, by.is_some())?;
             entries.retain(|entry| place((&entry.sort, &entry.key), (&sort, &key)) == Ordering::Greater);
         }
+
         let limit = self.limit.unwrap_or(MAX_LIMIT);
         let has_more = entries.len() > limit;
         entries.truncate(limit);

@@ -54,10 +54,12 @@ pub async fn run(
     let Services { shared, accepted, vms, findings, listeners, .. } = &*services;
     let (record, to_record) = std::sync::mpsc::sync_channel(usage::QUEUE_LEN);
     let _recorder = recorder::start(shared, to_record);
+
     // Check for lost Raft state before accepting connections. After that, other hosts may readmit this host,
     // which clears the flag.
     let had_forgotten = shared.control.has_lost_state();
     vms.shutdown.load(shared).await;
+
     let mut tasks = tokio::task::JoinSet::new();
     let (work, to_do) = mpsc::channel(PEER_WORK_QUEUE);
     tasks.spawn(liveness.clone().serve_peers(
@@ -68,6 +70,7 @@ pub async fn run(
     ));
     tasks.spawn(host_requests::answer_own(services.clone(), own_requests));
     tasks.spawn(work_for_peers(services.clone(), to_do));
+
     // The three unbounded channels below cannot grow without limit. Each segment owner has at most one proposal
     // (grant or activation) in flight, and a host can free only the copies that it holds.
     let (prompt, to_propose) = mpsc::unbounded_channel();
@@ -77,6 +80,7 @@ pub async fn run(
     let (free, to_free) = mpsc::unbounded_channel();
     tasks.spawn(proposals::run_freed(shared.clone(), to_free));
     tasks.spawn(handle_reports(services.clone(), reports, proposals::Queues { prompt, additions }, free));
+
     tasks.spawn(forward_maps(shared.clone()));
     tasks.spawn(token_sync::sync_admin_token(shared.clone(), accepted.clone()));
     tasks.spawn(token_sync::sync_named_tokens(shared.clone(), accepted.clone()));
@@ -87,6 +91,7 @@ pub async fn run(
     tasks.spawn(health::watch_rebuilds(shared.clone(), findings.clone()));
     tasks.spawn(guard::run(shared.clone(), services.guard.clone(), services.witnesses.clone()));
     tasks.spawn(network_check::run(shared.clone(), vms.clone(), findings.clone(), listeners.clone()));
+
     tasks.spawn(members::follow_map(shared.clone()));
     tasks.spawn(members::refresh_on_unknown_peer(shared.clone()));
     tasks.spawn(raft_group::reconcile(shared.clone()));
@@ -98,25 +103,30 @@ pub async fn run(
         control.follow_while_stalled().await;
         Ok(())
     });
+
     tasks.spawn(update_orders::follow(shared.clone()));
     tasks.spawn(holdfast_control::update::lead(shared.clone(), findings.clone()));
     tasks.spawn(renew_certificate(shared.clone()));
     tasks.spawn(reports::report(shared.clone(), services.disk_reports.clone()));
+
     tasks.spawn(holdfast_control::volumes::check::returned::check_returned_disks(shared.clone()));
     tasks.spawn(holdfast_control::disks::follow_generations(shared.clone(), services.disks.clone()));
     tasks.spawn(holdfast_control::disks::smart::report(shared.clone()));
     tasks.spawn(services.load.clone().run(vms.clone()));
     tasks.spawn(usage::record(shared.clone(), vms.clone(), record));
+
     tasks.spawn(refused_connections::report(shared.events.clone(), shared.peers.refusals().clone()));
     tasks.spawn(refused_connections::report_browsers(shared.events.clone(), accepted.clone()));
     tasks.spawn(shared.events.clone().log_repeats());
     tasks.spawn(shared.events.clone().log_continuations());
+
     tasks.spawn(scrub::run(shared.clone(), services.scrubbed.clone()));
     tasks.spawn(holdfast_control::backups::pictures::sweep_regularly(shared.clone()));
     tasks.spawn(scheduler::take_snapshots(shared.clone()));
     tasks.spawn(holdfast_control::backups::site::keep_described(shared.clone()));
     tasks.spawn(scheduler::start_backup_jobs(shared.clone()));
     tasks.spawn(snapshots::shortage::report(shared.clone()));
+
     tasks.spawn(listen::serve(services.clone()));
     let (leases, renewals) = vms::leases::start(shared.clone(), vms.clone())?;
     tasks.spawn(renewals);
@@ -125,6 +135,7 @@ pub async fn run(
     tasks.spawn(vms::run(shared.clone(), vms.clone(), services.disk_sockets.clone(), start_tasks));
     tasks.spawn(vms::networks::maintain_bridges(shared.clone(), vms.clone()));
     tasks.spawn(start_up(services.clone(), liveness, had_forgotten));
+
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
     let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
     let mut shutdown = Box::pin(vms::shutdown::run(shared, vms));
@@ -149,6 +160,7 @@ pub async fn run(
             }
         }
     };
+
     if result.is_ok() {
         findings.network_check.stop().await;
         stop::stop(&services, &leases, with_cluster).await;
@@ -169,6 +181,7 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
         Some(_) if !shared.control.has_joined().await => shared.data.input(Input::NotJoined),
         _ => {}
     }
+
     let announcement = members::Announcement {
         host: shared.host,
         boot_nonce: fresh_nonce(),
@@ -182,6 +195,7 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
         anyhow::bail!("unexpected response from the control plane: expected a process incarnation");
     };
     services.incarnation.send_replace(Some(incarnation));
+
     let (started, has_started) = tokio::sync::watch::channel(false);
     let storage = async {
         // Give the engine the latest map before opening the disks, because opening needs the cluster ID. With a
@@ -194,6 +208,7 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
         if had_forgotten {
             shared.events.record(MemberEvent::Readmitted);
         }
+
         open_disks(shared, &services.disks, bootstrap.as_ref(), &map).await?;
         add_first_disks(shared, &services.disks, bootstrap.as_ref()).await?;
         let opened = async {
@@ -209,6 +224,7 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
         );
         Ok(())
     };
+
     // Other hosts expect heartbeats from now on, however long the disks take.
     tokio::try_join!(
         direct(&services, liveness, incarnation, has_started),
@@ -218,7 +234,8 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
     Ok(())
 }
 
-/// Ends this daemon when the map has a later one. Other hosts ignore it from then on, and only a new start helps.
+/// Ends this daemon when the map records a later incarnation of this host. Other hosts ignore this daemon from then on,
+/// and only a restart helps.
 async fn fail_if_superseded(shared: &Shared, incarnation: ProcessIncarnation) -> anyhow::Result<()> {
     let is_later = |map: &Arc<ClusterMap>| {
         map.hosts.get(&shared.host).is_some_and(|host| host.incarnation > incarnation)
@@ -264,6 +281,7 @@ async fn direct(
         clients: services.findings.clients.subscribe(),
         now: boot_time,
     };
+
     let director = Director::new(shared.control.clone(), shared.peers.heartbeats().clone(), config, events);
     let log = async {
         while let Some(event) = directed.recv().await {

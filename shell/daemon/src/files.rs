@@ -11,7 +11,7 @@ const MAX_INITIATORS: u64 = 4096;
 /// peers. At most half of the open file limit is reserved.
 const RESERVED_FILES: u64 = 16384;
 
-/// Closes to other accounts every file, folder and socket that this process and its children create from now on.
+/// Denies other accounts access to every file, folder and socket that this process and its children create from now on.
 pub fn keep_files_private() {
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
 }

@@ -220,6 +220,8 @@ impl StoppedHost {
         let find = |(name, position): &(String, RaftPosition)| Ok((self.find(name)?, *position));
         let survivors: Vec<(HostId, RaftPosition)> =
             choice.survivors.iter().map(find).collect::<Result<_, RecoverError>>()?;
+
+        // The plan must name every other host exactly once.
         let mut named = BTreeSet::from([self.host]);
         for host in lost.iter().chain(survivors.iter().map(|(host, _)| host)) {
             if !named.insert(*host) {
@@ -231,6 +233,7 @@ impl StoppedHost {
         if !unnamed.is_empty() {
             return Err(RecoverError::Unaccounted { hosts: unnamed.join(", ") });
         }
+
         let lost: BTreeSet<HostId> = lost.into_iter().collect();
         // Do not count survivors that lost their Raft state towards the majority. They cannot vote until a
         // majority of the other hosts readmits them.
@@ -243,6 +246,7 @@ impl StoppedHost {
         if let Some((host, theirs)) = survivors.into_iter().find(|(_, position)| *position > ours) {
             return Err(RecoverError::KnowsMore { host: self.map().host_name(host), theirs, ours });
         }
+
         let losses = losses_without(self.map(), &lost);
         Ok((lost, losses))
     }
@@ -271,6 +275,7 @@ impl StoppedHost {
         if !losses.is_empty() && !choice.accept_loss {
             return Err(RecoverError::WouldLose { losses });
         }
+
         let events = Events::new(EventLog::open(&self.dir.events(), self.host.0)?);
         let names = self.map().host_names(lost.iter().copied());
         let without = if lost.is_empty() { String::new() } else { format!(" without {names}") };
@@ -281,11 +286,13 @@ impl StoppedHost {
         events.record(MemberEvent::Recovery {
             step: format!("recovering the control plane from this host{without}{accepted}"),
         });
+
         let mut drawn = [0; 4];
         pin::random(&mut drawn);
         let recovered = self.control.recover(&lost, u32::from_le_bytes(drawn))?;
         let (ticket, kept) = recovered.ok_or(RecoverError::NeverJoined)?;
         let ticket = ticket.text(self.cluster);
+
         events.record(MemberEvent::Recovery { step: format!(
             "this host is now the only voter; other hosts rejoin with `holdfast recover --follow {ticket}`"
         ) });
@@ -313,6 +320,7 @@ impl StoppedHost {
                 ours,
             });
         }
+
         let events = Events::new(EventLog::open(&self.dir.events(), self.host.0)?);
         events.record(MemberEvent::Recovery {
             step: format!(
@@ -321,6 +329,7 @@ impl StoppedHost {
                 ticket.text(self.cluster)
             ),
         });
+
         Ok(self.control.follow(ticket)?)
     }
 }

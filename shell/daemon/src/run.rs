@@ -64,6 +64,7 @@ async fn run_host(
     let config = dir.load_config()?;
     dir.check_format()?;
     let _lock = dir.lock()?;
+
     let identity = Identity::load(&dir.identity())?;
     let host = identity.host();
     let accepted = AcceptedTokens::new(dir.load_admin_token()?);
@@ -74,7 +75,9 @@ async fn run_host(
             accepted
         }
     };
+
     let events = Events::new(EventLog::open(&dir.events(), host.0)?);
+
     let mut front_ends = Vec::new();
     for (kind, name, address) in [
         (FrontEndKind::Iscsi, "iscsi", config.iscsi_address()),
@@ -90,11 +93,13 @@ async fn run_host(
              holdfast.toml"
         );
     }
+
     wait_for_address(&config).await;
     stay_out_if_duplicate(&dir, &liveness).await;
     let refusals = Refusals::default();
     let listener = liveness.listen(config.host_address(), identity.clone(), refusals.clone()).await?;
     let peer_address = data_address(config.host_address())?;
+
     let cache_bytes = (holdfast_qemu::host_memory_mib() << 20) * config.metadata_cache_percent / 100;
     let engine = EngineConfig {
         host,
@@ -107,6 +112,7 @@ async fn run_host(
         },
         iscsi_needs_chap: config.iscsi_needs_chap(),
     };
+
     let initiators_most = files::raise_limit();
     let (backend, why) = Backend::from_env()?;
     tracing::info!(why, shards = engine.shards, "disk I/O backend");
@@ -123,11 +129,13 @@ async fn run_host(
     };
     let (data, reports) = holdfast_data::start(data_options).await?;
     let disk_sockets = Arc::new(disk_sockets(&dir, data.clone()));
+
     let caller = liveness.rpc_client(identity.clone());
     let control = start_control(&liveness, &dir, host, &caller).await?;
     let events = events.with_names_from(control.map());
     let heartbeats = Heartbeats::new(identity.clone(), events.clone());
     let (peers, own_requests) = PeerClient::new(host, control.map(), caller, heartbeats, refusals);
+
     let options = options.clone();
     let replies = Default::default();
     let shared = Shared {
@@ -147,11 +155,13 @@ async fn run_host(
     };
     let services = Services::new(shared, accepted, disk_sockets);
     let shared = &services.shared;
+
     if shared.control.has_lost_state() {
         shared.events.raft_state_lost(shared.control.damage());
     } else if let Some(damage) = shared.control.damage() {
         shared.events.raft_state_repaired(damage);
     }
+
     services.is_new.store(shared.dir.load_bootstrap()?.is_some(), Ordering::Relaxed);
     members::init_roster(shared).await?;
     *services.disks.local.lock().await = LocalDisks::load(shared)?;
@@ -169,8 +179,8 @@ async fn wait_for_address(config: &Config) {
     }
 }
 
-/// Never returns if a daemon with this identity runs elsewhere. After an exit or with retries, a copy of a host would take the real
-/// one's place at its next restart.
+/// Never returns if a daemon with this identity runs elsewhere. If this copy exited or retried instead, it would take the
+/// real host's place when the real host restarts.
 async fn stay_out_if_duplicate(dir: &DataDir, liveness: &Liveness) {
     if let Some(member) = members::find_duplicate(dir, liveness).await {
         tracing::error!(
@@ -181,7 +191,7 @@ async fn stay_out_if_duplicate(dir: &DataDir, liveness: &Liveness) {
     }
 }
 
-/// Returns the number of disks that the host has now. Opening the disks reports an unreadable list.
+/// Returns the number of disks that the host has now. An unreadable list is reported later, when the disks are opened.
 fn disk_count(dir: &DataDir) -> usize {
     let listed = dir.load_disks().map_or(0, |disks| disks.len());
     let first = dir.load_bootstrap().ok().flatten().map_or(0, |bootstrap| bootstrap.disks.len());

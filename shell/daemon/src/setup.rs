@@ -167,14 +167,17 @@ pub fn init(
     check_name("cluster", cluster_name)?;
     let (dir, claimed) = check(options)?;
     let disks = prepare(&dir, options, &claimed, progress)?;
+
     let cluster = ClusterId(random_u128());
     let authority = Authority::create(cluster)?;
     let identity = Identity::create(&dir.identity(), &authority, HostId(1))?;
     let pin = identity.pin();
+
     let config = config(options);
     let token = JoinToken { address: config.join_address(), pin, secret: Secret::generate() };
     let token_expires_ms =
         holdfast_control::unix_ms() + Duration::from_secs(JOIN_TOKEN_HOURS * 3600).as_millis() as u64;
+
     let start = BootstrapMode::Init {
         host_name: options.name.clone(),
         token_hash: to_hex(&token.secret.hash()),
@@ -188,6 +191,7 @@ pub fn init(
         pool: DEFAULT_POOL.into(),
         start,
     };
+
     let first = Member { address: config.host_address().to_string(), key: identity.key(), next_key: None };
     let members = Roster { version: 0, next_host: 2, members: [(HostId(1), first)].into() };
     finish(&dir, &config, &AdminToken { pin, secret: Secret::generate() }, &members, &bootstrap, claimed)?;
@@ -203,6 +207,7 @@ pub async fn join(
 ) -> Result<Joined, SetupError> {
     let (dir, claimed) = check(options)?;
     let disks = prepare(&dir, options, &claimed, progress)?;
+
     let key = HostKey::generate()?;
     let request = JoinRequest {
         secret: token.secret.to_hex(),
@@ -215,9 +220,11 @@ pub async fn join(
         rejoin: None,
         tie_breaker,
     };
+
     let client = Client::without_token(token.address, token.pin);
     let answer = client.send(&JOIN, (), &request).await.map_err(SetupError::Refused)?;
     let admitted = Admitted::read(&answer, token)?;
+
     let identity = dir.identity();
     admitted.authority.save(&identity)?;
     Identity::store(&identity, &key, &answer.certificate)?;
@@ -225,6 +232,7 @@ pub async fn join(
     if loaded.host() != admitted.host || loaded.cluster() != admitted.authority.cluster() {
         return Err(SetupError::BadResponse(BadJoinResponse::Field("certificate")));
     }
+
     let bootstrap = Bootstrap {
         cluster: loaded.cluster(),
         cluster_name: answer.cluster_name.clone(),
@@ -236,6 +244,7 @@ pub async fn join(
     let config = config(options);
     let members = admitted.roster(&config, &key);
     finish(&dir, &config, &admitted.admin_token, &members, &bootstrap, claimed)?;
+
     Ok(Joined {
         cluster: loaded.cluster(),
         cluster_name: answer.cluster_name,
@@ -251,6 +260,7 @@ pub async fn rejoin(dir: &DataDir, token: &JoinToken) -> Result<(), SetupError> 
     dir.check_format()?;
     let _lock = dir.lock()?;
     make_private(&dir.control())?;
+
     let old = Identity::load(&dir.identity())?;
     let key = HostKey::generate()?;
     let request = JoinRequest {
@@ -265,17 +275,20 @@ pub async fn rejoin(dir: &DataDir, token: &JoinToken) -> Result<(), SetupError> 
         }),
         ..JoinRequest::default()
     };
+
     let client = Client::without_token(token.address, token.pin);
     let answer = client.send(&JOIN, (), &request).await.map_err(SetupError::Refused)?;
     let admitted = Admitted::read(&answer, token)?;
     if (admitted.host, admitted.authority.cluster()) != (old.host(), old.cluster()) {
         return Err(SetupError::BadResponse(BadJoinResponse::Field("host")));
     }
+
     // This host has trusted the expelled hosts until now, so they may have written its Raft log. The key comes last,
     // so that the host never returns with that log.
     let aside = dir.path().join(format!("control.before-rejoin-{}", holdfast_control::unix_ms()));
     std::fs::rename(dir.control(), &aside).map_err(|source| SetupError::Io { path: aside, source })?;
     make_private(&dir.control())?;
+
     let mut members = Roster { version: answer.map_version, ..admitted.roster(&config, &key) };
     // A daemon announces its address through other members if the roster has another one.
     if let Some((own, listed)) = members.members.get_mut(&old.host()).zip(admitted.members.get(&old.host())) {
@@ -379,16 +392,19 @@ fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupErr
     if holdfast_net::listen::host_lacks(options.address) {
         return Err(SetupError::ForeignAddress { address: options.address });
     }
+
     let path = std::path::absolute(&options.dir)
         .map_err(|source| SetupError::Io { path: options.dir.clone(), source })?;
     let dir = DataDir::new(path);
     if dir.config_file().exists() {
         return Err(SetupError::InUse { dir: dir.path().into() });
     }
+
     if options.is_for_unit {
         options.disks.iter().try_for_each(DiskSpec::check_for_unit)?;
     }
     let claimed = options.disks.iter().map(|spec| spec.claim(options.wipe)).collect::<Result<_, _>>()?;
+
     let address = config(options).host_address();
     if TcpStream::connect_timeout(&address, PORT_TIMEOUT).is_ok() {
         return Err(SetupError::PortTaken { address });

@@ -11,7 +11,7 @@ use holdfast_procedures::stop::{PlannedStop, StopAction};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Time for which a stop waits to be recorded on a disk that hangs.
+/// Timeout for recording a clean stop, because the disk may hang.
 const RECORD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Hands over this host's segments, writes back all data, and shuts down consensus.

@@ -28,6 +28,7 @@ impl TestHost {
         let host = NEXT_PORT.fetch_add(10, Ordering::Relaxed);
         let dir = DataDir::new(folder.path().join("first"));
         let [_, high, middle, low] = std::process::id().to_be_bytes();
+
         let options = SetupOptions {
             management_address: None,
             dir: dir.path().into(),
@@ -39,6 +40,7 @@ impl TestHost {
             is_for_unit: false,
         };
         let address = setup::init(&options, "lab", &mut |_, _| {}).unwrap().token.address;
+
         let options = RunOptions {
             is_demo: true,
             guard_socket: options.dir.join("guard.sock"),
@@ -49,6 +51,7 @@ impl TestHost {
             scrub_every: Duration::ZERO,
         };
         std::thread::spawn(move || crate::run(&options).expect("the host runs"));
+
         let host = Self { folder, admin_token: dir.load_admin_token().unwrap(), dir, address };
         until(async || host.tls().ask(&HOST, "first").await.is_ok_and(|it| it.host.incarnation > 0)).await;
         host

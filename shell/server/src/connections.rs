@@ -1,8 +1,8 @@
-//! The connections of a listener, and the choice of the one that makes room for a new connection.
+//! Tracks the connections of a listener, and chooses which one to close to make room for a new connection.
 //!
-//! A new connection is a stranger's until it has sent a token. A full listener therefore always makes room, unless
-//! admins hold all connections. The origin or token with the most connections loses its oldest. In a flood of
-//! connections that send nothing, those go first.
+//! A client counts as a stranger until it has sent a token. A full listener always makes room, unless admins hold all
+//! connections. The origin or token with the most connections loses its oldest one. In a flood of connections that send
+//! nothing, these silent connections are closed first.
 
 use crate::http::{ClientAddress, LoginName, MAX_CONNECTIONS};
 use crate::lifetime::Lifetime;
@@ -84,7 +84,8 @@ impl LastCaller {
         *self.0.lock() = Some((holder, lifetime));
     }
 
-    /// Returns `None` also after a revocation, so that a stolen token cannot keep its connections.
+    /// Returns the authenticated holder. Returns `None` after a revocation too, so that a stolen token loses its
+    /// connections.
     fn holder(&self) -> Option<Holder> {
         let last = self.0.lock();
         let (holder, lifetime) = last.as_ref()?;
@@ -187,7 +188,8 @@ impl Drop for Connections {
 fn to_evict(holders: &[Holder]) -> Option<usize> {
     let is_stranger = |holder: &Holder| matches!(holder, Holder::Stranger(_) | Holder::Silent(_));
     let is_silent = |holder: &Holder| matches!(holder, Holder::Silent(_));
-    // Every client is silent at first, so a few silent ones must not lose to a flood that talks.
+    // Every client is silent at first. Prefer closing silent connections only if there are many, so that a flood of other
+    // connections cannot displace new clients.
     let silent_yield = holders.iter().filter(|holder| is_silent(holder)).count() >= KEPT_FOR_NEWCOMERS;
     let strangers_yield = holders.iter().filter(|holder| is_stranger(holder)).count() >= KEPT_FOR_NEWCOMERS;
     let mut counts = BTreeMap::<&Holder, usize>::new();

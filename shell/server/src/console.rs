@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 pub(crate) async fn relay_server_end(socket: WebSocket, console: Console) {
     let (mut to_client, mut from_client) = socket.split();
     let (mut output, mut input) = tokio::io::split(console);
+
     let sending = async {
         let mut piece = vec![0; CHUNK_BYTES];
         while let Ok(count @ 1..) = output.read(&mut piece).await {
@@ -21,6 +22,7 @@ pub(crate) async fn relay_server_end(socket: WebSocket, console: Console) {
         // The client may have disconnected; ignore the error.
         let _ = to_client.send(Message::Close(None)).await;
     };
+
     let receiving = async {
         while let Some(Ok(message)) = from_client.next().await {
             let bytes = match message {
@@ -34,6 +36,7 @@ pub(crate) async fn relay_server_end(socket: WebSocket, console: Console) {
             }
         }
     };
+
     tokio::select! {
         () = sending => {}
         () = receiving => {}

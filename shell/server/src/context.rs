@@ -30,7 +30,7 @@ const MAX_ATTEMPTS: usize = 50;
 struct RequestState {
     caller: Caller,
     limit: Option<Role>,
-    /// The caller's access, while only this host's map vouches for it.
+    /// The caller's access, as long as only this host's map has confirmed it, and not yet the majority's.
     unconfirmed: Mutex<Option<Lifetime>>,
     dry_run_map: Mutex<Option<Arc<ClusterMap>>>,
 }
@@ -181,6 +181,7 @@ impl Context {
                     );
                 }
             };
+
             self.shared.check_membership()?;
             let result = match self.caller().dry_run {
                 true => self.simulate(command).await?,
@@ -190,8 +191,10 @@ impl Context {
                     result => result.map_err(api_error)?,
                 },
             };
+
             return result.into_first_of_batch();
         }
+
         Err(ApiError::new(
             ErrorKind::Unavailable,
             "the request conflicted repeatedly with other changes to the cluster",

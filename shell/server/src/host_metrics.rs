@@ -84,31 +84,42 @@ fn counter(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u
 }
 
 /// Encodes gauges for alerts on full, unresponsive and slow disks.
-fn encode_disks(e: &mut DescriptorEncoder<'_>, status: &EngineStatus, shared: &Shared) -> fmt::Result {
+fn encode_disks(encoder: &mut DescriptorEncoder<'_>, status: &EngineStatus, shared: &Shared) -> fmt::Result {
     let open = status.disks.iter().filter(|(_, phase, _)| matches!(phase, DiskPhase::Opened { .. }));
     let left = open.clone().map(|(_, _, usage)| usage.extents_for_new_data).sum();
     let help = "Extents available for new data; a disk is full at zero";
-    gauge(e, "extents_for_new_data", help, None, left)?;
+    gauge(encoder, "extents_for_new_data", help, None, left)?;
+
     let fills = open.clone().map(|(_, _, usage)| usage.journal_fill.percent(usage.copies));
     let help = "Used share of the room for copies and snapshots, in the fullest journal of this host";
-    gauge(e, "journal_fill_percent", help, None, fills.max().unwrap_or(0))?;
+    gauge(encoder, "journal_fill_percent", help, None, fills.max().unwrap_or(0))?;
+
     let copies = open.clone().map(|(_, _, usage)| usage.copies).sum();
-    gauge(e, "copies", "Copies of segments on this host's disks, each of which takes memory", None, copies)?;
+    gauge(
+        encoder,
+        "copies",
+        "Copies of segments on this host's disks, each of which takes memory",
+        None,
+        copies,
+    )?;
     let full = open.filter(|(_, _, usage)| usage.extents_for_new_data == 0).count() as u64;
-    gauge(e, "disks_full", "Disks on this host that are full", None, full)?;
+    gauge(encoder, "disks_full", "Disks on this host that are full", None, full)?;
+
     // Count unresponsive disks from both the cluster map and the engine. A disk that hangs during opening
     // appears only in the map.
     let map = shared.map();
     let known = map.disks_of(shared.host).filter(|d| d.state == DiskState::Silent).map(|d| d.id);
     let seen = status.disks.iter().filter(|(_, _, usage)| usage.is_silent).map(|(disk, _, _)| *disk);
     let silent = known.chain(seen).collect::<BTreeSet<_>>().len() as u64;
-    gauge(e, "disks_silent", "Disks on this host that do not answer requests", None, silent)?;
+    gauge(encoder, "disks_silent", "Disks on this host that do not answer requests", None, silent)?;
+
     let slow = status.disks.iter().filter(|(_, _, usage)| usage.is_slow).count() as u64;
-    gauge(e, "disks_slow", "Disks on this host that are slow", None, slow)?;
+    gauge(encoder, "disks_slow", "Disks on this host that are slow", None, slow)?;
+
     let lacks = |o: &OwnerStatus| o.copies.iter().any(|c| c.full && c.role == CopyRole::InSet);
     let without = status.owned.iter().filter(|(_, o)| lacks(o)).count() as u64;
     let help = "Segments owned here that refuse new data because the disk of one of their copies is full";
-    gauge(e, "segments_without_room", help, None, without)
+    gauge(encoder, "segments_without_room", help, None, without)
 }
 
 /// Encodes the active alarms and their count per severity. All hosts report the same values.
@@ -203,6 +214,7 @@ impl Collector for HostMetrics {
         encode_packets(&mut encoder, &self.services.shared.peers.heartbeats().packets())?;
         encode_alarms(&mut encoder, &self.services.shared.map())?;
         encode_guard(&mut encoder, &self.services)?;
+
         let help = "Consensus requests from other hosts that wait for this host's control plane database";
         gauge(
             &mut encoder,
@@ -211,35 +223,52 @@ impl Collector for HostMetrics {
             None,
             self.services.shared.control.queued_requests() as u64,
         )?;
+
         let last = self.last.lock();
         let Some(status) = last.as_ref() else { return Ok(()) };
-        let e = &mut encoder;
-        gauge(e, "sessions", "Connected initiators", None, status.sessions.len() as u64)?;
+        let out = &mut encoder;
+
+        gauge(out, "sessions", "Connected initiators", None, status.sessions.len() as u64)?;
         let kept = self.services.shared.map().sessions.values().filter(|s| !s.ended).count() as u64;
         let help = "Sessions retained so that their outstanding writes are fenced before their initiators \
             write again";
-        gauge(e, "sessions_kept", help, None, kept)?;
-        gauge(e, "shards", "Data threads of this host", None, u64::from(self.services.shared.engine.shards))?;
-        gauge(e, "requests_waiting", "Outstanding initiator requests", None, status.waiting as u64)?;
+        gauge(out, "sessions_kept", help, None, kept)?;
+
+        gauge(
+            out,
+            "shards",
+            "Data threads of this host",
+            None,
+            u64::from(self.services.shared.engine.shards),
+        )?;
+        gauge(out, "requests_waiting", "Outstanding initiator requests", None, status.waiting as u64)?;
         let retained = status.owned.iter().map(|(_, o)| o.retained_bytes as u64).sum();
         let help = "Records kept in memory for copies that are behind or unavailable";
-        gauge(e, "retained", help, Some(&Unit::Bytes), retained)?;
-        gauge(e, "segments_owned", "Segments owned by this host", None, status.owned.len() as u64)?;
-        gauge(e, "links", "Hosts to which this host has a data connection", None, status.links.len() as u64)?;
+        gauge(out, "retained", help, Some(&Unit::Bytes), retained)?;
+        gauge(out, "segments_owned", "Segments owned by this host", None, status.owned.len() as u64)?;
+        gauge(
+            out,
+            "links",
+            "Hosts to which this host has a data connection",
+            None,
+            status.links.len() as u64,
+        )?;
+
         let sum =
             |of: fn(&holdfast_store::Usage) -> u64| status.disks.iter().map(|(_, _, usage)| of(usage)).sum();
         let extent = holdfast_types::EXTENT_BYTES as u64;
-        gauge(e, "extents_total", "Extents of 1 MiB on this host's disks", None, sum(|u| u.extents_total))?;
-        gauge(e, "extents_free", "Unallocated extents", None, sum(|u| u.extents_free))?;
-        encode_disks(e, status, &self.services.shared)?;
+        gauge(out, "extents_total", "Extents of 1 MiB on this host's disks", None, sum(|u| u.extents_total))?;
+        gauge(out, "extents_free", "Unallocated extents", None, sum(|u| u.extents_free))?;
+        encode_disks(out, status, &self.services.shared)?;
         let free: u64 = sum(|u| u.extents_free);
-        gauge(e, "disk_free", "Free space on this host's disks", Some(&Unit::Bytes), free * extent)?;
-        gauge(e, "journal_used", "Journal space in use", Some(&Unit::Bytes), sum(|u| u.journal_used))?;
+        gauge(out, "disk_free", "Free space on this host's disks", Some(&Unit::Bytes), free * extent)?;
+        gauge(out, "journal_used", "Journal space in use", Some(&Unit::Bytes), sum(|u| u.journal_used))?;
         let help = "Committed data in memory that is not in its extents yet";
-        gauge(e, "dirty", help, Some(&Unit::Bytes), sum(|u| u.dirty_bytes))?;
+        gauge(out, "dirty", help, Some(&Unit::Bytes), sum(|u| u.dirty_bytes))?;
+
         let help = "Reads of snapshots, and of the origins of clones, that copies on this host served";
-        counter(e, "snapshot_reads", help, status.snapshot_reads)?;
-        encode_times(e, status)
+        counter(out, "snapshot_reads", help, status.snapshot_reads)?;
+        encode_times(out, status)
     }
 }
 

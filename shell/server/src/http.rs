@@ -162,11 +162,13 @@ async fn identify(State(access): State<Access>, mut request: Request, next: Next
             caller.map(|caller| Caller { from, ..caller })
         }
     };
+
     if let (Ok(caller), Some(last)) = (&caller, request.extensions().get::<LastCaller>()) {
         last.set(caller, opened.clone());
     }
     request.extensions_mut().insert(caller);
     request.extensions_mut().insert(opened);
+
     let mut response = next.run(request).await;
     // Disable content type sniffing and referrers in browsers for every response.
     let headers = response.headers_mut();
@@ -252,6 +254,7 @@ pub async fn serve_tls(listener: TcpListener, tls: Arc<ServerConfig>, router: Ro
                     // Ignore a failure to set the socket options. In that case the TLS handshake below
                     // fails too and ends the connection.
                     let _ = holdfast_net::stream::configure(&stream);
+
                     let handshake = async {
                         let greeting = LazyConfigAcceptor::new(Default::default(), stream).await?;
                         router.note_greeting();

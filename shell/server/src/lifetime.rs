@@ -21,7 +21,7 @@ pub(crate) struct Lifetime {
 }
 
 impl Lifetime {
-    /// `key` is the session key from before the caller was authenticated.
+    /// Records what the caller's access depends on. `key` is the session key from before the caller was authenticated.
     pub(crate) fn new(accepted: &AcceptedTokens, caller: &Caller, key: String) -> Self {
         let token = caller.token.clone();
         let session = caller.session();
@@ -29,7 +29,7 @@ impl Lifetime {
         Self { accepted: accepted.clone(), token, session, login: caller.login.clone(), key }
     }
 
-    /// Also checks `map`, because the accepted tokens follow a new map only a moment later.
+    /// Returns true if the access is still valid. Also checks `map`, because the accepted tokens lag slightly behind it.
     pub(crate) fn is_valid_in(&self, map: &ClusterMap) -> bool {
         self.is_valid()
             && self.session.as_ref().is_none_or(|it| !map.logouts.has_ended(it))
@@ -59,7 +59,7 @@ pub(crate) async fn ended(lifetime: Option<Lifetime>) {
     let Some(lifetime) = lifetime else { return std::future::pending().await };
     let mut changes = lifetime.accepted.changes();
     while lifetime.is_valid() {
-        // Check again in both cases.
+        // Check again after a change and after the timeout alike.
         let _ = timeout(CHECK_INTERVAL, changes.changed()).await;
     }
 }

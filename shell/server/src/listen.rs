@@ -16,11 +16,14 @@ pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
     let shared = &services.shared;
     let config = &shared.config;
     let host = Context::new(&services);
+
     let readers = config.metrics_users.clone();
     let readers = tokio::task::spawn_blocking(move || LocalUsers::resolve(&readers)).await?;
+
     let socket = shared.dir.api_socket();
     let unix =
         http::bind_unix(&socket).await.with_context(|| format!("cannot listen on {}", socket.display()))?;
+
     let tls = shared.identity.api_acceptor()?;
     let router = http::router(host.clone(), Access::Token(services.accepted.clone()));
     let serve_tls = |address, router| {
@@ -28,6 +31,7 @@ pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
         let tls = tls.clone();
         async move { http::serve_tls(bound.await, tls, router).await }
     };
+
     let joins = async {
         if config.api_address() != config.join_address() {
             serve_tls(config.join_address(), http::only_joins(router.clone())).await;
@@ -37,6 +41,7 @@ pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
         let page = services.listeners.bind(config.metrics_address()).await;
         http::serve_metrics(page, http::metrics_router(host_metrics::make(&services)), readers).await;
     };
+
     tokio::join!(
         certificate::follow_map(shared),
         serve_tls(config.api_address(), router.clone()),

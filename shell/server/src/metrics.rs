@@ -68,6 +68,7 @@ impl Collector for Process {
             )?;
             gauge.encode(metric)?;
         }
+
         let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
         let seconds = time.tv_sec as f64 + time.tv_nsec as f64 / 1e9;
         let metric = encoder.encode_descriptor(
@@ -77,6 +78,7 @@ impl Collector for Process {
             prometheus_client::metrics::MetricType::Counter,
         )?;
         ConstCounter::new(seconds).encode(metric)?;
+
         if let Ok(entries) = std::fs::read_dir("/proc/self/fd") {
             let gauge = ConstGauge::new(entries.count() as i64);
             let metric = encoder.encode_descriptor(

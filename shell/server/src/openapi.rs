@@ -101,6 +101,7 @@ impl Operation {
         };
         let mut all: Vec<Value> =
             names.map(|name| json!({"name": name, "in": "path", "required": true, "schema": kind})).collect();
+
         let required = |name: &str| {
             let all = query["required"].as_array();
             all.is_some_and(|all| all.iter().any(|one| one == name))
@@ -112,6 +113,7 @@ impl Operation {
                 "name": name, "in": "query", "required": required(name), "description": what, "schema": schema,
             }));
         }
+
         if self.has_dry_run {
             all.push(json!({
                 "name": "dry_run", "in": "query", "required": false, "schema": {"type": "boolean"},
@@ -139,6 +141,7 @@ impl Operation {
             Some(role) => format!("Requires the role {role}."),
             None => "Requires no API token: the request contains its own secret.".to_owned(),
         };
+
         let (status, content) = match self.kind {
             ResponseKind::Answer if self.begins_task => {
                 ("202", json!({"application/json": {"schema": answer}}))
@@ -155,6 +158,7 @@ impl Operation {
             ResponseKind::Stream => "A stream with one line per item",
             ResponseKind::WebSocket => "The connection becomes a WebSocket with binary messages",
         };
+
         let mut operation = json!({
             "operationId": self.id(),
             "summary": self.summary,
@@ -167,6 +171,7 @@ impl Operation {
                 "default": {"$ref": "#/components/responses/Error"},
             },
         });
+
         if body != generator.subschema_for::<holdfast_api::endpoint::Empty>().to_value() {
             operation["requestBody"] =
                 json!({"required": true, "content": {"application/json": {"schema": body}}});
@@ -193,12 +198,14 @@ pub fn document(version: &str) -> Value {
         settings.meta_schema = None;
     });
     let mut generator = settings.into_generator();
+
     let Routes { operations, .. } = crate::handlers::routes();
     let mut paths = Map::new();
     for operation in &operations {
         let path = paths.entry(operation.path).or_insert_with(|| json!({}));
         path[operation.method_name()] = operation.describe(&mut generator);
     }
+
     let error = generator.subschema_for::<ApiError>().to_value();
     let mut schemas = with_named_variants(generator.take_definitions(true));
     for schema in schemas.values_mut() {
@@ -206,6 +213,7 @@ pub fn document(version: &str) -> Value {
             *schema = plain;
         }
     }
+
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {
@@ -230,6 +238,7 @@ pub fn document(version: &str) -> Value {
             "schemas": schemas,
         },
     });
+
     fill_defaults(&mut document);
     document
 }
@@ -354,6 +363,7 @@ mod tests {
                 let [_, body, _] = (route.schemas)(&mut generator);
                 assert!(body["properties"].get(field).is_some(), "{id} has no field {field}");
             }
+
             for danger in route.dangers.unwrap_or_else(|| panic!("{id} needs harmless() or dangerous()")) {
                 let [query, body, answer] = (route.schemas)(&mut generator);
                 let has = |schema: &Value, field: &str| schema["properties"].get(field).is_some();

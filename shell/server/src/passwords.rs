@@ -11,14 +11,14 @@ use std::ops::RangeInclusive;
 use tokio::sync::Semaphore;
 
 const PASSWORD_CHARS: RangeInclusive<usize> = 12..=128;
-/// Number of characters that must be strong by themselves. The time to judge a text of symbols grows steeply with its length.
+/// Number of characters whose strength is judged. The time to judge a text of symbols grows steeply with its length.
 const JUDGED_CHARS: usize = 32;
 
-/// Limits the memory and the processors that strangers can take from the guests.
+/// Limit on concurrent verifications, which bounds the memory and CPU time that strangers can take from the guests.
 static VERIFIERS: Semaphore = Semaphore::const_new(2);
-/// The same for new passwords. An admin's reset thus never waits behind a flood of logins.
+/// Separate limit for hashing new passwords, so that an admin's reset never waits behind a flood of logins.
 static HASHERS: Semaphore = Semaphore::const_new(1);
-/// The same for requests with an idempotency key.
+/// Separate limit for hashing requests that have an idempotency key.
 static REQUEST_HASHERS: Semaphore = Semaphore::const_new(1);
 
 /// Returns the hash of a new password, unless it is weak. `names` are words that an attacker would try first.
@@ -79,7 +79,7 @@ async fn in_turn<T: Send + 'static>(
 ) -> Result<T, ApiError> {
     let turn = turns.acquire().await;
     let thread = tokio::task::spawn_blocking(move || {
-        // The thread holds the turn, because it goes on if the client hangs up.
+        // The thread holds the permit, because it keeps running if the client disconnects.
         let _turn = turn;
         work()
     });

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 /// Name of the cookie that ties a login to its browser. It is `SameSite=Lax`, because the return is a cross-site request.
 const COOKIE: &str = "__Host-holdfast-login";
-/// Time that a person has at the provider.
+/// Time within which a person must finish the login at the provider.
 const LOGIN_MINUTES: u64 = 15;
 /// Maximum length of a query. A waiting login keeps it in memory.
 const MAX_QUERY_BYTES: usize = 8 << 10;
@@ -107,7 +107,7 @@ fn respond(result: Result<Response, ApiError>) -> Response {
     })
 }
 
-/// A browser's request before or after its time at the provider.
+/// A browser's request that starts a login, or that returns from the provider.
 struct Visit {
     host: Context,
     client: Arc<Client>,
@@ -140,6 +140,7 @@ impl Visit {
     async fn start(self, goal: Goal) -> Result<Response, ApiError> {
         let metadata = self.client.metadata().await.map_err(|error| self.failed(error))?;
         let provider = &self.client.provider;
+
         let seconds = LOGIN_MINUTES * 60;
         let goal = Goal { next: own_page(&goal.next).into(), ..goal };
         let state = self.key.sign(&Login {
@@ -147,6 +148,7 @@ impl Visit {
             salt: Secret::generate().to_hex(),
             goal,
         });
+
         let query = serde_urlencoded::to_string([
             ("response_type", "code"),
             ("client_id", &provider.client_id),
@@ -160,6 +162,7 @@ impl Visit {
             ),
             ("code_challenge_method", "S256"),
         ]);
+
         let url = &metadata.authorization_endpoint;
         let query = query.expect("texts can be encoded");
         Ok(redirect(
@@ -174,6 +177,7 @@ impl Visit {
         let Login { goal, .. } = key.verify(&answer.state, unix_seconds().0).ok_or_else(|| {
             refusal(format!("this login began in another browser, or more than {LOGIN_MINUTES} minutes ago"))
         })?;
+
         // RFC 9207.
         if answer.iss.is_some_and(|issuer| issuer != provider.issuer) {
             return Err(refusal(format!("the answer does not come from {}", provider.name)));
@@ -182,6 +186,7 @@ impl Visit {
             let reason = quoted(format!("{error} {}", answer.error_description).trim_end());
             return Err(refusal(format!("{} did not log you in: {reason}", provider.name)));
         }
+
         let redemption = Redemption {
             code: answer.code,
             verifier: key.derive("verifier", &answer.state),
@@ -193,6 +198,7 @@ impl Visit {
             .identify(redemption, host.caller().from)
             .await
             .map_err(|error| self.failed(error))?;
+
         // A host without a majority may not know that a grant was removed.
         let is_read_only = host.confirmed_map().await.is_err();
         let signed = host.start_session(self.admit(identity)?, is_read_only)?;
@@ -230,7 +236,7 @@ impl Visit {
     /// Tells the event log why the provider has failed. A stranger learns no details of the internal network.
     fn failed(&self, error: ProviderError) -> ApiError {
         let name = &self.client.provider.name;
-        // Anybody can cause these two, and could hide real failures among them.
+        // Anybody can cause these two errors, and could use them to bury real failures in the log.
         if matches!(error, ProviderError::CodeRefused { .. } | ProviderError::Busy) {
             return refusal(format!("the login at {name} failed: {error}"));
         }

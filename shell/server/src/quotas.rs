@@ -16,11 +16,11 @@ use tokio::sync::{Semaphore, oneshot};
 
 /// Maximum number of a token's open requests on a host, including streams and VM consoles.
 const MAX_OPEN_REQUESTS: usize = 64;
-/// Number of a token's queries that a host works on at once.
+/// Number of a token's queries that a host works on at once. Each of these slots is called a turn.
 const TURNS: u32 = 8;
-/// Ratio of a turn's rest to its computing time. All turns of a token together get half of the thread.
+/// Ratio of a turn's pause after a query to the query's computing time. A token's turns together get half of the thread.
 const REST_FACTOR: u32 = 2 * TURNS - 1;
-/// Maximum rest after computing. A pause of the whole process looks like computing time.
+/// Maximum pause after a query. A limit is needed because a stall of the whole process counts as computing time.
 const MAX_REST: Duration = Duration::from_secs(30);
 
 /// The turns of a token. Every ticket holds a reference, so the references count the open requests.
@@ -61,8 +61,8 @@ impl Quotas {
 }
 
 impl Ticket {
-    /// Runs `work` in a turn, which then rests for at least `min_rest`. The work keeps its turn if the client hangs
-    /// up, because other threads and hosts would go on with their parts of it.
+    /// Runs `work` in one of the token's turns, and then blocks that turn for at least `min_rest`. The work keeps its turn
+    /// if the client disconnects, because other threads and hosts would continue their parts of it.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         mut work: Work<T>,

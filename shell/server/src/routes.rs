@@ -176,24 +176,28 @@ async fn serve(
     mut request: Request,
 ) -> Result<Response, ApiError> {
     let ticket = match request.extensions().get::<Result<Caller, ApiError>>() {
-        // A logout takes its own ticket, beyond the limit.
+        // A logout is admitted separately, even if the token has reached its limit.
         Some(Ok(caller)) if operation.path != holdfast_api::login::LOG_OUT.path => {
             host.server.quotas.admit(caller)?
         }
         _ => Ticket::default(),
     };
+
     // A request that waits for a task would only keep the token's other queries waiting.
     let needs_turn = operation.role == Some(Role::Viewer) && operation.path != TASK.path;
+
     let content = match handler {
         Handler::Receive(_) => std::mem::take(request.body_mut()),
         _ => Body::empty(),
     };
     let request = RawRequest::read(operation, request).await?;
+
     let host = host.with_request(request.caller.clone(), operation.role.map(stored_role));
     host.require_confirmation(
         operation.role.and(request.head.extensions.get::<Option<Lifetime>>().cloned().flatten()),
     );
     let vm = host.admit(operation, &request.path, &request.body).await?;
+
     match handler {
         Handler::Reply(prepare) => {
             let work = request.admit(operation, prepare(host.clone(), &request))?;
@@ -208,6 +212,7 @@ async fn serve(
             Ok(Reply { location: reply.location.filter(|_| !request.caller.dry_run), ..reply }
                 .into_response(ticket))
         }
+
         Handler::Receive(prepare) => {
             let work = request.admit(operation, prepare(host, &request, content))?;
             tokio::select! {
@@ -215,6 +220,7 @@ async fn serve(
                 () = request.ended(ticket) => Err(no_longer_valid()),
             }
         }
+
         Handler::Stream(prepare) => {
             let items =
                 ticket.run(request.admit(operation, prepare(host, &request))?, Duration::ZERO).await?;
@@ -222,6 +228,7 @@ async fn serve(
             let for_browser = accepts.is_some_and(|accepts| accepts.contains(EVENT_STREAM));
             Ok(lines(items.take_until(request.ended(ticket)).boxed(), for_browser))
         }
+
         Handler::Socket(prepare) => {
             let open = request.admit(operation, prepare(host.clone(), &request))?;
             request.upgrade(open, ticket, Box::pin(host.left_reach(vm))).await
@@ -250,11 +257,13 @@ impl RawRequest {
             (Some(role), Some(identified)) => check_role(identified?, stored_role(role), operation.scope)?,
         };
         caller.from = head.extensions.get::<crate::http::ClientAddress>().map(|from| from.0);
+
         let Path(path) =
             head.extract::<Path<Vec<String>>>().await.map_err(|e| invalid(format!("invalid path: {e}")))?;
         let (query, dry_run) = take_dry_run(head.uri.query().unwrap_or_default())?;
         caller.if_match = if_match(&head.headers)?;
         caller.dry_run = dry_run;
+
         let limit = if operation.role == Some(Role::Admin) && caller.is_admin() {
             MAX_BODY_BYTES
         } else {
@@ -266,6 +275,7 @@ impl RawRequest {
         let body = body.map_err(|_| {
             invalid(format!("the request body is too long or truncated; the limit is {limit} bytes"))
         })?;
+
         // A client could otherwise hold back the body until its token is revoked, and then create a new token.
         if let Some(Some(lifetime)) = head.extensions.get::<Option<Lifetime>>()
             && !lifetime.is_valid()
@@ -326,7 +336,8 @@ impl RawRequest {
 
     /// Returns the bytes that a retry must repeat.
     fn identity(&self) -> Vec<u8> {
-        // A caller whose rights were cut, or who has the name of a removed one, must not get an earlier response.
+        // Include the rights, so that a caller who has lost rights, or reuses a removed caller's name, gets no earlier
+        // response.
         let rights = &self.caller.rights;
         let path = self.head.uri.path_and_query().map_or("", |text| text.as_str());
         let tags = String::from_iter(rights.tags().iter().map(|(tag, role)| format!(" {tag}={role}")));
@@ -389,7 +400,7 @@ async fn execute_once(
     work: Work<Reply>,
     ticket: Ticket,
 ) -> Result<Response, ApiError> {
-    // The record of the key must not count as the request's first change.
+    // Record the key through a separate context, so that this does not count as the request's first change.
     let host = host.with_caller(host.caller().clone());
     let hash = crate::passwords::request_hash(key, request).await?;
     let attempt = match host.begin_request(key, hash).await? {

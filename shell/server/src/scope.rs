@@ -132,10 +132,12 @@ impl Context {
         if matches!(scope, Scope::Open | Scope::Filtered) {
             return Ok(None);
         }
+
         let is_alone = Connectivity::now(&self.shared).lost_majority();
         let map = &*if is_alone { self.shared.map() } else { self.newest_map().await };
         let volume =
             |name| self.require(map, (ObjectType::Volume, name), |it| it.has_named(ObjectType::Volume, name));
+
         match (scope, path) {
             (Scope::Vm, [vm, ..]) => return Ok(Some(self.find_vm(map, vm)?.id)),
             (Scope::VmDisk, [vm, disk]) => self.find_vm(map, vm).and_then(|_| volume(disk))?,

@@ -100,12 +100,14 @@ impl Context {
         let accepted = &self.services.accepted;
         let from = self.caller().from;
         let user = person.actor();
+
         let people = accepted.people()?;
         let Some(held) = people.held_by(&person) else {
             self.shared.events.login_failed(Some(&user), from, LoginFault::NoGrant);
             return Err(ApiError::new(ErrorKind::Forbidden, format!("{user} has no role in this cluster"))
                 .hint("ask an admin to run `holdfast grant add`"));
         };
+
         let subject = match &person {
             Person::Provided { subject, .. } => Some(subject.clone()),
             Person::Local { .. } => None,
@@ -117,6 +119,7 @@ impl Context {
             let what = format!("{user} has grants through more groups than a session can hold");
             return Err(ApiError::new(ErrorKind::Refused, what).hint("ask an admin to use fewer groups"));
         }
+
         let caller = Caller { from, ..authenticate(accepted, &text, || ())? };
         self.shared.events.audit_login(&caller, PeopleAction::LoggedIn { user, subject, is_read_only });
         Ok(SignedSession { text, until: session.until, is_read_only })
@@ -133,6 +136,7 @@ fn authenticate(
         Err(ApiError::new(ErrorKind::Unauthorized, what)
             .hint("log in again, or run `holdfast web-console` on a host to get a new login link"))
     };
+
     let Some(Session { holder, until, id }) = Session::verified(signed, &accepted.session_key()) else {
         on_forgery();
         return over("this session belongs to another cluster, or the admin token has been rotated");
@@ -140,6 +144,7 @@ fn authenticate(
     if until <= now_seconds() {
         return over("this session has expired");
     }
+
     let common = Caller { session_until: Some(until), session_id: Some(id), ..Caller::default() };
     let caller = match holder {
         Holder::Link(ConsoleUser { who, token, role }) => {
@@ -164,6 +169,7 @@ fn authenticate(
             }
         }
     };
+
     if caller.session().is_some_and(|session| accepted.is_logged_out(&session)) {
         return over("this session was ended by a logout");
     }
@@ -280,7 +286,7 @@ async fn logout(State(host): State<Context>, mut request: Request) -> Response {
     if let Some(Ok(caller)) = request.extensions_mut().remove::<Result<Caller, ApiError>>()
         && let Err(error) = host.with_caller(caller).log_out().await
     {
-        // The browser must forget its cookie all the same.
+        // Continue, because the browser must delete its cookie even if the logout was not recorded.
         tracing::warn!(%error, "cannot record a logout: a copy of its cookie stays valid");
     }
     redirect_to_console("", 0)

@@ -33,7 +33,7 @@ pub(crate) fn enrol(secret: &str, code: &str, now: u64) -> Option<(Totp, Recover
     Some((totp, RecoveryCodes { recovery_codes: codes }))
 }
 
-/// Returns the code that `typed` stands for, or `None` for a wrong code of an app. The app may be one step off.
+/// Parses a recovery code or an app's code. Returns `None` for a wrong app code. The app's clock may be one step off.
 pub(crate) fn read(secret: &[u8], typed: &str, now: u64) -> Option<OneTimeCode> {
     recovery_hash(typed).map(OneTimeCode::Recovery).or_else(|| {
         let app = Builder::new().with_secret(Secret::new(secret.into())).with_skew(1).build().ok()?;

@@ -19,12 +19,14 @@ pub(super) fn name(disk: usize) -> String {
 pub(super) fn serve(disks: &Disks<'_>, mut client: &UnixStream) -> io::Result<()> {
     let export = |(disk, size)| (name(disk), Export { volume: VolumeId(disk as _), size, unique_id: 0 });
     let exports = Exports { volumes: disks.sizes().enumerate().map(export).collect(), ..Exports::default() };
+
     // The client is authenticated already, so the handshake needs no timeout and the session no clock.
     let now = Time(0);
     let mut session = Session::new(now, SessionId(0), SessionConfig::default()).read_only();
     let mut out = Vec::new();
     let mut buffer = [0; 4096];
     session.start(&mut out);
+
     loop {
         for output in std::mem::take(&mut out) {
             match output {
@@ -45,6 +47,7 @@ pub(super) fn serve(disks: &Disks<'_>, mut client: &UnixStream) -> io::Result<()
                 | SessionOutput::LoggedIn(_) => {}
             }
         }
+
         if out.is_empty() {
             match client.read(&mut buffer)? {
                 0 => return Ok(()),

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// Time after which an idle client loses its appliance, so that a forgotten browser tab frees the memory.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Size of a file's holes from which finding them is worth the further commands.
+/// Minimum total size of a file's holes for which the extra commands to find them are worthwhile.
 const HOLES_BYTES_MIN: u64 = 16 << 20;
 /// The unit of `st_blocks`.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -76,11 +76,13 @@ impl<'a, 'r> Browser<'a, 'r> {
     fn mount(&mut self, chosen: Option<String>) -> Result<(), Fault> {
         self.mounts.clear();
         self.fish.ask("umount-all", &[])?;
+
         let mut all = pairs(&self.fish.ask("list-filesystems", &[])?);
         all.retain(|(_, format)| !["swap", "unknown"].contains(&format.as_str()));
         for (device, format) in all.iter().cloned() {
             send(self.client, &FileReply::Filesystem(Filesystem { device, format }))?;
         }
+
         let alone = |device| Mounts::from([("/".into(), Ok(device))]);
         let mounts = match (chosen, &all[..]) {
             (_, []) => return Err(Fault::Refused("the backup has no file system that guestfish knows; `holdfast backup nbd` serves its raw disks".into())),
@@ -88,6 +90,8 @@ impl<'a, 'r> Browser<'a, 'r> {
             (None, [(device, _)]) => Fault::optional(self.guest_mounts())?.unwrap_or_else(|| alone(device.clone())),
             (None, _) => self.guest_mounts()?,
         };
+
+        // Only the root must mount. Any other refusal is recorded at its mount point.
         for (path, mut device) in mounts {
             if let Ok(name) = &device {
                 match self.fish.ask("mount-ro", &[&unescape(name), &unescape(&path)]) {
@@ -130,7 +134,8 @@ impl<'a, 'r> Browser<'a, 'r> {
         Ok(escape(line.as_ref().and_then(|line| line.strip_suffix(b"\n")).unwrap_or(&inside(path))))
     }
 
-    /// Returns the origin of a path. Fails if its file system is missing, whose mount point would pass for an empty folder.
+    /// Returns the mount that contains a path. Fails if that file system could not be mounted, because its mount point
+    /// would look like an empty folder.
     fn origin(&mut self, path: &str) -> Result<Mount, Fault> {
         let real = self.real_path(path)?;
         let found = self.mounts.iter().rfind(|(point, _)| Path::new(&real).starts_with(point));
@@ -164,7 +169,7 @@ impl<'a, 'r> Browser<'a, 'r> {
 
     fn followed_entry(&mut self, path: &str) -> Result<(FileEntry, u64), Fault> {
         match self.entry("statns", path) {
-            // A reparse point would seem not to exist.
+            // Look at the link itself, so that a Windows reparse point gets its own error instead of seeming not to exist.
             Err(fault @ Fault::Refused(_)) => self.entry("lstatns", path).and(Err(fault)),
             other => other,
         }
@@ -176,6 +181,7 @@ impl<'a, 'r> Browser<'a, 'r> {
         let number = |name: &str| -> u64 {
             fields.iter().find(|(key, _)| key == name).and_then(|(_, value)| value.parse().ok()).unwrap_or(0)
         };
+
         let mode = number("st_mode") as u32;
         let (kind, link) = match FileType::from_raw_mode(mode) {
             FileType::RegularFile => (FileKind::File, None),
@@ -186,12 +192,14 @@ impl<'a, 'r> Browser<'a, 'r> {
             }
             _ => (FileKind::Special, None),
         };
+
         if let Some(tag) = link.as_ref().and_then(|link| link.strip_prefix(REPARSE_LINK)) {
             return Err(Fault::Refused(format!(
                 "only Windows can read this entry (reparse {tag}); restore its disk with \
                  `holdfast backup restore --disk`, and attach that to a Windows machine"
             )));
         }
+
         let entry = FileEntry {
             name: path.rsplit('/').find(|name| !name.is_empty()).unwrap_or("/").into(),
             kind,
@@ -207,7 +215,7 @@ impl<'a, 'r> Browser<'a, 'r> {
 
     fn read(&mut self, path: &str) -> Result<(), Fault> {
         let (entry, occupied) = self.followed_entry(path)?;
-        // A pipe or a device may never end.
+        // Read only regular files, because reading a pipe or a device may never end.
         if entry.kind != FileKind::File {
             return Err(Fault::Refused(format!("{path} is not a regular file")));
         }

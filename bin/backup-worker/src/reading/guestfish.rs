@@ -20,7 +20,7 @@ const APPLIANCE_ID: u32 = 65_528;
 const CLEAN_UP: &str =
     r#"trap '' HUP INT TERM; read -r _; setsid -w sh -c 'kill -9 "-$1"; rm -rf "$0"' "$0" $$ & wait"#;
 const NAMESPACES: [&str; 5] = ["--net", "--ipc", "--pid", "--kill-child", "--mount-proc"];
-/// The environment variables that `guestfish` inherits. Others may have a proxy's password.
+/// The environment variables that `guestfish` inherits. Other variables may contain a proxy's password.
 const INHERITED: [&str; 6] = [
     "PATH",
     "SUPERMIN_KERNEL",
@@ -58,7 +58,7 @@ impl Fault {
     }
 }
 
-/// A running `guestfish`. It ends with this value or this process, and its files are deleted.
+/// A running `guestfish`. When this value is dropped or this process ends, it is killed and its files are deleted.
 pub(super) struct Guestfish {
     connection: UnixStream,
     complaints: UnixStream,
@@ -75,10 +75,12 @@ impl Guestfish {
                 "reading files needs {PROGRAM} on the host; run `apt-get install --no-install-recommends {PROGRAM}` there"
             )));
         }
+
         // The appliance's user cannot enter the data directory.
         let folder = format!("/tmp/holdfast-files-{}", random_word());
         let socket = format!("{folder}/nbd");
         DirBuilder::new().mode(0o700).create(&folder)?;
+
         let mut cleaner = Command::new("sh");
         cleaner.args(["-c", CLEAN_UP, &folder]).current_dir("/").process_group(0);
         let cleaner = cleaner.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?;
@@ -93,6 +95,7 @@ impl Guestfish {
         command.envs(INHERITED.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         command.envs(["TMPDIR", "XDG_RUNTIME_DIR", "HOME"].map(|name| (name, &folder)));
         command.envs([("LIBGUESTFS_BACKEND", "direct"), ("LIBGUESTFS_CACHEDIR", "/var/tmp")]);
+
         let (connection, far) = UnixStream::pair()?;
         let (complaints, errors) = UnixStream::pair()?;
         connection.set_read_timeout(Some(SILENCE_TIMEOUT))?;
@@ -139,7 +142,7 @@ impl Guestfish {
         take: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<(), Fault> {
         let line = command_line(command, arguments)?;
-        // The appliance never sees this word, so no file can contain it.
+        // This word marks the end of the output. The appliance never sees it, so no file can contain it.
         let end = random_word() + "\n";
         self.connection.write_all(format!("{line}\necho {end}").as_bytes())?;
         let mut pending = Vec::new();
@@ -181,6 +184,7 @@ fn confined(files: [&str; 2]) -> io::Result<Command> {
             command = Command::new("unshare");
             command.args(NAMESPACES).arg("setpriv");
         }
+
         command.arg("--bounding-set=-all");
         match files.iter().try_for_each(|file| chown(file, Some(APPLIANCE_ID), Some(APPLIANCE_ID))) {
             Ok(()) => {
@@ -193,6 +197,7 @@ fn confined(files: [&str; 2]) -> io::Result<Command> {
             Err(error) => return Err(error),
         }
     }
+
     command.args(["--inh-caps=-all", "--no-new-privs", "--"]);
     Ok(command)
 }

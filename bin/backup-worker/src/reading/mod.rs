@@ -18,7 +18,7 @@ use std::sync::Once;
 
 /// Returns only if the backup cannot be opened. Otherwise the process ends with its client.
 pub(super) fn run(target: &Target, backup: &str, protocol: Protocol) -> Result<Value, Error> {
-    // Like a restore, this has no bandwidth limit.
+    // Like a restore, reading a backup has no bandwidth limit.
     let mut target = target.clone();
     target.options.bytes_per_second = None;
     let repository = Repository::open(&target)?;
@@ -37,7 +37,7 @@ pub(super) fn run(target: &Target, backup: &str, protocol: Protocol) -> Result<V
             Protocol::Nbd => export::serve(&disks, &client),
             Protocol::Files => files::serve(scope, &disks, &client),
         };
-        // The other threads may hang on a dead share.
+        // Exit without waiting for the other threads, which may hang on an unreachable network share.
         std::process::exit(served.is_err().into())
     })
 }

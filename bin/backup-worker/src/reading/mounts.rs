@@ -14,7 +14,7 @@ pub(super) const MOUNTS_MAX: usize = 1000;
 pub(super) const NAME_BYTES_MAX: usize = 4096;
 /// The start of the appliance's name for a subvolume of Btrfs.
 const SUBVOLUME: &str = "btrfsvol:";
-/// The formats in fstab that have no lasting files of the guest.
+/// The file system types in fstab that hold no persistent files of the guest.
 const TRANSIENT_FORMATS: &str = "swap ignore iso9660 udf tmpfs ramfs devtmpfs devpts proc sysfs debugfs tracefs \
     securityfs selinuxfs configfs efivarfs cgroup cgroup2 hugetlbfs mqueue bpf pstore binfmt_misc usbfs fusectl \
     nfsd rpc_pipefs";
@@ -91,9 +91,11 @@ impl Layout {
         {
             return Err("that is not a disk or a partition of the backup".into());
         }
+
         let Some((name, partition)) = kernel_name(&line.source) else {
             let found = guessed.iter().rfind(|(path, _)| mount_point(path) == line.path);
             let (_, device) = found.ok_or("the backup has no such file system")?;
+
             // Among several disks, only a name that is stored on the disk itself identifies one.
             let is_by_content = !line.source.starts_with('/')
                 || ["uuid/", "label/"].iter().any(|it| line.source.contains(it));
@@ -103,10 +105,11 @@ impl Layout {
                 });
             return if is_guess { Err(UNCERTAIN.into()) } else { Ok(device.clone()) };
         };
+
         let disk = devices.get(name).ok_or(UNCERTAIN)?;
         let (name, _) = self
             .attached()
-            .find(|(_, its)| *its == disk)
+            .find(|(_, attached_disk)| *attached_disk == disk)
             .ok_or_else(|| format!("its disk {disk} is excluded from the backup"))?;
         Ok(match line.options.split(',').find_map(|option| option.strip_prefix("subvol=")) {
             Some(subvolume) => format!("{SUBVOLUME}/dev/{name}{partition}/{subvolume}"),
@@ -121,7 +124,7 @@ impl Layout {
 }
 
 impl Line {
-    /// Returns `None` unless the line mounts lasting files.
+    /// Parses a line of fstab. Returns `None` unless it mounts a file system with persistent files.
     fn parse(line: &[u8]) -> Option<Self> {
         let line = Some(line).filter(|line| line.len() <= NAME_BYTES_MAX)?;
         let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).map(escape);

@@ -79,6 +79,7 @@ impl Mute {
                     "Matching alarms are muted; `holdfast alarm mute ls` lists the mutes.",
                 )
             }
+
             Mute::Ls => {
                 let all = context.all_pages(&MUTES, ())?;
                 if context.json() {
@@ -91,11 +92,13 @@ impl Mute {
                     "Nothing is muted.",
                 )
             }
+
             Mute::Show { mute } => {
                 let mute =
                     context.find(&MUTES, ObjectType::Mute, &mute.to_string(), |it| it.id.to_string())?;
                 output::record(context.json(), &mute, COLUMNS, row(&mute, &context.host_names()?), &[])
             }
+
             Mute::Rm { mute } => {
                 let done = context.ask(&UNMUTE, mute)?;
                 output::done(context.json(), &done, &format!("Mute {mute} is removed."))

@@ -48,14 +48,17 @@ impl Files {
         let backup = self.target.find_to_read(client, &self.backup, None).await?;
         let path = format!("/{}", self.path.trim_matches('/'));
         let name = path.rsplit('/').next().filter(|name| is_entry_name(&unescape(name))).unwrap_or("files");
+
         // Refuse a wrong destination before the slow start of the appliance.
         let destination = self.to.map(|to| copy::Destination::open(&to, name)).transpose()?;
+
         let progress = output::progress(0, json);
         progress.set_message("Opening the backup");
         let mut session =
             Session(BufReader::new(client.socket(&BACKUP_FILES, (backup.target, backup.id)).await?));
         let Response { filesystems, failure, .. } =
             session.ask(FileRequest::Mount { filesystem: self.filesystem }).await?;
+
         let choices: Vec<String> =
             filesystems.iter().map(|it| format!("{} ({})", it.device, it.format)).collect();
         let choices = output::printable(&format!("--filesystem chooses one of {}", choices.join(", ")));
@@ -64,11 +67,13 @@ impl Files {
             _ => ApiError::new(ErrorKind::Refused, message).hint(&choices),
         };
         failure.map_or(Ok(()), |message| Err(refused(message)))?;
+
         let listing = session.ask(FileRequest::List { path: path.clone() }).await?;
         progress.finish_and_clear();
         if let Some(message) = listing.failure {
             return Err(refused(message).into());
         }
+
         let unreadable = match destination {
             Some(destination) => destination.fill(&mut session, &path, listing, json).await?.print(json)?,
             None => {
@@ -89,6 +94,7 @@ impl Files {
                 listing.unreadable.len()
             }
         };
+
         match unreadable {
             0 => Ok(()),
             _ => Err(ApiError::new(ErrorKind::Refused, format!("not all of {path} could be read"))
@@ -161,10 +167,12 @@ impl Session {
         take: &mut dyn FnMut(Piece<'_>) -> Result<(), Failure>,
     ) -> Result<Response, Failure> {
         self.0.write_all(format!("{}\n", json!(request)).as_bytes()).await.map_err(lost)?;
+
         let mut response = Response::default();
         loop {
             let mut line = String::new();
             (&mut self.0).take(MESSAGE_BYTES_MAX as u64).read_line(&mut line).await.map_err(lost)?;
+
             match serde_json::from_str(&line).map_err(|error| lost(error.into()))? {
                 FileReply::Filesystem(filesystem) => response.filesystems.push(filesystem),
                 FileReply::Entry(entry) if response.own.is_none() => response.own = Some(entry),

@@ -20,8 +20,10 @@ pub async fn backups(client: &Client, targets: &[String]) -> Result<Vec<Backup>,
         .collect();
     let mut unlisted: BTreeMap<&String, Option<ApiError>> =
         targets.iter().map(|target| (target, None)).collect();
+
     let mut all = Vec::new();
     loop {
+        // Once there are backups to show, the other targets get only a limited time to answer.
         let next = if all.is_empty() {
             asked.next().await
         } else {
@@ -36,6 +38,7 @@ pub async fn backups(client: &Client, targets: &[String]) -> Result<Vec<Backup>,
             None => break,
         }
     }
+
     for (target, error) in unlisted {
         let reason = match error {
             Some(error) if all.is_empty() => return Err(error),
@@ -46,6 +49,7 @@ pub async fn backups(client: &Client, targets: &[String]) -> Result<Vec<Backup>,
         let _ =
             writeln!(stderr(), "warning: target {target} is left out, and may have newer backups: {reason}");
     }
+
     for Backup { id, target, .. } in all.iter().filter(|backup| backup.withheld) {
         let _ = writeln!(
             stderr(),

@@ -35,12 +35,15 @@ impl Nbd {
         let backup = self.target.find_to_read(client, &self.backup, None).await?;
         let path = (backup.target.clone(), backup.id.clone());
         let failed = |source| Failure::File { path: self.socket.clone(), source };
+
         // Connect once, so that an unreadable backup or a missing role fails here.
         drop(client.socket(&BACKUP_NBD, path.clone()).await?);
+
         let watch = |kind| signal(kind).map_err(Failure::Runtime);
         let mut ends =
             [watch(SignalKind::interrupt())?, watch(SignalKind::terminate())?, watch(SignalKind::hangup())?];
         let listener = listen(&self.socket).map_err(failed)?;
+
         let serve = async {
             let socket = self.socket.to_string_lossy();
             let text = format!(
@@ -48,6 +51,7 @@ impl Nbd {
                 describe(&backup)
             );
             output::done(json, &json!({ "backup": backup, "socket": socket }), &text)?;
+
             loop {
                 let (mut near, _) = listener.accept().await.map_err(failed)?;
                 let client = client.clone();
@@ -61,6 +65,7 @@ impl Nbd {
                 });
             }
         };
+
         let result = tokio::select! {
             result = serve => result,
             _ = futures::future::select_all(ends.iter_mut().map(|end| Box::pin(end.recv()))) => Ok(()),

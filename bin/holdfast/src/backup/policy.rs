@@ -225,19 +225,23 @@ impl Policy {
                     |done| saved_text(context, done),
                 )
             }
+
             Policy::Set { settings, edits } => {
                 let consent = settings.consent;
                 let old = find(context, &settings.name)?;
                 let before = coverage(&old);
                 let new = edits.applied_to(settings.applied_to(old))?;
+
                 let earlier = if coverage(&new) == before {
                     String::new()
                 } else {
                     format!(" Until now, it covered {before}.")
                 };
+
                 let send = |to: &Context| to.send(&SET_BACKUP_POLICY, &new.name, &new);
                 consent.change(context, &new.name, send, |change| Ok(saved_text(context, change)? + &earlier))
             }
+
             Policy::Show { name } => {
                 let policy = find(context, &name)?;
                 output::record(context.json(), &policy, COLUMNS, row(policy.clone()), &[])

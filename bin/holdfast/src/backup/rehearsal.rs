@@ -35,9 +35,11 @@ impl Rehearse {
         let target = self.target.one(client).await?;
         let request = api::Rehearse { wait_seconds: self.wait.map(|wait| wait.as_secs()) };
         let task = client.send(&REHEARSE, (vm.clone(), target.clone()), &request).await?;
+
         let look = format!("`holdfast backup screen {vm} {vm}.png --target {target}` saves the last screen");
         let done: Rehearsal =
             report(client, task.id, json, &format!("the copy is removed; if its guest ran, {look}")).await?;
+
         let time = output::time(done.backup_ms);
         let restore = done.restore_seconds;
         let boot = done.boot_seconds;

@@ -88,6 +88,7 @@ impl Restore {
         let Self { name, pool, copies, disk, in_place, new_identity, accept_loss, force, .. } = self;
         let (mut plain, networks) = value::separate(self.network, "network", 1)?;
         let network = plain.pop();
+
         let Some(backup) = self.backup else {
             if let Some(new) = network {
                 let what = format!("network {new} would join all networks of the site");
@@ -96,6 +97,7 @@ impl Restore {
             let shared = RestoreSite { networks, pool, copies, accept_loss, force, ..RestoreSite::default() };
             return self.site.run(context, client, &self.target.one(client).await?, shared).await;
         };
+
         let asked = backup;
         let backup = self.target.find_to_read(client, &asked, disk.as_ref()).await?;
         if in_place && name.is_none() && backup.name_reused && super::has_name(&backup, &asked) {
@@ -104,6 +106,7 @@ impl Restore {
                 .hint("to overwrite that machine, give the backup's ID")
                 .into());
         }
+
         let what = describe(&backup);
         let is_vm = backup.subject_type == SubjectType::Vm && disk.is_none();
         if !json {
@@ -117,6 +120,7 @@ impl Restore {
                 backup.target
             )))?;
         }
+
         // The host finds the original of a restore in place, because another object may have its name now.
         let name = name.or((!in_place).then(|| disk.clone().unwrap_or(backup.name)));
         let request = RestoreBackup {
@@ -131,6 +135,7 @@ impl Restore {
             in_place,
             force,
         };
+
         let begun = client.send(&RESTORE_BACKUP, (backup.target, backup.id), &request).await?;
         let done = task::follow(client, begun.id, json).await.map_err(|failure| match failure {
             Failure::Api(error) if in_place && error.kind == ErrorKind::Refused => {
@@ -138,9 +143,11 @@ impl Restore {
             }
             other => other,
         })?;
+
         let report: RestoreReport =
             done.result.clone().and_then(|result| serde_json::from_value(result).ok()).unwrap_or_default();
         let name = report.name.clone().or(request.name).unwrap_or_default();
+
         let mut text = format!("{what} is restored as {name}.");
         if let Some(snapshot) = &report.snapshot {
             text += &format!(" The snapshot {snapshot} has the former content.");

@@ -44,8 +44,8 @@ pub struct SiteOptions {
 }
 
 fn plan_text(plan: &SitePlan) -> String {
-    let row = |it: &SiteObject| {
-        let step = match it.step {
+    let row = |object: &SiteObject| {
+        let step = match object.step {
             SiteStep::Restore => "restore",
             SiteStep::Restoring => "is being restored",
             SiteStep::Exists => "is here",
@@ -56,15 +56,16 @@ fn plan_text(plan: &SitePlan) -> String {
             SiteStep::Deleted => "stays deleted",
         };
         [
-            it.name.clone(),
-            it.subject_type.command().into(),
-            output::or_dash(it.priority),
-            output::or_dash(it.priority.map(|_| if it.ran { "running" } else { "stopped" })),
-            output::or_dash(it.backup_ms.map(output::time)),
-            output::or_dash(it.backup_ms.map(|_| show(it.data_bytes))),
+            object.name.clone(),
+            object.subject_type.command().into(),
+            output::or_dash(object.priority),
+            output::or_dash(object.priority.map(|_| if object.ran { "running" } else { "stopped" })),
+            output::or_dash(object.backup_ms.map(output::time)),
+            output::or_dash(object.backup_ms.map(|_| show(object.data_bytes))),
             step.into(),
         ]
     };
+
     let SitePlan { cluster, cluster_id, .. } = plan;
     let head = format!(
         "Cluster {cluster} ({cluster_id:.8}), as of its change at {}:",
@@ -72,6 +73,7 @@ fn plan_text(plan: &SitePlan) -> String {
     );
     let columns = ["NAME", "TYPE", "PRIORITY", "WAS", "BACKUP", "DATA", "PLAN"];
     let table = output::table_text(columns, plan.objects.iter().map(row).collect());
+
     let space = plan.space.iter().map(|it| {
         format!(
             "Pool {} needs up to {} for all copies, and has {} free.",
@@ -80,6 +82,7 @@ fn plan_text(plan: &SitePlan) -> String {
             show(it.free_bytes)
         )
     });
+
     let sections = [
         ("Options, which later runs keep unless you give --afresh", &options(&plan.request)),
         ("Space", &space.collect()),
@@ -122,10 +125,12 @@ impl SiteOptions {
         let json = context.json();
         let Self { start, afresh, except, before, cluster, .. } = self;
         let request = RestoreSite { start, afresh, except, before_ms: before, cluster, ..shared };
+
         let mut plan = client.send(&PLAN_SITE_RESTORE, target, &request).await?;
         for text in plan.warnings.iter_mut().chain(&mut plan.obstacles) {
             *text = context.flags.word(text);
         }
+
         if self.dry_run || !json {
             output::done(json, &plan, &plan_text(&plan))?;
         }
@@ -141,8 +146,10 @@ impl SiteOptions {
                 output::line("Nothing was changed. Omit --dry-run to restore.")
             };
         }
+
         let (task, report) =
             follow(client, client.send(&RESTORE_SITE, target, &request).await?.id, json).await?;
+
         let mut text = section("Failures", &report.failures) + &section("Lost data", &report.losses);
         let absent = plan.objects.iter().filter(|it| it.step == SiteStep::NoBackup).count();
         text += &format!("\n{} of {} virtual machines and volumes are here.", report.restored, report.total);
@@ -165,6 +172,7 @@ impl SiteOptions {
             text +=
                 "\nThe site's backup policies are not active here. `holdfast backup adopt` takes them over.";
         }
+
         output::done(json, &json!({ "plan": plan, "task": task }), &text)?;
         task.error.map_or(Ok(()), |error| {
             Err(ApiError::new(ErrorKind::Refused, error)
@@ -181,6 +189,7 @@ async fn follow(client: &Client, id: u64, quiet: bool) -> Result<(Task, SiteRepo
             "Task {id} restores the site. It continues after Ctrl-C; `holdfast task cancel {id}` ends it."
         ))?;
     }
+
     let bar = output::progress(0, quiet);
     let mut shown = 0;
     loop {
@@ -191,6 +200,7 @@ async fn follow(client: &Client, id: u64, quiet: bool) -> Result<(Task, SiteRepo
             bar.finish_and_clear();
             return Ok((task, report));
         }
+
         let count = format!("{} of {} restored", report.restored, report.total);
         if std::mem::replace(&mut shown, report.restored) != shown && bar.is_hidden() && !quiet {
             output::line(&count)?;

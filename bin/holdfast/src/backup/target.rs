@@ -250,6 +250,7 @@ impl Add {
             credentials: self.connection.credentials()?,
         };
         let new = context.send(&ADD_BACKUP_TARGET, (), &request)?;
+
         let how =
             if new.created { "created".into() } else { format!("found, with {}", count_text(new.backups)) };
         let mut text = format!("Backup target {} is added. Its repository was {how}.", new.target.name);
@@ -271,6 +272,7 @@ impl Target {
         match self {
             Target::Add(add) => add.run(context),
             Target::Set(set) => set.run(context),
+
             Target::Ls => {
                 let all = context.all_pages(&BACKUP_TARGETS, ())?;
                 if context.json() {
@@ -279,6 +281,7 @@ impl Target {
                 let empty = "No backup targets; `holdfast backup target add LOCATION` adds one.";
                 output::table(COLUMNS, all.iter().map(row).collect(), empty)
             }
+
             Target::Show { name } => {
                 let target =
                     context.find(&BACKUP_TARGETS, ObjectType::BackupTarget, &name, |it| it.name.clone())?;
@@ -290,6 +293,7 @@ impl Target {
                     &[("repository", target.repository.clone())],
                 )
             }
+
             Target::Password { name, stored: false } => {
                 let shown = context.ask(&SHOW_BACKUP_PASSWORD, &name)?;
                 output::done(context.json(), &shown, &output::printable(&shown.password))
@@ -300,6 +304,7 @@ impl Target {
                     format!("The password of backup target {name} counts as stored. It is not shown again.");
                 output::done(context.json(), &done, &text)
             }
+
             Target::Rm { name, consent } => {
                 let text = format!("Backup target {name} is removed. Its repository stays.");
                 consent.change(context, &name, |to| to.ask(&REMOVE_BACKUP_TARGET, &name), |_| Ok(text))

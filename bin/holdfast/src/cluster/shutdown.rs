@@ -40,10 +40,12 @@ impl Shutdown {
             wait_for_hosts_seconds: self.wait_for_hosts.map(|time| time.as_secs()),
             wait_for_clients: self.wait_for_clients,
         };
+
         if self.dry_run {
             let plan = context.dry_run(true).send(&SHUT_DOWN_CLUSTER, (), &request)?;
             return output::done(context.json(), &plan, &plan_text(&plan));
         }
+
         let first = match context.send(&SHUT_DOWN_CLUSTER, (), &request) {
             // The same command on another host was faster.
             Err(_) if context.has_halted_with_cluster() => {
@@ -58,8 +60,9 @@ impl Shutdown {
             answer => answer?,
         };
         let last = context.block_on(follow(context, &context.client()?, first))?;
-        let named = |is_it: fn(GuestStep) -> bool| {
-            Vec::from_iter(last.vms.iter().filter(|vm| is_it(vm.step)).map(|vm| &vm.name))
+
+        let named = |is_wanted: fn(GuestStep) -> bool| {
+            Vec::from_iter(last.vms.iter().filter(|vm| is_wanted(vm.step)).map(|vm| &vm.name))
         };
         let text = [
             list("Forced off", named(|step| step == GuestStep::ForcedOff)),
@@ -71,7 +74,7 @@ impl Shutdown {
     }
 }
 
-/// A host cannot tell whether the silent hosts are off, or only cut off from it.
+/// Returns the closing message. A host cannot tell whether silent hosts are off or only cut off, so it then warns.
 fn outcome(last: &ShutdownStatus) -> &'static str {
     if last.missing_hosts.is_empty() {
         return "The cluster is shut down. Its VMs start again when the hosts are back.";
@@ -80,7 +83,7 @@ fn outcome(last: &ShutdownStatus) -> &'static str {
      runs on there. Repeat the command on each host that is still on."
 }
 
-/// Tells each step on the standard error, until the daemon has stopped.
+/// Prints each step to standard error, until the daemon has stopped.
 async fn follow(
     context: &Context,
     client: &Client,
@@ -89,11 +92,13 @@ async fn follow(
     let began = Instant::now();
     let mut told = BTreeSet::new();
     let deadline = began + Duration::from_secs(last.seconds_left + 1);
+
     while Instant::now() < deadline {
         for line in progress(&last).filter(|line| !context.json() && told.insert(line.clone())) {
             // A closed stream must not end the wait, because the caller powers the host off next.
             _ = writeln!(std::io::stderr(), "{:>4} s  {line}", began.elapsed().as_secs());
         }
+
         sleep(POLL_INTERVAL).await;
         match timeout(POLL_TIMEOUT, client.ask(&SHUTDOWN, ())).await {
             Ok(Ok(status)) => match status.state {
@@ -112,6 +117,7 @@ async fn follow(
             _ => {}
         }
     }
+
     let error =
         ApiError::new(ErrorKind::Unreachable, "the host has not confirmed its stop within the deadline");
     Err(error.hint("power the hosts off anyway if the battery is low; no acknowledged write is lost").into())

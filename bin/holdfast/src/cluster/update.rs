@@ -66,6 +66,7 @@ impl Update {
             let status = context.ask(if self.cancel { &CANCEL_UPDATE } else { &UPDATE }, ())?;
             return output::done(context.json(), &status, &status_text(&status));
         }
+
         let request = UpdateCluster {
             hosts: self.hosts,
             reboot: match self.reboot {
@@ -77,15 +78,18 @@ impl Update {
             boot_timeout_seconds: self.boot_timeout.map(|time| time.as_secs()),
             allow_downtime: self.allow_downtime,
         };
+
         if self.dry_run {
             let plan = context.dry_run(true).send(&UPDATE_CLUSTER, (), &request)?;
             return output::done(context.json(), &plan, &plan_text(&plan, self.allow_downtime));
         }
+
         let client = context.client()?;
         let first = match self.resume {
             true => context.send(&RESUME_UPDATE, (), &ResumeUpdate { skip_host: self.skip_host })?,
             false => context.send(&UPDATE_CLUSTER, (), &request)?,
         };
+
         let last = context.block_on(async {
             tokio::select! {
                 last = follow(&client, first, context.json()) => Ok(last?),
@@ -94,6 +98,7 @@ impl Update {
                 }
             }
         })?;
+
         let error = match (last.state, &last.reason) {
             (UpdateState::Done, _) => return output::done(context.json(), &last, &status_text(&last)),
             (UpdateState::Stopped, Some(reason)) => {
@@ -136,11 +141,12 @@ pub fn confirm_upgrade(context: &Context, dry_run: bool) -> Result<(), Failure> 
     output::done(context.json(), &status, &text)
 }
 
-/// Tells each step on the standard error, until the update no longer runs.
+/// Prints each step to standard error, until the update no longer runs.
 async fn follow(client: &Client, mut last: UpdateStatus, quiet: bool) -> Result<UpdateStatus, ApiError> {
     let began = Instant::now();
     let mut told = Vec::new();
     let mut silent_since = None;
+
     while last.state == UpdateState::Running {
         let silence =
             silent_since.map(|_| "The host that this command asks does not answer; waiting".to_owned());
@@ -155,6 +161,7 @@ async fn follow(client: &Client, mut last: UpdateStatus, quiet: bool) -> Result<
             );
         }
         told = lines;
+
         sleep(POLL_INTERVAL).await;
         match timeout(POLL_TIMEOUT, client.ask(&UPDATE, ())).await {
             Ok(Ok(status)) if status.number > last.number => {
@@ -177,7 +184,7 @@ async fn follow(client: &Client, mut last: UpdateStatus, quiet: bool) -> Result<
     Ok(last)
 }
 
-/// Returns the line of `holdfast status` about an update that runs. One that has stopped is among the problems.
+/// Returns the line of `holdfast status` about a running update. A stopped update is listed among the problems instead.
 pub fn status_line(status: &UpdateStatus) -> Option<String> {
     let place = status.hosts.iter().position(|host| host.state == UpdateState::Running)?;
     let HostUpdate { name, summary, .. } = &status.hosts[place];

@@ -68,8 +68,10 @@ fn every_noun_has_the_common_verbs_in_both_spellings_or_a_reason() {
         for (one, other) in [("create", "add"), ("ls", "list"), ("rm", "delete")] {
             assert_eq!(verb(one), verb(other), "{path}");
         }
+
         let missing = Vec::from_iter(VERBS.into_iter().filter(|word| verb(word).is_none())).join(" ");
         lacking.extend((!missing.is_empty()).then(|| format!("{path}: {missing}")));
+
         assert!(!path.ends_with('s'), "{path} must be singular");
         // `diagnose` takes paths, so a folder named `rule` can be given as `./rule`.
         assert!(
@@ -77,6 +79,7 @@ fn every_noun_has_the_common_verbs_in_both_spellings_or_a_reason() {
             "{path} takes a verb for a name"
         );
     }
+
     let excused = BTreeSet::from_iter(EXCEPTIONS.iter().map(|(noun, verbs, _)| format!("{noun}: {verbs}")));
     let lacking = BTreeSet::from_iter(lacking);
     assert_eq!(

@@ -50,7 +50,7 @@ pub(super) async fn run(client: &Client, image: AddImage, quiet: bool) -> Result
         task = transfer.complete() => task,
         Ok(()) = ctrl_c() => Err(ApiError::new(ErrorKind::Refused, "the upload is cancelled").into()),
     };
-    // Ctrl-C cannot get its default effect back, but must still end the wait for the task.
+    // The default action of Ctrl-C cannot be restored, so this handler ends the wait for the task instead.
     tokio::spawn(async {
         if ctrl_c().await.is_ok() {
             std::process::exit(INTERRUPTED);
@@ -94,7 +94,9 @@ impl Transfer<'_> {
         let client = self.client;
         let id = self.upload.id.clone();
         let Upload { size, received, .. } = client.ask(&UPLOAD, &id).await?;
-        // The reader tells this function its position or its error. A failed request would hide that error.
+
+        // The stream sends its position or its read error through a channel, because a failed request would hide that
+        // error.
         let file = self.file.clone();
         let (tell, mut told) = mpsc::channel::<io::Result<u64>>(1);
         let content =
@@ -106,24 +108,29 @@ impl Transfer<'_> {
                 tell.send(read.map(|()| offset)).await.ok()?;
                 goes_on.then_some((piece, (end, file, tell)))
             });
+
         let query = UploadOffset { offset: received };
         let mut sending = std::pin::pin!(client.upload(&WRITE_UPLOAD, &id, &query, content.boxed()));
+
         loop {
             let position = tokio::select! {
                 biased;
                 position = timeout(STALL_TIMEOUT, told.recv()) => position.ok().flatten(),
                 sent = &mut sending => break sent.map(drop)?,
             };
+
             let position = position.ok_or_else(|| {
                 ApiError::new(ErrorKind::Unreachable, "the upload has stalled")
                     .hint("check the network, and upload the file again")
             })?;
             let position = position.map_err(|source| Failure::File { path: self.path.clone(), source })?;
+
             if position > self.bar.position() {
                 self.bar.set_position(position);
                 self.progressed = Instant::now();
             }
         }
+
         Ok(client.ask(&FINISH_UPLOAD, &id).await?)
     }
 }

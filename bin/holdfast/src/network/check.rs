@@ -39,7 +39,7 @@ impl Check {
         {
             std::thread::sleep(POLL_INTERVAL);
             check = fetch()?;
-            // A new leader counts from zero.
+            // A new leader counts its rounds from zero again.
             first = first.min(check.round);
         }
         output::done(context.json(), &check, &text(&check))?;
@@ -48,9 +48,11 @@ impl Check {
 }
 
 fn text(check: &NetworkCheck) -> String {
-    let word = |it: &NetworkResult| {
-        it.code.map_or_else(|| output::api_name(&it.state), |code| output::api_name(&code))
+    let word = |result: &NetworkResult| {
+        result.code.map_or_else(|| output::api_name(&result.state), |code| output::api_name(&code))
     };
+
+    // A wide matrix is split into several tables of at most `MAX_COLUMNS` results per host.
     let titles = Vec::from_iter(["STORAGE"].into_iter().chain(check.networks.iter().map(String::as_str)));
     let mut parts = Vec::from_iter(titles.chunks(MAX_COLUMNS).enumerate().map(|(page, titles)| {
         let row = |host: &HostNetworks| {
@@ -59,6 +61,7 @@ fn text(check: &NetworkCheck) -> String {
         };
         output::matrix_text(&[&["HOST"], titles].concat(), &Vec::from_iter(check.hosts.iter().map(row)))
     }));
+
     let notes = [
         (
             NetworkState::Checking,
@@ -71,10 +74,12 @@ fn text(check: &NetworkCheck) -> String {
         (NetworkState::Missing, "missing: the host lacks the bridge; `holdfast network show NAME` says why."),
     ];
     parts.extend(notes.into_iter().filter(|(state, _)| check.has(*state)).map(|(_, note)| note.into()));
+
     parts.extend(check.faults.iter().map(|fault| {
         let [summary, advice] = [&fault.summary, &fault.advice].map(|text| output::printable(text));
         format!("{}: {summary}\n  next: {advice}", fault.code.entry().word)
     }));
+
     let verdict = if check.is_complete() { "No faults found." } else { "The check is incomplete." };
     parts.extend(check.faults.is_empty().then(|| verdict.into()));
     parts.join("\n\n")

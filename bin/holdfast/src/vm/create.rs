@@ -126,12 +126,14 @@ impl Create {
         let read = |path: &PathBuf| {
             std::fs::read_to_string(path).map_err(|source| Failure::File { path: path.clone(), source })
         };
+
         let mut ssh_keys = Vec::new();
         for file in &self.ssh_key {
             let text = read(file)?;
             let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
             ssh_keys.extend(lines.map(str::to_owned));
         }
+
         let user_data = self.user_data.as_ref().map(read).transpose()?;
         let ip = self.ip.clone();
         let gateway = self.gateway.clone();

@@ -60,10 +60,13 @@ impl Set {
             remove_tags: self.remove_tags,
             note: self.note,
         };
+
         let name = self.name;
         if let Some(copies) = self.copies.filter(|_| request != ChangeVm::default()) {
             context.dry_run(true).send(&SET_VM_COPIES, &name, &SetCopies { copies, lower: true })?;
         }
+
+        // Read the lists before the change, so that the output can name the entries that it removes.
         let may_remove = request.tags.is_some()
             || !request.remove_tags.is_empty()
             || request.settings.cdroms.is_some()
@@ -71,6 +74,7 @@ impl Set {
         let old = may_remove.then(|| context.ask(&VM, &name)).transpose()?;
         let (old_tags, old_cdroms, old_after) =
             old.map(|vm| (vm.tags, vm.settings.cdroms, vm.start_order.after)).unwrap_or_default();
+
         // The settings go first, because dropped copies cannot be brought back if one of them is refused.
         let vm = (request != ChangeVm::default())
             .then(|| context.send(&CHANGE_VM, &name, &request))
@@ -205,6 +209,7 @@ impl Disk {
                 let request = AddVmDisk { volume, size, copies, pool, bus, force };
                 show(context, &context.send(&ADD_VM_DISK, &name, &request)?)
             }
+
             Disk::Ls { name } => listing::disks(context, &name),
             Disk::Show { name, volume } => listing::disk(context, &name, &volume),
             Disk::Set { name, volume, bus, boot_first } => {
@@ -214,6 +219,7 @@ impl Disk {
                     &context.send(&CHANGE_VM_DISK, (String::from(&name), String::from(&volume)), &request)?,
                 )
             }
+
             Disk::Rm { name, volume, delete } => {
                 let volume = &volume;
                 let done = context.query(

@@ -96,11 +96,13 @@ impl Import {
     fn into_request(self) -> Result<ImportVms, Failure> {
         let (interface_networks, networks) = separate(self.network, "network", usize::MAX)?;
         let (mut name, names) = separate(self.name, "name", 1)?;
+
         let mut password = value::read_secret(self.password_file.as_deref())?;
         let logs_in = self.source.starts_with(ESXI_SCHEME) && self.fingerprint.is_some();
         if logs_in && password.is_none() && self.ssh_key.is_none() {
             password = terminal::ask_secret("Password for the ESXi host")?;
         }
+
         let path = PathBuf::from(&self.source);
         Ok(ImportVms {
             xml: local_xml(&path).map_err(|source| Failure::File { path, source })?,
@@ -129,6 +131,7 @@ impl Import {
         let is_plan = self.dry_run;
         let route = if is_plan { &PLAN_IMPORT } else { &IMPORT_VMS };
         let id = client.send(route, (), &self.into_request()?).await?.id;
+
         let following = async {
             if !is_plan {
                 let rejoin = format!("If this terminal closes, it continues: see `holdfast task wait {id}`.");
@@ -136,12 +139,14 @@ impl Import {
             }
             wait(context, client, id).await
         };
-        // The handler must be in place before the line above promises it.
+
+        // `biased` installs the Ctrl-C handler before `following` tells the user that Ctrl-C cancels the import.
         tokio::select! {
             biased;
             Ok(()) = ctrl_c() => {}
             ended = following => return ended,
         }
+
         let cancelling = async {
             client.ask(&CANCEL_TASK, id).await?;
             wait(context, client, id).await
@@ -173,22 +178,25 @@ async fn follow(context: &Context, client: &Client, id: u64) -> Result<Task, Fai
         if task.state != TaskState::Running {
             return Ok(task);
         }
+
         // The report may be out of reach while the task runs, and only the task decides about the end.
         let Ok(news) = client.ask(&IMPORT_REPORT, id).await else { continue };
         if news.interruption != interruption {
             interruption = news.interruption;
             bar.suspend(|| tell(context, interruption.as_deref().unwrap_or("The import no longer waits.")));
         }
+
         let vms = news.vms;
-        for (at, vm) in vms.iter().enumerate() {
-            let step = format!("{} of {}, {}: {}", at + 1, vms.len(), report::label(vm), report::state(vm));
+        for (position, vm) in vms.iter().enumerate() {
+            let step =
+                format!("{} of {}, {}: {}", position + 1, vms.len(), report::label(vm), report::state(vm));
             let has_copied = matches!(vm.state, ImportState::Imported | ImportState::Failed);
             if matches!(vm.state, ImportState::Checking | ImportState::Copying) {
                 let progress = vm.progress.unwrap_or_default();
                 bar.set_message(output::printable(&step));
                 bar.set_length(progress.total_bytes);
                 bar.set_position(progress.done_bytes);
-            } else if has_copied && vms.len() > 1 && told.insert(at) {
+            } else if has_copied && vms.len() > 1 && told.insert(position) {
                 bar.suspend(|| tell(context, &step));
             }
         }

@@ -81,6 +81,7 @@ fn row(Listed { vm, summary }: &Listed, now_ms: u64) -> [String; 10] {
         (None, state) => output::api_name(&state),
     });
     let is_up = !matches!(vm.state, VmState::Unknown | VmState::Pending);
+
     [
         vm.name.clone(),
         state_text(vm.state),

@@ -60,12 +60,14 @@ fn until_off(context: &Context, all: &mut [Vm]) -> Result<(), Failure> {
         let deadline = Instant::now() + START_TIMEOUT;
         let may_run =
             |vm: &Vm| matches!(vm.state, VmState::ShuttingDown | VmState::Frozen | VmState::Unknown);
+
         for vm in all.iter_mut().filter(|vm| may_run(vm)) {
             loop {
                 *vm = client.ask(&VM, vm.name.as_str()).await?;
                 if !may_run(vm) {
                     break;
                 }
+
                 if Instant::now() >= deadline {
                     let why = vm.reason.as_deref().unwrap_or("its host has not ended it yet");
                     let what = format!("virtual machine {} may still run: {why}", vm.name);

@@ -36,29 +36,34 @@ impl Rebalance {
         let names = context.host_names()?;
         let asked = context.dry_run(self.dry_run);
         let is = if self.dry_run { "would be" } else { "is" };
-        let switch = |now: &VmBalance| if now.automatic { "on" } else { "off" };
-        let (now, mut lines) = if self.cancel {
-            let now = asked.ask(&CANCEL_REBALANCE, ())?;
-            let said = format!("The requests to move VMs end. Automatic rebalancing is {}.", switch(&now));
-            (now, vec![said])
+        let switch = |balance: &VmBalance| if balance.automatic { "on" } else { "off" };
+
+        let (balance, mut lines) = if self.cancel {
+            let balance = asked.ask(&CANCEL_REBALANCE, ())?;
+            let said =
+                format!("The requests to move VMs end. Automatic rebalancing is {}.", switch(&balance));
+            (balance, vec![said])
         } else if self.automatic || self.no_automatic {
-            let now = asked.send(&CHANGE_VM_BALANCE, (), &ChangeVmBalance { automatic: self.automatic })?;
-            let said = format!("Automatic rebalancing {is} {}.", switch(&now));
-            let plan = self.automatic.then(|| text(&now, &names));
-            (now, plan.into_iter().chain([said]).collect())
+            let balance =
+                asked.send(&CHANGE_VM_BALANCE, (), &ChangeVmBalance { automatic: self.automatic })?;
+            let said = format!("Automatic rebalancing {is} {}.", switch(&balance));
+            let plan = self.automatic.then(|| text(&balance, &names));
+            (balance, plan.into_iter().chain([said]).collect())
         } else {
-            let mut now = asked.ask(&REBALANCE_VMS, ())?;
-            if !self.dry_run && !now.moves.is_empty() && now.waiting_reason.is_none() {
+            let mut balance = asked.ask(&REBALANCE_VMS, ())?;
+            if !self.dry_run && !balance.moves.is_empty() && balance.waiting_reason.is_none() {
                 if !context.json() {
-                    output::line(&moves_table(&now, &names))?;
+                    output::line(&moves_table(&balance, &names))?;
                 }
-                now = follow(context)?;
+                balance = follow(context)?;
             }
-            let lines = vec![text(&now, &names), format!("Automatic rebalancing is {}.", switch(&now))];
-            (now, lines)
+            let lines =
+                vec![text(&balance, &names), format!("Automatic rebalancing is {}.", switch(&balance))];
+            (balance, lines)
         };
+
         lines.extend(self.dry_run.then(|| "Nothing was changed.".into()));
-        output::done(context.json(), &now, &lines.join("\n"))
+        output::done(context.json(), &balance, &lines.join("\n"))
     }
 }
 

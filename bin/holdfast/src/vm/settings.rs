@@ -93,6 +93,7 @@ impl SettingFlags {
             Boot::Cdrom => BootDevice::Cdrom,
             Boot::Network => BootDevice::Network,
         };
+
         VmSettingsPatch {
             cpus: self.cpus,
             cores_per_socket: self.cores_per_socket,
@@ -139,6 +140,7 @@ pub(super) fn rows(vm: &Vm) -> Vec<(&'static str, String)> {
         true => "on (restarts on another host if its host fails)",
         false => "off (stays on its host)",
     };
+
     let mut rows = vec![
         ("size", format!("{}, {} of memory", cpus_text(settings), show(settings.memory))),
         ("cpu", format!("{}{}{emulated}", settings.cpu, running.unwrap_or_default())),
@@ -146,6 +148,7 @@ pub(super) fn rows(vm: &Vm) -> Vec<(&'static str, String)> {
         ("boots", format!("from {}{firmware}", boot_order_text(settings))),
         ("ha", ha.into()),
     ];
+
     rows.extend((settings.priority > 0).then(|| ("priority", settings.priority.to_string())));
     rows.extend(settings.windows.then(|| ("guest", "Windows".into())));
     rows.extend(settings.tpm.then(|| ("tpm", "2.0".into())));
@@ -178,6 +181,7 @@ pub(super) fn pending_text(now: &VmSettings, next: &VmSettings) -> String {
             format!("{}settings for Windows", if next.windows { "" } else { "no " }),
         ),
     ];
+
     let changes: Vec<String> =
         all.into_iter().filter_map(|(differs, text)| differs.then_some(text)).collect();
     format!("{} at the next start", changes.join(", "))

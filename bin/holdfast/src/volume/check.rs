@@ -64,30 +64,34 @@ pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
 fn text(report: &CheckReport, names: &HostNames) -> String {
     let mut text = format!("Compared {} segments, {} of each copy.", report.segments, show(report.bytes));
     report.skipped.iter().for_each(|s| text.push_str(&format!("\n  not compared: {}", output::printable(s))));
+
     let unsettled = match report.busy_blocks {
         0 => None,
         1 => Some(format!("1 block was {TOO_BUSY}")),
         n => Some(format!("{n} blocks were {TOO_BUSY}")),
     };
+
     if report.findings.is_empty() {
         text.push_str("\nNo differences");
         text.push_str(&unsettled.map_or_else(|| ".".to_owned(), |u| format!("; {u}")));
         return text;
     }
-    let row = |f: &CheckFinding| {
-        let healed = if f.repaired { "yes" } else { "no" };
+
+    let row = |finding: &CheckFinding| {
+        let healed = if finding.repaired { "yes" } else { "no" };
         [
-            f.segment.to_string(),
-            f.offset.to_string(),
-            show(f.len),
-            names.of(f.host),
+            finding.segment.to_string(),
+            finding.offset.to_string(),
+            show(finding.len),
+            names.of(finding.host),
             healed.into(),
-            f.description.clone(),
+            finding.description.clone(),
         ]
     };
     let rows = report.findings.iter().map(row).collect();
     let head = ["SEGMENT", "OFFSET", "LENGTH", "HOST", "REPAIRED", "PROBLEM"];
     text.push_str(&format!("\n{}", output::table_text(head, rows)));
+
     if report.omitted_blocks > 0 {
         text.push_str(&format!("\n{} more blocks differ and are not listed.", report.omitted_blocks));
     }

@@ -40,15 +40,18 @@ async fn every_kind_of_call_answers_the_same_over_both_sockets() {
         assert_eq!(client.ask(&STATUS, ()).await.unwrap().whole.name, "lab");
         assert_eq!(client.ask(&HOST, "first").await.unwrap().api, Some(served.address));
         assert_eq!(client.all_pages(&POOLS, ()).await.unwrap()[0].name, "default");
+
         let request =
             AddNetwork { name: name.into(), bridge: Some("absent0".into()), ..AddNetwork::default() };
         assert_eq!(client.send(&ADD_NETWORK, (), &request).await.unwrap().bridge, "absent0");
         assert_eq!(client.all_pages(&NETWORKS, ()).await.unwrap()[0].name, name);
         client.ask(&DELETE_NETWORK, name).await.unwrap();
         assert!(client.all_pages(&NETWORKS, ()).await.unwrap().is_empty());
+
         let chap = SetChap { user: "u".into(), secret: "s".repeat(12), disconnect: false };
         client.send(&SET_CHAP, (), &chap).await.unwrap();
         client.ask(&CLEAR_CHAP, ()).await.unwrap();
+
         assert_eq!(
             client.query(&TASK, 77_u64, &Wait::default()).await.unwrap_err().kind,
             ErrorKind::NotFound
@@ -62,6 +65,7 @@ async fn every_kind_of_call_answers_the_same_over_both_sockets() {
             client.socket(&VM_CONSOLE, "nobody").await.err().map(|e| e.kind),
             Some(ErrorKind::NotFound)
         );
+
         let mut changes = client.lines(&WATCH, (), &Empty {}).await.unwrap();
         assert!(matches!(changes.next().await, Some(Ok(WatchEvent::Set { .. }))));
         while !matches!(changes.next().await.unwrap().unwrap(), WatchEvent::Current { .. }) {}
@@ -83,11 +87,13 @@ async fn errors_keep_their_kind_message_and_hint_on_the_way() {
 async fn without_the_token_nothing_but_join_is_answered() {
     let served = TestHost::start().await;
     let pin = served.admin_token.pin;
+
     let nobody = Client::without_token(served.address, pin);
     assert_eq!(nobody.ask(&STATUS, ()).await.unwrap_err().kind, ErrorKind::Unauthorized);
     assert_eq!(nobody.ask(&CREATE_TOKEN, ()).await.unwrap_err().kind, ErrorKind::Unauthorized);
     let wrong = Client::tls(served.address, AdminToken { pin, secret: Secret::generate() });
     assert_eq!(wrong.ask(&STATUS, ()).await.unwrap_err().kind, ErrorKind::Unauthorized);
+
     let key = holdfast_net::HostKey::generate().unwrap();
     let token: JoinToken = served.tls().ask(&CREATE_TOKEN, ()).await.unwrap().token.parse().unwrap();
     assert_eq!((token.address, token.pin), (served.address, pin));
@@ -99,12 +105,15 @@ async fn without_the_token_nothing_but_join_is_answered() {
         host_port: 7400,
         ..JoinRequest::default()
     };
+
     let format = holdfast_cluster::Format::KNOWN.0;
     let too_new = JoinRequest { name: "too-new".into(), formats: vec![format + 1], ..request.clone() };
     assert_eq!(nobody.send(&JOIN, (), &too_new).await.unwrap_err().kind, ErrorKind::Refused);
+
     // The refusal has used neither the token nor a host ID.
     let request = JoinRequest { formats: (0..=format).collect(), ..request };
     assert_eq!(nobody.send(&JOIN, (), &request).await.unwrap().host, 2);
+
     let request = JoinRequest { name: "third".into(), address: "127.0.0.3".into(), ..request };
     assert_eq!(nobody.send(&JOIN, (), &request).await.unwrap_err().kind, ErrorKind::TokenUsed);
     let request = JoinRequest { secret: Secret::generate().to_hex(), ..request };
@@ -260,6 +269,7 @@ async fn roles_limit_the_permitted_operations() {
     let served = TestHost::start().await;
     let viewer = client_with_role(&served, "graphs", Role::Viewer).await;
     let operator = client_with_role(&served, "night", Role::Operator).await;
+
     assert!(viewer.all_pages(&VMS, ()).await.unwrap().is_empty());
     let refused = viewer.ask(action_endpoint(VmAction::Stop), "web").await.unwrap_err();
     assert_eq!(
@@ -267,15 +277,18 @@ async fn roles_limit_the_permitted_operations() {
         (ErrorKind::Forbidden, "graphs has the role viewer, but this needs the role operator")
     );
     assert_eq!(viewer.socket(&VM_CONSOLE, "web").await.err().map(|e| e.kind), Some(ErrorKind::Forbidden));
+
     operator.send(&DISARM, (), &Disarm { seconds: 60 }).await.unwrap();
     let events = viewer.query(&EVENTS, (), &EventQuery::default()).await.unwrap().items;
     let audited = events.iter().find(|event| event.actor == "night").unwrap();
     assert!(audited.subjects["from"].starts_with("127."), "{audited:?}");
+
     assert_eq!(
         operator.query(&DELETE_VM, "web", &Default::default()).await.unwrap_err().kind,
         ErrorKind::Forbidden
     );
     assert_eq!(operator.all_pages(&API_TOKENS, ()).await.unwrap_err().kind, ErrorKind::Forbidden);
+
     let request = CreateApiToken { name: "ci".into(), days: Some(1), ..CreateApiToken::default() };
     let made = served.tls().send(&CREATE_API_TOKEN, (), &request).await.unwrap();
     assert!(made.token.parse::<AdminToken>().is_ok() && made.about.role == Role::Viewer);
@@ -335,6 +348,7 @@ async fn request_options_reach_the_handler_or_are_rejected() {
     let (head, body) = http_request(&served, "POST", "/v1/networks?dry_run=true", "", network).await;
     assert!(head.starts_with("http/1.1 200") && body.contains("absent0"), "{head} {body}");
     assert!(served.unix().all_pages(&NETWORKS, ()).await.unwrap().is_empty());
+
     for (method, path, headers, says) in [
         ("POST", "/v1/join-tokens?dry_run=true", "", "does not support dry_run"),
         ("GET", "/v1/hosts", "if-match: \"1f\"\r\n", "does not support If-Match"),
@@ -352,6 +366,7 @@ async fn request_options_reach_the_handler_or_are_rejected() {
         );
         assert!(body.contains(says), "{path}: {body}");
     }
+
     let (_, body) = http_request(&served, "POST", "/v1/volumes", "", r#"{"name":"x","size":"big"}"#).await;
     assert!(body.contains(r#""field":"size""#), "{body}");
 }
@@ -377,17 +392,20 @@ async fn a_browser_gets_events_and_many_requests_over_one_connection() {
         assert_ne!(watch.read_line(&mut text).await.unwrap(), 0, "{text}");
     }
     assert!(text.contains("content-type: text/event-stream"), "{text}");
+
     let tls = connect_tls(&served, "h2").await;
     assert_eq!(tls.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     let (sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(tls)).await.unwrap();
     tokio::spawn(connection);
+
     let ask = |path: &str| {
         let token = format!("Bearer {}", served.admin_token);
         let request = hyper::Request::get(format!("https://holdfast{path}")).header("authorization", token);
         let request = request.body(http_body_util::Empty::<bytes::Bytes>::new()).unwrap();
         sender.clone().send_request(request)
     };
+
     // An endless stream must not block other requests.
     let endless = ask("/v1/events/follow").await.unwrap();
     let answers = futures::future::join_all((0..20).map(|_| ask("/v1/hosts"))).await;
@@ -407,6 +425,7 @@ async fn a_login_link_gives_one_browser_a_session_cookie() {
         stream.read_to_string(&mut answer).await.unwrap();
         answer
     };
+
     let link = served
         .unix()
         .send(&CREATE_LOGIN_LINK, (), &CreateLoginLink { role: Some(Role::Viewer) })

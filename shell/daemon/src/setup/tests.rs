@@ -37,15 +37,19 @@ fn init_leaves_everything_that_the_first_run_needs() {
     let path = folder.path().join("one");
     let disk = folder.path().join("disk");
     sparse(&disk, MIN_DISK_BYTES);
+
     let done = init_in(&options(&path, &[disk.to_str().unwrap()])).unwrap();
+
     let dir = DataDir::new(&path);
     let config = dir.load_config().unwrap();
     assert_eq!(config, Config::new("127.200.0.1".parse().unwrap()));
     let identity = Identity::load(&dir.identity()).unwrap();
     assert_eq!((identity.host(), identity.cluster()), (HostId(1), done.cluster));
+
     let pin = identity.pin();
     assert_eq!(dir.load_admin_token().unwrap().pin, pin);
     assert_eq!((done.token.pin, done.token.address), (pin, config.api_address()));
+
     let bootstrap = dir.load_bootstrap().unwrap().unwrap();
     assert_eq!((bootstrap.cluster, bootstrap.cluster_name.as_str()), (done.cluster, "lab"));
     assert_eq!(bootstrap.disks.len(), 1);
@@ -59,6 +63,7 @@ fn init_leaves_everything_that_the_first_run_needs() {
             token_expires_ms: done.token_expires_ms
         }
     );
+
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
     assert_eq!(fs::metadata(dir.admin_token_file()).unwrap().permissions().mode() & 0o777, 0o600);
 }
@@ -100,6 +105,7 @@ fn disks_that_cannot_be_used_say_why_and_what_next() {
     let path = |name: &str| folder.path().join(name).display().to_string();
     sparse(Path::new(&path("small")), 4096);
     sparse(Path::new(&path("large")), 2 << 30);
+
     // Each disk must be refused with the given message. The last one is larger than the file system, and
     // fails because a disk file's space is reserved in full.
     let cases = [
@@ -113,9 +119,11 @@ fn disks_that_cannot_be_used_say_why_and_what_next() {
         assert!(error.to_string().contains(says), "{spec}: {error}");
         assert_eq!(error.exit_code(), 1);
     }
+
     let spec = DiskSpec { path: path("large").into(), size: Some(3 << 30) };
     let error = spec.claim(false).unwrap_err().to_string();
     assert!(error.contains("exists with 2 GiB, not 3 GiB"), "{error}");
+
     assert_eq!("x:1M".parse::<DiskSpec>(), Err(DiskSpecError::TooSmall("1 MiB".into())));
     assert!(matches!("x:1Z".parse::<DiskSpec>(), Err(DiskSpecError::Size(_))));
     assert_eq!(":1G".parse::<DiskSpec>(), Err(DiskSpecError::NoPath));
@@ -154,19 +162,23 @@ async fn a_host_joins_with_a_token_once() {
     let folder = &first.folder;
     let token = first.join_token().await;
     let two = options(&folder.path().join("two"), &[]);
+
     let joined = join_with(&two, &token).await.unwrap();
     assert_eq!((joined.host, joined.cluster_name.as_str()), (HostId(2), "lab"));
+
     let dir = DataDir::new(&two.dir);
     let identity = Identity::load(&dir.identity()).unwrap();
     assert_eq!(
         (identity.host(), identity.cluster()),
         (HostId(2), Identity::load(&first.dir.identity()).unwrap().cluster())
     );
+
     // The new host holds the certificate authority's key, so it can admit other hosts.
     Authority::load(&dir.identity()).unwrap();
     assert_eq!(dir.load_admin_token().unwrap(), first.admin_token);
     let start = dir.load_bootstrap().unwrap().unwrap().start;
     assert_eq!(start, BootstrapMode::Join);
+
     // The roster lists all members, including the new host.
     let members = dir.load_members().unwrap().unwrap();
     assert_eq!((members.next_host, members.members.len()), (3, 2));
@@ -175,6 +187,7 @@ async fn a_host_joins_with_a_token_once() {
         first.dir.load_config().unwrap().host_address().to_string()
     );
     assert_eq!(members.members[&HostId(2)].key, identity.key());
+
     let three = SetupOptions {
         name: "gamma".into(),
         address: [127, 200, 0, 3].into(),

@@ -87,18 +87,22 @@ impl Context {
         let pin = holdfast_control::access::trust::pin(shared).await;
         let token = AdminToken { pin, secret: Secret::generate() };
         let before = self.newest_map().await;
+
         // Both changes share a log entry, so that neither kind of token can renew the other in between.
         let mut commands = vec![AccessCommand::RotateAdminToken { hash: TokenHash(token.secret.hash()) }];
         commands.extend(request.all.then_some(AccessCommand::DeleteAllApiTokens));
         let batch = Command::Batch(commands.into_iter().map(SingleCommand::Access).collect());
         let results = self.propose(batch).await?.into_batch()?;
         results.into_iter().try_for_each(|result| result.map(drop)).map_err(rejected)?;
+
         self.audit(AccessAction::AdminTokenRotated);
         let revoked = Vec::from_iter(before.api_tokens.keys().filter(|_| request.all).cloned());
         revoked.iter().for_each(|name| self.audit(AccessAction::ApiTokenDeleted { name: name.clone() }));
+
         let map = self.newest_map().await;
         let valid = map.api_tokens.values().filter(|one| one.expires.is_none_or(|at| at > unix_seconds()));
         let rotation = Rotation { revoked, remaining: valid.map(|one| self::token(one)).collect() };
+
         // Do not save the token if a concurrent rotation has already replaced it. This host then fetches
         // the newer token from its peers.
         if map.admin_token != Some(TokenHash(token.secret.hash())) {
@@ -122,6 +126,7 @@ impl Context {
         random(&mut bytes);
         let key = RequestKey(key);
         let attempt = u64::from_le_bytes(bytes);
+
         let map = self.shared.map();
         let host = self.shared.host;
         let run = map.hosts.get(&host).map(|n| n.incarnation);
@@ -132,15 +137,17 @@ impl Context {
             began: unix_seconds(),
             ..IdempotentRequest::default()
         };
-        let known = match self
+
+        let rejection = match self
             .propose(Command::Access(AccessCommand::BeginRequest { key, request: request.into() }))
             .await
         {
             Ok(_) => return Ok(IdempotencyLookup::New { attempt }),
             Err(error) => error,
         };
+
         let map = self.newest_map().await;
-        let Some(request) = map.requests.get(&key) else { return Err(known) };
+        let Some(request) = map.requests.get(&key) else { return Err(rejection) };
         if request.request_hash != asked {
             let what = "this Idempotency-Key was used for another request";
             return Err(ApiError::new(ErrorKind::Conflict, what).hint("each request needs a key of its own"));
@@ -153,6 +160,7 @@ impl Context {
             return Err(ApiError::new(ErrorKind::Unknown, what)
                 .hint("check the outcome; if necessary, repeat the request with a new Idempotency-Key"));
         }
+
         match request.response.clone() {
             None => Err(rejected(CommandError::RequestKnown)),
             Some((status, body)) => Ok(IdempotencyLookup::Answered { status, body }),

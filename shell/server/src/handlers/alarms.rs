@@ -45,6 +45,7 @@ fn parse_via(via: Via) -> Result<DeliveryMethod, ApiError> {
         with.iter().any(|with| url.strip_prefix(with).is_some_and(|rest| !rest.is_empty()))
     };
     let is_plain = |text: &str| !text.is_empty() && text.contains('@') && !text.contains(char::is_whitespace);
+
     match via {
         Via::Mail { server, .. } if !begins(&server, ["smtp://", "smtps://"]) => invalid(
             "via.mail.server",
@@ -83,6 +84,7 @@ fn changed_via(old: DeliveryMethod, mut change: ChangeAlarmTarget) -> Result<Via
     let invalid = |field: &str, what: &str, next: &str| {
         Err(ApiError::new(ErrorKind::Invalid, what).hint(next).field(field))
     };
+
     let via = match old {
         DeliveryMethod::Mail { server, user, password, from, to } => {
             // The API never returns the password, so a caller must not get it through a server of its own.
@@ -108,6 +110,8 @@ fn changed_via(old: DeliveryMethod, mut change: ChangeAlarmTarget) -> Result<Via
         DeliveryMethod::Chat { url } => Via::Chat { url: change.url.unwrap_or(url) },
         DeliveryMethod::Alertmanager { url } => Via::Alertmanager { url: change.url.unwrap_or(url) },
     };
+
+    // The match above has taken the settings that this method has. Any that remain belong to another method.
     let unused = [
         change.from.and(Some("from")),
         change.to.and(Some("to")),

@@ -36,12 +36,14 @@ fn statuses(map: &ClusterMap, subject: Subject, now: Moment) -> Vec<BackupStatus
         excepted: map.is_excepted_from_backups(subject),
         ..BackupStatus::default()
     };
+
     let planned = map.backup_plans(subject).map(|plan| plan.target);
     let targets: BTreeSet<&str> =
         map.backup_states(subject).map(|(target, _)| target).chain(planned).collect();
     if targets.is_empty() {
         return vec![bare];
     }
+
     // The uptime gives the age of a backup that a wrong clock has dated in the future.
     let age = |then: Moment| now.date.0.checked_sub(then.date.0).unwrap_or(now.uptime.since(then.uptime));
     let status = |target: &str| {
@@ -115,7 +117,7 @@ impl Context {
         let visible = self.visible(&map);
         let subjects = map.backup_subjects().filter(|subject| visible.has(*subject));
         let mut all: Vec<_> = subjects.flat_map(|subject| statuses(&map, subject, now)).collect();
-        // The findings about a target name the backups of any VM.
+        // Hide a target's findings from a limited role, because they may name the backups of any VM.
         for status in all.iter_mut().filter(|_| !visible.is_everything()) {
             let error = status.target_check.as_mut().and_then(|check| check.error.as_mut());
             status

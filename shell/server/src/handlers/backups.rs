@@ -98,6 +98,7 @@ impl Context {
     async fn add_backup_target(self, request: AddBackupTarget) -> Result<NewBackupTarget, ApiError> {
         let AddBackupTarget { name, location, password, create, credentials, .. } = request;
         let began = std::time::Instant::now();
+
         if request.chunk_bytes.is_some() && password.is_some() && !create {
             return Err(ApiError::new(ErrorKind::Invalid, "an existing repository keeps its chunk size")
                 .hint("omit `chunk_bytes`")
@@ -113,6 +114,7 @@ impl Context {
                 .hint("create it with ssh-keyscan, and use `known_hosts`")
                 .field("credentials.known_hosts"));
         }
+
         let generated = password.is_none().then(new_password);
         let password = password.or(generated.clone()).unwrap_or_default();
         let created = unix_seconds();
@@ -126,6 +128,7 @@ impl Context {
             check_bytes: request.check_bytes.filter(|bytes| *bytes > 0),
             ..Default::default()
         };
+
         let add = |new: &cluster::BackupTarget, last_sequence| {
             Command::Backup(BackupCommand::AddTarget {
                 name: name.clone(),
@@ -133,10 +136,12 @@ impl Context {
                 last_sequence,
             })
         };
+
         // Check the request first. Nobody could open a repository that was created for a refused one.
         self.shared.check_membership()?;
         holdfast_cluster::apply(&mut ClusterMap::clone(&*self.confirmed_map().await?), add(&new, 0))
             .map_err(rejected)?;
+
         let is_new = create || generated.is_some();
         let (id, backups) = Repository::new(&self.shared, &name, &new)
             .with_chunk_bytes(request.chunk_bytes)
@@ -144,8 +149,10 @@ impl Context {
             .await?;
         new.repository = id;
         new.is_password_unconfirmed = is_new;
+
         self.propose(add(&new, backups.last().map_or(0, |backup| backup.sequence))).await?;
         self.audit(BackupAction::TargetAdded { name: name.clone(), location: new.location.clone() });
+
         let failed_hosts = self.survey_backup_target(&name, &new, is_new, began).await;
         let backups = backups.len() as u64;
         Ok(NewBackupTarget {
@@ -170,6 +177,7 @@ impl Context {
         if request.in_place {
             return self.restore_in_place(target, backup, &manifest, request).await;
         }
+
         let accept_loss = request.accept_loss;
         let name = request.name.clone().ok_or_else(|| {
             ApiError::new(ErrorKind::Invalid, "the new object has no name")
@@ -177,6 +185,7 @@ impl Context {
         })?;
         let what = format!("restore backup {backup:.8} as {name}");
         let task = self.new_task(&map, what.clone()).into();
+
         let new = restored(&map, &manifest, name, &request)?;
         let now = unix_seconds();
         let to = match &new {
@@ -184,6 +193,7 @@ impl Context {
             Restored::Volume(volume, _) => Object::Volume(volume.name.clone()),
         };
         let command = BackupCommand::Restore { target: target.clone(), backup, new, accept_loss, task, now };
+
         if !request.force {
             let mut after = ClusterMap::clone(&map);
             // The proposal explains a rejection.
@@ -191,6 +201,7 @@ impl Context {
                 losses::check_restore(&self.shared, &map, &after, &target).await?;
             }
         }
+
         let task = self.begin_backup_task(command).await?;
         self.audit(BackupAction::Restoring { to, task: task.id, work: what });
         Ok(task)
@@ -226,7 +237,7 @@ impl Context {
         let map = self.newest_map().await;
         let name = &request.name;
         let subject = match self.limit() {
-            // A limited role would not see the backup of a single volume.
+            // A limited role may back up only VMs, because it could not see the backup of a single volume.
             Some(_) => Subject::Vm(self.find_vm(&map, name.strip_prefix("vm:").unwrap_or(name))?.id),
             None => find_subject(&map, name)?,
         };
@@ -248,7 +259,7 @@ impl Context {
             return Err(ApiError::not_found(ObjectType::Backup, &backup)
                 .see(format!("/v1/backup-targets/{target}/backups")));
         };
-        // The daily check must not miss a backup that was deleted on purpose.
+        // Forget the backups in the map first, so that the daily check does not report them as missing.
         for id in &ids {
             self.propose(Command::Backup(BackupCommand::Forget { backup: id.clone() })).await?;
         }
@@ -276,6 +287,7 @@ impl Context {
                 .backup_targets
                 .get(&target)
                 .is_some_and(|its| its.damage.is_some() || !its.ledger.kept().is_empty());
+
         match (listed, &request.backup) {
             (Ok(all), Some(id)) if all.iter().all(|(backup, _)| backup.id != *id) => {
                 Err(ApiError::not_found(ObjectType::Backup, id))

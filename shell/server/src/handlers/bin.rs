@@ -97,10 +97,13 @@ impl Context {
         let map = self.newest_map().await;
         let entry = find(&self, &map, &entry)?;
         let name = request.name.unwrap_or(entry.name.clone());
+
         let vm = map.bin.get(&entry.id).and_then(|entry| entry.vm.as_ref());
         let identity = vm.map(|vm| (new_uuid(), vm.spec.interfaces.iter().map(|_| new_mac()).collect()));
         let identity = identity.filter(|_| request.new_identity);
         let command = BinCommand::Restore { entry: entry.id, name: name.clone(), identity };
+
+        // Try the command on a copy of the map first.
         let mut after = ClusterMap::clone(&map);
         let has_successor = vm.is_some_and(|vm| map.vms.values().any(|other| other.history == vm.history));
         match holdfast_cluster::apply(&mut after, Command::Bin(command.clone())) {
@@ -115,6 +118,7 @@ impl Context {
             // The proposal explains any other rejection.
             _ => {}
         }
+
         self.propose(Command::Bin(command)).await?;
         self.newest_map().await;
         self.audit(SnapshotAction::RestoredFromBin { object: entry.subject_type.named(&name) });
@@ -156,15 +160,18 @@ async fn list_held(shared: &Shared, map: &ClusterMap, visible: &Reach<'_>, sizes
     let holders = Holders::new(map);
     let until = Instant::now() + USAGE_TIMEOUT;
     let mut items = Vec::new();
+
     for held in holders.all() {
         let Some(volume) = map.volumes.get(&held.volume).filter(|it| visible.has(Subject::Volume(it.id)))
         else {
             continue;
         };
+
         let usage = match sizes && Instant::now() < until {
             true => timeout_at(until, queries::volume_usage(shared, map, held.volume)).await.ok().flatten(),
             false => None,
         };
+
         items.push(HeldSpace {
             volume: volume.name.clone(),
             deleted: held.is_deleted,

@@ -56,7 +56,7 @@ impl Context {
         let origin = *origin.first().ok_or_else(deleted)?;
         let now = unix_seconds();
         let command = match request.copies {
-            // This command needs no new format.
+            // Use the older command, which also works before the cluster's format is raised.
             None => SnapshotCommand::Clone { origin, name: request.name.clone(), now },
             copies => SnapshotCommand::CreateClone(
                 NewClone { origin, name: request.name.clone(), now, copies }.into(),
@@ -91,6 +91,7 @@ impl Context {
     ) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let name = &vm.name;
+
         let source = |origin: &SnapshotId| {
             let size = map.snapshot(*origin).ok_or_else(deleted)?.size;
             let copies = map.copies_of_clone(origin.volume, request.copies).map_err(rejected)?;
@@ -104,12 +105,14 @@ impl Context {
             })
         };
         let sources: Vec<NewDisk> = origins.iter().map(source).collect::<Result<_, ApiError>>()?;
+
         let (new, _) = Blueprint::of(&map, vm, origins).ok_or_else(deleted)?.new_vm(
             &map,
             &request.name,
             &sources,
             Identity::New,
         )?;
+
         let what = format!("clone virtual machine {name} as {}", request.name);
         let new = NewVm { task: Some(self.new_task(&map, what).into()), ..new };
         let created = self.propose(Command::Vm(VmCommand::Create(new.into()))).await?;

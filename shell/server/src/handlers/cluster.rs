@@ -37,6 +37,7 @@ impl Context {
     pub(super) async fn status(self) -> Result<Status, ApiError> {
         self.wait_until_joined().await?;
         let shared = &self.shared;
+
         // Skip the linearizable read if this host has no quorum or cannot write its Raft state, because
         // the read would only wait.
         let fresh = match view::Connectivity::now(shared).lost_majority() {
@@ -51,10 +52,12 @@ impl Context {
                 (view::map_with_silent_down(shared, &alone), Some(alone))
             }
         };
+
         let preparing = if alone.is_none() { self.preparing_first_disks(&map).await } else { Vec::new() };
         let segments = SegmentHealth::new(&map);
         let problems =
             health::problems(shared, &self.services.findings, &map, &segments, alone.as_ref(), preparing);
+
         let mut status = view::status(
             &map,
             &segments,

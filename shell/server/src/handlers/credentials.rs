@@ -41,12 +41,15 @@ impl Context {
             ErrorKind::Invalid => ApiError { kind: ErrorKind::Unauthorized, ..error }.code("login-failed"),
             _ => error,
         };
+
         self.shared.check_membership()?;
         let name = request.user.trim().to_ascii_lowercase();
         let user = self.check_password(&name, request.password, "password").await.map_err(unauthorized)?;
+
         let code = request.code.filter(|code| !code.is_empty());
         let is_complete = user.totp.is_none() || code.is_some();
         let has_majority = is_complete && self.confirmed_map().await.is_ok();
+
         // The map may have been behind, and may now have another password or a second factor.
         let people = self.services.accepted.people()?;
         let user = people.user_of(&user.person()).ok_or_else(|| rejected(CommandError::UserChanged))?;
@@ -61,6 +64,7 @@ impl Context {
             })?;
             self.spend_code(user, totp, &code, has_majority).await.map_err(unauthorized)?;
         }
+
         self.start_session(user.person(), !has_majority)
     }
 
@@ -98,8 +102,10 @@ impl Context {
             return Err(ApiError::new(ErrorKind::Unavailable, what)
                 .hint("use your authenticator app, or run `holdfast web-console` on a host"));
         }
+
         let budget = (!is_recovery).then_some(Budget::Codes(user.id));
         self.charge(budget.as_slice(), Some(user), "a recovery code works at once")?;
+
         let is_new_here = |code: &OneTimeCode| {
             let OneTimeCode::Step(step) = *code else { return true };
             let mut steps = self.server.unrecorded_steps.0.lock();
@@ -111,6 +117,7 @@ impl Context {
             self.services.attempts.lock().note_wrong_code(Instant::now(), &user.name, self.caller().from);
             return Err(wrong_code());
         };
+
         self.services.attempts.lock().refund(budget.as_slice());
         if has_majority {
             self.change_people(PeopleCommand::UseCode { user: user.person(), code }).await?;
@@ -134,7 +141,7 @@ impl Context {
         })
     }
 
-    /// Takes a user instead of the typed name, which may be a password.
+    /// Records a failed login. It takes the known user instead of the typed name, which may be a misplaced password.
     fn note_failure(&self, user: Option<&User>, fault: LoginFault) {
         let name = user.map(|user| user.name.as_str());
         let from = self.caller().from;

@@ -49,16 +49,19 @@ impl Context {
             ApiError::new(ErrorKind::Refused, "this host is busy with another diagnosis")
                 .hint("try again in a minute")
         })?;
+
         let hosts = Vec::from_iter(self.shared.map().hosts.values().map(|host| (host.id, host.name.clone())));
         let deadline = Instant::now() + ASKING_TIME;
         let ask = |(host, name): (HostId, String)| async move {
             (name, timeout_at(deadline, self.logs_of(host, query)).await)
         };
         let mut answers = futures::stream::iter(hosts).map(ask).buffer_unordered(HOSTS_AT_ONCE);
+
         let mut logs = ClusterLogs::default();
         let conclusion =
             self.clone().why_cluster(ClusterWhyQuery { at_ms: query.at_ms, ..Default::default() }).await?;
         logs.conclude(&conclusion).map_err(|error| failed(error.to_string()))?;
+
         let mut refusal = None;
         while let Some((name, answer)) = answers.next().await {
             let bundle = answer.ok().and_then(|bundle| bundle.map_err(|error| refusal = Some(error)).ok());
@@ -67,9 +70,11 @@ impl Context {
         if let Some(refusal) = refusal.filter(|_| logs.is_empty()) {
             return Err(refusal);
         }
+
         let mut command = Command::new(sibling_program(PROGRAM));
         command.arg("--json").args(logs.arguments(query.at_ms));
         let report = run(command, Instant::now() + RUN_TIMEOUT).await.map_err(failed)?;
+
         let report = tokio::task::spawn_blocking(move || serde_json::from_slice::<Diagnosis>(&report)).await;
         let diagnosis =
             report.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;

@@ -30,7 +30,7 @@ use tokio::time::timeout;
 
 /// Time for which `disk add` waits until a disk that it takes back has opened.
 const OPEN_WAIT: Duration = Duration::from_secs(20);
-/// Time for which `disk add` waits for an earlier one, whose path may hang.
+/// Time for which `disk add` waits for an earlier `disk add`, whose path may hang.
 const TURN_WAIT: Duration = Duration::from_secs(50);
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -52,6 +52,7 @@ impl Context {
         let all = |is_meant: &dyn Fn(&holdfast_cluster::Disk) -> bool| {
             map.disks.values().filter(|d| is_meant(d)).collect::<Vec<_>>()
         };
+
         let mut found = all(&|d| d.id.to_string().starts_with(&start));
         if found.is_empty() {
             found = all(&|d| d.path == text && d.host == self.shared.host);
@@ -59,6 +60,7 @@ impl Context {
         if found.is_empty() {
             found = all(&|d| d.path == text);
         }
+
         match found[..] {
             [] => Err(ApiError::not_found(ObjectType::Disk, text)),
             [disk] => Ok(disk.clone()),
@@ -85,14 +87,17 @@ impl Context {
         let shared = &self.shared;
         shared.config.paths.check_disk(self.caller(), &request.path, request.wipe).await?;
         path_job::check_disk_answers(&request.path).await?;
+
         // Another host may have created the pool a moment ago.
         let map = self.confirmed_map().await?;
         map.check_not_tie_breaker(shared.host).map_err(rejected)?;
+
         let spec = DiskSpec { path: PathBuf::from(&request.path), size: request.size };
         let wipe = request.wipe;
         if !wipe && let Some((known, found)) = known_disk(shared, &map, &self.services.disks, &spec).await {
             return self.take_disk_back(known, &found, &spec.path).await;
         }
+
         if request.pool.is_none() && map.pools.len() > 1 {
             let pools = Vec::from_iter(map.pools.keys().map(String::as_str)).join(", ");
             return Err(ApiError::new(ErrorKind::Invalid, format!("the cluster has several pools: {pools}")).hint("choose one with `pool`; `holdfast disk ls` shows the pool of a disk that this one replaces").field("pool"));
@@ -101,6 +106,7 @@ impl Context {
         if !map.pools.contains_key(&pool) {
             return Err(ApiError::not_found(ObjectType::Pool, &pool));
         }
+
         let _turn = timeout(TURN_WAIT, self.services.disks.turn_to_add.lock()).await.map_err(|_| {
             ApiError::new(ErrorKind::Conflict, "this host is still preparing another disk")
                 .hint("`holdfast disk ls` names it; check that its device or share answers, and try again")
@@ -108,19 +114,23 @@ impl Context {
         let adding =
             Arc::new(PreparingDisk { host: shared.host, path: spec.path.clone(), pool: pool.clone() });
         self.services.disks.adding.announce(&adding);
+
         let claimed = on_disk_thread(move || spec.claim(wipe)).await?;
         let map = self.confirmed_map().await?;
         if let Some(id) = claimed.formatted_as() {
             check_may_wipe(shared, &map, id).await?;
         }
+
         let path = on_disk_thread(move || {
             let path = claimed.allocate(&mut |_| {})?;
             claimed.wipe().map(|()| path)
         });
         let path = path.await?;
+
         let disk = LocalDisk::new(path, new_disk_id());
         let prepared =
             holdfast_control::disks::prepare(shared, &disk).await.map_err(|e| refused(format!("{e:#}")))?;
+
         // The host's other disks need this lock to open, so it is not held while the new path is written.
         let mut disks = self.services.disks.local.lock().await;
         if let Err(error) = disks.add(shared, prepared, &pool).await {
@@ -129,6 +139,7 @@ impl Context {
             return Err(refused(why));
         }
         disks.supersede(shared, &disk).await;
+
         self.audit(ClusterAction::DiskAdded { disk: disk.id, path: disk.path.display().to_string() });
         let map = self.newest_map().await;
         map.disks.get(&disk.id).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
@@ -171,6 +182,7 @@ impl Context {
             .await
             .map_err(|e| refused(format!("{e:#}")))?;
         self.audit(ClusterAction::DiskAdded { disk: id, path: path.display().to_string() });
+
         let is_opened = |map: &Arc<ClusterMap>| {
             map.disks.get(&id).is_some_and(|now| now.serves() && now.boot_nonce != known.boot_nonce)
         };

@@ -38,6 +38,7 @@ impl Context {
             vms: self.visible(&map).only_vms(),
             ..LogQuery::default()
         };
+
         // A follower reads all later events, so that its cursor advances and no host searches its files again.
         let asked = if since_ms == 0 { wanted.clone() } else { LogQuery::default() };
         let request = |host: HostId| GetEvents {
@@ -46,14 +47,17 @@ impl Context {
         let Answers { answered, silent } =
             self.shared.peers.ask_hosts(&map, hosts.collect(), REPLY_TIMEOUT, request, |it| it).await;
         let silent = silent.iter().map(|host| host.0).collect();
+
         let mut items: Vec<Event> = answered.into_values().flatten().collect();
         let mut next = read_to.clone();
         items.iter().for_each(|event| next.advance(event));
+
         items.retain(|event| {
             let is_known = read_to.0.contains_key(&event.host);
             event.time_ms >= query.since_ms.unwrap_or(0) && (is_known || event.time_ms >= since_ms)
         });
         items.retain(|event| wanted.selects(event));
+
         items.sort_by_key(|event| (event.time_ms, event.host, event.seq));
         let surplus = items.len().saturating_sub(query.last.unwrap_or(usize::MAX));
         items.drain(..surplus);

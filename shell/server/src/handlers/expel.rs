@@ -35,6 +35,7 @@ fn command(host: HostId, accept_loss: bool) -> Command {
 fn predict(map: &ClusterMap, host: HostId, accept_loss: bool) -> Result<Expulsion, ApiError> {
     let mut after = map.clone();
     apply(&mut after, command(host, true)).map_err(rejected)?;
+
     let known = losses(map);
     let lost = Vec::from_iter(losses(&after).into_iter().filter(|loss| !known.contains(loss)));
     let segments = lost.iter().map(|loss| loss.gone + loss.in_doubt).sum();
@@ -45,11 +46,13 @@ fn predict(map: &ClusterMap, host: HostId, accept_loss: bool) -> Result<Expulsio
              until other copies are in sync, move the data with `holdfast disk evacuate`, or use `accept_loss`"
         )));
     }
+
     let blocked = volumes_blocked_without(map, host);
     let blocked = blocked.iter().filter_map(|volume| Some(map.volumes.get(volume)?.name.clone()));
     let running = map.real_vms().filter(|vm| vm.wanted == DesiredState::Running);
     let revoked =
         map.api_tokens.values().filter(|token| token.ends_with_expulsion() && !map.is_expelled(host));
+
     Ok(Expulsion {
         id: host.0,
         name: map.host_name(host),
@@ -80,7 +83,7 @@ impl Context {
         if !map.is_expelled(host) {
             self.audit(ClusterAction::HostExpelled { host, name: effects.name.clone(), accept_loss });
         }
-        // An expelled host can observe nothing more.
+        // Skip this if this host has expelled itself, because it can no longer observe the cluster.
         if host != self.shared.host {
             self.wait_for_vote_and_token(host, deadline).await?;
         }

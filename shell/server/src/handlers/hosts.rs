@@ -79,12 +79,14 @@ impl Context {
         let id = self.find_host(&host)?;
         let map = view::observed_map(&self.shared);
         let entry = map.hosts.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Host, &host))?;
+
         let (mut reports, mut loads) = tokio::join!(
             ask_for_reports(&self.shared, &map, [id].into()),
             load::ask(&self.shared, &map, [id].into())
         );
         let report = reports.answered.remove(&id);
         let (api, sessions) = report.map(|r| (r.api, r.sessions)).unwrap_or_default();
+
         let here = (id == self.shared.host).then_some(&self.shared.config);
         Ok(HostDetail {
             host: view::host(

@@ -87,7 +87,7 @@ impl Context {
             Ok(info) => self.create_image(&request, info).await,
             Err(error) => Err(error),
         };
-        // A moment without quorum must not cost the whole transfer.
+        // Keep the upload if the cluster is briefly unavailable, so that the client need not send the file again.
         if !task.as_ref().is_err_and(|error| error.kind == ErrorKind::Unavailable) {
             self.server.uploads.remove(&id).await;
         }
@@ -175,10 +175,12 @@ async fn resolve_source(request: AddImage, may_be_local: bool) -> Result<AddImag
             ApiError::not_found(ObjectType::Image, &request.name).hint(hint)
         })
     };
+
     let (source, list) = match &request.source {
         Some(source) => (source.clone(), request.checksums.clone()),
         None => published().map(|image| (image.source(), Some(image.checksums())))?,
     };
+
     let checksum = match (&request.checksum, list) {
         (Some(checksum), _) => fetch::normalise_checksum(checksum.clone()).ok_or_else(|| {
             let what = format!(

@@ -67,6 +67,7 @@ impl Context {
                 host: self.shared.map().host_name(host),
             }));
         }
+
         // The host is stopped, so this proves a majority without it. Its own vote must not commit the command later.
         let map = self.confirmed_map().await?;
         let finding = match &rejoin.past {
@@ -77,6 +78,7 @@ impl Context {
             Some(_) => "ran in a fork of the cluster",
             None => "has an unreadable control database, and may have run in a fork of the cluster",
         };
+
         let name = map.host_name(host);
         let what = format!("{name} {finding}, so its copies may hold an intruder's writes");
         Err(ApiError::new(ErrorKind::Refused, what).hint(format!(
@@ -93,6 +95,7 @@ impl Context {
         let key = token::from_hex(&request.public_key).ok_or_else(|| bad("public key"))?;
         let ip: std::net::IpAddr = request.address.parse().map_err(|_| bad("address"))?;
         let address = std::net::SocketAddr::new(ip, request.host_port).to_string();
+
         // The API opens before the first host has recorded the token that `holdfast init` printed. That has
         // happened once any host has started.
         let has_started = async {
@@ -104,6 +107,7 @@ impl Context {
             ApiError::new(ErrorKind::Unavailable, "the cluster is still starting")
                 .hint("try again in a moment")
         })?;
+
         let hash = TokenHash(secret.hash());
         let before = self.check_token(hash).await?;
         if !request.formats.contains(&before.format.0) {
@@ -114,10 +118,12 @@ impl Context {
                 env!("CARGO_PKG_VERSION")
             )));
         }
+
         let admin = token_sync::current(shared).await.ok_or_else(|| {
             let what = "this host does not have the cluster's admin token yet, which was just replaced";
             ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
         })?;
+
         if !request.disks_to_wipe.is_empty() {
             let map = self.confirmed_map().await?;
             let ids: BTreeSet<&String> = request.disks_to_wipe.iter().collect();
@@ -126,6 +132,7 @@ impl Context {
                 check_may_wipe(shared, &map, id).await?;
             }
         }
+
         let new = NewHost { name: request.name.clone(), address, key: key_hash(&key) };
         let now = unix_seconds();
         let command = match &request.rejoin {
@@ -146,10 +153,13 @@ impl Context {
                     .hint("create one on another host of this cluster"));
             }
         };
+
         let host = self.propose(command).await?.into_host()?;
+
         let internal = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Internal, e.to_string());
         let authority = Authority::load(&shared.dir.identity()).map_err(|e| internal(&e))?;
         let certificate = authority.issue(host, &key).map_err(|e| internal(&e))?;
+
         match request.rejoin {
             None => self.audit(ClusterAction::HostJoined {
                 host,
@@ -158,11 +168,13 @@ impl Context {
             }),
             Some(_) => self.audit(AccessAction::HostRejoined { name: before.host_name(host) }),
         }
+
         let after = self.newest_map().await;
         let outgrown = after.outgrown_volumes(&before).count();
         if outgrown > 0 {
             self.audit(ClusterAction::DefaultCopiesRose { copies: after.default_copies(), outgrown });
         }
+
         Ok(JoinAnswer {
             outgrown_volumes: outgrown,
             cluster: before.cluster.to_string(),

@@ -15,7 +15,7 @@ use holdfast_types::HostId;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Time for which a logout occupies a turn of its token. It limits a viewer's writes to the control plane.
+/// Time for which a logout occupies one of its token's request slots. It limits a viewer's writes to the control plane.
 const LOGOUT_REST: Duration = Duration::from_secs(10);
 
 /// Limits the requests between hosts that strangers can cause with invented links.

@@ -112,6 +112,7 @@ impl Context {
 
     async fn check_provider(&self, provider: &LoginProvider) -> Result<Metadata, ApiError> {
         check_fields(provider)?;
+
         let refused = |error: ProviderError| {
             let (field, hint) = match error {
                 ProviderError::NoSecret | ProviderError::ClientRefused => (
@@ -127,6 +128,7 @@ impl Context {
             let what = format!("{host} cannot use login provider {}: {error}", provider.name);
             ApiError::new(ErrorKind::Refused, what).hint(hint).field(field)
         };
+
         let metadata = Metadata::discover(provider).await.map_err(refused)?;
         metadata
             .check_client(provider, &self.shown_provider(provider).redirect_url)
@@ -164,6 +166,7 @@ fn check_fields(provider: &LoginProvider) -> Result<(), ApiError> {
         let certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok).count();
         pem.len() <= MAX_CA_BYTES && certificates > 0 && certificates == pem.matches("-----BEGIN").count()
     };
+
     let line = "one line of text";
     let pem = format!("at most {} KiB of certificates in PEM, without a key", MAX_CA_BYTES >> 10);
     let rules = [
@@ -178,6 +181,7 @@ fn check_fields(provider: &LoginProvider) -> Result<(), ApiError> {
         ("name_claim", is_line(&provider.name_claim), line),
         ("ca", provider.ca.as_deref().is_none_or(is_ca), &pem),
     ];
+
     rules.into_iter().find(|(_, holds, _)| !holds).map_or(Ok(()), |(field, _, wanted)| {
         Err(ApiError::new(ErrorKind::Invalid, format!("`{field}` must be {wanted}")).field(field))
     })

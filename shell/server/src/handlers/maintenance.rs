@@ -34,6 +34,7 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
             ..VmRelocation::default()
         })
     };
+
     let failure = |vm: &Vm| {
         let has_failed = map.maintenance_since(host).is_some_and(|since| Some(since) <= vm.migration_failed);
         let why = "its migration failed and is retried every minute; `holdfast task ls` shows the error";
@@ -43,11 +44,13 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
         let failure = map.vms.get(&planned.vm).and_then(|vm| failure(vm));
         leaving(PlannedMigration { to: planned.to.and_then(|to| failure.map_or(Ok(to), Err)), ..planned })
     });
+
     let blocked = volumes_blocked_without(map, host);
     let names = |is_single: bool| {
         let volumes = blocked.iter().filter_map(|id| map.volumes.get(id));
         volumes.filter(|v| (v.copies == 1) == is_single).map(|v| v.name.clone()).collect()
     };
+
     Maintenance {
         host: host.0,
         since_ms: map.maintenance_since(host).map(|since| since.as_millis()),

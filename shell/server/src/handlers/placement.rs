@@ -64,7 +64,7 @@ fn members(map: &ClusterMap, names: &[String], field: &'static str) -> Result<BT
     names.iter().map(|name| known.get(name).copied().ok_or_else(|| missing(name))).collect()
 }
 
-/// Plans beside the control thread, because each move reads all VMs.
+/// Plans the moves outside the control thread, because planning each move reads all VMs.
 async fn preview(map: Arc<ClusterMap>) -> Result<VmBalance, ApiError> {
     let planned = tokio::task::spawn_blocking(move || balance(&map)).await;
     planned.map_err(|error| ApiError::new(ErrorKind::Internal, format!("the planning failed: {error}")))
@@ -73,19 +73,23 @@ async fn preview(map: Arc<ClusterMap>) -> Result<VmBalance, ApiError> {
 fn balance(map: &ClusterMap) -> VmBalance {
     let mut plan = Plan::new(map, true);
     let before = Vec::from_iter(plan.memory());
+
     let listed =
         |it: Move| VmMove { vm: it.name, from: it.from.0, to: it.to.0, reason: it.purpose.to_string() };
     let moves = plan.by_ref().take(MAX_SHOWN).map(listed).collect();
+
     let hosts = before.into_iter().zip(plan.memory()).map(|((host, assigned, usable), (_, planned, _))| {
         HostMemory { host: host.0, usable: usable << 20, assigned: assigned << 20, planned: planned << 20 }
     });
     let hosts = hosts.collect();
+
     let avoided = map.working_hosts().filter_map(|host| {
         Some(format!("No VM moves to {}, because {}.", host.name, why_avoided(map, host.id)?))
     });
     let failed = map.real_vms().filter(|vm| vm.failed_migrations >= MAX_FAILED_MIGRATIONS);
     let failed =
         failed.filter_map(|vm| Some(format!("VM {} stays, because {}.", vm.name, why_unmovable(vm)?)));
+
     VmBalance {
         automatic: map.vm_balancing.is_automatic,
         requested: map.has_requested_moves(),

@@ -32,7 +32,7 @@ const _: () = assert!(WAIT_FOR_DISKS.as_secs() + 15 <= ANSWER_TIMEOUT.as_secs())
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ExpectedDisks {
     disks: Vec<PreparingDisk>,
-    /// Hosts that have run, have no disk yet and do not answer. They may only be busy preparing their first.
+    /// Hosts that have run, have no disk yet and do not answer. They may just be busy preparing their first disk.
     silent: Vec<HostId>,
 }
 
@@ -59,6 +59,7 @@ impl Context {
         if self.caller().dry_run {
             return self.simulate(command).await;
         }
+
         let asked = Instant::now();
         let mut before = None;
         loop {
@@ -68,6 +69,7 @@ impl Context {
             if !answer.as_ref().is_err_and(lacks_disks) {
                 return answer.map_err(api_error);
             }
+
             // Propose again whenever the list of disks being prepared changes. An empty list alone is no
             // reason to give up, because a disk may have become ready just after the proposal. Only equal
             // lists before and after a proposal prove that nothing changed.
@@ -76,6 +78,7 @@ impl Context {
                 sleep(POLL_INTERVAL).await;
                 listed = self.being_prepared(pool).await;
             }
+
             if last || before.as_ref() == Some(&listed) {
                 let refused = answer.map_err(api_error);
                 return match listed.disks.is_empty() {

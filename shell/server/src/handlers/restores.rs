@@ -80,9 +80,12 @@ fn overwritten(
     const INSTEAD: &str = "restore it as a new object, or restore single disks with `disk` and `name`";
     let unknown = || conflict("this version cannot read the backup's description".into(), INSTEAD);
     let only = chosen_disk(manifest, request)?;
+
     // A single disk can be restored even if the description is unreadable.
     let description = serde_json::from_str::<Description>(&manifest.description).ok();
     let description = description.or_else(|| only.map(|_| Description::default())).ok_or_else(unknown)?;
+
+    // The backup of a volume, or one chosen disk of a VM, overwrites a single volume.
     let Some(blueprint) = description.vm.as_ref().filter(|_| only.is_none()) else {
         let position = only.unwrap_or(0);
         let disk = manifest.disks.get(usize::from(position)).ok_or_else(unknown)?;
@@ -99,6 +102,7 @@ fn overwritten(
         };
         return Ok((Subject::Volume(volume), vec![(fitting(map, volume, disk)?, position)]));
     };
+
     let same = map.vms.values().find(|vm| blueprint.is_of(vm)).map(|vm| &vm.name);
     let name = request.name.as_ref().or(same).unwrap_or(&description.name);
     let vm = map.vm_named(name).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
@@ -112,6 +116,7 @@ fn overwritten(
     if vm.run.is_some() {
         return Err(conflict(format!("virtual machine {name} is running"), "shut it down first"));
     }
+
     let pair = |(disk, position): (&Disk, u16)| {
         let identity = description.identities.get(usize::from(position)).ok_or_else(unknown)?;
         let volume = map.identified_disk(vm, identity).ok_or_else(|| {
@@ -139,10 +144,12 @@ impl Context {
             return Err(ApiError::new(ErrorKind::Invalid, "a restore in place changes only the disks")
                 .hint("omit `pool`, `copies`, `network` and `new_identity`"));
         }
+
         let map = self.newest_map().await;
         let (subject, volumes) = overwritten(&map, manifest, &request)?;
         // A restored successor of the backup's VM may have appeared since the request was admitted.
         self.require(&map, (ObjectType::Backup, &backup), |reach| reach.has(subject))?;
+
         let ids: Vec<VolumeId> = volumes.iter().map(|(volume, _)| *volume).collect();
         let is_damaged = map
             .backup_damage(&target)
@@ -158,6 +165,7 @@ impl Context {
         if !request.force {
             self.check_no_clients(&map, &ids, "force").await?;
         }
+
         let work = format!("restore backup {backup:.8} into {}", map.describe(subject));
         let task = self.new_task(&map, work.clone()).into();
         let accept_loss = request.accept_loss;
@@ -165,6 +173,7 @@ impl Context {
         let buses = buses(manifest, subject, &volumes);
         let command =
             RestoreCommand::InPlace { target, backup, subject, volumes, buses, accept_loss, task, now };
+
         let task = self.begin_backup_task(BackupCommand::Restoring(command)).await?;
         self.audit(BackupAction::Restoring { to: object_of(&map, subject), task: task.id, work });
         Ok(task)

@@ -28,9 +28,9 @@ fn show(volume: &str, range: Range<u64>) -> LostRange {
     LostRange { volume: volume.into(), offset: range.start, length: range.end - range.start }
 }
 
-/// Returns the volumes that a salvage of all of them changes, or the first refusal.
+/// Simulates the salvage of `volumes`, and returns those that it changes, or the first refusal.
 ///
-/// A salvage fails the task that was creating its volume. The task's other volumes are then gone too.
+/// Salvaging a volume fails the task that was creating it. That deletes the task's other volumes, which are skipped.
 fn try_out(map: &ClusterMap, volumes: BTreeSet<VolumeId>) -> Result<BTreeSet<VolumeId>, ApiError> {
     let mut trial = map.clone();
     let mut salvaged = BTreeSet::new();
@@ -80,10 +80,12 @@ impl Context {
     async fn salvage(&self, map: &ClusterMap, volumes: BTreeSet<VolumeId>) -> Result<Salvaged, ApiError> {
         // A refusal for one volume must come before the others are changed.
         let volumes = try_out(map, volumes)?;
+
         let mut stale = map.stale_volumes();
         stale.retain(|id, it| it.given_up > 0 && volumes.contains(id));
         let mut done = Salvaged { losses: holdfast_health::stale_losses(map, &stale), ..Salvaged::default() };
         done.losses.extend(holdfast_health::lost_disk_losses(map, &volumes));
+
         for volume in volumes.iter().filter_map(|id| map.volumes.get(id)) {
             if !self.caller().dry_run {
                 self.propose(command(volume.id)).await?;

@@ -78,11 +78,11 @@ impl Context {
         }
         self.audit(BackupAction::Adopted { cluster: adoption.cluster.clone(), target: target.clone() });
         if !self.caller().dry_run {
-            // The description tells the old cluster that it is replaced.
+            // Write a new site description, from which the old cluster learns that it was replaced.
             let task = self.begin_backup_job(BackupJob { target, work: BackupWork::Describe }).await?;
             return Ok(Adoption { task: Some(task.id), losses: Vec::new(), ..adoption });
         }
-        // For the adopted backups, every policy of the target is new.
+        // Compare with a map without the target's policies, because they all newly apply to the adopted backups.
         let mut before = ClusterMap::clone(&map);
         before.backup_policies.retain(|_, policy| policy.target != target);
         adoption.losses.extend(losses::between(&self.shared, &before, &*self.newest_map().await).await);

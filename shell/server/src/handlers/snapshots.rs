@@ -119,9 +119,11 @@ pub(super) fn find_whole_snapshot(
             }
         }
     }
+
     if faults.is_empty() || partial && !ids.is_empty() {
         return Ok(ids);
     }
+
     let what = format!(
         "snapshot {name} of {} cannot be used whole: {}",
         map.describe(subject),
@@ -147,15 +149,18 @@ fn list(
         };
         usage.map(|usage| ids.iter().filter_map(|id| usage.get(id)).fold(SpaceUsage::default(), add))
     };
+
     let volumes = map.volumes_with_snapshots_of(subject);
     let left_out = |ids: &[SnapshotId], is_wanted: fn(&LeftOut) -> bool| {
         let name = |(LeftOut::Detached(volume) | LeftOut::Deleted(volume))| volume_name(map, volume);
         map.left_out(subject, ids).into_iter().filter(is_wanted).map(name).collect()
     };
+
     let mut clones: BTreeMap<SnapshotId, Vec<String>> = BTreeMap::new();
     for (clone, origin) in map.clones().filter(|(_, origin)| volumes.contains(&origin.volume)) {
         clones.entry(origin).or_default().extend(map.export_name(clone));
     }
+
     let items = map.snapshots_of(subject).into_iter().map(|(snapshot, ids)| api::Snapshot {
         name: snapshot.name.clone(),
         description: snapshot.description.clone(),
@@ -175,6 +180,7 @@ fn list(
         clones: ids.iter().filter_map(|id| clones.get(id)).flatten().cloned().collect(),
         usage: sum(&ids),
     });
+
     let live: Vec<_> = map.volumes_of(subject).into_iter().map(SnapshotId::live).collect();
     let schedule = map.snapshot_schedules.get(&subject).map(|schedule| api_schedule(schedule));
     SnapshotList { items: items.collect(), current: sum(&live), schedule }
@@ -201,7 +207,7 @@ impl Context {
         Ok(list(&map, subject, usage.flatten().as_ref()))
     }
 
-    /// Returns when the snapshot is complete.
+    /// Takes a snapshot, and returns when it is complete.
     pub(super) async fn create_snapshot(
         self,
         of: SubjectType,
@@ -285,12 +291,14 @@ impl Context {
     ) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let snapshots = find_whole_snapshot(&map, subject, name, (Purpose::Rollback, request.partial))?;
+
         let what = format!("roll {} back to snapshot {name}", map.describe(subject));
         let task = self.new_task(&map, what).into();
         let volumes: Vec<_> = snapshots.iter().map(|id| id.volume).collect();
         let begin =
             SnapshotCommand::Rollback { subject, snapshots: snapshots.clone(), task, now: unix_seconds() };
         let mut commands = vec![SingleCommand::Snapshot(begin)];
+
         match (subject, run_of(&map, subject)) {
             (_, Some(run)) if !map.is_responsive(run.host) => {
                 let what = format!(
@@ -312,6 +320,7 @@ impl Context {
                     let check = tokio::spawn(check_before_stop(self.shared.clone(), subject, snapshots));
                     check.await.map_err(|_| unexpected_result())??;
                 }
+
                 // The event names the author of the stop, even if this daemon ends before the rollback begins.
                 let vms = Vec::from_iter(map.vms.get(&vm).map(|vm| &**vm));
                 self.request_power(&vms, VmAction::Stop).await?;
@@ -326,6 +335,7 @@ impl Context {
                     );
                     return Err(ApiError::new(ErrorKind::Conflict, what).hint(SILENT_HOST_HINT));
                 }
+
                 // The VM starts when the rollback has ended, or at once if the rollback is refused.
                 let start =
                     VmCommand::SetDesiredState { vm, wanted: DesiredState::Running, now: unix_seconds() };
@@ -337,8 +347,10 @@ impl Context {
             }
             _ => self.check_no_clients(&map, &volumes, "force").await?,
         }
+
         let begun = self.propose(Command::Batch(commands)).await?.into_first_of_batch()?;
         let task = CommandResult::from(begun).into_task()?;
+
         self.audit(SnapshotAction::RollingBack { of: object_of(&map, subject), name: name.to_owned() });
         self.show_new_task(task).await
     }

@@ -1,4 +1,4 @@
-//! Words the settings in a request for a VM's history.
+//! Describes the settings of a request in words, for a VM's history.
 
 use holdfast_api::size::show;
 use serde_json::Value;

@@ -56,6 +56,7 @@ impl Context {
             let what = format!("charts cover 1 to {MAX_HOURS} hours, not {hours}");
             return Err(ApiError::new(ErrorKind::Invalid, what).field("hours"));
         }
+
         let map = view::observed_map(&self.shared);
         let named = object.map(|text| self.find_named(&map, text)).transpose()?;
         let mut asked = steps(hours, unix_ms());
@@ -71,12 +72,14 @@ impl Context {
                 cpus = vm.spec.settings.cpus;
             }
         }
+
         let hosts = map.hosts.keys().copied().filter(|host| only.is_none_or(|only| *host == only)).collect();
         let read = |steps: Option<Vec<Sums>>| steps.filter(|steps| steps.len() == asked.steps);
         let request = |_| GetStats { asked: asked.clone() };
         let Answers { answered, silent } =
             self.shared.peers.ask_hosts(&map, hosts, REPLY_TIMEOUT, request, read).await;
         let silent: Vec<u16> = silent.iter().map(|host| host.0).collect();
+
         let mut told = answered.into_values();
         let mut sums = told.next().unwrap_or_else(|| vec![Sums::default(); asked.steps]);
         for other in told {
@@ -87,6 +90,7 @@ impl Context {
             // did not reply may have had load then.
             sums.iter_mut().filter(|sum| sum.is_idle()).for_each(|sum| sum.minutes = 0);
         }
+
         let mut charts = match (only, asked.vm) {
             (Some(_), _) => host_charts(&sums),
             (_, Some(_)) => vm_charts(&sums, cpus),

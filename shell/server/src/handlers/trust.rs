@@ -46,6 +46,7 @@ impl Context {
             return Err(ApiError::new(ErrorKind::Refused, what)
                 .hint("run `holdfast trust reset` locally on a host that you trust"));
         }
+
         let before = self.confirmed_map().await?;
         let without =
             request.lock_out.iter().map(|name| self.find_host(name)).collect::<Result<BTreeSet<_>, _>>()?;
@@ -59,6 +60,7 @@ impl Context {
             .hint("leave it out; if you do not trust it, run `holdfast host expel` first")
             .field("lock_out"));
         }
+
         let begin = TrustCommand::Begin {
             now: unix_seconds(),
             no_token: TokenHash(Secret::generate().hash()),
@@ -67,6 +69,7 @@ impl Context {
         };
         self.propose(Command::Access(AccessCommand::Trust(begin))).await?;
         self.audit(AccessAction::TrustResetStarted);
+
         // The tokens could add objects until the reset began, so only they come from the earlier map.
         let map = self.newest_map().await;
         let tokens = before.api_tokens.values().map(|it| item("api-token", &it.name, Some(it.created)));
@@ -110,6 +113,7 @@ fn status(map: &ClusterMap, own: CaPin) -> TrustStatus {
         };
         HostTrust { id: host.id.0, name: host.name.clone(), state, key }
     };
+
     TrustStatus {
         cluster_name: map.name.clone(),
         authority: (!map.lacks_authority()).then(|| map.trust.authority.map_or(own, CaPin).to_string()),
@@ -138,26 +142,32 @@ fn added_since(map: &ClusterMap, since_ms: u64) -> Vec<ReviewItem> {
     let hosts = map.hosts.values().filter(|host| !map.is_expelled(host.id));
     let mut all =
         Vec::from_iter(hosts.map(|it| item("host", &format!("{} at {}", it.name, it.address), None)));
+
     if let Some(alarms) = &map.alarms {
         all.extend(alarms.targets.keys().map(|name| item("alarm-target", name, None)));
         all.extend(alarms.mutes.keys().map(|id| item("alarm-mute", &id.to_string(), None)));
     }
     all.extend(map.console_certificate.iter().map(|it| item("certificate", &it.name, None)));
+
     for (subject, schedule) in &map.snapshot_schedules {
         all.push(item("snapshot-schedule", &map.describe(*subject), Some(schedule.since.date)));
     }
     for (name, policy) in &map.backup_policies {
         all.push(item("backup-policy", name, Some(policy.schedule.since.date)));
     }
+
     all.extend(map.images.values().map(|it| item("image", &it.name, Some(it.created))));
     all.extend(map.networks.values().map(|it| item("network", &it.name, Some(it.created))));
     all.extend(map.vms.values().map(|it| item("vm", &it.name, Some(it.created))));
+
     // The map has whole seconds.
     all.retain(|it| it.created_ms.is_none_or(|created| created / 1000 >= since_ms / 1000));
+
     // A provider lets people in, so a forged date must not hide it.
     for (name, it) in &map.login_providers {
         all.push(item("login-provider", &format!("{name} at {}", it.issuer), Some(it.created)));
     }
+
     // A forged date must not hide who has access.
     all.extend(map.people.users.values().map(|it| item("user", &it.name, Some(it.created))));
     all.extend(
@@ -165,6 +175,7 @@ fn added_since(map: &ClusterMap, since_ms: u64) -> Vec<ReviewItem> {
             item("grant", &format!("{}: {}", id.0, map.people.describe(it)), Some(it.created))
         }),
     );
+
     // A target receives all data, so a forged date must not hide it.
     all.extend(map.backup_targets.iter().map(|(name, it)| item("backup-target", name, Some(it.created))));
     all
@@ -173,12 +184,14 @@ fn added_since(map: &ClusterMap, since_ms: u64) -> Vec<ReviewItem> {
 fn exposed_secrets(map: &ClusterMap) -> Vec<ExposedSecret> {
     let mut all = Vec::new();
     let mut add = |what: String, advice: &str| all.push(ExposedSecret { what, advice: advice.into() });
+
     if let Some(chap) = &map.chap {
         add(
             format!("the CHAP secret of {}", chap.user),
             "it still opens all volumes: run `holdfast chap set --disconnect`",
         );
     }
+
     for (name, target) in map.alarms.iter().flat_map(|alarms| &alarms.targets) {
         let secret = match target.kind {
             DeliveryMethod::Mail { .. } => "mail password",
@@ -190,33 +203,39 @@ fn exposed_secrets(map: &ClusterMap) -> Vec<ExposedSecret> {
             "change it at the receiver, and set the target again",
         );
     }
+
     for name in map.login_providers.keys() {
         add(
             format!("the client secret of login provider {name}"),
             "its logins are off: make a new secret there, and run `holdfast login-provider set`",
         );
     }
+
     for name in map.backup_targets.keys() {
         add(
             format!("the password and credentials of backup target {name}"),
             "revoke the credentials, and start a new repository; a new password keeps the old key",
         );
     }
+
     if let Some(certificate) = &map.console_certificate {
         add(
             format!("the key of the certificate for {}", certificate.name),
             "have it revoked, and run `holdfast certificate set` with a new key",
         );
     }
+
     for image in map.images.values().filter(|image| image.source.contains(['@', '?'])) {
         add(format!("any credentials in the URL of image {}", image.name), "revoke them at the server");
     }
+
     if !map.people.users.is_empty() {
         add(
             "the password hashes and second factors of all users".into(),
             "give each user that you know a different password with `holdfast user set`",
         );
     }
+
     add("cloud-init passwords, and all secrets on volumes".into(), "change them in the guests");
     add("passwords and SSH keys that the hosts or their BMCs share".into(), "change them on every host");
     all

@@ -17,7 +17,7 @@ use holdfast_health::{update_delay, warnings_before_update};
 use holdfast_types::text::name_some;
 use std::ops::RangeInclusive;
 
-/// The possible times for a reboot. They also limit the time for which a dead host's copies are not rebuilt.
+/// The allowed timeouts for a reboot, in seconds. They also limit how long the rebuild of a dead host's copies is delayed.
 const BOOT_SECONDS: RangeInclusive<u64> = 60..=4 * 3600;
 const NAMED_HOSTS: usize = 10;
 const CONFIRM_NEXT: &str = "every host has the new version of Holdfast; run `holdfast cluster confirm-upgrade` once \
@@ -39,7 +39,8 @@ impl Context {
         let map = self.shared.map();
         let mut status = status(&map);
 
-        // The command that watches an upgrade is of the earlier version, and prints only this text.
+        // The command that watches an upgrade is still the earlier version, so it can show the next step only through
+        // `reason`.
         if status.state == UpdateState::Done && self.upgrade(&map).state == UpgradeState::Ready {
             status.reason = Some(CONFIRM_NEXT.into());
         }
@@ -72,7 +73,8 @@ impl Context {
         Ok(self.upgrade(&self.shared.map()))
     }
 
-    /// Raises the format. A dry run returns the state before that, which lists the abilities that wait.
+    /// Raises the cluster's format. A dry run returns the current state, which lists the abilities that need the new
+    /// format.
     async fn confirm_upgrade(self) -> Result<UpgradeStatus, ApiError> {
         let before = self.upgrade(&*self.confirmed_map().await?);
         if before.state == UpgradeState::Waiting {
@@ -101,6 +103,7 @@ impl Context {
             let hint = format!("choose {} to {} s", BOOT_SECONDS.start(), BOOT_SECONDS.end());
             return Err(error.field("boot_timeout_seconds").hint(hint));
         }
+
         let map = self.confirmed_map().await?;
         let mut hosts = Vec::new();
         for name in &request.hosts {
@@ -109,12 +112,14 @@ impl Context {
                 hosts.push(host);
             }
         }
+
         let includes_maintenance = !hosts.is_empty();
         if hosts.is_empty() {
             hosts.extend(map.members().map(|host| host.id));
             // This host comes last, so that the caller can watch for as long as possible.
             hosts.sort_by_key(|host| *host == self.shared.host);
         }
+
         let problems = self.services.findings.problems(&self.shared, &map, None);
         let terms = UpdateTerms {
             includes_maintenance,
@@ -127,12 +132,14 @@ impl Context {
             allows_downtime: request.allow_downtime,
             known_warnings: warnings_before_update(&problems),
         };
+
         let event = UpdateEvent::Requested { hosts: hosts.len(), allows_downtime: terms.allows_downtime };
         let number = map.update.number + 1;
         let now = unix_seconds();
         self.propose(Command::Update(UpdateCommand::Begin { number, hosts, terms: terms.into(), now }))
             .await?;
         self.audit(event);
+
         if self.caller().dry_run {
             let map = self.newest_map().await;
             return Ok(preview(&self.shared, &map, update_delay(&map, &problems)).await);

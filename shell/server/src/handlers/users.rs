@@ -100,6 +100,7 @@ impl Context {
     async fn add_grant(self, request: AddGrant) -> Result<Grant, ApiError> {
         let AddGrant { provider, user, group, role, tag } = request;
         let before = self.newest_map().await;
+
         let given = |name: Option<String>| name.filter(|name| !name.is_empty());
         let grantee = match (provider, given(user), given(group)) {
             (None, Some(user), None) => Grantee::User(find(&before.people, &user)?.id),
@@ -113,11 +114,13 @@ impl Context {
                 .hint("give either `user`, or `provider` with `user` or `group`"));
             }
         };
+
         let grant = cluster::Grant { grantee, role: stored_role(role), tag, created: unix_seconds() };
         let map = self.change_people(PeopleCommand::AddGrant(grant.clone())).await?;
         if before.people.grant_like(&grant).is_none() {
             self.audit(PeopleAction::Granted { grant: before.people.describe(&grant) });
         }
+
         let id = map.people.grant_like(&grant).ok_or_else(unexpected_result)?;
         Ok(api_grant(&map.people, id, &map.people.grants[&id]))
     }

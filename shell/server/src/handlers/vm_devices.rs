@@ -120,6 +120,7 @@ impl Context {
             remove_tags,
             note,
         } = request;
+
         let current = self.find_vm(&map, name)?;
         let old_tags = Vec::from_iter(current.labels.tags.iter().cloned());
         if let Some(tag) = EditedList::new(&old_tags, tags.clone(), &add_tags, &remove_tags).absent {
@@ -127,22 +128,26 @@ impl Context {
                 .field("remove_tags"));
         }
         let labels = LabelChange { tags, add_tags, remove_tags, note }.into();
+
         let new_name = new_name.filter(|new| *new != current.name);
         let mut warnings = Vec::from_iter(new_name.as_ref().and_then(|_| by_rename(&map, current.id)));
         // A client reconnects by name, and would reach the next volume with it.
         if new_name.is_some() && !force {
             self.check_no_clients(&map, &Vec::from_iter(current.spec.own_volumes()), "force").await?;
         }
+
         if let Some(memory) = settings.memory {
             fits_a_host(&map, memory)?;
         }
         super::vms::check_hardware(&map, &settings)?;
         super::vm_defaults::check_firmware(current.settings_at_start(), &settings)?;
         super::vm_defaults::check_nothing_is_dropped(current.settings_at_start(), &settings)?;
+
         let mut given = stated(&settings);
         if upgrade_hardware {
             given += if given.is_empty() { "the newest hardware" } else { ", the newest hardware" };
         }
+
         let vm = current.id;
         let has_cdroms = settings.cdroms.is_some();
         let mut change =
@@ -153,9 +158,11 @@ impl Context {
                 current.spec.volumes().find_map(|id| map.volumes.get(&id)).ok_or_else(unexpected_result)?;
             change.uefi_variables = Some(uefi_variables(name, &disk.pool, disk.copies).await?.into());
         }
+
         let revision = |map: &ClusterMap| map.vms.get(&vm).map(|vm| view::revision(vm));
         self.propose_if_match(revision, SingleCommand::Vm(VmCommand::Change { vm, change: change.into() }))
             .await?;
+
         let after = self.newest_map().await;
         let changed = after.vms.get(&vm).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
         let name = &changed.name;
@@ -163,6 +170,7 @@ impl Context {
             true => losses::between(&self.shared, &map, &after).await,
             false => Vec::new(),
         };
+
         if *name != current.name {
             self.audit(VmEvent::Renamed { from: current.name.clone() }.of(name));
         }
@@ -193,6 +201,7 @@ impl Context {
         {
             self.audit(VmEvent::Changed { settings: given }.of(name));
         }
+
         let vm = self.show_vm(&after, name).await?;
         let sets_readiness = start_order.ready.is_some() || start_order.ready_delay_seconds.is_some();
         if sets_readiness && vm.start_order.is_ready.is_none() && !vm.start_order.after.is_empty() {
@@ -202,11 +211,13 @@ impl Context {
                 vm.start_order.after.join(", ")
             ));
         }
+
         let is_pending = |vm: &Vm| has_cdroms && (vm.changing_cdroms || vm.state == VmState::Unknown);
         let vm = self.wait_while(vm, DETACH_TIMEOUT, is_pending).await?;
         if !is_pending(&vm) || self.caller().dry_run {
             return Ok(ChangedVm { vm, losses, warnings });
         }
+
         let why = vm.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         let what = format!("the change of the CD-ROMs is stored, but not in effect yet{why}");
         Err(ApiError::new(ErrorKind::Conflict, what)
@@ -260,6 +271,7 @@ impl Context {
     async fn add_disk_to_vm(&self, name: &str, request: AddVmDisk) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;
+
         let volume = request.volume.unwrap_or_else(|| map.next_disk_name(name));
         let known = map.volume_named(&volume).map(|volume| volume.id);
         let size = match (known, request.size) {
@@ -276,10 +288,12 @@ impl Context {
             }
             (_, size) => size.unwrap_or_default(),
         };
+
         // Other clients lose their write access to the volume.
         if let Some(volume) = known.filter(|_| !request.force) {
             self.check_unused(volume, "force").await?;
         }
+
         let first =
             self.find_vm(&map, name)?.spec.disks.first().and_then(|disk| map.volumes.get(&disk.volume));
         let related = first.map(|first| (first.pool.clone(), first.copies));
@@ -287,6 +301,7 @@ impl Context {
         let bus = request.bus.unwrap_or_default();
         let new =
             NewDisk { name: volume.clone(), size, bus, copies, pool: pool.clone(), ..NewDisk::default() };
+
         let disk = AddedDisk { volume: known, new, created: unix_seconds() };
         self.propose_volume(Command::Vm(VmCommand::AddDisk { vm, disk: disk.into() }), &pool).await?;
         self.wait_until_attached(self.audit_and_show(name, VmEvent::DiskAdded { volume }).await?).await
@@ -321,8 +336,10 @@ impl Context {
         if let Some(network) = &change.network {
             self.check_host_has_network(vm, network).await?;
         }
+
         let model = change.model.map(|model| format!(", model {}", model.name())).unwrap_or_default();
         self.propose(Command::Vm(VmCommand::ChangeInterface { vm, change: change.into() })).await?;
+
         let vm = self.show_vm(&*self.newest_map().await, name).await?;
         if let Some(interface) = vm.interfaces.iter().find(|i| i.mac == mac) {
             let network = &interface.network;
@@ -332,6 +349,7 @@ impl Context {
                     .of(name),
             );
         }
+
         let is_pending = |vm: &Vm| {
             matches!(vm.state, VmState::Unknown | VmState::Starting)
                 || vm.interfaces.iter().any(|i| i.mac == mac && i.attaching)
@@ -340,6 +358,7 @@ impl Context {
         if !is_pending(&vm) || self.caller().dry_run {
             return Ok(vm);
         }
+
         let why = vm.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         Err(ApiError::new(
             ErrorKind::Conflict,
@@ -381,12 +400,15 @@ impl Context {
         let current = self.find_vm(&map, name)?;
         let vm = current.id;
         let fixed = fixed_model(current, device);
+
         self.propose(Command::Vm(VmCommand::RemoveDevice { vm, device })).await?;
+
         let mut maps = self.shared.control.map();
         let has = |map: &ClusterMap| map.vms.get(&vm).is_some_and(|vm| vm.has_device(device));
         let limit = if fixed.is_some() { Duration::ZERO } else { DETACH_TIMEOUT };
         let is_gone = timeout(limit, maps.wait_for(|map| !has(map))).await.is_ok();
         let shown = self.audit_and_show(name, event).await?;
+
         let (why, when) = match fixed {
             _ if is_gone => return Ok(shown),
             None => (

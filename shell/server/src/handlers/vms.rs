@@ -122,15 +122,18 @@ impl Context {
         fits_a_host(&map, settings.memory)?;
         check_hardware(&map, &request.settings)?;
         let uuid = free_uuid(&map, request.uuid.as_deref())?;
+
         let pool = request.pool.clone().unwrap_or_else(|| DEFAULT_POOL.into());
         let copies = request.copies.unwrap_or_else(|| map.default_copies());
         let template = NewDisk { copies, pool: pool.clone(), ..NewDisk::default() };
+
         let interfaces = interfaces(&request, model)?;
         let first_boot = request
             .cloud_init
             .clone()
             .map(|given| first_boot(given, interfaces.first().map(|first| first.network.as_str())))
             .transpose()?;
+
         let mut sources = RequestSources::new(&self.shared, &self.services.offers, self.caller());
         sources.opened = import.map(|it| &it.images);
         let imported_from = import.map(|it| it.origin);
@@ -141,6 +144,7 @@ impl Context {
         if settings.uefi {
             disks.push((uefi_variables(&request.name, &pool, copies).await?, None));
         }
+
         let is_clone = disks.iter().any(|(disk, _)| matches!(disk.content, Some(DiskContent::Clone(_))));
         // The image's snapshot may be new.
         let map = if is_clone { self.newest_map().await } else { map };
@@ -149,6 +153,7 @@ impl Context {
             Some(image) if is_clone => format!("clone image {image} for virtual machine {}", request.name),
             Some(image) => format!("copy image {image} to the disk of virtual machine {}", request.name),
         };
+
         let new = NewVm {
             name: request.name.clone(),
             uuid,
@@ -164,6 +169,7 @@ impl Context {
         };
         let (new, _) = new_vm::build(&map, new, disks, first_boot.as_ref())
             .map_err(|error| ApiError::new(ErrorKind::Invalid, error.to_string()))?;
+
         let created = self.propose_vm(new, owner, request.overcommit, &pool).await?;
         if self.caller().dry_run {
             let map = self.newest_map().await;
@@ -174,6 +180,7 @@ impl Context {
             let task = imported_from.and_then(|it| it.task).unwrap_or(TaskId(map.last_task));
             self.propose(Command::Task(TaskCommand::ClaimSpace { task, need })).await?;
         }
+
         // The event takes the VM's ID from this host's map, which has it only afterwards.
         let task = self.show_creation_task(created).await;
         self.audit(VmEvent::Created { image: request.image }.of(&request.name));
@@ -187,7 +194,7 @@ impl Context {
         overcommit: bool,
         pool: &str,
     ) -> Result<CommandResult, ApiError> {
-        // The map does not check this, because it must not refuse a restore.
+        // Check here that the VM can boot. The map does not check that, because it must not refuse a restore.
         if let Some(first) = new.disks.first() {
             holdfast_cluster::check_boots(&new.name, &new.spec.settings, first.bus)
                 .map_err(holdfast_control::rejection::rejected)?;
@@ -222,6 +229,7 @@ impl Context {
             let content = Some(origin.map_or(DiskContent::Image(volume), DiskContent::Clone));
             disks.push((NewDisk { content, ..disk }, None));
         }
+
         for disk in &request.disks {
             let (size, content) = size_by_source(disk, &key(disks.len()), sources).await?;
             let slot = u8::try_from(disks.len()).ok();
@@ -253,6 +261,7 @@ impl Context {
         let vm = self.find_vm(&map, name)?;
         let id = vm.id;
         let delete = Self::delete_command(Subject::Vm(vm.id), now);
+
         if vm.run.is_some() && !force {
             return Err(rejected(CommandError::VmRuns { name: name.into() }));
         }
@@ -267,6 +276,7 @@ impl Context {
         if !force && vm.creation_task.is_none() {
             self.check_no_clients(&map, &vm.spec.own_volumes().collect::<Vec<_>>(), "force").await?;
         }
+
         let want = SingleCommand::Vm(VmCommand::SetDesiredState {
             vm: id,
             wanted: DesiredState::Stopped,
@@ -274,6 +284,7 @@ impl Context {
         });
         self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), want).await?;
         self.wait_for_exit(id, "deleted by force").await?;
+
         self.propose_one(delete).await?;
         let deleted = self.show_deleted(&Vec::from_iter(vm.spec.own_volumes())).await;
         self.audit(VmEvent::Deleted { held_by: deleted.holders() }.of(name));
@@ -398,6 +409,7 @@ impl Context {
         let vm = self.find_vm(&map, name)?;
         let refused = |why: String, next: &str| ApiError::new(ErrorKind::Refused, why).hint(next);
         let source = vm.run.ok_or_else(|| does_not_run(name))?.host;
+
         if !map.is_responsive(source) {
             let why = format!(
                 "virtual machine {name} cannot migrate: {}, where it ran, does not answer",
@@ -408,6 +420,7 @@ impl Context {
         migration::check_can_leave(vm).map_err(|why| {
             ApiError::new(ErrorKind::Refused, format!("virtual machine {name} cannot migrate: {why}"))
         })?;
+
         let to = match request.host {
             None => HostIndex::new(&map).migration_target(vm).map_err(|why| {
                 let next = "see `holdfast vm show` and `holdfast host ls`";
@@ -427,11 +440,13 @@ impl Context {
                 to
             }
         };
+
         let mut group = vec![&**vm];
         for follower in HostIndex::new(&map).followers(vm, to) {
             // The caller needs the right to migrate each of them.
             group.push(self.find_vm(&map, &follower.name)?);
         }
+
         let mut tasks = Vec::new();
         for vm in group {
             let mut command =
@@ -442,6 +457,7 @@ impl Context {
             tasks.push(self.propose(command).await?);
             self.audit(VmEvent::MigrationRequested { to }.of(&vm.name));
         }
+
         let Some(&CommandResult::Task(id)) = tasks.first() else { return Err(unexpected_result()) };
         self.show_new_task(id).await
     }
@@ -513,6 +529,7 @@ fn first_boot(given: CloudInit, network: Option<&str>) -> Result<FirstBoot, ApiE
         text.parse::<IpAddr>()
             .map_err(|_| invalid(format!("{text:?} is not an IP address"), field, "use the form 192.0.2.1"))
     };
+
     let address = match (ip, gateway.map(|text| parse(&text, "gateway")).transpose()?) {
         (None, None) => SeedAddress::Dhcp,
         (None, Some(_)) => {
@@ -537,6 +554,7 @@ fn first_boot(given: CloudInit, network: Option<&str>) -> Result<FirstBoot, ApiE
             SeedAddress::Static { address: parse(address, "ip")?, prefix, gateway }
         }
     };
+
     let name_servers =
         name_servers.iter().map(|text| parse(text, "name_servers")).collect::<Result<_, _>>()?;
     Ok(FirstBoot {

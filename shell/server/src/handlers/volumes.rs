@@ -51,7 +51,8 @@ impl Context {
         if volume.is_hidden() { Err(deleted()) } else { Ok(volume) }
     }
 
-    /// Also finds a deleted volume whose data is still stored, by its name `NAME~ID`. Its clones may need it repaired.
+    /// Finds a volume by name, or a deleted but still stored one by `NAME~ID`. The clones of a deleted volume may need it
+    /// repaired.
     pub(super) fn find_stored_volume(&self, name: &str) -> Result<holdfast_cluster::Volume, ApiError> {
         let found = self.shared.map().volumes.values().find(|volume| volume.name == name).cloned();
         found.ok_or_else(|| ApiError::not_found(ObjectType::Volume, name))
@@ -85,11 +86,13 @@ impl Context {
         // Also check a fresh map, because initiators may have logged in or out while the hosts were queried.
         let map = self.confirmed_map().await?;
         let volumes: Vec<_> = volumes.iter().filter_map(|volume| map.volumes.get(volume)).collect();
+
         for volume in &volumes {
-            // The way out does not help against a reservation, so it must not be advised.
+            // Check for a reservation first. The `way_out` field does not override one, so the error must not suggest it.
             if map.is_reserved(volume.id) {
                 return Err(rejected(CommandError::VolumeReserved { name: volume.name.clone() }));
             }
+
             let mut sessions = sessions_to(&volume.name, &answered);
             // A VM is no client: the map says which disks it has, and fences a process that has lost them.
             sessions.retain(|session| !session.of_vm);
@@ -102,6 +105,7 @@ impl Context {
                 }));
             }
         }
+
         let silent: Vec<String> = silent.iter().map(|host| map.host_name(*host)).collect();
         let (name, why) = match (volumes.first(), &silent[..]) {
             (None, _) | (_, []) => return Ok(()),
@@ -191,6 +195,7 @@ impl Context {
             SubjectType::Volume => Subject::Volume(self.find_stored_volume(&name)?.id),
             SubjectType::Vm => find_subject(&before, of, &name)?,
         };
+
         let command = Command::Volume(VolumeCommand::SetCopies { subject, copies, may_lower: lower });
         let mut planned = ClusterMap::clone(&before);
         holdfast_cluster::apply(&mut planned, command.clone()).map_err(rejected)?;
@@ -199,8 +204,10 @@ impl Context {
             let may_stay = in_sync.filter(|copy| before.reachable(copy)).map(|copy| copy.host);
             self.require_check(&before, volume, None, may_stay)?;
         }
+
         self.propose(command).await?;
         let after = self.newest_map().await;
+
         let changed = after
             .volumes
             .values()

@@ -195,7 +195,7 @@ fn limited(object: &Object, visible: &Reach) -> Option<Object> {
     is_visible.then(|| object.clone())
 }
 
-/// Returns what such a role sees of a problem. A shutdown concerns everybody, but its details are for other roles.
+/// Returns what a role that is limited to tags sees of a problem. Such a role sees a shutdown, but not its details.
 fn limited_problem(problem: &Problem, visible: &Reach) -> Option<Problem> {
     if problem.code == Code::ClusterShutdown {
         let summary = "the cluster shuts down, or waits for its hosts".into();

@@ -30,7 +30,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&WHY_CLUSTER, |ask| ask.host.why_cluster(ask.query))
 }
 
-/// Returns `None` for a clue that only another version knows.
+/// Decodes an event. Returns `None` for an event that only another version of Holdfast knows.
 fn decode(event: Event) -> Option<Record> {
     let clue = serde_json::from_value(event.clue?).ok()?;
     Some(Record {
@@ -51,6 +51,7 @@ fn concerns(map: &ClusterMap, named: &Named, Problem { code, subject, .. }: &Pro
         _ => subject.hosts().any(|own| own == host),
     };
     let is = |object_type, name: &str| subject.object_type == object_type && subject.id == name;
+
     match named {
         Named::Host(host) => is_on(*host) && !code.is_from_guard(),
         Named::Volume(volume) => is(ObjectType::Volume, &volume.name),
@@ -61,6 +62,7 @@ fn concerns(map: &ClusterMap, named: &Named, Problem { code, subject, .. }: &Pro
                 map.networks.keys().filter(|name| vm.spec.interfaces.iter().all(|it| it.network != **name));
             let is_foreign =
                 unused.any(|name| is(ObjectType::Network, name) || subject.link_name() == Some(name));
+
             let is_its_rule = subject.object_type == ObjectType::Rule
                 && map.rules.get(&subject.id).is_some_and(|rule| rule.vms.contains(&vm.history));
             is(ObjectType::Vm, &vm.name)
@@ -70,14 +72,14 @@ fn concerns(map: &ClusterMap, named: &Named, Problem { code, subject, .. }: &Pro
     }
 }
 
-/// Runs `work` beside the control thread, because a large cluster has a million events.
+/// Runs `work` outside the control thread, because a large cluster has a million events to analyse.
 async fn think<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| ApiError::new(ErrorKind::Internal, format!("the explanation failed: {error}")))
 }
 
 impl Context {
-    /// Returns all alarms, and then the current problems that have none.
+    /// Returns all alarms, and then the current problems that have no alarm.
     fn known_problems(&self, map: &ClusterMap) -> Vec<KnownProblem> {
         let alone = Some(view::Connectivity::now(&self.shared)).filter(view::Connectivity::lost_majority);
         let current = self.services.findings.problems(&self.shared, map, alone.as_ref());
@@ -112,12 +114,14 @@ impl Context {
         let request = |_| GetClues {};
         let mut events =
             self.shared.peers.ask_hosts(&map, members, REPLY_TIMEOUT, request, |it| it).await.answered;
+
         let visible = self.visible(&map);
-        // Clues call a VM by its name, which may have been that of somebody else's VM.
+        // Events refer to a VM by name, and that name may once have belonged to a VM that the caller may not see.
         let own = LogQuery { vms: visible.only_vms(), ..LogQuery::default() };
         events
             .values_mut()
             .for_each(|all| all.retain(|it| !it.subjects.contains_key("vm") || own.selects(it)));
+
         let answering = events.keys().copied().collect();
         let mut problems = self.known_problems(&map);
         let stops =
@@ -131,13 +135,17 @@ impl Context {
             disks: map.disks_of(*host_id).map(|disk| disk.id.to_string()).collect(),
             stops: stops.clone().filter(|it| it.problem.subject.hosts().eq([*host_id])).cloned().collect(),
         };
+
         let asked = (self.shared.host.0, unix_ms());
         let hosts = map.hosts.keys().map(host).collect();
         problems.retain(|known| is_relevant(&known.problem));
         problems.retain(|it| {
             it.alarm.map_or(visible.is_concerned_by(&it.problem.subject), |id| visible.has_alarm(id))
         });
+
         let facts = AccountFacts { object, problems, at_ms, asked, hosts };
+
+        // If the facts show an incident, add what the hosts recorded around its time.
         let (around_ms, mut facts) = think(move || (incident_time(&facts), facts)).await?;
         let Some(around_ms) = around_ms else { return think(move || account(&facts)).await };
         let request = |_| GetRecorded { around_ms };
@@ -154,6 +162,7 @@ impl Context {
                 let volumes = vm.spec.volumes();
                 let volumes =
                     volumes.filter_map(|id| Some((id.0, map.volumes.get(&id)?.name.clone()))).collect();
+
                 let vm = self.show_vm(&map, &vm.name).await?;
                 let state = serde_json::to_value(vm.state).ok();
                 let state = state.and_then(|word| Some(word.as_str()?.replace('-', " ")));
@@ -171,10 +180,12 @@ impl Context {
             }
             Named::Volume(volume) => {
                 let found = self.clone().volume(volume.name.clone()).await?;
+
                 let copies = found.segments.iter().flat_map(|segment| &segment.copies);
                 let mut copies: Vec<_> = copies.map(|copy| (copy.host, copy.disk.clone())).collect();
                 copies.sort_unstable();
                 copies.dedup();
+
                 let waits = found.volume.health == Health::Stalled;
                 let name = found.volume.name;
                 let id = found.volume.id;

@@ -60,9 +60,11 @@ async fn a_console_needs_a_token_and_closes_only_when_that_token_ends() {
     let pin = CaPin::from_certificate(authority.certificate());
     let [admin, own, other] = [(); 3].map(|()| AdminToken { pin, secret: Secret::generate() });
     let accepted = AcceptedTokens::new(admin);
+
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = Client::tls(listener.local_addr().unwrap(), own);
     tokio::spawn(serve_tls(listener, tls, echo_router(Access::Token(accepted.clone()))));
+
     assert_eq!(client.socket(&VM_CONSOLE, "web").await.err().map(|e| e.kind), Some(ErrorKind::Unauthorized));
 
     let named = |name: &str, token: AdminToken| NamedToken {
@@ -75,8 +77,10 @@ async fn a_console_needs_a_token_and_closes_only_when_that_token_ends() {
     accepted.set_named_tokens(vec![named("own", own), named("other", other)]);
     let mut console = client.socket(&VM_CONSOLE, "web").await.unwrap();
     assert_echoes(&mut console).await;
+
     accepted.set_named_tokens(vec![named("own", own)]);
     assert_echoes(&mut console).await;
+
     accepted.set_named_tokens(Vec::new());
     timeout(Duration::from_secs(60), console.read_to_end(&mut Vec::new()))
         .await

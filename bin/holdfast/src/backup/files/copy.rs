@@ -33,7 +33,7 @@ const NAME_BYTES_MAX: usize = 255;
 /// Maximum length of the extension that a shortened name keeps.
 const EXTENSION_BYTES_MAX: usize = 16;
 
-/// A free name in a local folder.
+/// The place for a copy: a local folder, and a name that is still unused in it.
 pub(super) struct Destination {
     folder: File,
     name: String,
@@ -50,7 +50,7 @@ pub(super) struct Report {
     /// Number of entries that belong to the caller, and not to their owner in the guest.
     without_owner: u64,
     shortened: Vec<Shortened>,
-    /// The entries that have no content, and are not safe here.
+    /// The entries that were not copied, because they have no content and would be unsafe on this computer.
     skipped: Vec<Omission>,
     /// The entries whose content is missing from the copy.
     unreadable: Vec<Omission>,
@@ -101,6 +101,7 @@ impl Destination {
             ApiError::new(ErrorKind::Refused, format!("{top} is neither a regular file nor a folder"))
         })?;
         let own = FileEntry { name: self.name, mode: own.mode & OWNER_MODE, ..own };
+
         let origins = std::mem::take(&mut listing.origins);
         let mut copier = Copier {
             session,
@@ -108,14 +109,17 @@ impl Destination {
             report: Report { to: self.path.display().to_string(), origins, ..Report::default() },
             progress: output::progress(content_bytes(&own), quiet),
         };
+
         match own.kind {
             FileKind::Folder => copier.folder(&self.folder, &own, top, listing, 0).await?,
             _ => copier.file(&self.folder, &own, top).await?,
         }
-        // In an open folder, the owner's number would give the copy to an unrelated account of this computer.
+
+        // If other users can enter the folder, the guest's owner ID would give the copy to an unrelated local account.
         let is_private =
             self.folder.metadata().is_ok_and(|it| it.uid() == geteuid().as_raw() && it.mode() & 0o077 == 0);
         copier.finish(&self.folder, &own, top, is_private);
+
         copier.progress.finish_and_clear();
         fs::syncfs(&self.folder).map_err(|e| unwritable(&self.path, e))?;
         Ok(copier.report)
@@ -164,6 +168,7 @@ impl Copier<'_> {
         let folder = fs::mkdirat(parent, &name, Mode::from_raw_mode((own.mode & KEPT_MODE) | OWNER_MODE))
             .and_then(|()| fs::openat(parent, &name, flags, Mode::empty()));
         let folder = File::from(folder.map_err(|e| unwritable(&local, e))?);
+
         self.report.unreadable.extend(listing.unreadable);
         self.report.unreadable.extend(listing.failure.map(|reason| Omission { path: path.into(), reason }));
         for origin in listing.origins {
@@ -171,6 +176,7 @@ impl Copier<'_> {
                 self.report.origins.push(origin);
             }
         }
+
         listing.entries.iter().for_each(|entry| self.progress.inc_length(content_bytes(entry)));
         for entry in listing.entries {
             let path = join(path, &entry.name);
@@ -190,6 +196,7 @@ impl Copier<'_> {
                 },
             }
         }
+
         set_time(&folder, own).map_err(|e| unwritable(&local, e))
     }
 
@@ -210,7 +217,7 @@ impl Copier<'_> {
         let give = || {
             fs::chownat(folder, &name, Some(Uid::from_raw(entry.uid)), Some(Gid::from_raw(entry.gid)), flags)
         };
-        // The highest number is no ID, but means "unchanged".
+        // The highest number is not a valid ID: `chown` reads it as "leave unchanged".
         let is_kept = (copy.st_uid, copy.st_gid) == (entry.uid, entry.gid)
             || may_give_away && entry.uid.max(entry.gid) < u32::MAX && give().is_ok();
         self.report.without_owner += u64::from(!is_kept);
@@ -259,6 +266,7 @@ impl Copier<'_> {
         let file =
             fs::openat(folder, &partial, flags, Mode::from_raw_mode(entry.mode & KEPT_MODE) | Mode::RUSR);
         let file = File::from(file.map_err(|e| unwritable(&local, e))?);
+
         let mut size = 0;
         self.progress.set_message(format!("Copying file {}", self.report.files + 1));
         let mut write = |piece: Piece<'_>| {
@@ -273,16 +281,19 @@ impl Copier<'_> {
             self.progress.inc(length);
             Ok(())
         };
+
         let response = match make_room(&file, entry.size) {
             Ok(None) => self.session.exchange(FileRequest::Read { path: path.into() }, &mut write).await,
             Ok(failure) => Ok(Response { failure, ..Response::default() }),
             Err(error) => Err(unwritable(&local, error)),
         };
+
         let result = response.and_then(|response| {
             if let Some(reason) = response.failure {
                 self.report.unreadable.push(Omission { path: path.into(), reason });
                 return Ok(());
             }
+
             file.set_len(size).and_then(|()| set_time(&file, entry)).map_err(|e| unwritable(&local, e))?;
             let name = local_name(&entry.name);
             let named = match fs::renameat_with(folder, &partial, folder, &name, RenameFlags::NOREPLACE) {
@@ -291,10 +302,12 @@ impl Copier<'_> {
                 other => other,
             };
             named.map_err(|e| unwritable(&local, e))?;
+
             self.report.files += 1;
             self.report.bytes = self.report.bytes.saturating_add(size);
             Ok(())
         });
+
         // After a rename, the name is gone already.
         let _ = fs::unlinkat(folder, &partial, AtFlags::empty());
         result
@@ -311,7 +324,8 @@ fn partial_name() -> String {
     format!(".holdfast-partial-{:016x}", RandomState::new().hash_one(()))
 }
 
-/// Sets a file's size, or returns why no file here can have it. This comes first, because a transfer cannot be stopped.
+/// Sets a file's size, or returns why the local file system cannot hold such a file. Call it before the transfer, which
+/// cannot be stopped.
 fn make_room(file: &File, size: u64) -> io::Result<Option<String>> {
     match fs::ftruncate(file, size) {
         Ok(()) => Ok(None),

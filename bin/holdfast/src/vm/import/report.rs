@@ -37,26 +37,30 @@ fn details(found: &ImportedVm) -> String {
         ("original", found.original_name.clone()),
         ("file", found.key.clone()),
     ];
+
     if let Some(vm) = &found.vm {
         rows.push(("cpus", or_dash(vm.settings.cpus)));
         rows.push(("memory", or_dash(vm.settings.memory.map(show))));
         rows.push(("system", system(vm)));
         rows.extend(vm.uuid.clone().map(|uuid| ("uuid", uuid)));
+
         for disk in &vm.disks {
             let source = disk.source.as_ref().map(|file| format!("from {file}"));
             let parts = [disk.size.map(show), Some(api_name(&disk.bus)), source];
             rows.push(("disk", Vec::from_iter(parts.into_iter().flatten()).join(", ")));
         }
         rows.extend(found.boot_disk.as_ref().map(|disk| ("boots", format!("from {disk}"))));
-        for (it, old) in vm.interfaces.iter().flatten().zip(&found.source_networks) {
-            let mac = it.mac.as_deref().unwrap_or("a new MAC address");
-            let link = if it.down { ", link down" } else { "" };
+
+        for (interface, old) in vm.interfaces.iter().flatten().zip(&found.source_networks) {
+            let mac = interface.mac.as_deref().unwrap_or("a new MAC address");
+            let link = if interface.down { ", link down" } else { "" };
             rows.push((
                 "network",
-                format!("{} (was {old}), {mac}, {}{link}", it.network, api_name(&it.model)),
+                format!("{} (was {old}), {mac}, {}{link}", interface.network, api_name(&interface.model)),
             ));
         }
     }
+
     rows.push(("result", state(found)));
     rows.retain(|(_, value)| !value.is_empty());
     output::fields(10, &rows)
@@ -101,10 +105,12 @@ fn grouped<K: PartialEq, V: PartialEq>(pairs: impl Iterator<Item = (K, V)>) -> V
 
 /// Lists each line once, below the names of the VMs that it concerns.
 fn section(title: &str, vms: &[ImportedVm], lines: fn(&ImportedVm) -> Vec<String>) -> Option<String> {
+    // Find the VMs that each line concerns, then group the lines that concern the same VMs.
     let open = vms.iter().enumerate().filter(|(_, vm)| vm.state != ImportState::AlreadyImported);
     let by_line = grouped(open.flat_map(|(at, vm)| lines(vm).into_iter().map(move |line| (line, at))));
     let mut groups = grouped(by_line.into_iter().map(|(line, concerned)| (concerned, line)));
     groups.sort_by_key(|(concerned, _)| std::cmp::Reverse(concerned.len()));
+
     let mut text = vec![format!("{title}:")];
     for (concerned, lines) in &groups {
         let names = |are_concerned: bool| {
@@ -116,6 +122,7 @@ fn section(title: &str, vms: &[ImportedVm], lines: fn(&ImportedVm) -> Vec<String
                 |at: &usize| vms[*at].vm.as_ref().is_some_and(|vm| vm.settings.windows == Some(windows));
             concerned.len() > 2 && (0..vms.len()).filter(is_such).eq(concerned.iter().copied())
         };
+
         match vms.len() - concerned.len() {
             0 if vms.len() == 1 => {}
             0 => text.push("  All:".into()),
@@ -126,6 +133,7 @@ fn section(title: &str, vms: &[ImportedVm], lines: fn(&ImportedVm) -> Vec<String
         }
         text.extend(lines.iter().map(|line| format!("  - {line}")));
     }
+
     (!groups.is_empty()).then(|| Vec::from_iter(text.iter().map(|line| output::printable(line))).join("\n"))
 }
 
@@ -203,9 +211,11 @@ mod tests {
             ..ImportedVm::default()
         }));
         assert_eq!(refusal(&vms), None);
+
         vms[7].state = ImportState::Refused;
         vms[7].error = Some(ApiError::new(ErrorKind::Refused, "it runs\x1b").hint("shut it down"));
         let text = text(&vms);
+
         for expected in [
             "  All:\n  - No DHCP.\n\n",
             "  All but vm0, vm1:\n  - Add drivers.\n  vm0, vm1:\n  - Suspend BitLocker.\n\n",

@@ -15,7 +15,8 @@ use holdfast_events::BackupAction;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Age of a request at which it stops waiting for other hosts. A client that times out would lose a new password.
+/// Time after the start of a request at which it stops waiting for other hosts. A client that timed out would never
+/// receive the generated password.
 const SURVEY_DEADLINE: Duration = Duration::from_secs(40);
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -55,6 +56,7 @@ impl Context {
             .backup_targets
             .get(&name)
             .ok_or_else(|| ApiError::not_found(ObjectType::BackupTarget, &name))?;
+
         let mut new = BackupTarget {
             location: request.location.unwrap_or_else(|| old.location.clone()),
             password: request.password.unwrap_or_else(|| old.password.clone()),
@@ -64,6 +66,7 @@ impl Context {
             repository: old.repository.clone(),
             ..BackupTarget::default()
         };
+
         // A token must not be able to send the stored credentials to its own server.
         if new.location == old.location {
             new.credentials.clone_from(&old.credentials);
@@ -72,10 +75,12 @@ impl Context {
         }
         new.credentials.extend(request.credentials);
         new.credentials.retain(|_, value| !value.is_empty());
+
         Repository::new(&self.shared, &name, &new).check_opens().await?;
         let command = BackupCommand::SetTarget { name: name.clone(), new: new.clone().into() };
         let losses = self.change_backups(command).await?;
         self.audit(BackupAction::TargetChanged { name: name.clone(), location: new.location.clone() });
+
         let failed_hosts = match self.caller().dry_run {
             true => BTreeMap::new(),
             false => self.survey_backup_target(&name, &new, false, began).await,

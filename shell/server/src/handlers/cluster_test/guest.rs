@@ -39,6 +39,8 @@ impl Test {
             &image,
             Finding::ok(format!("runs on {} as {model}, and reads its disk", map.host_name(first))),
         );
+
+        // Migrate the VM to each other host in turn, and then back to the first.
         let others = map.working_hosts().filter(|member| {
             member.id != first && member.capabilities.as_ref().is_none_or(|host| !host.qemu.is_empty())
         });
@@ -66,6 +68,7 @@ impl Test {
             };
             self.add("migration", &way, finding);
         }
+
         self.begin("taking a snapshot and rolling back").await;
         let finding = in_time(self.roll_back()).await.unwrap_or_else(|failure| failure);
         self.add("rollback", &image, finding);
@@ -111,6 +114,7 @@ impl Test {
         let source = map.images.get(&self.guest.image).and_then(|image| map.volumes.get(&image.volume));
         let memory = self.guest.memory;
         let uefi = Some(self.guest.uefi);
+
         let request = CreateVm {
             name: self.name(),
             image: Some(self.guest.image.clone()),
@@ -128,6 +132,7 @@ impl Test {
             ..CreateVm::default()
         };
         self.finish(self.host.clone().create_vm(request, Some(self.task)).await?).await?;
+
         let deadline = Instant::now() + BOOT_TIMEOUT;
         loop {
             let host = self.wait_until_running().await?;

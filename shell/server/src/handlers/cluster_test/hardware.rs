@@ -34,9 +34,11 @@ impl Test {
         let mut problems =
             holdfast_health::host_problems(&map, &Vec::from_iter(hosts.values().cloned()), unix_seconds());
         problems.extend(holdfast_health::unfit_hosts(&map));
+
         let problem = |member: &Host, codes: &[Code]| {
             problems.iter().find(|it| codes.contains(&it.code) && it.subject.hosts().eq([member.id]))
         };
+
         for member in map.working_hosts() {
             let found = problem(member, &[Code::HostUnusable, Code::HostWithoutKvm, Code::CpuBelowBaseline]);
             self.add(
@@ -45,6 +47,7 @@ impl Test {
                 if hosts.contains_key(&member.id) { judge_kvm(member, found) } else { Finding::silent() },
             );
         }
+
         for member in map.members() {
             let finding =
                 match (hosts.get(&member.id), problem(member, &[Code::ClockSkew, Code::ClockUnsynchronised]))
@@ -76,6 +79,7 @@ impl Test {
     pub(super) async fn check_disks(&mut self) {
         let map = self.begin("measuring the disks").await;
         let hosts = BTreeSet::from_iter(map.members().map(|host| host.id));
+
         let before = self.counters(hosts.clone(), None).await;
         for pool in map.pools.keys() {
             if let Err(finding) = in_time(self.write_to_pool(&map, pool)).await {
@@ -83,17 +87,21 @@ impl Test {
             }
         }
         let after = self.counters(hosts, None).await;
+
         let mut disks = Vec::from_iter(map.disks.values());
         disks.sort_by_key(|disk| (disk.host, &disk.path));
         for disk in disks {
-            let of = |all: &BTreeMap<HostId, Counters>| {
+            let flushes_in = |all: &BTreeMap<HostId, Counters>| {
                 all.get(&disk.host)?.flushes.get(&disk.id.to_string()).copied()
             };
+
+            // Each pair holds the number of flushes and their total time.
             let mean = |(then, now): ((u64, u64), (u64, u64))| {
                 now.1.checked_sub(then.1)?.checked_div(now.0.checked_sub(then.0)?)
             };
+
             let finding = match after.contains_key(&disk.host) {
-                true => judge_disk(&map, disk, of(&before).zip(of(&after)).and_then(mean)),
+                true => judge_disk(&map, disk, flushes_in(&before).zip(flushes_in(&after)).and_then(mean)),
                 false => Finding::silent(),
             };
             self.add("disk", &format!("{} {}", map.host_name(disk.host), disk.path), finding);
@@ -105,6 +113,7 @@ impl Test {
         let mut left = Vec::from_iter(disks_for_new_data(map, pool));
         let copies = copies_in(map, pool);
         let mut volumes = Vec::new();
+
         for number in 1..=left.len() * VOLUMES_PER_DISK {
             let name = format!("{}-{pool}-{number}", self.name());
             let volume =
@@ -115,6 +124,7 @@ impl Test {
                 .propose(Command::Task(TaskCommand::CreateVolume { task: self.task, volume }))
                 .await?;
             let volume = created.into_volume()?;
+
             let map = self.host.newest_map().await;
             let before = left.len();
             left.retain(|disk| {
@@ -125,6 +135,7 @@ impl Test {
                 break;
             }
         }
+
         Ok(measurements::write_test_data(&self.host.shared, &volumes).await?)
     }
 
@@ -160,6 +171,7 @@ impl Test {
             }
             sleep(POLL_INTERVAL).await;
         };
+
         let advice = "run `holdfast network check`";
         let findings = match check {
             Some(check) if !check.faults.is_empty() => {
@@ -223,9 +235,11 @@ fn judge_disk(map: &ClusterMap, disk: &Disk, flush_micros: Option<u64>) -> Findi
             false => Finding::new(Failed, "the disk is out of service", "see `holdfast status`"),
         };
     };
+
     let lacks_smart = disk.wear.smart.as_ref().is_none_or(|it| it.is_outdated);
     let unknown = if lacks_smart { ", and SMART is unknown" } else { "" };
     let result = format!("a flush takes {:.2} ms{unknown}", micros as f64 / 1000.0);
+
     match &disk.wear.smart {
         _ if map.symptom(disk.id).is_some() => {
             Finding::new(Failed, result + ", and the drive is failing", "replace it")

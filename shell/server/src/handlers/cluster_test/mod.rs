@@ -24,11 +24,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Interval between two looks at something that the test waits for.
+/// Interval between polls while the test waits for a state.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time for a step. A migration gives up sooner by itself.
 const STEP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Number of hosts from which a cluster survives the loss of one.
+/// Minimum number of hosts with which a cluster survives the loss of one host.
 const SAFE_HOSTS: usize = 3;
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -78,7 +78,8 @@ impl Context {
         Ok(task.and_then(|task| serde_json::from_str(task.result.as_ref()?).ok()).unwrap_or_default())
     }
 
-    /// Waits until a VM finds no host with enough memory, although it did not lack one at first. Returns its name.
+    /// Waits until a VM cannot be placed on any host, and returns its name. Ignores VMs that were already waiting at the
+    /// call.
     async fn vm_without_memory(&self) -> String {
         let waiting = || {
             let map = self.shared.map();
@@ -156,7 +157,7 @@ struct Test {
     task: TaskId,
     guest: TestGuest,
     rows: Vec<TestRow>,
-    /// The problems that have a row.
+    /// The cluster's problems that the report already includes.
     reported: Vec<Problem>,
 }
 
@@ -172,11 +173,13 @@ impl Test {
             self.check_notifications().await;
             self.check_health().await;
         };
+
         let error = tokio::select! {
             _ = host.end_of_task(task) => return,
             name = host.vm_without_memory() => Some(format!("it has made room for virtual machine {name}")),
             () = Box::pin(steps) => None,
         };
+
         let done = match error {
             None => TaskCommand::Done { task, result: encode(None, self.rows), now: unix_seconds() },
             error => TaskCommand::End { task, error, now: unix_seconds() },
@@ -233,6 +236,7 @@ impl Test {
             Ok(status) => status.whole.problems,
             Err(error) => return self.add("health", "cluster", error.into()),
         };
+
         let mut findings = Vec::new();
         if hosts < SAFE_HOSTS {
             findings.push(Finding::new(
@@ -241,6 +245,7 @@ impl Test {
                 "use three hosts or more",
             ));
         }
+
         for problem in problems.iter().filter(|it| {
             it.severity > Severity::Info && self.reported.iter().all(|known| known.key() != it.key())
         }) {
@@ -248,6 +253,7 @@ impl Test {
                 if problem.severity == Severity::Critical { Verdict::Failed } else { Verdict::Warning };
             findings.push(Finding::of_problem(verdict, problem));
         }
+
         if findings.is_empty() {
             findings.push(Finding::ok("no further problem"));
         }

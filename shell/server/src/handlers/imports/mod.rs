@@ -30,6 +30,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 impl Context {
     async fn import_vms(self, request: ImportVms, is_plan: bool) -> Result<Task, ApiError> {
         let map = self.confirmed_map().await?;
+
         let own = digest(&(request.without_secrets(), is_plan));
         // A client that has lost its connection repeats the request.
         let running = map.tasks.values().find(|task| {
@@ -39,15 +40,18 @@ impl Context {
         if let Some(task) = running {
             return self.show_new_task(task.id).await;
         }
+
         let report = LiveReport::default();
         let source = Source::new(&self.shared, self.caller(), request, &report).await?;
         let verb = if is_plan { "plan the import of" } else { "import" };
         let what = format!("{verb} {}", printable(&source.request.source));
+
         let request = new_uuid();
         let task = self.new_task(&map, what.clone()).into();
         let work = TaskWork::Import { request, digest: own };
         let begin = TaskCommand::Begin { task, work: work.clone(), now: unix_seconds() };
         self.services.imports.add(request, &report);
+
         let host = self.clone();
         // The task must run even if this request is never answered.
         tokio::spawn(async move {
@@ -55,6 +59,7 @@ impl Context {
             host.audit(ClusterAction::ImportStarted { task: task.0, work: what });
             Import { host, task, source, report, is_plan }.run().await;
         });
+
         let task = self.propose(Command::Task(begin)).await?.into_task()?;
         self.show_new_task(task).await
     }
@@ -74,12 +79,14 @@ impl Context {
         let TaskWork::Import { request, .. } = task.work else {
             return Err(ApiError::new(ErrorKind::NotFound, format!("task {} is not an import", id.0)));
         };
+
         let mut report =
             self.shared.peers.call_host(task.host, &GetImportReport { request }).await?.ok_or_else(|| {
                 let what = format!("{} no longer has the report of task {}", map.host_name(task.host), id.0);
                 ApiError::new(ErrorKind::NotFound, what)
                     .hint("repeat the import; it skips what is already here")
             })?;
+
         report.interruption.take_if(|_| task.ended.is_some());
         // After a cancellation, only the map knows whether the last copy has ended in time.
         for row in report.vms.iter_mut().filter(|_| task.ended.is_some()) {

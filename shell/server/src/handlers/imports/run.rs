@@ -51,6 +51,7 @@ impl Import {
             .await
             .map_err(|error| self.report.lock().error.insert(shown(error)).to_string())?;
         self.report.lock().vms = candidates.iter().map(|it| it.row.clone()).collect();
+
         // A plan keeps its VMs in this map, so that they compete for names, addresses and space.
         let mut map = self.host.shared.wait_for_newest_map().await;
         let mut failures = Vec::new();
@@ -58,6 +59,7 @@ impl Import {
             if !self.is_plan {
                 map = self.host.shared.wait_for_newest_map().await;
             }
+
             let mut row = ImportedVm { state: ImportState::Checking, ..candidate.row.clone() };
             self.publish(position, &row, None, 0);
             row.state = match self.one_vm(position, candidate, &mut row, &mut map).await {
@@ -69,6 +71,7 @@ impl Import {
             };
             self.publish(position, &row, None, row.read_bytes);
         }
+
         match (failures.first().filter(|_| !self.is_plan), candidates.len()) {
             (None, _) => Ok(()),
             (Some(only), 1) => Err(only.clone()),
@@ -93,6 +96,7 @@ impl Import {
             row.read_bytes = 0;
             return Ok(ImportState::AlreadyImported);
         }
+
         let vm = described.prepare(map, row).await?;
         let with_vm = self.try_creation(map, &vm).await.map_err(|error| match &*error.code {
             "no-space" if self.is_plan && position > 0 => error.hint(
@@ -100,15 +104,18 @@ impl Import {
             ),
             _ => with_import_hint(error),
         })?;
+
         if self.is_plan {
             let rate = vm.read_rate(&self.source).await;
             row.estimated_ms = rate.map(|rate| (row.read_bytes as f64 / rate * 1000.0).ceil() as u64);
         }
+
         vm.verify(|progress| self.publish(position, row, Some(progress), progress.done_bytes)).await?;
         if self.is_plan {
             *map = with_vm;
             return Ok(ImportState::Ready);
         }
+
         row.state = ImportState::Copying;
         let verified = vm.checksum_bytes();
         self.copy(&vm, |progress| {
@@ -140,6 +147,7 @@ impl Import {
         let filling = |map: Arc<ClusterMap>| {
             map.vms.values().find(|it| it.imported_from == Some(vm.origin)).map(|it| it.creation_task)
         };
+
         tell(None);
         let task = loop {
             match self.host.create_vm_with(vm.request.clone(), None, Some(vm)).await {
@@ -153,12 +161,14 @@ impl Import {
                 None => tokio::time::sleep(PROGRESS_INTERVAL).await,
             }
         };
+
         let error = loop {
             match timeout(PROGRESS_INTERVAL, self.host.end_of_task(task)).await {
                 Ok(error) => break error,
                 Err(_) => tell(shared.tasks.progress_of(task)),
             }
         };
+
         filling(shared.map()).map(drop).ok_or_else(|| {
             ApiError::new(
                 ErrorKind::Refused,
@@ -167,7 +177,7 @@ impl Import {
         })
     }
 
-    /// Shows a row, of whose bytes `done_bytes` are read, and updates the progress of the whole task.
+    /// Publishes the row of a VM, of which `done_bytes` have been read, and updates the progress of the whole task.
     fn publish(&self, position: usize, row: &ImportedVm, progress: Option<Progress>, done_bytes: u64) {
         let rows = &mut self.report.lock().vms;
         rows[position] = ImportedVm { progress, ..row.clone() };
@@ -187,7 +197,7 @@ fn shown(error: ApiError) -> ApiError {
     ApiError { message: printable(&error.message), ..error }
 }
 
-/// Replaces advice that only the request for a new VM can follow.
+/// Replaces hints that apply only to the creation of a VM with hints that apply to an import.
 fn with_import_hint(error: ApiError) -> ApiError {
     match (error.kind, error.field.as_deref(), &*error.code) {
         (ErrorKind::Conflict, Some("uuid" | "mac"), _) => error
