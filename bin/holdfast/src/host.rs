@@ -349,6 +349,24 @@ pub fn rows(hosts: &[hosts::Host]) -> Vec<[String; 7]> {
     hosts.iter().map(row).collect()
 }
 
+/// Returns the lines about a host's guard.
+fn guard_text(guard: &hosts::Guard, names: &HostNames) -> String {
+    let state = if guard.running { "running" } else { "not running" };
+    let witnesses = Vec::from_iter(guard.witnesses.iter().map(|host_id| names.of(*host_id))).join(" and ");
+    let witnesses = if witnesses.is_empty() { "nobody" } else { &witnesses };
+    let mut text = format!("guard    {state}, witnessed by {witnesses}, open findings: {}\n", guard.total);
+
+    for finding in &guard.findings {
+        text.push_str(&format!("  {} {} {}\n", finding.severity, finding.id, finding.text));
+    }
+    for approval in &guard.approvals {
+        let until = output::time(approval.until_ms);
+        text.push_str(&format!("  approval {} until {until}: {}\n", approval.id, approval.text));
+    }
+    text.extend(guard.not_checked.iter().map(|what| format!("  not checked: {what}\n")));
+    text
+}
+
 fn text(detail: &hosts::HostDetail, names: &HostNames) -> String {
     let info = &detail.host;
     let local = |address: Option<std::net::SocketAddr>| {
@@ -390,23 +408,7 @@ fn text(detail: &hosts::HostDetail, names: &HostNames) -> String {
     text.extend(info.fault.iter().map(|fault| format!("fault    {fault}\n")));
 
     if let Some(guard) = &info.guard {
-        let state = if guard.running { "running" } else { "not running" };
-        let witnesses =
-            Vec::from_iter(guard.witnesses.iter().map(|host_id| names.of(*host_id))).join(" and ");
-        let witnesses = if witnesses.is_empty() { "nobody" } else { &witnesses };
-        text.push_str(&format!(
-            "guard    {state}, witnessed by {witnesses}, open findings: {}\n",
-            guard.total
-        ));
-
-        for finding in &guard.findings {
-            text.push_str(&format!("  {} {} {}\n", finding.severity, finding.id, finding.text));
-        }
-        for approval in &guard.approvals {
-            let until = output::time(approval.until_ms);
-            text.push_str(&format!("  approval {} until {until}: {}\n", approval.id, approval.text));
-        }
-        text.extend(guard.not_checked.iter().map(|what| format!("  not checked: {what}\n")));
+        text += &guard_text(guard, names);
     }
 
     if let Some(reason) = &info.quarantine_reason {

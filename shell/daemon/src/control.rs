@@ -43,6 +43,9 @@ const DIRECTOR_EVENTS: usize = 256;
 /// Maximum number of requests and connections from other hosts that wait for the control thread.
 const PEER_WORK_QUEUE: usize = 256;
 
+/// The tasks of the control thread. The daemon stops if one of them fails.
+type Tasks = tokio::task::JoinSet<anyhow::Result<()>>;
+
 /// Starts all tasks of the control thread and runs until the host stops.
 pub async fn run(
     services: Arc<Services>,
@@ -51,7 +54,7 @@ pub async fn run(
     listener: Listener,
     liveness: Liveness,
 ) -> anyhow::Result<()> {
-    let Services { shared, accepted, vms, findings, listeners, .. } = &*services;
+    let Services { shared, accepted, vms, findings, .. } = &*services;
     let (record, to_record) = std::sync::mpsc::sync_channel(usage::QUEUE_LEN);
     let _recorder = recorder::start(shared, to_record);
 
@@ -60,7 +63,7 @@ pub async fn run(
     let had_forgotten = shared.control.has_lost_state();
     vms.shutdown.load(shared).await;
 
-    let mut tasks = tokio::task::JoinSet::new();
+    let mut tasks = Tasks::new();
     let (work, to_do) = mpsc::channel(PEER_WORK_QUEUE);
     tasks.spawn(liveness.clone().serve_peers(
         listener,
@@ -81,32 +84,8 @@ pub async fn run(
     tasks.spawn(proposals::run_freed(shared.clone(), to_free));
     tasks.spawn(handle_reports(services.clone(), reports, proposals::Queues { prompt, additions }, free));
 
-    tasks.spawn(forward_maps(shared.clone()));
-    tasks.spawn(token_sync::sync_admin_token(shared.clone(), accepted.clone()));
-    tasks.spawn(token_sync::sync_named_tokens(shared.clone(), accepted.clone()));
-    tasks.spawn(holdfast_control::access::trust::run(shared.clone(), accepted.clone()));
-    tasks.spawn(alarms::run(shared.clone(), findings.clone()));
-    tasks.spawn(findings.login_providers.clone().run(shared.clone()));
-    tasks.spawn(health::watch_clients(shared.clone(), vms.clone(), findings.clone()));
-    tasks.spawn(health::watch_rebuilds(shared.clone(), findings.clone()));
-    tasks.spawn(guard::run(shared.clone(), services.guard.clone(), services.witnesses.clone()));
-    tasks.spawn(network_check::run(shared.clone(), vms.clone(), findings.clone(), listeners.clone()));
-
-    tasks.spawn(members::follow_map(shared.clone()));
-    tasks.spawn(members::refresh_on_unknown_peer(shared.clone()));
-    tasks.spawn(raft_group::reconcile(shared.clone()));
-    tasks.spawn(raft_group::notice_removal(shared.clone()));
-    tasks.spawn(raft_group::report_reversions(shared.clone()));
-    tasks.spawn(raft_group::report_write_failures(shared.clone()));
-    let control = shared.control.clone();
-    tasks.spawn(async move {
-        control.follow_while_stalled().await;
-        Ok(())
-    });
-
-    tasks.spawn(update_orders::follow(shared.clone()));
-    tasks.spawn(holdfast_control::update::lead(shared.clone(), findings.clone()));
-    tasks.spawn(renew_certificate(shared.clone()));
+    spawn_watchers(&mut tasks, &services);
+    spawn_membership_tasks(&mut tasks, &services);
     tasks.spawn(reports::report(shared.clone(), services.disk_reports.clone()));
 
     tasks.spawn(holdfast_control::volumes::check::returned::check_returned_disks(shared.clone()));
@@ -120,12 +99,7 @@ pub async fn run(
     tasks.spawn(shared.events.clone().log_repeats());
     tasks.spawn(shared.events.clone().log_continuations());
 
-    tasks.spawn(scrub::run(shared.clone(), services.scrubbed.clone()));
-    tasks.spawn(holdfast_control::backups::pictures::sweep_regularly(shared.clone()));
-    tasks.spawn(scheduler::take_snapshots(shared.clone()));
-    tasks.spawn(holdfast_control::backups::site::keep_described(shared.clone()));
-    tasks.spawn(scheduler::start_backup_jobs(shared.clone()));
-    tasks.spawn(snapshots::shortage::report(shared.clone()));
+    spawn_scheduled_work(&mut tasks, &services);
 
     tasks.spawn(listen::serve(services.clone()));
     let (leases, renewals) = vms::leases::start(shared.clone(), vms.clone())?;
@@ -166,6 +140,55 @@ pub async fn run(
         stop::stop(&services, &leases, with_cluster).await;
     }
     result
+}
+
+/// Starts the tasks that pass on new maps and credentials, and those that watch the health of the cluster.
+fn spawn_watchers(tasks: &mut Tasks, services: &Services) {
+    let Services { shared, accepted, vms, findings, listeners, .. } = services;
+
+    tasks.spawn(forward_maps(shared.clone()));
+    tasks.spawn(token_sync::sync_admin_token(shared.clone(), accepted.clone()));
+    tasks.spawn(token_sync::sync_named_tokens(shared.clone(), accepted.clone()));
+    tasks.spawn(holdfast_control::access::trust::run(shared.clone(), accepted.clone()));
+    tasks.spawn(alarms::run(shared.clone(), findings.clone()));
+    tasks.spawn(findings.login_providers.clone().run(shared.clone()));
+    tasks.spawn(health::watch_clients(shared.clone(), vms.clone(), findings.clone()));
+    tasks.spawn(health::watch_rebuilds(shared.clone(), findings.clone()));
+    tasks.spawn(guard::run(shared.clone(), services.guard.clone(), services.witnesses.clone()));
+    tasks.spawn(network_check::run(shared.clone(), vms.clone(), findings.clone(), listeners.clone()));
+}
+
+/// Starts the tasks that maintain this host's membership in the cluster, and those that update the hosts.
+fn spawn_membership_tasks(tasks: &mut Tasks, services: &Services) {
+    let Services { shared, findings, .. } = services;
+
+    tasks.spawn(members::follow_map(shared.clone()));
+    tasks.spawn(members::refresh_on_unknown_peer(shared.clone()));
+    tasks.spawn(raft_group::reconcile(shared.clone()));
+    tasks.spawn(raft_group::notice_removal(shared.clone()));
+    tasks.spawn(raft_group::report_reversions(shared.clone()));
+    tasks.spawn(raft_group::report_write_failures(shared.clone()));
+    let control = shared.control.clone();
+    tasks.spawn(async move {
+        control.follow_while_stalled().await;
+        Ok(())
+    });
+
+    tasks.spawn(update_orders::follow(shared.clone()));
+    tasks.spawn(holdfast_control::update::lead(shared.clone(), findings.clone()));
+    tasks.spawn(renew_certificate(shared.clone()));
+}
+
+/// Starts the recurring work on volumes: scrubbing, snapshots and backups.
+fn spawn_scheduled_work(tasks: &mut Tasks, services: &Services) {
+    let shared = &services.shared;
+
+    tasks.spawn(scrub::run(shared.clone(), services.scrubbed.clone()));
+    tasks.spawn(holdfast_control::backups::pictures::sweep_regularly(shared.clone()));
+    tasks.spawn(scheduler::take_snapshots(shared.clone()));
+    tasks.spawn(holdfast_control::backups::site::keep_described(shared.clone()));
+    tasks.spawn(scheduler::start_backup_jobs(shared.clone()));
+    tasks.spawn(snapshots::shortage::report(shared.clone()));
 }
 
 /// Registers this daemon incarnation, and then takes part in failure detection and opens the disks.

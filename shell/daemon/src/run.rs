@@ -67,32 +67,10 @@ async fn run_host(
 
     let identity = Identity::load(&dir.identity())?;
     let host = identity.host();
-    let accepted = AcceptedTokens::new(dir.load_admin_token()?);
-    let accepted = match Authority::load(&dir.identity()) {
-        Ok(authority) => accepted.with_sessions(holdfast_control::access::trust::session_secret(&authority)),
-        Err(error) => {
-            tracing::warn!(%error, "cannot accept web console sessions that were started on other hosts");
-            accepted
-        }
-    };
-
+    let accepted = accepted_tokens(&dir)?;
     let events = Events::new(EventLog::open(&dir.events(), host.0)?);
 
-    let mut front_ends = Vec::new();
-    for (kind, name, address) in [
-        (FrontEndKind::Iscsi, "iscsi", config.iscsi_address()),
-        (FrontEndKind::Nbd, "nbd", config.nbd_address()),
-    ] {
-        front_ends.extend(portals(activated, kind, name, &config.with_local_address(address))?);
-    }
-    front_ends.push(trusted_portal(&dir.vms().join(TRUSTED_SOCKET))?);
-    for left in activated.left_over() {
-        tracing::warn!(
-            left,
-            "a socket passed by systemd is not served: make the ports in holdfast.socket match [ports] in \
-             holdfast.toml"
-        );
-    }
+    let front_ends = open_front_ends(activated, &config, &dir)?;
 
     wait_for_address(&config).await;
     stay_out_if_duplicate(&dir, &liveness).await;
@@ -100,18 +78,7 @@ async fn run_host(
     let listener = liveness.listen(config.host_address(), identity.clone(), refusals.clone()).await?;
     let peer_address = data_address(config.host_address())?;
 
-    let cache_bytes = (holdfast_qemu::host_memory_mib() << 20) * config.metadata_cache_percent / 100;
-    let engine = EngineConfig {
-        host,
-        shards: config.shards_for(disk_count(&dir)),
-        owner: OwnerConfig { reads: config.reads, ..OwnerConfig::default() },
-        replica: ReplicaConfig::default(),
-        store: StoreConfig {
-            page_cache_bytes: PAGE_CACHE_BYTES.max(cache_bytes as usize),
-            ..StoreConfig::default()
-        },
-        iscsi_needs_chap: config.iscsi_needs_chap(),
-    };
+    let engine = engine_config(host, &config, &dir);
 
     let initiators_most = files::raise_limit();
     let (backend, why) = Backend::from_env()?;
@@ -166,6 +133,58 @@ async fn run_host(
     members::init_roster(shared).await?;
     *services.disks.local.lock().await = LocalDisks::load(shared)?;
     control::run(services, reports, own_requests, listener, liveness).await
+}
+
+/// Returns the tokens that the API accepts at the start.
+fn accepted_tokens(dir: &DataDir) -> anyhow::Result<AcceptedTokens> {
+    let accepted = AcceptedTokens::new(dir.load_admin_token()?);
+    Ok(match Authority::load(&dir.identity()) {
+        Ok(authority) => accepted.with_sessions(holdfast_control::access::trust::session_secret(&authority)),
+        Err(error) => {
+            tracing::warn!(%error, "cannot accept web console sessions that were started on other hosts");
+            accepted
+        }
+    })
+}
+
+/// Opens the iSCSI and NBD listeners, and warns of sockets from systemd that none of them uses.
+fn open_front_ends(
+    activated: &mut ActivatedSockets,
+    config: &Config,
+    dir: &DataDir,
+) -> anyhow::Result<Vec<Portal>> {
+    let mut front_ends = Vec::new();
+    for (kind, name, address) in [
+        (FrontEndKind::Iscsi, "iscsi", config.iscsi_address()),
+        (FrontEndKind::Nbd, "nbd", config.nbd_address()),
+    ] {
+        front_ends.extend(portals(activated, kind, name, &config.with_local_address(address))?);
+    }
+    front_ends.push(trusted_portal(&dir.vms().join(TRUSTED_SOCKET))?);
+
+    for left in activated.left_over() {
+        tracing::warn!(
+            left,
+            "a socket passed by systemd is not served: make the ports in holdfast.socket match [ports] in \
+             holdfast.toml"
+        );
+    }
+    Ok(front_ends)
+}
+
+fn engine_config(host: HostId, config: &Config, dir: &DataDir) -> EngineConfig {
+    let cache_bytes = (holdfast_qemu::host_memory_mib() << 20) * config.metadata_cache_percent / 100;
+    EngineConfig {
+        host,
+        shards: config.shards_for(disk_count(dir)),
+        owner: OwnerConfig { reads: config.reads, ..OwnerConfig::default() },
+        replica: ReplicaConfig::default(),
+        store: StoreConfig {
+            page_cache_bytes: PAGE_CACHE_BYTES.max(cache_bytes as usize),
+            ..StoreConfig::default()
+        },
+        iscsi_needs_chap: config.iscsi_needs_chap(),
+    }
 }
 
 /// Waits until the host has its configured address. A late bond or switch must not end the daemon. Until then the daemon

@@ -148,25 +148,32 @@ impl Restore {
             done.result.clone().and_then(|result| serde_json::from_value(result).ok()).unwrap_or_default();
         let name = report.name.clone().or(request.name).unwrap_or_default();
 
-        let mut text = format!("{what} is restored as {name}.");
-        if let Some(snapshot) = &report.snapshot {
-            text += &format!(" The snapshot {snapshot} has the former content.");
-        }
-        if is_vm {
-            text += &format!(" `holdfast vm start {name}` starts it.");
-        }
-        match report.plans.as_deref() {
-            Some([]) => text += "\nNo policy backs it up; see `holdfast backup policy`.",
-            Some(plans) => text += &format!("\nIt is backed up by {}.", plans.join(", ")),
-            None => {}
-        }
-        for line in omissions(&report, &name) {
-            text += &format!("\n{line}");
-        }
-        if report.lost_bytes > 0 {
-            text += &format!("\n{} could not be read, and became zeros:", show(report.lost_bytes));
-        }
-        text += &crate::volume::lost_text(&report.lost);
-        output::done(json, &done, &text)
+        output::done(json, &done, &restored_text(&what, &name, is_vm, &report))
     }
+}
+
+/// Describes the result of restoring the backup `what` as the object `name`.
+fn restored_text(what: &str, name: &str, is_vm: bool, report: &RestoreReport) -> String {
+    let mut text = format!("{what} is restored as {name}.");
+    if let Some(snapshot) = &report.snapshot {
+        text += &format!(" The snapshot {snapshot} has the former content.");
+    }
+    if is_vm {
+        text += &format!(" `holdfast vm start {name}` starts it.");
+    }
+
+    match report.plans.as_deref() {
+        Some([]) => text += "\nNo policy backs it up; see `holdfast backup policy`.",
+        Some(plans) => text += &format!("\nIt is backed up by {}.", plans.join(", ")),
+        None => {}
+    }
+
+    for line in omissions(report, name) {
+        text += &format!("\n{line}");
+    }
+    if report.lost_bytes > 0 {
+        text += &format!("\n{} could not be read, and became zeros:", show(report.lost_bytes));
+    }
+    text += &crate::volume::lost_text(&report.lost);
+    text
 }

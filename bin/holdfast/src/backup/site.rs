@@ -202,7 +202,9 @@ async fn follow(client: &Client, id: u64, quiet: bool) -> Result<(Task, SiteRepo
         }
 
         let count = format!("{} of {} restored", report.restored, report.total);
-        if std::mem::replace(&mut shown, report.restored) != shown && bar.is_hidden() && !quiet {
+        let has_advanced = report.restored != shown;
+        shown = report.restored;
+        if has_advanced && bar.is_hidden() && !quiet {
             output::line(&count)?;
         }
         if let Some(progress) = task.progress {

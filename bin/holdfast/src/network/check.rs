@@ -81,7 +81,9 @@ fn text(check: &NetworkCheck) -> String {
     }));
 
     let verdict = if check.is_complete() { "No faults found." } else { "The check is incomplete." };
-    parts.extend(check.faults.is_empty().then(|| verdict.into()));
+    if check.faults.is_empty() {
+        parts.push(verdict.into());
+    }
     parts.join("\n\n")
 }
 

@@ -62,7 +62,9 @@ impl Rebalance {
             (balance, lines)
         };
 
-        lines.extend(self.dry_run.then(|| "Nothing was changed.".into()));
+        if self.dry_run {
+            lines.push("Nothing was changed.".into());
+        }
         output::done(context.json(), &balance, &lines.join("\n"))
     }
 }

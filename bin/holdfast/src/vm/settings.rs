@@ -149,12 +149,18 @@ pub(super) fn rows(vm: &Vm) -> Vec<(&'static str, String)> {
         ("ha", ha.into()),
     ];
 
-    rows.extend((settings.priority > 0).then(|| ("priority", settings.priority.to_string())));
-    rows.extend(settings.windows.then(|| ("guest", "Windows".into())));
-    rows.extend(settings.tpm.then(|| ("tpm", "2.0".into())));
-    rows.extend(
-        (!settings.freeze).then(|| ("freeze", "off (snapshots and backups are as after a power cut)".into())),
-    );
+    if settings.priority > 0 {
+        rows.push(("priority", settings.priority.to_string()));
+    }
+    if settings.windows {
+        rows.push(("guest", "Windows".into()));
+    }
+    if settings.tpm {
+        rows.push(("tpm", "2.0".into()));
+    }
+    if !settings.freeze {
+        rows.push(("freeze", "off (snapshots and backups are as after a power cut)".into()));
+    }
     rows.extend(settings.cdroms.iter().map(|image| ("cdrom", image.clone())));
     rows
 }

@@ -90,7 +90,9 @@ impl Context {
 
         // Both changes share a log entry, so that neither kind of token can renew the other in between.
         let mut commands = vec![AccessCommand::RotateAdminToken { hash: TokenHash(token.secret.hash()) }];
-        commands.extend(request.all.then_some(AccessCommand::DeleteAllApiTokens));
+        if request.all {
+            commands.push(AccessCommand::DeleteAllApiTokens);
+        }
         let batch = Command::Batch(commands.into_iter().map(SingleCommand::Access).collect());
         let results = self.propose(batch).await?.into_batch()?;
         results.into_iter().try_for_each(|result| result.map(drop)).map_err(rejected)?;

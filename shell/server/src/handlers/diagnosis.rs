@@ -64,7 +64,14 @@ impl Context {
 
         let mut refusal = None;
         while let Some((name, answer)) = answers.next().await {
-            let bundle = answer.ok().and_then(|bundle| bundle.map_err(|error| refusal = Some(error)).ok());
+            let bundle = match answer {
+                Ok(Ok(bundle)) => Some(bundle),
+                Ok(Err(error)) => {
+                    refusal = Some(error);
+                    None
+                }
+                Err(_) => None,
+            };
             logs.add(&name, bundle).map_err(|error| failed(error.to_string()))?;
         }
         if let Some(refusal) = refusal.filter(|_| logs.is_empty()) {

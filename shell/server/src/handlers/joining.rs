@@ -96,42 +96,17 @@ impl Context {
         let ip: std::net::IpAddr = request.address.parse().map_err(|_| bad("address"))?;
         let address = std::net::SocketAddr::new(ip, request.host_port).to_string();
 
-        // The API opens before the first host has recorded the token that `holdfast init` printed. That has
-        // happened once any host has started.
-        let has_started = async {
-            while shared.map().hosts.values().all(|host| host.incarnation.0 == 0) {
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
-        };
-        tokio::time::timeout(START_TIMEOUT, has_started).await.map_err(|_| {
-            ApiError::new(ErrorKind::Unavailable, "the cluster is still starting")
-                .hint("try again in a moment")
-        })?;
-
+        self.wait_for_first_start().await?;
         let hash = TokenHash(secret.hash());
         let before = self.check_token(hash).await?;
-        if !request.formats.contains(&before.format.0) {
-            let what =
-                format!("this cluster has format {}, which the joining host does not support", before.format);
-            return Err(ApiError::new(ErrorKind::Refused, what).hint(format!(
-                "install Holdfast {} on that host, and try again with the same token",
-                env!("CARGO_PKG_VERSION")
-            )));
-        }
+        check_format(&before, &request)?;
 
         let admin = token_sync::current(shared).await.ok_or_else(|| {
             let what = "this host does not have the cluster's admin token yet, which was just replaced";
             ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
         })?;
 
-        if !request.disks_to_wipe.is_empty() {
-            let map = self.confirmed_map().await?;
-            let ids: BTreeSet<&String> = request.disks_to_wipe.iter().collect();
-            let known = Vec::from_iter(map.disks.keys().copied().filter(|id| ids.contains(&id.to_string())));
-            for id in known {
-                check_may_wipe(shared, &map, id).await?;
-            }
-        }
+        self.check_disks_to_wipe(&request).await?;
 
         let new = NewHost { name: request.name.clone(), address, key: key_hash(&key) };
         let now = unix_seconds();
@@ -189,6 +164,36 @@ impl Context {
         })
     }
 
+    /// Waits briefly until a host of the cluster has started.
+    async fn wait_for_first_start(&self) -> Result<(), ApiError> {
+        // The API opens before the first host has recorded the token that `holdfast init` printed. That has
+        // happened once any host has started.
+        let has_started = async {
+            while self.shared.map().hosts.values().all(|host| host.incarnation.0 == 0) {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        };
+        tokio::time::timeout(START_TIMEOUT, has_started).await.map_err(|_| {
+            ApiError::new(ErrorKind::Unavailable, "the cluster is still starting")
+                .hint("try again in a moment")
+        })
+    }
+
+    /// Refuses a join that would wipe a disk which this cluster still needs.
+    async fn check_disks_to_wipe(&self, request: &JoinRequest) -> Result<(), ApiError> {
+        if request.disks_to_wipe.is_empty() {
+            return Ok(());
+        }
+
+        let map = self.confirmed_map().await?;
+        let ids: BTreeSet<&String> = request.disks_to_wipe.iter().collect();
+        let known = Vec::from_iter(map.disks.keys().copied().filter(|id| ids.contains(&id.to_string())));
+        for id in known {
+            check_may_wipe(&self.shared, &map, id).await?;
+        }
+        Ok(())
+    }
+
     /// Creates a join token.
     async fn create_token(self) -> Result<Token, ApiError> {
         let secret = Secret::generate();
@@ -204,6 +209,18 @@ impl Context {
         let command = format!("holdfast join {token} --addr ADDRESS --disk PATH");
         Ok(Token { token, expires_ms: expires.as_millis(), command })
     }
+}
+
+/// Refuses a host that does not support the cluster's format.
+fn check_format(map: &ClusterMap, request: &JoinRequest) -> Result<(), ApiError> {
+    if !request.formats.contains(&map.format.0) {
+        let what = format!("this cluster has format {}, which the joining host does not support", map.format);
+        return Err(ApiError::new(ErrorKind::Refused, what).hint(format!(
+            "install Holdfast {} on that host, and try again with the same token",
+            env!("CARGO_PKG_VERSION")
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the details that a joining host needs about an existing host.

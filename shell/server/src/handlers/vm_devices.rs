@@ -171,30 +171,7 @@ impl Context {
             false => Vec::new(),
         };
 
-        if *name != current.name {
-            self.audit(VmEvent::Renamed { from: current.name.clone() }.of(name));
-        }
-        if changed.start_order != current.start_order {
-            let now_after = (changed.start_order.after != current.start_order.after)
-                .then(|| predecessor_names(&after, changed));
-            self.audit(
-                VmEvent::Changed {
-                    settings: stated(&ChangeStartOrder {
-                        after: now_after,
-                        add_after: Vec::new(),
-                        remove_after: Vec::new(),
-                        ..start_order
-                    }),
-                }
-                .of(name),
-            );
-        }
-        if changed.labels != current.labels {
-            let tags = changed.labels.tags.iter().cloned().collect();
-            self.audit(
-                VmEvent::Labelled { tags, has_new_note: changed.labels.note != current.labels.note }.of(name),
-            );
-        }
+        self.audit_name_order_and_labels(&after, current, changed, &start_order);
         if upgrade_hardware
             || changed.spec != current.spec
             || changed.pending_config != current.pending_config
@@ -212,10 +189,53 @@ impl Context {
             ));
         }
 
+        let vm = self.wait_for_cdroms(name, vm, has_cdroms).await?;
+        Ok(ChangedVm { vm, losses, warnings })
+    }
+
+    /// Logs an event for each change of a VM's name, start order or labels. `after` is the map with the change.
+    fn audit_name_order_and_labels(
+        &self,
+        after: &ClusterMap,
+        current: &holdfast_cluster::Vm,
+        changed: &holdfast_cluster::Vm,
+        start_order: &ChangeStartOrder,
+    ) {
+        let name = &changed.name;
+        if *name != current.name {
+            self.audit(VmEvent::Renamed { from: current.name.clone() }.of(name));
+        }
+
+        if changed.start_order != current.start_order {
+            let now_after = (changed.start_order.after != current.start_order.after)
+                .then(|| predecessor_names(after, changed));
+            self.audit(
+                VmEvent::Changed {
+                    settings: stated(&ChangeStartOrder {
+                        after: now_after,
+                        add_after: Vec::new(),
+                        remove_after: Vec::new(),
+                        ..start_order.clone()
+                    }),
+                }
+                .of(name),
+            );
+        }
+
+        if changed.labels != current.labels {
+            let tags = changed.labels.tags.iter().cloned().collect();
+            self.audit(
+                VmEvent::Labelled { tags, has_new_note: changed.labels.note != current.labels.note }.of(name),
+            );
+        }
+    }
+
+    /// Waits until a change of the CD-ROMs is in effect, if the request `has_cdroms`. Fails if that takes too long.
+    async fn wait_for_cdroms(&self, name: &str, vm: Vm, has_cdroms: bool) -> Result<Vm, ApiError> {
         let is_pending = |vm: &Vm| has_cdroms && (vm.changing_cdroms || vm.state == VmState::Unknown);
         let vm = self.wait_while(vm, DETACH_TIMEOUT, is_pending).await?;
         if !is_pending(&vm) || self.caller().dry_run {
-            return Ok(ChangedVm { vm, losses, warnings });
+            return Ok(vm);
         }
 
         let why = vm.reason.map(|reason| format!(": {reason}")).unwrap_or_default();

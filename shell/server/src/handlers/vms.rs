@@ -140,7 +140,9 @@ impl Context {
         let key = |slot| disk_key(uuid, imported_from, slot);
         let mut disks =
             self.new_disks(&map, &request, &mut sources, key, &NewDisk { bus, ..template.clone() }).await?;
-        disks.extend(first_boot.is_some().then_some((NewDisk { role: DiskRole::Seed, ..template }, None)));
+        if first_boot.is_some() {
+            disks.push((NewDisk { role: DiskRole::Seed, ..template }, None));
+        }
         if settings.uefi {
             disks.push((uefi_variables(&request.name, &pool, copies).await?, None));
         }

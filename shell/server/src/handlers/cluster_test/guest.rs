@@ -64,7 +64,11 @@ impl Test {
                     "repeat the test with the hosts of the first vendor in maintenance",
                 )
             } else {
-                in_time(self.migrate(to)).await.inspect(|_| from = to).unwrap_or_else(|failure| failure)
+                let migrated = in_time(self.migrate(to)).await;
+                if migrated.is_ok() {
+                    from = to;
+                }
+                migrated.unwrap_or_else(|failure| failure)
             };
             self.add("migration", &way, finding);
         }

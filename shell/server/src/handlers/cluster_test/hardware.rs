@@ -130,7 +130,9 @@ impl Test {
             left.retain(|disk| {
                 map.segments_of(volume).all(|it| it.members.iter().all(|copy| copy.disk != disk.id))
             });
-            volumes.extend((left.len() < before).then_some(volume));
+            if left.len() < before {
+                volumes.push(volume);
+            }
             if left.is_empty() {
                 break;
             }
