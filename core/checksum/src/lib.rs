@@ -13,7 +13,7 @@ pub fn crc32c(data: &[u8]) -> u32 {
 }
 
 /// Returns the checksum of a data block: the low half of its 64-bit XXH3.
-// The hash is compiled into the crate that inlines it, and only this crate is optimised in every profile.
+// Inlining would compile the hash into the caller's crate, but only this crate is optimised in every profile.
 #[inline(never)]
 pub fn block_checksum(block: &[u8]) -> u32 {
     twox_hash::XxHash3_64::oneshot(block) as u32

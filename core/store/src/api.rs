@@ -34,8 +34,8 @@ pub struct StoreConfig {
     pub dirty_limit_bytes: usize,
     /// Memory for extent pages that are not being changed. An engine divides it among its disks.
     pub page_cache_bytes: usize,
-    /// Memory for the data of records, committed or not, that have not been written back. Data beyond this
-    /// limit is read from the journal when needed. Discards wait while dirty data exceeds the sum of both limits.
+    /// Memory for the data of records, committed or not, that have not been written back. Data beyond this limit is read
+    /// from the journal when needed. Discards wait while dirty data exceeds this limit plus `dirty_limit_bytes`.
     pub log_memory_bytes: usize,
     /// Amount of journal to retain even after writeback, so that a briefly unreachable copy can catch up from
     /// the log.
@@ -117,7 +117,7 @@ pub struct DiskExpected {
     pub cluster: ClusterId,
     pub host: HostId,
     pub disk: DiskId,
-    /// True if the disk's last use ended with an error. Its last writes may then have left any content.
+    /// True if the disk's last use ended with an error. Its last writes may then have left arbitrary content.
     pub has_failed: bool,
 }
 
@@ -257,7 +257,7 @@ pub enum StoreEvent {
     BackingSpaceAvailable,
     /// The copies and their snapshots take so much of the journal that the store has begun to refuse new copies.
     JournalFull,
-    /// Opening the disk has left a part of its grown device unused. Both sizes are in bytes.
+    /// The device has grown, but the store uses only a part of it. Both sizes are in bytes.
     GrowthLimited { used: u64, device: u64 },
     /// The disk has failed permanently, for all its segments.
     DiskFailed {
@@ -284,10 +284,11 @@ pub enum StoreEvent {
     /// A superblock or the header of a journal batch is damaged at this byte offset. It has a duplicate, so nothing is
     /// lost, and the store replaces it.
     JournalRecovered { offset: u64 },
-    /// Opening the disk has found the data of a record damaged that is not known to be committed. The effect is that
-    /// of [`Self::PageDamaged`].
+    /// When the disk was opened, a record that is not known to be committed had damaged data. The copy becomes incomplete,
+    /// as with [`Self::PageDamaged`].
     RecordLost { segment: SegmentKey, lsn: Lsn },
-    /// Opening the disk has found no trace of these extents' pages. The effect is that of [`Self::PageDamaged`].
+    /// When the disk was opened, the pages of these extents were missing. The copy becomes incomplete, as with
+    /// [`Self::PageDamaged`].
     PagesMissing { segment: SegmentKey, extents: Vec<Range<u32>> },
 }
 
@@ -405,7 +406,7 @@ pub struct Usage {
     pub journal_bytes: u64,
     /// Bytes in use in the journal ring.
     pub journal_used: u64,
-    /// The number of copies in the journal, and the figures of the room that they take there.
+    /// The number of copies that have a state entry in the journal.
     pub copies: u64,
     pub journal_fill: JournalFill,
     /// The generation that both superblocks have reached. Only an older image of the disk can show a lower one.

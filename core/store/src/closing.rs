@@ -1,7 +1,7 @@
 //! The clean stop of a disk. It writes the committed data back, and then saves the extent table in the journal. The
 //! next start reads that table instead of all pages (docs/decisions/0096).
 //!
-//! The table is true only while no page changes, so writeback stops for good before the table is taken. Appends
+//! The table is valid only while no page changes, so writeback stops permanently before the table is saved. Appends
 //! continue. The table is left out if the ring lacks room for it, or if a lost page still waits for its replacement.
 
 use crate::disk::Disk;
@@ -10,7 +10,8 @@ use crate::journal::BURST_BLOCKS;
 use alloc::vec::Vec;
 use holdfast_types::{Duration, SegmentKey, Time};
 
-/// Time after which no further round starts. The journal keeps the rest, and the table saves more time.
+/// Time after which a clean stop starts no further writeback round. The remaining data stays in the journal, because
+/// saving the table shortens the next start more than writeback does.
 const WRITEBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An extent of a copy.
@@ -27,7 +28,7 @@ pub(crate) enum Closing {
         number: u32,
         rest: Option<CopyExtent>,
     },
-    /// The last entries get their echoes, at the latest from batch `until`.
+    /// Empty batches are written until the last entries have their echoes, at the latest until batch `until`.
     Echoing {
         until: u64,
     },
@@ -41,7 +42,7 @@ impl Disk {
         }
     }
 
-    /// Returns true if no page may change any more, and the tail must stay before the table.
+    /// Returns true if no page may change any more, and the journal's tail must not move past the saved table.
     pub(crate) fn is_frozen(&self) -> bool {
         matches!(self.closing, Some(Closing::SavingTable { .. } | Closing::Echoing { .. }))
     }
@@ -59,7 +60,7 @@ impl Disk {
         self.writeback.round().is_none().then_some(if is_done { Time(0) } else { until })
     }
 
-    /// Begins the table if writeback has finished.
+    /// Begins to save the extent table if writeback has finished.
     pub(crate) fn advance_closing(&mut self, now: Time) {
         if self.freeze_at().is_some_and(|at| at <= now) {
             self.writeback.freeze();
@@ -87,8 +88,8 @@ impl Disk {
             saving.or(Some(Closing::Echoing { until: self.journal.next_sequence() + BURST_BLOCKS }));
     }
 
-    /// Encodes the extents from `first` onwards, as many as fit into a part. Also returns the first one that is left.
-    /// Returns `None` if a page is lost.
+    /// Encodes the extents from `first` onwards, as many as fit into one part of the table. Also returns the first extent
+    /// that did not fit. Returns `None` if a page is lost.
     fn table_rows(&self, first: CopyExtent) -> Option<(Vec<u8>, Option<CopyExtent>)> {
         let mut rows = Vec::new();
         for (key, s) in self.segments.range(first.0..) {

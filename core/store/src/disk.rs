@@ -82,13 +82,15 @@ impl Disk {
             }
             return;
         }
+
         let is_client = match &order {
             StoreOrder::Append { records, .. } => records.iter().any(|record| record.is_client_io()),
             other => matches!(other, StoreOrder::Read { .. }),
         };
         self.device.note_order(now, is_client || token.source == OrderSource::Reader);
+
         match order {
-            // An image writes to the journal only if its copy has no state entry yet.
+            // An image needs the journal only if its copy has no state entry yet. This copy has one.
             StoreOrder::InstallImage { blocks } if self.segments[&key].account.state_batch.is_some() => {
                 self.install(key, token, blocks, out);
             }
@@ -119,7 +121,7 @@ impl Disk {
                 out.push(StoreOutput::Done { segment: key, token, outcome });
             }
             StoreOrder::Digest { extent } => {
-                // A check without a list of extents begins with this one.
+                // A check that does not ask for the list of extents begins with extent 0.
                 if extent == ExtentIndex(0) {
                     self.scrub_journal(now, out);
                 }

@@ -11,7 +11,7 @@ use holdfast_types::{EXTENT_BLOCKS, Lsn};
 
 const GROUP_EXTENTS: u32 = u64::BITS;
 const COLUMNS: usize = 6;
-/// Bits for a number of an extent's blocks.
+/// Number of bits needed to count the blocks of an extent.
 const COUNT_BITS: u32 = EXTENT_BLOCKS.ilog2() + 1;
 
 type Row = [u64; COLUMNS];
@@ -188,13 +188,13 @@ impl ExtentTable {
     /// Returns the pages of all entries, for a state entry.
     pub(crate) fn list(&self) -> PageList {
         let mut list = PageList::new(self.runs(), self.values().map(|entry| entry.sequence));
-        // The list supersedes all earlier tallies, even if their newest page is erased.
+        // The list supersedes all earlier tallies, even if the newest page that they count has been erased.
         list.newest = list.newest.max(self.tally.until);
         list
     }
     /// Returns those of the `wanted` extents that have no entry.
     pub(crate) fn missing(&self, wanted: &ExtentRuns) -> impl Iterator<Item = u32> {
-        // Most copies are unchanged, which saves a lookup for each extent of a large disk.
+        // Most copies have exactly the wanted extents. One comparison then saves a lookup for each extent.
         let differs = self.runs() != *wanted;
         wanted.ranges().filter(move |_| differs).flatten().filter(|extent| !self.contains(*extent))
     }
@@ -245,6 +245,7 @@ mod tests {
             let mut table = ExtentTable::default();
             let mut map = BTreeMap::new();
             for step in 0..256 {
+                // The numbers have random widths, and the possible width grows with each step.
                 let [a, b, c, d, e] = [(); 5].map(|()| rng.draw() >> rng.below(64).max(63 - step / 4));
                 let entry = ExtentEntry {
                     page: a as u32,
@@ -258,10 +259,12 @@ mod tests {
                     is_lost: rng.one_in(2),
                 };
                 let [extent, other] = [(); 2].map(|()| rng.below(span) as u32);
+
                 match rng.one_in(3) {
                     true => assert_eq!(table.remove(extent), map.remove(&extent)),
                     false => assert_eq!(table.insert(extent, entry), map.insert(extent, entry)),
                 }
+
                 assert!(table.runs().ranges().flatten().eq(map.keys().copied()));
                 assert_eq!(table.count_located(), map.values().filter_map(|e| e.location).count() as u64);
                 assert!(table.iter_from(other).eq(map.range(other..).map(|(i, entry)| (*i, *entry))));

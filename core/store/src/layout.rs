@@ -257,31 +257,42 @@ mod tests {
 
     #[test]
     fn a_grown_device_appends_pages_and_extents() {
-        let mut l = layout(1 << 30, &StoreConfig::default()).expect("fits");
-        let before = l.clone();
-        assert!(!l.grow((1 << 30) + GROWTH_MIN_BYTES - 1) && l == before, "a little is left alone");
+        let mut disk = layout(1 << 30, &StoreConfig::default()).expect("fits");
+        let before = disk.clone();
+        assert!(!disk.grow((1 << 30) + GROWTH_MIN_BYTES - 1) && disk == before, "a little is left alone");
+
         for (n, size) in [2 << 30, (2 << 30) + GROWTH_MIN_BYTES, 900 << 30].into_iter().enumerate() {
-            let pages = l.pages();
-            let extents = l.extent_count();
-            assert!(l.grow(size) && l.is_sound() && l.grown.len() == n + 1);
-            assert!(l.pages() - pages >= l.extent_count() - extents, "a page for each extent");
-            let last = l.extent_offset(l.extent_count() - 1) + EXTENT;
+            let pages = disk.pages();
+            let extents = disk.extent_count();
+            assert!(disk.grow(size) && disk.is_sound() && disk.grown.len() == n + 1);
+            assert!(disk.pages() - pages >= disk.extent_count() - extents, "a page for each extent");
+
+            let last = disk.extent_offset(disk.extent_count() - 1) + EXTENT;
             assert!(
                 (2 * EXTENT..4 * EXTENT).contains(&(size - last)),
                 "only the place of signatures is left"
             );
+
             // Existing pages and extents keep their offsets, and the new ones follow them.
             assert_eq!(
-                l.extent_offset(before.extent_count() - 1),
+                disk.extent_offset(before.extent_count() - 1),
                 before.extent_offset(before.extent_count() - 1)
             );
-            assert_eq!(l.page_offset(before.pages() - 1, true), before.page_offset(before.pages() - 1, true));
-            assert!(l.page_offset(pages, false) >= l.extent_offset(extents - 1) + EXTENT);
-            assert_eq!(l.page_run(pages - 1).1, 1, "reading pages stops at the end of a part");
+            assert_eq!(
+                disk.page_offset(before.pages() - 1, true),
+                before.page_offset(before.pages() - 1, true)
+            );
+            assert!(disk.page_offset(pages, false) >= disk.extent_offset(extents - 1) + EXTENT);
+            assert_eq!(disk.page_run(pages - 1).1, 1, "reading pages stops at the end of a part");
         }
-        assert_eq!((l.page_offset(l.pages(), false), l.extent_offset(l.extent_count())), (l.size, l.size));
-        (0..GROWTHS_MAX as u64).for_each(|n| _ = l.grow((1000 << 30) + n * GROWTH_MIN_BYTES));
-        assert!(l.grown.len() == GROWTHS_MAX && !l.grow(2000 << 30) && l.is_sound());
+
+        assert_eq!(
+            (disk.page_offset(disk.pages(), false), disk.extent_offset(disk.extent_count())),
+            (disk.size, disk.size)
+        );
+
+        (0..GROWTHS_MAX as u64).for_each(|n| _ = disk.grow((1000 << 30) + n * GROWTH_MIN_BYTES));
+        assert!(disk.grown.len() == GROWTHS_MAX && !disk.grow(2000 << 30) && disk.is_sound());
     }
 
     #[test]

@@ -203,8 +203,8 @@ impl Store {
         }
     }
 
-    /// Returns the version that both superblocks of the open disk have. Only then does an earlier build refuse the disk
-    /// whichever superblock is lost, so no structure of a later version may be written.
+    /// Returns the format version that both superblocks of the open disk have reached. No structure of a later version may
+    /// be written. If only one superblock named the later version and were lost, an earlier build would open the disk.
     pub fn version(&self) -> Option<u16> {
         self.disk().map(|disk| disk.journal.version())
     }
@@ -322,7 +322,7 @@ impl Store {
         }
     }
 
-    /// Returns true if [`Store::close`] has finished, or cannot. The journal holds the data in either case.
+    /// Returns true if [`Store::close`] has finished or can never finish. The journal holds the data in either case.
     pub fn is_closed(&self) -> bool {
         self.disk().is_none_or(|d| d.device.has_failed() || d.device.is_backing_full() || d.is_closed())
     }

@@ -52,30 +52,35 @@ impl Disk {
         sealed: Epoch,
         out: &mut Vec<StoreOutput>,
     ) -> Result<(), StoreRefusal> {
-        let Some(s) = self.segments.get(&key) else { return Err(StoreRefusal::Unknown) };
-        let end = cut_after.map_or(s.last().lsn, |after| after.min(s.last().lsn));
+        let Some(segment) = self.segments.get(&key) else { return Err(StoreRefusal::Unknown) };
+        let end = cut_after.map_or(segment.last().lsn, |after| after.min(segment.last().lsn));
         let follows = (end.0 + 1..).zip(&records).all(|(lsn, r)| r.position.lsn.0 == lsn);
         if !follows {
             return Err(StoreRefusal::Later);
         }
-        let cut = cut_after.filter(|after| *after < s.last().lsn);
+
+        let cut = cut_after.filter(|after| *after < segment.last().lsn);
         if let Err(refusal) = self.accept(key, cut, &records, out) {
             self.refusing.insert(key, refusal);
             return Err(refusal);
         }
+
         self.ensure_state_entry(key);
         cut.into_iter().for_each(|after| self.cut(key, after));
-        let Some(s) = self.segments.get_mut(&key) else { return Ok(()) };
-        let last = records.last().map_or(s.last(), |record| record.position);
+
+        let Some(segment) = self.segments.get_mut(&key) else { return Ok(()) };
+        let last = records.last().map_or(segment.last(), |record| record.position);
         let mut done = Some(Completion::Order { key, token, outcome: StoreOutcome::Appended { last } });
-        if sealed > s.sealed || records.is_empty() {
-            s.sealed = s.sealed.max(sealed);
-            self.journal.queue(key, &Entry::Seal(s.sealed), done.take_if(|_| records.is_empty()));
+        if sealed > segment.sealed || records.is_empty() {
+            segment.sealed = segment.sealed.max(sealed);
+            self.journal.queue(key, &Entry::Seal(segment.sealed), done.take_if(|_| records.is_empty()));
         }
+
         for record in records {
             let done = done.take_if(|_| record.position == last);
             self.log_record(key, record, done);
         }
+
         self.release_unclaimed(key);
         Ok(())
     }
@@ -166,35 +171,40 @@ impl Disk {
     }
 
     fn reset(&mut self, key: SegmentKey, token: OrderToken, base: LogPosition, sealed: Epoch) {
-        let Some(s) = self.segments.get_mut(&key) else { return };
-        let life = s.life;
-        let marked = s.marked;
-        let settled = s.settled;
-        self.space.forget_log(key, s);
+        let Some(segment) = self.segments.get_mut(&key) else { return };
+        let life = segment.life;
+        let marked = segment.marked;
+        let settled = segment.settled;
+
+        self.space.forget_log(key, segment);
         self.writeback.forget_log(key);
-        let gone: Vec<LogEntry> = s.log.drain(..).collect();
-        s.sealed = s.sealed.max(sealed);
-        let since = s.incomplete_since.unwrap_or(settled);
-        s.incomplete_since = Some(since);
-        s.trim = base;
-        s.commit = base.lsn;
-        s.durable = base.lsn;
-        s.settled = base.lsn;
-        s.marked = base.lsn;
-        s.repeats = DedupState::default();
-        s.versions.open_gap(base.lsn);
+        let gone: Vec<LogEntry> = segment.log.drain(..).collect();
+
+        segment.sealed = segment.sealed.max(sealed);
+        let since = segment.incomplete_since.unwrap_or(settled);
+        segment.incomplete_since = Some(since);
+        segment.trim = base;
+        segment.commit = base.lsn;
+        segment.durable = base.lsn;
+        segment.settled = base.lsn;
+        segment.marked = base.lsn;
+        segment.repeats = DedupState::default();
+        segment.versions.open_gap(base.lsn);
+
         // Discard committed data that is not written back, since a crash would lose it together with its
         // records. The data is newer than `incomplete_since`, so the resync images restore it.
-        let extents: Vec<ExtentIndex> = s.overlay.extents.keys().copied().map(ExtentIndex).collect();
+        let extents: Vec<ExtentIndex> = segment.overlay.extents.keys().copied().map(ExtentIndex).collect();
         for extent in extents {
-            s.counting_dirty(&mut self.dirty_bytes, |s| {
-                s.overlay.remove(extent, Lsn(u64::MAX), Lsn(u64::MAX), |_, b| !b.image)
+            segment.counting_dirty(&mut self.dirty_bytes, |segment| {
+                segment.overlay.remove(extent, Lsn(u64::MAX), Lsn(u64::MAX), |_, b| !b.image)
             });
         }
-        self.journal.note_reset(key, s);
-        self.journal.queue_state(key, s, true);
+
+        self.journal.note_reset(key, segment);
+        self.journal.queue_state(key, segment, true);
         let done = Completion::Cut { key, life, gone: direct_positions(&gone) };
         self.journal.queue(key, &Entry::Seal(sealed), Some(done));
+
         self.forget_entries(&gone, marked);
         self.release_unclaimed(key);
         let done = Completion::Order { key, token, outcome: StoreOutcome::Reset { since } };
@@ -214,7 +224,7 @@ impl Disk {
         let s = self.segments.get_mut(&key).ok_or(StoreRefusal::Unknown)?;
         s.incomplete_since = None;
         s.versions.accept_gap(false);
-        // A resync does not deliver every tombstone.
+        // A resync does not deliver every tombstone, so raise the floor to cover the missing ones.
         s.floor = s.floor.max(s.commit);
         let since_base = core::mem::replace(&mut s.repeats, repeats);
         merge_dedup_state(&mut s.repeats, since_base);
@@ -244,25 +254,27 @@ impl Disk {
 
     /// Drops a copy. Once the drop is durable, the space is freed and `Dropped` is reported.
     pub(crate) fn drop_segment(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {
-        let Some(mut s) = self.segments.remove(&key) else {
+        let Some(mut copy) = self.segments.remove(&key) else {
             if !self.device.has_failed() && !self.journal.is_dropping(key) {
                 out.push(StoreOutput::Dropped { segment: key });
             }
             return;
         };
+
         self.refuse_waiting(key, |_| true, StoreRefusal::Unknown, out);
-        self.forget_entries(s.log.make_contiguous(), s.marked);
-        self.dirty_bytes -= s.overlay.bytes;
-        self.space.forget_copy(key, &s);
+        self.forget_entries(copy.log.make_contiguous(), copy.marked);
+        self.dirty_bytes -= copy.overlay.bytes;
+        self.space.forget_copy(key, &copy);
         for page in self.writeback.forget_copy(key) {
-            self.space.retire(key, s.life, None, Some(page));
+            self.space.retire(key, copy.life, None, Some(page));
         }
-        s.extents.values().for_each(|entry| self.cache.remove(entry.page));
-        self.fail_installs(s.versions.take_installs(), out);
-        if s.account.state_batch.is_some() {
-            self.journal.queue_drop(key, &s);
+        copy.extents.values().for_each(|entry| self.cache.remove(entry.page));
+
+        self.fail_installs(copy.versions.take_installs(), out);
+        if copy.account.state_batch.is_some() {
+            self.journal.queue_drop(key, &copy);
         } else {
-            assert!(s.extents.is_empty(), "a copy without a durable state has nothing in place");
+            assert!(copy.extents.is_empty(), "a copy without a durable state has nothing in place");
             self.space.release_hold();
             out.push(StoreOutput::Dropped { segment: key });
         }

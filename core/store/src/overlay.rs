@@ -106,12 +106,13 @@ impl Overlay {
 
     /// Adds a block's state unless its layer has a newer one. Returns true if the state was added.
     pub(crate) fn insert(&mut self, extent: ExtentIndex, index: u32, block: OverlayBlock) -> bool {
-        let part = self.extents.entry(extent.0).or_default().layer_for(block.lsn);
+        let layer = self.extents.entry(extent.0).or_default().layer_for(block.lsn);
         let is_outdated_by = |lsn: Lsn| block.lsn < lsn || block.lsn == lsn && block.is_lost();
-        if is_outdated_by(part.zeroed_at.unwrap_or_default()) {
+        if is_outdated_by(layer.zeroed_at.unwrap_or_default()) {
             return false;
         }
-        let old = match part.blocks.entry(index) {
+
+        let old = match layer.blocks.entry(index) {
             Entry::Occupied(old) if is_outdated_by(old.get().lsn) => return false,
             Entry::Occupied(old) => old.into_mut(),
             Entry::Vacant(place) => {
@@ -119,6 +120,7 @@ impl Overlay {
                 return true;
             }
         };
+
         if old.lsn == block.lsn && !old.is_lost() {
             // Merge the two states: they have the same LSN, so they come from the same record. `image` stays
             // true only if neither came from the log. Prefer incoming data in memory, which has been
@@ -132,6 +134,7 @@ impl Overlay {
             }
             return true;
         }
+
         self.bytes += memory_bytes(&block);
         self.bytes -= memory_bytes(&core::mem::replace(old, block));
         true
@@ -171,7 +174,7 @@ impl Overlay {
         let Some(part) = self.extents.get_mut(&extent.0) else { return };
         let bytes = &mut self.bytes;
         part.layers.retain_mut(|layer| {
-            // Usually all blocks go. Removing them one by one would rebalance the tree again and again.
+            // Usually all blocks are removed. Removing them one by one would rebalance the tree again and again.
             if layer.blocks.iter().all(|(i, b)| gone(*i, b)) {
                 *bytes -= core::mem::take(&mut layer.blocks).values().map(memory_bytes).sum::<u64>();
             }

@@ -6,7 +6,7 @@ use alloc::{boxed::Box, collections::BTreeMap};
 use holdfast_types::{BLOCK_BYTES, Duration, Time};
 
 const MIN_PAGES: usize = 16;
-/// A cache that is too large frees this many pages and then pauses, so that other disks are served meanwhile.
+/// Number of pages that an oversized cache frees before it pauses, so that other disks are served meanwhile.
 const SHRINK_PAGES: usize = 1024;
 const SHRINK_PAUSE: Duration = Duration::from_millis(2);
 // A page counts as one block, which also covers its share of the maps and the allocator's rounding.

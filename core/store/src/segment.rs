@@ -50,8 +50,9 @@ pub(crate) struct ExtentEntry {
     pub applied: Lsn,
     /// Number of blocks that hold data.
     pub present: u32,
-    /// Upper bound of the number of present blocks that precede the last boundary before `newest`.
-    /// All present blocks precede a boundary at `newest`, which only a tombstone from an image can share with it.
+    /// Upper bound of the number of present blocks that were written before the last snapshot boundary below `newest`. If
+    /// a boundary lies exactly at `newest`, all present blocks precede it: only a tombstone from an image can have the LSN
+    /// of a boundary.
     pub older: u16,
     /// The page's sequence number. A page that is read back with a different number is stale.
     pub sequence: u64,
@@ -135,8 +136,8 @@ impl Segment {
         usize::try_from(lsn.0.checked_sub(self.trim.lsn.0 + 1)?).ok()
     }
 
-    /// Returns the page's blocks that precede the last boundary before its newest block. That boundary is unknown
-    /// during a gap and beyond the committed LSN `known`, so all blocks count then.
+    /// Returns the page's blocks that were written before the last snapshot boundary below its newest block. Returns all
+    /// its blocks if that boundary is unknown: during a gap, or beyond the committed LSN `known`.
     pub(crate) fn older_blocks(&self, page: &Page, known: Lsn) -> BlockSet {
         let newest = page.newest();
         let is_known = newest <= known && self.versions.gap_until.is_none();
@@ -202,6 +203,7 @@ impl Segment {
             dedup: self.repeats.clone(),
             ..ReplicaState::default()
         };
+
         for LogEntry { record, .. } in &self.log {
             let LogPosition { epoch, lsn } = record.position;
             if state.epochs.last().is_none_or(|(_, e)| *e != epoch) {
@@ -214,6 +216,7 @@ impl Segment {
                 state.fences.push((lsn, gateway, session));
             }
         }
+
         state
     }
 
@@ -275,25 +278,27 @@ impl Segment {
         freed
     }
 
-    fn overlay_write(&mut self, lsn: Lsn, w: &WriteData, journal: u64, direct: Option<u64>) {
+    fn overlay_write(&mut self, lsn: Lsn, write: &WriteData, journal: u64, direct: Option<u64>) {
         let boundary = self.versions.boundary_before(lsn).lsn;
-        for (extent, part) in w.range.by_extent() {
+        for (extent, part) in write.range.by_extent() {
             if self.is_applied(extent, lsn) {
                 continue;
             }
+
             self.overlay.open_layer(extent, lsn, boundary);
             for block in part.blocks() {
-                let i = (block.0 - w.range.start.0) as usize;
+                let i = (block.0 - write.range.start.0) as usize;
                 let at = i * BLOCK_BYTES;
-                let content = if w.data.is_empty() {
+                let content = if write.data.is_empty() {
                     Content::Journal(journal + at as u64)
                 } else {
-                    Content::Memory(w.data.slice(at..at + BLOCK_BYTES))
+                    Content::Memory(write.data.slice(at..at + BLOCK_BYTES))
                 };
+
                 let direct = direct.map(|start| start + at as u64);
                 let state = OverlayBlock {
                     lsn,
-                    checksum: w.checksums[i],
+                    checksum: write.checksums[i],
                     content,
                     heal: false,
                     image: false,
@@ -319,11 +324,13 @@ impl Segment {
             if !known || self.is_applied(extent, lsn) {
                 continue;
             }
+
             self.overlay.open_layer(extent, lsn, self.versions.boundary_before(lsn).lsn);
             if part.count == EXTENT_BLOCKS {
                 self.overlay.clear_extent(extent, lsn);
                 continue;
             }
+
             for block in part.blocks() {
                 let content = Content::Absent;
                 let state =

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The figures from which the fill of a journal follows, given the number of copies. All are in bytes.
+/// The figures that determine how full a journal is for a given number of copies. All are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalFill {
     /// The size of the journal.

@@ -46,7 +46,7 @@ pub enum WantedSpace {
         range: BlockRange,
         /// True if that request is a discard. Its record is small, but copying its blocks may take long.
         is_discard: bool,
-        /// The least number of blocks that other requests may change.
+        /// The minimum number of blocks that other requests must be allowed to change.
         blocks: u32,
     },
 }

@@ -159,7 +159,7 @@ pub struct Lineage {
 /// The accepted loss of a segment. A block is unreadable until it is written or discarded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostSegment {
-    /// The last snapshot from before the loss. No copy has anything of the snapshots up to this one.
+    /// The last snapshot from before the loss. No copy holds any data of the snapshots up to this one.
     pub last_snapshot: SnapshotNumber,
     /// The blocks that the segment had. Those that a resize adds later read as zeros.
     pub blocks: u32,

@@ -130,8 +130,8 @@ pub struct SnapshotUsage {
     pub blocks: u32,
     /// The part of `blocks` that neither another snapshot nor the live volume holds.
     pub exclusive: u32,
-    /// The blocks of disk space that this state is the latest to hold. They are free once it and all older ones are
-    /// deleted. The live volume holds whole extents.
+    /// The number of disk blocks for which this snapshot is the last holder. They become free once it and all older
+    /// snapshots are deleted. The live volume holds whole extents.
     pub held_last: u32,
 }
 

@@ -16,31 +16,32 @@ use holdfast_types::{BLOCK_BYTES, DiskOrder, DiskToken, Duration, Time};
 
 /// Maximum number of blocks in a piece. An SSD transfers them in about the time that a small request takes.
 const PIECE_BLOCKS: usize = 8;
-/// The same without clients, and the number of such pieces in flight.
+/// Maximum number of blocks in a piece while no client uses the disk.
 const IDLE_PIECE_BLOCKS: usize = 32;
 const IDLE_PIECES: usize = 4;
-/// Time after a client's last request from which resyncs have the disk to themselves. A client that waits for
-/// other disks comes rarely, and must not find this one flooded too.
+/// Time after a client's last request from which resyncs have the disk to themselves. A client that waits for other disks
+/// sends requests rarely, and must not find this disk overloaded too.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
-/// Number of sizes of a batch. Level `n` has 2ⁿ pieces.
+/// Number of batch sizes, called levels. A batch of level `n` has 2ⁿ pieces.
 const LEVELS: usize = 5;
 /// Number of batches in which the lowest level, and the one above the chosen level, are each measured once.
 const PROBE_PERIOD: u64 = 64;
 
-/// The pieces of one disk. It needs no timer, because a piece is held only while another is in flight.
+/// The queue of resync pieces for one disk. It needs no timer, because a piece is held back only while another is in
+/// flight.
 #[derive(Debug, Default)]
 pub(super) struct Background {
     now: Time,
     clients_until: Time,
     held: VecDeque<DiskOrder>,
-    /// The bytes of each piece that the device has.
+    /// The size in bytes of each piece that is in flight on the device.
     in_flight: BTreeMap<DiskToken, usize>,
     batch: Batch,
     /// The moving average of each level's time in nanoseconds, or 0 before its first batch.
     times: [u64; LEVELS],
 }
 
-/// The pieces that were released since the device last had none.
+/// The pieces that were submitted since the device last had no piece in flight.
 #[derive(Debug, Default)]
 struct Batch {
     number: u64,
@@ -87,7 +88,7 @@ impl Background {
         }
     }
 
-    /// Returns the next piece, if the device may have it now.
+    /// Returns the next piece, if it may be submitted to the device now.
     pub fn release(&mut self) -> Option<DiskOrder> {
         let bytes = bytes_of(&self.held.front()?.kind);
         if self.in_flight.is_empty() {

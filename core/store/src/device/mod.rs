@@ -94,7 +94,7 @@ impl Device {
         self.issue(order, out);
     }
 
-    /// Submits a piece of a resync, which waits for its turn.
+    /// Queues a piece of a resync's I/O. The piece is submitted when its turn comes (`background.rs`).
     pub(crate) fn submit_piece(&mut self, kind: DiskOrderKind, purpose: Purpose, out: &mut Vec<StoreOutput>) {
         let piece = self.register(kind, purpose);
         self.background.hold(piece);

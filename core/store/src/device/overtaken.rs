@@ -14,7 +14,7 @@ use holdfast_types::DiskToken;
 pub(crate) struct Reads {
     /// The reads that no write has touched, by disk offset, each with the offset of its end.
     untouched: BTreeMap<(u64, DiskToken), u64>,
-    /// Upper bound of their lengths in bytes.
+    /// Upper bound of the length of any read in `untouched`, in bytes.
     longest: u64,
 }
 

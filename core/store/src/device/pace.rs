@@ -57,7 +57,8 @@ impl Mean {
         self.time = self.time + took;
     }
 
-    /// Returns the mean without `busy`, and starts anew. The noted times never overlap, so `busy` counts only once.
+    /// Returns the mean latency without the time `busy`, and starts a new period. The recorded times never overlap, so
+    /// `busy` is subtracted only once.
     fn take(&mut self, busy: Duration) -> Duration {
         let Mean { count, time } = core::mem::take(self);
         Duration(time.0.saturating_sub(busy.0) / count.max(1))
@@ -109,16 +110,19 @@ impl LatencyMonitor {
         let busy = core::mem::take(&mut self.busy);
         let journal = self.journal.take(busy);
         let reads = self.reads.take(busy);
-        let takes = journal.max(reads);
-        let is_slow = takes >= SLOW_FROM;
+        let latency = journal.max(reads);
+        let is_slow = latency >= SLOW_FROM;
+
         // A latency of several seconds counts as several slow periods. The cap keeps one stall, such as a
         // suspended process, from marking the device as slow.
-        let periods = (takes.0 / PERIOD.0).clamp(1, u64::from(SLOW_PERIODS) - 2);
+        let periods = (latency.0 / PERIOD.0).clamp(1, u64::from(SLOW_PERIODS) - 2);
         for _ in 0..periods {
             self.recent = (self.recent << 1 | u32::from(is_slow)) & ((1 << WINDOW_PERIODS) - 1);
         }
+
         match self.slow_since {
             None if is_slow && self.recent.count_ones() >= SLOW_PERIODS => {
+                // A device that becomes slow again soon after a recovery must stay fast for longer before it is trusted.
                 let is_soon = self.clean < RELAPSE_PERIODS;
                 self.clean_needed =
                     if is_soon { (self.clean_needed * 2).min(MAX_CLEAN_PERIODS) } else { CLEAN_PERIODS };
@@ -129,6 +133,7 @@ impl LatencyMonitor {
             Some(_) if is_slow => self.clean = 0,
             _ => self.clean = self.clean.saturating_add(1),
         }
+
         if let Some(since) = self.slow_since.filter(|_| self.clean >= self.clean_needed) {
             self.slow_since = None;
             self.recent = 0;

@@ -157,22 +157,24 @@ fn kind_and_flags(record: &Record, direct: Option<u64>) -> (u8, u8) {
 fn encode_record(out: &mut Vec<u8>, record: &Record, data_block: u32, direct: Option<u64>) {
     out.u64(record.position.epoch.0);
     out.u64(record.position.lsn.0);
+
     if let Some(tag) = &record.request {
         put_gateway(out, tag.gateway);
         out.u64(tag.session.0);
         out.u64(tag.seq);
         out.u64(tag.low);
     }
+
     match &record.body {
         RecordBody::Start => {}
-        RecordBody::Write(w) => {
-            out.u32(w.range.start.0);
-            out.u32(w.range.count);
+        RecordBody::Write(write) => {
+            out.u32(write.range.start.0);
+            out.u32(write.range.count);
             match direct {
                 Some(at) => out.u64(at),
                 None => out.u32(data_block),
             }
-            w.checksums.iter().for_each(|c| out.u32(*c));
+            write.checksums.iter().for_each(|c| out.u32(*c));
         }
         RecordBody::Zero(range) => {
             out.u32(range.start.0);
@@ -216,38 +218,46 @@ fn decode_entry(r: &mut Reader<'_>) -> Option<(SegmentKey, Entry)> {
     r.is_empty().then_some((key, entry))
 }
 
-fn decode_record(r: &mut Reader<'_>, kind: u8, flags: u8) -> Option<Entry> {
-    let position = LogPosition::new(Epoch(r.u64()?), Lsn(r.u64()?));
+fn decode_record(reader: &mut Reader<'_>, kind: u8, flags: u8) -> Option<Entry> {
+    let position = LogPosition::new(Epoch(reader.u64()?), Lsn(reader.u64()?));
     let request = if flags & FLAG_TAGGED != 0 {
-        let gateway = gateway(r)?;
-        Some(RequestTag { gateway, session: SessionId(r.u64()?), seq: r.u64()?, low: r.u64()? })
+        let gateway = gateway(reader)?;
+        Some(RequestTag {
+            gateway,
+            session: SessionId(reader.u64()?),
+            seq: reader.u64()?,
+            low: reader.u64()?,
+        })
     } else {
         None
     };
+
     let mut data_block = 0;
     let mut direct = None;
     let body = match kind {
         KIND_START => RecordBody::Start,
         KIND_WRITE => {
-            let range = range(r)?;
+            let range = range(reader)?;
             if flags & FLAG_DIRECT != 0 {
-                direct = Some(r.u64()?);
+                direct = Some(reader.u64()?);
             } else {
-                data_block = r.u32()?;
+                data_block = reader.u32()?;
             }
+
             if range.count > MAX_RECORD_BLOCKS {
                 return None;
             }
-            let checksums: Option<Vec<u32>> = (0..range.count).map(|_| r.u32()).collect();
+            let checksums: Option<Vec<u32>> = (0..range.count).map(|_| reader.u32()).collect();
             RecordBody::Write(WriteData { range, data: Bytes::new(), checksums: Arc::from(checksums?) })
         }
-        KIND_ZERO => RecordBody::Zero(range(r)?),
+        KIND_ZERO => RecordBody::Zero(range(reader)?),
         _ => {
-            let gateway = gateway(r)?;
-            let session = if flags & FLAG_SESSION != 0 { Some(SessionId(r.u64()?)) } else { None };
+            let gateway = gateway(reader)?;
+            let session = if flags & FLAG_SESSION != 0 { Some(SessionId(reader.u64()?)) } else { None };
             RecordBody::Fence { gateway, session }
         }
     };
+
     Some(Entry::Record { record: Record { position, body, request }, data_block, direct })
 }
 
@@ -262,8 +272,8 @@ pub struct BatchHeader {
     pub sequence: u64,
     /// Byte offset of the batch on the disk.
     pub offset: u64,
-    /// A number that grows with each opening of the disk. An opening may reuse the sequence numbers of batches that
-    /// it took for torn, so this tells the batches apart.
+    /// A number that grows each time the disk is opened. After a restart, the sequence numbers of batches that were
+    /// discarded as torn are reused. This number tells the old and the new batches apart.
     pub opening: u64,
     /// Size of the fixed header, the entries and the echoes, in bytes.
     echoes_end: u32,
@@ -303,25 +313,28 @@ impl BatchHeader {
         if !has_magic(block, MAGIC) {
             return None;
         }
-        let mut r = Reader::new(&block[12..]);
-        if r.u16()? != FIRST_VERSION {
+
+        let mut reader = Reader::new(&block[12..]);
+        if reader.u16()? != FIRST_VERSION {
             return None;
         }
-        r.u16()?;
-        if r.u64()? != format_nonce {
+        reader.u16()?;
+        if reader.u64()? != format_nonce {
             return None;
         }
+
         let header = Self {
-            sequence: r.u64()?,
-            offset: r.u64()?,
-            opening: r.u64()?,
-            echoes_end: r.u32().filter(|_| r.u32().is_some())?,
-            header_blocks: r.u32()?,
-            data_blocks: r.u32()?,
-            entries: r.u32()?,
-            entries_end: r.u32()?,
-            pages: r.u64()?,
+            sequence: reader.u64()?,
+            offset: reader.u64()?,
+            opening: reader.u64()?,
+            echoes_end: reader.u32().filter(|_| reader.u32().is_some())?,
+            header_blocks: reader.u32()?,
+            data_blocks: reader.u32()?,
+            entries: reader.u32()?,
+            entries_end: reader.u32()?,
+            pages: reader.u64()?,
         };
+
         let ends = [
             BATCH_HEADER_BYTES as u64,
             header.entries_end.into(),
@@ -390,7 +403,7 @@ impl Head {
 pub struct NewBatch {
     /// The disk's format nonce.
     pub nonce: u64,
-    /// See [`BatchHeader`] for these two.
+    /// See [`BatchHeader::opening`].
     pub opening: u64,
     pub pages: u64,
     /// The encoded entries, and their number.
@@ -425,14 +438,15 @@ impl NewBatch {
             entries_end: entries_end as u32,
             pages: self.pages,
         };
-        let mut b = Vec::with_capacity(header.header_bytes() as usize);
-        b.bytes(MAGIC);
-        b.u32(0);
-        b.u16(FIRST_VERSION);
-        b.u16(0);
+
+        let mut buffer = Vec::with_capacity(header.header_bytes() as usize);
+        buffer.bytes(MAGIC);
+        buffer.u32(0);
+        buffer.u16(FIRST_VERSION);
+        buffer.u16(0);
         [self.nonce, header.sequence, header.offset, header.opening]
             .into_iter()
-            .for_each(|field| b.u64(field));
+            .for_each(|field| buffer.u64(field));
         let sizes = [
             header.echoes_end,
             0,
@@ -441,14 +455,16 @@ impl NewBatch {
             header.entries,
             header.entries_end,
         ];
-        sizes.into_iter().for_each(|field| b.u32(field));
-        b.u64(header.pages);
-        debug_assert_eq!(b.len(), BATCH_HEADER_BYTES);
-        b.bytes(&self.entries);
-        echoes.for_each(|echo| b.bytes(echo));
-        b.resize(header.header_bytes() as usize, 0);
-        write_checksum(&mut b);
-        let blocks = Bytes::from(b);
+        sizes.into_iter().for_each(|field| buffer.u32(field));
+        buffer.u64(header.pages);
+        debug_assert_eq!(buffer.len(), BATCH_HEADER_BYTES);
+
+        buffer.bytes(&self.entries);
+        echoes.for_each(|echo| buffer.bytes(echo));
+        buffer.resize(header.header_bytes() as usize, 0);
+        write_checksum(&mut buffer);
+
+        let blocks = Bytes::from(buffer);
         (Head { header, bytes: blocks.slice(..entries_end) }, blocks)
     }
 }
@@ -459,8 +475,8 @@ pub struct Batch {
     pub entries: Vec<(SegmentKey, Entry)>,
     /// The records whose data fails its checksums. Empty if the batch is intact.
     pub damaged: Vec<(SegmentKey, LogPosition)>,
-    /// True if an interrupted write may explain that damage. It does not explain placeholders, which stand for data
-    /// that was damaged before its record was copied forward.
+    /// True if an interrupted write may have caused the damage in `damaged`. It cannot have caused placeholders, which
+    /// stand for data that was already damaged before its record was copied forward.
     pub may_be_torn: bool,
     /// The data blocks.
     pub data: Bytes,

@@ -18,8 +18,9 @@ use holdfast_types::{SegmentId, SegmentIncarnation, SegmentKey, VolumeId};
 pub const FIRST_VERSION: u16 = 9;
 /// The disk version of a cluster that has confirmed the format of version 0.2.
 pub const VERSION_0_2: u16 = 10;
-/// The latest disk version that this build reads. Only the superblocks name a disk's version, so a build must refuse
-/// a later one. A structure that it adds may be written once [`crate::Store::version`] has reached it.
+/// The latest disk version that this build reads. Only the superblocks record a disk's version, so a build must refuse a
+/// disk with a later version. A structure that a version adds may be written once [`crate::Store::version`] has reached
+/// that version.
 pub const VERSION: u16 = VERSION_0_2;
 
 /// Offset of the checksum. The checksummed bytes start at `CRC_COVERS_FROM`.

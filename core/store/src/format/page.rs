@@ -164,32 +164,36 @@ impl Page {
 
     /// Encodes the page as one disk block.
     pub fn encode(&self, format_nonce: u64) -> Vec<u8> {
-        let mut b = Vec::with_capacity(BLOCK_BYTES);
-        b.bytes(MAGIC);
-        b.u32(0);
-        b.u16(FIRST_VERSION);
-        b.u16(0);
-        b.u64(format_nonce);
-        b.u64(self.sequence);
-        b.key(self.key);
-        b.u64(self.life);
-        b.u32(self.extent.0);
-        b.u32(self.location.unwrap_or(NO_LOCATION));
-        b.u32(self.references);
-        b.u32(self.key_id);
-        b.u32(self.compression);
-        b.u32(crc32c(&b[HEADER_FIELDS]));
-        b.u64(self.applied.0);
-        b.u64(self.tally.until);
-        b.u64(self.tally.sum);
-        b.u64(self.tally.replaced);
-        b.resize(TABLE_AT, 0);
-        self.present.iter().for_each(|w| b.u64(*w));
-        b.bytes(self.checksums.map(u32::to_le_bytes).as_flattened());
-        b.bytes(self.lsns.map(|lsn| lsn.0.to_le_bytes()).as_flattened());
-        b.resize(BLOCK_BYTES, 0);
-        write_checksum(&mut b);
-        b
+        let mut buffer = Vec::with_capacity(BLOCK_BYTES);
+        buffer.bytes(MAGIC);
+        buffer.u32(0);
+        buffer.u16(FIRST_VERSION);
+        buffer.u16(0);
+        buffer.u64(format_nonce);
+        buffer.u64(self.sequence);
+
+        buffer.key(self.key);
+        buffer.u64(self.life);
+        buffer.u32(self.extent.0);
+        buffer.u32(self.location.unwrap_or(NO_LOCATION));
+        buffer.u32(self.references);
+        buffer.u32(self.key_id);
+        buffer.u32(self.compression);
+        buffer.u32(crc32c(&buffer[HEADER_FIELDS]));
+
+        buffer.u64(self.applied.0);
+        buffer.u64(self.tally.until);
+        buffer.u64(self.tally.sum);
+        buffer.u64(self.tally.replaced);
+
+        buffer.resize(TABLE_AT, 0);
+        self.present.iter().for_each(|w| buffer.u64(*w));
+        buffer.bytes(self.checksums.map(u32::to_le_bytes).as_flattened());
+        buffer.bytes(self.lsns.map(|lsn| lsn.0.to_le_bytes()).as_flattened());
+
+        buffer.resize(BLOCK_BYTES, 0);
+        write_checksum(&mut buffer);
+        buffer
     }
 
     /// Decodes a block. Returns `None` unless it is a valid page with this format nonce.
@@ -201,40 +205,43 @@ impl Page {
     }
 
     fn fields(block: &[u8], format_nonce: u64) -> Option<Box<Self>> {
-        let mut r = Reader::new(&block[12..]);
-        if r.u16()? != FIRST_VERSION {
+        let mut reader = Reader::new(&block[12..]);
+        if reader.u16()? != FIRST_VERSION {
             return None;
         }
-        r.u16()?;
-        if r.u64()? != format_nonce {
+        reader.u16()?;
+        if reader.u64()? != format_nonce {
             return None;
         }
-        let sequence = r.u64()?;
-        let key = r.key()?;
-        let life = r.u64()?;
-        let extent = ExtentIndex(r.u32()?);
+
+        let sequence = reader.u64()?;
+        let key = reader.key()?;
+        let life = reader.u64()?;
+        let extent = ExtentIndex(reader.u32()?);
         if extent.0 >= MAX_EXTENTS {
             return None;
         }
+
         let mut page = Self::empty(key, life, extent);
         page.sequence = sequence;
-        page.location = Some(r.u32()?).filter(|l| *l != NO_LOCATION);
-        page.references = r.u32()?;
-        page.key_id = r.u32()?;
-        page.compression = r.u32()?;
+        page.location = Some(reader.u32()?).filter(|l| *l != NO_LOCATION);
+        page.references = reader.u32()?;
+        page.key_id = reader.u32()?;
+        page.compression = reader.u32()?;
         // Skip the header checksum.
-        r.u32()?;
-        page.applied = Lsn(r.u64()?);
-        page.tally = VersionTally { until: r.u64()?, sum: r.u64()?, replaced: r.u64()? };
-        let mut r = Reader::new(&block[TABLE_AT..]);
+        reader.u32()?;
+        page.applied = Lsn(reader.u64()?);
+        page.tally = VersionTally { until: reader.u64()?, sum: reader.u64()?, replaced: reader.u64()? };
+
+        let mut reader = Reader::new(&block[TABLE_AT..]);
         for word in &mut page.present {
-            *word = r.u64()?;
+            *word = reader.u64()?;
         }
         // Opening a disk decodes every page, so these loops have no branch.
-        for (checksum, bytes) in page.checksums.iter_mut().zip(r.take(BLOCKS * 4)?.as_chunks().0) {
+        for (checksum, bytes) in page.checksums.iter_mut().zip(reader.take(BLOCKS * 4)?.as_chunks().0) {
             *checksum = u32::from_le_bytes(*bytes);
         }
-        for (lsn, bytes) in page.lsns.iter_mut().zip(r.take(BLOCKS * 8)?.as_chunks().0) {
+        for (lsn, bytes) in page.lsns.iter_mut().zip(reader.take(BLOCKS * 8)?.as_chunks().0) {
             *lsn = Lsn(u64::from_le_bytes(*bytes));
         }
         Some(page)

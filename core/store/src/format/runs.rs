@@ -7,15 +7,15 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use serde::{Deserialize, Serialize};
 
-/// Later runs and generations are left out, so that a state entry stays small. A segment's live extents need at most
-/// 513 runs.
+/// Maximum number of runs in a list. Further runs and their generations are left out, so that a state entry stays small. A
+/// segment's live extents need at most 513 runs.
 const MAX_RUNS: usize = 2048;
 const MAX_GENERATIONS: usize = 1 << 16;
-/// The remainder of a page's sequence number by this is its generation.
+/// Number of page generations. A page's generation is its sequence number modulo this constant.
 const GENERATIONS: u64 = 16;
 
-/// Returns the sequence number for a page write. `last` is that of the disk's last one, and `previous` that of the
-/// version which the write replaces.
+/// Returns the sequence number for a page write. `last` is the sequence number of the disk's last page write. `previous`
+/// is that of the page version which the write replaces.
 pub(crate) fn next_sequence(last: u64, previous: u64) -> u64 {
     (last / GENERATIONS + 1) * GENERATIONS + (previous + 1) % GENERATIONS
 }

@@ -48,34 +48,39 @@ pub enum SuperblockError {
 impl Superblock {
     /// Encodes the superblock as one disk block.
     pub fn encode(&self) -> Vec<u8> {
-        let mut b = Vec::with_capacity(BLOCK_BYTES);
-        b.bytes(MAGIC);
-        b.u32(0);
-        b.u16(self.version);
-        b.u16(self.identity.host.0);
-        b.u64(self.generation);
-        b.u128(self.identity.cluster.0);
-        b.u128(self.identity.disk.0);
-        b.u32(self.identity.incarnation.0);
-        b.u32(self.page_limit);
-        b.u64(self.identity.boot_nonce);
-        b.u64(self.format_nonce);
-        b.u64(self.layout.size);
+        let mut buffer = Vec::with_capacity(BLOCK_BYTES);
+        buffer.bytes(MAGIC);
+        buffer.u32(0);
+        buffer.u16(self.version);
+        buffer.u16(self.identity.host.0);
+        buffer.u64(self.generation);
+
+        buffer.u128(self.identity.cluster.0);
+        buffer.u128(self.identity.disk.0);
+        buffer.u32(self.identity.incarnation.0);
+        buffer.u32(self.page_limit);
+        buffer.u64(self.identity.boot_nonce);
+        buffer.u64(self.format_nonce);
+
+        buffer.u64(self.layout.size);
         for range in [&self.layout.journal, &self.layout.metadata, &self.layout.extents] {
-            b.u64(range.start);
-            b.u64(range.end);
+            buffer.u64(range.start);
+            buffer.u64(range.end);
         }
-        b.u64(self.tail.sequence);
-        b.u64(self.tail.offset);
-        b.u32(self.layout.grown.len() as u32);
-        b.u32(0);
+
+        buffer.u64(self.tail.sequence);
+        buffer.u64(self.tail.offset);
+
+        buffer.u32(self.layout.grown.len() as u32);
+        buffer.u32(0);
         for range in self.layout.grown.iter().flat_map(|p| [&p.metadata, &p.extents]) {
-            b.u64(range.start);
-            b.u64(range.end);
+            buffer.u64(range.start);
+            buffer.u64(range.end);
         }
-        b.resize(BLOCK_BYTES, 0);
-        write_checksum(&mut b);
-        b
+
+        buffer.resize(BLOCK_BYTES, 0);
+        write_checksum(&mut buffer);
+        buffer
     }
 
     /// Returns the disk offset for this generation.
@@ -113,26 +118,32 @@ impl Superblock {
         Self::fields(version, &mut r).filter(Self::is_sound).ok_or(SuperblockError::Damaged)
     }
 
-    fn fields(version: u16, r: &mut Reader<'_>) -> Option<Self> {
-        let host = HostId(r.u16()?);
-        let generation = r.u64()?;
-        let cluster = ClusterId(r.u128()?);
-        let disk = DiskId(r.u128()?);
-        let incarnation = DiskIncarnation(r.u32()?);
-        let page_limit = r.u32()?;
-        let boot_nonce = r.u64()?;
-        let format_nonce = r.u64()?;
-        let size = r.u64()?;
-        let journal = r.u64()?..r.u64()?;
-        let metadata = r.u64()?..r.u64()?;
-        let extents = r.u64()?..r.u64()?;
-        let tail = BatchPosition { sequence: r.u64()?, offset: r.u64()? };
+    fn fields(version: u16, reader: &mut Reader<'_>) -> Option<Self> {
+        let host = HostId(reader.u16()?);
+        let generation = reader.u64()?;
+        let cluster = ClusterId(reader.u128()?);
+        let disk = DiskId(reader.u128()?);
+        let incarnation = DiskIncarnation(reader.u32()?);
+        let page_limit = reader.u32()?;
+        let boot_nonce = reader.u64()?;
+        let format_nonce = reader.u64()?;
+
+        let size = reader.u64()?;
+        let journal = reader.u64()?..reader.u64()?;
+        let metadata = reader.u64()?..reader.u64()?;
+        let extents = reader.u64()?..reader.u64()?;
+        let tail = BatchPosition { sequence: reader.u64()?, offset: reader.u64()? };
+
         let mut grown = Vec::new();
-        let pieces = r.u32()? as usize;
-        r.u32()?;
+        let pieces = reader.u32()? as usize;
+        reader.u32()?;
         for _ in 0..pieces.min(GROWTHS_MAX + 1) {
-            grown.push(Region { metadata: r.u64()?..r.u64()?, extents: r.u64()?..r.u64()? });
+            grown.push(Region {
+                metadata: reader.u64()?..reader.u64()?,
+                extents: reader.u64()?..reader.u64()?,
+            });
         }
+
         Some(Self {
             version,
             generation,

@@ -21,7 +21,7 @@ pub struct TablePart {
     /// The position of the part in the table, from 0.
     pub number: u32,
     pub is_last: bool,
-    /// A life that no copy on the disk has had. Pages of dropped copies are not in the table, but may still exist.
+    /// A life ID that no copy on the disk has had. Pages of dropped copies are not in the table, but may still exist.
     pub next_life: u64,
     /// The size of the rows in bytes, and their crc32c.
     pub len: u32,
@@ -49,10 +49,10 @@ impl TablePart {
     }
 }
 
-/// The facts about one extent page, in postcard.
+/// The summary of one extent page. It is encoded with postcard.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct TableRow {
-    /// The segment and the life of the copy, unless the previous row of the part has the same.
+    /// The segment and the life ID of the copy. `None` if they are the same as in the previous row of this part.
     pub copy: Option<(SegmentKey, u64)>,
     pub extent: u32,
     pub entry: ExtentEntry,

@@ -1,7 +1,8 @@
 //! The tally of a copy's pages of versions, which each of its pages carries (docs/decisions/0092).
 //!
-//! A full journal cannot list new pages of versions, and writeback must go on to free it. The pages that rely on those
-//! versions then prove that they existed. This takes neither room in the journal nor another write.
+//! A full journal has no room for a state entry that lists new pages of versions, yet writeback must continue in order to
+//! free the journal. The tallies in later pages then prove that those pages of versions existed. This takes neither room
+//! in the journal nor another write.
 
 use crate::extents::ExtentTable;
 use crate::segment::ExtentEntry;
@@ -25,7 +26,7 @@ fn share(extent: u32, entry: Option<ExtentEntry>) -> u64 {
 }
 
 impl VersionTally {
-    /// Follows a change of an extent's entry.
+    /// Updates the tally after an extent's entry has changed from `old` to `new`.
     pub(crate) fn update(&mut self, extent: u32, old: Option<ExtentEntry>, new: Option<ExtentEntry>) {
         if extent >= VERSION_EXTENT.0 {
             self.until = self.until.max(new.map_or(0, |new| new.sequence));
@@ -38,7 +39,7 @@ impl VersionTally {
         Self { replaced: share(extent, old), ..self }
     }
 
-    /// Takes the tally of another page of the copy. Only the newest tally counts.
+    /// Merges the tally of another page of the same copy into this tally. Only the newest tally counts.
     pub(crate) fn merge(&mut self, other: Self) {
         match other.until.cmp(&self.until) {
             Ordering::Less => {}

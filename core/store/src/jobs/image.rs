@@ -43,6 +43,7 @@ impl Disk {
             let outcome = StoreOutcome::BadBlocks { blocks: bad };
             return out.push(StoreOutput::Done { segment: key, token, outcome });
         }
+
         let extents: BTreeSet<u32> = blocks.iter().map(|b| b.block.extent().0).collect();
         let has_data =
             |extent: &u32| blocks.iter().any(|b| b.data.is_some() && b.block.extent().0 == *extent);
@@ -50,24 +51,27 @@ impl Disk {
         if let Err(refusal) = self.admit_images(key, &with_data) {
             return refuse(key, token, refusal, out);
         }
+
         // Make sure that the journal records this copy. Recovery ignores the pages of a copy that has no
         // state entry.
         self.ensure_state_entry(key);
-        let Some(s) = self.segments.get_mut(&key) else { return };
-        for b in blocks {
-            let content = b.data.map_or(Content::Absent, Content::Memory);
+
+        let Some(segment) = self.segments.get_mut(&key) else { return };
+        for incoming in blocks {
+            let content = incoming.data.map_or(Content::Absent, Content::Memory);
             let state = OverlayBlock {
-                lsn: b.lsn,
-                checksum: b.checksum,
+                lsn: incoming.lsn,
+                checksum: incoming.checksum,
                 content,
                 heal: false,
                 image: true,
                 direct: None,
             };
-            s.counting_dirty(&mut self.dirty_bytes, |s| {
-                s.overlay.insert(b.block.extent(), b.block.in_extent(), state)
+            segment.counting_dirty(&mut self.dirty_bytes, |segment| {
+                segment.overlay.insert(incoming.block.extent(), incoming.block.in_extent(), state)
             });
         }
+
         self.writeback.note_dirty(key);
         let kind = JobKind::Install { extents: with_data };
         let Some(id) = self.new_job(key, Some(token), kind) else { return };
@@ -85,14 +89,17 @@ impl Disk {
     pub(crate) fn place_heal(&mut self, id: u64, extent: ExtentIndex) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         let JobKind::Heal { block, placed } = &mut job.kind else { return };
-        let Some(s) = self.segments.get_mut(&job.key) else { return };
-        let i = block.block.in_extent();
-        let page = s.extents.get(extent.0).and_then(|e| self.cache.get(e.page));
-        let in_place = page.is_some_and(|p| p.lsns[i as usize] == block.lsn && p.is_present(i));
-        let waits = s.overlay.extent(extent).and_then(|o| o.block(i, block.lsn.next())?.1);
-        let waits = waits.filter(|b| b.lsn == block.lsn);
-        let in_journal = waits.is_some_and(|b| matches!(b.content, Content::Journal(_)));
+        let Some(segment) = self.segments.get_mut(&job.key) else { return };
+
+        let index = block.block.in_extent();
+        let page = segment.extents.get(extent.0).and_then(|e| self.cache.get(e.page));
+        let in_place = page.is_some_and(|p| p.lsns[index as usize] == block.lsn && p.is_present(index));
+
+        let unwritten = segment.overlay.extent(extent).and_then(|o| o.block(index, block.lsn.next())?.1);
+        let unwritten = unwritten.filter(|b| b.lsn == block.lsn);
+        let in_journal = unwritten.is_some_and(|b| matches!(b.content, Content::Journal(_)));
         let Some(data) = block.data.clone().filter(|_| in_place || in_journal) else { return };
+
         let content = Content::Memory(data);
         let state = OverlayBlock {
             lsn: block.lsn,
@@ -102,7 +109,9 @@ impl Disk {
             image: true,
             direct: None,
         };
-        if s.counting_dirty(&mut self.dirty_bytes, |s| s.overlay.insert(extent, i, state)) {
+        if segment
+            .counting_dirty(&mut self.dirty_bytes, |segment| segment.overlay.insert(extent, index, state))
+        {
             *placed = true;
             job.waiting += 1;
             self.writeback.note_dirty(job.key);

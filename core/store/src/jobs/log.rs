@@ -32,7 +32,7 @@ impl Disk {
         self.job_step(id, out);
     }
 
-    /// Returns the first of these records, about as many as fit into a batch.
+    /// Returns the leading records of `entries`, about as many as fit into a journal batch.
     pub(crate) fn copy_portion<'a>(&self, entries: impl Iterator<Item = &'a LogEntry>) -> Vec<Record> {
         portion(entries, self.journal.max_batch() as usize)
     }
@@ -87,7 +87,7 @@ impl Disk {
         if is_intact(w, &data) {
             w.data = data;
         } else if is_copy {
-            // The record must leave its place in any case. Its blocks stay damaged until another copy repairs them.
+            // The record must move even if its data is damaged. Its blocks stay damaged until another copy repairs them.
             let found = data.chunks_exact(LOST_BLOCK.len()).map(Some).chain(core::iter::repeat(None));
             let blocks = w.checksums.iter().zip(found).map(|(checksum, block)| {
                 block.filter(|block| block_checksum(block) == *checksum).unwrap_or(&LOST_BLOCK)
@@ -100,7 +100,7 @@ impl Disk {
     }
 }
 
-/// Returns the first of these records: at least one, and up to about `max_bytes` of data.
+/// Returns the leading records of `entries`: at least one, and up to about `max_bytes` of data.
 fn portion<'a>(entries: impl Iterator<Item = &'a LogEntry>, max_bytes: usize) -> Vec<Record> {
     let mut records = Vec::new();
     let mut bytes = 0;

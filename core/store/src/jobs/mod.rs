@@ -91,7 +91,8 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// Returns true if this image or digest is for a resync. Checks and repairs ask through the replica of a complete copy.
+    /// Returns true if this image or digest job serves a resync. Checks and repairs differ in that their requests come
+    /// from the replica of a complete copy.
     fn is_for_resync(&self, copy: Option<&Segment>) -> bool {
         self.token.is_some_and(|token| matches!(token.source, OrderSource::Owner(_)))
             || copy.is_some_and(|copy| copy.incomplete_since.is_some())
@@ -115,7 +116,7 @@ impl Jobs {
     pub(crate) fn get_mut(&mut self, id: &u64) -> Option<&mut Job> {
         self.running.get_mut(id)
     }
-    /// Takes back a job that has not finished after all.
+    /// Returns a job to the running jobs, because it was removed but has to wait again.
     pub(crate) fn put_back(&mut self, id: u64, job: Job) {
         self.running.insert(id, job);
     }
@@ -173,6 +174,7 @@ impl Disk {
             }
         };
         assert!(range.in_segment(), "a range lies in its segment");
+
         if let JobKind::Heal { block, .. } = &kind
             && !bad_image_blocks(core::slice::from_ref(block)).is_empty()
         {
@@ -182,20 +184,25 @@ impl Disk {
         if kind.is_owner_read() && self.segments.get(&key).is_some_and(|s| s.incomplete_since.is_some()) {
             return refuse(key, token, StoreRefusal::Incomplete, out);
         }
-        let force = match &kind {
+
+        // If the extent has blocks in the overlay, a digest waits until they have been written back.
+        let dirty_extent = match &kind {
             JobKind::Digest { extent } => {
                 self.segments.get(&key).and_then(|s| s.overlay.extent(*extent)).map(|_| extent.0)
             }
             _ => None,
         };
+
         let slots = match &kind {
             JobKind::Read { range } => range.blocks().map(Slot::new).collect(),
             _ => Vec::new(),
         };
+
         let Some(id) = self.new_job(key, Some(token), kind) else { return };
         let Some(job) = self.jobs.get_mut(&id) else { return };
         job.slots = slots;
-        if let Some(extent) = force {
+
+        if let Some(extent) = dirty_extent {
             return self.writeback.wait_for(key, extent, id);
         }
         match job.kind {
@@ -218,8 +225,8 @@ impl Disk {
         extents
     }
 
-    /// Verifies pages on the disk before a digest, because the cache could hide their damage for months. Each extent
-    /// takes its share of the version extents, so that a scrub covers every page that a start needs.
+    /// Verifies pages on the disk before a digest, because the cache could hide their damage for months. The digest of
+    /// each extent also verifies some of the version extents. A scrub thus covers every page that opening the disk needs.
     fn begin_digest(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.running.get(&id) else { return };
         let Some(s) = self.segments.get(&job.key).filter(|s| s.life == job.life) else { return };
@@ -261,12 +268,14 @@ impl Disk {
             return;
         };
         let Some(segment) = self.segments.get(&job.key).filter(|s| s.life == job.life) else { return };
+
         let entry = segment.extents.get(extent.0);
         let page = entry.and_then(|e| self.cache.get(e.page));
         if let (Some(entry), None) = (entry, page) {
             return self.wait_for_page(id, extent.0, entry, out);
         }
-        let at = entry.and_then(|e| e.location).map(|l| self.layout.extent_offset(l));
+
+        let extent_offset = entry.and_then(|e| e.location).map(|l| self.layout.extent_offset(l));
         match &mut job.kind {
             JobKind::Status { present, .. } if segment.overlay.extent(extent).is_none() => {
                 if let Some(page) = page {
@@ -278,7 +287,8 @@ impl Disk {
                 let part = range.by_extent().find(|(e, _)| *e == extent).map(|(_, p)| p);
                 let bits = present.entry(extent.0).or_default();
                 for i in part.into_iter().flat_map(BlockRange::blocks).map(BlockIndex::in_extent) {
-                    let absent = matches!(view(segment, page, at, extent, i).source, Source::Absent);
+                    let absent =
+                        matches!(view(segment, page, extent_offset, extent, i).source, Source::Absent);
                     bits[i as usize / 64] |= u64::from(!absent) << (i % 64);
                 }
                 return;
@@ -295,9 +305,10 @@ impl Disk {
             JobKind::Heal { .. } => return self.place_heal(id, extent),
             _ => {}
         }
+
         for slot in job.slots.iter_mut().filter(|s| s.block.extent() == extent) {
             if matches!(slot.state, SlotState::Pending) {
-                slot.take(view(segment, page, at, extent, slot.block.in_extent()));
+                slot.take(view(segment, page, extent_offset, extent, slot.block.in_extent()));
             }
         }
         self.submit_reads(id, extent, out);
@@ -307,10 +318,12 @@ impl Disk {
     /// read.
     pub(crate) fn submit_reads(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
+
         let busy: BTreeSet<usize> = job.reads.values().flatten().copied().collect();
         let is_resync = matches!(job.kind, JobKind::Image { .. } | JobKind::Digest { .. })
             && job.is_for_resync(self.segments.get(&job.key));
         let longest = if is_resync { self.device.piece_blocks() } else { usize::MAX };
+
         let mut runs: Vec<(u64, Vec<usize>)> = Vec::new();
         for (i, slot) in job.slots.iter().enumerate() {
             let SlotState::Reading(at) = slot.state else { continue };
@@ -328,6 +341,7 @@ impl Disk {
                 _ => runs.push((at, vec![i])),
             }
         }
+
         let mut orders = Vec::new();
         for (offset, run) in runs {
             let read = job.next_read;
@@ -336,6 +350,7 @@ impl Disk {
             orders.push((read, offset, run.len() * BLOCK_BYTES));
             job.reads.insert(read, run);
         }
+
         for (read, offset, len) in orders {
             let kind = DiskOrderKind::Read { offset, len };
             let purpose = Purpose::Blocks { job: id, read };
@@ -370,18 +385,18 @@ impl Disk {
     /// Handles a completed page read and resumes the jobs that wait for the page.
     pub(crate) fn page_read(&mut self, read: PageRead, data: &[u8], out: &mut Vec<StoreOutput>) {
         let PageRead { key, life, extent, .. } = read;
-        let current = self.entry_of(&read).filter(|e| read.is_current(e));
+        let current = self.entry_of(&read).filter(|entry| read.is_current(entry));
         let mut damaged = false;
-        if let Some(e) =
-            current.filter(|e| !self.cache.is_known_damaged(e) || self.cache.get(e.page).is_none())
+        if let Some(entry) = current
+            .filter(|entry| !self.cache.is_known_damaged(entry) || self.cache.get(entry.page).is_none())
         {
             match self.load_page(read, data, out) {
                 Loaded::Page(page) => {
                     if self.jobs.is_scrub_waiting(key, extent) {
                         self.verify_twin(read, page.clone(), out);
                     }
-                    if self.cache.get(e.page).is_none() {
-                        self.cache.put(e.page, page);
+                    if self.cache.get(entry.page).is_none() {
+                        self.cache.put(entry.page, page);
                     }
                 }
                 Loaded::Retry(read) => {
@@ -393,6 +408,7 @@ impl Disk {
                 }
             }
         }
+
         for id in self.jobs.page_waiters.remove(&(key, extent.0)).unwrap_or_default() {
             match self.jobs.running.get(&id).map(|job| &job.kind) {
                 Some(JobKind::Digest { extent: own }) if *own != extent => {}
@@ -445,30 +461,33 @@ impl Disk {
     ) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         let Some(slots) = job.reads.remove(&read) else { return };
+
         if matches!(job.kind, JobKind::Log { .. } | JobKind::Copy { .. }) {
             let index = slots.first().copied().unwrap_or(0);
             self.record_read(id, index, result);
             return self.job_step(id, out);
         }
+
         // A single bad sector fails a whole read, so read its blocks again one by one.
         let splits = result.is_err() && slots.len() > 1;
         let data = result.unwrap_or_default();
-        let mut again = BTreeSet::new();
-        for (n, i) in slots.into_iter().enumerate() {
-            let slot = &mut job.slots[i];
+        let mut extents_to_retry = BTreeSet::new();
+        for (n, slot_index) in slots.into_iter().enumerate() {
+            let slot = &mut job.slots[slot_index];
             let SlotState::Reading(offset) = slot.state else { continue };
             let block = data.get(n * BLOCK_BYTES..(n + 1) * BLOCK_BYTES);
-            let sum = block.map_or(0, block_checksum);
-            if block.is_some() && sum == slot.checksum {
+            let checksum = block.map_or(0, block_checksum);
+            if block.is_some() && checksum == slot.checksum {
                 slot.state = SlotState::Piece { read, at: n * BLOCK_BYTES, all: data.clone() };
             } else {
                 slot.reads_alone |= splits;
-                slot.failed = (!splits).then_some((slot.lsn, offset, sum));
+                slot.failed = (!splits).then_some((slot.lsn, offset, checksum));
                 slot.state = SlotState::Pending;
-                again.insert(slot.block.extent());
+                extents_to_retry.insert(slot.block.extent());
             }
         }
-        for extent in again {
+
+        for extent in extents_to_retry {
             self.resolve(id, extent, out);
         }
         self.job_step(id, out);
@@ -479,10 +498,12 @@ impl Disk {
         let key = job.key;
         let life = job.life;
         let token = job.token;
+
         let alive = self.live_segment(key, life).is_some();
         let is_bad = |s: &Slot| matches!(s.state, SlotState::Bad(_));
-        let of_owner = job.kind.is_owner_read();
-        let lost_part = self.live_segment(key, life).is_some_and(|s| s.incomplete_since.is_some());
+        let is_owner_read = job.kind.is_owner_read();
+        let is_incomplete = self.live_segment(key, life).is_some_and(|s| s.incomplete_since.is_some());
+
         let outcome = match job.kind {
             JobKind::Copy { records } => {
                 self.journal.request_reclaim();
@@ -501,7 +522,7 @@ impl Disk {
             JobKind::Digest { .. } => StoreOutcome::Digest { at: job.at, blocks: digests(&job.slots) },
             // Refuse the owner's read instead of listing bad blocks. The copy has lost an extent page, so it
             // does not even know whether these blocks were ever written.
-            _ if of_owner && lost_part => StoreOutcome::Refused(StoreRefusal::Incomplete),
+            _ if is_owner_read && is_incomplete => StoreOutcome::Refused(StoreRefusal::Incomplete),
             JobKind::Image { .. } => StoreOutcome::Image { at: job.at, blocks: image(job.slots) },
             _ if job.slots.iter().any(is_bad) => {
                 let bad = job.slots.iter().filter(|s| is_bad(s));
@@ -511,6 +532,7 @@ impl Disk {
             JobKind::Read { .. } => StoreOutcome::Read { data: pieces(job.slots) },
             JobKind::Status { range, present } => StoreOutcome::Status { runs: runs(range, &present) },
         };
+
         if let Some(token) = token {
             out.push(StoreOutput::Done { segment: key, token, outcome });
         }

@@ -167,6 +167,7 @@ pub(crate) fn pieces(slots: Vec<Slot>) -> Vec<Bytes> {
                     matches!(slot.state, SlotState::Absent),
                     "a job ends when every block is resolved"
                 );
+
                 let mut len = BLOCK_BYTES;
                 while len < ZEROS.len() && slots.next_if(|s| matches!(s.state, SlotState::Absent)).is_some() {
                     len += BLOCK_BYTES;
@@ -175,6 +176,7 @@ pub(crate) fn pieces(slots: Vec<Slot>) -> Vec<Bytes> {
             }
         }
     }
+
     pieces
 }
 

@@ -28,8 +28,8 @@ pub(super) struct Waiting {
     pub is_short: bool,
     /// True if a volume waits because it has more than its share.
     pub is_crowded: bool,
-    /// These two before the current attempt to admit the waiting requests. Only a new reason needs the ring's
-    /// attention, which costs a visit to every copy.
+    /// The values of `is_short` and `is_crowded` before the current attempt to admit the waiting requests. Only a new
+    /// reason to wait triggers reclaiming, which costs a visit to every copy.
     were: (bool, bool),
     /// True if room may have become free since the last attempt.
     pub is_due: bool,
@@ -116,8 +116,8 @@ impl Disk {
         order: StoreOrder,
         out: &mut Vec<StoreOutput>,
     ) {
-        // The caller submitted this append before it saw the refusal of an earlier one. The LSNs could line up by
-        // chance, so they do not show that records are missing.
+        // The caller may have submitted this append before it saw the refusal of an earlier one. The LSNs could be
+        // consecutive by chance, so they cannot show that records are missing.
         let verdict = match self.refusing.get(&key).filter(|_| is_append(&order)) {
             Some(refusal) => Verdict::Refuse(*refusal),
             None if self.journal.waiting.orders.contains_key(&key) => Verdict::Wait,
@@ -140,8 +140,9 @@ impl Disk {
     }
 
     fn judge(&mut self, key: SegmentKey, order: &StoreOrder, out: &mut Vec<StoreOutput>) -> Verdict {
-        let Some(s) = self.segments.get(&key) else { return Verdict::Refuse(StoreRefusal::Unknown) };
-        if s.account.state_batch.is_none() {
+        let Some(segment) = self.segments.get(&key) else { return Verdict::Refuse(StoreRefusal::Unknown) };
+
+        if segment.account.state_batch.is_none() {
             let is_full = !self.journal.ledger.accepts_copy();
             let was_full = core::mem::replace(&mut self.journal.waiting.refuses_copies, is_full);
             if is_full {
@@ -150,34 +151,39 @@ impl Disk {
             }
         }
 
-        let (cost, charge) = cost_of(s, order);
+        let (cost, charge) = cost_of(segment, order);
         let has_data = data_bytes(order) > 0;
         let journal = &self.journal;
         let spare = self.journal.spare();
         if !journal.may_reserve(charge, has_data) {
-            // Recording the commit positions releases charges, and so does trimming the logs. Other charges may last as
-            // long as an owner is away.
+            // Recording the commit positions releases charges, so the request can wait for that. Trimming the logs
+            // releases charges too. Other charges may last as long as an owner is unreachable.
             if !journal.unmarked.is_empty() {
                 return Verdict::Wait;
             }
-            // Each new urge costs a visit to every copy, so it waits until the last one has been followed.
+
+            // Each request to advance the tail costs a visit to every copy. Make a new request only after the tail has
+            // passed the previous one.
             let is_urged = journal.reclaim.urged_before > journal.ring.tail().sequence;
             if journal.ledger.trimmable > 0 && !is_urged {
                 self.journal.leave_behind(self.journal.next_sequence() - 1);
             }
             return Verdict::Refuse(StoreRefusal::Later);
         }
+
         let is_short = spare < cost + charge + if has_data { journal.slack() } else { 0 }
             || has_data && journal.waiting.is_short
             || !journal.deferred_drops.is_empty();
         let is_crowded =
             has_data && journal.ring.used_with_direct() > spare && self.backlog(key.segment.volume) > spare;
+
         // Refuse records that would only queue up, so that the owner learns why this copy lags.
         let cannot_write =
             self.device.retries_batch() || self.device.is_backing_full() && (is_short || is_crowded);
         if cannot_write && is_append(order) {
             return Verdict::Refuse(StoreRefusal::Full);
         }
+
         // A volume that has more than its share must not make the others queue behind it.
         let waiting = &mut self.journal.waiting;
         let (reason, had_reason) = match (is_crowded, is_short) {
@@ -185,6 +191,7 @@ impl Disk {
             (false, true) => (&mut waiting.is_short, waiting.were.0),
             (false, false) => return Verdict::Accept,
         };
+
         let is_new = !core::mem::replace(reason, true) && !had_reason;
         self.journal.reclaim.is_due |= is_new;
         Verdict::Wait

@@ -50,7 +50,7 @@ pub(super) struct InFlight {
 #[derive(Default)]
 struct Builder {
     batch: NewBatch,
-    /// The size of the batch's echoes, and the limit on its whole length, in bytes.
+    /// The total size of the batch's echoes, in bytes.
     echoes: usize,
     limit: u64,
     data: Vec<Bytes>,
@@ -151,20 +151,24 @@ impl Disk {
         let pages = self.writeback.pages_durable();
         let batch = NewBatch { nonce, opening, pages, ..NewBatch::default() };
         let mut builder = Builder { batch, echoes, limit, ..Builder::default() };
+
         if !journal.unmarked.is_empty() {
             self.take_marks(&mut builder);
         }
         self.take_queued(&mut builder);
+
         let journal = &mut self.journal;
-        // An entry that does not fit beside large echoes does so after an empty batch.
+        // If an entry does not fit beside large echoes, write an empty batch. The entry then fits into the next one.
         let makes_room = !journal.queue.is_empty() && journal.echoes.has_entries();
         let is_needed = builder.batch.count > 0 || !builder.completions.is_empty() || is_idle || makes_room;
         let len = builder.batch.len(echoes);
         let Some(place) = journal.ring.place(len).filter(|_| is_needed) else { return };
+
         let (head, header) = builder.batch.encode(place, journal.echoes.iter());
         journal.ring.take(&head.header);
         journal.echoes.note(head);
         journal.ring.weigh_last(builder.direct_bytes, builder.records.len());
+
         journal.in_flight = Some(InFlight {
             place,
             data_offset: place.offset + header.len() as u64,
@@ -177,6 +181,7 @@ impl Disk {
             has_entries: builder.batch.count > 0,
         });
         debug_assert!(journal.keeps_invariant(), "a batch takes no more room than its entries were charged");
+
         let mut data = builder.data;
         data.insert(0, header);
         // If all data is inside the batch, use a single durable write. Otherwise, use ordinary writes for the
@@ -223,7 +228,7 @@ impl Disk {
                     builder.push_record((*key, *life), record, *direct, false)
                 }
                 QueuedEntry::Copy(record) => self.take_copy(builder, (*key, *life), record),
-                // The data of such an entry has no position of its own.
+                // Such an entry records no offset for its data, so that data must come first in the batch.
                 QueuedEntry::Encoded { data, .. } if !data.is_empty() && !builder.data.is_empty() => false,
                 QueuedEntry::Encoded { entry, data } => builder.push(|out| out.extend(entry), Some(data)),
             };
@@ -258,12 +263,14 @@ impl Disk {
     /// Completes the batch in flight, which has become durable.
     fn batch_done(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         let Some(batch) = self.journal.in_flight.take() else { return };
+
         let times = &mut self.journal.times;
         times.batches += 1;
         times.records += batch.records.len() as u64;
         let took = now.since(batch.ordered);
         times.flush = times.flush + took;
         self.device.note_write(now, took, out);
+
         if batch.has_entries {
             self.journal.last_entry = now;
             self.journal.superblocks.note_entries(now);
@@ -271,68 +278,90 @@ impl Disk {
         if !batch.records.is_empty() {
             self.writeback.note_batch(now, batch.bytes);
         }
+
         // If the logs exceed their memory limit, evict the excess from this batch's records. Older data stays
         // in memory, because writeback will need it sooner.
         let excess = self.log_memory.saturating_sub(self.config.log_memory_bytes as u64);
         let mut freed = 0;
         let mut home = BTreeMap::<_, Vec<_>>::new();
         let mut copied = BTreeSet::new();
-        for r in batch.records {
-            r.copy.then(|| self.journal.copy_ended(r.key));
-            let in_batch = batch.data_offset + u64::from(r.data_block) * BLOCK_BYTES as u64;
-            let data = r.direct.unwrap_or(in_batch);
-            let Some(s) = self.segments.get_mut(&r.key).filter(|s| s.life == r.life) else { continue };
-            let committed = r.position.lsn <= s.commit;
-            let marked = s.marked;
-            let Some(entry) = s.entry_mut(r.position.lsn).filter(|e| e.record.position == r.position) else {
+
+        for written in batch.records {
+            written.copy.then(|| self.journal.copy_ended(written.key));
+            let in_batch = batch.data_offset + u64::from(written.data_block) * BLOCK_BYTES as u64;
+            let data = written.direct.unwrap_or(in_batch);
+
+            let Some(segment) =
+                self.segments.get_mut(&written.key).filter(|segment| segment.life == written.life)
+            else {
                 continue;
             };
-            copied.extend(r.copy.then_some(r.key));
-            let comes_home = entry.direct.is_some() && r.direct.is_none();
-            if r.copy && committed && !comes_home {
+            let committed = written.position.lsn <= segment.commit;
+            let marked = segment.marked;
+            let Some(entry) =
+                segment.entry_mut(written.position.lsn).filter(|e| e.record.position == written.position)
+            else {
+                continue;
+            };
+
+            copied.extend(written.copy.then_some(written.key));
+            let comes_home = entry.direct.is_some() && written.direct.is_none();
+            if written.copy && committed && !comes_home {
                 // Keep the record's old location. The record was committed while it was being copied forward,
                 // so reads may already refer to that location.
                 continue;
             }
+
             self.journal.ledger.release(entry, marked);
             entry.place = Some(RecordLocation { batch: batch.place, data });
-            entry.direct = r.direct;
+            entry.direct = written.direct;
             self.journal.ledger.charge(entry, marked);
-            let bypassed = entry.record.range().filter(|_| r.direct.is_some());
-            if r.copy {
-                s.account.moved_until = s.account.moved_until.max(r.position.lsn);
+
+            let bypassed = entry.record.range().filter(|_| written.direct.is_some());
+            if written.copy {
+                segment.account.moved_until = segment.account.moved_until.max(written.position.lsn);
             }
+
             if comes_home {
-                home.entry((r.key, r.life)).or_default().push(r.position);
+                home.entry((written.key, written.life)).or_default().push(written.position);
                 continue;
             }
-            // Writeback rarely needs the data of a long stream. Its buffer is reused while it is in the processor's cache.
-            let is_streamed = bypassed.is_some_and(|range| s.is_long_stream(range));
+
+            // Writeback rarely needs the data of a long stream. Evict it now, so that its buffer is reused while it is
+            // still in the processor's cache.
+            let is_streamed = bypassed.is_some_and(|range| segment.is_long_stream(range));
             if freed < excess || is_streamed {
-                let bytes = s.counting_dirty(&mut self.dirty_bytes, |s| s.evict_data(r.position.lsn, data));
+                let bytes = segment.counting_dirty(&mut self.dirty_bytes, |segment| {
+                    segment.evict_data(written.position.lsn, data)
+                });
                 freed += bytes;
                 is_streamed.then(|| self.writeback.note_streamed(bytes));
             }
-            if !r.copy {
-                s.durable = s.durable.max(r.position.lsn);
+
+            if !written.copy {
+                segment.durable = segment.durable.max(written.position.lsn);
             }
         }
         self.log_memory -= freed;
+
         if !copied.is_empty() || !home.is_empty() {
             for ((key, life), gone) in home {
                 self.forget_pointers(key, life, |record| gone.contains(&record));
             }
             copied.into_iter().for_each(|key| self.retry_blocked_extents(key));
         }
+
         let dropping = self.journal.dropping.len();
         for completion in batch.completions {
             self.complete_entry(completion, out);
         }
+
         // Freeing visits all retired space, and one batch can drop thousands of copies.
         if self.journal.dropping.len() < dropping {
             self.free_retired();
         }
-        // Requests that wait for room see the last of it only when the queue has drained.
+
+        // Requests that wait for room see all the free room only when the queue has drained.
         if self.journal.is_short() && self.journal.queue.is_empty() {
             self.journal.request_reclaim();
         }
@@ -358,9 +387,11 @@ impl Disk {
                 self.round_state_durable(key, number, out);
             }
             Completion::Mark { key, life, lsn } => {
-                let Some(s) = self.segments.get_mut(&key).filter(|s| s.life == life) else { return };
-                self.journal.ledger.mark(s, lsn);
-                if s.marked >= s.commit {
+                let Some(segment) = self.segments.get_mut(&key).filter(|segment| segment.life == life) else {
+                    return;
+                };
+                self.journal.ledger.mark(segment, lsn);
+                if segment.marked >= segment.commit {
                     self.journal.unmarked.remove(&key);
                 }
                 self.round_mark_durable(key, out);

@@ -20,7 +20,7 @@ pub(crate) struct Echoes {
 }
 
 impl Echoes {
-    /// Notes that a batch has repeated all pending ones.
+    /// Notes that the batch with this `head` has been written, and has repeated all pending echoes.
     pub(crate) fn note(&mut self, head: Head) {
         let data_blocks = u64::from(head.header.data_blocks);
         self.pending.retain_mut(|(_, distance)| {

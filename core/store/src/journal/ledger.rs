@@ -38,12 +38,13 @@ const COPY_COST: u64 = shared_cost(STATE_BYTES);
 pub(super) const SMALL_ENTRY_COST: u64 = entry_cost(RECORD_BYTES);
 /// Room for the echoes that earlier batches still need, and for the batches of restarts.
 const MARGIN_BYTES: u64 = 8 * MAX_ENTRIES_BYTES as u64;
-/// Divisor for the share of the ring that records with data must leave to those without, which commit or discard
-/// them. The same share is left in return, so that the activation of many segments stops no write.
+/// Divisor for the share of the ring that records with data must leave to records without data, which commit or discard
+/// them. Records without data leave the same share free, so that the activation of many segments stops no write.
 const SHARE_DIVISOR: u64 = 16;
-/// The eighths of [`Ledger::room_for_copies`] that the control plane may hand out.
+/// The share of [`Ledger::room_for_copies`] that the control plane may allocate, in eighths.
 const PLANNED_EIGHTHS: u64 = 5;
-/// The eighths from which the store refuses new copies. The distance allows for reports that are under way.
+/// The share of [`Ledger::room_for_copies`] from which the store refuses new copies, in eighths. It exceeds
+/// [`PLANNED_EIGHTHS`], because the control plane's figures may be outdated.
 const ACCEPTED_EIGHTHS: u64 = 6;
 
 /// Returns the most ring bytes that an entry of this size takes: a batch of its own, and all its echoes.
@@ -105,8 +106,8 @@ pub(super) fn reserved_state_cost(s: &Segment) -> u64 {
     s.account.charge + shared_cost(s.extents.len() * PAGE_BYTES)
 }
 
-/// Returns the size to which a disk with these copies may grow. The lists of further pages take room from the copies.
-/// Growth cannot be undone, so it must leave the fill below the warning.
+/// Returns the size to which a disk with these copies may grow. A larger disk has more pages, and listing them takes
+/// journal room from the copies. Growth cannot be undone, so the journal's fill must stay below its warning level.
 pub(crate) fn largest_size<'a>(layout: &Layout, copies: impl Iterator<Item = &'a Segment>) -> u64 {
     let limit = copies.map(lasting_charge).sum::<u64>() * 100 / (JournalFill::WARNING_PERCENT - 1);
     let needed = limit * 8 / PLANNED_EIGHTHS;
@@ -116,7 +117,7 @@ pub(crate) fn largest_size<'a>(layout: &Layout, copies: impl Iterator<Item = &'a
     layout.size + pages / 9 * 8 * EXTENT_BYTES as u64
 }
 
-/// The journal's facts about one copy.
+/// The journal's accounting for one copy.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     /// The first batch whose entries the copy's latest state may not reflect. `None` if the copy has no state entry.
@@ -140,7 +141,7 @@ impl Account {
     }
 }
 
-/// The sums of ring bytes that are spoken for.
+/// The totals of the ring bytes that are queued or reserved.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
     /// The cost of the queued entries.
@@ -151,7 +152,7 @@ pub(super) struct Ledger {
     unmarked: u64,
     dataless: u64,
     pub direct: u64,
-    /// The bytes that the reserve may lack, because a restart or the loss of a page has drawn on it.
+    /// The number of bytes that may be missing from the reserve, because a restart or the loss of a page has used them.
     debt: u64,
     /// The number of durably committed records in all logs. Trimming them releases charges.
     pub trimmable: u64,
@@ -172,7 +173,8 @@ impl Ledger {
         Self { states: pages, half, room_for_copies: half.saturating_sub(pages), ..Self::default() }
     }
 
-    /// Returns the sum that counts a record, and its amount. `marked` is the copy's durable commit position.
+    /// Returns the total to which a record is charged, and the amount of the charge. `marked` is the copy's durable commit
+    /// position.
     fn post(&mut self, entry: &LogEntry, marked: Lsn) -> (&mut u64, u64) {
         let cost = record_cost(&entry.record);
         match (entry.record.position.lsn > marked, &entry.record.body) {
@@ -220,7 +222,7 @@ impl Ledger {
         self.lasting -= s.account.lasting;
     }
 
-    /// Returns true if records would still have their room beside another copy.
+    /// Returns true if the journal can take another copy and still leave enough room for records.
     pub(super) fn accepts_copy(&self) -> bool {
         self.lasting + COPY_COST <= self.room_for_copies / 8 * ACCEPTED_EIGHTHS
     }
@@ -245,7 +247,7 @@ impl Journal {
         self.ring.free().saturating_sub(self.max_batch())
     }
 
-    /// Returns the room that is neither spoken for nor about to be spent on moving the tail.
+    /// Returns the ring bytes that are not queued, not reserved, and not about to be spent on moving the tail.
     pub(super) fn spare(&self) -> u64 {
         self.room().saturating_sub(self.ledger.total() + self.reclaim.cost() + MARGIN_BYTES)
     }
@@ -265,7 +267,8 @@ impl Journal {
         charge == 0 || own + charge + others.max(kept_for_others) <= room
     }
 
-    /// Follows a change of a copy's snapshots. Its charge does not rise, because a new boundary is paid by its record.
+    /// Updates a copy's charge after its snapshots have changed. The charge does not rise, because the record of a new
+    /// boundary has already been charged for it.
     pub(crate) fn note_boundaries(&mut self, s: &mut Segment) {
         if s.account.state_batch.is_some() {
             self.ledger.set_charge(s, state_charge(s).min(s.account.charge));
@@ -385,6 +388,7 @@ mod tests {
                 ..copy.state(true)
             };
             state.pages.newest = most;
+
             let mut encoded = Vec::new();
             encode_entry(&mut encoded, SegmentKey::default(), &Entry::State(state));
             assert!(encoded.len() as u64 <= state_bytes(&copy), "{count} of each");

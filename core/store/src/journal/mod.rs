@@ -7,7 +7,7 @@
 //! - [`echo`] repeats their entries, so that one damaged place loses none.
 //! - [`reclaim`] advances the ring's tail.
 //! - [`superblocks`] records the tail.
-//! - [`scrub`] verifies what a start needs.
+//! - [`scrub`] verifies the structures that opening the disk needs.
 //!
 //! Entries are written in the order in which they are queued. Only commit positions overtake them.
 
@@ -143,7 +143,7 @@ pub(crate) struct Journal {
     outdated: BTreeSet<SegmentKey>,
     /// The drops that wait for room, as (segment, life, charge of the copy).
     deferred_drops: VecDeque<(SegmentKey, u64, u64)>,
-    /// The copies whose drop is not durable yet, with their lives.
+    /// The copies whose drop is not durable yet, as (segment, life ID).
     dropping: BTreeSet<(SegmentKey, u64)>,
     /// Number of each segment's records that are being written again.
     copying: BTreeMap<SegmentKey, u32>,
@@ -266,7 +266,7 @@ impl Journal {
         self.push_state(key, s, reset, entry_cost);
         self.last_state
     }
-    /// Queues the state of a copy that has lost data. Writeback waits for it, so it may draw on the reserve.
+    /// Queues the state entry of a copy that has lost data. Writeback waits for this entry, so it may use the reserve.
     pub(crate) fn queue_loss(&mut self, key: SegmentKey, s: &mut Segment) -> StateNumber {
         let number = self.queue_state(key, s, false);
         self.accept_shortfall();
@@ -277,7 +277,7 @@ impl Journal {
         self.request_state(key);
         self.has_room_for_state(s).then(|| self.queue_state(key, s, false))
     }
-    /// Requests a new state entry for a copy that has one.
+    /// Requests a new state entry for a copy that already has a state entry.
     pub(crate) fn request_state(&mut self, key: SegmentKey) {
         self.outdated.insert(key);
     }
@@ -327,7 +327,7 @@ impl Journal {
         if s.commit > s.marked {
             self.unmarked.insert(key);
         }
-        // A step may have waited for these records as uncommitted ones.
+        // A reclaim step may have been waiting for these records while they were uncommitted.
         self.reclaim.is_due |= self.reclaim.moves_records();
     }
 

@@ -28,7 +28,7 @@ pub(super) struct Reclaim {
     considered_at: u64,
     /// The value of `Ring::total` after a step that has freed all that it could.
     emptied_at: Option<u64>,
-    /// The batch that the tail should reach soon, whatever the ring's size allows.
+    /// The batch that the tail should reach soon, even if the ring has room to retain older batches.
     pub urged_before: u64,
 }
 
@@ -38,7 +38,7 @@ struct Step {
     before: u64,
     /// Upper bound of the ring bytes that the step writes.
     cost: u64,
-    /// True if the step leaves nothing that a later one could free.
+    /// True if this step frees everything that can be freed, so that a further step would be useless.
     is_final: bool,
     stage: Stage,
 }
@@ -69,7 +69,7 @@ impl Journal {
         self.waiting.is_due = true;
     }
 
-    /// Moves the tail past a batch soon.
+    /// Requests that the tail moves past batch `sequence` soon.
     pub(crate) fn leave_behind(&mut self, sequence: u64) {
         self.reclaim.urged_before = self.reclaim.urged_before.max(sequence + 1);
         self.request_reclaim();
@@ -160,20 +160,24 @@ impl Disk {
         let Journal { ring, reclaim, in_flight, .. } = &mut self.journal;
         let tail = ring.tail().sequence;
         let is_urged = reclaim.urged_before > ring.tail().sequence;
+
         // Considering a step visits every copy, so it must not happen for every batch.
         let has_grown = ring.total() - reclaim.considered_at > (target / 16).max(ring.capacity() / 128);
         if !(is_due || has_grown) || ring.used_with_direct() <= target && !is_urged {
             return None;
         }
         reclaim.considered_at = ring.total();
+
         // Count the data that bypassed the journal too, so that bypassing changes neither the length of the retained
         // log nor the time to open the disk.
         let wanted = ring.within_with_direct(target / 4 * 3).max(reclaim.urged_before);
         let wanted = wanted.min(in_flight.as_ref().map_or(u64::MAX, |batch| batch.place.sequence));
+
         let unwritten = self.segments.values().filter_map(|s| s.oldest_batch(s.settled, s.commit)).min();
         if unwritten.is_some_and(|batch| batch < wanted || self.journal.waiting.is_crowded) {
             self.writeback.request_round();
         }
+
         let (before, cost) = self.affordable_step(wanted.min(unwritten.unwrap_or(u64::MAX)));
         let Journal { ring, reclaim, .. } = &self.journal;
         let (freed, freed_with_direct) = ring.bytes_before(before);
@@ -183,6 +187,7 @@ impl Disk {
             true => freed >= cost || is_spare || is_last_resort,
             false => is_spare && (freed_with_direct >= 2 * cost || is_urged),
         };
+
         let is_final = is_last_resort && before == wanted;
         let is_repeat = is_short && reclaim.emptied_at == Some(ring.total());
         (before > tail && is_worthwhile && !is_repeat).then_some(Step {
@@ -197,30 +202,35 @@ impl Disk {
     /// itself, unless a restart has interrupted a step that was spending the reserve.
     fn affordable_step(&self, wanted: u64) -> (u64, u64) {
         let mut items: Vec<(u64, u64)> = Vec::new();
-        for s in self.segments.values() {
+        for segment in self.segments.values() {
             items.extend(
-                s.first_batch().filter(|first| *first < wanted).map(|first| (first, reserved_state_cost(s))),
+                segment
+                    .first_batch()
+                    .filter(|first| *first < wanted)
+                    .map(|first| (first, reserved_state_cost(segment))),
             );
-            let uncommitted = s.records_before(s.commit.next(), wanted);
+            let uncommitted = segment.records_before(segment.commit.next(), wanted);
             items.extend(
                 uncommitted
                     .filter_map(|entry| Some((entry.place?.batch.sequence, record_cost(&entry.record)))),
             );
         }
         items.sort_unstable();
+
         let journal = &self.journal;
         let room = journal.room().saturating_sub(journal.ledger.queued + journal.ledger.direct);
         let mut cost = journal.deferred_drops.iter().map(|(.., charge)| charge).sum::<u64>();
-        for (batch, more) in items {
-            if cost + more > room {
+        for (batch, item_cost) in items {
+            if cost + item_cost > room {
                 return (batch, cost + SMALL_ENTRY_COST);
             }
-            cost += more;
+            cost += item_cost;
         }
         (wanted, cost + SMALL_ENTRY_COST)
     }
 
-    /// Starts to clear the batches before `before` of records that are not written back. Returns true if none is left.
+    /// Starts moving the records that are not written back out of the batches before `before`. Returns true if no such
+    /// record is left.
     fn move_records(&mut self, before: u64, out: &mut Vec<StoreOutput>) -> bool {
         let has_old = |s: &Segment| s.records_before(s.settled.next(), before).next().is_some();
         let keys: Vec<SegmentKey> =
@@ -238,13 +248,15 @@ impl Disk {
         keys.is_empty()
     }
 
-    /// Queues the next header's worth of the step's states, and after the last one the end of the step.
+    /// Queues as many of the step's state entries as fit into one batch header. After the last of them, queues the entry
+    /// that ends the step.
     fn queue_step_states(&mut self) {
         let journal = &mut self.journal;
         let Some(mut step) = journal.reclaim.step.take_if(|step| matches!(step.stage, Stage::States(_)))
         else {
             return;
         };
+
         let mut bytes = 0;
         while let Stage::States(copies) = &mut step.stage
             && bytes < MAX_ENTRIES_BYTES as u64
@@ -262,17 +274,21 @@ impl Disk {
                 step.stage = Stage::Superblocks;
                 break;
             };
-            let Some(s) = self.segments.get_mut(&key).filter(|s| s.account.state_batch.is_some()) else {
+
+            let Some(segment) =
+                self.segments.get_mut(&key).filter(|segment| segment.account.state_batch.is_some())
+            else {
                 continue;
             };
+
             // This also trims earlier records that were copied forward into newer batches.
-            let trim = s
-                .records_before(s.trim.lsn.next(), step.before)
+            let trim = segment
+                .records_before(segment.trim.lsn.next(), step.before)
                 .last()
                 .map(|entry| entry.record.position.lsn);
-            let marked = s.marked;
-            s.trim_to(trim.unwrap_or_default(), |entry| journal.ledger.release(entry, marked));
-            bytes += journal.push_state(key, s, false, shared_cost);
+            let marked = segment.marked;
+            segment.trim_to(trim.unwrap_or_default(), |entry| journal.ledger.release(entry, marked));
+            bytes += journal.push_state(key, segment, false, shared_cost);
         }
         journal.reclaim.step = Some(step);
     }

@@ -1,5 +1,5 @@
-//! Verifies the superblocks and the headers of the retained batches, which only a start would read otherwise. Their
-//! redundancy covers one damaged place, so damage must be removed before a second one joins it.
+//! Verifies the superblocks and the headers of the retained batches, which are otherwise read only when the disk is
+//! opened. Their redundancy survives damage in one place, so damage must be repaired before a second place fails.
 //!
 //! A damaged superblock is written again. A damaged batch is left behind by moving the tail past it.
 
@@ -26,7 +26,7 @@ pub(crate) enum ScrubRead {
 
 #[derive(Debug, Default)]
 pub(super) struct Scrub {
-    /// The start of the current pass, and the first batch that it leaves out.
+    /// The start time of the current pass, and the sequence number of the first batch that the pass does not verify.
     pass: Option<(Time, u64)>,
     not_before: Time,
 }
@@ -43,7 +43,7 @@ impl Disk {
         }
     }
 
-    /// Reads `next`, or the first thing after it that can be verified now.
+    /// Reads `next`, or else the first later superblock or header that can be verified now.
     fn read_for_scrub(&mut self, now: Time, next: ScrubRead, out: &mut Vec<StoreOutput>) {
         let journal = &mut self.journal;
         let Some((began, end)) = journal.scrub.pass else { return };
@@ -79,7 +79,7 @@ impl Disk {
         let journal = &mut self.journal;
         let (is_damaged, next) = match read {
             ScrubRead::Superblock(index) => {
-                // Two further writes may have begun since the read.
+                // Up to two further superblock writes may have begun since the read.
                 let is_recent = |found: Superblock| found.generation + 2 >= journal.superblock().generation;
                 let is_damaged = data.is_some_and(|data| !Superblock::decode(&data).is_ok_and(is_recent));
                 is_damaged.then(|| journal.renew_superblocks());

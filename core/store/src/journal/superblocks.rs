@@ -44,7 +44,7 @@ pub(super) struct Superblocks {
     page_limit: u32,
     /// The version that both durable superblocks have reached.
     version: u16,
-    /// Number of further writes that are wanted.
+    /// Number of superblock writes that are requested and have not started.
     wanted: u8,
     /// The time of the next renewal, if entries were written since the last one.
     renew_at: Option<Time>,

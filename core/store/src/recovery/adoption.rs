@@ -83,9 +83,11 @@ impl Disk {
         tallies: &BTreeMap<SegmentKey, VersionTally>,
         out: &mut Vec<StoreOutput>,
     ) {
+        // Withdraw the adopted pages that describe the same extent as a contested or lost page. They compete too.
         let mut rivals: Vec<_> = contested.iter().map(|page| (page.key, page.extent)).collect();
         rivals.extend(lost.iter().map(|(_, page)| (page.key, page.extent.0)));
         contested.extend(rivals.drain(..).filter_map(|(key, extent)| self.withdraw_page(key, extent)));
+
         let damaged = lost.iter().map(|(_, page)| (page.key, page.life, page.extent.0)).collect();
         for (page, remains) in lost {
             let is_listed = listed
@@ -93,22 +95,27 @@ impl Disk {
                 .is_some_and(|pages| pages.extents.position(remains.extent.0).is_some());
             self.page_lost_at_open(page, &remains, is_listed, &mut contested, out);
         }
+
         // This search visits every entry, but only damage lets two extents name one location.
         let taken: BTreeSet<u32> =
             contested.iter().filter_map(|page| page.taken_location(&self.space)).collect();
-        for (key, s) in self.segments.iter().filter(|_| !taken.is_empty()) {
-            let holders = s.extents.iter().filter(|(_, e)| e.location.is_some_and(|at| taken.contains(&at)));
+        for (key, segment) in self.segments.iter().filter(|_| !taken.is_empty()) {
+            let holders =
+                segment.extents.iter().filter(|(_, e)| e.location.is_some_and(|at| taken.contains(&at)));
             rivals.extend(holders.map(|(extent, _)| (*key, extent)));
         }
         contested.extend(rivals.into_iter().filter_map(|(key, extent)| self.withdraw_page(key, extent)));
+
+        // The newest page of each extent wins. The others are erased.
         contested.sort_by_key(|page| (core::cmp::Reverse(page.entry.sequence), page.entry.page));
         for page in contested {
-            match self.segments.get_mut(&page.key).filter(|s| !s.extents.contains(page.extent)) {
-                Some(s) => page.adopt(s, &mut self.space),
+            match self.segments.get_mut(&page.key).filter(|segment| !segment.extents.contains(page.extent)) {
+                Some(segment) => page.adopt(segment, &mut self.space),
                 None => self.erase_page(page.number()),
             }
         }
-        // This comes first, because a new list would supersede the tally.
+
+        // Check the tallies before the page lists, because a new list would supersede the tally.
         tallies.iter().for_each(|(key, tally)| self.expect_tally(*key, *tally, out));
         listed.iter().for_each(|(key, pages)| self.expect_pages(*key, pages, &damaged, out));
     }

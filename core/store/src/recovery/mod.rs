@@ -3,7 +3,7 @@
 //!
 //! Damage costs at most the copies whose data it held:
 //!
-//! - A superblock and a batch's header have a duplicate, and the table has the pages.
+//! - A superblock and a batch's header each have a duplicate. A damaged extent table is rebuilt from the pages.
 //! - Damaged data of a committed record becomes damaged blocks, which other copies repair.
 //! - Damaged data of any other record makes its copy incomplete, and so does a page that is damaged or outdated
 //!   ([`twins`]). The owner then resyncs the copy. A torn page is repaired, because the log has its changes.
@@ -51,7 +51,7 @@ const MAX_SLOT_COPIES: usize = 2 * ROUND_EXTENTS;
 enum Stage {
     /// Flushing a disk that has failed.
     Flushing(DiskExpected),
-    /// Reading the superblocks, which arrive here.
+    /// Reading the superblocks. The vector collects the blocks that have been read.
     Superblocks(DiskExpected, Vec<Bytes>),
     Journal(Box<Superblock>, Box<Walk>),
     /// Adopting the extent table, and then reading pages.
@@ -68,7 +68,7 @@ enum Writes {
     Superblocks { left: usize },
 }
 
-/// The findings from the journal, and those that the pages add.
+/// The state that recovery has gathered from the journal and from the pages read so far.
 #[derive(Debug)]
 struct Found {
     superblock: Superblock,
@@ -241,6 +241,7 @@ impl Recovery {
             }
             stage @ (Stage::Writing(..) | Stage::Over) => Ok(stage),
         });
+
         self.stage = match next {
             Ok(Stage::Writing(mut found, writes)) if !is_read && done.token == DiskToken(self.token) => {
                 match self.write_next(&mut found, writes, out) {
@@ -251,6 +252,7 @@ impl Recovery {
             Ok(stage) => stage,
             Err(error) => return Progress::Failed(error),
         };
+
         self.submit_reads(out);
         Progress::Pending
     }
@@ -264,6 +266,7 @@ impl Recovery {
         if blocks.len() < SUPERBLOCK_OFFSETS.len() {
             return Ok(Stage::Superblocks(expect, blocks));
         }
+
         let superblock = Superblock::newest(&blocks).map_err(|error| match error {
             SuperblockError::Version(found) if found < VERSION => {
                 OpenError::ObsoleteVersion { found, known: VERSION }
@@ -274,6 +277,7 @@ impl Recovery {
                 None => OpenError::NotHoldfast { damaged: error != SuperblockError::Blank },
             },
         })?;
+
         let found = superblock.identity;
         let DiskExpected { cluster, host, disk, .. } = expect;
         if found.cluster != cluster {
@@ -288,6 +292,7 @@ impl Recovery {
         if self.size < superblock.layout.size {
             return Err(OpenError::Truncated { expected: superblock.layout.size, found: self.size });
         }
+
         self.identity = Some(found);
         let walk = Box::new(Walk::new(&superblock));
         self.walk(Box::new(superblock), walk, out)
@@ -333,8 +338,8 @@ impl Recovery {
         }
         let needed = found.recovered.adopt_table_part();
         needed.iter().flatten().for_each(|page| found.request_pages(*page..page + 1, &mut self.reads));
-        // A flush between two parts lets the thread serve its other disks. The last one is needed in any case: after
-        // a killed process, what was read may still be only in the drive's cache.
+        // A flush between two parts of the table lets the thread serve its other disks. The last flush is needed in any
+        // case: after a process was killed, the data that was read may still be only in the drive's cache.
         if self.reads.is_idle() {
             self.order(DiskOrderKind::Flush, out);
         }
@@ -423,7 +428,7 @@ impl Found {
         }
     }
 
-    /// Takes the content of a range. It holds pages unless the walk has read it ahead.
+    /// Handles a completed read at `offset`. The data holds pages, unless it is left over from the journal's read-ahead.
     fn add_pages(&mut self, offset: u64, data: &[u8]) {
         let Some(first) = self.page_reads.remove(&offset) else { return };
         // A failed write can destroy the sequence number by which a torn slot is recognised.
@@ -450,7 +455,8 @@ impl Found {
     /// This ignores the older superblock. At worst, the batch overwrites the one at which that superblock starts
     /// replay, but that superblock is replaced next.
     fn empty_batch(&mut self) -> Option<(u64, Bytes)> {
-        // States will rely on the pages that were read, so later damage to them is no torn write.
+        // Later state entries rely on the pages that were read. Record these pages as durable, so that later damage to
+        // them is not mistaken for a torn write.
         let pages = self.recovered.note_pages_flushed();
         let nonce = self.superblock.format_nonce;
         let opening = self.opening;

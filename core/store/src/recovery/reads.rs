@@ -77,6 +77,7 @@ impl Reads {
             Ok(_) => return Err(DiskFault::Short),
             Err(fault) if !is_medium_error(fault) => return Err(fault),
             Err(_) if len > BLOCK_BYTES => {
+                // A single bad sector fails a whole read, so read its blocks again one by one.
                 self.blockwise.insert(start, (vec![0; len], len / BLOCK_BYTES));
                 for offset in (start..start + len as u64).step_by(BLOCK_BYTES) {
                     self.queued.push_front(Read { start, offset, len: BLOCK as usize });
@@ -91,6 +92,8 @@ impl Reads {
                 Bytes::from_static(&UNREADABLE)
             }
         };
+
+        // A range that is read block by block is whole when its last missing block has arrived.
         let Some((whole, missing)) = self.blockwise.get_mut(&start) else { return Ok(Some((start, data))) };
         whole[(offset - start) as usize..][..len].copy_from_slice(&data);
         *missing -= 1;

@@ -37,7 +37,7 @@ struct Replayed {
     segment: Segment,
     log: BTreeMap<Lsn, LogEntry>,
     commit: Lsn,
-    /// The batch of the last entry with only a commit position.
+    /// The sequence number of the batch that holds the copy's last `Mark` entry.
     mark_batch: u64,
     pages: PageList,
 }
@@ -52,7 +52,7 @@ pub(crate) struct Replay {
     records: u64,
     /// The records whose data is damaged, each with its batch.
     damaged: Vec<(SegmentKey, LogPosition, BatchPosition)>,
-    /// The rows of the parts that the previous opening's table begins with, as long as all are intact.
+    /// The encoded rows of each part of the table that the previous opening saved, as long as all parts are intact.
     table: Vec<Vec<u8>>,
     is_table_whole: bool,
 }
@@ -66,6 +66,7 @@ impl Replay {
     pub(crate) fn batch(&mut self, header: &BatchHeader, Batch { entries, damaged, data, .. }: Batch) {
         let batch = header.position();
         self.damaged.extend(damaged.into_iter().map(|(key, position)| (key, position, batch)));
+
         for (key, entry) in entries {
             match entry {
                 Entry::Record { record, data_block, direct } => {
@@ -75,14 +76,14 @@ impl Replay {
                     self.copy(key).log.insert(record.position.lsn, LogEntry { record, place, direct });
                 }
                 Entry::Seal(epoch) => {
-                    let s = &mut self.copy(key).segment;
-                    s.sealed = s.sealed.max(epoch);
+                    let segment = &mut self.copy(key).segment;
+                    segment.sealed = segment.sealed.max(epoch);
                 }
                 Entry::Cut(after) => drop(self.copy(key).log.split_off(&after.next())),
                 Entry::Mark(lsn) => {
-                    let r = self.copy(key);
-                    r.commit = r.commit.max(lsn);
-                    r.mark_batch = batch.sequence;
+                    let replayed = self.copy(key);
+                    replayed.commit = replayed.commit.max(lsn);
+                    replayed.mark_batch = batch.sequence;
                 }
                 Entry::State(state) => self.state(key, batch, state),
                 Entry::Table(part) => self.table_part(part, &data),
@@ -114,30 +115,33 @@ impl Replay {
             self.segments.remove(&key);
             return;
         }
-        let r = self.segments.entry(key).or_default();
-        if r.segment.account.state_batch.is_some() && r.segment.life != state.life {
-            *r = Replayed::default();
+
+        let replayed = self.segments.entry(key).or_default();
+        if replayed.segment.account.state_batch.is_some() && replayed.segment.life != state.life {
+            *replayed = Replayed::default();
         }
         if state.reset {
-            r.log.clear();
-            r.commit = state.commit;
+            replayed.log.clear();
+            replayed.commit = state.commit;
         }
+
         // A later commit position may have overtaken the state on its way to the journal.
-        let state_batch = if r.commit > state.commit { r.mark_batch } else { batch.sequence };
-        r.commit = r.commit.max(state.commit);
-        r.pages = state.pages;
-        let s = &mut r.segment;
-        s.life = state.life;
-        s.account.state_batch = Some(state_batch);
-        s.account.deleted_until = state.deleted_until;
-        s.sealed = s.sealed.max(state.sealed);
-        s.trim = state.trim;
-        s.settled = state.applied;
-        s.versions.note_deleted(state.deleted_until);
-        s.incomplete_since = state.incomplete_since;
-        s.floor = state.floor;
-        s.repeats = state.repeats;
-        s.versions.boundaries = state.boundaries;
+        let state_batch = if replayed.commit > state.commit { replayed.mark_batch } else { batch.sequence };
+        replayed.commit = replayed.commit.max(state.commit);
+        replayed.pages = state.pages;
+
+        let segment = &mut replayed.segment;
+        segment.life = state.life;
+        segment.account.state_batch = Some(state_batch);
+        segment.account.deleted_until = state.deleted_until;
+        segment.sealed = segment.sealed.max(state.sealed);
+        segment.trim = state.trim;
+        segment.settled = state.applied;
+        segment.versions.note_deleted(state.deleted_until);
+        segment.incomplete_since = state.incomplete_since;
+        segment.floor = state.floor;
+        segment.repeats = state.repeats;
+        segment.versions.boundaries = state.boundaries;
     }
 
     /// Returns the segments, each with a contiguous log after its trim position. Returns `None` if a segment
@@ -146,54 +150,67 @@ impl Replay {
         let mut segments = BTreeMap::new();
         let mut listed = BTreeMap::new();
         let mut versioned = BTreeMap::new();
-        for (key, mut r) in self.segments {
-            r.segment.account.state_batch?;
-            let mut s = r.segment;
-            for (lsn, entry) in r.log.split_off(&s.trim.lsn.next()) {
-                if lsn != s.last().lsn.next() {
+        for (key, mut replayed) in self.segments {
+            replayed.segment.account.state_batch?;
+            let mut segment = replayed.segment;
+            for (lsn, entry) in replayed.log.split_off(&segment.trim.lsn.next()) {
+                if lsn != segment.last().lsn.next() {
                     return None;
                 }
                 let batch = |entry: &LogEntry| entry.place.map(|place| place.batch);
-                if s.log.back().is_some_and(|previous| batch(previous) > batch(&entry)) {
-                    s.account.moved_until = s.last().lsn;
+                if segment.log.back().is_some_and(|previous| batch(previous) > batch(&entry)) {
+                    segment.account.moved_until = segment.last().lsn;
                 }
-                s.log.push_back(entry);
+                segment.log.push_back(entry);
             }
-            let last = s.last().lsn;
-            s.settled = s.settled.clamp(s.trim.lsn, last);
-            s.commit = s.settled;
-            s.durable = last;
-            s.marked = r.commit.min(last);
-            s.versions.note_opened(s.marked, last, s.incomplete_since.map(|_| s.trim.lsn));
+
+            let last = segment.last().lsn;
+            segment.settled = segment.settled.clamp(segment.trim.lsn, last);
+            segment.commit = segment.settled;
+            segment.durable = last;
+            segment.marked = replayed.commit.min(last);
+            segment.versions.note_opened(
+                segment.marked,
+                last,
+                segment.incomplete_since.map(|_| segment.trim.lsn),
+            );
+
             let mut logged = Boundary::default();
             let mut fences = Vec::new();
-            for record in s.unsettled() {
-                if s.versions.may_keep(s.versions.follow(&mut logged, record).snapshot) {
+            for record in segment.unsettled() {
+                if segment.versions.may_keep(segment.versions.follow(&mut logged, record).snapshot) {
                     versioned.extend(
-                        s.unapplied_parts(record).map(|(extent, _)| ((key, extent), record.position.lsn)),
+                        segment
+                            .unapplied_parts(record)
+                            .map(|(extent, _)| ((key, extent), record.position.lsn)),
                     );
                 }
                 if let (RecordBody::Fence { gateway, .. }, true) =
-                    (&record.body, record.position.lsn <= s.marked)
+                    (&record.body, record.position.lsn <= segment.marked)
                 {
                     fences.push((record.position.lsn, *gateway));
                 }
             }
-            fences.into_iter().for_each(|(lsn, gateway)| s.versions.note_fence(lsn, gateway));
-            s.extents.tally.until = r.pages.newest;
+            fences.into_iter().for_each(|(lsn, gateway)| segment.versions.note_fence(lsn, gateway));
+
+            segment.extents.tally.until = replayed.pages.newest;
             // A copy that needs a full resync anyway erases lost pages without a new state.
-            if s.incomplete_since != Some(Lsn(0)) {
-                listed.insert(key, r.pages);
+            if segment.incomplete_since != Some(Lsn(0)) {
+                listed.insert(key, replayed.pages);
             }
-            segments.insert(key, s);
+            segments.insert(key, segment);
         }
+
         // This copy may be part of the quorum that acknowledged a record which is not known to be committed.
         let is_needed = |(key, position, batch): &(SegmentKey, LogPosition, BatchPosition)| {
-            let entry =
-                segments.get(key).filter(|s| position.lsn > s.marked).and_then(|s| s.entry(position.lsn));
+            let entry = segments
+                .get(key)
+                .filter(|segment| position.lsn > segment.marked)
+                .and_then(|segment| segment.entry(position.lsn));
             entry
                 .is_some_and(|e| e.record.position == *position && e.place.is_some_and(|p| p.batch == *batch))
         };
+
         Some(Recovered {
             damaged: self.damaged.into_iter().filter(is_needed).map(|(key, at, _)| (key, at.lsn)).collect(),
             tallies: (!self.is_table_whole).then(BTreeMap::new),
@@ -247,7 +264,7 @@ impl Recovered {
         !self.table.is_empty()
     }
 
-    /// Adopts the rows of one part of the table. Returns the numbers of the pages that must be read all the same, or
+    /// Adopts the rows of one part of the table. Returns the numbers of the pages that must be read despite the table, or
     /// `None` if no part is left.
     pub(crate) fn adopt_table_part(&mut self) -> Option<Vec<u32>> {
         let rows = self.table.pop()?;
@@ -273,27 +290,35 @@ impl Recovered {
         self.newest_page = self.newest_page.max(newest);
         let has_lost_slot = !lost.is_empty();
         self.lost.extend(lost.into_iter().map(|lost| (number, lost)));
+
         let Some((slot, page)) = found else { return };
         self.life = self.life.max(page.life);
-        let Some(s) = self.segments.get(&page.key).filter(|s| s.life == page.life) else { return };
+        let Some(segment) = self.segments.get(&page.key).filter(|segment| segment.life == page.life) else {
+            return;
+        };
         let key = page.key;
         let extent = page.extent.0;
-        // A page that is ahead of the log has outlasted the journal's last batches. It would hide the next records.
+
+        // A page that is ahead of the log means that the journal has lost its last batches. Such a page would hide the
+        // next records.
         let is_outdated =
             self.listed.get(&key).is_some_and(|listed| listed.is_outdated(extent, page.sequence));
-        if is_outdated || page.applied > s.last().lsn {
+        if is_outdated || page.applied > segment.last().lsn {
             return self.lost.extend((!has_lost_slot).then(|| (number, PageSummary::from_page(&page))));
         }
+
         if let Some(tallies) = &mut self.tallies
             && self.listed.get(&key).is_some_and(|listed| page.tally.until > listed.newest)
         {
             tallies.entry(key).or_default().merge(page.tally);
         }
-        let older = s.older_blocks(&page, s.marked);
+
+        let older = segment.older_blocks(&page, segment.marked);
         if self.awaits_versions(key, page.extent, page.applied) {
             let present = page.blocks_before(Lsn(u64::MAX));
             self.versioned_pages.push(VersionedPage { key, extent, number, present, older });
         }
+
         let entry = ExtentEntry { older: older.count() as u16, ..ExtentEntry::new(number, slot, &page) };
         let copy = (key, page.life);
         self.adopt(copy, FoundPage::new(copy, extent, entry, PageIndex::of(&page)), has_lost_slot);
@@ -343,7 +368,8 @@ impl Disk {
             refusing: BTreeMap::new(),
             closing: None,
         };
-        disk.segments.iter_mut().for_each(|(_, s)| disk.journal.adopt(s));
+
+        disk.segments.iter_mut().for_each(|(_, copy)| disk.journal.adopt(copy));
         disk.journal.accept_shortfall();
         disk.settle_contests(
             recovered.contested,
@@ -352,25 +378,28 @@ impl Disk {
             &recovered.tallies.unwrap_or_default(),
             out,
         );
+
         for (segment, lsn) in recovered.damaged {
             disk.make_incomplete(segment, disk.segments[&segment].life);
             out.push(StoreOutput::Event(StoreEvent::RecordLost { segment, lsn }));
         }
+
         let keys: Vec<SegmentKey> = disk.segments.keys().copied().collect();
         for key in keys {
-            let s = &disk.segments[&key];
-            if !s.empty_extents.is_empty() {
+            let copy = &disk.segments[&key];
+            if !copy.empty_extents.is_empty() {
                 disk.writeback.note_dirty(key);
             }
-            disk.space.adopt_log(key, s);
-            disk.commit(now, key, s.marked);
+            disk.space.adopt_log(key, copy);
+            disk.commit(now, key, copy.marked);
         }
-        // Charge exactly. An interrupted round may have stored versions, which must not count twice.
+
+        // Correct the charges for versions. An interrupted round may have stored some, and they must not count twice.
         for VersionedPage { key, extent, number, present, older } in recovered.versioned_pages {
-            let s = &disk.segments[&key];
-            let Some(entry) = s.extents.get(extent).filter(|entry| entry.page == number) else { continue };
-            disk.space.note_page(key, s, extent, |boundary| {
-                s.versions.without_version(
+            let copy = &disk.segments[&key];
+            let Some(entry) = copy.extents.get(extent).filter(|entry| entry.page == number) else { continue };
+            disk.space.note_page(key, copy, extent, |boundary| {
+                copy.versions.without_version(
                     extent,
                     boundary,
                     if boundary.lsn >= entry.newest { present } else { older },

@@ -76,57 +76,64 @@ pub(crate) struct PageVerdict {
 ///   is an interrupted write, not lost data.
 pub(crate) fn evaluate_slots(slots: [&[u8]; 2], nonce: u64, durable: u64) -> PageVerdict {
     let [a, b] = slots.map(|block| SlotContent::decode(block, nonce));
-    let mut judged = PageVerdict::default();
-    let sequence = |said: &SlotContent| if let SlotContent::Page(page) = said { page.sequence } else { 0 };
-    let counts = sequence(&a).max(sequence(&b));
-    judged.newest = [&a, &b].iter().filter_map(|said| said.identity()).map(|(_, s)| s).max().unwrap_or(0);
+    let mut verdict = PageVerdict::default();
+    let sequence =
+        |content: &SlotContent| if let SlotContent::Page(page) = content { page.sequence } else { 0 };
+    let valid_sequence = sequence(&a).max(sequence(&b));
+    verdict.newest =
+        [&a, &b].iter().filter_map(|content| content.identity()).map(|(_, s)| s).max().unwrap_or(0);
     let is_same = match (a.identity(), b.identity()) {
         (Some((a, _)), Some((b, _))) => a == b,
         _ => false,
     };
-    for (slot, said, other) in [(false, &a, &b), (true, &b, &a)] {
+
+    for (slot, content, other) in [(false, &a, &b), (true, &b, &a)] {
         let is_in_use = matches!(other, SlotContent::Unidentifiable);
-        let is_torn = |r: &PageSummary| r.sequence > counts.max(durable);
-        match said {
+        let is_torn = |summary: &PageSummary| summary.sequence > valid_sequence.max(durable);
+        match content {
             // Ignore a damaged slot that is not newer than the valid page in the other slot. It was due to be
             // overwritten anyway.
-            SlotContent::Damaged(r) if r.sequence <= counts => {}
-            SlotContent::Damaged(r) if r.sequence <= durable => judged.lost.push(*r),
+            SlotContent::Damaged(summary) if summary.sequence <= valid_sequence => {}
+            SlotContent::Damaged(summary) if summary.sequence <= durable => verdict.lost.push(*summary),
             // Report the page as lost. This slot is torn, and the other slot, which may have held the durable
             // version, is unidentifiable.
-            SlotContent::Damaged(r) if is_in_use => judged.lost.push(PageSummary { has_blocks: true, ..*r }),
-            SlotContent::Damaged(_) if is_same && matches!(other, SlotContent::Page(_)) => {
-                judged.repairs.push((slot, SlotRepair::Copy));
+            SlotContent::Damaged(summary) if is_in_use => {
+                verdict.lost.push(PageSummary { has_blocks: true, ..*summary })
             }
-            SlotContent::Damaged(_) => judged.repairs.push((slot, SlotRepair::Erase)),
+            SlotContent::Damaged(_) if is_same && matches!(other, SlotContent::Page(_)) => {
+                verdict.repairs.push((slot, SlotRepair::Copy));
+            }
+            SlotContent::Damaged(_) => verdict.repairs.push((slot, SlotRepair::Erase)),
             // This slot is valid and needs nothing. The other slot holds a torn update and is repaired in its
             // own iteration.
-            SlotContent::Page(_) if matches!(other, SlotContent::Damaged(r) if is_torn(r)) => {}
-            SlotContent::Page(page) if !is_same && page.sequence == counts => {
+            SlotContent::Page(_) if matches!(other, SlotContent::Damaged(summary) if is_torn(summary)) => {}
+            SlotContent::Page(page) if !is_same && page.sequence == valid_sequence => {
                 if page.sequence > durable {
-                    judged.repairs.push((!slot, SlotRepair::Copy));
+                    verdict.repairs.push((!slot, SlotRepair::Copy));
                 } else {
                     let own = PageSummary::from_page(page);
-                    judged.lost.push(PageSummary { has_blocks: own.has_blocks || is_in_use, ..own });
+                    verdict.lost.push(PageSummary { has_blocks: own.has_blocks || is_in_use, ..own });
                 }
             }
             // The slot could become readable again, with a page that is obsolete by then.
             SlotContent::Unidentifiable
                 if other.identity().is_none() && *slots[usize::from(slot)] == UNREADABLE =>
             {
-                judged.repairs.push((slot, SlotRepair::Erase));
+                verdict.repairs.push((slot, SlotRepair::Erase));
             }
             SlotContent::Page(_) | SlotContent::Blank | SlotContent::Unidentifiable => {}
         }
     }
+
     if is_same {
-        judged.lost.truncate(1);
+        verdict.lost.truncate(1);
     }
+
     let (slot, newest) = if sequence(&a) > sequence(&b) { (false, a) } else { (true, b) };
     if let SlotContent::Page(page) = newest {
-        judged.found = Some((slot, page));
+        verdict.found = Some((slot, page));
     }
-    judged
+    verdict
 }
 
 #[cfg(test)]
@@ -234,6 +241,7 @@ mod tests {
             ),
             ("never written", nothing(), nothing(), (None, Vec::new(), Vec::new())),
         ];
+
         for (what, a, b, expected) in cases {
             assert_eq!(outcome(&a, &b), expected, "{what}");
         }

@@ -58,12 +58,12 @@ impl Buffers {
         self.range(start, CHUNK.min(self.area.end - start), reads)
     }
 
-    /// Requests the chunks of the `len` bytes after `offset`, and forgets those that the walk has passed.
+    /// Requests the chunks of the `len` bytes after `offset`, and drops the chunks that the walk has passed.
     fn look_ahead(&mut self, offset: u64, len: u64, reads: &mut Reads) {
         let start = self.chunk_start(offset);
         let capacity = self.area.end - self.area.start;
         let is_ahead = |at: u64| (at + capacity - start) % capacity < SEARCH_BYTES + DEPTH * CHUNK;
-        // Any batch may be followed by one at the start of the ring.
+        // Keep the first chunk, because the batch after any batch may lie at the start of the ring.
         let passable = self.area.start + 1..self.area.end;
         self.ranges.retain(|at, data| data.is_none() || is_ahead(*at) || !passable.contains(at));
         for distance in (0..len).step_by(CHUNK as usize) {
@@ -120,7 +120,7 @@ impl Walk {
         }
     }
 
-    /// Takes the content of a range that the walk has requested.
+    /// Stores the data of a range that the walk has requested.
     pub(super) fn supply(&mut self, offset: u64, data: Bytes) {
         self.buffers.ranges.insert(offset, Some(data));
     }
@@ -174,6 +174,8 @@ impl Walk {
                 }
                 None => Ok(None),
             };
+
+        // Normally the next batch lies at the expected offset, or at the start of the area after a wrap.
         for offset in [expected.offset, area.start] {
             if let Some(found) =
                 read(self, offset, reads)?.filter(|(head, _)| head.header.sequence == expected.sequence)
@@ -181,6 +183,8 @@ impl Walk {
                 return Ok(Some(found));
             }
         }
+
+        // The expected header is missing or damaged. Search the following blocks for a later one.
         self.buffers.look_ahead(from, SEARCH_BYTES + CHUNK, reads);
         let mut distance = 0;
         while distance < SEARCH_BYTES.min(area.end - area.start) {
@@ -212,15 +216,18 @@ impl Walk {
         reads: &mut Reads,
     ) -> Result<(), Stop> {
         let echo = |sequence: u64| echoes.iter().find(|echo| echo.header.sequence == sequence);
-        // The newest batch may be a torn one from before a restart, whose replacement the disk has lost.
+        // The newest batch that was read may be a torn one from before a restart. If the disk has lost the batch that
+        // replaced it, an echo has the same sequence number but other content.
         let replacement =
             self.last.as_ref().and_then(|(head, _)| echo(head.header.sequence).filter(|echo| *echo != head));
         let is_echo = replacement.is_some() || later.header.sequence > expected.sequence;
         let expected = if replacement.is_some() { self.ring.next() } else { expected };
+
         let corrupt = || {
             Stop::Failed(OpenError::JournalCorrupt { sequence: expected.sequence, offset: expected.offset })
         };
         let head = if is_echo { echo(expected.sequence).ok_or_else(corrupt)?.clone() } else { later };
+
         let header = head.header;
         let area = &self.buffers.area;
         if ![expected.offset, area.start].contains(&header.offset)
@@ -228,8 +235,10 @@ impl Walk {
         {
             return Err(corrupt());
         }
+
         let data = self.buffers.bytes(header.data_offset(), header.bytes() - header.header_bytes(), reads)?;
         let batch = head.batch(data).ok_or_else(corrupt)?;
+
         self.damaged.extend(is_echo.then_some(header.position()));
         if let Some(previous) = self.last.replace((head, batch)).filter(|_| replacement.is_none()) {
             self.accept(previous);
@@ -254,10 +263,12 @@ impl Walk {
             // These blocks could hide any number of batches.
             return Err(Stop::Failed(OpenError::Io(*fault)));
         }
+
         let mut is_followed = false;
         for offset in [expected.offset, self.buffers.area.start] {
             is_followed |= self.peek(offset, expected.sequence, reads)?.is_some();
         }
+
         // The superblock names only durable batches, and no batch begins before its predecessor is durable.
         let Some((head, batch)) = &self.last else {
             return Err(Stop::Failed(OpenError::JournalCorrupt {
@@ -265,6 +276,7 @@ impl Walk {
                 offset: expected.offset,
             }));
         };
+
         let mut is_whole = true;
         if !is_followed && head.header.sequence > self.ring.tail().sequence {
             let read = |(at, w): (u64, &holdfast_types::WriteData)| {
@@ -273,6 +285,7 @@ impl Walk {
             let intact: Vec<Result<bool, Stop>> = batch.direct_writes().map(read).collect();
             is_whole = intact.into_iter().try_fold(!batch.may_be_torn, |all, one| Ok(one? && all))?;
         }
+
         self.is_torn = is_followed || !is_whole;
         self.last.take().filter(|_| is_whole).into_iter().for_each(|last| self.accept(last));
         Ok(())

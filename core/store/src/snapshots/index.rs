@@ -11,11 +11,11 @@ use core::ops::Range;
 use holdfast_types::{BlockIndex, EXTENT_BLOCKS, STORED_BLOCKS, SnapshotNumber, VERSION_EXTENT};
 use serde::{Deserialize, Serialize};
 
-/// Bits of a [`Run`] that hold its length minus one. The others hold its first block.
+/// Number of bits in a [`Run`] that hold its length minus one. The other bits hold its first block.
 const LENGTH_BITS: u32 = 5;
 const _: () = assert!(STORED_BLOCKS < 1 << (24 - LENGTH_BITS));
 
-/// Adjacent blocks.
+/// A run of adjacent blocks, packed into three bytes.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Run([u8; 3]);
 
@@ -91,7 +91,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Replaces what is known about a version extent. It takes more versions only if it `has_location`.
+    /// Replaces the index entry of a version extent. The extent accepts more versions only if `has_location` is true.
     pub fn set(&mut self, extent: u32, page: Option<PageIndex>, has_location: bool) {
         self.changes += 1;
         self.close(extent);

@@ -101,13 +101,16 @@ impl Disk {
         if let Stop::Refused(refusal) = stop {
             return answer_job(&job, SnapshotAnswer::Refused(refusal), out);
         }
+
         let needs_data = matches!(&job.kind, JobKind::Snapshot(state) if state.needs_data());
         let reading =
             job.slots.iter().filter(|slot| needs_data && matches!(slot.state, SlotState::Reading(_)));
         let extents: BTreeSet<ExtentIndex> = reading.map(|slot| slot.block.extent()).collect();
+
         job.waiting = u32::from(!matches!(stop, Stop::Page(_)));
         self.jobs.put_back(id, job);
         extents.into_iter().for_each(|extent| self.submit_reads(id, extent, out));
+
         match stop {
             Stop::Page(MissingPage(extent, entry)) => self.wait_for_page(id, extent, entry, out),
             Stop::Read => self.job_step(id, out),
@@ -116,8 +119,8 @@ impl Disk {
                 self.upkeep.settling.push((id, key, life, lsn));
             }
             Stop::Install(install) => {
-                if let Some(s) = self.segments.get_mut(&key) {
-                    s.versions.installs.push(install);
+                if let Some(segment) = self.segments.get_mut(&key) {
+                    segment.versions.installs.push(install);
                 }
                 self.upkeep.installing.insert(key);
             }
@@ -371,7 +374,7 @@ fn changed(s: &Segment, since: SnapshotNumber) -> Option<Vec<ExtentIndex>> {
     }
 
     let is_changed = |extent: &ExtentIndex| {
-        // A discard whose tombstone was forgotten shows only in the version that it left.
+        // If the tombstone of a discard was forgotten, only the version that the discard left reveals the change.
         s.floor > end && s.versions.index.has_versions(extent.0, since)
             || s.extents.get(extent.0).is_some_and(|entry| entry.newest > end)
             || s.overlay.extent(*extent).is_some_and(|part| part.newest() > end)

@@ -50,13 +50,13 @@ pub(crate) struct Install {
 /// The snapshot state of a segment's copy.
 #[derive(Debug, Default)]
 pub(crate) struct Versions {
-    /// The committed boundaries that kept snapshots end at, and the last one, in ascending order.
+    /// The committed boundaries at which a kept snapshot ends, plus the last committed boundary, in ascending order.
     pub boundaries: Vec<Boundary>,
     kept: KeptSnapshots,
     /// All snapshots up to this one are deleted.
     deleted_until: SnapshotNumber,
-    /// The `deleted_until` of the last durable state entry. Records are charged by this one, because a restart
-    /// returns to it.
+    /// The `deleted_until` of the last durable state entry. Charges for records use this value, because a restart returns
+    /// to it.
     recorded_until: SnapshotNumber,
     index: Index,
     /// The LSN up to which this copy may have missed records. While this is set, the copy cannot know which
@@ -88,8 +88,8 @@ impl Versions {
         self.gap_until = gap_until;
     }
 
-    /// Adds a version extent that was found on the disk. A restart may have interrupted a compaction, which no
-    /// page records, so the copy checks for one as soon as it knows its snapshots.
+    /// Adds a version extent that was found on the disk. A restart may have interrupted a compaction, and no page records
+    /// that. The copy therefore checks for fragmentation as soon as it knows its snapshots.
     pub(crate) fn adopt_extent(&mut self, extent: u32, versions: PageIndex, has_location: bool) {
         self.index.set(extent, Some(versions), has_location);
         self.is_fragmented = true;
@@ -144,8 +144,8 @@ impl Versions {
         blocks.without(versioned)
     }
 
-    /// Returns the last boundary before a record, committed or not. `logged` carries the uncommitted one from each
-    /// record of the log to the next.
+    /// Returns the last boundary before a record, committed or not. Call this for each record in log order. `logged`
+    /// carries the last uncommitted boundary from one call to the next.
     pub(crate) fn follow(&self, logged: &mut Boundary, record: &Record) -> Boundary {
         let before = self.boundary_before(record.position.lsn).max(*logged);
         if let RecordBody::Fence { gateway, .. } = record.body {
@@ -208,8 +208,8 @@ impl Versions {
         core::mem::take(&mut self.installs)
     }
 
-    /// Adds the boundaries that the owner knows. A fence after a gap may have been mistaken for a boundary; the
-    /// real one precedes it.
+    /// Adds the boundaries that the owner knows. After a gap, this copy may have mistaken a fence for a boundary. The
+    /// owner's real boundary is earlier, and replaces it.
     fn add_boundaries(&mut self, boundaries: &[Boundary], settled: Lsn) {
         self.boundaries.extend(boundaries);
         self.boundaries.sort_unstable();
@@ -237,12 +237,14 @@ impl Versions {
 }
 
 /// Returns true if the versions of deleted snapshots may be freed. Records are not charged for versions that an
-/// interrupted round has stored, so these must outlast the records: a restart may not know of the deletion.
+/// interrupted round has stored. Those versions must therefore stay until the records are applied, because a restart may
+/// not know of the deletion.
 fn may_free_versions(s: &Segment) -> bool {
     s.settled >= s.versions.committed_at_opening
 }
 
-/// Returns the boundary that a fence makes after `last`. A fence is one if it is the first to name a later snapshot.
+/// Returns the boundary that a fence creates after the boundary `last`. A fence creates a boundary only if it is the first
+/// to name a later snapshot.
 fn next_boundary(last: Boundary, lsn: Lsn, gateway: GatewayId) -> Option<Boundary> {
     let snapshot = Generation::from_fence(gateway).unwrap_or_default().snapshot();
     (snapshot > last.snapshot).then_some(Boundary { lsn, snapshot })
@@ -273,17 +275,23 @@ impl Upkeep {
 
 impl Disk {
     pub(crate) fn keep_snapshots(&mut self, key: SegmentKey, kept: &KeptSnapshots) {
-        let Some(s) = self.segments.get_mut(&key).filter(|s| s.versions.kept != *kept) else { return };
-        let versions = &mut s.versions;
+        let Some(segment) = self.segments.get_mut(&key).filter(|segment| segment.versions.kept != *kept)
+        else {
+            return;
+        };
+        let versions = &mut segment.versions;
         let deleted_until =
             kept.numbers.first().map_or(kept.known, |oldest| SnapshotNumber(oldest.0.saturating_sub(1)));
         versions.deleted_until = versions.deleted_until.max(deleted_until);
+
         let before = core::mem::replace(&mut versions.kept, kept.clone());
         let is_deleted = |number: &SnapshotNumber| kept.numbers.binary_search(number).is_err();
         let mut deleted: Vec<SnapshotNumber> = before.numbers.iter().copied().filter(is_deleted).collect();
         // Snapshots that were created and deleted between the two maps are not listed anywhere.
         let created = kept.numbers.iter().filter(|number| **number > before.known).count();
         let has_unlisted = (created as u32) < kept.known.0.saturating_sub(before.known.0);
+
+        // `LIVE` is a sentinel: with it, the search below always finds an element.
         deleted.push(SnapshotNumber::LIVE);
         for (extent, first, last) in versions.index.ranges() {
             let next_deleted = deleted[deleted.partition_point(|number| *number < first)];
@@ -291,12 +299,16 @@ impl Disk {
                 versions.to_sweep.insert(extent);
             }
         }
-        versions.forget_unused_boundaries(s.settled);
+
+        versions.forget_unused_boundaries(segment.settled);
         if versions.upkeep_from().is_some() {
             self.upkeep.segments.insert(key);
         }
-        self.journal.note_boundaries(s);
-        if s.account.state_batch.is_some() && s.versions.deleted_until > s.account.deleted_until {
+
+        self.journal.note_boundaries(segment);
+        if segment.account.state_batch.is_some()
+            && segment.versions.deleted_until > segment.account.deleted_until
+        {
             self.journal.request_state(key);
         }
     }
@@ -319,7 +331,8 @@ impl Disk {
         let mut earliest = None;
         for from in segments.filter_map(|key| self.segments.get(key)?.versions.upkeep_from()) {
             if from <= self.upkeep.not_before {
-                // No other copy can be earlier. There may be thousands, and this runs after every request.
+                // No other copy can be due earlier, so stop here. There may be thousands, and this runs after every
+                // request.
                 return Some(self.upkeep.not_before);
             }
             earliest = Some(from.min(earliest.unwrap_or(from)));
@@ -334,6 +347,7 @@ impl Disk {
         let segments = &self.segments;
         let installing = core::mem::take(&mut upkeep.installing);
         let mut due: BTreeMap<SegmentKey, bool> = installing.into_iter().map(|key| (key, false)).collect();
+
         if !upkeep.segments.is_empty() && now >= upkeep.not_before {
             let mut finished = Vec::new();
             let mut ready = 0;
@@ -353,9 +367,11 @@ impl Disk {
                     }
                 }
             }
+
             finished.iter().for_each(|key| _ = upkeep.segments.remove(key));
             upkeep.not_before = now + UPKEEP_PAUSE;
         }
+
         due
     }
 }

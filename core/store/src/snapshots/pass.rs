@@ -67,7 +67,8 @@ pub(crate) struct VersionPass {
     /// The result of [`Disk::take_due_upkeep`].
     due: BTreeMap<SegmentKey, bool>,
     work: Vec<Work>,
-    /// The copies that `work` has had, each with its life ID and its number of versions from other copies.
+    /// The copies that the pass has worked on, each with its life ID and the number of versions installed from other
+    /// copies.
     copies: BTreeMap<SegmentKey, (u64, u64)>,
 }
 
@@ -116,6 +117,7 @@ impl Disk {
         if !self.journal.allow_pages(pages.map(|open| open.number).max()) && step == Step::WritePages {
             return false;
         }
+
         let mut work = core::mem::take(&mut round.versions.work);
         let has_data = work.iter().any(|work| !work.new.is_empty());
         let has_pages = work.iter().flat_map(|work| work.pages.values()).any(|open| open.is_changed);
@@ -156,35 +158,45 @@ impl Disk {
                 Step::Done
             }
         };
+
         round.versions.work = work;
         true
     }
 
     fn plan_versions(&mut self, round: &mut Round) -> Vec<Work> {
         let mut all: BTreeMap<SegmentKey, Work> = BTreeMap::new();
-        for (part, e) in round.extents.iter().enumerate() {
-            let Some(s) = self.segments.get(&e.key).filter(|s| s.life == e.life) else { continue };
-            if s.versions.gap_until.is_none() && !s.versions.boundaries.is_empty() {
-                let work = all.entry(e.key).or_insert_with(|| Work::new(e.key, s));
-                work.keep_overwritten(part, e, s, &self.layout);
+        for (part, round_extent) in round.extents.iter().enumerate() {
+            let Some(segment) =
+                self.segments.get(&round_extent.key).filter(|segment| segment.life == round_extent.life)
+            else {
+                continue;
+            };
+            if segment.versions.gap_until.is_none() && !segment.versions.boundaries.is_empty() {
+                let work =
+                    all.entry(round_extent.key).or_insert_with(|| Work::new(round_extent.key, segment));
+                work.keep_overwritten(part, round_extent, segment, &self.layout);
             }
         }
         all.retain(|_, work| !work.new.is_empty());
+
         for key in round.versions.due.keys() {
-            let Some(s) = self.segments.get_mut(key) else { continue };
-            let work = all.entry(*key).or_insert_with(|| Work::new(*key, s));
-            let installed = s.versions.take_installs().into_iter().map(|install| work.install(install)).sum();
-            round.versions.copies.insert(*key, (s.life, installed));
+            let Some(segment) = self.segments.get_mut(key) else { continue };
+            let work = all.entry(*key).or_insert_with(|| Work::new(*key, segment));
+            let installed =
+                segment.versions.take_installs().into_iter().map(|install| work.install(install)).sum();
+            round.versions.copies.insert(*key, (segment.life, installed));
         }
+
         for (index, (key, work)) in all.iter_mut().enumerate() {
-            let Some(s) = self.segments.get_mut(key) else { continue };
-            round.versions.copies.entry(*key).or_insert((s.life, 0));
+            let Some(segment) = self.segments.get_mut(key) else { continue };
+            round.versions.copies.entry(*key).or_insert((segment.life, 0));
             work.choose_pages(
                 round.versions.started,
-                s,
+                segment,
                 &mut self.space,
                 round.versions.due.get(key) == Some(&true),
             );
+
             for (extent, open) in &mut work.pages {
                 open.page = self.cache.get(open.number).cloned().map(Box::new);
                 if let (None, Some(old)) = (&open.page, open.old) {
@@ -194,6 +206,7 @@ impl Disk {
                 }
             }
         }
+
         all.into_values().collect()
     }
 
@@ -244,27 +257,33 @@ impl Disk {
 
     /// Updates the pages in memory, assigns a position to each new version, and queues the reads of their content.
     fn place_versions(&mut self, index: usize, work: &mut Work, round: &mut Round) {
-        let Some(s) = self.segments.get_mut(&work.key).filter(|s| s.life == work.life) else {
+        let Some(segment) = self.segments.get_mut(&work.key).filter(|segment| segment.life == work.life)
+        else {
             work.new.clear();
             return work.pages.clear();
         };
-        s.versions.is_fragmented |= work.remove_unneeded(s, &self.layout);
+
+        segment.versions.is_fragmented |= work.remove_unneeded(segment, &self.layout);
+
         // Moved versions must leave their extent, and a vacated extent is about to be freed.
-        let closed = [work.compacted, work.vacated, s.versions.vacated];
+        let closed = [work.compacted, work.vacated, segment.versions.vacated];
         let mut extents: Vec<u32> =
             work.pages.keys().copied().filter(|e| !closed.contains(&Some(*e))).collect();
+
         let mut placed = 0;
         while placed < work.new.len() {
             let Some(extent) = extents.pop().or_else(|| self.add_version_extent(work)) else { break };
             let Some(OpenPage { page: Some(page), is_changed, old, .. }) = work.pages.get_mut(&extent) else {
                 continue;
             };
+
             // The disk may have refused the page's location when it was opened.
             let is_valid =
                 |location: &u32| old.is_none_or(|old| old.present == 0 || old.location == Some(*location));
             let Some(start) = page.location.filter(is_valid).map(|l| self.layout.extent_offset(l)) else {
                 continue;
             };
+
             let free: Vec<u32> = (0..EXTENT_BLOCKS).filter(|i| !page.is_present(*i)).collect();
             for (i, new) in free.into_iter().zip(&mut work.new[placed..]) {
                 page.set_version(i, new.version);
@@ -273,17 +292,22 @@ impl Disk {
                 *is_changed = true;
             }
         }
+
+        // If a version found no place, the round must not overwrite the live extent that it comes from.
         work.is_partial = placed < work.new.len();
         work.new
             .drain(placed..)
             .filter_map(|new| new.part)
             .for_each(|part| round.extents[part].is_withdrawn = true);
+
         work.add_rewrites(&self.layout);
         for page in
             work.pages.values_mut().filter(|open| open.is_changed).filter_map(|open| open.page.as_mut())
         {
             page.location = page.location.filter(|_| page.present_count() > 0);
         }
+
+        // Read the content of the new versions. Blocks that are adjacent on the disk share one request.
         let offset = |n: usize| if let Source::At(at) = work.new[n].source { Some(at) } else { None };
         let mut first = 0;
         while first < work.new.len() {
@@ -299,7 +323,7 @@ impl Disk {
     /// Allocates an empty version extent and adds it to the work.
     fn add_version_extent(&mut self, work: &mut Work) -> Option<u32> {
         let s = self.segments.get(&work.key)?;
-        // Idle pages come first, because the copy's claim may count on them.
+        // Reuse the pages of emptied version extents first, because the copy's space claim may rely on them.
         let without_page =
             (VERSION_EXTENT.0..MAX_EXTENTS).filter(|e| !s.extents.contains(*e) && !s.is_busy(*e));
         let extent = s.idle_version_extents().chain(without_page).find(|e| !work.pages.contains_key(e))?;
@@ -314,33 +338,37 @@ impl Disk {
 
     /// Makes the durable pages of a copy current, and frees the extents that became empty.
     fn finish_versions(&mut self, work: Work, out: &mut Vec<StoreOutput>) {
-        let mut segment = self.segments.get_mut(&work.key).filter(|s| s.life == work.life);
+        let mut segment = self.segments.get_mut(&work.key).filter(|copy| copy.life == work.life);
         let has_source = work.compacted.is_some_and(|extent| work.pages.contains_key(&extent));
         for (extent, open) in work.pages.into_iter().filter(|(_, open)| open.is_changed) {
             let Some(page) = open.page else { continue };
             let old_location = open.old.and_then(|old| old.location);
-            let Some(s) = &mut segment else {
+
+            let Some(copy) = &mut segment else {
                 // The copy was dropped during the pass. The drop has retired what existed before.
                 let is_new = open.old.is_none_or(|old| old.present == 0);
                 let number = open.old.is_none().then_some(open.number);
                 self.space.retire(work.key, work.life, page.location.filter(|_| is_new), number);
                 continue;
             };
+
             let mut entry = ExtentEntry::new(open.number, open.old.is_some_and(|old| !old.slot), &page);
             if open.old.is_some_and(|old| old.present > 0) {
                 entry.location = entry.location.and(old_location);
             }
-            s.set_extent(extent, entry);
-            s.empty_extents.remove(&extent);
-            s.versions.index.set(extent, PageIndex::of(&page), entry.location.is_some());
+
+            copy.set_extent(extent, entry);
+            copy.empty_extents.remove(&extent);
+            copy.versions.index.set(extent, PageIndex::of(&page), entry.location.is_some());
             self.space.retire(work.key, work.life, old_location.filter(|_| entry.present == 0), None);
-            if s.versions.kept != work.kept {
-                s.versions.to_sweep.insert(extent);
+            if copy.versions.kept != work.kept {
+                copy.versions.to_sweep.insert(extent);
             }
             self.cache.put(open.number, page);
         }
-        if let Some(s) = segment {
-            let versions = &mut s.versions;
+
+        if let Some(copy) = segment {
+            let versions = &mut copy.versions;
             versions.moves += u64::from(work.vacated.is_some());
             let vacated =
                 work.compacted.filter(|e| has_source && !work.is_partial && versions.index.contains(*e));
@@ -348,6 +376,7 @@ impl Disk {
             versions.vacated.into_iter().for_each(|extent| versions.index.close(extent));
             self.upkeep.segments.extend(versions.upkeep_from().map(|_| work.key));
         }
+
         for job in work.jobs {
             let answer = if work.is_partial {
                 SnapshotAnswer::Refused(StoreRefusal::Later)

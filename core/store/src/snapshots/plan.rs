@@ -114,17 +114,22 @@ impl Work {
     }
 
     /// Chooses the pages to read. `upkeep` allows freeing and compaction.
-    pub fn choose_pages(&mut self, now: Time, s: &mut Segment, space: &mut Space, upkeep: bool) {
+    pub fn choose_pages(&mut self, now: Time, segment: &mut Segment, space: &mut Space, upkeep: bool) {
         let mut wanted: BTreeSet<u32> = self.replaced.iter().map(|(extent, ..)| *extent).collect();
         wanted.extend(self.rewritten.iter().map(|((extent, ..), _)| *extent));
-        let versions = &mut s.versions;
+
+        let versions = &mut segment.versions;
         // A damaged page belongs to the ordinary part of the round, which frees its extent.
-        let entry = |extent: u32| s.extents.get(extent).filter(|_| !s.empty_extents.contains(&extent));
+        let entry =
+            |extent: u32| segment.extents.get(extent).filter(|_| !segment.empty_extents.contains(&extent));
         let mut needed = self.new.len() as u32;
+
         if upkeep {
             self.vacated = versions.vacated;
             wanted.extend(core::iter::from_fn(|| versions.to_sweep.pop_first()).take(SWEEP_PAGES));
         }
+
+        // Compact the emptiest extent only if the pass has nothing else to do.
         if upkeep && wanted.is_empty() && needed == 0 {
             let fits = |_: &(u32, u32)| versions.index.room() >= EXTENT_BLOCKS.into();
             let emptiest = versions.index.partial().next().filter(fits);
@@ -138,6 +143,8 @@ impl Work {
                 None => {}
             }
         }
+
+        // Add partly filled extents until they have room for all versions that need a place.
         for (present, extent) in
             versions.index.partial().filter(|(_, extent)| self.compacted != Some(*extent))
         {
@@ -147,6 +154,7 @@ impl Work {
             wanted.insert(extent);
             needed = needed.saturating_sub(EXTENT_BLOCKS - present);
         }
+
         if self.may_repeat {
             let sought = self
                 .new
@@ -154,6 +162,7 @@ impl Work {
                 .filter_map(|new| Some((versions.last_reader(&new.version)?, new.version.block)));
             wanted.extend(versions.index.find(sought).into_values());
         }
+
         for extent in wanted.into_iter().chain(self.compacted).chain(self.vacated) {
             if let Some(old) = entry(extent).filter(|_| versions.index.contains(extent)) {
                 self.pages.insert(
@@ -164,7 +173,8 @@ impl Work {
         }
     }
 
-    /// Adds the writes that heal versions in place, for those that are still there. Call this after placing.
+    /// Adds the writes that repair damaged versions in place, if those versions still exist. Call this after the new
+    /// versions have been placed.
     pub fn add_rewrites(&mut self, layout: &Layout) {
         for ((extent, position, version), data) in core::mem::take(&mut self.rewritten) {
             let Some(OpenPage { old: Some(old), page: Some(page), .. }) = self.pages.get(&extent) else {
@@ -180,15 +190,18 @@ impl Work {
 
     /// Removes the versions that are no longer needed from the pages, and the new versions that exist already
     /// from the work. Returns true if a version was removed from a page.
-    pub fn remove_unneeded(&mut self, s: &Segment, layout: &Layout) -> bool {
+    pub fn remove_unneeded(&mut self, segment: &Segment, layout: &Layout) -> bool {
         let mut existing = BTreeMap::<BlockIndex, Vec<Version>>::new();
         let mut has_removed = false;
         let compares = self.may_repeat || self.compacted.is_some();
+
         for (extent, open) in &mut self.pages {
             let (Some(page), Some(old)) = (&mut open.page, open.old) else { continue };
             for (i, version) in page.versions().collect::<Vec<_>>() {
                 let is_gone = self.vacated == Some(*extent) || self.replaced.contains(&(*extent, i, version));
-                if is_gone || super::may_free_versions(s) && s.versions.last_reader(&version).is_none() {
+                if is_gone
+                    || super::may_free_versions(segment) && segment.versions.last_reader(&version).is_none()
+                {
                     page.set(i, Lsn(0), None);
                     open.is_changed = true;
                     has_removed = true;
@@ -204,8 +217,9 @@ impl Work {
                 }
             }
         }
+
         self.new.retain(|new| {
-            let Some(reader) = s.versions.last_reader(&new.version) else { return false };
+            let Some(reader) = segment.versions.last_reader(&new.version) else { return false };
             let is_same = |v: &Version| v.covers(reader) && v.checksum == new.version.checksum;
             !existing.get(&new.version.block).is_some_and(|all| all.iter().any(is_same))
         });

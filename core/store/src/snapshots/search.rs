@@ -71,8 +71,8 @@ impl Search {
         Some(Slot::new(block))
     }
 
-    /// Resolves every pending slot. The caller must start the reads at once, also if a page is missing, because
-    /// the places may be reused.
+    /// Resolves every pending slot. The caller must start the reads at once, even if a page is missing, because the disk
+    /// locations that were found may be reused.
     pub fn resolve(
         &mut self,
         slots: &mut [Slot],
@@ -102,11 +102,13 @@ impl Search {
     fn resolve_versions(
         &mut self,
         slots: &mut [Slot],
-        s: &Segment,
+        segment: &Segment,
         cache: &mut PageCache,
         layout: &Layout,
     ) -> Result<(), MissingPage> {
-        let index = &s.versions.index;
+        let index = &segment.versions.index;
+
+        // Group the sought blocks by the version extent that may hold them. Repeat this whenever the index has changed.
         if self.indexed_at.replace(index.changes()) != Some(index.changes()) {
             let all = slots
                 .iter()
@@ -120,9 +122,10 @@ impl Search {
                 self.holders.entry(extent).or_default().push(i);
             }
         }
+
         while let Some(holder) = self.holders.first_entry() {
             let extent = *holder.key();
-            let entry = s.extents.get(extent).expect("the index names only extents that have a page");
+            let entry = segment.extents.get(extent).expect("the index names only extents that have a page");
             let page = cache.get(entry.page).ok_or(MissingPage(extent, entry))?;
             let versions: Vec<(u32, Version)> = page.versions().collect();
             for i in holder.remove() {
@@ -130,6 +133,7 @@ impl Search {
                 let target = &mut self.targets[i];
                 let is_read = |(_, v): &&(u32, Version)| v.block == slot.block && v.covers(target.snapshot);
                 let Some(&(position, version)) = versions.iter().find(is_read) else { continue };
+
                 let at = entry.location.map(|l| layout.extent_offset(l) + u64::from(position) * BLOCK);
                 slot.take(View {
                     lsn: Lsn(0),
@@ -157,13 +161,16 @@ fn resolve_live(
     let page = entry.map(|entry| cache.get(entry.page).ok_or(MissingPage(extent.0, entry))).transpose()?;
     let at = entry.and_then(|entry| entry.location).map(|location| layout.extent_offset(location));
     let view = view_before(s, page, at, extent, slot.block.in_extent(), target.end);
+
     if target.snapshot == SnapshotNumber::LIVE {
         slot.take(view);
         return Ok(());
     }
+
     // An absent block may have been discarded after the boundary, if the copy has forgotten such tombstones.
     let is_current =
         view.lsn < target.end && (!matches!(view.source, Source::Absent) || s.floor < target.end);
+
     let i = slot.block.in_extent();
     let overlay = s.overlay.extent(extent);
     let is_in_place =
@@ -173,6 +180,7 @@ fn resolve_live(
     };
     let may_repeat =
         |part: &ExtentOverlay| part.layers.iter().any(|layer| layer.first <= s.versions.repeats_until);
+
     target.sought = match overlay.filter(is_due) {
         _ if !is_current => Some(Fallback::Absent),
         Some(_) if round.is_some_and(|round| round.replaces(key, s.life, slot.block, view.lsn)) => {
@@ -185,6 +193,7 @@ fn resolve_live(
             matches!(slot.state, SlotState::Bad(_)).then_some(Fallback::Damaged)
         }
     };
+
     target.found = None;
     if target.sought.is_some() {
         slot.state = SlotState::Pending;

@@ -32,22 +32,31 @@ impl Census {
         }
     }
 
-    pub fn run(&mut self, s: &Segment, cache: &mut PageCache) -> Result<Vec<SnapshotUsage>, MissingPage> {
-        let counts = |extent: u32| extent != DISCARD_EXTENT.0 && s.versions.vacated != Some(extent);
-        for (extent, entry) in s.extents.iter_from(self.cursor).filter(|(i, e)| e.present > 0 && counts(*i)) {
+    pub fn run(
+        &mut self,
+        segment: &Segment,
+        cache: &mut PageCache,
+    ) -> Result<Vec<SnapshotUsage>, MissingPage> {
+        let counts = |extent: u32| extent != DISCARD_EXTENT.0 && segment.versions.vacated != Some(extent);
+        for (extent, entry) in
+            segment.extents.iter_from(self.cursor).filter(|(i, e)| e.present > 0 && counts(*i))
+        {
             self.cursor = extent;
             let page = cache.get(entry.page).ok_or(MissingPage(extent, entry))?;
+
             for (_, version) in page.versions().filter(|(_, v)| v.block.extent() != DISCARD_EXTENT) {
                 self.count(version.first, version.last);
             }
+
             if page.extent < VERSION_EXTENT {
                 self.held_last[self.numbers.len() - 1] += EXTENT_BLOCKS;
             }
             for i in (0..EXTENT_BLOCKS).filter(|i| page.extent < VERSION_EXTENT && page.is_present(*i)) {
-                let first = s.versions.boundary_before(page.lsns[i as usize]).snapshot.next();
+                let first = segment.versions.boundary_before(page.lsns[i as usize]).snapshot.next();
                 self.count(first, SnapshotNumber::LIVE);
             }
         }
+
         let mut blocks = 0;
         let usage = |(i, snapshot): (usize, &SnapshotNumber)| {
             blocks += self.steps[i];

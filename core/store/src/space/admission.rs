@@ -14,8 +14,8 @@ use holdfast_types::{
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of versions in a credit, unless the owner needs more.
 const MAX_CREDIT_BLOCKS: u64 = 2048;
-/// Divisor for the share of the spare space that all credits together may take, unless their owners need more.
-/// A single credit takes the same share of what the others have left of that.
+/// Divisor for the share of the spare space that all credits together may take, unless their owners need more. The same
+/// divisor limits a single credit to a share of what the other credits have left.
 const CREDIT_DIVISOR: u64 = 8;
 
 impl Disk {
@@ -52,7 +52,7 @@ impl Disk {
         cut: Option<Lsn>,
         records: &[Record],
     ) -> Result<(), StoreRefusal> {
-        // The owner makes no reservations on a learner, so a learner has none to lose.
+        // The owner makes no reservations on a learner, so a learner cannot have lost a reservation.
         let is_learner = self.segments.get(&key).is_some_and(|s| s.incomplete_since.is_some());
         let spared = if is_learner { self.space.reserve() } else { 0 };
         let most =
@@ -121,11 +121,14 @@ impl Disk {
         let spared = self.spared_extents();
         let must_wait = matches!(wanted, WantedSpace::Versions { is_discard: true, .. })
             && self.must_discard_wait(now, key, after);
+
         let credit = match wanted {
             WantedSpace::Extent(extent) => {
                 // A clone needs its discard bits in order to free space.
                 let spared = if extent == DISCARD_EXTENT { spared / 2 } else { spared };
-                self.admit(key, 1, spared, |claims, s| claims.reserve_extent(s, extent.0, after, until))?;
+                self.admit(key, 1, spared, |claims, segment| {
+                    claims.reserve_extent(segment, extent.0, after, until)
+                })?;
                 self.space.expiries.push_back((until, key, extent.0));
                 0
             }
@@ -140,12 +143,14 @@ impl Disk {
             WantedSpace::Versions { snapshot, range, is_discard, blocks } => {
                 let none = Claims::default();
                 let claims = self.space.copies.get(&key).unwrap_or(&none);
-                let s = &self.segments[&key];
-                // A copy that lacks the boundary counts even the holes of `range`, so it may have the space after all.
-                let lags = claims.last_boundary(s).snapshot < snapshot;
+                let segment = &self.segments[&key];
+                // A copy that lacks the snapshot's boundary counts even the holes of `range`. It may have enough space
+                // once it has caught up, so its refusal becomes `Later`.
+                let lags = claims.last_boundary(segment).snapshot < snapshot;
 
-                // A lagging copy keeps earlier credits. They count like those of other copies, or they would add up.
-                let kept = claims.kept_credit(s, after, blocks.into());
+                // A lagging copy keeps its earlier credits. Count them like the credits of other copies, or repeated
+                // requests would accumulate credit.
+                let kept = claims.kept_credit(segment, after, blocks.into());
                 let own = claims.credited_beyond(kept);
                 let room = claims.spare_room().saturating_sub(kept);
                 let all = (self.spare_extents() + self.space.credited) / CREDIT_DIVISOR;
@@ -154,11 +159,12 @@ impl Disk {
                 let credit = share.min(MAX_CREDIT_BLOCKS).max(blocks.into());
 
                 let most = (credit + u64::from(range.count)).div_ceil(EXTENT_BLOCKS.into());
-                let versions = claims.versions_for(s, range, snapshot);
-                self.admit(key, most, spared, |claims, s| {
-                    claims.reserve_versions(s, credit + versions, after, blocks.into(), until)
+                let versions = claims.versions_for(segment, range, snapshot);
+                self.admit(key, most, spared, |claims, segment| {
+                    claims.reserve_versions(segment, credit + versions, after, blocks.into(), until)
                 })
                 .map_err(|refusal| if lags { StoreRefusal::Later } else { refusal })?;
+
                 self.space.expiries.push_back((until, key, VERSION_EXTENT.0));
                 if is_discard {
                     self.expect_discard(key, after, versions, until);
@@ -166,6 +172,7 @@ impl Disk {
                 credit
             }
         };
+
         Ok(StoreOutcome::SpaceReserved { spare: self.spare_extents(), credit: credit as u32 })
     }
 

@@ -31,20 +31,24 @@ impl Disk {
         let mut shadows = 0;
         let mut dirty_bytes = 0;
         let mut is_damaged = false;
-        for (key, s) in self.segments.iter() {
+
+        for (key, segment) in self.segments.iter() {
             let claims = space.copies.get(key).unwrap_or(&no_claims);
-            self.check_claims(*key, s, claims)?;
-            if s.extents.count_located() != s.located_extents() {
+            self.check_claims(*key, segment, claims)?;
+            if segment.extents.count_located() != segment.located_extents() {
                 return Err(SpaceError::WrongTotal("a copy's extents"));
             }
             if self.will_copy_free_extents(*key) && !space.active.contains(key) {
                 return Err(SpaceError::WrongTotal("the active copies"));
             }
+
             promised = promised.plus(claims.need());
-            shadows += s.shadows.extents().count();
-            dirty_bytes += s.overlay.bytes;
-            is_damaged |= s.incomplete_since == Some(Lsn(0)) && s.extents.values().any(|entry| entry.is_lost);
+            shadows += segment.shadows.extents().count();
+            dirty_bytes += segment.overlay.bytes;
+            is_damaged |= segment.incomplete_since == Some(Lsn(0))
+                && segment.extents.values().any(|entry| entry.is_lost);
         }
+
         let totals = [
             (promised == space.promised && space.copies.values().all(Claims::has_right_sums), "promises"),
             (space.copies.values().map(Claims::credited_extents).sum::<u64>() == space.credited, "credits"),
@@ -54,7 +58,9 @@ impl Disk {
         if let Some((_, what)) = totals.into_iter().find(|(is_right, _)| !is_right) {
             return Err(SpaceError::WrongTotal(what));
         }
-        // A damaged page keeps its space from others until the next round has replaced or erased it.
+
+        // A damaged page occupies its space until the next round has replaced or erased it. Until then, more may be
+        // promised than is free.
         if promised.minus(space.free()) == Need::default() || is_damaged || self.writeback.has_lost_pages() {
             return Ok(());
         }
@@ -64,19 +70,20 @@ impl Disk {
 
     /// Derives from the log what a copy needs, and compares its claims with that. Versions are counted only for
     /// extents whose page is cached.
-    fn check_claims(&self, segment: SegmentKey, s: &Segment, claims: &Claims) -> Result<(), SpaceError> {
+    fn check_claims(&self, segment: SegmentKey, copy: &Segment, claims: &Claims) -> Result<(), SpaceError> {
         let mut logged = Boundary::default();
         let mut covered = BTreeMap::<u32, (Boundary, BlockSet)>::new();
-        for record in s.unsettled() {
-            let after = s.versions.follow(&mut logged, record);
+        for record in copy.unsettled() {
+            let after = copy.versions.follow(&mut logged, record);
             let (Some(range), lsn) = (record.range(), record.position.lsn) else { continue };
             if matches!(record.body, RecordBody::Write(_))
-                && s.unapplied_parts(record).any(|(extent, _)| !claims.includes(extent.0, record))
+                && copy.unapplied_parts(record).any(|(extent, _)| !claims.includes(extent.0, record))
             {
                 return Err(SpaceError::UnchargedWrite { segment, lsn });
             }
+
             // A discard may span a thousand extents, of which few have a page.
-            let parts = s.extents.iter_from(range.start.extent().0).map_while(|(extent, entry)| {
+            let parts = copy.extents.iter_from(range.start.extent().0).map_while(|(extent, entry)| {
                 let start = range.start.0.max(extent * EXTENT_BLOCKS);
                 let end = range.end().0.min((extent + 1) * EXTENT_BLOCKS);
                 (start < end).then(|| (extent, entry, BlockRange::new(BlockIndex(start), end - start)))
@@ -86,17 +93,21 @@ impl Disk {
                 (*first == after).then(|| blocks.insert(part));
             }
         }
+
         let mut needed = 0;
         for (extent, (after, blocks)) in
-            covered.into_iter().filter(|(_, (after, _))| s.versions.may_keep(after.snapshot))
+            covered.into_iter().filter(|(_, (after, _))| copy.versions.may_keep(after.snapshot))
         {
-            let Some(page) = s.extents.get(extent).and_then(|entry| self.cache.peek(entry.page)) else {
+            let Some(page) = copy.extents.get(extent).and_then(|entry| self.cache.peek(entry.page)) else {
                 continue;
             };
             needed += u64::from(
-                blocks.and(s.versions.without_version(extent, after, page.blocks_before(after.lsn))).count(),
+                blocks
+                    .and(copy.versions.without_version(extent, after, page.blocks_before(after.lsn)))
+                    .count(),
             );
         }
+
         match claims.versions() {
             charged if charged < needed => Err(SpaceError::UnchargedVersions { segment, needed, charged }),
             _ => Ok(()),

@@ -102,7 +102,7 @@ pub(super) struct Claims {
     pub idle_pages: u64,
     /// The last boundary in the log, which need not be committed.
     logged: Boundary,
-    /// Extents that have stopped wanting a location, until the disk has looked at them.
+    /// Extents that no longer need a disk extent, and that the disk has not handled yet.
     pub ended: Vec<u32>,
     /// True if the copy is listed as active, which saves a lookup for each record.
     pub is_active: bool,
@@ -192,17 +192,19 @@ impl Claims {
     }
 
     /// Charges a record that enters the log. It uses up the reservations that were made for it.
-    pub(super) fn charge(&mut self, s: &Segment, record: &Record) {
+    pub(super) fn charge(&mut self, segment: &Segment, record: &Record) {
         let lsn = record.position.lsn;
         let before = self.versions;
         let is_write = matches!(record.body, RecordBody::Write(_));
-        let after = s.versions.follow(&mut self.logged, record);
-        for (ExtentIndex(extent), part) in s.unapplied_parts(record) {
-            let older = self.older_blocks(s, extent, after);
+        let after = segment.versions.follow(&mut self.logged, record);
+
+        for (ExtentIndex(extent), part) in segment.unapplied_parts(record) {
+            let older = self.older_blocks(segment, extent, after);
             if !is_write && older == 0 {
                 continue;
             }
-            self.edit(s, extent, |claim| {
+
+            self.edit(segment, extent, |claim| {
                 let mut group = claim.groups.pop_if(|group| group.after == after).unwrap_or(Group {
                     after,
                     older,
@@ -217,6 +219,8 @@ impl Claims {
                 claim.groups.push(group);
             });
         }
+
+        // Drop the credits that a later one has superseded, and pay for the new versions from the current one.
         while self.credits.get(1).is_some_and(|next| next.after < lsn) {
             self.credits.pop_front();
         }
@@ -253,8 +257,8 @@ impl Claims {
         });
     }
 
-    /// Releases what the records that the extent's durable page contains have needed. `older` returns the blocks
-    /// of that page that precede a boundary and have no version yet.
+    /// Releases the charges of the records that the extent's durable page contains. `older` returns the blocks of that
+    /// page that precede a boundary and have no version yet.
     pub(super) fn note_page(&mut self, s: &Segment, extent: u32, older: impl FnOnce(Boundary) -> BlockSet) {
         let Some(entry) = s.extents.get(extent) else { return };
         self.edit(s, extent, |claim| {
@@ -263,7 +267,7 @@ impl Claims {
             for group in claim.groups.iter_mut().filter(|group| group.last_write <= entry.applied) {
                 group.last_write = Lsn(0);
             }
-            // Only the first group is known to meet this page's blocks.
+            // Only the first group is known to overwrite the blocks as this page describes them.
             if let Some(group) = claim.groups.first_mut().filter(|group| group.older > 0 && claim.images == 0)
             {
                 let older = older(group.after);
@@ -316,8 +320,9 @@ impl Claims {
         range.by_extent().map(|(e, part)| u64::from(part.count.min(self.older_blocks(s, e.0, after)))).sum()
     }
 
-    /// Returns the credits that remain beside a new one for the records after `after`. They cover earlier records that
-    /// have not arrived. The owner has not used `unused` blocks of the newest, so those move to the new credit.
+    /// Returns the credits that remain when a new credit is granted for the records after `after`. They cover earlier
+    /// records that have not arrived. The owner has not used `unused` blocks of the newest credit, so those move to the
+    /// new one.
     fn earlier_credits(&self, s: &Segment, after: Lsn, unused: u64) -> impl Iterator<Item = Credit> {
         let lags = s.last().lsn < after;
         let earlier = self.credits.iter().enumerate().filter(move |(_, credit)| lags && credit.after < after);

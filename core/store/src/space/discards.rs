@@ -6,7 +6,7 @@ use crate::segment::Segment;
 use alloc::collections::BTreeMap;
 use holdfast_types::{Lsn, SegmentId, SegmentKey, Time};
 
-/// Number of such blocks from which the volume's next discard waits.
+/// Number of blocks waiting to be copied from which a volume's next discard must wait.
 const MAX_BACKLOG: u64 = 2048;
 
 /// The blocks that discards may have to copy.
@@ -45,21 +45,21 @@ impl Disk {
         logged.retain(|(key, lsn), _| self.segments.get(key).is_some_and(|s| is_pending(s, *lsn)));
     }
 
-    /// Returns the blocks of the copy's discards that are on their way, and precede one that asks for a credit.
+    /// Returns the number of blocks of the copy's expected discards that precede a new discard after LSN `after`.
     fn expected_before(&self, key: SegmentKey, after: Lsn) -> u64 {
         let lags = self.segments.get(&key).is_some_and(|s| s.last().lsn < after);
         let expected = self.space.discards.expected.get(&key);
         expected.filter(|expected| lags && expected.after < after).map_or(0, |expected| expected.blocks)
     }
 
-    /// Notes that a discard has got its credit.
+    /// Notes that a discard has received its credit, so that its record is expected.
     pub(super) fn expect_discard(&mut self, key: SegmentKey, after: Lsn, blocks: u64, until: Time) {
         let blocks = blocks + self.expected_before(key, after);
         self.space.discards.expected.insert(key, Expected { after, blocks, until });
     }
 
-    /// Returns true if a discard must wait for its credit. A hung disk lets it pass, so that the owner notices the
-    /// missing acknowledgement and continues without this copy.
+    /// Returns true if a discard must wait for its credit. A hung disk grants the credit at once, so that the owner
+    /// notices the missing acknowledgement and continues without this copy.
     ///
     /// The credits of later segments do not count. Two discards could otherwise wait for each other on two disks.
     pub(super) fn must_discard_wait(&mut self, now: Time, key: SegmentKey, after: Lsn) -> bool {

@@ -59,7 +59,8 @@ pub(crate) struct Space {
     extents: Slots,
     pages: Slots,
     copies: HintedMap<SegmentKey, Claims>,
-    /// The copies whose claims or empty extents have changed since they were last seen at rest. No other copy is about to free space.
+    /// The copies whose claims or empty extents have changed since they were last found idle. No other copy is about to
+    /// free space.
     active: BTreeSet<SegmentKey>,
     /// The need of all copies, plus `held`.
     promised: Need,
@@ -98,8 +99,8 @@ impl Space {
         }
     }
 
-    /// Returns the figures of [`Usage`] that concern extents and pages. Retired extents count as free, because a
-    /// request that lacks them gets them freed.
+    /// Returns the figures of [`Usage`] that concern extents and pages. Retired extents count as free, because they are
+    /// freed as soon as a request needs them.
     pub(crate) fn usage(&self) -> Usage {
         let free = self.free();
         let left = self.free().minus(self.promised);
@@ -134,7 +135,7 @@ impl Space {
         (u64::from(self.extents.total()) / RESERVE_DIVISOR).min(MAX_RESERVE_EXTENTS)
     }
 
-    /// Changes a copy's claims, whatever they need afterwards.
+    /// Changes a copy's claims without checking that the disk has space for them.
     fn edit<T>(&mut self, key: SegmentKey, change: impl FnOnce(&mut Claims) -> T) -> T {
         let claims = self.copies.get_or_default(key);
         if !core::mem::replace(&mut claims.is_active, true) {
@@ -154,8 +155,8 @@ impl Space {
         self.edit(key, |_| ());
     }
 
-    /// Changes a copy's claims if they need no more afterwards, or leave `spared` extents available. `most` is an
-    /// upper bound of the further extents that they need.
+    /// Changes a copy's claims, but only if their need does not grow or `spared` extents remain available. `most` is an
+    /// upper bound of the additional extents that the change needs.
     fn try_edit(&mut self, key: SegmentKey, most: u64, spared: u64, change: impl Fn(&mut Claims)) -> bool {
         let spared = spared.max(self.reserve() / REPLAY_MARGIN_DIVISOR);
         if self.available() < most.saturating_add(spared) {
@@ -172,7 +173,7 @@ impl Space {
         true
     }
 
-    /// Keeps promising `before` until the journal entry that has lowered the need is durable.
+    /// Keeps the earlier need `before` reserved until the journal entry that has lowered the need is durable.
     fn hold(&mut self, before: Need) {
         let released = before.minus(self.promised);
         self.held = self.held.plus(released);
@@ -249,7 +250,8 @@ impl Space {
         self.wanted > 0
     }
 
-    /// Takes a disk extent and a page, as far as they are asked for. Takes nothing unless both are free.
+    /// Takes a disk extent if `location` is set, and a page if `page` is set. Takes nothing unless all that is requested
+    /// is free.
     fn take(&mut self, location: bool, page: bool) -> Option<(Option<u32>, Option<u32>)> {
         let need = Need { extents: location.into(), pages: page.into() };
         let taken = |slots: &mut Slots, is_needed: bool| is_needed.then(|| slots.take()).flatten();
@@ -281,8 +283,8 @@ impl Space {
     /// Allocates a version extent, and a page for it if one is asked for. Returns `None` if the copy has no claim
     /// to one and none is available.
     ///
-    /// The margin for replay limits only promises. Writeback lacks a claim if damage has taken the room that it counted
-    /// on, and would stall without the margin.
+    /// The margin for replay limits only promises, so this allocation may use it. Writeback has no claim if damage has
+    /// destroyed the free positions that it relied on, and would then stall without the margin.
     pub(crate) fn allocate_version_extent(
         &mut self,
         key: SegmentKey,
@@ -319,7 +321,8 @@ impl Space {
         self.edit(key, |claims| {
             claims.room = s.versions.room();
             claims.installs = claims.installs - installed;
-            // An emptied version extent takes its room with it. Its disk extent is free again, but its page is not.
+            // An emptied version extent no longer offers free positions. Its disk extent is free again, but its page is
+            // not.
             claims.idle_pages =
                 s.idle_version_extents().take(claims.version_extents() as usize).count() as u64;
         });
@@ -348,7 +351,7 @@ impl Space {
         self.pages.release(page);
     }
 
-    /// Returns `Some` if pages that hold only tombstones should be freed, with true if new data needs them.
+    /// Returns `Some` if pages that hold only tombstones should be freed. The value is true if new data needs those pages.
     pub(crate) fn page_shortage(&self) -> Option<bool> {
         let free = self.free();
         let spare = u64::from(self.pages.total() - self.extents.total());

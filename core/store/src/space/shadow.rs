@@ -79,8 +79,8 @@ impl Shadows {
 }
 
 impl super::Space {
-    /// Lets an extent's shadow become its location. The extent that was promised to its records stays promised until
-    /// the page is durable: after a crash, the shadow is still taken, and the records need that extent again.
+    /// Makes an extent's shadow its location. The disk extent that was promised to its records stays promised until the
+    /// page is durable. After a crash, the shadow is still taken, and the records need the promised extent again.
     pub(crate) fn promote_shadow(&mut self, s: &mut Segment, extent: u32) {
         self.shadows -= usize::from(s.shadows.open.remove(&extent).is_some());
     }
@@ -96,32 +96,35 @@ impl Disk {
     /// Allocates space outside the journal for a record's data, in the extent's [`Shadow`]. Returns the disk
     /// offset, or `None` if the data must be journalled.
     pub(crate) fn place_directly(&mut self, key: SegmentKey, record: &Record) -> Option<u64> {
-        let RecordBody::Write(w) = &record.body else { return None };
-        let extent = w.range.start.extent();
-        let start = w.range.start.in_extent();
+        let RecordBody::Write(write) = &record.body else { return None };
+        let extent = write.range.start.extent();
+        let start = write.range.start.in_extent();
+
         if self.device.is_backing_full() {
             // A direct write would block the journal, which may still be writable.
             return None;
         }
-        if start + w.range.count > EXTENT_BLOCKS {
+        if start + write.range.count > EXTENT_BLOCKS {
             return None;
         }
-        let s = self.segments.get(&key).filter(|s| s.incomplete_since.is_none())?;
+
+        let segment = self.segments.get(&key).filter(|segment| segment.incomplete_since.is_none())?;
         // The gateway splits writes at extent boundaries, so an unaligned stream has short records there.
         let is_long = |range: BlockRange| range.count >= self.config.direct_from_blocks;
-        let earlier = || s.stream_before(w.range).take(MAX_SHORT_WRITES);
-        let continues = || is_long(w.range) || earlier().any(is_long);
+        let earlier = || segment.stream_before(write.range).take(MAX_SHORT_WRITES);
+        let continues = || is_long(write.range) || earlier().any(is_long);
         // A single earlier record may be just the first part of a random write.
-        let begins = || is_long(w.range) || continues() && earlier().count() > 1;
-        let location = match s.shadows.open.get(&extent.0) {
+        let begins = || is_long(write.range) || continues() && earlier().count() > 1;
+        let location = match segment.shadows.open.get(&extent.0) {
             Some(shadow) if shadow.filled == start && continues() => shadow.location,
             None if start == 0 && begins() && self.can_allocate_shadow() => self.space.extents.take()?,
             _ => return None,
         };
-        let s = self.segments.get_mut(&key)?;
-        let shadow = Shadow { location, filled: start + w.range.count };
-        self.space.shadows += usize::from(s.shadows.open.insert(extent.0, shadow).is_none());
-        s.point_to(location, w.range, record.position);
+
+        let segment = self.segments.get_mut(&key)?;
+        let shadow = Shadow { location, filled: start + write.range.count };
+        self.space.shadows += usize::from(segment.shadows.open.insert(extent.0, shadow).is_none());
+        segment.point_to(location, write.range, record.position);
         let at = self.layout.extent_offset(location) + u64::from(start) * BLOCK_BYTES as u64;
         Some(at)
     }
@@ -194,28 +197,32 @@ impl Disk {
     /// an extent has several, the disk extent with the newest record becomes its shadow.
     pub(crate) fn adopt_shadows(&mut self) {
         let layout = &self.layout;
-        for (key, s) in self.segments.iter_mut() {
+        for (key, segment) in self.segments.iter_mut() {
             let mut pointing: Vec<(LogPosition, u32, BlockRange)> = Vec::new();
-            for entry in &s.log {
+            for entry in &segment.log {
                 let (Some(at), Some(range)) = (entry.direct, entry.record.range()) else { continue };
                 let front = at.saturating_sub(u64::from(range.start.in_extent()) * BLOCK_BYTES as u64);
                 let location = layout.location_at(front);
                 pointing.extend(location.map(|location| (entry.record.position, location, range)));
             }
+
             for (record, location, range) in pointing.into_iter().rev() {
                 let extent = range.start.extent().0;
-                let is_place = s.extents.get(extent).is_some_and(|e| e.location == Some(location));
-                let is_new = !s.shadows.pointers.contains_key(&location)
+                let is_place = segment.extents.get(extent).is_some_and(|e| e.location == Some(location));
+                let is_new = !segment.shadows.pointers.contains_key(&location)
                     && !is_place
                     && self.space.extents.take_this(location);
-                if is_new && !s.shadows.open.contains_key(&extent) && self.space.wants_location(*key, extent)
+
+                if is_new
+                    && !segment.shadows.open.contains_key(&extent)
+                    && self.space.wants_location(*key, extent)
                 {
-                    s.shadows.open.insert(extent, Shadow { location, filled: EXTENT_BLOCKS });
+                    segment.shadows.open.insert(extent, Shadow { location, filled: EXTENT_BLOCKS });
                     self.space.shadows += 1;
                 } else if is_new {
-                    self.space.retire(*key, s.life, Some(location), None);
+                    self.space.retire(*key, segment.life, Some(location), None);
                 }
-                s.point_to(location, range, record);
+                segment.point_to(location, range, record);
             }
         }
     }
@@ -293,42 +300,52 @@ pub(crate) struct ExtentPlan {
 impl RoundExtent {
     /// Chooses the destination of the extent's blocks and skips blocks whose destination is pinned. The page
     /// must be loaded.
-    pub(crate) fn choose(&mut self, s: &mut Segment, layout: &Layout) -> ExtentPlan {
+    pub(crate) fn choose(&mut self, segment: &mut Segment, layout: &Layout) -> ExtentPlan {
         let Some(page) = &self.page else { return ExtentPlan::default() };
-        // Leave the shadow to a later layer whose records point to it. They could pin blocks that this layer must write.
-        let later = s.overlay.extent(self.extent).and_then(|part| part.layers.get(1));
-        let is_own = |location| later.is_none_or(|later| s.pointed_to_by(location) < Some(later.first));
-        let shadow =
-            s.shadow_of(self.extent).filter(|location| is_own(*location) && s.is_committed(*location));
+
+        // If records of a later layer point to the shadow, leave it to that layer. Those records could pin blocks that
+        // this layer must write.
+        let later = segment.overlay.extent(self.extent).and_then(|part| part.layers.get(1));
+        let is_own = |location| later.is_none_or(|later| segment.pointed_to_by(location) < Some(later.first));
+        let shadow = segment
+            .shadow_of(self.extent)
+            .filter(|location| is_own(*location) && segment.is_committed(*location));
         let shadow = shadow.map(|location| WritebackTarget::new(location, layout));
         let moves = |t: &WritebackTarget| {
-            page.location.is_none() || t.can_replace_location(s, page, self.zeroed_at, &self.blocks)
+            page.location.is_none() || t.can_replace_location(segment, page, self.zeroed_at, &self.blocks)
         };
         let shadow = shadow.filter(moves);
         self.shadow = shadow.map(|t| t.location);
+
         let target = shadow.or(page.location.map(|location| WritebackTarget::new(location, layout)));
         let mut choice = ExtentPlan { target, ..ExtentPlan::default() };
-        let mut left = BTreeSet::new();
-        for (i, b) in &self.blocks {
-            let Some(lsn) = target.and_then(|t| t.pinning_record(s, *i, b)) else { continue };
-            left.insert(*i);
-            if lsn <= s.settled {
+
+        let mut pinned = BTreeSet::new();
+        for (i, block) in &self.blocks {
+            let Some(lsn) = target.and_then(|t| t.pinning_record(segment, *i, block)) else { continue };
+            pinned.insert(*i);
+            if lsn <= segment.settled {
                 choice.record_to_unpin = Some(choice.record_to_unpin.map_or(lsn, |first| lsn.min(first)));
             } else {
                 choice.needs_full_round = true;
             }
         }
-        let deferred = self.blocks.extract_if(.., |(i, _)| left.contains(i)).filter(|(_, b)| !b.image);
-        self.applied = deferred.map(|(_, b)| Lsn(b.lsn.0 - 1)).fold(self.applied, Lsn::min);
-        self.taken.retain(|(i, ..)| !left.contains(i));
-        self.has_deferred_blocks = !left.is_empty();
-        if let (Some(_), Some(shadow)) = (self.shadow, s.shadows.open.get_mut(&self.extent.0)) {
+
+        // Defer the pinned blocks. The page must not claim that their records have been applied.
+        let deferred =
+            self.blocks.extract_if(.., |(i, _)| pinned.contains(i)).filter(|(_, block)| !block.image);
+        self.applied = deferred.map(|(_, block)| Lsn(block.lsn.0 - 1)).fold(self.applied, Lsn::min);
+        self.taken.retain(|(i, ..)| !pinned.contains(i));
+        self.has_deferred_blocks = !pinned.is_empty();
+
+        if let (Some(_), Some(shadow)) = (self.shadow, segment.shadows.open.get_mut(&self.extent.0)) {
             // The shadow becomes the extent's location, so it accepts no more direct writes.
             shadow.filled = EXTENT_BLOCKS;
         }
+
         // Request a round over all dirty extents only when this extent first becomes blocked, not on every
         // attempt.
-        let is_new = self.has_deferred_blocks && s.shadows.blocked.insert(self.extent.0);
+        let is_new = self.has_deferred_blocks && segment.shadows.blocked.insert(self.extent.0);
         choice.needs_full_round &= is_new;
         choice
     }

@@ -163,6 +163,7 @@ impl SimDisk {
                     self.leave_traces(offset, &data);
                     return Err(DiskFault::Io(5));
                 }
+
                 let touched = self.write(offset, &data)?;
                 if durable {
                     self.flushes += 1;
@@ -176,6 +177,7 @@ impl SimDisk {
                     self.leave_traces(0, &[]);
                     return Err(DiskFault::Io(5));
                 }
+
                 self.flushes += 1;
                 let touched: BTreeSet<u64> = self.volatile.drain(..).map(|(n, _)| n).collect();
                 touched.into_iter().for_each(|n| self.harden(n));
@@ -285,7 +287,9 @@ impl SimDisk {
                 let _ = self.write(offset, &data);
             }
         }
+
         for (n, content) in core::mem::take(&mut self.volatile) {
+            // `kept` has one bit for each sector of the block that survives.
             let kept = match cut {
                 Cut::LoseAll => 0,
                 Cut::KeepAll => u64::MAX,
@@ -307,6 +311,7 @@ impl SimDisk {
             }
             self.durable.insert(n, Bytes::copy_from_slice(&durable));
         }
+
         self.current = self.durable.clone();
     }
 

@@ -47,7 +47,8 @@ impl Disk {
         self.erase_page(page);
     }
 
-    /// Lets the next round erase a page that was not adopted, so that a later start cannot take it for current.
+    /// Lets the next round erase a page that was not adopted, so that a later opening cannot mistake it for a current
+    /// page.
     pub(crate) fn erase_page(&mut self, page: u32) {
         if self.space.adopt_page(page) {
             self.writeback.lost_pages.push(page);
@@ -109,7 +110,7 @@ impl Disk {
         self.space.note_emptied(key);
         self.writeback.note_dirty(key);
         self.make_incomplete(key, life);
-        // The owner has compared the copy before this loss.
+        // A waiting request to complete the copy relies on a comparison that the owner made before this loss.
         self.refuse_waiting(
             key,
             |order| matches!(order, StoreOrder::Complete { .. }),

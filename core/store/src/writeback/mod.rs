@@ -115,7 +115,7 @@ impl Writeback {
     pub(crate) fn note_batch(&mut self, now: Time, bytes: u64) {
         self.throttle.batch_done(now, bytes);
     }
-    /// Notes data that needs a round although it is no longer in memory.
+    /// Notes `bytes` of streamed data that has left memory, but still needs a writeback round.
     pub(crate) fn note_streamed(&mut self, bytes: u64) {
         self.streamed_bytes += bytes;
     }
@@ -149,8 +149,9 @@ impl Writeback {
         self.round.iter_mut().flat_map(|round| round.forget_copy(key)).collect()
     }
 
-    /// Returns the outcome of a request, or keeps it until the round has finished if it is a reset. A reset hides
-    /// the round's blocks from digests until they are in place, so a resync could miss a block that was discarded.
+    /// Returns the outcome of a request, or `None` if it is a reset whose outcome must wait for the end of the round.
+    /// After a reset, digests do not see the round's blocks until they are in place, so a resync could miss a discarded
+    /// block.
     pub(crate) fn pass_outcome(
         &mut self,
         key: SegmentKey,

@@ -122,11 +122,11 @@ impl Disk {
         }
         let named = Page::salvage(data, self.nonce()).map(|found| (found.key, found.life, found.extent));
         let event = self.schedule_repair(twin, page, false);
-        // A power cut can tear all but the header, so only a bad header proves a fault of the disk.
+        // A power cut can tear any part of a slot except its header, so only a bad header proves a fault of the disk.
         out.extend(event.filter(|_| named != Some((twin.key, twin.life, twin.extent))));
     }
 
-    /// Returns the event that reports the damage, unless a repair was pending already.
+    /// Schedules the repair of a page. Returns the event that reports the damage, unless a repair was pending already.
     fn schedule_repair(
         &mut self,
         read: PageRead,

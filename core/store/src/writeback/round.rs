@@ -191,12 +191,14 @@ impl Disk {
         if self.writeback.round.as_ref().is_none_or(|r| r.queued.is_empty()) {
             return;
         }
+
         let pressed = self.dirty_bytes > self.config.dirty_limit_bytes as u64;
         let limit = if pressed { IN_FLIGHT_PRESSED } else { IN_FLIGHT };
         let is_awaited = pressed || self.round_is_awaited();
         let Some(round) = self.writeback.round.as_mut().filter(|r| r.outstanding <= limit / 2) else {
             return;
         };
+
         let is_held = round.stage == Stage::WritingData && !is_awaited;
         while round.outstanding < limit
             && let Some((kind, _)) = round.queued.front()
@@ -222,8 +224,8 @@ impl Disk {
         }
     }
 
-    /// Makes the round wait for a new state of the copy, unless the copy was dropped or the journal has no room.
-    /// The tallies in the round's pages then stand in for the state.
+    /// Makes the round wait for a new state entry of the copy, unless the copy was dropped or the journal has no room.
+    /// Without room, the tallies in the round's pages replace the state entry (`format/tally.rs`).
     pub(crate) fn await_state(&mut self, round: &mut Round, key: SegmentKey, life: u64) {
         let copy = self.segments.get_mut(&key).filter(|s| s.life == life);
         round.states.extend(copy.and_then(|s| Some((key, self.journal.try_queue_state(key, s)?))));
@@ -261,6 +263,7 @@ impl Disk {
     ) {
         let Some(mut round) = self.writeback.round.take() else { return };
         round.outstanding -= cost;
+
         let failure = match (order, result) {
             (RoundOrder::Write(activity), result) => result.err().map(|fault| (activity, Some(fault))),
             (RoundOrder::Piece, result) => result.err().map(|fault| (DiskActivity::Data, Some(fault))),
@@ -283,6 +286,7 @@ impl Disk {
                 None
             }
         };
+
         self.writeback.round = Some(round);
         match failure {
             Some((activity, fault)) => self.fail(activity, fault, out),
@@ -353,6 +357,7 @@ impl Disk {
             else {
                 return;
             };
+
             match round.stage {
                 Stage::LoadingPages => {
                     round.stage = Stage::LoadingContent;
@@ -404,26 +409,35 @@ impl Disk {
     fn load_content(&mut self, out: &mut Vec<StoreOutput>) {
         let Some(mut round) = self.writeback.round.take() else { return };
         let mut reads = Vec::new();
-        let mut in_the_way = BTreeMap::new();
-        for (index, e) in round.extents.iter_mut().enumerate() {
-            let Some(page) = &e.page else { continue };
-            e.blocks.retain(|(i, b)| {
+        let mut records_to_unpin = BTreeMap::new();
+
+        for (index, extent) in round.extents.iter_mut().enumerate() {
+            let Some(page) = &extent.page else { continue };
+            extent.blocks.retain(|(i, b)| {
                 b.lsn > page.lsns[*i as usize] || (b.heal && b.lsn == page.lsns[*i as usize])
             });
-            let Some(s) = self.segments.get_mut(&e.key).filter(|s| s.life == e.life) else { continue };
+
+            let Some(segment) =
+                self.segments.get_mut(&extent.key).filter(|segment| segment.life == extent.life)
+            else {
+                continue;
+            };
             let ExtentPlan { target, record_to_unpin: in_place, needs_full_round: later } =
-                e.choose(s, &self.layout);
+                extent.choose(segment, &self.layout);
             if let Some(lsn) = in_place {
-                let first = in_the_way.entry(e.key).or_insert(lsn);
+                let first = records_to_unpin.entry(extent.key).or_insert(lsn);
                 *first = lsn.min(*first);
             }
             self.writeback.is_due |= later;
-            if e.has_deferred_blocks && e.taken.is_empty() && e.zeroed_at.is_none() {
-                e.page = None;
+
+            if extent.has_deferred_blocks && extent.taken.is_empty() && extent.zeroed_at.is_none() {
+                extent.page = None;
                 continue;
             }
+
+            // Collect the reads from the journal. A run is (offset, first block, count), and covers adjacent blocks.
             let mut run: Option<(u64, usize, usize)> = None;
-            for (n, block) in e.blocks.iter().enumerate() {
+            for (n, block) in extent.blocks.iter().enumerate() {
                 let Content::Journal(at) = block.1.content else { continue };
                 if target.is_some_and(|t| t.has(block.0, &block.1)) {
                     continue;
@@ -439,36 +453,40 @@ impl Disk {
             }
             reads.extend(run.map(|r| (index, r)));
         }
+
         for (index, (offset, first, count)) in reads {
             let kind = DiskOrderKind::Read { offset, len: count * BLOCK_BYTES };
             round.queued.push_back((kind, RoundOrder::Journal { index, first, count }));
         }
+
         self.writeback.round = Some(round);
-        in_the_way.into_iter().for_each(|(key, lsn)| self.unpin_records(key, lsn, out));
+        records_to_unpin.into_iter().for_each(|(key, lsn)| self.unpin_records(key, lsn, out));
     }
 
     /// Changes the pages in memory and writes the blocks.
     fn write_data(&mut self) {
         let Some(mut round) = self.writeback.round.take() else { return };
         let mut writes = Vec::new();
-        // A slow round does not help clients that wait for its end.
+        // Small pieces make a round slower, so use none while clients wait for the round to end.
         let is_pressed =
             self.dirty_bytes > self.config.dirty_limit_bytes as u64 || self.journal.awaits_writeback();
         let piece = (!is_pressed).then(|| self.device.piece_blocks());
-        for e in &mut round.extents {
-            if self.change_page(e).is_none() {
-                e.page = None;
+
+        for extent in &mut round.extents {
+            if self.change_page(extent).is_none() {
+                extent.page = None;
             }
-            let Some(page) = &e.page else { continue };
+            let Some(page) = &extent.page else { continue };
             if let Some(location) = page.location {
                 let start = self.layout.extent_offset(location);
-                let mut blocks = core::mem::take(&mut e.blocks);
+                let mut blocks = core::mem::take(&mut extent.blocks);
                 let target = WritebackTarget { location, start };
                 blocks.retain(|(i, b)| !target.has(*i, b));
                 writes.extend(in_place_writes(start, blocks, piece));
             }
         }
-        self.journal.allow_pages(round.extents.iter().filter_map(|e| e.page_number).max());
+
+        self.journal.allow_pages(round.extents.iter().filter_map(|extent| extent.page_number).max());
         for (_, page, slot) in &round.outdated_slots {
             let offset = self.layout.page_offset(*page, *slot);
             let data = vec![Bytes::from_static(&ZEROS[..BLOCK_BYTES])];
@@ -477,6 +495,7 @@ impl Disk {
                 RoundOrder::Write(DiskActivity::Data),
             ));
         }
+
         round.wrote_data = !writes.is_empty();
         round.queued.extend(writes);
         self.writeback.round = Some(round);
@@ -484,37 +503,44 @@ impl Disk {
 
     /// Applies the round's changes to an extent's page, and takes the space that was promised for them. Returns
     /// `None` if the round must skip the extent.
-    fn change_page(&mut self, e: &mut RoundExtent) -> Option<()> {
-        let key = e.key;
-        let extent = e.extent.0;
-        let page = e.page.as_mut()?;
-        let s = self.segments.get_mut(&key).filter(|s| s.life == e.life)?;
-        let has_data = e.blocks.iter().any(|(_, b)| !matches!(b.content, Content::Absent));
+    fn change_page(&mut self, part: &mut RoundExtent) -> Option<()> {
+        let key = part.key;
+        let extent = part.extent.0;
+        let page = part.page.as_mut()?;
+        let segment = self.segments.get_mut(&key).filter(|segment| segment.life == part.life)?;
+
+        let has_data = part.blocks.iter().any(|(_, b)| !matches!(b.content, Content::Absent));
         let is_wanted = self.space.wants_location(key, extent);
-        let shadow = e.shadow.filter(|_| has_data);
+        let shadow = part.shadow.filter(|_| has_data);
         // A write that was discarded again needs its page too, so that replay knows that it is applied.
-        let lacks =
-            (has_data && page.location.is_none() && shadow.is_none(), e.page_number.is_none() && is_wanted);
-        let is_current = !e.is_withdrawn
+        let lacks = (
+            has_data && page.location.is_none() && shadow.is_none(),
+            part.page_number.is_none() && is_wanted,
+        );
+        let is_current = !part.is_withdrawn
             && (is_wanted || !lacks.0)
-            && e.shadow.is_none_or(|l| s.shadow_of(e.extent) == Some(l));
+            && part.shadow.is_none_or(|l| segment.shadow_of(part.extent) == Some(l));
+
         let Some((location, number)) =
-            is_current.then(|| self.space.allocate(key, s, extent, lacks.0, lacks.1)).flatten()
+            is_current.then(|| self.space.allocate(key, segment, extent, lacks.0, lacks.1)).flatten()
         else {
-            s.versions.expect_repeats(s.commit);
+            segment.versions.expect_repeats(segment.commit);
             return None;
         };
-        shadow.into_iter().for_each(|_| self.space.promote_shadow(s, extent));
-        e.page_number = e.page_number.or(number).or_else(|| self.space.allocate_spare_page());
-        e.new_location = shadow.or(location);
-        e.old_location = e.new_location.and_then(|location| page.location.replace(location));
-        apply(page, e.zeroed_at, &e.blocks);
-        page.applied = page.applied.max(e.applied);
+
+        shadow.into_iter().for_each(|_| self.space.promote_shadow(segment, extent));
+        part.page_number = part.page_number.or(number).or_else(|| self.space.allocate_spare_page());
+        part.new_location = shadow.or(location);
+        part.old_location = part.new_location.and_then(|location| page.location.replace(location));
+
+        apply(page, part.zeroed_at, &part.blocks);
+        page.applied = page.applied.max(part.applied);
+
         if page.present_count() == 0 && !is_wanted {
             // Give the location up at once, so that a write that arrives during the round is charged for a new one.
-            e.old_location = page.location.take();
-            if let Some(entry) = s.extents.get(extent) {
-                s.set_extent(extent, ExtentEntry { location: None, ..entry });
+            part.old_location = page.location.take();
+            if let Some(entry) = segment.extents.get(extent) {
+                segment.set_extent(extent, ExtentEntry { location: None, ..entry });
             }
         }
         Some(())
@@ -561,23 +587,26 @@ impl Disk {
         let Some(round) = self.writeback.round.take() else { return };
         self.writeback.note_pages_flushed();
         round.erased.iter().for_each(|page| self.space.release_page(*page));
+
         let mut keys = BTreeSet::new();
         let mut waiters = round.waiters;
         let mut progress = BTreeSet::new();
-        for e in round.extents {
-            keys.insert(e.key);
-            if e.page.is_some() && (e.zeroed_at.is_some() || !e.taken.is_empty()) {
-                progress.insert(e.key);
+        for extent in round.extents {
+            keys.insert(extent.key);
+            if extent.page.is_some() && (extent.zeroed_at.is_some() || !extent.taken.is_empty()) {
+                progress.insert(extent.key);
             }
-            self.keep_waiting(&e, &mut waiters);
-            self.finish_extent(e);
+            self.keep_waiting(&extent, &mut waiters);
+            self.finish_extent(extent);
         }
+
         let resets = round.resets.into_iter();
         out.extend(resets.map(|(segment, token, outcome)| StoreOutput::Done { segment, token, outcome }));
         for (key, life, installed) in round.versions.changed_copies() {
             let copy = self.segments.get(&key).filter(|s| s.life == life);
             copy.into_iter().for_each(|s| self.space.note_versions(key, s, installed));
         }
+
         for key in keys {
             self.settle(key);
             self.release_unclaimed(key);
@@ -585,12 +614,14 @@ impl Disk {
                 self.writeback.dirty.remove(&key);
             }
         }
+
         let has_advanced = !progress.is_empty() || !round.erased.is_empty();
         progress.into_iter().for_each(|key| self.retry_blocked_extents(key));
         self.free_retired();
         self.forget_finished_discards();
-        // New data lacks pages until a round has freed those of tombstones.
+        // If pages are short, new data must wait until another round has freed the pages that hold only tombstones.
         self.writeback.is_due |= has_advanced && self.space.page_shortage() == Some(true);
+
         self.journal.request_reclaim();
         for id in waiters.into_values().flatten() {
             self.extent_written(id, out);
@@ -612,46 +643,63 @@ impl Disk {
         }
     }
 
-    fn finish_extent(&mut self, e: RoundExtent) {
-        let slot = next_slot(e.old).unwrap_or(false);
-        let Some(page) = e.page else { return };
-        let Some(s) = self.segments.get_mut(&e.key).filter(|s| s.life == e.life) else {
+    fn finish_extent(&mut self, part: RoundExtent) {
+        let slot = next_slot(part.old).unwrap_or(false);
+        let Some(page) = part.page else { return };
+        let Some(segment) = self.segments.get_mut(&part.key).filter(|segment| segment.life == part.life)
+        else {
             // The copy was dropped during the round. The drop has retired only what its entries named.
-            self.space.retire(e.key, e.life, e.new_location, e.page_number.filter(|_| e.old.is_none()));
-            self.space.retire(e.key, e.life, e.old_location.filter(|_| e.new_location.is_none()), None);
+            self.space.retire(
+                part.key,
+                part.life,
+                part.new_location,
+                part.page_number.filter(|_| part.old.is_none()),
+            );
+            self.space.retire(
+                part.key,
+                part.life,
+                part.old_location.filter(|_| part.new_location.is_none()),
+                None,
+            );
             return;
         };
-        let extent = e.extent;
+
+        let extent = part.extent;
         let is_written = |i, b: &OverlayBlock| {
-            e.taken.binary_search_by_key(&i, |t| t.0).is_ok_and(|n| {
-                let (_, lsn, heal) = e.taken[n];
+            part.taken.binary_search_by_key(&i, |t| t.0).is_ok_and(|n| {
+                let (_, lsn, heal) = part.taken[n];
                 b.lsn == lsn && (heal || !b.heal)
             })
         };
-        let zeroed_at = e.zeroed_at.unwrap_or_default();
-        s.counting_dirty(&mut self.dirty_bytes, |s| {
-            s.overlay.remove(extent, zeroed_at, page.applied, is_written)
+        let zeroed_at = part.zeroed_at.unwrap_or_default();
+        segment.counting_dirty(&mut self.dirty_bytes, |segment| {
+            segment.overlay.remove(extent, zeroed_at, page.applied, is_written)
         });
-        let Some(number) = e.page_number else {
+
+        let Some(number) = part.page_number else {
             // No page was spare for these tombstones. The next state entry stores the floor before it trims
             // their records.
-            s.floor = s.floor.max(page.newest());
+            segment.floor = segment.floor.max(page.newest());
             return;
         };
-        let older = s.older_blocks(&page, s.commit).count() as u16;
+
+        let older = segment.older_blocks(&page, segment.commit).count() as u16;
         let entry = ExtentEntry { older, ..ExtentEntry::new(number, slot, &page) };
-        s.set_extent(extent.0, entry);
-        self.space.note_page(e.key, s, extent.0, |boundary| page.blocks_before(boundary.lsn));
-        if entry.present == 0 && entry.location.is_some() && !self.space.wants_location(e.key, extent.0) {
-            s.empty_extents.insert(extent.0);
+        segment.set_extent(extent.0, entry);
+        self.space.note_page(part.key, segment, extent.0, |boundary| page.blocks_before(boundary.lsn));
+
+        if entry.present == 0 && entry.location.is_some() && !self.space.wants_location(part.key, extent.0) {
+            segment.empty_extents.insert(extent.0);
         } else {
-            s.empty_extents.remove(&extent.0);
+            segment.empty_extents.remove(&extent.0);
         }
+
         if extent >= VERSION_EXTENT {
-            self.space.note_versions(e.key, s, 0);
+            self.space.note_versions(part.key, segment, 0);
         }
+
         self.cache.put(number, page);
-        self.space.retire(e.key, e.life, e.old_location, None);
+        self.space.retire(part.key, part.life, part.old_location, None);
     }
 }
 

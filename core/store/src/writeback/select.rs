@@ -38,7 +38,7 @@ impl Disk {
         *is_due || !checkpoint.is_empty() || !lost_pages.is_empty() || !dirty.is_empty() && is_pressed
     }
 
-    // Most bursts start no round, and should not pay for this function's stack frame.
+    // This is not inlined, because most bursts of inputs start no round and should not pay for its stack frame.
     #[inline(never)]
     fn plan_round(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         let upkeep = self.take_due_upkeep(now);
@@ -46,11 +46,13 @@ impl Disk {
         self.writeback.checkpoint.retain(|(key, life, lsn)| {
             self.segments.get(key).is_some_and(|s| s.life == *life && s.settled < *lsn)
         });
+
         let all = self.wants_full_round();
         let Writeback { waiters, blocked, last_commit, .. } = &mut self.writeback;
         if !all && waiters.is_empty() && !has_upkeep {
             return;
         }
+
         if all {
             // Restart the idle timer, which runs from `last_commit`. Otherwise it would fire in a loop if
             // this round has to skip dirty extents.
@@ -59,10 +61,12 @@ impl Disk {
                 waiters.entry(extent).or_default().extend(jobs);
             }
         }
+
         let extents = if all { self.select_all() } else { self.select_waited_for() };
         let (folded, states) = self.fold_tombstones();
         let writeback = &mut self.writeback;
         writeback.is_due &= !all;
+
         if extents.is_empty() && folded.is_empty() && writeback.lost_pages.is_empty() && !has_upkeep {
             writeback.last_commit = now;
             writeback.checkpoint.clear();
@@ -72,12 +76,15 @@ impl Disk {
             waiting.into_values().flatten().for_each(|id| self.extent_written(id, out));
             return;
         }
+
+        // Find the commit position that the journal must record for each copy before its extents are written.
         let is_unmarked = |e: &&RoundExtent| e.applied > self.segments[&e.key].marked;
         let mut marks = BTreeMap::<SegmentKey, Lsn>::new();
         for e in extents.iter().filter(is_unmarked) {
             let needed = marks.entry(e.key).or_default();
             *needed = e.applied.max(*needed);
         }
+
         writeback.round = Some(Round {
             states,
             outdated_slots: folded
@@ -99,6 +106,7 @@ impl Disk {
             versions: VersionPass::new(now, upkeep),
             ..Round::default()
         });
+
         self.load_pages();
         self.advance_round(out);
     }
@@ -110,12 +118,14 @@ impl Disk {
         self.writeback.dirty.retain(|k| {
             segments.get(k).is_some_and(|s| !s.overlay.is_empty() || !s.empty_extents.is_empty())
         });
+
         let waited: Vec<(SegmentKey, u32)> = self.writeback.waiters.keys().copied().collect();
         let dirty = self.writeback.dirty.iter().filter_map(|k| Some((*k, self.segments.get(k)?)));
         let all =
             dirty.flat_map(|(k, s)| s.overlay.extents.keys().chain(&s.empty_extents).map(move |e| (k, *e)));
         let last = self.writeback.last_selected;
         let in_turn = all.clone().filter(|e| Some(*e) > last).chain(all.filter(|e| Some(*e) <= last));
+
         let mut seen = BTreeSet::new();
         let mut extents = Vec::new();
         let mut blocks = 0;
@@ -125,6 +135,7 @@ impl Disk {
             segments.get(key).is_some_and(|s| s.is_better_written_later(*extent))
         };
         let in_turn = in_turn.filter(|(key, extent)| !patient || !waits(key, extent));
+
         for (key, extent) in waited.into_iter().chain(in_turn) {
             if extents.len() >= ROUND_EXTENTS || blocks >= ROUND_BLOCKS {
                 break;
@@ -139,6 +150,7 @@ impl Disk {
                 extents.push(part);
             }
         }
+
         let left = self.writeback.streamed_bytes.saturating_sub((blocks * BLOCK_BYTES) as u64);
         self.writeback.streamed_bytes = if blocks < ROUND_BLOCKS { 0 } else { left };
         self.writeback.last_selected = extents.last().map(|e| (e.key, e.extent.0));
@@ -153,9 +165,9 @@ impl Disk {
     /// Returns the part of an extent that may be written back: the oldest layer's committed data that is
     /// durable in the journal, and blocks received from other copies.
     fn select(&self, key: SegmentKey, extent: u32) -> Option<RoundExtent> {
-        let s = self.segments.get(&key)?;
-        let ready = s.commit.min(s.durable);
-        let layers = s.overlay.extents.get(&extent).map_or(&[][..], |part| &part.layers);
+        let segment = self.segments.get(&key)?;
+        let ready = segment.commit.min(segment.durable);
+        let layers = segment.overlay.extents.get(&extent).map_or(&[][..], |part| &part.layers);
         let overlay = layers.first();
         let whole = overlay.and_then(|o| o.zeroed_at).filter(|w| *w <= ready);
         let blocks: Vec<(u32, OverlayBlock)> = overlay
@@ -164,19 +176,21 @@ impl Disk {
             .filter(|(_, b)| b.image || b.lsn <= ready)
             .map(|(i, b)| (*i, b.clone()))
             .collect();
-        // `ready` counts only if a durable record vouches for it. After a reset it may not be durable itself.
+
+        // Use `ready` only if a durable record supports it. After a reset, the position itself may not be durable.
         let last = overlay.map_or(Lsn(0), |layer| layer.last);
         let has_record = last <= ready || whole.is_some() || blocks.iter().any(|(_, b)| !b.image);
         let applied = if has_record { last.min(ready) } else { Lsn(0) };
-        if applied == Lsn(0) && blocks.is_empty() && !s.empty_extents.contains(&extent) {
+        if applied == Lsn(0) && blocks.is_empty() && !segment.empty_extents.contains(&extent) {
             return None;
         }
+
         let taken = blocks.iter().map(|(i, b)| (*i, b.lsn, b.heal)).collect();
         Some(RoundExtent {
             key,
-            life: s.life,
+            life: segment.life,
             extent: ExtentIndex(extent),
-            old: s.extents.get(extent),
+            old: segment.extents.get(extent),
             first_change: overlay.map(|layer| layer.first).unwrap_or_default(),
             zeroed_at: whole,
             blocks,
@@ -187,8 +201,8 @@ impl Disk {
         })
     }
 
-    /// Removes pages that hold only tombstones when free pages run short, and returns their entries by
-    /// segment, and the state entries that record this. The segment's `floor` is raised to their newest LSN and stands in for them.
+    /// Removes pages that hold only tombstones when free pages run short. The segment's `floor` is raised to their newest
+    /// LSN and replaces them. Returns the removed entries and the state entry that records the removal, both by segment.
     ///
     /// An incomplete copy needs its tombstones to reject outdated resync data. Its pages are therefore
     /// removed only if new data would otherwise get no page. If the copy then accepts outdated data, the
@@ -199,37 +213,45 @@ impl Disk {
         let mut folded = BTreeMap::<SegmentKey, Vec<ExtentEntry>>::new();
         let mut states = BTreeMap::new();
         let Some(is_urgent) = self.space.page_shortage() else { return (folded, states) };
+
         let mut left = ROUND_EXTENTS;
-        let folding = |(_, s): &(&SegmentKey, &mut Segment)| is_urgent || s.incomplete_since.is_none();
-        for (key, s) in self.segments.iter_mut().filter(folding) {
+        let folding =
+            |(_, segment): &(&SegmentKey, &mut Segment)| is_urgent || segment.incomplete_since.is_none();
+        for (key, segment) in self.segments.iter_mut().filter(folding) {
             // Only extents without a location can be folded. A large disk has millions of others.
-            if left == 0 || s.extents.len() == s.located_extents() || !self.journal.has_room_for_state(s) {
+            if left == 0
+                || segment.extents.len() == segment.located_extents()
+                || !self.journal.has_room_for_state(segment)
+            {
                 continue;
             }
-            let settled = s.settled;
-            let overlay = &s.overlay;
-            let emptied = &s.empty_extents;
-            let floor = &mut s.floor;
-            s.extents.retain(|extent, e| {
+
+            let settled = segment.settled;
+            let overlay = &segment.overlay;
+            let emptied = &segment.empty_extents;
+            let floor = &mut segment.floor;
+            segment.extents.retain(|extent, entry| {
                 let folds = left > 0
-                    && e.location.is_none()
-                    && e.present == 0
-                    && e.newest.max(e.applied) <= settled
+                    && entry.location.is_none()
+                    && entry.present == 0
+                    && entry.newest.max(entry.applied) <= settled
                     && !overlay.extents.contains_key(extent)
                     && !emptied.contains(extent)
                     && !self.space.is_claimed(*key, *extent)
                     && (*extent < VERSION_EXTENT.0 || self.space.release_idle_pages(*key));
                 if folds {
                     left -= 1;
-                    *floor = (*floor).max(e.newest);
-                    folded.entry(*key).or_default().push(*e);
+                    *floor = (*floor).max(entry.newest);
+                    folded.entry(*key).or_default().push(*entry);
                 }
                 !folds
             });
+
             if folded.contains_key(key) {
-                states.insert(*key, self.journal.queue_state(*key, s, false));
+                states.insert(*key, self.journal.queue_state(*key, segment, false));
             }
         }
+
         folded.values().flatten().for_each(|entry| self.cache.remove(entry.page));
         (folded, states)
     }

@@ -20,8 +20,8 @@ pub(crate) enum Throttle {
     /// No client is writing, so writeback is unlimited.
     #[default]
     Open,
-    /// Writeback may write `allowed` bytes before the next batch. Without another batch, the limit ends at
-    /// `until`. `earned` is the allowance that does not make a portion yet.
+    /// Writeback may write `allowed` bytes before the next batch. Without another batch, the limit ends at `until`.
+    /// `earned` is further allowance that has not yet reached [`PORTION_BYTES`].
     Limited { allowed: u64, earned: u64, until: Time },
 }
 

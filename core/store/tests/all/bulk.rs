@@ -175,13 +175,16 @@ fn incomplete_data_counts_as_torn_in_the_last_batch_and_as_damaged_before_it() {
             let after = append(vec![record(1, 3, RecordBody::Start)]);
             assert!(matches!(rig.run(key(0), after), StoreOutcome::Appended { .. }));
         }
+
         let place = places(&rig, 7, 2)[0];
         rig.disk.flip_bit(place * BLOCK_BYTES as u64, 3);
         rig.restart(Cut::LoseAll);
+
         let Some(Ok(report)) = &rig.opened else { panic!("{:?}", rig.opened) };
         assert_eq!(report.torn_tail_cut, is_last);
         let last = rig.store.replica_state(key(0)).map(|s| s.last.lsn.0);
         assert_eq!(last, Some(if is_last { 1 } else { 3 }));
+
         if is_last {
             // A replacement for the torn record is stored normally.
             put(&mut rig, write(2, 2, 0, STEP));
@@ -269,12 +272,14 @@ fn the_log_keeps_direct_data_that_was_overwritten_in_place() {
     rig.call(|s, _, out| s.create_replica(key(0), out));
     let mut records: Vec<Record> = (1..=EXTENT_STEPS).map(step).collect();
     put_extent(&mut rig);
+
     let first = places(&rig, 5, 1);
     for (lsn, block) in [(EXTENT_STEPS + 1, 5), (EXTENT_STEPS + 2, STEP + 3)] {
         records.push(write(1, lsn, block, 1));
         put(&mut rig, records[lsn as usize - 1].clone());
     }
     rig.idle();
+
     assert_eq!(
         places(&rig, 5, EXTENT_STEPS + 1).iter().filter(|at| first.contains(at)).count(),
         1,
@@ -282,6 +287,7 @@ fn the_log_keeps_direct_data_that_was_overwritten_in_place() {
     );
     let second = places(&rig, 5, 1);
     assert!(second.len() == 1 && second != first, "in the journal: {second:?}");
+
     for _ in 0..2 {
         assert_eq!(log(&mut rig, EXTENT_STEPS + 2), records);
         assert_eq!(joined(rig.run(key(0), read(5, 1))), content(5, 1, EXTENT_STEPS + 1));
@@ -302,6 +308,7 @@ fn pinned_data_is_overwritten_only_after_its_journal_copy_is_durable() {
     put(&mut rig, records[EXTENT_STEPS as usize].clone());
     rig.settle();
     let first = places(&rig, 5, 1);
+
     let journal = 64 << 10..(64 << 10) + 16 * MIB;
     let is_copy = |order: &DiskOrder| match &order.kind {
         DiskOrderKind::Write { offset, data, .. } => {
@@ -310,6 +317,8 @@ fn pinned_data_is_overwritten_only_after_its_journal_copy_is_durable() {
         }
         _ => false,
     };
+
+    // Run writeback until it orders the write that copies the record to the journal.
     begin_writeback(&mut rig);
     loop {
         rig.call(|s, now, out| s.pump(now, out));
@@ -318,12 +327,15 @@ fn pinned_data_is_overwritten_only_after_its_journal_copy_is_durable() {
         }
         assert!(rig.step(), "records are copied to the journal");
     }
+
     rig.disk.faults.held = journal.clone();
     while rig.step() {}
     assert_eq!(places(&rig, 5, 1), first, "it is where the record says");
+
     rig.disk.faults.held = 0..0;
     rig.restart(Cut::LoseAll);
     assert_eq!(log(&mut rig, EXTENT_STEPS + 1), records);
+
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(EXTENT_STEPS + 1) });
     rig.idle();
     assert_eq!(joined(rig.run(key(0), read(5, 1))), content(5, 1, EXTENT_STEPS + 1));
@@ -365,8 +377,9 @@ fn extents_pinned_only_by_the_log_are_freed_on_demand() {
     let config = StoreConfig { journal_bytes: Some(64 * MIB), log_retain_bytes: 32 * MIB, ..small() };
     let mut rig = Rig::format(96 * MIB, config, 1);
     rig.call(|s, _, out| s.create_replica(key(0), out));
+
     let mut lsn = 0;
-    let mut one = |rig: &mut Rig, block: u32, count: u32| {
+    let mut try_write = |rig: &mut Rig, block: u32, count: u32| {
         let record = write(1, lsn + 1, block, count);
         let outcome = rig.run(key(0), append(vec![record]));
         if matches!(outcome, StoreOutcome::Appended { .. }) {
@@ -375,17 +388,20 @@ fn extents_pinned_only_by_the_log_are_freed_on_demand() {
         }
         outcome
     };
+
     // Overwrite one extent repeatedly. It moves to a new location each time.
     for _ in 0..6 {
         for n in 0..EXTENT_STEPS {
-            one(&mut rig, n as u32 * STEP, STEP);
+            try_write(&mut rig, n as u32 * STEP, STEP);
         }
         rig.idle();
     }
+
+    // Fill the disk with new extents.
     let mut extent = 1;
     let mut waited = 0;
     let outcome = loop {
-        match one(&mut rig, extent * EXTENT_BLOCKS, 1) {
+        match try_write(&mut rig, extent * EXTENT_BLOCKS, 1) {
             StoreOutcome::Appended { .. } => extent += 1,
             StoreOutcome::Refused(StoreRefusal::Later) if waited < 20 => {
                 waited += 1;
@@ -394,6 +410,7 @@ fn extents_pinned_only_by_the_log_are_freed_on_demand() {
             other => break other,
         }
     };
+
     assert_eq!(outcome, StoreOutcome::Refused(StoreRefusal::Full));
     assert!(waited > 0, "places were kept by records");
     assert_eq!(u64::from(extent), rig.store.usage().extents_total, "all of the disk is data");

@@ -17,10 +17,13 @@ fn a_flipped_bit_is_found_reported_and_healed() {
     let mut rig = rig();
     put(&mut rig, write(1, 1, 0, 8));
     rig.idle();
+
     let at = place(&rig, 3);
     rig.disk.flip_bit(at + 77, 2);
+
     let bad = StoreOutcome::BadBlocks { blocks: vec![BlockIndex(3)] };
     assert_eq!(rig.run(key(0), read(0, 8)), bad);
+
     let StoreOutcome::Digest { blocks, .. } = rig.run(key(0), StoreOrder::Digest { extent: ExtentIndex(0) })
     else {
         panic!("no digest")
@@ -30,12 +33,14 @@ fn a_flipped_bit_is_found_reported_and_healed() {
         matches!(blocks[3].content, BlockContent::Bad(_))
             && matches!(blocks[2].content, BlockContent::Good(_))
     );
+
     let data = content(3, 1, 1);
     let checksum = holdfast_checksum::block_checksum(&data);
     let block = ImageBlock { block: BlockIndex(3), lsn: Lsn(1), checksum, data: Some(data) };
     let older = ImageBlock { lsn: Lsn(7), ..block.clone() };
     assert_eq!(rig.run(key(0), StoreOrder::Heal { block: older }), StoreOutcome::Healed { replaced: false });
     assert_eq!(rig.run(key(0), StoreOrder::Heal { block }), StoreOutcome::Healed { replaced: true });
+
     rig.restart(Cut::LoseAll);
     assert_eq!(joined(rig.run(key(0), read(0, 8))), content(0, 8, 1));
 }
@@ -49,6 +54,7 @@ fn journal_damage_costs_a_block_and_not_the_disk() {
         // After a restart, data that was not written back exists only in the journal.
         rig.restart(Cut::LoseAll);
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(2) });
+
         let places = places_of(&rig, &content(2, 1, 1));
         let [in_journal] = places[..] else { panic!("in the journal and nowhere else: {places:?}") };
         if unreadable {
@@ -56,8 +62,10 @@ fn journal_damage_costs_a_block_and_not_the_disk() {
         } else {
             rig.disk.flip_bit(in_journal * BLOCK_BYTES as u64 + 9, 3);
         }
+
         rig.idle();
         assert_eq!(rig.events, [StoreEvent::DamagedContent { segment: key(0), block: BlockIndex(2) }]);
+
         let data = content(2, 1, 1);
         for restarted in [false, true] {
             assert_eq!(rig.run(key(0), read(0, 4)), StoreOutcome::BadBlocks { blocks: vec![BlockIndex(2)] });
@@ -67,6 +75,7 @@ fn journal_damage_costs_a_block_and_not_the_disk() {
                 rig.idle();
             }
         }
+
         let block = ImageBlock {
             block: BlockIndex(2),
             lsn: Lsn(1),
@@ -126,6 +135,7 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
             put(&mut rig, write(1, lsn, 0, lsn as u32));
             rig.idle();
         }
+
         // Write one more journal batch. It records that the pages are durable, so recovery cannot mistake the
         // damage for a torn write.
         put(&mut rig, write(1, rounds + 1, 0, 1));
@@ -134,6 +144,7 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
             Some(at) => damage(&mut rig, newer, at),
             None => drop(rig.disk.faults.reads.insert(newer)),
         }
+
         if rounds == 1 {
             // After one round, both slots hold the same page, so damage to one is harmless. Check that, then
             // damage the other slot too.
@@ -142,6 +153,7 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
             assert!(rig.events.is_empty(), "{:?}", rig.events);
             damage(&mut rig, older, 1500);
         }
+
         for n in 0..3 {
             rig.restart(Cut::LoseAll);
             let state = rig.store.replica_state(key(0)).expect("the copy is there");
@@ -151,12 +163,14 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
                 [StoreEvent::PageDamaged { segment, extent: ExtentIndex(0), .. }] if segment == key(0)
             );
             assert_eq!(found, n == 0, "{:?}", rig.events);
+
             let unreadable: Vec<u64> = Vec::from_iter((at.is_none() && n == 0).then_some(newer));
             let report = rig.opened.clone().expect("it came to an end").expect("it opened");
             assert_eq!(
                 report.unreadable,
                 unreadable.iter().map(|n| n * BLOCK_BYTES as u64).collect::<Vec<_>>()
             );
+
             rig.events.clear();
             // Simulate a sector that becomes readable again when it is rewritten.
             rig.disk.faults.reads.clear();
@@ -165,10 +179,12 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
             rig.idle();
             assert_eq!(rig.run(key(0), read(0, 1)), StoreOutcome::Refused(StoreRefusal::Incomplete));
         }
+
         // Act as the owner: resync the extent and mark the copy as complete.
         let base = LogPosition::new(Epoch(1), Lsn(rounds + 1));
         let reset = StoreOrder::Reset { base, sealed: Epoch(1) };
         assert_eq!(rig.run(key(0), reset), StoreOutcome::Reset { since: Lsn(0) });
+
         let image = |block: u32| {
             let lsn = Lsn(rounds);
             let data = content(block, 1, rounds);
@@ -181,10 +197,12 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
         };
         let blocks: Vec<ImageBlock> = (1..rounds as u32).map(image).collect();
         rig.run(key(0), StoreOrder::InstallImage { blocks });
+
         assert_eq!(
             rig.run(key(0), StoreOrder::Complete { dedup: Default::default() }),
             StoreOutcome::Completed
         );
+
         rig.idle();
         rig.restart(Cut::LoseAll);
         assert_eq!(rig.store.replica_state(key(0)).map(|s| s.incomplete_since), Some(None));
@@ -228,6 +246,7 @@ fn a_page_that_is_found_damaged_later_costs_its_copy_and_not_the_disk() {
         rig.idle();
         // Restart to empty the page cache.
         rig.restart(Cut::LoseAll);
+
         for slot in slots(&rig) {
             if unreadable {
                 rig.disk.faults.reads.insert(slot);
@@ -235,16 +254,19 @@ fn a_page_that_is_found_damaged_later_costs_its_copy_and_not_the_disk() {
                 damage(&mut rig, slot, 1500);
             }
         }
+
         if by_read {
             assert_eq!(rig.run(key(0), read(0, 4)), StoreOutcome::Refused(StoreRefusal::Incomplete));
         }
         put(&mut rig, write(1, 2, 1, 1));
         rig.idle();
         rig.disk.faults.reads.clear();
+
         let lost =
             |e: &StoreEvent| matches!(e, StoreEvent::PageDamaged { segment, .. } if *segment == key(0));
         assert!(!rig.events.is_empty() && rig.events.iter().all(lost), "{:?}", rig.events);
         rig.events.clear();
+
         for n in 0..2 {
             assert_eq!(
                 rig.run(key(0), read(0, 4)),
@@ -260,6 +282,7 @@ fn a_page_that_is_found_damaged_later_costs_its_copy_and_not_the_disk() {
             let state = rig.store.replica_state(key(0)).expect("the copy is there");
             assert_eq!(state.incomplete_since, Some(Lsn(0)));
         }
+
         assert!(rig.events.is_empty(), "it was mended on the disk: {:?}", rig.events);
         assert_eq!(
             rig.run(key(0), append(vec![write(1, 3, 0, 1)])),
@@ -268,7 +291,7 @@ fn a_page_that_is_found_damaged_later_costs_its_copy_and_not_the_disk() {
     }
 }
 
-/// Used pages fill both slots, so this page was unused.
+/// A page in use fills both slots, so a page with a blank slot was unused.
 #[test]
 fn an_unreadable_slot_beside_a_blank_one_costs_nothing() {
     let mut rig = rig();
@@ -341,18 +364,22 @@ fn damage_to_the_data_of_a_record_costs_its_blocks_if_it_is_committed_and_otherw
             let known = if committed { Lsn(lsn) } else { Lsn(lsn.min(2)) };
             rig.order(key(0), StoreOrder::Commit { lsn: known });
         }
+
         let ring = holdfast_store::layout(48 * MIB, &small()).expect("it was formatted").journal;
         let third = ring.start + 4096 + 2 * 8192;
         rig.disk.flip_bit(third + 4096 + 5, 0);
         rig.restart(Cut::LoseAll);
+
         let report = rig.opened.clone().expect("it came to an end").expect("it opened");
         assert_eq!((report.records_replayed, report.torn_tail_cut), (4, false));
+
         if !committed {
             // This copy may have been part of the quorum that acknowledged the damaged record.
             assert_eq!(rig.events, [StoreEvent::RecordLost { segment: key(0), lsn: Lsn(3) }]);
             assert_eq!(rig.run(key(0), read(0, 1)), StoreOutcome::Refused(StoreRefusal::Incomplete));
             continue;
         }
+
         let log = rig.run(key(0), StoreOrder::ReadLog { after: Lsn(0), max_bytes: 1 << 20 });
         assert_eq!(log, StoreOutcome::Log { records: (1..=2).map(|l| write(1, l, 0, 1)).collect() });
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(3) });
@@ -390,6 +417,7 @@ fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
         ("the header of a batch before the last", &[third], Ok(4)),
         ("the data of a record that is committed", &[third + 1], Ok(4)),
     ];
+
     for (what, unreadable, expected) in cases {
         let mut rig = rig();
         for lsn in 1..=4 {
@@ -399,8 +427,10 @@ fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
             ));
             rig.order(key(0), StoreOrder::Commit { lsn: Lsn(lsn) });
         }
+
         rig.disk.faults.reads.extend(unreadable);
         rig.restart(Cut::LoseAll);
+
         let expected = match (rig.opened.clone().expect("it came to an end"), expected) {
             (opened, Err(error)) => {
                 assert_eq!(opened, Err(error), "{what}");
@@ -412,6 +442,7 @@ fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
                 last
             }
         };
+
         assert_eq!(rig.store.replica_state(key(0)).map(|s| s.last.lsn), Some(Lsn(expected)), "{what}");
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(expected) });
         for lsn in 1..=expected {
@@ -434,16 +465,20 @@ fn a_superblock_that_is_lost_costs_nothing() {
         rig.restart(Cut::LoseAll);
         let nonce = rig.store.identity().map(|i| i.boot_nonce);
         rig.call(|s, _, out| s.create_replica(key(0), out));
+
         let block = |lsn: u64| (lsn % EXTENTS) as u32 * EXTENT_BLOCKS;
         (1..=count).for_each(|lsn| put(&mut rig, write(1, lsn, block(lsn), 64)));
+
         // Cut the power in the middle of writeback.
         rig.call(|s, now, out| s.checkpoint(now, out));
         (0..count % 32).for_each(|_| _ = rig.step());
         rig.disk.flip_bit(lost * BLOCK_BYTES as u64 + 40, 1);
         rig.restart(Cut::LoseAll);
+
         let report = rig.opened.clone().expect("it came to an end");
         let previous = report.map(|r| Some(r.previous_boot_nonce));
         assert_eq!(previous, Ok(nonce), "superblock {lost} after {count} records");
+
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(count) });
         for lsn in count.saturating_sub(EXTENTS - 1).max(1)..=count {
             let found = rig.run(key(0), read(block(lsn), 64));

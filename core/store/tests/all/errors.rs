@@ -1,4 +1,4 @@
-//! Tests of errors that pass, as during a reset of the disk's controller.
+//! Tests of transient errors, such as those during a reset of the disk's controller.
 
 use crate::common::*;
 use holdfast_store::StoreEvent;
@@ -63,10 +63,12 @@ fn committed_data_outlasts_an_error_at_any_step_of_writeback_whatever_it_leaves(
         rig.settle();
         failures += u32::from(rig.store.has_failed());
 
-        // The power cut takes whatever the opening has read from the cache without flushing it.
+        // Opening may read data that is only in the disk's cache. The power cut loses that data unless opening has flushed
+        // it.
         rig.disk.faults = Default::default();
         rig.reopen();
         rig.restart(Cut::LoseAll);
+
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(lsn_of(1, EXTENTS - 1)) });
         assert_rounds_are_read(&mut rig, 2);
         assert!(

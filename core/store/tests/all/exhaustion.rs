@@ -21,7 +21,7 @@ struct Sample {
 }
 
 impl Sample {
-    /// Lets both copies log a record that is made for an LSN and a first block.
+    /// Appends a record to both copies. `make` builds the record from an LSN and the copy's first block.
     fn log(&mut self, make: impl Fn(u64, u32) -> Record) {
         for (n, (lsn, blocks)) in (0..).zip(&mut self.copies) {
             *lsn += 1;
@@ -85,6 +85,7 @@ impl Sample {
                 for (order, lsn) in [(read_snapshot(1, *block, 1), *old), (read(*block, 1), *new)] {
                     let expected =
                         if lsn == 0 { vec![0; BLOCK_BYTES] } else { content(*block, 1, lsn).to_vec() };
+
                     match self.rig.run(key(n), order) {
                         found @ StoreOutcome::Read { .. } => {
                             assert!(joined(found) == expected, "{what}: block {block}")
@@ -132,7 +133,7 @@ fn copy_in(disk: &SimDisk, block: u64) -> Option<u32> {
     Page::decode(&bytes, nonce).map(|page| page.key.segment.index).or(of_data)
 }
 
-/// Applies `harm` to each block in use. It returns the blocks that it has damaged.
+/// Applies `harm` to each block in use. `harm` returns the blocks that it has damaged.
 fn exhaust(harm: fn(&mut SimDisk, u64) -> std::ops::Range<u64>) {
     for (stop, mut sample) in
         [("clean stop", Sample::stopped_cleanly()), ("power cut", Sample::after_power_cut())]
@@ -210,7 +211,8 @@ fn a_dropped_page_write_never_yields_old_data() {
     for is_clean in [true, false] {
         let mut sample = Sample::new();
         let before = sample.rig.disk.clone();
-        // Move the journal on, so that replay cannot repeat the writes.
+
+        // Advance the journal's tail, so that replay cannot repeat the writes.
         sample.rig.idle();
         sample.rig.call(|store, _, out| store.create_replica(key(2), out));
         for lsn in 1..=16 {
@@ -221,6 +223,7 @@ fn a_dropped_page_write_never_yields_old_data() {
         if is_clean {
             sample.rig.close();
         }
+
         let after = sample.rig.disk.clone();
         let written = page_blocks(&sample.rig).into_iter().filter(|block| copy_in(&after, *block) < Some(2));
         let mut noticed = 0;
@@ -229,6 +232,7 @@ fn a_dropped_page_write_never_yields_old_data() {
             disk.overwrite(block, before.peek(block));
             noticed += sample.open(disk, &format!("disk block {block}")).len();
         }
+
         assert!(noticed >= 4, "a live page and a page of versions of each copy: {noticed}");
     }
 }

@@ -44,7 +44,7 @@ impl Flood {
         }
     }
 
-    /// Writes to all volumes until none gets an answer.
+    /// Writes to all volumes until no append completes any more.
     fn fill(&mut self, depth: usize) {
         for _ in 0..100 {
             (0..self.volumes.len()).for_each(|volume| self.write(volume, depth, 32));
@@ -53,7 +53,7 @@ impl Flood {
         assert!(self.volumes.iter().all(|(_, pending)| !self.rig.outcomes.contains_key(&pending[0])));
     }
 
-    /// Ends the stall, and checks that the ring goes round several times.
+    /// Ends the stall, and checks that the journal's ring can wrap several times.
     fn assert_recovers(&mut self, volume: usize) {
         self.rig.disk.faults.held = 0..0;
         let end = self.volumes[volume].0 + 200;
@@ -265,6 +265,7 @@ fn the_generation_passes_that_of_an_earlier_image_but_never_that_of_a_superblock
         let blocks = SUPERBLOCK_OFFSETS.map(|at| rig.disk.peek(at / BLOCK_BYTES as u64));
         blocks.map(|block| Superblock::decode(&block).expect("it is valid").generation)
     };
+
     let mut rig = rig();
     put(&mut rig, write(1, 1, 0, 1));
     rig.idle();
@@ -272,16 +273,19 @@ fn the_generation_passes_that_of_an_earlier_image_but_never_that_of_a_superblock
         let image = on_disk(&rig);
         put(&mut rig, write(1, lsn, 0, 1));
         rig.idle();
+
         if stops {
             rig.call(|store, now, out| store.close(now, out));
         } else {
             rig.now = rig.store.next_timer().expect("a renewal is due");
             rig.call(|store, now, out| store.timer(now, out));
         }
+
         while !rig.store.is_closed() && rig.step() {
             rig.call(|store, now, out| store.pump(now, out));
             assert!(on_disk(&rig).iter().all(|found| *found >= rig.store.usage().generation));
         }
+
         assert!(image.iter().all(|found| *found < rig.store.usage().generation));
         assert!(stops || rig.store.next_timer().is_none(), "an idle disk is left alone");
     }

@@ -86,7 +86,7 @@ fn damage(rig: &mut Rig, number: u64, slots: &[u64]) {
     }
 }
 
-/// Checks that one page was recovered for good, and that the first block has the content of `lsn`.
+/// Checks that one page was repaired permanently, and that the first block has the content of record `lsn`.
 fn assert_recovered(mut rig: Rig, lsn: u64) {
     rig.idle();
     rig.run(key(0), StoreOrder::Seal { epoch: Epoch(2) });
@@ -368,6 +368,7 @@ fn damage_to_a_page_of_versions_never_costs_a_version_silently() {
         rig.call(|store, _, _| store.keep_snapshots(key(0), &kept(1, &[1])));
         put(&mut rig, write(1, 4, 0, 1));
         rig.idle();
+
         let before = rig.disk.peek(page_offset(&rig, 1) / BLOCK_BYTES as u64 + 1);
         put(&mut rig, write(1, 5, 1, 1));
         rig.call(|store, now, out| store.checkpoint(now, out));
@@ -376,11 +377,13 @@ fn damage_to_a_page_of_versions_never_costs_a_version_silently() {
         if rig.disk.peek(page_offset(&rig, 1) / BLOCK_BYTES as u64 + 1) == before {
             continue;
         }
+
         damage_newer_body(&mut rig, 1);
         rig.restart(Cut::LoseAll);
         rig.call(|store, _, _| store.keep_snapshots(key(0), &kept(1, &[1])));
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(5) });
         rig.idle();
+
         if rig.events.is_empty() {
             let read = rig.run(key(0), read_snapshot(1, 1, 1));
             assert!(snapshot_content(read) == content(1, 1, 2), "after {steps} steps");
@@ -389,15 +392,17 @@ fn damage_to_a_page_of_versions_never_costs_a_version_silently() {
             assert_lost(&mut rig, VERSION_EXTENT);
         }
     }
+
     assert!(losses > 0, "no round got far enough");
 }
 
 /// Returns a disk that is about to keep versions of the blocks 1 and 2 in two rounds, while its journal has no room for
-/// the copy's state. Their page exists already if `has_page` is set.
+/// the copy's state. If `has_page` is set, the page for these versions exists already.
 fn with_full_journal(has_page: bool) -> Rig {
     let mut rig = rig();
     rig.unchecked();
     put(&mut rig, write(1, 1, 0, 3));
+
     // Many fences make the state larger than the room that small requests leave.
     let gateway = GatewayId { host: HostId(1), incarnation: ProcessIncarnation(1) };
     let fence = |lsn| record(1, lsn, RecordBody::Fence { gateway, session: Some(SessionId(lsn)) });
@@ -405,6 +410,7 @@ fn with_full_journal(has_page: bool) -> Rig {
     put(&mut rig, boundary(1000, 1));
     put(&mut rig, write(1, 1001, if has_page { 0 } else { 3 }, 1));
     rig.idle();
+
     let mut epochs = (2..).map(Epoch);
     rig.call(|store, _, out| store.create_replica(key(1), out));
     let mut seal = |rig: &mut Rig| {
@@ -412,14 +418,17 @@ fn with_full_journal(has_page: bool) -> Rig {
         run_until_blocked(rig);
         rig.outcomes.remove(&number).is_some()
     };
+
     // The fences enter the state when the log is trimmed.
     while rig.store.replica_state(key(0)).expect("the copy exists").trim.lsn < Lsn(1001) {
         seal(&mut rig);
     }
+
     rig.run(key(0), append(vec![write(1, 1002, 1, 1), boundary(1003, 2), write(1, 1004, 2, 1)]));
     rig.disk.faults.held = page_offset(&rig, 0)..u64::MAX;
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(1004) });
     while seal(&mut rig) {}
+
     // From here on, no state can reach the disk.
     rig.disk.faults.held = 0..holdfast_store::layout(rig.disk.size(), &small()).expect("it fits").journal.end;
     rig
@@ -430,6 +439,7 @@ fn a_page_of_versions_that_a_full_journal_could_not_list_is_missed_only_if_it_is
     let slots = |rig: &Rig, page| {
         [0, 1].map(|slot| rig.disk.peek(page_offset(rig, page) / BLOCK_BYTES as u64 + slot))
     };
+
     for has_page in [false, true] {
         let mut full = with_full_journal(has_page);
         let [live, versions] = [0, 1].map(|page| slots(&full, page));
@@ -442,18 +452,21 @@ fn a_page_of_versions_that_a_full_journal_could_not_list_is_missed_only_if_it_is
                 rig.disk.power_cut(Cut::LoseAll);
                 rig
             };
+
             let mut intact = after_cut();
             let mut harmed = after_cut();
             intact.reopen();
             intact.idle();
             assert_eq!(intact.events, []);
             assert!(snapshot_content(intact.run(key(0), read_snapshot(1, 0, 3))) == content(0, 3, 1));
+
             if slots(&harmed, 0) != live {
                 (0..).zip(&versions).for_each(|(slot, block)| overwrite(&mut harmed, 1, slot, block));
                 assert_lost(&mut harmed, VERSION_EXTENT);
                 losses += 1;
             }
         }
+
         assert!(losses > 1, "writeback goes on without the journal");
     }
 }

@@ -97,14 +97,16 @@ impl Run {
     fn random_record(&mut self, n: usize, lsn: u64) -> Record {
         let epoch = self.models[n].epoch;
         if self.is_crowded && self.rng.one_in(12) {
-            let m = &mut self.models[n];
-            m.last_snapshot += 1;
-            m.kept.push(m.last_snapshot);
-            return record(epoch, lsn, boundary(lsn, m.last_snapshot).body);
+            let model = &mut self.models[n];
+            model.last_snapshot += 1;
+            model.kept.push(model.last_snapshot);
+            return record(epoch, lsn, boundary(lsn, model.last_snapshot).body);
         }
+
         if self.rng.one_in(3) {
             return self.next_of_stream(n, lsn);
         }
+
         let most = if self.rng.one_in(6) { 256 } else { 8 };
         let count = 1 + self.rng.below(most) as u32;
         let block = self.rng.below(BLOCKS - u64::from(count)) as u32;
@@ -138,35 +140,38 @@ impl Run {
         if self.models[n].before_cut.is_some() {
             return;
         }
+
         let mut cut_after = None;
         let last = self.models[n].log.len() as u64;
         let commit = self.models[n].commit;
         if last > commit && self.rng.one_in(15) && self.models[n].appends.is_empty() {
-            let m = &mut self.models[n];
+            let model = &mut self.models[n];
             let after = commit + self.rng.below(last - commit);
-            m.epoch += 1;
-            m.before_cut = Some(m.log.clone());
-            m.log.truncate(after as usize);
-            m.durable = m.durable.min(after);
+            model.epoch += 1;
+            model.before_cut = Some(model.log.clone());
+            model.log.truncate(after as usize);
+            model.durable = model.durable.min(after);
             cut_after = Some(Lsn(after));
         }
+
         let from = self.models[n].log.len() as u64;
         let records: Vec<Record> =
             (1..=1 + self.rng.below(3)).map(|i| self.random_record(n, from + i)).collect();
-        let m = &mut self.models[n];
-        m.log.extend(records.iter().cloned());
-        let order = StoreOrder::Append { cut_after, records, sealed: Epoch(m.epoch) };
+        let model = &mut self.models[n];
+        model.log.extend(records.iter().cloned());
+
+        let order = StoreOrder::Append { cut_after, records, sealed: Epoch(model.epoch) };
         let number = self.rig.order(key(n as u32), order);
         let last = self.models[n].log.len() as u64;
         self.models[n].appends.insert(number, from + 1..=last);
     }
 
     fn take_outcomes(&mut self) {
-        for (n, m) in self.models.iter_mut().enumerate() {
+        for (n, model) in self.models.iter_mut().enumerate() {
             let done = |number: &u64| self.rig.outcomes.contains_key(number);
-            let appended: Vec<u64> = m.appends.keys().copied().filter(done).collect();
+            let appended: Vec<u64> = model.appends.keys().copied().filter(done).collect();
             for number in appended {
-                let (first, last) = m.appends.remove(&number).expect("listed just now").into_inner();
+                let (first, last) = model.appends.remove(&number).expect("listed just now").into_inner();
                 let outcome = self.rig.outcomes.remove(&number).expect("filtered just now");
                 if let StoreOutcome::Refused(refusal) = outcome {
                     // A refused append leaves the log unchanged.
@@ -174,64 +179,70 @@ impl Run {
                         refusal == StoreRefusal::Later || self.is_crowded && refusal == StoreRefusal::Full
                     );
                     self.full_refusals += u32::from(refusal == StoreRefusal::Full);
-                    match m.before_cut.take() {
-                        Some(log) => (m.durable, m.log) = (log.len() as u64, log),
-                        None => m.log.truncate(first as usize - 1),
+                    match model.before_cut.take() {
+                        Some(log) => (model.durable, model.log) = (log.len() as u64, log),
+                        None => model.log.truncate(first as usize - 1),
                     }
                     continue;
                 }
+
                 assert!(
                     matches!(outcome, StoreOutcome::Appended { last: l } if l.lsn.0 == last),
                     "{outcome:?}"
                 );
-                m.durable = m.durable.max(last);
-                m.sealed = m.sealed.max(m.epoch);
-                m.before_cut = None;
+                model.durable = model.durable.max(last);
+                model.sealed = model.sealed.max(model.epoch);
+                model.before_cut = None;
             }
+
             let read: Vec<u64> =
-                m.reads.keys().copied().filter(|r| self.rig.outcomes.contains_key(r)).collect();
+                model.reads.keys().copied().filter(|r| self.rig.outcomes.contains_key(r)).collect();
             for number in read {
-                let (range, from) = m.reads.remove(&number).expect("listed just now");
+                let (range, from) = model.reads.remove(&number).expect("listed just now");
                 let outcome = self.rig.outcomes.remove(&number).expect("filtered just now");
-                m.check_read(range, from..=m.commit, &joined(outcome));
+                model.check_read(range, from..=model.commit, &joined(outcome));
             }
-            if let Some((number, epoch)) = m.sealed_order
+
+            if let Some((number, epoch)) = model.sealed_order
                 && self.rig.outcomes.remove(&number).is_some()
             {
-                m.sealed = m.sealed.max(epoch);
-                m.sealed_order = None;
+                model.sealed = model.sealed.max(epoch);
+                model.sealed_order = None;
             }
+
             // An append may wait for room in the journal.
-            if m.appends.is_empty() {
+            if model.appends.is_empty() {
                 let last = self.rig.store.replica_state(key(n as u32)).map(|s| s.last.lsn.0);
-                assert_eq!(last, Some(m.log.len() as u64));
+                assert_eq!(last, Some(model.log.len() as u64));
             }
         }
     }
 
     fn act(&mut self) {
         let n = self.rng.below(u64::from(SEGMENTS)) as usize;
-        let k = key(n as u32);
+        let segment = key(n as u32);
         match self.rng.below(20) {
             0 if self.is_crowded => self.act_on_snapshots(n),
             0..7 => self.append(n),
             7..11 => {
-                let m = &mut self.models[n];
-                m.commit = m.commit.max(m.commit + self.rng.below(m.durable.saturating_sub(m.commit) + 1));
-                let lsn = Lsn(m.commit);
-                self.rig.order(k, StoreOrder::Commit { lsn });
+                let model = &mut self.models[n];
+                model.commit = model
+                    .commit
+                    .max(model.commit + self.rng.below(model.durable.saturating_sub(model.commit) + 1));
+                let lsn = Lsn(model.commit);
+                self.rig.order(segment, StoreOrder::Commit { lsn });
             }
             11..14 => {
                 let count = 1 + self.rng.below(40) as u32;
                 let range = BlockRange::new(BlockIndex(self.rng.below(BLOCKS) as u32), count);
-                let number = self.rig.order(k, StoreOrder::Read { range });
+                let number = self.rig.order(segment, StoreOrder::Read { range });
                 let from = self.models[n].commit;
                 self.models[n].reads.insert(number, (range, from));
             }
             14 if self.models[n].sealed_order.is_none() && self.models[n].appends.is_empty() => {
                 self.models[n].epoch += 1;
                 let epoch = self.models[n].epoch;
-                let number = self.rig.order(k, StoreOrder::Seal { epoch: Epoch(epoch) });
+                let number = self.rig.order(segment, StoreOrder::Seal { epoch: Epoch(epoch) });
                 self.models[n].sealed_order = Some((number, epoch));
             }
             15 if self.rng.one_in(2) => {
@@ -241,7 +252,7 @@ impl Run {
                 let after = Lsn((self.models[n].log.len() as u64 + 3).saturating_sub(self.rng.below(6)));
                 let number = self
                     .rig
-                    .order(k, StoreOrder::ReserveSpace { wanted: WantedSpace::Extent(extent), after });
+                    .order(segment, StoreOrder::ReserveSpace { wanted: WantedSpace::Extent(extent), after });
                 let outcome = self.rig.outcomes.remove(&number);
                 assert!(
                     self.is_crowded || matches!(outcome, Some(StoreOutcome::SpaceReserved { .. })),
@@ -262,6 +273,7 @@ impl Run {
                 }
             }
         }
+
         self.take_outcomes();
     }
 
@@ -272,6 +284,7 @@ impl Run {
         if self.rng.one_in(8) && !self.is_crowded {
             self.rig.disk.resize(self.rig.disk.size() + GROWTH_MIN_BYTES);
         }
+
         if self.rng.one_in(3) {
             self.rig.disk.power_cut(cut);
             self.rig.begin_opening();
@@ -279,49 +292,59 @@ impl Run {
                 self.rig.step();
             }
         }
+
         self.rig.restart(cut);
         match &self.rig.opened {
             Some(Ok(_)) => {}
             other => panic!("a power cut is not damage: {other:?}"),
         }
+
         for n in 0..SEGMENTS as usize {
-            let k = key(n as u32);
-            let m = &mut self.models[n];
-            m.appends.clear();
-            m.reads.clear();
-            m.sealed_order = None;
-            let Some(state) = self.rig.store.replica_state(k) else {
-                assert!(m.durable == 0 && m.sealed == 0, "segment {n} is gone");
-                *m = Model { epoch: m.epoch, ..Model::default() };
-                self.rig.call(|s, _, out| s.create_replica(k, out));
+            let segment = key(n as u32);
+            let model = &mut self.models[n];
+            model.appends.clear();
+            model.reads.clear();
+            model.sealed_order = None;
+
+            let Some(state) = self.rig.store.replica_state(segment) else {
+                assert!(model.durable == 0 && model.sealed == 0, "segment {n} is gone");
+                *model = Model { epoch: model.epoch, ..Model::default() };
+                self.rig.call(|s, _, out| s.create_replica(segment, out));
                 continue;
             };
-            assert!(state.sealed.0 >= m.sealed, "a promise is gone");
-            assert!(state.last.lsn.0 >= m.durable, "an answered record is gone");
-            assert!(state.applied.0 <= m.commit, "applied beyond what was committed");
+
+            assert!(state.sealed.0 >= model.sealed, "a promise is gone");
+            assert!(state.last.lsn.0 >= model.durable, "an answered record is gone");
+            assert!(state.applied.0 <= model.commit, "applied beyond what was committed");
+
             // Before committing anything again, check that reads reflect at least the recovered commit
             // position.
             let range = BlockRange::new(BlockIndex(0), BLOCKS as u32);
-            let outcome = self.rig.run(k, StoreOrder::Read { range });
+            let outcome = self.rig.run(segment, StoreOrder::Read { range });
             self.models[n].check_read(range, state.applied.0..=self.models[n].commit, &joined(outcome));
-            let (state, records) = self.whole_log(k);
+
+            let (state, records) = self.whole_log(segment);
             assert_eq!(records.last().map_or(state.trim.lsn, |r| r.position.lsn), state.last.lsn);
             let first = state.trim.lsn.0 as usize;
             let end = state.last.lsn.0 as usize;
-            let m = &mut self.models[n];
+
+            let model = &mut self.models[n];
             let fits = |log: &Vec<Record>| log.len() >= end && log[first..end] == records[..];
-            if !fits(&m.log) {
-                let before = m.before_cut.take().filter(|log| fits(log));
-                m.log = before.expect("the log is a beginning of what was ordered");
+            if !fits(&model.log) {
+                let before = model.before_cut.take().filter(|log| fits(log));
+                model.log = before.expect("the log is a beginning of what was ordered");
             }
-            m.before_cut = None;
-            m.log.truncate(end);
-            m.durable = end as u64;
-            m.epoch = m.epoch.max(state.sealed.0) + 1;
-            let lsn = Lsn(m.commit);
-            self.rig.order(k, StoreOrder::Commit { lsn });
+
+            model.before_cut = None;
+            model.log.truncate(end);
+            model.durable = end as u64;
+            model.epoch = model.epoch.max(state.sealed.0) + 1;
+
+            let lsn = Lsn(model.commit);
+            self.rig.order(segment, StoreOrder::Commit { lsn });
             self.keep_snapshots(n);
         }
+
         self.check_all();
     }
 
@@ -360,24 +383,25 @@ impl Run {
 
     /// Deletes a snapshot, reads one, or reserves space for versions.
     fn act_on_snapshots(&mut self, n: usize) {
-        let m = &mut self.models[n];
-        let position = self.rng.below(m.kept.len() as u64 + 1) as usize;
+        let model = &mut self.models[n];
+        let position = self.rng.below(model.kept.len() as u64 + 1) as usize;
         let range =
             BlockRange::new(BlockIndex(self.rng.below(BLOCKS) as u32), 1 + self.rng.below(300) as u32);
-        match (m.kept.get(position).copied(), self.rng.below(4)) {
+
+        match (model.kept.get(position).copied(), self.rng.below(4)) {
             (Some(_), 0) => {
-                m.kept.remove(position);
+                model.kept.remove(position);
                 self.keep_snapshots(n);
             }
             (Some(snapshot), 1) => self.check_snapshot(n, snapshot, range),
             _ => {
                 let wanted = WantedSpace::Versions {
-                    snapshot: SnapshotNumber(m.last_snapshot),
+                    snapshot: SnapshotNumber(model.last_snapshot),
                     range,
                     is_discard: false,
                     blocks: 0,
                 };
-                let order = StoreOrder::ReserveSpace { wanted, after: Lsn(m.log.len() as u64) };
+                let order = StoreOrder::ReserveSpace { wanted, after: Lsn(model.log.len() as u64) };
                 let number = self.rig.order(key(n as u32), order);
                 self.rig.outcomes.remove(&number);
             }
@@ -390,7 +414,8 @@ impl Run {
         self.rig.call(|store, now, out| store.checkpoint(now, out));
         self.rig.settle();
         assert!(self.rig.store.is_settled(), "writeback does not wait for uncommitted records");
-        // On a full disk, compaction waits for the records that have claimed its room.
+
+        // On a full disk, compaction waits for the records that have claimed its space, so commit them.
         for (n, m) in (0..).zip(&mut self.models).filter(|_| self.is_crowded) {
             m.commit = m.commit.max(m.durable);
             self.rig.order(key(n), StoreOrder::Commit { lsn: Lsn(m.commit) });
@@ -398,6 +423,7 @@ impl Run {
         self.rig.idle();
         assert!(self.rig.store.is_settled(), "writeback finishes without any deletion");
         self.check_all();
+
         for n in 0..SEGMENTS {
             self.rig.call(|s, now, out| s.drop_replica(now, key(n), out));
         }
@@ -405,8 +431,10 @@ impl Run {
         let usage = self.rig.store.usage();
         assert_eq!((usage.extents_free, usage.pages_used), (usage.extents_total, 0), "space leaks");
         assert_eq!(usage.dirty_bytes, 0);
+
         self.rig.restart(Cut::Torn);
         assert!(self.rig.store.segments().is_empty());
+
         // The test advances the clock by seconds while requests are in flight, so ignore latency events.
         let silence = |e: &StoreEvent| {
             matches!(

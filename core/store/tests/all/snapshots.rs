@@ -84,7 +84,7 @@ fn extents(first: u32, count: u32) -> BlockRange {
 fn a_restart_does_not_repeat_writes_whose_space_others_have_taken() {
     // The second case frees the pages of the discarded extents too, so that only the state entry is left.
     for passes in [1, 5] {
-        let mut w = Writer::new(64, StoreConfig { log_retain_bytes: 8 * MIB, ..small() });
+        let mut writer = Writer::new(64, StoreConfig { log_retain_bytes: 8 * MIB, ..small() });
         for pass in 0..passes {
             let range = extents(pass * 30, 30);
             let snapshot = pass + 1;
@@ -93,24 +93,28 @@ fn a_restart_does_not_repeat_writes_whose_space_others_have_taken() {
                 .collect::<Vec<_>>()
                 .iter()
                 .rev()
-                .for_each(|e| w.put(|lsn| write(1, lsn, e.first_block().0, 1)));
-            w.put(|lsn| boundary(lsn, snapshot));
-            w.rig.idle();
-            w.put(|lsn| zero(1, lsn, range.start.0, range.count));
-            w.keep(snapshot, &[]);
-            w.rig.idle();
+                .for_each(|e| writer.put(|lsn| write(1, lsn, e.first_block().0, 1)));
+
+            writer.put(|lsn| boundary(lsn, snapshot));
+            writer.rig.idle();
+            writer.put(|lsn| zero(1, lsn, range.start.0, range.count));
+            writer.keep(snapshot, &[]);
+            writer.rig.idle();
         }
-        w.crowd(10);
-        w.rig.restart(Cut::LoseAll);
+
+        writer.crowd(10);
+        writer.rig.restart(Cut::LoseAll);
+
         assert_eq!(
-            w.rig.store.replica_state(key(0)).map(|state| state.trim.lsn),
+            writer.rig.store.replica_state(key(0)).map(|state| state.trim.lsn),
             Some(Lsn(0)),
             "the log is kept"
         );
-        assert_eq!(w.spare(), 10);
-        w.rig.idle();
-        assert!(w.rig.store.is_settled());
-        assert_eq!(w.spare(), 10);
+        assert_eq!(writer.spare(), 10);
+
+        writer.rig.idle();
+        assert!(writer.rig.store.is_settled());
+        assert_eq!(writer.spare(), 10);
     }
 }
 
@@ -126,7 +130,7 @@ fn a_discard_whose_versions_do_not_fit_is_refused_and_stops_nobody() {
         w.rig.order(key(1), StoreOrder::Commit { lsn: Lsn(lsn) });
     }
     assert_eq!(joined(w.rig.run(key(0), read_snapshot(1, 0, EXTENT_BLOCKS))), content(0, EXTENT_BLOCKS, 1));
-    // A deletion makes the discards free of charge, also after a restart that precedes the next map.
+    // After the snapshot is deleted, the discards need no space, even after a restart that precedes the next cluster map.
     w.keep(1, &[]);
     w.rig.idle();
     assert!((0..16).all(|e| trim(&mut w, e)));
@@ -319,31 +323,35 @@ fn a_reset_keeps_a_round_from_overwriting_blocks_without_their_versions() {
 fn a_block_of_any_snapshot_costs_at_most_three_disk_reads() {
     const SNAPSHOTS: u32 = 40;
     const BLOCKS: u32 = 4 * EXTENT_BLOCKS;
-    let mut w = Writer::new(64, small());
+    let mut writer = Writer::new(64, small());
     let mut rng = Rng(1);
     let mut live = vec![None; BLOCKS as usize];
     let mut states = Vec::new();
+
     for snapshot in 1..=SNAPSHOTS {
         for _ in 0..60 {
             let block = rng.below(u64::from(BLOCKS - 4)) as u32;
-            w.put(|lsn| write(1, lsn, block, 4));
-            live[block as usize..][..4].fill(Some(w.lsn));
+            writer.put(|lsn| write(1, lsn, block, 4));
+            live[block as usize..][..4].fill(Some(writer.lsn));
         }
-        w.put(|lsn| boundary(lsn, snapshot));
+        writer.put(|lsn| boundary(lsn, snapshot));
         states.push(live.clone());
     }
-    w.rig.idle();
-    assert!(w.rig.store.extents_of(key(0)) > 30, "the versions need more pages than the cache holds");
+
+    writer.rig.idle();
+    assert!(writer.rig.store.extents_of(key(0)) > 30, "the versions need more pages than the cache holds");
+
     for (snapshot, state) in (1..).zip(states) {
         for block in (0..20).map(|_| rng.below(BLOCKS.into()) as u32) {
-            let number = w.rig.order(key(0), read_snapshot(snapshot, block, 1));
+            let number = writer.rig.order(key(0), read_snapshot(snapshot, block, 1));
             let mut reads = 0;
-            while !w.rig.outcomes.contains_key(&number) {
-                reads += u32::from(w.rig.step());
+            while !writer.rig.outcomes.contains_key(&number) {
+                reads += u32::from(writer.rig.step());
             }
+
             let expected =
                 state[block as usize].map_or(vec![0; BLOCK_BYTES], |lsn| content(block, 1, lsn).to_vec());
-            assert!(snapshot_content(w.rig.outcomes.remove(&number).unwrap()) == expected);
+            assert!(snapshot_content(writer.rig.outcomes.remove(&number).unwrap()) == expected);
             assert!(reads <= 3, "{reads} reads for block {block} of snapshot {snapshot}");
         }
     }
@@ -376,6 +384,7 @@ fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
     for rounds in 0.. {
         let mut rig = rig();
         keep(&mut rig, &[1, 2]);
+
         // Snapshot 1 holds one block of each extent, and snapshot 2 holds all. They share each version extent.
         let mut lsn = 0;
         for (snapshot, first, count) in [(1, 0, 1), (2, 1, EXTENT_BLOCKS - 1), (3, 0, EXTENT_BLOCKS)] {
@@ -388,6 +397,7 @@ fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
             put(&mut rig, boundary(lsn, snapshot));
         }
         assert_eq!(rig.store.extents_of(key(0)), u64::from(2 * EXTENTS));
+
         keep(&mut rig, &[1]);
         for _ in 0..rounds {
             rig.now = rig.now.max(rig.store.next_timer().unwrap_or_default());
@@ -395,9 +405,11 @@ fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
             rig.settle();
         }
         let is_over = rig.store.next_timer().is_none();
+
         rig.restart(Cut::KeepAll);
         keep(&mut rig, &[1]);
         rig.idle();
+
         assert_eq!(rig.store.extents_of(key(0)), u64::from(EXTENTS + 1), "after {rounds} rounds");
         for extent in 0..EXTENTS {
             let block = extent * EXTENT_BLOCKS;
@@ -406,6 +418,7 @@ fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
                 content(block, 1, u64::from(extent) + 1)
             );
         }
+
         if is_over {
             return assert!(rounds > 2, "the compaction takes several rounds");
         }
@@ -414,32 +427,38 @@ fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
 
 #[test]
 fn a_record_that_counted_on_an_emptied_version_extent_reuses_its_page() {
-    let (mut w, _) = with_snapshot(1, 46);
-    w.put(|lsn| write(1, lsn, 0, 1));
-    w.put(|lsn| boundary(lsn, 2));
-    w.keep(2, &[1, 2]);
-    w.rig.idle();
+    let (mut writer, _) = with_snapshot(1, 46);
+    writer.put(|lsn| write(1, lsn, 0, 1));
+    writer.put(|lsn| boundary(lsn, 2));
+    writer.keep(2, &[1, 2]);
+    writer.rig.idle();
+
     // A learner's tombstones take all spare pages, and its data takes the others.
-    w.rig.run(key(1), StoreOrder::Reset { base: LogPosition::new(Epoch(1), Lsn(1)), sealed: Epoch(1) });
+    writer.rig.run(key(1), StoreOrder::Reset { base: LogPosition::new(Epoch(1), Lsn(1)), sealed: Epoch(1) });
     let tombstones = 100;
-    let spare = w.spare() as u32;
-    for e in 0..tombstones + spare {
-        let record = if e < tombstones { zero } else { write };
-        let record = record(1, u64::from(e) + 2, e * EXTENT_BLOCKS, 1);
+    let spare = writer.spare() as u32;
+    for extent in 0..tombstones + spare {
+        let record = if extent < tombstones { zero } else { write };
+        let record = record(1, u64::from(extent) + 2, extent * EXTENT_BLOCKS, 1);
         let commit = StoreOrder::Commit { lsn: record.position.lsn };
-        assert!(matches!(w.rig.run(key(1), append(vec![record])), StoreOutcome::Appended { .. }));
-        w.rig.order(key(1), commit);
-        w.rig.idle();
+        assert!(matches!(writer.rig.run(key(1), append(vec![record])), StoreOutcome::Appended { .. }));
+        writer.rig.order(key(1), commit);
+        writer.rig.idle();
     }
+
     // The version of this write fits beside the only one of snapshot 1, until that snapshot is deleted.
-    let lsn = Lsn(w.lsn + 1);
-    assert!(matches!(w.rig.run(key(0), append(vec![write(1, lsn.0, 1, 1)])), StoreOutcome::Appended { .. }));
-    w.keep(2, &[2]);
-    w.rig.idle();
-    w.rig.order(key(0), StoreOrder::Commit { lsn });
-    w.rig.idle();
-    assert_eq!(w.rig.store.check_space(), Ok(()));
-    assert_eq!(snapshot_content(w.rig.run(key(0), read_snapshot(2, 1, 1))), content(1, 1, 1));
+    let lsn = Lsn(writer.lsn + 1);
+    assert!(matches!(
+        writer.rig.run(key(0), append(vec![write(1, lsn.0, 1, 1)])),
+        StoreOutcome::Appended { .. }
+    ));
+    writer.keep(2, &[2]);
+    writer.rig.idle();
+    writer.rig.order(key(0), StoreOrder::Commit { lsn });
+    writer.rig.idle();
+
+    assert_eq!(writer.rig.store.check_space(), Ok(()));
+    assert_eq!(snapshot_content(writer.rig.run(key(0), read_snapshot(2, 1, 1))), content(1, 1, 1));
 }
 
 #[test]
@@ -462,6 +481,7 @@ fn rounds_that_keep_versions_do_not_stop_a_crowded_journal() {
     let used = |rig: &Rig| rig.store.usage().journal_used;
     let mut lsn = 0;
     let mut peak = 0;
+
     for _ in 0..20 {
         let records = (1..=200).map(|n| write(1, lsn + u64::from(n), 2 * (n % 100), 1)).collect();
         let number = rig.order(key(1), append(records));
@@ -473,6 +493,7 @@ fn rounds_that_keep_versions_do_not_stop_a_crowded_journal() {
         lsn += 200;
         rig.order(key(1), StoreOrder::Commit { lsn: Lsn(lsn) });
     }
+
     assert!(peak > 8 * MIB, "the ring was never crowded: {peak}");
     assert_eq!(snapshot_content(rig.run(key(0), read_snapshot(250, 250, 1))), content(250, 1, 1));
 }

@@ -136,21 +136,25 @@ fn a_log_reset_during_writeback_takes_no_space_from_other_copies() {
     }
     rig.now = rig.store.next_timer().expect("there is something to write back");
     rig.call(|s, now, out| s.timer(now, out));
+
     // Reset the log after the writeback round has started, but before it has allocated its four extents.
     // Another copy then claims all free space, which it gets only when no crash can bring the records back.
     let base = LogPosition::new(Epoch(1), Lsn(4));
     rig.order(key(0), StoreOrder::Reset { base, sealed: Epoch(2) });
+
     rig.call(|s, _, out| s.create_replica(key(1), out));
     let all = rig.store.usage().extents_free as u32;
     let records: Vec<Record> = (0..all).map(|n| write(1, u64::from(n) + 1, n * EXTENT_BLOCKS, 1)).collect();
     let early = rig.order(key(1), append(records.clone()));
     assert_eq!(rig.outcomes.remove(&early), Some(LATER));
+
     while rig.store.usage().extents_for_new_data < all.into() {
         assert!(rig.step());
     }
     assert!(matches!(rig.run(key(1), append(records)), StoreOutcome::Appended { .. }));
     rig.order(key(1), StoreOrder::Commit { lsn: Lsn(u64::from(all)) });
     rig.idle();
+
     assert_eq!(rig.events, [], "the disk serves on");
     for n in 0..all {
         let block = n * EXTENT_BLOCKS;
@@ -174,21 +178,25 @@ fn a_write_that_was_applied_and_discarded_claims_nothing_after_a_restart() {
     rig.idle();
     put(&mut rig, zero(1, lsn + 2, block, EXTENT_BLOCKS));
     rig.idle();
+
     // Another copy reuses the freed disk extent.
     assert!(matches!(rig.run(key(1), append(vec![write(1, 1, 0, 1)])), StoreOutcome::Appended { .. }));
     rig.order(key(1), StoreOrder::Commit { lsn: Lsn(1) });
     rig.idle();
+
     let image = StoreOrder::InstallImage { blocks: vec![image_block(block, lsn + 1)] };
     for wants in [reserve(100, lsn + 2), append(vec![write(1, lsn + 3, block, 1)]), image] {
         rig.restart(Cut::LoseAll);
         assert_eq!(rig.run(key(0), wants.clone()), FULL, "{wants:?}");
         assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, 1));
     }
+
     put(&mut rig, zero(1, lsn + 3, 0, EXTENT_BLOCKS));
     put(&mut rig, write(1, lsn + 4, EXTENT_BLOCKS, 1));
     rig.idle();
     put(&mut rig, write(1, lsn + 5, block, 1));
     rig.idle();
+
     rig.restart(Cut::LoseAll);
     assert_eq!(joined(rig.run(key(0), read(block, 1))), content(block, 1, lsn + 5));
     assert_eq!(joined(rig.run(key(1), read(0, 1))), content(0, 1, 1));
@@ -209,23 +217,26 @@ fn an_incomplete_copy_whose_discards_hold_all_pages_continues() {
     let mut rig = rig();
     let base = LogPosition::new(Epoch(1), Lsn(1));
     rig.run(key(0), StoreOrder::Reset { base, sealed: Epoch(1) });
+
     let all = rig.store.usage().extents_total as u32;
     let mut lsn = 1;
-    for extent in (0..8).map(|n| n * all) {
-        for e in extent..extent + all {
+    for first in (0..8).map(|n| n * all) {
+        for extent in first..first + all {
             lsn += 1;
-            put(&mut rig, write(1, lsn, e * EXTENT_BLOCKS, 1));
+            put(&mut rig, write(1, lsn, extent * EXTENT_BLOCKS, 1));
         }
         rig.idle();
-        for e in extent..extent + all {
+        for extent in first..first + all {
             lsn += 1;
-            put(&mut rig, zero(1, lsn, e * EXTENT_BLOCKS, EXTENT_BLOCKS));
+            put(&mut rig, zero(1, lsn, extent * EXTENT_BLOCKS, EXTENT_BLOCKS));
         }
         rig.idle();
     }
+
     let blocks = vec![image_block(9 * all * EXTENT_BLOCKS, 1)];
     let order = rig.order(key(0), StoreOrder::InstallImage { blocks });
     rig.idle();
+
     assert_eq!(rig.outcomes.get(&order), Some(&StoreOutcome::Installed));
     assert_eq!(rig.store.usage().dirty_bytes, 0);
 }
@@ -277,8 +288,10 @@ fn a_writer_that_outruns_the_disk_does_not_fill_the_memory() {
             rig.order(key(0), StoreOrder::Commit { lsn: Lsn(round * 8 + 8) });
             highest = highest.max(rig.store.usage().dirty_bytes);
         }
+
         let limit = rig.config.log_memory_bytes as u64;
         assert!(highest > limit / 2 && highest <= limit, "{highest} bytes of content in memory");
+
         // Data evicted from memory must be readable from the journal, after writeback and after a power cut.
         for step in 0..3 {
             for lsn in 129..=384 {
@@ -329,8 +342,9 @@ fn each_batch_frees_the_space_of_the_copies_that_it_drops() {
     }
 }
 
-/// Lets the disk drop the page write that makes a shadow its extent's location, and the next one. Records then take
-/// all space that they can get, and the power fails. All of them must be written back afterwards.
+/// Simulates a disk that drops two page writes: the one that makes a shadow its extent's location, and the next one.
+/// Records then take all the space that they can get, and the power fails. Checks that all records are written back
+/// afterwards.
 fn replay_after_a_dropped_page(mut rig: Rig) {
     let first = fill(&mut rig, 28) + 1;
     let start = 500 * EXTENT_BLOCKS;
@@ -340,6 +354,7 @@ fn replay_after_a_dropped_page(mut rig: Rig) {
     rig.idle();
     put(&mut rig, boundary(first + 1, 1));
     put(&mut rig, write(1, second, start + 100, 1));
+
     // Replay writes these extents first, because their numbers are lower.
     let free = rig.store.usage().extents_free as u32;
     let records = |count: u32| {
@@ -348,10 +363,12 @@ fn replay_after_a_dropped_page(mut rig: Rig) {
     let fits =
         |count: &u32| matches!(rig.run(key(0), append(records(*count))), StoreOutcome::Appended { .. });
     let last = second + u64::from((1..=free).rev().find(fits).expect("some records fit"));
+
     page_blocks(&rig).into_iter().for_each(|block| rig.disk.overwrite(block, before.peek(block)));
     rig.restart(Cut::LoseAll);
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(last) });
     rig.idle();
+
     assert!(rig.store.is_settled());
     assert_eq!(rig.store.check_space(), Ok(()));
     assert_eq!(joined(rig.run(key(0), read(start, 64))), content(start, 64, first));

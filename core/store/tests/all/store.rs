@@ -245,6 +245,7 @@ fn beside_a_client_a_resync_gives_the_disk_one_small_batch_at_a_time() {
         if has_client {
             put(&mut rig, write(2, 11, 1000, 1));
         }
+
         let image = |block| {
             let data = content(block, 1, 5);
             let checksum = holdfast_checksum::block_checksum(&data);
@@ -255,6 +256,7 @@ fn beside_a_client_a_resync_gives_the_disk_one_small_batch_at_a_time() {
             DiskOrderKind::Write { data, .. } => data.iter().map(|part| part.len()).sum(),
             DiskOrderKind::Flush => 0,
         };
+
         let blocks = (0..100).map(image).collect();
         for order in [StoreOrder::InstallImage { blocks }, StoreOrder::Digest { extent: ExtentIndex(0) }] {
             let number = rig.order(key(0), order);
@@ -262,6 +264,7 @@ fn beside_a_client_a_resync_gives_the_disk_one_small_batch_at_a_time() {
             while rig.step() {
                 most = rig.disk.orders().iter().map(bytes).sum::<usize>().max(most);
             }
+
             assert_eq!(most < 128 << 10, has_client, "{most} bytes were in flight");
             let is_good = |block: &&BlockDigest| matches!(block.content, BlockContent::Good(_));
             match &rig.outcomes[&number] {
@@ -277,27 +280,33 @@ fn a_learner_merges_images_and_records_in_any_order() {
     let mut rig = rig();
     put(&mut rig, write(1, 1, 0, 2));
     rig.idle();
+
     let base = LogPosition::new(Epoch(1), Lsn(10));
     let reset = StoreOutcome::Reset { since: Lsn(1) };
     assert_eq!(rig.run(key(0), StoreOrder::Reset { base, sealed: Epoch(2) }), reset);
     put(&mut rig, write(2, 11, 0, 1));
+
     let image = |block, lsn| {
         let data = content(block, 1, lsn);
         let checksum = holdfast_checksum::block_checksum(&data);
         ImageBlock { block: BlockIndex(block), lsn: Lsn(lsn), checksum, data: Some(data) }
     };
     let gone = ImageBlock { block: BlockIndex(2), lsn: Lsn(6), checksum: 0, data: None };
+
     // The highest LSN must win for each block. Block 0 of the image loses to record 11, block 1 replaces the
     // stored block, and block 3 arrives before its record 12.
     let blocks = vec![image(0, 9), image(1, 5), gone, image(3, 12)];
     assert_eq!(rig.run(key(0), StoreOrder::InstallImage { blocks }), StoreOutcome::Installed);
+
     rig.restart(Cut::LoseAll);
     let state = rig.store.replica_state(key(0)).expect("the copy is there");
     assert_eq!((state.incomplete_since, state.last.lsn), (Some(Lsn(1)), Lsn(11)));
+
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(11) });
     put(&mut rig, write(2, 12, 3, 1));
     rig.run(key(0), StoreOrder::Complete { dedup: DedupState::default() });
     rig.restart(Cut::LoseAll);
+
     assert_eq!(rig.store.replica_state(key(0)).map(|s| s.incomplete_since), Some(None));
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(12) });
     let expect = [content(0, 1, 11), content(1, 1, 5), content(2, 1, 0), content(3, 1, 12)];
@@ -305,6 +314,7 @@ fn a_learner_merges_images_and_records_in_any_order() {
     assert_eq!(got[..8192], expect[..2].concat());
     assert_eq!(got[8192..12288], [0; BLOCK_BYTES]);
     assert_eq!(got[12288..], expect[3]);
+
     let StoreOutcome::Image { blocks, .. } =
         rig.run(key(0), StoreOrder::ReadImage { extent: ExtentIndex(0), since: Lsn(5) })
     else {
@@ -384,17 +394,21 @@ fn a_disk_that_is_not_ours_is_refused_by_name() {
     let open = |rig: &mut holdfast_store::testing::Rig, cluster: u128, host: u16| {
         open_disk(rig, cluster, host, RIG_DISK)
     };
+
     let other = OpenError::OtherDisk { expected: DiskId(99), found: RIG_DISK };
     assert_eq!(open_disk(&mut rig, 7, 1, DiskId(99)), Err(other), "devices changed their names");
     let other = OpenError::OtherCluster { expected: ClusterId(8), found: ClusterId(7) };
     assert_eq!(open(&mut rig, 8, 1), Err(other));
     assert_eq!(open(&mut rig, 7, 2), Err(OpenError::OtherHost { expected: HostId(2), found: HostId(1) }));
+
     rig.disk.flip_bit(300, 1);
     assert!(open(&mut rig, 7, 1).is_ok(), "one superblock is enough");
+
     rig.disk.flip_bit(300, 1);
     rig.disk.flip_bit(100, 1);
     rig.disk.flip_bit(8 * 4096 + 100, 1);
     assert_eq!(open(&mut rig, 7, 1), Err(OpenError::NotHoldfast { damaged: true }));
+
     rig.disk = holdfast_store::testing::SimDisk::new(48 * MIB, 1);
     assert_eq!(open(&mut rig, 7, 1), Err(OpenError::NotHoldfast { damaged: false }));
 }
@@ -405,6 +419,7 @@ fn a_full_disk_takes_new_data_once_its_device_has_grown() {
     let mut lsn = 0;
     let mut extent = 0;
     let before = rig.disk.size();
+
     for round in 0..3u64 {
         let size = before + round * GROWTH_MIN_BYTES;
         if round > 0 {
@@ -413,28 +428,32 @@ fn a_full_disk_takes_new_data_once_its_device_has_grown() {
             let report = rig.opened.clone().expect("it was opened").expect("it is ours");
             assert_eq!(report.grown_from, Some(size - GROWTH_MIN_BYTES));
         }
+
         while extent < rig.store.usage().extents_total as u32 {
             lsn += 1;
             put(&mut rig, write(1, lsn, extent * EXTENT_BLOCKS, 3));
             extent += 1;
         }
+
         let full = StoreOutcome::Refused(StoreRefusal::Full);
         assert_eq!(rig.run(key(0), append(vec![write(1, lsn + 1, extent * EXTENT_BLOCKS, 1)])), full);
         rig.idle();
     }
     assert!(u64::from(extent) > 2 * GROWTH_MIN_BYTES / EXTENT_BYTES as u64);
+
     // Either superblock alone must be enough to find the data in every region.
     for lost in 0..2 {
         let mut disk = rig.disk.clone();
         disk.flip_bit(lost * BLOCK_BYTES as u64 + 40, 1);
         core::mem::swap(&mut rig.disk, &mut disk);
         rig.reopen();
-        for e in 0..extent {
-            let block = e * EXTENT_BLOCKS;
+
+        for written in 0..extent {
+            let block = written * EXTENT_BLOCKS;
             assert_eq!(
                 joined(rig.run(key(0), read(block, 3))),
-                content(block, 3, u64::from(e) + 1),
-                "extent {e}"
+                content(block, 3, u64::from(written) + 1),
+                "extent {written}"
             );
         }
         rig.disk = disk;
