@@ -408,6 +408,7 @@ pub struct Usage {
     pub journal_used: u64,
     /// The number of copies that have a state entry in the journal.
     pub copies: u64,
+    /// The figures for the room that these copies take in the journal.
     pub journal_fill: JournalFill,
     /// The generation that both superblocks have reached. Only an older image of the disk can show a lower one.
     pub generation: u64,

@@ -66,7 +66,9 @@ impl Disk {
         }
 
         self.ensure_state_entry(key);
-        cut.into_iter().for_each(|after| self.cut(key, after));
+        if let Some(after) = cut {
+            self.cut(key, after);
+        }
 
         let Some(segment) = self.segments.get_mut(&key) else { return Ok(()) };
         let last = records.last().map_or(segment.last(), |record| record.position);

@@ -18,6 +18,7 @@ use holdfast_types::{BLOCK_BYTES, DiskOrder, DiskToken, Duration, Time};
 const PIECE_BLOCKS: usize = 8;
 /// Maximum number of blocks in a piece while no client uses the disk.
 const IDLE_PIECE_BLOCKS: usize = 32;
+/// Maximum number of pieces in flight while no client uses the disk.
 const IDLE_PIECES: usize = 4;
 /// Time after a client's last request from which resyncs have the disk to themselves. A client that waits for other disks
 /// sends requests rarely, and must not find this disk overloaded too.

@@ -405,6 +405,7 @@ pub struct NewBatch {
     pub nonce: u64,
     /// See [`BatchHeader::opening`].
     pub opening: u64,
+    /// See [`BatchHeader::pages`].
     pub pages: u64,
     /// The encoded entries, and their number.
     pub entries: Vec<u8>,

@@ -146,7 +146,9 @@ impl Disk {
             let is_full = !self.journal.ledger.accepts_copy();
             let was_full = core::mem::replace(&mut self.journal.waiting.refuses_copies, is_full);
             if is_full {
-                out.extend((!was_full).then_some(StoreOutput::Event(StoreEvent::JournalFull)));
+                if !was_full {
+                    out.push(StoreOutput::Event(StoreEvent::JournalFull));
+                }
                 return Verdict::Refuse(StoreRefusal::Later);
             }
         }

@@ -52,6 +52,7 @@ struct Builder {
     batch: NewBatch,
     /// The total size of the batch's echoes, in bytes.
     echoes: usize,
+    /// The limit on the length of the whole batch, in bytes.
     limit: u64,
     data: Vec<Bytes>,
     /// Data that bypasses the journal, as (disk offset, buffers). Contiguous writes are merged.
@@ -100,7 +101,9 @@ impl Builder {
                 data.filter(|_| direct.is_none()),
             );
         if fits {
-            new_direct.into_iter().for_each(|(at, data)| self.write_directly(at, data.clone()));
+            if let Some((at, data)) = new_direct {
+                self.write_directly(at, data.clone());
+            }
             self.records.push(InFlightRecord { key, life, position, data_block, direct, copy });
         }
         fits
@@ -264,92 +267,8 @@ impl Disk {
     fn batch_done(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         let Some(batch) = self.journal.in_flight.take() else { return };
 
-        let times = &mut self.journal.times;
-        times.batches += 1;
-        times.records += batch.records.len() as u64;
-        let took = now.since(batch.ordered);
-        times.flush = times.flush + took;
-        self.device.note_write(now, took, out);
-
-        if batch.has_entries {
-            self.journal.last_entry = now;
-            self.journal.superblocks.note_entries(now);
-        }
-        if !batch.records.is_empty() {
-            self.writeback.note_batch(now, batch.bytes);
-        }
-
-        // If the logs exceed their memory limit, evict the excess from this batch's records. Older data stays
-        // in memory, because writeback will need it sooner.
-        let excess = self.log_memory.saturating_sub(self.config.log_memory_bytes as u64);
-        let mut freed = 0;
-        let mut home = BTreeMap::<_, Vec<_>>::new();
-        let mut copied = BTreeSet::new();
-
-        for written in batch.records {
-            written.copy.then(|| self.journal.copy_ended(written.key));
-            let in_batch = batch.data_offset + u64::from(written.data_block) * BLOCK_BYTES as u64;
-            let data = written.direct.unwrap_or(in_batch);
-
-            let Some(segment) =
-                self.segments.get_mut(&written.key).filter(|segment| segment.life == written.life)
-            else {
-                continue;
-            };
-            let committed = written.position.lsn <= segment.commit;
-            let marked = segment.marked;
-            let Some(entry) =
-                segment.entry_mut(written.position.lsn).filter(|e| e.record.position == written.position)
-            else {
-                continue;
-            };
-
-            copied.extend(written.copy.then_some(written.key));
-            let comes_home = entry.direct.is_some() && written.direct.is_none();
-            if written.copy && committed && !comes_home {
-                // Keep the record's old location. The record was committed while it was being copied forward,
-                // so reads may already refer to that location.
-                continue;
-            }
-
-            self.journal.ledger.release(entry, marked);
-            entry.place = Some(RecordLocation { batch: batch.place, data });
-            entry.direct = written.direct;
-            self.journal.ledger.charge(entry, marked);
-
-            let bypassed = entry.record.range().filter(|_| written.direct.is_some());
-            if written.copy {
-                segment.account.moved_until = segment.account.moved_until.max(written.position.lsn);
-            }
-
-            if comes_home {
-                home.entry((written.key, written.life)).or_default().push(written.position);
-                continue;
-            }
-
-            // Writeback rarely needs the data of a long stream. Evict it now, so that its buffer is reused while it is
-            // still in the processor's cache.
-            let is_streamed = bypassed.is_some_and(|range| segment.is_long_stream(range));
-            if freed < excess || is_streamed {
-                let bytes = segment.counting_dirty(&mut self.dirty_bytes, |segment| {
-                    segment.evict_data(written.position.lsn, data)
-                });
-                freed += bytes;
-                is_streamed.then(|| self.writeback.note_streamed(bytes));
-            }
-
-            if !written.copy {
-                segment.durable = segment.durable.max(written.position.lsn);
-            }
-        }
-        self.log_memory -= freed;
-
-        if !copied.is_empty() || !home.is_empty() {
-            for ((key, life), gone) in home {
-                self.forget_pointers(key, life, |record| gone.contains(&record));
-            }
-            copied.into_iter().for_each(|key| self.retry_blocked_extents(key));
-        }
+        self.note_batch_durable(&batch, now, out);
+        self.place_batch_records(batch.records, batch.place, batch.data_offset);
 
         let dropping = self.journal.dropping.len();
         for completion in batch.completions {
@@ -366,6 +285,105 @@ impl Disk {
             self.journal.request_reclaim();
         }
         self.journal.waiting.is_due = true;
+    }
+
+    /// Updates the statistics and the timers for a batch that has become durable.
+    fn note_batch_durable(&mut self, batch: &InFlight, now: Time, out: &mut Vec<StoreOutput>) {
+        let times = &mut self.journal.times;
+        times.batches += 1;
+        times.records += batch.records.len() as u64;
+        let took = now.since(batch.ordered);
+        times.flush = times.flush + took;
+        self.device.note_write(now, took, out);
+
+        if batch.has_entries {
+            self.journal.last_entry = now;
+            self.journal.superblocks.note_entries(now);
+        }
+        if !batch.records.is_empty() {
+            self.writeback.note_batch(now, batch.bytes);
+        }
+    }
+
+    /// Stores the journal location of each record of a durable batch in its log, and evicts data from memory.
+    fn place_batch_records(&mut self, records: Vec<InFlightRecord>, place: BatchPosition, data_offset: u64) {
+        // If the logs exceed their memory limit, evict the excess from this batch's records. Older data stays
+        // in memory, because writeback will need it sooner.
+        let excess = self.log_memory.saturating_sub(self.config.log_memory_bytes as u64);
+        let mut freed = 0;
+        let mut unpinned = BTreeMap::<_, Vec<_>>::new();
+        let mut copied = BTreeSet::new();
+
+        for written in records {
+            if written.copy {
+                self.journal.copy_ended(written.key);
+            }
+            let in_batch = data_offset + u64::from(written.data_block) * BLOCK_BYTES as u64;
+            let data = written.direct.unwrap_or(in_batch);
+
+            let Some(segment) =
+                self.segments.get_mut(&written.key).filter(|segment| segment.life == written.life)
+            else {
+                continue;
+            };
+            let committed = written.position.lsn <= segment.commit;
+            let marked = segment.marked;
+            let Some(entry) =
+                segment.entry_mut(written.position.lsn).filter(|e| e.record.position == written.position)
+            else {
+                continue;
+            };
+
+            if written.copy {
+                copied.insert(written.key);
+            }
+            let moves_into_journal = entry.direct.is_some() && written.direct.is_none();
+            if written.copy && committed && !moves_into_journal {
+                // Keep the record's old location. The record was committed while it was being copied forward,
+                // so reads may already refer to that location.
+                continue;
+            }
+
+            self.journal.ledger.release(entry, marked);
+            entry.place = Some(RecordLocation { batch: place, data });
+            entry.direct = written.direct;
+            self.journal.ledger.charge(entry, marked);
+
+            let bypassed = entry.record.range().filter(|_| written.direct.is_some());
+            if written.copy {
+                segment.account.moved_until = segment.account.moved_until.max(written.position.lsn);
+            }
+
+            if moves_into_journal {
+                unpinned.entry((written.key, written.life)).or_default().push(written.position);
+                continue;
+            }
+
+            // Writeback rarely needs the data of a long stream. Evict it now, so that its buffer is reused while it is
+            // still in the processor's cache.
+            let is_streamed = bypassed.is_some_and(|range| segment.is_long_stream(range));
+            if freed < excess || is_streamed {
+                let bytes = segment.counting_dirty(&mut self.dirty_bytes, |segment| {
+                    segment.evict_data(written.position.lsn, data)
+                });
+                freed += bytes;
+                if is_streamed {
+                    self.writeback.note_streamed(bytes);
+                }
+            }
+
+            if !written.copy {
+                segment.durable = segment.durable.max(written.position.lsn);
+            }
+        }
+        self.log_memory -= freed;
+
+        if !copied.is_empty() || !unpinned.is_empty() {
+            for ((key, life), gone) in unpinned {
+                self.forget_pointers(key, life, |record| gone.contains(&record));
+            }
+            copied.into_iter().for_each(|key| self.retry_blocked_extents(key));
+        }
     }
 
     fn complete_entry(&mut self, completion: Completion, out: &mut Vec<StoreOutput>) {

@@ -236,7 +236,9 @@ impl Recovery {
                 self.walk(superblock, walk, out)
             }
             Stage::Pages(mut found) => {
-                range.into_iter().for_each(|(offset, data)| found.add_pages(offset, &data));
+                if let Some((offset, data)) = range {
+                    found.add_pages(offset, &data);
+                }
                 Ok(self.load_pages(found, out))
             }
             stage @ (Stage::Writing(..) | Stage::Over) => Ok(stage),

@@ -150,19 +150,10 @@ impl Replay {
         let mut segments = BTreeMap::new();
         let mut listed = BTreeMap::new();
         let mut versioned = BTreeMap::new();
-        for (key, mut replayed) in self.segments {
+        for (key, replayed) in self.segments {
             replayed.segment.account.state_batch?;
             let mut segment = replayed.segment;
-            for (lsn, entry) in replayed.log.split_off(&segment.trim.lsn.next()) {
-                if lsn != segment.last().lsn.next() {
-                    return None;
-                }
-                let batch = |entry: &LogEntry| entry.place.map(|place| place.batch);
-                if segment.log.back().is_some_and(|previous| batch(previous) > batch(&entry)) {
-                    segment.account.moved_until = segment.last().lsn;
-                }
-                segment.log.push_back(entry);
-            }
+            restore_log(&mut segment, replayed.log)?;
 
             let last = segment.last().lsn;
             segment.settled = segment.settled.clamp(segment.trim.lsn, last);
@@ -175,23 +166,7 @@ impl Replay {
                 segment.incomplete_since.map(|_| segment.trim.lsn),
             );
 
-            let mut logged = Boundary::default();
-            let mut fences = Vec::new();
-            for record in segment.unsettled() {
-                if segment.versions.may_keep(segment.versions.follow(&mut logged, record).snapshot) {
-                    versioned.extend(
-                        segment
-                            .unapplied_parts(record)
-                            .map(|(extent, _)| ((key, extent), record.position.lsn)),
-                    );
-                }
-                if let (RecordBody::Fence { gateway, .. }, true) =
-                    (&record.body, record.position.lsn <= segment.marked)
-                {
-                    fences.push((record.position.lsn, *gateway));
-                }
-            }
-            fences.into_iter().for_each(|(lsn, gateway)| segment.versions.note_fence(lsn, gateway));
+            scan_unsettled(key, &mut segment, &mut versioned);
 
             segment.extents.tally.until = replayed.pages.newest;
             // A copy that needs a full resync anyway erases lost pages without a new state.
@@ -227,6 +202,51 @@ impl Replay {
             pages_durable,
             newest_page: 0,
         })
+    }
+}
+
+/// Appends the records after the copy's trim position to its log. Returns `None` if their LSNs have a gap.
+fn restore_log(segment: &mut Segment, mut records: BTreeMap<Lsn, LogEntry>) -> Option<()> {
+    for (lsn, entry) in records.split_off(&segment.trim.lsn.next()) {
+        if lsn != segment.last().lsn.next() {
+            return None;
+        }
+
+        // A record that lies in a later batch than its successor has been copied forward.
+        let batch = |entry: &LogEntry| entry.place.map(|place| place.batch);
+        if segment.log.back().is_some_and(|previous| batch(previous) > batch(&entry)) {
+            segment.account.moved_until = segment.last().lsn;
+        }
+        segment.log.push_back(entry);
+    }
+    Some(())
+}
+
+/// Scans the records that are not written back. Notes their committed fences in the copy, and adds the extents in
+/// which they may need versions to `versioned`.
+fn scan_unsettled(
+    key: SegmentKey,
+    segment: &mut Segment,
+    versioned: &mut BTreeMap<(SegmentKey, ExtentIndex), Lsn>,
+) {
+    let mut logged = Boundary::default();
+    let mut fences = Vec::new();
+    for record in segment.unsettled() {
+        let lsn = record.position.lsn;
+        let boundary = segment.versions.follow(&mut logged, record);
+        if segment.versions.may_keep(boundary.snapshot) {
+            versioned.extend(segment.unapplied_parts(record).map(|(extent, _)| ((key, extent), lsn)));
+        }
+
+        if let RecordBody::Fence { gateway, .. } = &record.body
+            && lsn <= segment.marked
+        {
+            fences.push((lsn, *gateway));
+        }
+    }
+
+    for (lsn, gateway) in fences {
+        segment.versions.note_fence(lsn, gateway);
     }
 }
 
@@ -304,7 +324,10 @@ impl Recovered {
         let is_outdated =
             self.listed.get(&key).is_some_and(|listed| listed.is_outdated(extent, page.sequence));
         if is_outdated || page.applied > segment.last().lsn {
-            return self.lost.extend((!has_lost_slot).then(|| (number, PageSummary::from_page(&page))));
+            if !has_lost_slot {
+                self.lost.push((number, PageSummary::from_page(&page)));
+            }
+            return;
         }
 
         if let Some(tallies) = &mut self.tallies

@@ -239,7 +239,9 @@ impl Walk {
         let data = self.buffers.bytes(header.data_offset(), header.bytes() - header.header_bytes(), reads)?;
         let batch = head.batch(data).ok_or_else(corrupt)?;
 
-        self.damaged.extend(is_echo.then_some(header.position()));
+        if is_echo {
+            self.damaged.push(header.position());
+        }
         if let Some(previous) = self.last.replace((head, batch)).filter(|_| replacement.is_none()) {
             self.accept(previous);
         }
@@ -287,7 +289,11 @@ impl Walk {
         }
 
         self.is_torn = is_followed || !is_whole;
-        self.last.take().filter(|_| is_whole).into_iter().for_each(|last| self.accept(last));
+        if let Some(last) = self.last.take()
+            && is_whole
+        {
+            self.accept(last);
+        }
         Ok(())
     }
 }

@@ -8,12 +8,13 @@ use crate::api::StoreOutput;
 use crate::disk::Disk;
 use crate::jobs::slot::{Slot, SlotState, image, pieces};
 use crate::jobs::{Job, JobKind};
+use crate::pages::PageCache;
 use crate::segment::Segment;
 use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
-    BlockIndex, BlockRange, Duration, ExtentIndex, LOST_BLOCK, Lsn, OrderToken, SegmentKey, SnapshotAnswer,
-    SnapshotNumber, SnapshotOp, StoreOutcome, StoreRefusal, Time, VERSION_EXTENT, Version,
+    BlockIndex, BlockRange, Boundary, Duration, ExtentIndex, LOST_BLOCK, Lsn, OrderToken, SegmentKey,
+    SnapshotAnswer, SnapshotNumber, SnapshotOp, StoreOutcome, StoreRefusal, Time, VERSION_EXTENT, Version,
 };
 
 /// Time for which compaction pauses after an owner has listed versions, so that the listing can finish.
@@ -155,163 +156,252 @@ impl Disk {
         }
     }
 
+    /// Runs a job until it has its answer or must stop.
     fn run_snapshot_job(&mut self, id: u64, job: &mut Job) -> Result<SnapshotAnswer, Stop> {
-        let s = self.segments.get_mut(&job.key).filter(|s| s.life == job.life);
-        let (Some(s), JobKind::Snapshot(state)) = (s, &mut job.kind) else {
+        let segment = self.segments.get_mut(&job.key).filter(|s| s.life == job.life);
+        let (Some(segment), JobKind::Snapshot(state)) = (segment, &mut job.kind) else {
             return Err(Stop::Refused(StoreRefusal::Unknown));
         };
         let SnapshotJob { op, has_begun, search, runs, positions, census, gap_until, installed } =
             &mut **state;
-        let repairs =
-            matches!(op, SnapshotOp::Resume { .. } | SnapshotOp::Missing { .. } | SnapshotOp::Install { .. });
-        if s.incomplete_since.is_some() && !repairs {
-            return Err(Stop::Refused(StoreRefusal::Incomplete));
-        }
-        if let SnapshotOp::Read { snapshot, .. }
-        | SnapshotOp::Status { snapshot, .. }
-        | SnapshotOp::Changed { since: snapshot, .. } = op
-            && s.versions.last_kept(*snapshot, *snapshot).is_none()
-        {
-            // The snapshot is deleted, so its versions may be gone.
-            return Err(Stop::Refused(StoreRefusal::Unknown));
-        }
+
+        ensure_can_serve(segment, op)?;
         if let Some(answer) = installed.take() {
             return Ok(answer);
         }
+
         let is_new = !core::mem::replace(has_begun, true);
-        let slots = &mut job.slots;
-        let cache = &mut self.cache;
-        let layout = &self.layout;
-        if let SnapshotOp::Missing { versions, .. }
-        | SnapshotOp::Fetch { versions }
-        | SnapshotOp::Install { versions, .. } = op
-            && is_new
-        {
-            for (position, version) in versions.iter().enumerate() {
-                if let Some(snapshot) = s.versions.last_reader(version) {
-                    slots.push(search.add(s, version.block, snapshot).ok_or(NOT_YET)?);
-                    positions.push(position);
-                }
-            }
+        let copy = Searched { key: job.key, segment, layout: &self.layout, round: self.writeback.round() };
+        let mut lookup = Lookup { copy, search, slots: &mut job.slots, positions, cache: &mut self.cache };
+        if is_new {
+            lookup.begin(op)?;
         }
-        let searched = Searched { key: job.key, segment: s, layout, round: self.writeback.round() };
+
         match op {
-            SnapshotOp::Read { snapshot, range } => {
-                if is_new {
-                    *slots = add_range(search, s, *range, *snapshot)?;
-                }
-                search.resolve(slots, searched, cache)?;
-                read_blocks(core::mem::take(ensure_read(slots)?))
+            SnapshotOp::Read { .. } => lookup.read(),
+            SnapshotOp::Status { snapshot, range } => lookup.status(*snapshot, range, runs),
+            SnapshotOp::Missing { versions, verify } => lookup.missing(versions, *verify),
+            SnapshotOp::Fetch { versions } => lookup.fetch(versions),
+            SnapshotOp::Boundaries => Ok(SnapshotAnswer::Boundaries(segment.versions.boundaries.clone())),
+            SnapshotOp::Changed { since, until } => {
+                segment.versions.end_of(*until).ok_or(NOT_YET)?;
+                changed(segment, *since).map(SnapshotAnswer::Changed).ok_or(NOT_YET)
             }
-            SnapshotOp::Status { snapshot, range } => {
-                s.versions.end_of(*snapshot).ok_or(NOT_YET)?;
-                for (extent, part) in range.by_extent() {
-                    let is_used = s.extents.contains(extent.0) || s.overlay.extent(extent).is_some();
-                    if slots.is_empty() && (is_used || s.versions.index.has_versions(extent.0, *snapshot)) {
-                        *slots = add_range(search, s, part, *snapshot)?;
-                    }
-                    search.resolve(slots, searched, cache)?;
-                    add_run(runs, part.count - slots.len() as u32, false);
-                    slots.drain(..).for_each(|slot| add_run(runs, 1, is_present(&slot)));
-                    search.targets.clear();
-                    *range = BlockRange::new(part.end(), range.count - part.count);
-                }
-                Ok(SnapshotAnswer::Blocks { runs: core::mem::take(runs), data: Vec::new() })
-            }
-            SnapshotOp::Changed { since, until } => s
-                .versions
-                .end_of(*until)
-                .and_then(|_| changed(s, *since))
-                .map(SnapshotAnswer::Changed)
-                .ok_or(NOT_YET),
-            SnapshotOp::Boundaries => Ok(SnapshotAnswer::Boundaries(s.versions.boundaries.clone())),
-            SnapshotOp::Resume { after, .. } | SnapshotOp::List { after, .. } if s.commit < *after => {
+
+            // These requests must wait until the copy has committed and written back enough records.
+            SnapshotOp::Resume { after, .. } | SnapshotOp::List { after, .. } if segment.commit < *after => {
                 Err(NOT_YET)
             }
-            SnapshotOp::Usage | SnapshotOp::Resume { .. } if is_new && s.settled < s.commit => {
-                Err(Stop::Settle(s.commit))
+            SnapshotOp::Usage | SnapshotOp::Resume { .. } if is_new && segment.settled < segment.commit => {
+                Err(Stop::Settle(segment.commit))
             }
+            SnapshotOp::List { after, .. } if segment.settled < *after => Err(Stop::Settle(*after)),
+
+            SnapshotOp::List { from, .. } => list_versions(segment, from, lookup.cache),
             SnapshotOp::Usage => {
-                let census = census.get_or_insert_with(|| Census::new(&s.versions));
-                Ok(SnapshotAnswer::Usage(census.run(s, cache)?))
+                let census = census.get_or_insert_with(|| Census::new(&segment.versions));
+                Ok(SnapshotAnswer::Usage(census.run(segment, lookup.cache)?))
             }
-            // The log was reset while the job waited, so the live blocks are no longer current.
-            SnapshotOp::Resume { .. } if s.versions.gap_until != *gap_until => Err(NOT_YET),
             SnapshotOp::Resume { boundaries, .. } => {
-                // Leave later boundaries to the log. They must not be visible before their records.
-                if boundaries.last().is_some_and(|boundary| boundary.lsn > s.commit) {
-                    return Err(NOT_YET);
-                }
-                s.versions.add_boundaries(boundaries, s.settled);
-                let commit = s.commit;
+                let commit = adopt_boundaries(segment, boundaries, *gap_until)?;
                 self.close_gap(job.key).map_err(Stop::Refused)?;
                 Ok(SnapshotAnswer::Resumed(commit))
             }
-            SnapshotOp::List { after, .. } if s.settled < *after => Err(Stop::Settle(*after)),
-            SnapshotOp::List { from, .. } => {
-                let moves = s.versions.moves;
-                for (extent, entry) in
-                    s.extents.iter_from(VERSION_EXTENT.0.max(*from)).filter(|(_, e)| e.present > 0)
-                {
-                    *from = extent;
-                    let page = cache.get(entry.page).ok_or(MissingPage(extent, entry))?;
-                    let all = page.versions().map(|(_, version)| version);
-                    let versions: Vec<Version> =
-                        all.filter(|v| s.versions.last_reader(v).is_some()).collect();
-                    if !versions.is_empty() {
-                        return Ok(SnapshotAnswer::Listed { versions, next: extent + 1, moves });
-                    }
-                }
-                Ok(SnapshotAnswer::Listed { versions: Vec::new(), next: *from, moves })
-            }
-            SnapshotOp::Missing { versions, verify } => {
-                search.resolve(slots, searched, cache)?;
-                if *verify {
-                    ensure_read(slots)?;
-                }
-                let all = slots.iter().zip(positions.iter().map(|position| versions[*position]));
-                let versions = all.filter(|(slot, version)| !holds(slot, version)).map(|(_, v)| v).collect();
-                Ok(SnapshotAnswer::Versions { versions, data: Vec::new() })
-            }
-            SnapshotOp::Fetch { versions } => {
-                search.resolve(slots, searched, cache)?;
-                let versions: Vec<Version> = positions.iter().map(|position| versions[*position]).collect();
-                let blocks = image(core::mem::take(ensure_read(slots)?)).into_iter();
-                let data =
-                    blocks.map(|block| block.data.unwrap_or(Bytes::from_static(&LOST_BLOCK))).collect();
-                Ok(SnapshotAnswer::Versions { versions, data })
-            }
             SnapshotOp::Install { versions, data } => {
-                search.resolve(slots, searched, cache)?;
-                let mut install =
-                    Install { job: id, versions: Vec::new(), replaced: Vec::new(), rewritten: Vec::new() };
-                for ((slot, target), position) in
-                    ensure_read(slots)?.iter().zip(&search.targets).zip(positions)
-                {
-                    let version = versions[*position];
-                    let data = data[*position].clone();
-                    let has_place =
-                        |extent| s.extents.get(extent).is_some_and(|entry| entry.location.is_some());
-                    match target.found {
-                        _ if holds(slot, &version) => {}
-                        Some(found) if found.2.checksum == version.checksum && has_place(found.0) => {
-                            install.rewritten.push((found, data))
-                        }
-                        found => {
-                            install.versions.push((version, data));
-                            install.replaced.extend(found);
-                        }
-                    }
-                }
+                let install = lookup.plan_install(id, versions, data)?;
                 if install.versions.is_empty() && install.rewritten.is_empty() {
                     return Ok(SnapshotAnswer::Installed);
                 }
-                s.versions.expect_repeats(s.last().lsn);
+
+                segment.versions.expect_repeats(segment.last().lsn);
                 self.admit_versions(job.key, install.versions.len() as u64).map_err(Stop::Refused)?;
                 Err(Stop::Install(install))
             }
         }
     }
+}
+
+/// The parts of a job and of its disk that are needed to look up the job's blocks.
+struct Lookup<'a> {
+    copy: Searched<'a>,
+    search: &'a mut Search,
+    slots: &'a mut Vec<Slot>,
+    /// See [`SnapshotJob::positions`].
+    positions: &'a mut Vec<usize>,
+    cache: &'a mut PageCache,
+}
+
+impl Lookup<'_> {
+    /// Adds a slot for each block that a new request names. Skips the versions that no kept snapshot reads.
+    fn begin(&mut self, op: &SnapshotOp) -> Result<(), Stop> {
+        let segment = self.copy.segment;
+        match op {
+            SnapshotOp::Read { snapshot, range } => {
+                *self.slots = add_range(self.search, segment, *range, *snapshot)?;
+            }
+            SnapshotOp::Missing { versions, .. }
+            | SnapshotOp::Fetch { versions }
+            | SnapshotOp::Install { versions, .. } => {
+                for (position, version) in versions.iter().enumerate() {
+                    let Some(snapshot) = segment.versions.last_reader(version) else { continue };
+                    let slot = self.search.add(segment, version.block, snapshot).ok_or(NOT_YET)?;
+                    self.slots.push(slot);
+                    self.positions.push(position);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn resolve(&mut self) -> Result<(), MissingPage> {
+        self.search.resolve(self.slots, self.copy, self.cache)
+    }
+
+    /// Answers [`SnapshotOp::Read`].
+    fn read(&mut self) -> Result<SnapshotAnswer, Stop> {
+        self.resolve()?;
+        read_blocks(core::mem::take(ensure_read(self.slots)?))
+    }
+
+    /// Answers [`SnapshotOp::Status`], one extent at a time. Each finished extent moves from `range` to `runs`, so
+    /// that the job continues with the next extent after it has waited for a page.
+    fn status(
+        &mut self,
+        snapshot: SnapshotNumber,
+        range: &mut BlockRange,
+        runs: &mut Vec<(u32, bool)>,
+    ) -> Result<SnapshotAnswer, Stop> {
+        let segment = self.copy.segment;
+        segment.versions.end_of(snapshot).ok_or(NOT_YET)?;
+
+        for (extent, part) in range.by_extent() {
+            let is_used = segment.extents.contains(extent.0) || segment.overlay.extent(extent).is_some();
+            if self.slots.is_empty() && (is_used || segment.versions.index.has_versions(extent.0, snapshot)) {
+                *self.slots = add_range(self.search, segment, part, snapshot)?;
+            }
+            self.resolve()?;
+
+            // An extent without live blocks or versions has no slots, and all its blocks are absent.
+            add_run(runs, part.count - self.slots.len() as u32, false);
+            self.slots.drain(..).for_each(|slot| add_run(runs, 1, is_present(&slot)));
+
+            self.search.targets.clear();
+            *range = BlockRange::new(part.end(), range.count - part.count);
+        }
+
+        Ok(SnapshotAnswer::Blocks { runs: core::mem::take(runs), data: Vec::new() })
+    }
+
+    /// Answers [`SnapshotOp::Missing`].
+    fn missing(&mut self, requested: &[Version], verify: bool) -> Result<SnapshotAnswer, Stop> {
+        self.resolve()?;
+        if verify {
+            ensure_read(self.slots)?;
+        }
+
+        let all = self.slots.iter().zip(self.positions.iter().map(|position| requested[*position]));
+        let versions = all.filter(|(slot, version)| !holds(slot, version)).map(|(_, v)| v).collect();
+        Ok(SnapshotAnswer::Versions { versions, data: Vec::new() })
+    }
+
+    /// Answers [`SnapshotOp::Fetch`].
+    fn fetch(&mut self, requested: &[Version]) -> Result<SnapshotAnswer, Stop> {
+        self.resolve()?;
+
+        let versions: Vec<Version> = self.positions.iter().map(|position| requested[*position]).collect();
+        let blocks = image(core::mem::take(ensure_read(self.slots)?)).into_iter();
+        let data = blocks.map(|block| block.data.unwrap_or(Bytes::from_static(&LOST_BLOCK))).collect();
+        Ok(SnapshotAnswer::Versions { versions, data })
+    }
+
+    /// Decides for each version of a [`SnapshotOp::Install`] whether to skip it, rewrite it in place or add it.
+    fn plan_install(&mut self, job: u64, versions: &[Version], data: &[Bytes]) -> Result<Install, Stop> {
+        self.resolve()?;
+        ensure_read(self.slots)?;
+
+        let segment = self.copy.segment;
+        let has_place = |extent| segment.extents.get(extent).is_some_and(|entry| entry.location.is_some());
+        let mut install = Install { job, versions: Vec::new(), replaced: Vec::new(), rewritten: Vec::new() };
+
+        for ((slot, target), position) in
+            self.slots.iter().zip(&self.search.targets).zip(self.positions.iter())
+        {
+            let version = versions[*position];
+            let data = data[*position].clone();
+            match target.found {
+                _ if holds(slot, &version) => {}
+                Some((extent, index, stored)) if stored.checksum == version.checksum && has_place(extent) => {
+                    install.rewritten.push(((extent, index, stored), data));
+                }
+                found => {
+                    install.versions.push((version, data));
+                    install.replaced.extend(found);
+                }
+            }
+        }
+        Ok(install)
+    }
+}
+
+/// Refuses a request for a deleted snapshot. On an incomplete copy, also refuses all requests except repairs.
+fn ensure_can_serve(segment: &Segment, op: &SnapshotOp) -> Result<(), Stop> {
+    let is_repair =
+        matches!(op, SnapshotOp::Resume { .. } | SnapshotOp::Missing { .. } | SnapshotOp::Install { .. });
+    if segment.incomplete_since.is_some() && !is_repair {
+        return Err(Stop::Refused(StoreRefusal::Incomplete));
+    }
+
+    if let SnapshotOp::Read { snapshot, .. }
+    | SnapshotOp::Status { snapshot, .. }
+    | SnapshotOp::Changed { since: snapshot, .. } = op
+        && segment.versions.last_kept(*snapshot, *snapshot).is_none()
+    {
+        // The snapshot is deleted, so its versions may be gone.
+        return Err(Stop::Refused(StoreRefusal::Unknown));
+    }
+    Ok(())
+}
+
+/// Answers [`SnapshotOp::List`] with the first version extent that holds versions of kept snapshots. `from` advances,
+/// so that the job continues at the same extent after it has waited for a page.
+fn list_versions(segment: &Segment, from: &mut u32, cache: &mut PageCache) -> Result<SnapshotAnswer, Stop> {
+    let moves = segment.versions.moves;
+    let first = VERSION_EXTENT.0.max(*from);
+
+    for (extent, entry) in segment.extents.iter_from(first).filter(|(_, e)| e.present > 0) {
+        *from = extent;
+        let page = cache.get(entry.page).ok_or(MissingPage(extent, entry))?;
+
+        let all = page.versions().map(|(_, version)| version);
+        let versions: Vec<Version> = all.filter(|v| segment.versions.last_reader(v).is_some()).collect();
+        if !versions.is_empty() {
+            return Ok(SnapshotAnswer::Listed { versions, next: extent + 1, moves });
+        }
+    }
+
+    Ok(SnapshotAnswer::Listed { versions: Vec::new(), next: *from, moves })
+}
+
+/// Adds the boundaries of a [`SnapshotOp::Resume`] to the copy, and returns its commit position. `gap_until` is the
+/// end of the copy's gap when the job began.
+fn adopt_boundaries(
+    segment: &mut Segment,
+    boundaries: &[Boundary],
+    gap_until: Option<Lsn>,
+) -> Result<Lsn, Stop> {
+    // The log was reset while the job waited, so the live blocks are no longer current.
+    if segment.versions.gap_until != gap_until {
+        return Err(NOT_YET);
+    }
+
+    // Leave later boundaries to the log. They must not be visible before their records.
+    if boundaries.last().is_some_and(|boundary| boundary.lsn > segment.commit) {
+        return Err(NOT_YET);
+    }
+
+    segment.versions.add_boundaries(boundaries, segment.settled);
+    Ok(segment.commit)
 }
 
 fn answer_job(job: &Job, answer: SnapshotAnswer, out: &mut Vec<StoreOutput>) {
@@ -321,11 +411,11 @@ fn answer_job(job: &Job, answer: SnapshotAnswer, out: &mut Vec<StoreOutput>) {
 
 fn add_range(
     search: &mut Search,
-    s: &Segment,
+    segment: &Segment,
     range: BlockRange,
     snapshot: SnapshotNumber,
 ) -> Result<Vec<Slot>, Stop> {
-    range.blocks().map(|block| search.add(s, block, snapshot).ok_or(NOT_YET)).collect()
+    range.blocks().map(|block| search.add(segment, block, snapshot).ok_or(NOT_YET)).collect()
 }
 
 /// Returns the slots if none of them still has to be read from the disk.
@@ -366,18 +456,18 @@ fn read_blocks(mut slots: Vec<Slot>) -> Result<SnapshotAnswer, Stop> {
     Ok(SnapshotAnswer::Blocks { runs, data })
 }
 
-fn changed(s: &Segment, since: SnapshotNumber) -> Option<Vec<ExtentIndex>> {
-    let end = s.versions.end_of(since)?;
+fn changed(segment: &Segment, since: SnapshotNumber) -> Option<Vec<ExtentIndex>> {
+    let end = segment.versions.end_of(since)?;
     // A rollback or a backup asks every segment, and most segments of a large volume are empty.
-    if s.extents.is_empty() && s.overlay.is_empty() && s.versions.index.is_unused() {
+    if segment.extents.is_empty() && segment.overlay.is_empty() && segment.versions.index.is_unused() {
         return Some(Vec::new());
     }
 
     let is_changed = |extent: &ExtentIndex| {
         // If the tombstone of a discard was forgotten, only the version that the discard left reveals the change.
-        s.floor > end && s.versions.index.has_versions(extent.0, since)
-            || s.extents.get(extent.0).is_some_and(|entry| entry.newest > end)
-            || s.overlay.extent(*extent).is_some_and(|part| part.newest() > end)
+        segment.floor > end && segment.versions.index.has_versions(extent.0, since)
+            || segment.extents.get(extent.0).is_some_and(|entry| entry.newest > end)
+            || segment.overlay.extent(*extent).is_some_and(|part| part.newest() > end)
     };
     Some((0..VERSION_EXTENT.0).map(ExtentIndex).filter(is_changed).collect())
 }

@@ -153,7 +153,9 @@ impl Disk {
                     let changed =
                         work.pages.values().any(|open| open.is_changed).then_some((work.key, work.life));
                     self.finish_versions(work, out);
-                    changed.into_iter().for_each(|(key, life)| self.await_state(round, key, life));
+                    if let Some((key, life)) = changed {
+                        self.await_state(round, key, life);
+                    }
                 }
                 Step::Done
             }
@@ -373,7 +375,9 @@ impl Disk {
             let vacated =
                 work.compacted.filter(|e| has_source && !work.is_partial && versions.index.contains(*e));
             versions.vacated = vacated.or(versions.vacated.filter(|_| work.vacated.is_none()));
-            versions.vacated.into_iter().for_each(|extent| versions.index.close(extent));
+            if let Some(extent) = versions.vacated {
+                versions.index.close(extent);
+            }
             self.upkeep.segments.extend(versions.upkeep_from().map(|_| work.key));
         }
 

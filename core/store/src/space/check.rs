@@ -90,7 +90,9 @@ impl Disk {
             });
             for (extent, _, part) in parts.filter(|(_, entry, _)| entry.applied < lsn) {
                 let (first, blocks) = covered.entry(extent).or_insert((after, BlockSet::default()));
-                (*first == after).then(|| blocks.insert(part));
+                if *first == after {
+                    blocks.insert(part);
+                }
             }
         }
 

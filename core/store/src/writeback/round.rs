@@ -513,22 +513,23 @@ impl Disk {
         let is_wanted = self.space.wants_location(key, extent);
         let shadow = part.shadow.filter(|_| has_data);
         // A write that was discarded again needs its page too, so that replay knows that it is applied.
-        let lacks = (
-            has_data && page.location.is_none() && shadow.is_none(),
-            part.page_number.is_none() && is_wanted,
-        );
+        let lacks_page = part.page_number.is_none() && is_wanted;
+        let lacks_location = has_data && page.location.is_none() && shadow.is_none();
         let is_current = !part.is_withdrawn
-            && (is_wanted || !lacks.0)
+            && (is_wanted || !lacks_location)
             && part.shadow.is_none_or(|l| segment.shadow_of(part.extent) == Some(l));
 
-        let Some((location, number)) =
-            is_current.then(|| self.space.allocate(key, segment, extent, lacks.0, lacks.1)).flatten()
+        let Some((location, number)) = is_current
+            .then(|| self.space.allocate(key, segment, extent, lacks_location, lacks_page))
+            .flatten()
         else {
             segment.versions.expect_repeats(segment.commit);
             return None;
         };
 
-        shadow.into_iter().for_each(|_| self.space.promote_shadow(segment, extent));
+        if shadow.is_some() {
+            self.space.promote_shadow(segment, extent);
+        }
         part.page_number = part.page_number.or(number).or_else(|| self.space.allocate_spare_page());
         part.new_location = shadow.or(location);
         part.old_location = part.new_location.and_then(|location| page.location.replace(location));
@@ -603,8 +604,9 @@ impl Disk {
         let resets = round.resets.into_iter();
         out.extend(resets.map(|(segment, token, outcome)| StoreOutput::Done { segment, token, outcome }));
         for (key, life, installed) in round.versions.changed_copies() {
-            let copy = self.segments.get(&key).filter(|s| s.life == life);
-            copy.into_iter().for_each(|s| self.space.note_versions(key, s, installed));
+            if let Some(segment) = self.segments.get(&key).filter(|s| s.life == life) {
+                self.space.note_versions(key, segment, installed);
+            }
         }
 
         for key in keys {

@@ -124,6 +124,28 @@ fn damage(rig: &mut Rig, slot: u64, at: u64) {
     rig.disk.flip_bit(slot * BLOCK_BYTES as u64 + at, 4);
 }
 
+/// Acts as the owner: resyncs the blocks that record `rounds` wrote, and marks the copy as complete.
+fn resync_first_extent(rig: &mut Rig, rounds: u64) {
+    let base = LogPosition::new(Epoch(1), Lsn(rounds + 1));
+    let reset = StoreOrder::Reset { base, sealed: Epoch(1) };
+    assert_eq!(rig.run(key(0), reset), StoreOutcome::Reset { since: Lsn(0) });
+
+    let image = |block: u32| {
+        let lsn = Lsn(rounds);
+        let data = content(block, 1, rounds);
+        ImageBlock {
+            block: BlockIndex(block),
+            lsn,
+            checksum: holdfast_checksum::block_checksum(&data),
+            data: Some(data),
+        }
+    };
+    let blocks: Vec<ImageBlock> = (1..rounds as u32).map(image).collect();
+    rig.run(key(0), StoreOrder::InstallImage { blocks });
+
+    assert_eq!(rig.run(key(0), StoreOrder::Complete { dedup: Default::default() }), StoreOutcome::Completed);
+}
+
 #[test]
 fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data() {
     // Each case is (writeback rounds, byte to damage in the page's newer slot). Byte 1500 is in the block
@@ -180,29 +202,7 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
             assert_eq!(rig.run(key(0), read(0, 1)), StoreOutcome::Refused(StoreRefusal::Incomplete));
         }
 
-        // Act as the owner: resync the extent and mark the copy as complete.
-        let base = LogPosition::new(Epoch(1), Lsn(rounds + 1));
-        let reset = StoreOrder::Reset { base, sealed: Epoch(1) };
-        assert_eq!(rig.run(key(0), reset), StoreOutcome::Reset { since: Lsn(0) });
-
-        let image = |block: u32| {
-            let lsn = Lsn(rounds);
-            let data = content(block, 1, rounds);
-            ImageBlock {
-                block: BlockIndex(block),
-                lsn,
-                checksum: holdfast_checksum::block_checksum(&data),
-                data: Some(data),
-            }
-        };
-        let blocks: Vec<ImageBlock> = (1..rounds as u32).map(image).collect();
-        rig.run(key(0), StoreOrder::InstallImage { blocks });
-
-        assert_eq!(
-            rig.run(key(0), StoreOrder::Complete { dedup: Default::default() }),
-            StoreOutcome::Completed
-        );
-
+        resync_first_extent(&mut rig, rounds);
         rig.idle();
         rig.restart(Cut::LoseAll);
         assert_eq!(rig.store.replica_state(key(0)).map(|s| s.incomplete_since), Some(None));
