@@ -65,7 +65,7 @@ impl Approval {
         self.ended.map_or(planned, |ended| ended.min(planned))
     }
 
-    /// Returns true if the approval keeps to the limits. It may come from a hostile host.
+    /// Returns true if the approval keeps to the limits. An approval may come from a hostile host.
     pub fn is_valid(&self) -> bool {
         let of_login =
             self.login.iter().flat_map(|it| [&it.account].into_iter().chain(&it.address).chain(&it.key));

@@ -38,7 +38,7 @@ where
     &'a T: Into<Fault<'a>>,
 {
     let cause_of = |effect: &&'a T| all.clone().find(|cause| stands_for(*cause, *effect));
-    // `Code::explains` has no cycles.
+    // The chain ends, because `Code::explains` has no cycles.
     core::iter::successors(cause_of(&effect), cause_of).last()
 }
 

@@ -1,4 +1,4 @@
-//! The columns of the table of problem codes, and the questions that it answers.
+//! The columns of the table of problem codes, and the methods that look up a code's properties.
 
 use crate::{Code, Severity};
 

@@ -12,7 +12,8 @@ const CLEAR_SECONDS: u64 = 20;
 /// that change constantly.
 const SUMMARY_UPDATE_SECONDS: u64 = 60;
 
-/// Maximum number of new and of changed alarms in one change, which must fit into a log entry. The others follow.
+/// Maximum number of new and of changed alarms in one change, which must fit into a log entry. Further alarms wait for the
+/// next change.
 const MAX_PER_CHANGE: usize = 100;
 
 /// Timers that turn lasting problems into alarms, and end alarms whose problem has cleared.
@@ -41,6 +42,7 @@ impl Debouncer {
             .chain(self.last_seen.values_mut())
             .chain(self.last_updated.values_mut());
         times.for_each(|time| *time = now.min(*time));
+
         // Iterate in reverse, so that the first of several problems with the same key wins.
         let by_key: BTreeMap<_, _> = problems.iter().rev().map(|problem| (problem.key(), problem)).collect();
         let active: Vec<&Alarm> = book.active().collect();
@@ -52,6 +54,7 @@ impl Debouncer {
             if matches!(alarm.code, Code::Unknown(_)) && alarm.acknowledged_by.is_empty() {
                 continue;
             }
+
             let Some(&problem) = by_key.get(&alarm.key()) else {
                 // End the alarm once its problem has been absent for `CLEAR_SECONDS`. If this debouncer has
                 // never seen the problem, as after a leader change, count from now.
@@ -61,16 +64,19 @@ impl Debouncer {
                 }
                 continue;
             };
+
             self.last_seen.insert(alarm.id, now);
             let is_worse = problem.severity > alarm.severity;
-            let said = *self.last_updated.entry(alarm.id).or_insert(now);
+            let updated = *self.last_updated.entry(alarm.id).or_insert(now);
             let is_outdated = problem.summary != alarm.summary || alarm.has_receded_to(problem, now);
-            let is_due = now.0 >= said.0 + SUMMARY_UPDATE_SECONDS && is_outdated;
+            let is_due = now.0 >= updated.0 + SUMMARY_UPDATE_SECONDS && is_outdated;
             if (is_worse || is_due) && changed.len() < MAX_PER_CHANGE {
                 self.last_updated.insert(alarm.id, now);
                 changed.push((alarm.id, problem.clone()));
             }
         }
+
+        // Raise an alarm for each new problem that has lasted for the hold time of its code.
         let known: BTreeSet<_> = active.iter().map(|alarm| alarm.key()).collect();
         let new = problems.iter().filter(|problem| !known.contains(&problem.key()));
         let before = core::mem::take(&mut self.first_seen);
@@ -84,9 +90,11 @@ impl Debouncer {
             }
             self.first_seen.insert(key, begun);
         }
+
         let ids: BTreeSet<u64> = active.iter().map(|alarm| alarm.id).collect();
         self.last_seen.retain(|id, _| ids.contains(id));
         self.last_updated.retain(|id, _| ids.contains(id));
+
         let is_nothing = raised.is_empty() && changed.is_empty() && ended.is_empty();
         (!is_nothing).then_some(AlarmChange::Evaluated { raised, changed, ended, now })
     }

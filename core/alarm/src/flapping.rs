@@ -8,7 +8,8 @@ use holdfast_types::UnixSeconds;
 
 /// Time for which a fault must stay away before its end is sent.
 const CALM_SECONDS: u64 = 60;
-/// The same time for a fault that has returned before. A relapse that lasts as long is sent as a new alarm.
+/// Replaces [`CALM_SECONDS`] for a fault that has returned before. A fault that returns and lasts this long is sent as a
+/// new alarm.
 const RELAPSE_SECONDS: u64 = 600;
 
 /// Returns the other alarms about the same fault.
@@ -27,7 +28,7 @@ pub(crate) fn is_known_relapse(book: &AlarmRegistry, alarm: &Alarm, now: UnixSec
             && earlier.severity >= alarm.severity
             && earlier.acknowledged_by.is_empty()
     };
-    // An effect gets no message of its own, so its cause must be sent.
+    // A critical effect gets no message of its own, so the returning fault that causes it must be sent.
     let stops_vms = |effect: &Alarm| {
         effect.severity == Severity::Critical && !effect.code.may_flap() && alarm.code.explains(effect.code)
     };

@@ -11,7 +11,8 @@ use holdfast_types::UnixSeconds;
 
 /// Delay after the first alarm, during which further alarms are grouped into the same message.
 pub const COLLECT_SECONDS: u64 = 10;
-/// The same delay for the guard's alarms. They have no effects to wait for, and an intruder may be at work.
+/// The grouping delay for the guard's alarms. It is short, because they have no effects to wait for, and an intruder may
+/// be at work.
 const GUARD_COLLECT_SECONDS: u64 = 2;
 /// Time for which an ended alarm still suppresses notifications for the alarms that it caused. For example,
 /// copies still need to resync after their host is back.
@@ -30,7 +31,7 @@ pub enum MessageKind {
     Reminder,
     /// Alarms have ended.
     Ended,
-    /// A witness tells of something by itself. The alarm in the message is not in the registry.
+    /// A witness reports an event directly to the targets. The alarm in the message is not in the registry.
     Notice,
     /// A delivery test, without alarms.
     Test,
@@ -47,16 +48,16 @@ pub struct Message {
 }
 
 impl Message {
-    /// Drops the alarms of which `newer` has later news, so that a retry does not contradict it. Returns false if none
-    /// is left.
+    /// Drops the alarms that `newer` also reports, so that a retry of this message does not contradict `newer`. Returns
+    /// false if no alarm is left.
     pub fn yield_to(&mut self, newer: &Message) -> bool {
         self.alarms
             .retain(|old| !newer.alarms.iter().any(|new| new.key() == old.key() && new.raised >= old.raised));
         !self.alarms.is_empty()
     }
 
-    /// Returns the message that must follow a late delivery of this one. [`due_messages`] omits the end of an alarm
-    /// that no target has taken in time.
+    /// Returns a message about the alarms that ended before this message was delivered. [`due_messages`] omits their end,
+    /// because the registry has them as never sent.
     pub fn missed_end(&self, book: &AlarmRegistry) -> Option<Message> {
         let ended = self.alarms.iter().filter(|told| told.is_active()).filter_map(|told| {
             let alarm = book.alarms.get(&told.id).filter(|alarm| alarm.raised == told.raised)?;
@@ -71,7 +72,7 @@ impl Message {
 pub(crate) struct KnownCauses<'a>(Vec<&'a Alarm>, UnixSeconds);
 
 impl<'a> KnownCauses<'a> {
-    /// An informational alarm stands for something that an operator has done. It becomes more severe if it lasts.
+    /// Collects the known causes. An informational alarm counts as known, because it stands for an operator's own action.
     pub(crate) fn new(book: &'a AlarmRegistry, now: UnixSeconds) -> Self {
         let is_known = |cause: &&Alarm| {
             cause.was_sent() || cause.severity == Severity::Info || is_known_relapse(book, cause, now)
@@ -110,6 +111,8 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
     };
     // Use the absolute difference, because a wrong clock may have left a timestamp in the future.
     let is_collected = |since: UnixSeconds| now.0.abs_diff(since.0) >= COLLECT_SECONDS;
+
+    // Set aside the alarms that follow from a known or a new cause. They get no message of their own.
     let causes = KnownCauses::new(book, now);
     let (mut effects, uncovered): (Vec<&Alarm>, Vec<&Alarm>) =
         book.active().filter(may_be_told).partition(|alarm| causes.cover(alarm));
@@ -119,6 +122,7 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
     effects.extend(new.extract_if(.., |alarm| {
         !alarm.was_sent() && new_causes.iter().any(|cause| stands_for(*cause, *alarm))
     }));
+
     let mut messages = Vec::new();
     let mut add = |about, alarms: Vec<&Alarm>, effects: &[&Alarm]| {
         let mut alarms: Vec<Alarm> = alarms.into_iter().cloned().collect();
@@ -127,6 +131,7 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
         let effects = effects.iter().copied().filter(follows).cloned().collect();
         messages.push(Message { kind: about, alarms, effects });
     };
+
     let is_urgent =
         |alarm: &Alarm| alarm.code.is_from_guard() && now.0.abs_diff(alarm.raised.0) >= GUARD_COLLECT_SECONDS;
     if new.iter().any(|alarm| is_collected(alarm.raised)) {
@@ -134,12 +139,14 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
     } else if new.iter().any(|alarm| is_urgent(alarm)) {
         add(MessageKind::Raised, new.into_iter().filter(|alarm| alarm.code.is_from_guard()).collect(), &[]);
     }
+
     let is_due =
         |alarm: &&Alarm| alarm.severity == Severity::Critical && now.0 >= alarm.notified.0 + REMIND_SECONDS;
     let again: Vec<&Alarm> = known.into_iter().filter(is_due).collect();
     if !again.is_empty() {
         add(MessageKind::Reminder, again, &effects);
     }
+
     let ended = book.alarms.values().map(|alarm| &**alarm);
     let ended: Vec<&Alarm> = ended
         .filter(|a| a.ended.is_some() && a.was_sent() && !a.end_notified && is_calm(book, a, now))
@@ -308,7 +315,7 @@ mod tests {
         for cause in Code::ALL {
             for effect in Code::ALL
                 .into_iter()
-                .filter(|it| cause.explains(*it) && it.entry().severity == Severity::Critical)
+                .filter(|code| cause.explains(*code) && code.entry().severity == Severity::Critical)
             {
                 for is_acknowledged in [false, true] {
                     let mut book = AlarmRegistry::default();
@@ -321,6 +328,7 @@ mod tests {
                         })
                         .unwrap();
                     }
+
                     let told = deliver(&mut book, 100..120);
                     assert!(
                         told.len() == 1 && told[0].1[0].entry().severity == Severity::Critical,
@@ -389,14 +397,17 @@ mod tests {
             reason: "a new power supply".into(),
             actor: "ops".into(),
         };
+
         assert_eq!(book.apply(AlarmChange::Mute(mute.clone())), Ok(true));
         assert_eq!(book.apply(AlarmChange::Mute(mute)), Ok(false), "a repeat");
         assert_eq!(deliver(&mut book, 100..1000), []);
         assert_eq!(deliver(&mut book, 1000..1100).len(), 1);
+
         assert_eq!(
             deliver(&mut book, 87_000..88_000),
             [(MessageKind::Reminder, Vec::from([Code::HostDown]), 0)]
         );
+
         let alarm = book.active().next().map_or(0, |alarm| alarm.id);
         let who = "ops".to_string();
         assert_eq!(book.apply(AlarmChange::Acknowledge { alarm, who, now: UnixSeconds(88_000) }), Ok(true));

@@ -1,6 +1,6 @@
 //! The alarms that a host raises by itself, because it has no quorum to update the cluster's registry.
 //!
-//! The host sees too little to end an alarm of the leader, so it tells only of its own.
+//! Such a host sees too little to end the leader's alarms, so it sends notifications only about its own alarms.
 
 use crate::message::KnownCauses;
 use crate::{Alarm, AlarmChange, AlarmRegistry, Debouncer, Problem};

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 const MAX_ENDED_ALARMS: usize = 500;
 /// Maximum time for which an ended alarm is retained.
 const RETENTION_SECONDS: u64 = 90 * 86_400;
-/// Time after a notification for which an alarm keeps its peak, so that a count that swings causes no flood.
+/// Time after a notification for which an alarm keeps its highest count of affected objects. A count that goes up and down
+/// would otherwise cause a flood of notifications.
 const PEAK_SECONDS: u64 = 3600;
 /// Maximum number of mutes, and separately of targets.
 pub const MAX_ENTRIES: usize = 256;
@@ -45,7 +46,7 @@ pub struct Alarm {
     pub acknowledged: UnixSeconds,
     /// The recent peak of [`Problem::affected`].
     pub affected: u32,
-    /// The time when the alarm became more severe or spread, until that is sent.
+    /// The time when the alarm became more severe or spread. A notification resets it to `None`.
     pub worsened: Option<UnixSeconds>,
 }
 
@@ -81,7 +82,8 @@ impl Alarm {
     pub(crate) fn is_exceeded_by(&self, problem: &Problem) -> bool {
         problem.severity > self.severity || problem.affected > self.affected
     }
-    /// Returns true if the alarm must forget its peak, which would hide the next spread of this smaller problem.
+    /// Returns true if the alarm must lower its count of affected objects to the problem's. The old peak would hide the
+    /// next increase.
     pub(crate) fn has_receded_to(&self, problem: &Problem, now: UnixSeconds) -> bool {
         let peaked = self.worsened.unwrap_or(self.notified.max(self.raised));
         problem.affected < self.affected && now.0.abs_diff(peaked.0) >= PEAK_SECONDS
@@ -283,6 +285,7 @@ impl AlarmRegistry {
                     let Some(alarm) = self.alarms.get_mut(&id).filter(|alarm| is_new(alarm)) else {
                         continue;
                     };
+
                     let alarm = alarm.make_mut();
                     alarm.notified = now;
                     alarm.end_notified = alarm.ended.is_some();
@@ -306,9 +309,11 @@ impl AlarmRegistry {
                 if self.mutes.values().any(is_same) {
                     return Ok(false);
                 }
+
                 while self.mutes.len() >= MAX_ENTRIES {
                     self.mutes.pop_first();
                 }
+
                 self.last_id += 1;
                 self.mutes.insert(self.last_id, Mute { id: self.last_id, ..mute }.into());
                 Ok(true)
@@ -344,21 +349,25 @@ impl AlarmRegistry {
             let alarm = self.alarms.get_mut(id).filter(|alarm| alarm.is_active());
             alarm.into_iter().for_each(|alarm| alarm.make_mut().ended = Some(now));
         }
+
         for (id, problem) in changed {
             let Some(alarm) = self.alarms.get_mut(&id).filter(|alarm| alarm.is_active()) else { continue };
             let alarm = alarm.make_mut();
+
             if alarm.is_exceeded_by(&problem) {
-                // This is news also to whoever has acknowledged the alarm.
+                // A worse problem must be sent again, even if the alarm was acknowledged.
                 alarm.worsened = Some(now);
                 alarm.acknowledged_by = String::new();
                 alarm.affected = alarm.affected.max(problem.affected);
             } else if alarm.has_receded_to(&problem, now) {
                 alarm.affected = problem.affected;
             }
+
             alarm.severity = problem.severity;
             alarm.summary = problem.summary;
             alarm.advice = problem.advice;
         }
+
         for problem in raised {
             if self.active().any(|alarm| alarm.key() == problem.key()) {
                 continue;
@@ -366,6 +375,7 @@ impl AlarmRegistry {
             self.last_id += 1;
             self.alarms.insert(self.last_id, Alarm::new(self.last_id, problem, now).into());
         }
+
         self.prune(now);
         *self != before
     }

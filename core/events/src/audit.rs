@@ -1,4 +1,4 @@
-//! The actions of the API's callers. Those that `holdfast why` reads are in `vm` and `host`.
+//! The actions of the API's callers. The actions that `holdfast why` reads are in the modules `vm` and `host`.
 
 use crate::Object;
 use crate::entry::{Entry, Hosts, info, warning};

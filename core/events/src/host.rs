@@ -1,4 +1,4 @@
-//! Hosts come and go.
+//! Events about the availability of hosts.
 
 use crate::entry::{Entry, Hosts, info, warning};
 use alloc::format;

@@ -79,7 +79,7 @@ pub enum Clue {
 }
 
 impl Event {
-    /// Words the event for the log.
+    /// Converts the event into an entry for the log.
     pub fn describe(self, hosts: &Hosts) -> Entry {
         let entry = match self {
             Self::Vm { name, event } => {
@@ -104,6 +104,7 @@ impl Event {
             Self::Update(event) => event.describe(hosts),
             Self::Reservation(event) => event.describe(),
         };
+
         Entry { host_name: hosts.own_name(), ..entry }
     }
 }

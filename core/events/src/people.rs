@@ -60,6 +60,7 @@ impl PeopleAction {
                     LoginFault::TooMany => "too many attempts",
                     LoginFault::NoGrant => "no role is granted",
                 };
+
                 let user = user.as_deref().unwrap_or("an unknown user");
                 let source = from.map(|from| format!(" from {from}")).unwrap_or_default();
                 let entry = warning("login-failed", format!("a login as {user}{source} failed: {reason}"));

@@ -1,4 +1,5 @@
-//! Disks and copies. The store and the replication word their own events, which arrive here as a `report`.
+//! Events about disks and copies. The store and the replication write the texts of their own events, which arrive here as
+//! a `report`.
 
 use crate::entry::{Entry, EventLevel, Hosts, error, info, warning};
 use alloc::{format, string::String, string::ToString, vec::Vec};
@@ -71,11 +72,13 @@ impl DiskRecovery {
         if let Some(before) = self.grown_from {
             message += &format!(", its device has grown from {} MiB", before >> 20);
         }
+
         let places = Vec::from_iter(self.unreadable.iter().map(u64::to_string));
         if !places.is_empty() {
             let (blocks, bytes) = if places.len() == 1 { ("block", "byte") } else { ("blocks", "bytes") };
             message += &format!(", its {blocks} at {bytes} {} could not be read", places.join(", "));
         }
+
         if self.regressed {
             error("disk-regressed", message)
                 .sign_of(Code::DiskFailing, ObjectType::Disk, disk)
@@ -243,8 +246,10 @@ impl CopyEvent {
                     RebuildCause::Rebalancing => "rebalancing moves it to an emptier disk",
                     RebuildCause::Locality => "it moves to the host on which its VM runs",
                 };
+
                 let [from, to] = [from, to].map(|(host, disk)| format!("{}, disk {disk}", hosts.name(host)));
                 let message = format!("segment {segment}: its copy on {from}, is being rebuilt on {to}");
+
                 let is_planned = matches!(
                     cause,
                     RebuildCause::Evacuation | RebuildCause::Rebalancing | RebuildCause::Locality

@@ -22,6 +22,7 @@ impl UpdateEvent {
         let step = |host: HostId, words: &str| {
             info("update-step", format!("{} {words}", hosts.name(host))).by("control").about("host", host)
         };
+
         match self {
             Self::Requested { hosts, allows_downtime } => {
                 let terms = if allows_downtime { ", with downtime allowed" } else { "" };

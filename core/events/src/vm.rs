@@ -22,7 +22,7 @@ pub enum Exit {
     Crashed,
     /// The guest powered off during a shutdown of the cluster.
     WithCluster,
-    /// The guest missed its time in such a shutdown.
+    /// The guest did not power off in time during a shutdown of the cluster.
     ForcedOff,
 }
 
@@ -77,7 +77,8 @@ pub enum VmEvent {
         host: HostId,
         failed_host: Option<HostId>,
     },
-    /// The VM has waited for its predecessors, and starts now. `unready` has those that missed the limit.
+    /// The VM has waited for its predecessors, and starts now. `unready` names the predecessors that were not ready within
+    /// the time limit.
     Waited {
         seconds: u32,
         unready: Vec<String>,
@@ -252,6 +253,7 @@ impl VmEvent {
                 let target = hosts.name(to);
                 let seconds = took.as_secs_f64();
                 let ms = downtime.as_millis();
+
                 info("vm-migrated", format!("virtual machine {vm} migrated from {source} to {target}"))
                     .by("agent")
                     .because(format!("took {seconds:.1} s, with {ms} ms of downtime"))

@@ -60,7 +60,7 @@ impl Window<'_> {
     }
 }
 
-/// The approvals of a cluster, as a host tells them to its guard.
+/// The approvals of a cluster, as a host's daemon sends them to its guard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedApprovals {
     /// The approvals of other hosts that apply here.

@@ -67,7 +67,8 @@ pub struct Author {
     pub certainty: Certainty,
     /// The process itself, followed by its parents. Empty if the author is unknown.
     pub processes: Vec<Process>,
-    /// Number of leading entries of `processes` that were still running. A daemon's count ends at its exited parent.
+    /// Number of leading entries of `processes` that were still running. For a daemon, the count stops at the parent that
+    /// has exited.
     pub running: usize,
     /// `None` for a service or a scheduled job, and for a login that the logs do not show.
     pub login: Option<Login>,
@@ -109,8 +110,8 @@ impl Author {
         &above[..above.iter().take_while(|process| process.lets_people_in()).count()]
     }
 
-    /// Returns the processes that have waited for this author. A daemon or tmux may work for somebody else than the
-    /// person who has once started it.
+    /// Returns the processes that have waited for this author. The list stops at a daemon or tmux, which may run commands
+    /// for somebody other than the person who started it.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = &Process> {
         let running = self.processes.iter().take(self.running.min(self.session().len() + 1));
         running.take_while(|process| !process.runs(&MULTIPLEXERS))
@@ -127,7 +128,7 @@ impl Author {
     }
 
     pub(crate) fn actor(&self) -> Option<Actor> {
-        // All services descend from the init process, which is the last one of a lineage.
+        // Leave out the init process, the last one of a lineage, because all services descend from it.
         let below_init = self.session().len().min(self.processes.len().saturating_sub(1));
         let first = self.entrance().first().or(self.processes[..below_init].last());
         self.login.clone().map(Actor::Login).or(first.cloned().map(Actor::Process))

@@ -146,7 +146,7 @@ pub struct Fact {
     pub line: Option<u64>,
     /// True if the rest of the file keeps its meaning without this line.
     pub stands_alone: bool,
-    /// A description without secrets. It leaves the host.
+    /// A description of the fact. It is sent to other hosts, so it must hold no secret.
     pub text: String,
     /// The line as it is written. It never leaves the host.
     pub quote: Option<String>,
@@ -268,10 +268,11 @@ impl Finding {
     }
 }
 
-/// Returns the findings above a note in the form that the cluster stores.
+/// Returns the findings that are more severe than a note, in the form that the cluster stores.
 pub fn summarise(findings: &[Finding], not_checked: Vec<String>) -> GuardSummary {
     let mut open = Vec::from_iter(findings.iter().filter(|finding| finding.fact.level > Level::Note));
     open.sort_by_key(|finding| Reverse((finding.fact.level, finding.since)));
+
     let mut summary =
         GuardSummary { is_running: true, total: open.len() as u32, not_checked, ..GuardSummary::default() };
     let mut per_path = BTreeMap::new();
@@ -281,6 +282,7 @@ pub fn summarise(findings: &[Finding], not_checked: Vec<String>) -> GuardSummary
             summary.unlisted.push(finding.id().into());
             continue;
         }
+
         summary.findings.push(GuardFinding {
             id: finding.id().into(),
             alarm: finding.fact.code.alarm(),
@@ -294,7 +296,8 @@ pub fn summarise(findings: &[Finding], not_checked: Vec<String>) -> GuardSummary
             since: finding.since,
         });
     }
-    // The oldest findings are those that may have an alarm.
+
+    // If there are too many IDs, keep the oldest findings, because those may already have an alarm.
     summary.unlisted.drain(..summary.unlisted.len().saturating_sub(MAX_UNLISTED_FINDINGS));
     summary
 }

@@ -139,11 +139,15 @@ impl FileHistory {
     /// Adds a version, unless the file is as it was last recorded.
     pub fn record(&mut self, Change { at, source, file, facts, writers }: Change<'_>) {
         let Writers { mut authors, is_partial, collided, is_indirect } = writers;
+
+        // If the content is new but the authors were only seen to touch the file, they are not certain.
         let before = self.0.last().and_then(|last| last.file.as_ref());
         let is_indirect = is_indirect && before.map(|file| &file.sha256) != file.map(|file| &file.sha256);
         if is_indirect {
             authors = authors.into_iter().map(Author::inferred).collect();
         }
+
+        // Separate the effects that come from a package from all other facts.
         let is_installed = |fact: &Fact| {
             let is_new = self.0.last().is_none_or(|last| last.file.as_ref() != file)
                 && self.origin(&fact.fingerprint).is_none();
@@ -154,6 +158,7 @@ impl FileHistory {
             .partition(|fact| fact.is_stock || self.has_stock(&fact.fingerprint) || is_installed(fact));
         let stock = stock.iter().map(|fact| fact.fingerprint.clone()).collect();
         let facts = facts.iter().map(|fact| (fact.fingerprint.clone(), fact.code)).collect();
+
         match self.0.last_mut() {
             None if file.is_none() => {}
             Some(last) if last.file.as_ref() == file => {
@@ -165,10 +170,12 @@ impl FileHistory {
                     last.is_partial = is_partial;
                     last.collided = collided;
                 }
+
                 if source == Source::Unrepaired && last.is_partial {
                     last.source = source;
                     last.is_partial = false;
                 }
+
                 // A later version of Holdfast may read the same content differently.
                 last.facts = facts;
                 last.stock = stock;
@@ -229,7 +236,7 @@ impl FileHistory {
         run.filter(|version| version.facts.contains_key(fact)).last()
     }
 
-    /// Returns a version and, if it is damaged, the change just before it. The damage may be the work of both.
+    /// Returns a version and, if it is damaged, the change just before it. The writers of both may have caused the damage.
     pub(crate) fn moment<'a>(&'a self, version: &'a Version) -> impl Iterator<Item = &'a Version> {
         let before = self.0.iter().find(|before| before.number + 1 == version.number).filter(|before| {
             version.is_damaged() && before.source == Source::Changed && is_same_moment(before.at, version.at)

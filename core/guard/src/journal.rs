@@ -34,11 +34,11 @@ pub enum GuardRequest {
     Activity,
     /// The answer is a list of `RaisedLink`.
     RaisedLinks,
-    /// The host tells the cluster's approvals. The answer is a `GuardSummary`.
+    /// The daemon passes on the cluster's approvals. The answer is a `GuardSummary`.
     Exchange(SharedApprovals),
     /// The answer is the progress of this host's approvals. Its shape is private to the guard's program.
     Approvals,
-    /// The answer is the `Author` that a process is, or null until the guard has looked it up.
+    /// The answer is the `Author` of the process `pid`, or null until the guard has looked it up.
     Author { pid: u32 },
 }
 
@@ -168,7 +168,7 @@ fn hash(
 pub struct JournalPolicy {
     /// The allowances of ordinary users and of root, each with the number of records that it has left out.
     budgets: [(DailyBudget, u64); 2],
-    /// The acceptances that the journal has and has not withdrawn, by their keys.
+    /// The acceptances that the journal has recorded and not yet withdrawn, by their keys.
     acceptances: BTreeMap<Fingerprint, Record>,
     /// The keys of the approvals that the journal has.
     approvals: BTreeSet<Fingerprint>,
@@ -245,6 +245,7 @@ impl JournalPolicy {
                 &version,
                 &acceptance.at.0.to_le_bytes(),
             ]);
+
             let kind = RecordKind::Acceptance {
                 key: key.clone(),
                 is_critical: acceptance.is_critical,
@@ -252,6 +253,7 @@ impl JournalPolicy {
             };
             (key, Record::new(kind, at, &acceptance.path, &acceptance.describe(fact)))
         }));
+
         let before = core::mem::replace(&mut self.acceptances, present);
         let gone = before.iter().filter(|(key, _)| !self.acceptances.contains_key(key)).map(|(key, old)| {
             Record::new(

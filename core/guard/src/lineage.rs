@@ -121,6 +121,7 @@ impl ProcessTable {
                 let replaced = before
                     .as_ref()
                     .and_then(|entry| if entry.execution.pid == pid { Some(at) } else { entry.replaced });
+
                 let execution =
                     Rc::new(Execution::new(pid, name, at.0 / 1_000_000, before.map(|entry| entry.execution)));
                 self.entries.insert(pid, Entry { execution, exited: None, replaced });
@@ -150,7 +151,7 @@ impl ProcessTable {
             entry.exited = if waiting.contains_key(pid) { None } else { entry.exited.or(Some(now)) };
         }
         while let Some((_, first)) = waiting.pop_first() {
-            // Parents must be added first, and IDs wrap around.
+            // Add parents before their children. Sorting by ID would not do that, because IDs wrap around.
             let family = Vec::from_iter(successors(Some(first), |child| waiting.remove(&child.parent)));
             family.into_iter().rev().for_each(|found| self.add(found));
         }
@@ -161,7 +162,7 @@ impl ProcessTable {
             return;
         }
         let execution = match self.execution(parent) {
-            // The log names a login by the ID of its own sshd.
+            // A forked sshd gets an execution of its own, because the log names a login by that process's ID.
             Some(parent) if parent.runs(&process) && !process.is_sshd() => parent,
             parent => Rc::new(Execution {
                 program: process.program.into(),

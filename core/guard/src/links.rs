@@ -110,7 +110,7 @@ impl LinkLog {
         let before = self.0.iter().position(is_same).map(|at| self.0.remove(at));
         let (count, first) = before.map_or((1, now), |before| (before.count + 1, before.first));
         if self.0.len() >= MAX_CHANGES {
-            // The taps of guests must not displace the evidence of a finding.
+            // Prefer to drop a change that no scheduled job made, so that the taps of guests cannot displace evidence.
             self.0.remove(self.0.iter().position(|old| old.author.job().is_empty()).unwrap_or(0));
         }
         self.0.push(LinkChange { link, is_up, author, count, first, last: now });

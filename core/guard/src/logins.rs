@@ -16,7 +16,8 @@ pub const BURST_SECONDS: u64 = 3600;
 pub struct LoginAttempt {
     pub at: UnixSeconds,
     pub address: String,
-    /// The account, if the password was right. A name that failed may be a mistyped password.
+    /// The account, if the password was right. The name of a failed attempt is not kept, because it may be a mistyped
+    /// password.
     pub user: Option<String>,
 }
 

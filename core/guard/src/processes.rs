@@ -77,6 +77,7 @@ impl ObservedProcess {
             Origin::Memory => ("a program runs that has no file", Level::Critical),
             Origin::Disguised => ("another program runs under this path", Level::Critical),
         };
+
         let ways = BTreeSet::from_iter(self.listeners.iter().map(|listener| match listener {
             Listener::Port(FIRST_RANDOM_PORT..) => {
                 format!("listens on a port above {}", FIRST_RANDOM_PORT - 1)
@@ -89,6 +90,7 @@ impl ObservedProcess {
         let user = if self.uid == 0 { "root".into() } else { format!("user {}", self.uid) };
         let parts = [format!("{what}, as {user}")].into_iter().chain(ways);
         let text = Vec::from_iter(parts).join("; it ");
+
         let code = match level == Level::Critical || self.listeners.is_empty() {
             true => FindingCode::ProcessUnexplained,
             false => FindingCode::ListenerUnexplained,
@@ -98,7 +100,8 @@ impl ObservedProcess {
             let remedy = Some(format!("run `holdfast guard quarantine {}`", fingerprint.id()));
             return Some(Fact { remedy, ..Fact::new(code, fingerprint, level, text) });
         };
-        // The same program may run again beside the frozen one.
+
+        // A frozen process gets its own fingerprint, because the same program may run again beside it.
         let fingerprint = Fingerprint::of(&[fingerprint.as_bytes(), id.as_bytes()]);
         let remedy =
             Some(format!("expel and reinstall the host, or run `holdfast guard quarantine {id} --undo`"));

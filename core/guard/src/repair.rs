@@ -52,7 +52,7 @@ impl ExaminedFile {
     /// is its content.
     pub fn repair_version(&self, changed: UnixSeconds, present: &[u8]) -> Result<&Version, Doubt> {
         let size = |version: &Version| version.file.as_ref().map_or(0, |state| state.size);
-        // A power cut loses the data of a write, and keeps its time. shred(1) fills up the file's last block.
+        // A power cut loses the data of a write, but keeps its timestamp. shred(1) pads the file to a whole block.
         let is_explained = |last: &Version| {
             (changed.0..=changed.0.saturating_add(RECORDING_SECONDS)).contains(&last.at.0)
                 || (1..=size(last)).contains(&(present.len() as u64))

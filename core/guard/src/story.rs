@@ -59,29 +59,32 @@ pub(crate) fn rank_stories(findings: &mut [Finding], accepted: &Accepted) {
     };
     let is_colleague = |actor: &Actor| match actor {
         Actor::Login(login) => {
-            login.key.is_some() && accepted.values().any(|it| it.login.as_ref() == Some(login))
+            login.key.is_some()
+                && accepted.values().any(|acceptance| acceptance.login.as_ref() == Some(login))
         }
         Actor::Process(_) => false,
     };
+
     let deeds = |codes: &[FindingCode]| {
         let chosen = findings
             .iter()
             .enumerate()
-            .filter(|(_, it)| it.fact.level > Level::Note && codes.contains(&it.fact.code));
-        let deeds = chosen.filter_map(|(at, it)| Some((at, it.actor()?, it.since?)));
+            .filter(|(_, finding)| finding.fact.level > Level::Note && codes.contains(&finding.fact.code));
+        let deeds = chosen.filter_map(|(index, finding)| Some((index, finding.actor()?, finding.since?)));
         Vec::from_iter(deeds.filter(|(_, actor, _)| !is_colleague(actor)))
     };
     let access = deeds(&[AccessUnexplained]);
     let code = deeds(&[AutostartUnexplained, ProgramChanged, ListenerUnexplained, ProcessUnexplained]);
+
     for (deeds, others, what) in [(&access, &code, "code that runs"), (&code, &access, "a way in")] {
-        for (at, actor, since) in deeds {
+        for (index, actor, since) in deeds {
             let other = others
                 .iter()
                 .find(|(_, by, then)| by.may_be(actor) && then.0.abs_diff(since.0) <= ONE_DEED_SECONDS);
             if let Some((other, ..)) = other {
                 let detail = format!("the same author also added {what}, in {}", findings[*other].path);
-                findings[*at].fact.level = Level::Critical;
-                findings[*at].details.push(detail);
+                findings[*index].fact.level = Level::Critical;
+                findings[*index].details.push(detail);
             }
         }
     }

@@ -146,7 +146,7 @@ impl Judge<'_> {
         self.single_findings(files).into_iter().filter(is_routine).filter_map(acceptance).collect()
     }
 
-    /// Returns true if `facts`, which `origin` has brought, are the approved author's alone.
+    /// Returns true if only the approved author is responsible for `facts`, which the version `origin` has introduced.
     fn is_work_of(
         &self,
         window: &Window<'_>,
@@ -158,9 +158,9 @@ impl Judge<'_> {
         let was_open = |version: &Version, fact: &Fingerprint| self.was_open(file, version, fact);
         let earlier =
             || file.history.versions().iter().rev().filter(|version| version.number < origin.number);
-        // The work may have switched a stranger's job off and on.
+        // The approved work may only have disabled and enabled a job that a stranger had added.
         let is_revived = earlier().any(|it| !is_covered(it) && facts.iter().any(|fact| was_open(it, fact)));
-        // An edit gives a script a new identity, together with a stranger's part of it.
+        // An edited script is a new effect as a whole, although it may still hold lines that a stranger had added.
         let has_vanished_effect =
             |it: &Version| it.facts.keys().any(|fact| !origin.facts.contains_key(fact) && was_open(it, fact));
         let last_foreign = earlier().find(|it| !is_covered(it) && (it.is_whole() || has_vanished_effect(it)));
@@ -191,7 +191,7 @@ impl Judge<'_> {
     /// Returns the findings of a host, each ranked without regard to its author's other findings.
     fn single_findings(&self, files: &[&ExaminedFile]) -> Vec<Finding> {
         let mut findings: Vec<Finding> = files.iter().flat_map(|file| self.file_findings(file)).collect();
-        // Few changes are made by jobs, so each finding is compared with only those.
+        // Collect the few changes that scheduled jobs have made, so that each finding is compared only with these.
         let changes = files
             .iter()
             .flat_map(|file| file.history.versions().iter().map(|version| (&*file.path, version)));
@@ -216,17 +216,18 @@ impl Judge<'_> {
         let open = open.filter(|(_, origin)| !origin.is_some_and(is_removal));
         let recorded =
             recorded_facts(file).filter(|(fact, _)| !self.accepted.contains_key(&fact.fingerprint));
+
         let mut groups: Vec<(Vec<Fact>, Option<&Version>)> = Vec::new();
         for (fact, origin) in open.chain(recorded) {
             let key = (&fact.text, fact.level, origin.map(|origin| origin.number));
-            match groups
-                .iter_mut()
-                .find(|(facts, of)| (&facts[0].text, facts[0].level, of.map(|of| of.number)) == key)
-            {
+            match groups.iter_mut().find(|(facts, version)| {
+                (&facts[0].text, facts[0].level, version.map(|version| version.number)) == key
+            }) {
                 Some((facts, _)) => facts.push(fact),
                 None => groups.push(([fact].into(), origin)),
             }
         }
+
         let can_restore = !groups.is_empty() && self.good_version(file).is_some();
         groups.into_iter().map(|(facts, origin)| Self::finding(file, facts, origin, can_restore)).collect()
     }
@@ -260,6 +261,7 @@ impl Judge<'_> {
         let mut covers = Vec::from_iter(facts.iter().map(|fact| fact.fingerprint.clone()));
         let mut fact = facts.remove(0);
         let mut details = Vec::new();
+
         if facts.is_empty() {
             covers.clear();
         } else {
@@ -275,6 +277,7 @@ impl Judge<'_> {
                 ))
             }));
         }
+
         let authors = origin.map(|origin| authors(&file.history, origin, fact.code)).unwrap_or_default();
         let path = quoted(&file.path);
         let source = origin.map(|origin| origin.source);
@@ -308,15 +311,17 @@ impl Judge<'_> {
             .history
             .versions()
             .iter()
-            .take_while(|it| origin.is_some_and(|origin| it.number < origin.number));
-        let first =
-            before.into_iter().find(|it| it.facts.contains_key(covers.first().unwrap_or(&fact.fingerprint)));
+            .take_while(|earlier| origin.is_some_and(|origin| earlier.number < origin.number));
+        let first = before
+            .into_iter()
+            .find(|earlier| earlier.facts.contains_key(covers.first().unwrap_or(&fact.fingerprint)));
         details.extend(first.map(|first| {
             format!("version {} had this before{}", first.number, Author::credits(&first.authors))
         }));
         if source == Some(Source::Baseline) {
             details.push("it was there when the guard first looked".into());
         }
+
         Finding {
             fact,
             path: file.path.clone(),
@@ -376,6 +381,7 @@ impl Judge<'_> {
             by_fact.insert(Fingerprint::of(&Vec::from_iter(identity)), change);
         }
         by_fact.retain(|fact, _| !self.accepted.contains_key(fact));
+
         by_fact.into_iter().map(|(fact, change)| {
             let text = format!("a scheduled job {} the interface {}", change.verb(), change.link);
             let advice = format!(
@@ -405,7 +411,7 @@ impl Judge<'_> {
         };
         let mut earlier =
             file.history.versions().iter().rev().skip_while(|version| version.file == file.file);
-        // The versions before a removal or an emptying were switched off on purpose.
+        // Never restore a version from before the file was removed or emptied, because that was done on purpose.
         let good = earlier.find(is_good).filter(|version| version.file != file.file);
         good.filter(|version| version.file.as_ref().is_some_and(|state| state.size > 0 && !state.is_large))
     }
@@ -482,6 +488,7 @@ fn recorded_facts(file: &ExaminedFile) -> impl Iterator<Item = (Fact, Option<&Ve
             "the file was damaged at boot, and its last whole version replaced it, without any line that had a finding".into(),
         )
     });
+
     let present = file.history.versions().last().filter(|last| last.file == file.file);
     let hidden_damage =
         present.filter(|_| !file.facts.iter().any(|fact| fact.code.is_damage())).and_then(|present| {
@@ -497,6 +504,7 @@ fn recorded_facts(file: &ExaminedFile) -> impl Iterator<Item = (Fact, Option<&Ve
             };
             Some(fact(code, present, text.into()))
         });
+
     repair.into_iter().chain(hidden_damage)
 }
 

@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 pub const WITNESSES: usize = 2;
 /// Time for which a running host's guard may be silent. It outlasts an upgrade and a boot.
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
-/// The most that one missing answer adds to a silence, because the witness itself may have been suspended.
+/// Maximum time that one missing answer adds to a guard's silence. The witness itself may have been suspended in between.
 const MAX_SILENT_STEP: Duration = Duration::from_secs(10);
-/// A guard must answer this many times as long as it was silent, until that silence is forgotten.
+/// The ratio at which a silence is forgotten: the guard must answer for this many times as long as it was silent.
 const RECOVERY_FACTOR: u64 = 4;
 /// Minimum interval between two notices of rewrites.
 const REWRITE_NOTICE_INTERVAL: Duration = Duration::from_secs(600);
@@ -38,8 +38,9 @@ const REWRITTEN: &str = "journal-rewritten";
 /// Returns the witnesses of a host, from the cluster's hosts in the order of their IDs, each with a flag that is true
 /// if it is up.
 ///
-/// They are the hosts that joined just before the host, so that nobody can displace them by adding hosts. The first two
-/// hosts take those that joined next. Substitutes follow until two are up. The only host of a cluster witnesses itself.
+/// The witnesses are the hosts that joined just before the host, so that nobody can displace them by adding hosts. The
+/// first two hosts take the hosts that joined next. Substitutes are added until two witnesses are up. The only host of a
+/// cluster witnesses itself.
 pub fn witnesses_of(host: HostId, hosts: &[(HostId, bool)]) -> Vec<HostId> {
     let older = hosts.iter().rev().filter(|(host_id, _)| *host_id < host);
     let newer = hosts.iter().filter(|(host_id, _)| *host_id > host);
@@ -164,7 +165,8 @@ impl Witness {
         self.overrun.take_if(|last| now.since(*last) > Duration::from_secs(3600));
         match reply {
             JournalReply::Page(page) if is_chain(&page) => {
-                // Otherwise a guard could be off nearly all the time, if it answered every other minute.
+                // An answer reduces the silence only slowly. Otherwise a guard could be off nearly all the time, and
+                // answer every other minute.
                 let rest = Duration(self.silence.0.saturating_sub(step.0 / RECOVERY_FACTOR));
                 self.silence = self.memory.stopped.take().map_or(rest, |_| Duration::ZERO);
                 return self.take(now, at, page);
@@ -184,6 +186,8 @@ impl Witness {
 
     fn take(&mut self, now: Time, at: UnixSeconds, mut page: Vec<Entry>) -> Vec<Entry> {
         let is_last = page.len() < PAGE_ENTRIES;
+
+        // The page must begin with the last known entry. Otherwise the journal has lost entries, or was rewritten.
         if let Some(head) = &self.memory.head {
             let text = match page.first() {
                 Some(first) if first == head => None,
@@ -204,6 +208,7 @@ impl Witness {
             }
             page.remove(0);
         }
+
         if !page.is_empty() && self.budget.is_spent(now) {
             if self.overrun.replace(now).is_none() {
                 self.announce(self.overrun());
@@ -211,6 +216,7 @@ impl Witness {
             return Vec::new();
         }
         self.budget.spend(now, page.iter().map(|entry| entry.record.bytes()).sum());
+
         let mut accepted = BTreeMap::<_, Vec<_>>::new();
         for entry in &page {
             let memory = &mut self.memory;
@@ -241,7 +247,9 @@ impl Witness {
                 _ => {}
             }
         }
+
         accepted.into_iter().for_each(|(approval, entries)| self.announce_acceptances(&entries, approval));
+
         self.memory.head = page.last().cloned().or(self.memory.head.take());
         self.memory.has_caught_up |= is_last;
         page
@@ -262,7 +270,7 @@ impl Witness {
             Problem::new(Code::GuardOverruled, subject, format!("{}: {}", self.name, entry.record.text));
         let notice = Notice { keys: [entry.hash().clone()].into(), problem, approval: None };
         self.queue(notice.clone());
-        // A full queue has dropped the notice.
+        // Remember the approval only if its notice was queued. A full queue may have dropped the notice.
         let WitnessMemory { approvals, undelivered, .. } = &mut self.memory;
         approvals.extend(undelivered.contains(&notice).then(|| key.clone()));
         approvals.drain(..approvals.len().saturating_sub(MAX_KNOWN_APPROVALS));
@@ -289,7 +297,8 @@ impl Witness {
 
     /// Queues the notice of a finding.
     fn announce(&mut self, finding: GuardFinding) {
-        // The last entry tells two findings with one ID apart. Only one witness may have fetched it before a stop.
+        // The journal's last entry distinguishes two findings with the same ID. A stopped guard is the exception, because
+        // only one of the witnesses may have fetched its last entry.
         let head = self.memory.head.as_ref().filter(|_| finding.id != self.id(STOPPED));
         let place = head.map_or(&[][..], |head| head.hash().as_bytes());
         let summary = format!("{}: {}", self.name, finding.text);
@@ -303,7 +312,7 @@ impl Witness {
     }
 
     fn queue(&mut self, notice: Notice) {
-        // A flood of acceptances must not displace a graver notice.
+        // Sort before truncating, so that a flood of acceptances cannot displace a more serious notice.
         let undelivered = &mut self.memory.undelivered;
         undelivered.push(notice);
         undelivered
@@ -410,9 +419,10 @@ pub fn overrulings(before: &AlarmRegistry, after: &AlarmRegistry) -> Vec<(Proble
         Problem::new(Code::GuardOverruled, Subject::new(ObjectType::Finding, id), summary)
     };
     // These changes silence critical alarms too, so even a target that takes only those is told.
-    let told =
+    let unfiltered =
         |target: &NotificationTarget| NotificationTarget { min_severity: Severity::Info, ..target.clone() };
-    let targets = || before.targets.values().map(|target| told(target));
+    let targets = || before.targets.values().map(|target| unfiltered(target));
+
     let lost = before.targets.values().filter_map(|old| {
         let what = match after.targets.get(&old.name) {
             None => "was removed".to_string(),
@@ -424,8 +434,9 @@ pub fn overrulings(before: &AlarmRegistry, after: &AlarmRegistry) -> Vec<(Proble
         };
         let problem =
             notice(format!("target-{}", old.name), format!("the notification target {} {what}", old.name));
-        Some((problem, [told(old)].into()))
+        Some((problem, [unfiltered(old)].into()))
     });
+
     let muted = after.mutes.values().filter(|mute| {
         !before.mutes.contains_key(&mute.id)
             && mute.code.is_none_or(Code::is_from_guard)
@@ -437,6 +448,7 @@ pub fn overrulings(before: &AlarmRegistry, after: &AlarmRegistry) -> Vec<(Proble
             format!("{} has muted alarms of the guard: {}", mute.actor, mute.reason),
         )
     });
+
     let acknowledged = after.alarms.values().filter(|alarm| {
         let is_new = before.alarms.get(&alarm.id).is_none_or(|old| old.acknowledged_by.is_empty());
         let hides = alarm.notified.0 == 0 || alarm.subject.id.starts_with(REWRITTEN);
@@ -448,5 +460,6 @@ pub fn overrulings(before: &AlarmRegistry, after: &AlarmRegistry) -> Vec<(Proble
             format!("{} has acknowledged: {}", alarm.acknowledged_by, alarm.summary),
         )
     });
+
     lost.chain(muted.chain(acknowledged).map(|problem| (problem, targets().collect()))).collect()
 }

@@ -122,7 +122,7 @@ impl PendingWrites {
         }
     }
 
-    /// Ends the writes of the processes that have exited. A truncation by name is followed by no close.
+    /// Ends the writes of the processes that have exited. No close event follows a truncate(2) by path.
     pub fn forget_exited(&mut self, now: Time, is_running: impl Fn(u32) -> bool) {
         for pending in self.0.values_mut().filter(|pending| !pending.open.is_empty()) {
             pending.open.retain(|pid, _| is_running(*pid));

@@ -58,7 +58,7 @@ fn a_link_change_goes_to_the_new_sample_or_to_the_common_ancestor() {
     links.sampled(at(10), 3, first.clone());
     assert_eq!(links.credit(at(11)), first);
     links.settle(at(11));
-    // The first raiser's last sample follows its notification.
+    // The last sample of the first process arrives after its notification.
     links.sampled(at(12), 3, first);
     links.sampled(at(20), 4, second.clone());
     assert_eq!(links.credit(at(21)), second);
@@ -267,17 +267,24 @@ fn an_approved_command_covers_neither_a_server_that_it_started_nor_a_crowd_with_
         &holdfast_alarm::Approval { reason, approver, login: None, command, from, seconds: 60, ended: None };
     let covers =
         |is_own, second, author: &Author| Window { approval, is_own }.covers(UnixSeconds(second), author);
+
     let own = start(&mut table, at(6), 3, 2, "sed");
     assert_eq!(
         [(true, 10), (false, 10), (true, 9), (true, 71)].map(|(is_own, at)| covers(is_own, at, &own)),
         [true, false, false, false]
     );
+
+    // The command starts cron, which runs a job.
     start(&mut table, at(6), 4, 2, "../sbin/cron");
     assert!(!covers(true, 10, &start(&mut table, at(7), 5, 4, "job")));
+
+    // The command leaves a daemon behind.
     start(&mut table, at(7), 6, 3, "daemon");
     table.apply(at(7), ProcessEvent::Exited { pid: 3, tid: 3 });
     table.settle(at(5000));
     assert!(!covers(true, 10, &table.author(6)));
+
+    // One of ten writers is not a descendant of the command.
     for pid in 10..20 {
         pending.note(
             at(8),
@@ -295,6 +302,8 @@ fn an_approved_command_covers_neither_a_server_that_it_started_nor_a_crowd_with_
             .iter()
             .all(|author| covers(true, 10, author))
     );
+
+    // A renewed approval is a different one.
     assert_ne!(
         approval_key(approval),
         approval_key(&holdfast_alarm::Approval { from: UnixSeconds(99), ..approval.clone() })

@@ -155,9 +155,11 @@ fn only_a_new_witness_skips_old_acceptances() {
             &record(RecordKind::Acceptance { key, is_critical: false, approval: None }, "backdated"),
         );
     };
+
     (0..300).for_each(|_| accept(&mut journal));
     (0..3).for_each(|round| _ = fetch(&mut witness, round, &journal));
     assert_eq!(witness.undelivered(), []);
+
     (0..30).for_each(|_| accept(&mut journal));
     fetch(&mut witness, 9, &journal);
     let [notice] = &witness.undelivered().to_vec()[..] else { panic!("one message has them all") };
@@ -165,6 +167,7 @@ fn only_a_new_witness_skips_old_acceptances() {
         notice.problem.summary.ends_with("20 more were accepted")
             && !witness.has_delivered(&notice.keys[..1])
     );
+
     witness.delivered(notice);
     assert!(witness.undelivered().is_empty() && witness.has_delivered(&notice.keys[..1]));
 }
@@ -199,6 +202,7 @@ fn a_rate_is_a_flood_after_a_minute_and_storage_or_routing_is_none() {
             .step_by(5)
             .find_map(|second| Some((second, *meter.sample(at(second), sent(second)).first()?)))
     };
+
     fn udp(count: u64) -> SentCounters {
         SentCounters {
             requests: count,
@@ -208,28 +212,43 @@ fn a_rate_is_a_flood_after_a_minute_and_storage_or_routing_is_none() {
             ..SentCounters::default()
         }
     }
+
     fn storage(second: u64) -> SentCounters {
         SentCounters { tcp_segments: 900_000 * second, udp_datagrams: 0, ..udp(90_000 * second) }
     }
+
     assert_eq!(first_flood(|second| udp(20_000 * second)), Some((60, Flood::Udp)));
     assert_eq!(first_flood(|second| udp(second / 30 * 9_000_000)), None, "bursts");
     assert_eq!(first_flood(storage), None);
-    assert_eq!(first_flood(|it| SentCounters { outbound: 0, ..udp(20_000 * it) }), None, "loopback");
     assert_eq!(
-        first_flood(|it| SentCounters { transmits: 190_000 * it, forwarded: 100_000 * it, ..storage(it) }),
+        first_flood(|seconds| SentCounters { outbound: 0, ..udp(20_000 * seconds) }),
+        None,
+        "loopback"
+    );
+
+    assert_eq!(
+        first_flood(|seconds| SentCounters {
+            transmits: 190_000 * seconds,
+            forwarded: 100_000 * seconds,
+            ..storage(seconds)
+        }),
         None
     );
     assert_eq!(
-        first_flood(|it| SentCounters { transmits: 110_000 * it, ..storage(it) }),
+        first_flood(|seconds| SentCounters { transmits: 110_000 * seconds, ..storage(seconds) }),
         Some((60, Flood::Raw))
     );
     assert_eq!(
-        first_flood(|it| SentCounters { requests: 20_000 * it, outbound: 20_000 * it, ..udp(0) }),
+        first_flood(|seconds| SentCounters {
+            requests: 20_000 * seconds,
+            outbound: 20_000 * seconds,
+            ..udp(0)
+        }),
         Some((60, Flood::Raw)),
         "Linux 6.1"
     );
     assert_eq!(
-        first_flood(|it| SentCounters { connections: 2000 * it, ..storage(it) }),
+        first_flood(|seconds| SentCounters { connections: 2000 * seconds, ..storage(seconds) }),
         Some((60, Flood::Connections))
     );
 }

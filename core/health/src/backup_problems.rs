@@ -13,6 +13,7 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
             if matches!(subject, cluster::Subject::Vm(_)) { ObjectType::Vm } else { ObjectType::Volume };
         Problem::new(code, Subject::new(kind, map.name_of(subject).unwrap_or_default()), what)
     };
+
     let now = map.moment(now);
     let mut found = Vec::new();
     for (&subject, schedule) in &map.snapshot_schedules {
@@ -21,6 +22,7 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
             found.push(problem(Code::SnapshotOverdue, subject, what));
         }
     }
+
     let interrupted = map.rollbacks.iter().filter(|(_, rollback)| rollback.task.is_none());
     let interrupted = interrupted.map(|(volume, _)| cluster::Subject::Volume(*volume));
     // A volume in the bin needs no attention.
@@ -28,6 +30,7 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
         let what = format!("the rollback of {} was interrupted", map.describe(subject));
         found.push(problem(Code::RollbackUnfinished, subject, what));
     }
+
     found.extend(crate::coverage_problems::check_coverage(map, now));
     found.extend(crate::rehearsal_problems::check_rehearsals(map));
     found.extend(check_targets(map));
@@ -69,7 +72,7 @@ fn check_targets(map: &ClusterMap) -> Option<Problem> {
     Some(problem)
 }
 
-/// Returns one problem for all targets that did not take the cluster's description.
+/// Returns one problem for all targets in which the cluster's description could not be stored.
 fn check_descriptions(map: &ClusterMap) -> Option<Problem> {
     let describe = |(name, target): (&String, &Growing<BackupTarget>)| {
         let error = target.described.as_ref()?.error.as_ref()?;

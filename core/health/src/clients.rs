@@ -21,13 +21,14 @@ const MAX_REPORTED: usize = 256;
 pub enum GuestState {
     /// The guest runs, or has suspended itself.
     Running,
-    /// The guest is held, because another host may start its VM.
+    /// The guest is paused or frozen, because another host may start its VM.
     Frozen,
     Down,
 }
 
 impl GuestState {
-    /// Returns the state of a process's guest. `is_held` is true if the agent or the watchdog keeps it still.
+    /// Returns the state of a process's guest. `is_held` is true if the agent or the watchdog keeps the guest from
+    /// running.
     pub fn of(life: &Lifecycle, is_held: bool, is_unresponsive: bool) -> Self {
         match life {
             _ if life.is_alive() && is_held => Self::Frozen,
@@ -37,7 +38,7 @@ impl GuestState {
     }
 }
 
-/// The time since which each VM that a host watches does not run.
+/// For each watched VM that does not run, the time since which it has not run.
 #[derive(Debug, Default)]
 pub struct ClientWatch(BTreeMap<VmId, Time>);
 
@@ -95,6 +96,7 @@ fn should_run(map: &ClusterMap, graph: &StartGraph, vm: &Vm) -> bool {
 pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec<Problem> {
     let map = facts.map;
     let mut found = Vec::new();
+
     let waiting = facts.clients.values().flat_map(|report| &report.waiting);
     let volumes = BTreeSet::from_iter(waiting.filter_map(|volume| map.export_name(*volume)));
     if !volumes.is_empty() {
@@ -102,12 +104,16 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
         let what = format!("requests to {names} have waited for more than {} s", PATIENCE.as_millis() / 1000);
         found.push(Problem::new(Code::IoWaiting, Subject::cluster(), what).affecting(volumes.len()));
     }
+
     let explained = BTreeSet::from_iter(
         known
             .iter()
-            .filter(|it| it.subject.object_type == ObjectType::Vm && it.code != Code::VmStartedEarly)
-            .map(|it| &it.subject.id),
+            .filter(|problem| {
+                problem.subject.object_type == ObjectType::Vm && problem.code != Code::VmStartedEarly
+            })
+            .map(|problem| &problem.subject.id),
     );
+
     let graph = StartGraph::new(map);
     let mut groups: BTreeMap<(Code, Option<HostId>), Vec<&Vm>> = BTreeMap::new();
     for vm in map.real_vms() {
@@ -116,6 +122,7 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
             .clients
             .range(host.unwrap_or(HostId(0))..=host.unwrap_or(HostId(u16::MAX)))
             .map(|(_, report)| report);
+
         // A host without a majority does not know what has become of the other hosts' VMs.
         let is_away = facts.isolation.is_none() && host.is_some_and(|host_id| !map.is_responsive(host_id));
         if reports.clone().any(|report| report.frozen.contains(&vm.id)) {
@@ -127,6 +134,7 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
             groups.entry((Code::VmDown, host)).or_default().push(vm);
         }
     }
+
     let hosts = core::cell::LazyCell::new(|| HostIndex::new(map));
     for ((code, host), vms) in groups {
         let mut problem = describe(map, code, host, &vms);
@@ -145,6 +153,7 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
 fn describe(map: &ClusterMap, code: Code, host: Option<HostId>, vms: &[&Vm]) -> Problem {
     let names = name_list("virtual machine", vms.iter().map(|vm| vm.name.as_str()).collect());
     let is = if vms.len() == 1 { "is" } else { "are" };
+
     let could_move = |host_id, vm: &Vm| {
         (vm.spec.settings.high_availability || map.is_expelled(host_id))
             && needs_confirmation(map, host_id, vm)
@@ -152,6 +161,7 @@ fn describe(map: &ClusterMap, code: Code, host: Option<HostId>, vms: &[&Vm]) -> 
     let unconfirmed = host.filter(|host_id| {
         code == Code::VmDown && !map.is_responsive(*host_id) && vms.iter().any(|vm| could_move(*host_id, vm))
     });
+
     let what = match host.map(|host_id| (host_id, map.host_name(host_id))) {
         None => format!("{names} {is} still waiting to be started"),
         Some((_, host)) if code == Code::VmFrozen => format!("{names} {is} frozen on {host}"),
@@ -163,9 +173,11 @@ fn describe(map: &ClusterMap, code: Code, host: Option<HostId>, vms: &[&Vm]) -> 
         }
         Some((_, host)) => format!("{names} {is} waiting for {host}"),
     };
+
     let subject = host.map_or_else(Subject::cluster, |host_id| Subject::new(ObjectType::Host, host_id));
     let code = if unconfirmed.is_some() { Code::FailoverUnconfirmed } else { code };
     let problem = Problem::new(code, subject, what).affecting(vms.len());
+
     let Some(host) = unconfirmed.map(|host_id| map.host_name(host_id)) else { return problem };
     problem.advice(format!(
         "restart that host's daemon, or power the host off and run `holdfast host confirm-off {host}`"

@@ -19,7 +19,8 @@ pub(crate) fn check_coverage(map: &ClusterMap, now: Moment) -> impl Iterator<Ite
     overdue(map, now).into_iter().chain(missing(map, now.date))
 }
 
-/// Returns one problem for `all`, if there are any. It counts them, so that its open alarm hides no further one.
+/// Returns one problem for `all`, unless it is empty. The problem carries their number, so that an open alarm notifies
+/// again when the number rises.
 pub(crate) fn problem_of_all<T>(code: Code, all: &[T], what: String) -> Option<Problem> {
     (!all.is_empty()).then(|| Problem::new(code, alarm::Subject::cluster(), what).affecting(all.len()))
 }
@@ -86,6 +87,7 @@ mod tests {
             map.vms.insert(vm.id, vm.into());
         }
         assert_eq!(missing(&map, now), None);
+
         map.backup_targets.entry("nas".into()).or_default();
         let policy = BackupPolicy { all_vms_except: Some([VmId(2)].into()), ..BackupPolicy::default() };
         map.backup_policies.insert("nightly".into(), policy.into());

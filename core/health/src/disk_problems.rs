@@ -14,7 +14,8 @@ use holdfast_types::{HostId, Size};
 
 /// Number of recovery points that a problem names.
 const MAX_NAMED: usize = 5;
-/// The fill from which a journal counts as full. It may never reach 100, because the last snapshot is refused.
+/// The usage from which a journal counts as full. Usage may never reach 100 %, because the snapshot that would fill the
+/// journal is refused.
 const JOURNAL_FULL_PERCENT: u64 = 95;
 /// The share of a host's memory that its VMs leave to the daemon.
 const MEMORY_WARNING_PERCENT: u64 = 10;
@@ -33,6 +34,7 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
             DiskState::Missing => (Code::DiskMissing, "is missing or cannot be used".into()),
             DiskState::Silent => (Code::DiskSilent, "does not answer".into()),
         };
+
         let found = problem(map, code, disk, what);
         Some(match way_back(map, disk) {
             _ if map.is_lost(disk.host) => {
@@ -42,6 +44,7 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
             None => found,
         })
     });
+
     let slow = map.disks.values().filter(|d| d.serves() && d.slow).map(|disk| match map.is_slow(disk.id) {
         true => problem(
             map,
@@ -55,22 +58,26 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
                 .advice("check whether the disks are overloaded or share an overloaded device")
         }
     });
+
     let short = map
         .disks
         .values()
         .filter(|disk| !disk.reclaimable.is_empty())
         .filter_map(|disk| short_of_space(map, disk));
+
     let hot = map.disks.values().filter_map(|disk| {
         let smart = disk.wear.smart.as_ref().filter(|smart| smart.is_hot && disk.serves())?;
         let degrees = smart.celsius.map(|celsius| format!(" ({celsius} °C)")).unwrap_or_default();
         Some(problem(map, Code::DiskHot, disk, format!("warns of its temperature{degrees}")))
     });
+
     let unread = map
         .disks
         .values()
         .filter(|disk| disk.serves() && disk.wear.smart.as_ref().is_some_and(|it| it.is_outdated));
     let unread =
         unread.map(|disk| problem(map, Code::SmartUnreadable, disk, "no longer answers smartctl".into()));
+
     state
         .chain(slow)
         .chain(short)
@@ -164,6 +171,7 @@ fn failing(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
         }
         Symptom::Slowness => "was slow for a long time".into(),
     };
+
     let id = disk.id;
     let (state, next) = match (map.is_evacuating(id), map.copies_on_disk(disk)) {
         (true, 0) => ("is evacuated", format!("remove it with `holdfast disk rm {id}` and replace it")),
@@ -175,6 +183,7 @@ fn failing(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
             format!("`holdfast disk evacuate {id} --dry-run` shows whether other disks can take its copies"),
         ),
     };
+
     let advice = format!("{next}; to keep using it, run `holdfast disk evacuate {id} --cancel`");
     Some(problem(map, Code::DiskFailing, disk, format!("{why}, and {state}")).advice(advice))
 }
@@ -185,6 +194,7 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
     for (volume, count) in segments_to_salvage(map) {
         let Some(name) = map.volumes.get(&volume).map(|v| &v.name) else { continue };
         let segments = if count == 1 { "segment has" } else { "segments have" };
+
         let mut without_stray = map
             .segments_of(volume)
             .filter(|info| map.needs_salvage(info) && map.best_stray_copy(info).is_none())
@@ -204,12 +214,14 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
                 "the damaged parts (1 MiB each) may then read as zeros, and `holdfast events` lists them",
             ),
         };
+
         let what = format!("volume {name}: {count} {segments} {why}");
         let next = format!("`holdfast volume salvage {name}` resumes I/O; {loss}");
         found.push(
             Problem::new(Code::CopiesDamaged, Subject::new(ObjectType::Volume, name), what).advice(next),
         );
     }
+
     let volumes: BTreeSet<_> = map.unreadable_segments.iter().map(|segment| segment.volume).collect();
     for volume in volumes.iter().filter_map(|volume| map.volumes.get(volume)) {
         let name = &volume.name;
@@ -228,6 +240,7 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
             Problem::new(Code::BlocksUnreadable, Subject::new(ObjectType::Volume, name), what).advice(next),
         );
     }
+
     let volumes: BTreeSet<_> = map.differences.keys().map(|segment| segment.volume).collect();
     for name in volumes.iter().filter_map(|volume| map.volumes.get(volume)).map(|v| &v.name) {
         let what = format!(
@@ -241,6 +254,7 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
             Problem::new(Code::CopiesDiffer, Subject::new(ObjectType::Volume, name), what).advice(next),
         );
     }
+
     found
 }
 
@@ -295,8 +309,8 @@ fn figures(waiting: &Waiting) -> String {
 pub fn unplaced_problems(map: &ClusterMap, unplaced: &[Unplaced]) -> Vec<Problem> {
     let (short, gone): (Vec<&Unplaced>, Vec<&Unplaced>) =
         unplaced.iter().partition(|u| u.reason == ReplacementReason::NoRoom);
-    let pools = |of: &[&Unplaced]| {
-        let pools: BTreeSet<&str> = of.iter().map(|u| u.pool.as_str()).collect();
+    let pools = |copies: &[&Unplaced]| {
+        let pools: BTreeSet<&str> = copies.iter().map(|u| u.pool.as_str()).collect();
         let add = |pool: &&str| {
             format!(
                 "add a disk to pool '{pool}', on the same host or on a host that has no copy of these \
@@ -305,30 +319,33 @@ pub fn unplaced_problems(map: &ClusterMap, unplaced: &[Unplaced]) -> Vec<Problem
         };
         pools.iter().map(add).collect::<Vec<_>>().join("; ")
     };
+
     let mut found = Vec::new();
-    let mut add = |what: String, of: &[&Unplaced], first_advice: &str| {
-        let what = what + &figures(&Waiting::of_unplaced(map, of));
-        let advice = format!("{first_advice}{}", pools(of));
+    let mut add = |what: String, copies: &[&Unplaced], first_advice: &str| {
+        let what = what + &figures(&Waiting::of_unplaced(map, copies));
+        let advice = format!("{first_advice}{}", pools(copies));
         found.push(Problem::new(Code::CopiesUnplaceable, Subject::cluster(), what).advice(advice));
     };
+
     // A copy whose host or disk only does not answer may return with its data.
     let may_return =
-        |it: &&Unplaced| matches!(it.reason, ReplacementReason::Away | ReplacementReason::Silent);
+        |copy: &&Unplaced| matches!(copy.reason, ReplacementReason::Away | ReplacementReason::Silent);
     let state = if gone.iter().any(may_return) { "unavailable" } else { "lost" };
     let bring_back = if gone.iter().all(may_return) { "bring back the host or the disk, or " } else { "" };
     match gone.len() {
         0 => {}
         1 => add(format!("1 {state} copy has no disk to be rebuilt on"), &gone, bring_back),
-        n => add(format!("{n} {state} copies have no disk to be rebuilt on"), &gone, bring_back),
+        count => add(format!("{count} {state} copies have no disk to be rebuilt on"), &gone, bring_back),
     }
+
     let delete = "delete snapshots, volumes or entries of the bin, or ";
     match short.len() {
         0 => {}
         1 => {
             add("1 copy is not in sync, its disk is full, and no other disk has space".into(), &short, delete)
         }
-        n => add(
-            format!("{n} copies are not in sync, their disks are full, and no other disk has space"),
+        count => add(
+            format!("{count} copies are not in sync, their disks are full, and no other disk has space"),
             &short,
             delete,
         ),

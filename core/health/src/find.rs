@@ -132,26 +132,32 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
         Problem::new(Code::HostRemoved, Subject::new(ObjectType::Host, host), what)
             .advice("the leader removes the vote automatically")
     }));
+
     let stale = map.stale_volumes();
     found.extend(stale_problem(map, &stale));
     found.extend(facts.segments.blocked_problem(map));
+
+    // A segment that is reported as stale is not reported as lost too.
     let salvageable = BTreeMap::from_iter(
-        stale.iter().filter_map(|(id, it)| Some((&map.volumes.get(id)?.name, it.given_up))),
+        stale.iter().filter_map(|(id, volume)| Some((&map.volumes.get(id)?.name, volume.given_up))),
     );
     for loss in losses(map) {
         let gone = loss.gone.saturating_sub(salvageable.get(&loss.volume).copied().unwrap_or(0));
         found.extend(lost(map, &Loss { gone, ..loss }));
     }
+
     found.extend(damaged_volumes(map));
     found.extend(map.hosts.values().filter_map(|n| host(map, n)).map(|it| limit_quiet(facts, it)));
     found.extend(disks(map));
     found.extend(unplaceable_copies(map));
     found.extend(blocked_evacuations(map));
     found.extend(facts.segments.degraded_problem(map));
+
     found.extend(check_vms(map, facts.now));
     found.extend(client_problems(facts, &found));
     found.extend(crate::shutdown::forced_off(map, facts.now));
     found.extend(check_backups(map, facts.now));
+
     found.extend(raft_write_problems(facts));
     found.extend(hosts(map, facts.hosts, facts.now));
     found.extend(map.console_certificate.as_ref().and_then(|it| console_certificate(it, facts.now)));
@@ -159,11 +165,14 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(guard_findings(map));
     found.extend(unfinished_reset(map));
     found.extend(paths(facts));
+
     found.extend(facts.preparing.iter().map(|(host, path)| {
         let what =
             format!("disk {path} of {} is being prepared and is not in use yet", facts.map.host_name(*host));
         Problem::new(Code::DiskPreparing, Subject::new(ObjectType::Disk, path), what)
     }));
+
+    // An absent host may be the reason for a lack of space or capacity.
     if map.members().any(|host| !host.state.is_responsive() && !map.is_lost(host.id)) {
         for problem in
             found.iter_mut().filter(|it| matches!(it.code, Code::CopiesUnplaceable | Code::HaNoCapacity))
@@ -171,9 +180,11 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
             problem.advice = format!("bring back the absent host; if that does not help, {}", problem.advice);
         }
     }
+
     crate::update::excuse(map, &mut found);
     found.extend(crate::update::stopped(map));
     found.extend(crate::update::unconfirmed(map, &facts.format_support));
+
     // The sort is stable, so problems of equal severity keep their order.
     found.sort_by_key(|problem| core::cmp::Reverse(problem.severity));
     found
@@ -212,6 +223,7 @@ fn host(map: &ClusterMap, host: &holdfast_cluster::Host) -> Option<Problem> {
     if host.is_expelled {
         return Some(expelled(map, host));
     }
+
     let HostService { fault, crashes, .. } = host.service;
     let (code, what) = match (host.state, fault.filter(|fault| *fault != HostFault::CannotWrite)) {
         (HostState::Stopping, _) => (Code::HostStopping, "is stopping".into()),
@@ -230,8 +242,10 @@ fn host(map: &ClusterMap, host: &holdfast_cluster::Host) -> Option<Problem> {
             (Code::HostCrashing, format!("has restarted {crashes} times without being stopped"))
         }
     };
+
     let what = format!("{} {what}", host.name);
     let mut problem = Problem::new(code, Subject::new(ObjectType::Host, host.id), what);
+
     if map.is_lost(host.id) {
         problem.advice = lost_host_advice(map, host.id);
     } else if host.capabilities.is_none() && map.disks_of(host.id).next().is_none() {
@@ -248,6 +262,7 @@ fn host(map: &ClusterMap, host: &holdfast_cluster::Host) -> Option<Problem> {
             "bring the host back, or add a replacement host; until then, no other host can take its copies"
                 .into();
     }
+
     if map.is_locked_out(host.id) && !map.is_lost(host.id) {
         problem.severity = Severity::Critical;
         problem.advice = "it has missed a trust reset: run `holdfast join-token create` here, and \
@@ -301,7 +316,7 @@ fn expelled(map: &ClusterMap, holdfast_cluster::Host { id, name, .. }: &holdfast
     Problem::new(Code::HostExpelled, Subject::new(ObjectType::Host, id), what).advice(advice)
 }
 
-/// Returns the advice for a lost host. It covers a host that returns too.
+/// Returns the advice for a lost host, including what to do if the host returns.
 fn lost_host_advice(map: &ClusterMap, host: HostId) -> String {
     let first = if map.volume_needing_host(host).is_some() { "add a replacement host, then " } else { "" };
     let name = map.host_name(host);
@@ -316,6 +331,7 @@ fn lost(map: &ClusterMap, Loss { volume, segments, in_doubt, gone }: &Loss) -> V
     let subject = || Subject::new(ObjectType::Volume, volume);
     let take_back = take_back(map);
     let mut found = Vec::new();
+
     if *in_doubt > 0 {
         let what = format!(
             "volume {volume}: acknowledged writes in {in_doubt} of its {segments} segments may be on failed disks only"
@@ -326,6 +342,7 @@ fn lost(map: &ClusterMap, Loss { volume, segments, in_doubt, gone }: &Loss) -> V
         );
         found.push(Problem::new(Code::WritesInDoubt, subject(), what).advice(next));
     }
+
     if *gone > 0 {
         let what = format!("volume {volume}: {gone} of its {segments} segments have no in-sync copy left");
         let id = map.volumes.values().find(|it| it.name == *volume).map(|it| it.id);
@@ -338,6 +355,7 @@ fn lost(map: &ClusterMap, Loss { volume, segments, in_doubt, gone }: &Loss) -> V
         };
         found.push(Problem::new(Code::DataLost, subject(), what).advice(next));
     }
+
     found
 }
 
@@ -412,6 +430,7 @@ mod tests {
             };
             map.hosts.insert(id, host);
         }
+
         map.next_host = states.len() as u16 + 1;
         map
     }
@@ -420,6 +439,7 @@ mod tests {
     fn a_healthy_cluster_has_no_problems_and_faults_are_sorted_by_severity() {
         let well = map(&[HostState::Up, HostState::Up]);
         assert_eq!(problems(&HealthFacts::from_map(&well, HostId(1))), Vec::new());
+
         let ill = map(&[HostState::Stopped, HostState::Up, HostState::Down]);
         let broken = BTreeSet::from([(HostId(1), HostId(2))]);
         let lossy = Vec::from([(HostId(2), HostId(1), Packets { sent: 200, lost: 20 })]);
@@ -429,6 +449,7 @@ mod tests {
             voters: &[HostId(1)],
             ..HealthFacts::from_map(&ill, HostId(1))
         });
+
         let said: Vec<_> = found.iter().map(|p| (p.severity, p.code, p.subject.id.as_str())).collect();
         assert_eq!(
             said,

@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use holdfast_alarm::{Code, Problem, Subject};
 use holdfast_types::UnixSeconds;
 
-/// Longest pause between two looks over which a problem keeps its date.
+/// Longest pause between two checks across which a problem keeps its start time.
 const MAX_PAUSE_SECONDS: u64 = 20;
 
 /// The time when each current problem was first seen.
@@ -33,7 +33,7 @@ impl FirstSeen {
         }
     }
 
-    /// Returns true if a host should look now to keep the dates.
+    /// Returns true if the host should check for problems now, so that the problems keep their start times.
     pub fn is_due(&self, now: UnixSeconds) -> bool {
         self.pause_seconds(now) >= MAX_PAUSE_SECONDS / 2
     }

@@ -18,7 +18,7 @@ pub fn witness_findings(map: &ClusterMap, host: HostId) -> Vec<&GuardFinding> {
 
 fn witnessed(map: &ClusterMap) -> impl Iterator<Item = (HostId, &GuardFinding)> {
     let all = map.hosts.values().flat_map(|member| {
-        // A witness that is down cannot see a guard return, so the host's own word counts then.
+        // A witness that is down cannot see a guard return. The guarded host's own report decides in that case.
         let report = &member.witness;
         let is_up = member.state.is_responsive();
         let is_back = |host: &HostId| map.guard(*host).is_some_and(|guard| guard.is_running);
@@ -37,6 +37,7 @@ pub(crate) fn guard_findings(map: &ClusterMap) -> Vec<Problem> {
     for (host, finding) in witnessed(map) {
         by_id.insert(&finding.id, [(host, finding)].into());
     }
+
     // A finding that others have pushed off a host's list is still open.
     let unlisted = BTreeSet::from_iter(map.guards().flat_map(|(_, summary)| &summary.unlisted));
     let displaced = map.alarms.iter().flat_map(|registry| registry.active()).filter(|alarm| {
@@ -44,6 +45,7 @@ pub(crate) fn guard_findings(map: &ClusterMap) -> Vec<Problem> {
         *object_type == ObjectType::Finding && unlisted.contains(id) && !by_id.contains_key(id.as_str())
     });
     let displaced = Vec::from_iter(displaced.map(Alarm::last_problem));
+
     let crowded =
         map.guards().filter(|(_, summary)| !summary.unlisted.is_empty()).map(|(host_id, summary)| {
             let what = format!(
@@ -53,6 +55,7 @@ pub(crate) fn guard_findings(map: &ClusterMap) -> Vec<Problem> {
             );
             Problem::new(Code::HostChanged, Subject::new(ObjectType::Host, host_id), what)
         });
+
     by_id
         .into_values()
         .filter_map(|instances| problem(map, instances))
@@ -106,6 +109,7 @@ mod tests {
             advice: "look".into(),
             since: None,
         };
+
         let a = ("a", Severity::Warning);
         let b = ("b", Severity::Warning);
         let mut map = ClusterMap::default();
@@ -113,6 +117,7 @@ mod tests {
             let findings = found.iter().map(finding).collect();
             map.hosts.extend([guarded(host, GuardSummary { findings, ..GuardSummary::default() })]);
         }
+
         let problems = guard_findings(&map);
         assert_eq!(
             Vec::from_iter(problems.iter().map(|problem| (&*problem.summary, problem.severity))),

@@ -15,7 +15,8 @@ use holdfast_types::{DiskId, HostId, UnixSeconds};
 const MAX_CLOCK_SKEW_MS: u64 = 2000;
 /// Remaining certificate lifetime below which a problem is reported. Renewal normally happens much earlier.
 const CERTIFICATE_WARNING_SECONDS: u64 = 14 * DAY_SECONDS;
-/// The same for the console's certificate. ACME clients renew 30 days ahead, and must get their turn first.
+/// Remaining lifetime of the console's certificate below which a problem is reported. ACME clients renew 30 days ahead,
+/// and must get their turn first.
 const CONSOLE_WARNING_SECONDS: u64 = 21 * DAY_SECONDS;
 /// Forecast horizon. A disk is reported if it is expected to be full within this time.
 const FULL_WITHIN_SECONDS: u64 = 7 * DAY_SECONDS;
@@ -44,15 +45,17 @@ pub struct HostFacts {
 
 /// Returns the problems that follow from the hosts' reports.
 pub fn hosts(map: &ClusterMap, hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
-    let of = |host_id| Subject::new(ObjectType::Host, host_id);
-    let right = median_clock(hosts);
-    let clocks = hosts.iter().filter(|host| host.clock_ms.abs_diff(right) > MAX_CLOCK_SKEW_MS).map(|host| {
-        let where_to = if host.clock_ms > right { "ahead of" } else { "behind" };
-        let seconds = host.clock_ms.abs_diff(right) / 1000;
+    let subject = |host_id| Subject::new(ObjectType::Host, host_id);
+
+    let median = median_clock(hosts);
+    let clocks = hosts.iter().filter(|host| host.clock_ms.abs_diff(median) > MAX_CLOCK_SKEW_MS).map(|host| {
+        let where_to = if host.clock_ms > median { "ahead of" } else { "behind" };
+        let seconds = host.clock_ms.abs_diff(median) / 1000;
         let what =
             format!("the clock of {} is {seconds} s {where_to} that of the others", map.host_name(host.host));
-        Problem::new(Code::ClockSkew, of(host.host), what)
+        Problem::new(Code::ClockSkew, subject(host.host), what)
     });
+
     let ends = hosts.iter().filter(|host| host.certificate_ends.0 < now.0 + CERTIFICATE_WARNING_SECONDS).map(
         |host| {
             let what = match host.certificate_ends.0.checked_sub(now.0) {
@@ -61,36 +64,41 @@ pub fn hosts(map: &ClusterMap, hosts: &[HostFacts], now: UnixSeconds) -> Vec<Pro
                 }
                 None => format!("the certificate of {} has expired", map.host_name(host.host)),
             };
-            Problem::new(Code::CertificateExpiring, of(host.host), what)
+            Problem::new(Code::CertificateExpiring, subject(host.host), what)
         },
     );
+
     let listeners = hosts.iter().filter_map(|host| {
         let what = format!("{} cannot listen on {}", map.host_name(host.host), host.listen_error.as_ref()?);
-        Some(Problem::new(Code::AddressUnusable, of(host.host), what))
+        Some(Problem::new(Code::AddressUnusable, subject(host.host), what))
     });
+
     let drifting =
         hosts.iter().filter(|host| host.lacks_time_server).map(|HostFacts { host: host_id, .. }| {
             Problem::new(
                 Code::ClockUnsynchronised,
-                of(*host_id),
+                subject(*host_id),
                 format!("the clock of {} follows no time server", map.host_name(*host_id)),
             )
         });
+
     let threads = hosts.iter().filter(|host| host.missing_shards > 0).map(
         |HostFacts { host: host_id, missing_shards, .. }| {
             let what = format!(
                 "{} lacks {missing_shards} of the data threads that its disks could use",
                 map.host_name(*host_id)
             );
-            Problem::new(Code::DataThreadsMissing, of(*host_id), what)
+            Problem::new(Code::DataThreadsMissing, subject(*host_id), what)
         },
     );
+
     let logins = hosts.iter().filter_map(|host| {
         let name = map.host_name(host.host);
         let last = host.failed_login.as_ref()?;
         let what = format!("many logins have failed on {name}, the last {last}");
-        Some(Problem::new(Code::LoginsFailing, of(host.host), what))
+        Some(Problem::new(Code::LoginsFailing, subject(host.host), what))
     });
+
     clocks.chain(logins).chain(drifting).chain(threads).chain(ends).chain(listeners).collect()
 }
 
@@ -197,33 +205,38 @@ mod tests {
             clock_ms,
             certificate_ends: UnixSeconds(days * DAY_SECONDS),
         };
+
         let mut map = ClusterMap::default();
         for id in [1, 2, 3].map(HostId) {
             let new = NewHost { name: format!("n{id}"), address: String::new(), key: Default::default() };
             map.hosts.insert(id, Host::new(id, new));
         }
-        let said = |of: &[HostFacts]| -> Vec<String> {
-            hosts(&map, of, UnixSeconds(0)).into_iter().map(|problem| problem.summary).collect()
+        let summaries = |facts: &[HostFacts]| -> Vec<String> {
+            hosts(&map, facts, UnixSeconds(0)).into_iter().map(|problem| problem.summary).collect()
         };
+
         assert_eq!(
-            said(&[host(1, 900, 300), host(2, -3100, 300), host(3, 0, 9)]),
+            summaries(&[host(1, 900, 300), host(2, -3100, 300), host(3, 0, 9)]),
             ["the clock of n2 is 3 s behind that of the others", "the certificate of n3 expires in 9 days"]
         );
+
         // Host 1 measures the offsets, and its own clock is wrong. With three hosts, host 1 must be reported.
         // With only two, host 1 trusts its own clock and reports host 2.
         let asked = [host(1, 0, 300), host(2, -60_000, 300), host(3, -60_010, 300)];
-        assert_eq!(said(&asked), ["the clock of n1 is 60 s ahead of that of the others"]);
-        assert_eq!(said(&asked[..2]), ["the clock of n2 is 60 s behind that of the others"]);
-        assert_eq!(said(&asked[..1]), Vec::<String>::new());
+        assert_eq!(summaries(&asked), ["the clock of n1 is 60 s ahead of that of the others"]);
+        assert_eq!(summaries(&asked[..2]), ["the clock of n2 is 60 s behind that of the others"]);
+        assert_eq!(summaries(&asked[..1]), Vec::<String>::new());
+
         assert_eq!(
-            said(&[HostFacts { lacks_time_server: true, missing_shards: 2, ..host(1, 0, 300) }]),
+            summaries(&[HostFacts { lacks_time_server: true, missing_shards: 2, ..host(1, 0, 300) }]),
             [
                 "the clock of n1 follows no time server",
                 "n1 lacks 2 of the data threads that its disks could use"
             ]
         );
+
         let ends = ["the certificate of n1 expires within a day", "the certificate of n2 expires in 1 day"];
-        assert_eq!(said(&[host(1, 0, 0), host(2, 0, 1)]), ends);
+        assert_eq!(summaries(&[host(1, 0, 0), host(2, 0, 1)]), ends);
     }
 
     #[test]
@@ -245,25 +258,28 @@ mod tests {
             journal: None,
             errors: Default::default(),
         };
+
         let mut map = ClusterMap::default();
-        let mut room = SpaceHistory::default();
+        let mut history = SpaceHistory::default();
         let mut days = Vec::new();
         for hour in 0..24 {
             // The disk fills at 5 GiB per hour.
             map.disks.insert(DiskId(1), disk((600 - 5 * hour) << 30));
             let now = UnixSeconds(hour * 3600);
-            room.sample(now, &map);
-            days.push(room.problems(now, &map).len());
+            history.sample(now, &map);
+            days.push(history.problems(now, &map).len());
         }
+
         assert_eq!(days.iter().position(|found| *found > 0), Some(6), "{days:?}");
-        let what = &room.problems(UnixSeconds(23 * 3600), &map)[0].summary;
+        let what = &history.problems(UnixSeconds(23 * 3600), &map)[0].summary;
         assert!(what.contains("will be full in 4 days"), "{what}");
+
         // The clock jumps a year ahead and back, which discards the history. Sampling must resume at once, so
         // that the disk is reported again seven hours later.
-        room.sample(UnixSeconds(365 * DAY_SECONDS), &map);
-        room.sample(UnixSeconds(24 * 3600), &map);
+        history.sample(UnixSeconds(365 * DAY_SECONDS), &map);
+        history.sample(UnixSeconds(24 * 3600), &map);
         map.disks.insert(DiskId(1), disk(400 << 30));
-        assert_eq!(room.problems(UnixSeconds(31 * 3600), &map).len(), 1);
+        assert_eq!(history.problems(UnixSeconds(31 * 3600), &map).len(), 1);
     }
 
     #[test]

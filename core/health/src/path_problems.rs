@@ -23,6 +23,7 @@ fn pair(a: HostId, b: HostId) -> (HostId, HostId) {
 
 /// Returns the problems for paths that lose packets or need a relay, unless an alarm already names the cause.
 pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
+    // Collect the subjects of the alarms that already explain a faulty path.
     let alarms = || facts.map.alarms.iter().flat_map(|registry| registry.active());
     let causes = alarms()
         .filter(|alarm| matches!(alarm.code, Code::MtuMismatch | Code::PathOneWay | Code::AddressDuplicate));
@@ -34,6 +35,7 @@ pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
         alarms().filter(|alarm| alarm.code == Code::LinkFlapping && is_storage_link(&alarm.subject));
     let causes = Vec::from_iter(causes.chain(flapping.map(|alarm| &alarm.subject)));
     let is_named = |a, b| causes.iter().any(|cause| cause.hosts().all(|member| member == a || member == b));
+
     let is_up = |member| {
         facts.map.hosts.get(member).is_some_and(|member| member.state != holdfast_cluster::HostState::Down)
     };
@@ -41,6 +43,7 @@ pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
     for loss in facts.lossy.iter().filter(|(from, to, _)| is_up(to) && !is_named(*from, *to)) {
         lossy.entry(pair(loss.0, loss.1)).or_default().push(*loss);
     }
+
     let silent = facts.broken.iter().filter(|(a, b)| !lossy.contains_key(&(*a, *b)) && !is_named(*a, *b));
     let mut found = Vec::from_iter(silent.map(|(a, b)| {
         let [first, second] = [a, b].map(|host| facts.map.host_name(*host));
@@ -50,6 +53,8 @@ pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
         );
         Problem::new(Code::PathBroken, Subject::path(*a, *b), what)
     }));
+
+    // Lossy paths that share a host are one problem of that host. Each other path is a problem of its own.
     while let Some(host) = common_end(lossy.keys()) {
         let losses =
             lossy.extract_if(.., |(a, b), _| *a == host || *b == host).flat_map(|(_, losses)| losses);
@@ -60,6 +65,7 @@ pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(lossy.iter().map(|((a, b), losses)| {
         Problem::new(Code::PacketsLost, Subject::path(*a, *b), describe(facts, losses))
     }));
+
     found
 }
 

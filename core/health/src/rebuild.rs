@@ -69,7 +69,7 @@ impl RebuildForecast {
     /// Records the current backlog. Call it every few seconds.
     pub fn observe(&mut self, now: Time, backlog: Backlog) {
         let last = core::mem::replace(&mut self.last, backlog);
-        // A single observation may fall between two copies.
+        // Use the last observation too, because a single one may fall into the pause between two copies.
         if backlog.copies == 0 || backlog.running + last.running == 0 {
             self.since = None;
             return self.steps.clear();

@@ -79,7 +79,7 @@ impl UnhealthySegments {
 
 /// Returns true during the first attempt to change the owner, or to add or drop a working copy. A large cluster nearly
 /// always has such a step in progress. If it takes too long, the leader grants the next epoch, and the segment counts as
-/// stalled. A lone copy gets no second attempt, so its first one counts.
+/// stalled. A segment with a single copy gets no second attempt, so it counts as stalled at once.
 fn is_routine_change(map: &ClusterMap, info: &SegmentInfo) -> bool {
     let SegmentInfo { active, granted, .. } = info;
     granted.epoch.0 == active.epoch.0 + 1

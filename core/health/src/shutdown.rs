@@ -5,7 +5,7 @@ use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 use holdfast_alarm::{Alarm, Code, Problem, Subject};
 use holdfast_cluster::{ClusterMap, Schedule, UnixSeconds, VmExitKind};
 
-/// Time after its next start for which a VM that was forced off is reported.
+/// Time for which a VM that was forced off is reported, counted from its next start.
 const FORCED_SECONDS: u64 = 3600;
 
 /// Replaces the problems that a shutdown may cause with its `summary`. An alarm from before the shutdown keeps its

@@ -17,6 +17,7 @@ pub(crate) fn stale_problem(map: &ClusterMap, stale: &StaleVolumes) -> Option<Pr
     let lacks = stale_hosts(map, stale);
     let what =
         format!("I/O to {volumes} waits: the latest writes are on {has} only, and {lacks} had not caught up");
+
     let salvage = "`holdfast volume salvage --all`, which first says what is lost";
     let give_up = |host: &HostId| match (map.is_responsive(*host), map.host_name(*host)) {
         (true, _) => "`holdfast disk lost DISK --accept-loss`".into(),
@@ -37,6 +38,7 @@ pub(crate) fn stale_problem(map: &ClusterMap, stale: &StaleVolumes) -> Option<Pr
              {steps} and {salvage}"
         )
     };
+
     Some(Problem::new(Code::CopiesStale, Subject::cluster(), what).advice(advice).affecting(stale.len()))
 }
 
@@ -166,6 +168,7 @@ pub fn gone_losses(map: &ClusterMap, volume: &Volume) -> Vec<String> {
         "Volume {name} loses {bytes} for good, also in its snapshots. Reads of that part fail until it is written \
          again, and so do the requests that wait for it now."
     )]);
+
     let clones = map.descendants(volume.id, SnapshotNumber::NONE);
     let names =
         Vec::from_iter(clones.iter().filter_map(|id| map.volumes.get(id)).map(|clone| clone.name.as_str()));
@@ -207,7 +210,7 @@ mod tests {
         let mut map = ClusterMap::default();
         must(&mut map, Command::Bootstrap { cluster: ClusterId(7), name: "c".into(), first: new_host(1) });
         map.format = format;
-        (2..=3).for_each(|n| must(&mut map, Command::Host(HostCommand::Add(new_host(n)))));
+        (2..=3).for_each(|number| must(&mut map, Command::Host(HostCommand::Add(new_host(number)))));
 
         for host in [1, 2, 3].map(HostId) {
             let started = HostCommand::Started { host, boot_nonce: 5, address: format!("n{}", host.0) };

@@ -32,30 +32,34 @@ fn alarms(map: &ClusterMap) -> impl Iterator<Item = &Alarm> {
     map.alarms.iter().flat_map(|book| book.active())
 }
 
-/// Returns the problem for which the update must wait. An acknowledgement lifts any but missing copies and stalls.
+/// Returns the problem for which the update must wait. The update ignores an acknowledged problem, unless it is a stall or
+/// missing copies.
 pub fn update_delay(map: &ClusterMap, problems: &[Problem]) -> Option<Delay> {
     let accepted =
         BTreeSet::from_iter(alarms(map).filter(|it| !it.acknowledged_by.is_empty()).map(Alarm::key));
     let is_drained = map.updating_host().is_some_and(|host| map.is_in_maintenance(host));
-    let is_obstacle = |it: &&Problem| match (it.code, crate::health(core::slice::from_ref(*it))) {
-        (_, Health::Stalled) => true,
-        (Code::CopiesMissing, _) => false,
-        _ if accepted.contains(&it.key()) => false,
-        // The planner checks the host whose turn it is, and the majority.
-        (Code::HostStopped | Code::HostDown, _) => {
-            !it.subject.hosts().all(|host| map.is_in_maintenance(host))
-        }
-        // A VM that cannot leave its host starts only after the maintenance.
-        (Code::VmPending | Code::VmDown, _) => !is_drained,
-        (code, Health::Healthy) => {
-            REGRESSIONS.contains(&code)
-                && !map.update.terms.known_warnings.contains(&(code, it.subject.clone()))
-        }
-        _ => true,
-    };
+    let is_obstacle =
+        |problem: &&Problem| match (problem.code, crate::health(core::slice::from_ref(*problem))) {
+            (_, Health::Stalled) => true,
+            (Code::CopiesMissing, _) => false,
+            _ if accepted.contains(&problem.key()) => false,
+            // The planner checks the host whose turn it is, and the majority.
+            (Code::HostStopped | Code::HostDown, _) => {
+                !problem.subject.hosts().all(|host| map.is_in_maintenance(host))
+            }
+            // A VM that cannot leave its host starts only after the maintenance.
+            (Code::VmPending | Code::VmDown, _) => !is_drained,
+            (code, Health::Healthy) => {
+                REGRESSIONS.contains(&code)
+                    && !map.update.terms.known_warnings.contains(&(code, problem.subject.clone()))
+            }
+            _ => true,
+        };
+
     if let Some(problem) = problems.iter().find(is_obstacle) {
         return Some(Delay::Obstacle(problem.summary.clone()));
     }
+
     let missing = problems.iter().find(|it| it.code == Code::CopiesMissing)?.summary.clone();
     let is_stuck = problems.iter().any(|it| it.code == Code::CopiesUnplaceable);
     Some(if is_stuck { Delay::Obstacle(missing) } else { Delay::Work(missing) })
@@ -86,8 +90,8 @@ pub(crate) fn excuse(map: &ClusterMap, problems: &mut [Problem]) {
     }
 }
 
-/// Returns the problem of a stopped update. It is critical while its host is away, because maintenance hides that.
-/// It then also outlasts a cancellation, and an attempt to resume.
+/// Returns the problem of a stopped update. The problem is critical while the update's host is away, because maintenance
+/// hides the host's own alarm. In that case the problem also outlasts a cancellation, and an attempt to resume.
 pub(crate) fn stopped(map: &ClusterMap) -> Option<Problem> {
     let update = &map.update;
     let turn = map.update.turn()?;

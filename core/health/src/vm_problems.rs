@@ -8,7 +8,7 @@ use holdfast_director::moves::Plan;
 use holdfast_director::vms::PendingReason;
 use holdfast_director::{HostIndex, ha, has_kvm};
 
-/// The least time for which an early start is a problem, so that a message about it is sent.
+/// Minimum time for which an early start is reported, so that a notification about it is sent.
 const EARLY_START_SECONDS: u64 = 600;
 
 pub(crate) fn check_vms(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
@@ -126,6 +126,7 @@ fn check_vm(map: &ClusterMap, hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) 
     if vm.wanted != DesiredState::Running {
         return None;
     }
+
     let problem = |code, what| Some(Problem::new(code, Subject::new(ObjectType::Vm, &vm.name), what));
     // Report a crash loop even while the VM is running between two crashes.
     if let Some(ended) = vm.ended.as_ref().filter(|e| e.crashes > 1 && now.0 < e.at.0 + CRASH_RESET_SECONDS) {
@@ -134,6 +135,7 @@ fn check_vm(map: &ClusterMap, hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) 
         let what = if ended.reason.is_empty() { what } else { format!("{what}: {}", ended.reason) };
         return problem(Code::VmCrashing, what);
     }
+
     if vm.run.is_some() {
         return None;
     }
@@ -142,9 +144,9 @@ fn check_vm(map: &ClusterMap, hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) 
         Ok(_) | Err(PendingReason::Task(_) | PendingReason::Rollback(_) | PendingReason::Backoff { .. }) => {
             None
         }
-        Err(waits) => problem(
+        Err(reason) => problem(
             Code::VmPending,
-            format!("virtual machine {} is pending: {}", vm.name, waits.describe(map)),
+            format!("virtual machine {} is pending: {}", vm.name, reason.describe(map)),
         ),
     }
 }

@@ -13,10 +13,10 @@ const ADVERTISEMENT: u8 = 136;
 /// Offsets in a frame: the sender of an ARP message, and the target of a neighbour advertisement.
 const ARP_SENDER: usize = 28;
 const NEIGHBOUR_TARGET: usize = 62;
-/// The recent rounds that count, one bit each. A rival must have answered in two of them.
+/// Bit mask of the recent rounds that count. Another machine must have answered in two of them to be reported.
 const RECENT_ROUNDS: u8 = 0b1111;
 
-/// The recent answers to a host's questions for its own address.
+/// The recent answers to the probes that a host sends for its own address.
 #[derive(Clone, Debug)]
 pub struct AddressWatch {
     address: IpAddr,
@@ -49,16 +49,19 @@ impl AddressWatch {
         let ether_type = self.ether_type().to_be_bytes();
         match self.address {
             IpAddr::V4(address) => {
+                // The fields are: Ethernet, IPv4, the lengths of their addresses, and the operation "request".
                 let request = [0, 1, 8, 0, 6, 4, 0, 1];
                 [&[0xff; 6][..], &mac, &ether_type, &request, &mac, &[0; 10], &address.octets()].concat()
             }
             IpAddr::V6(address) => {
+                // The solicitation goes to the target's solicited-node multicast group.
                 let target @ [.., a, b, c] = address.octets();
                 let group = [0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c];
                 let header = [0x60, 0, 0, 0, 0, 24, ICMPV6, 255];
                 let [high, low] =
                     checksum(&[&group[..], &[0, 24, 0, ICMPV6, SOLICITATION, 0], &target].concat());
                 let message = [SOLICITATION, 0, high, low, 0, 0, 0, 0];
+
                 [
                     &[0x33, 0x33, 0xff, a, b, c][..],
                     &mac,

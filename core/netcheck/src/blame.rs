@@ -13,13 +13,14 @@ pub(crate) type Direction = (HostId, HostId);
 /// The confirmed failures, by the host that is at fault, if there is one.
 pub(crate) type Blame = BTreeMap<(Option<HostId>, Lost), BTreeSet<Direction>>;
 
-/// Assigns the `failing` directions to hosts. A tie goes against the `suspects`, so that a fault keeps its name when a
-/// healthy host stops.
+/// Assigns the `failing` directions to hosts. In a tie, the `suspects` are blamed, so that a fault keeps its subject when
+/// a healthy host stops.
 pub(crate) fn blame(
     tested: &[Direction],
     failing: &BTreeMap<Direction, Streak>,
     suspects: &BTreeSet<HostId>,
 ) -> Blame {
+    // Join the hosts into groups along the working paths. Each group is named after one of its hosts.
     let ends = tested.iter().chain(failing.keys()).flat_map(|(a, b)| [*a, *b]);
     let mut groups = BTreeMap::from_iter(ends.map(|host| (host, host)));
     // A failure that is not confirmed yet already separates hosts, because a fault reaches its paths in different rounds.
@@ -32,6 +33,8 @@ pub(crate) fn blame(
             groups.values_mut().filter(|group| **group == merged).for_each(|group| *group = kept);
         }
     }
+
+    // Find the largest groups. Among groups of equal size, prefer those with more hosts that are no suspects.
     let mut weights: BTreeMap<HostId, (usize, usize)> = BTreeMap::new();
     for (host, group) in &groups {
         let (size, unsuspected) = weights.entry(*group).or_default();
@@ -40,6 +43,8 @@ pub(crate) fn blame(
     }
     let most = weights.values().max();
     let largest = Vec::from_iter(weights.keys().filter(|group| weights.get(group) == most));
+
+    // Blame the ends of each confirmed failure that lie outside the largest group, or else no host.
     let mut blame = Blame::new();
     for ((from, to), streak) in failing.iter().filter(|(_, streak)| streak.is_confirmed()) {
         let is_outside = |host: &HostId| match largest[..] {

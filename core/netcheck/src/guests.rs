@@ -97,17 +97,21 @@ impl Probes {
     /// Plans a round for the listening `hosts`, in which `share` VLANs take their turn.
     pub fn plan(&mut self, network: &GuestNetwork, hosts: &[HostId], share: usize) -> Vec<(HostId, Order)> {
         self.limit_retries(share.max(MIN_RETRIES));
+
         let count = network.trunk.len().max(1);
         self.sweep_rounds = count.div_ceil(share) as u32 + CONFIRM_ROUNDS;
         let due = (self.turns..self.turns + share).map(|turn| network.trunk.get(turn % count).copied());
         self.vlans = BTreeSet::from_iter(due.chain(self.failing.keys().copied())).into_iter().collect();
-        // A queue that overflows must not hit the same VLAN in each round.
+
+        // Alternate the order, so that an overflowing queue does not drop the same VLAN in each round.
         self.is_reversed = !self.is_reversed;
         if self.is_reversed {
             self.vlans.reverse();
         }
+
         self.turns += share;
         self.rounds_since_sweep = self.rounds_since_sweep.saturating_add(u32::from(self.turns >= count));
+
         let order = |(at, host): (usize, &HostId)| {
             let steps = PEER_DISTANCES.into_iter().flat_map(|step| [step, hosts.len() - step % hosts.len()]);
             let peers = steps.map(|step| hosts[(at + step) % hosts.len()]).filter(|peer| peer != host);
@@ -115,14 +119,16 @@ impl Probes {
             let broadcast_to = peers.clone().filter(has_missed).collect();
             (*host, Order { vlans: self.vlans.clone(), peers: peers.collect(), broadcast_to })
         };
+
         let orders = Vec::from_iter(hosts.iter().enumerate().map(order));
         self.planned =
             orders.iter().flat_map(|(from, order)| order.peers.iter().map(|to| (*from, *to))).collect();
         orders
     }
 
-    /// Forgets failing VLANs until `most` are left. Those that fail just like another one go first, so that the dead
-    /// VLANs of one host hide no fault of another. An older failure keeps its place, so that it can be confirmed.
+    /// Forgets failing VLANs until `most` are left. VLANs that fail in the same way as another one are forgotten first, so
+    /// that the dead VLANs of one host hide no fault of another host. Older failures are kept, so that they can be
+    /// confirmed.
     fn limit_retries(&mut self, most: usize) {
         while self.failing.len() > most {
             let worth = |vlan: &&Vlan| {
@@ -140,17 +146,22 @@ impl Probes {
 
     pub fn record(&mut self, reports: &BTreeMap<HostId, &TapReport>) {
         self.mtus.extend(reports.iter().map(|(host, report)| (*host, report.mtu)));
+
+        // A planned direction counts as tested only if both ends have reported, and the receiver was not flooded.
         self.tested = core::mem::take(&mut self.planned);
         self.tested.retain(|(from, to)| {
             reports.contains_key(from) && reports.get(to).is_some_and(|it| it.missed.is_some())
         });
         self.tested.sort_unstable();
         let is_tested = |direction: &Direction| self.tested.binary_search(direction).is_ok();
+
         let (senders, receivers): (BTreeSet<_>, BTreeSet<_>) = self.tested.iter().copied().unzip();
         for host in senders.intersection(&receivers) {
             let rounds = self.evidence.entry(*host).or_default();
             *rounds = rounds.saturating_add(1);
         }
+
+        // Keep a failure that was not tested for some rounds. When it expires, its hosts must collect evidence again.
         let before = core::mem::take(&mut self.failing);
         for (vlan, failing) in &before {
             for (direction, (streak, idle)) in failing {
@@ -161,6 +172,7 @@ impl Probes {
                 }
             }
         }
+
         for (to, report) in reports {
             let missed = report.missed.iter().flatten();
             for (vlan, from, lost) in
@@ -173,6 +185,8 @@ impl Probes {
                     .insert((*from, *to), (Streak::after(streak, *lost), 0));
             }
         }
+
+        // A failure that has vanished before it was confirmed puts both its hosts in doubt.
         self.doubts.values_mut().for_each(|rounds| *rounds -= 1);
         self.doubts.retain(|_, rounds| *rounds > 0);
         for (vlan, failing) in &before {

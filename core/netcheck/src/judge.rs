@@ -116,12 +116,14 @@ impl Judge {
                 rounds.saturating_sub(1)
             };
         }
+
         for (id, probes) in &mut self.probes {
             probes.record(
                 &reports.iter().filter_map(|(host, report)| Some((*host, report.taps.get(id)?))).collect(),
             );
         }
         self.reports = reports;
+
         let known = Vec::from_iter(
             self.problems().chain(alarms).filter(|it| is_probed(it.code)).map(|it| &it.subject),
         );
@@ -129,8 +131,9 @@ impl Judge {
         let mut faults =
             storage::faults(topology, &self.reports, &of_storage.flat_map(|it| it.hosts()).collect());
         faults.extend(self.guest_faults(topology, &known));
+
         for (host, fault) in
-            self.reports.iter().flat_map(|(host, it)| it.faults.iter().map(|fault| (*host, fault)))
+            self.reports.iter().flat_map(|(host, report)| report.faults.iter().map(|fault| (*host, fault)))
         {
             let subject = match fault.code {
                 Code::SwitchUnresponsive => Subject::new(ObjectType::Host, host),
@@ -139,19 +142,27 @@ impl Judge {
             let what = format!("{}, device {}: {}", topology.host(host), fault.device, fault.text);
             faults.push(Fault::new(fault.code, subject, what, [host], fault.scopes.clone()));
         }
-        // A host whose storage link flaps misses many rounds.
+
+        // Keep the fault of a flapping link while its host does not report. A host whose storage link flaps misses many
+        // rounds.
         let is_away = |fault: &Fault| {
-            fault.hosts.iter().all(|it| topology.hosts.contains_key(it) && !self.reports.contains_key(it))
+            fault
+                .hosts
+                .iter()
+                .all(|host| topology.hosts.contains_key(host) && !self.reports.contains_key(host))
         };
         faults.extend(
             self.faults.iter().filter(|it| it.problem.code == Code::LinkFlapping && is_away(it)).cloned(),
         );
+
+        // An alarm stays until the checks have had the chance to find its fault.
         for alarm in alarms.iter().filter(|alarm| !self.can_clear(topology, alarm)) {
             if faults.iter().all(|fault| fault.problem.key() != alarm.key()) {
                 let scopes = topology.networks_of(&alarm.subject).map(Scope::Guest).collect();
                 faults.push(Fault { problem: alarm.clone(), hosts: alarm.subject.hosts().collect(), scopes });
             }
         }
+
         self.faults = faults;
     }
 
@@ -186,7 +197,7 @@ impl Judge {
         }
     }
 
-    /// Returns true if the checks would have found this alarm's fault. Silence ends no alarm.
+    /// Returns true if the checks would have found this alarm's fault. A lack of reports must not end an alarm.
     fn can_clear(&self, topology: &Topology, alarm: &Problem) -> bool {
         let is_present = |host_id| self.presence.get(&host_id).is_none_or(|rounds| *rounds == CONFIRM_ROUNDS);
         let mut networks = topology.networks_of(&alarm.subject).filter(|_| is_probed(alarm.code));
@@ -201,6 +212,7 @@ impl Judge {
     }
 
     fn guest_faults(&self, topology: &Topology, known: &[&Subject]) -> Vec<Fault> {
+        // A host is a suspect on a network if a known fault names it, or if its bridge is unplugged.
         let mut suspects: BTreeMap<u64, BTreeSet<HostId>> = BTreeMap::new();
         for subject in known {
             topology
@@ -210,6 +222,8 @@ impl Judge {
         for (host_id, report) in &self.reports {
             report.unplugged.iter().for_each(|id| suspects.entry(*id).or_default().extend([*host_id]));
         }
+
+        // Group the findings by the host at fault, the kind of loss and the device.
         let mut by_device: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (id, network) in &topology.networks {
             let Some(probes) = self.probes.get(id) else { continue };
@@ -217,11 +231,14 @@ impl Judge {
                 by_device.entry((culprit, lost, &network.device)).or_default().push((*id, network, finding));
             }
         }
+
         let mut faults = Vec::new();
         for ((culprit, lost, device), found) in by_device {
             // A device that fails for all its networks is one fault.
             let on_device = topology.networks.values().filter(|network| network.device == *device).count();
-            // It stays that fault when a network is added, but not once a network has passed.
+
+            // A known fault of the whole device stays so when a network is added, until one of the device's networks
+            // passes.
             let has_passed = |host_id| {
                 topology.networks.iter().any(|(id, network)| {
                     network.device == *device
@@ -229,7 +246,7 @@ impl Judge {
                         && self
                             .probes
                             .get(id)
-                            .is_some_and(|it| it.would_find(host_id) && !it.is_in_doubt(host_id))
+                            .is_some_and(|probes| probes.would_find(host_id) && !probes.is_in_doubt(host_id))
                 })
             };
             let is_known = culprit.is_some_and(|host_id| {
@@ -238,11 +255,13 @@ impl Judge {
             let is_whole = is_known || culprit.is_some() && found.len() == on_device;
             for group in found.chunks(if is_whole { on_device } else { 1 }) {
                 let (id, network, finding) = &group[0];
+
                 let is_unplugged = culprit
                     .and_then(|host_id| self.reports.get(&host_id))
-                    .is_some_and(|it| it.unplugged.contains(id));
+                    .is_some_and(|report| report.unplugged.contains(id));
                 let cause = if is_unplugged { "; the bridge or its uplink is down" } else { "" };
                 let name = if group.len() == 1 && !is_known { &network.name } else { device };
+
                 let (subject, host, hosts) = match culprit {
                     Some(host_id) => {
                         (Subject::link(host_id, name), topology.host(host_id) + ", ", [host_id].into())
@@ -251,6 +270,7 @@ impl Judge {
                         (Subject::new(ObjectType::Network, name), String::new(), ends(&finding.directions))
                     }
                 };
+
                 let names = list("network", group.iter().map(|(_, network, finding)| finding.name(network)));
                 let what = format!(
                     "{host}device {device}: on {names}, {}{cause}",

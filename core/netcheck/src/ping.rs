@@ -38,7 +38,7 @@ struct Peer {
 impl Peer {
     fn end_round(&mut self) {
         let lost = match self.answered {
-            // A daemon that pings also answers, so the pings to it are lost.
+            // The peer's own pings arrive, so it runs and would answer. The pings to it must be lost.
             0 => (self.heard > 0).then_some(Lost::All),
             size => (size < self.sent).then_some(Lost::Large),
         };
@@ -116,7 +116,7 @@ impl Pinger {
         }
         match round == self.round {
             true => peer.answered = peer.answered.max(size),
-            // A late answer shows a slow peer, and no broken path.
+            // A late answer shows that the peer is slow, but that the path works.
             false => peer.failing = None,
         }
         None

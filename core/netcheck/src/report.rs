@@ -88,7 +88,7 @@ pub struct HostReport {
     pub(crate) failing: Vec<(HostId, FailingPath)>,
     /// The hosts, including this one, that have found another machine with their address.
     pub(crate) rivals: Vec<(HostId, Mac)>,
-    /// The storage devices of this host and of the hosts above.
+    /// The storage devices of this host and of the other hosts that this report names.
     pub(crate) devices: Vec<(HostId, String)>,
     pub faults: Vec<DeviceFault>,
     /// The IDs of the guest networks whose bridge or uplink is down on this host.

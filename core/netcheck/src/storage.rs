@@ -20,6 +20,7 @@ pub(crate) fn faults(
         Some(device) => format!("{}, device {device}", topology.host(host)),
         None => topology.host(host),
     };
+
     let rivals = BTreeMap::from_iter(reports.values().flat_map(|report| report.rivals.iter().copied()));
     let mut faults = Vec::from_iter(rivals.iter().map(|(host, mac)| {
         let mac = mac.map(|byte| format!("{byte:02x}")).join(":");
@@ -33,20 +34,23 @@ pub(crate) fn faults(
             [Scope::Storage],
         )
     }));
+
     let paths = reports
         .iter()
         .flat_map(|(from, report)| report.failing.iter().map(|(to, path)| ((*from, *to), path)));
-    // A rival takes packets away, which is no second fault.
+    // Skip the paths of a host with a duplicate address. The other machine takes its packets, which is no second fault.
     let paths =
         BTreeMap::from_iter(paths.filter(|((a, b), _)| !rivals.contains_key(a) && !rivals.contains_key(b)));
     if paths.is_empty() {
         return faults;
     }
+
     let tested = reports.iter().flat_map(|(from, report)| report.reaches.iter().map(|to| (*from, *to)));
     let failing = paths.iter().map(|(direction, path)| (*direction, path.streak)).collect();
     for ((culprit, lost), directions) in blame(&Vec::from_iter(tested), &failing, suspects) {
         let Some(&(from, to)) = directions.first() else { continue };
         let path = paths[&(from, to)];
+
         let mut hosts = ends(&directions);
         let (subject, place) = match culprit {
             Some(host) => (Subject::new(ObjectType::Host, host), place(host)),
@@ -55,6 +59,7 @@ pub(crate) fn faults(
             }
             None => (Subject::cluster(), format!("{}, and others", place(from))),
         };
+
         let route = list(
             "path",
             directions
@@ -71,6 +76,7 @@ pub(crate) fn faults(
                 format!("carries packets of {} bytes, but not of {}, on the {route}", path.passes, path.mtu),
             ),
         };
+
         hosts.retain(|host| culprit.is_none_or(|culprit| culprit == *host));
         faults.push(Fault::new(
             code,

@@ -51,6 +51,7 @@ impl World {
             let orders = self
                 .judge
                 .plan(&self.topology, &self.pingers.keys().map(|host| (*host, [7].into())).collect());
+
             let mut queues: BTreeMap<HostId, Vec<_>> = BTreeMap::new();
             for (from, order) in &orders {
                 let receivers = order[&7].peers.iter().flat_map(|peer| [peer; 2]).cycle();
@@ -59,6 +60,7 @@ impl World {
                     queues.entry(*to).or_default().extend(wire(from.0, to.0, frame));
                 }
             }
+
             let reports = orders.iter().map(|(host, order)| {
                 let taps = [(7, prober(*host).report(&order[&7], queues.entry(*host).or_default()))].into();
                 (*host, HostReport { taps, ..HostReport::default() })
@@ -226,11 +228,13 @@ fn bond_codes(works: impl Fn(u64) -> bool) -> Vec<Code> {
             ("eth1", link(works(second))),
             ("wlan0", link(second % 2 == 0)),
         ];
+
         watch.observe(
             Time(Duration::from_secs(second).0),
             UnixSeconds(second),
-            devices.map(|(name, it)| (name.into(), it)).into(),
+            devices.map(|(name, device)| (name.into(), device)).into(),
         );
+
         codes.extend(
             watch.faults(&[(Scope::Storage, "bond0")], &[], |_| false).iter().map(|fault| fault.code),
         );

@@ -36,7 +36,7 @@ const LOCAL_TYPES: [&str; 14] = [
     "ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "jfs", "tmpfs", "devtmpfs", "overlay",
     "vfat", "rootfs",
 ];
-/// The folders that hold other systems, and only root may enter.
+/// The folders that are skipped, because they hold other systems and only root may enter them.
 const SKIPPED: [&str; 10] = [
     "/proc",
     "/sys",
@@ -87,6 +87,7 @@ impl Memory {
             let fact = Fact::new(code, Fingerprint::of(&[path.as_bytes(), text.as_bytes()]), level, text);
             Condition::new(path, fact, remedy)
         };
+
         let oddities = self.oddities.iter().map(move |(path, oddity)| {
             let (code, text, remedy) = match oddity {
                 Oddity::LooseFolder => (
@@ -107,6 +108,7 @@ impl Memory {
             };
             condition(path, code, Level::Warning, text.into(), remedy)
         });
+
         oddities.chain(self.foreign_packages.iter().map(move |name| {
             let code = FindingCode::PackageDatabaseChanged;
             let text = format!("no source of apt offers the package {name}");
@@ -119,7 +121,8 @@ impl Memory {
 pub fn take(root: &Root, real_root: &Path, database: &Database, last: &Memory, threads: usize) -> Inventory {
     let is_fresh = now().0.abs_diff(last.hashed.0) < REHASH_SECONDS;
     let known = if is_fresh { &last.intact } else { &BTreeMap::new() };
-    // The threads share a large package.
+
+    // Split the packages into batches, so that several threads can share a large package.
     let batches = Mutex::new(database.packages.iter().flat_map(|package| {
         let files = database.files(root, package);
         let batches = files.chunks(BATCH_FILES).enumerate();
@@ -133,6 +136,7 @@ pub fn take(root: &Root, real_root: &Path, database: &Database, last: &Memory, t
         }
         part
     };
+
     let mut inventory = Inventory::default();
     std::thread::scope(|scope| {
         let helpers = Vec::from_iter(
@@ -145,6 +149,7 @@ pub fn take(root: &Root, real_root: &Path, database: &Database, last: &Memory, t
             inventory.not_checked.extend(part.not_checked);
         }
     });
+
     inventory.memory.hashed = if is_fresh { last.hashed } else { now() };
     inventory.memory.foreign_packages = foreign_packages(root, database);
     inventory
@@ -168,7 +173,8 @@ impl Inventory {
         }
     }
 
-    /// Compares a batch of a package's files with their checksums, unless they are as they were when they had the stamp `known`.
+    /// Compares a batch of a package's files with their checksums. Skips the batch if its stamp, a hash of the files'
+    /// inodes, sizes and change times, still equals `known`.
     fn verify(
         &mut self,
         root: &Root,
@@ -180,10 +186,12 @@ impl Inventory {
         let mut stamp = Sha256::new();
         let mut is_intact = true;
         for path in &files {
-            let about = root.metadata(path).map(|it| (it.ino(), it.size(), it.ctime(), it.ctime_nsec()));
+            let about =
+                root.metadata(path).map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec()));
             stamp.update(format!("{path} {:?} {:?}\n", database.md5(path), about.ok()));
         }
         let stamp = hex::encode(&stamp.finalize()[..16]);
+
         for path in files.into_iter().filter(|_| known != Some(&stamp)) {
             let is_changed = match database.shipped(&path) {
                 // dpkg may have been told to leave out documents, so a missing file is no change.
@@ -199,6 +207,7 @@ impl Inventory {
                 Err(error) => self.skip(&path, &error),
             }
         }
+
         self.memory.intact.extend(is_intact.then_some((name, stamp)));
     }
 
@@ -221,10 +230,12 @@ impl Inventory {
                         });
                         continue;
                     }
+
                     let Ok(about) = statat(&handle, name, AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT)
                     else {
                         continue;
                     };
+
                     let is_loose = programs::is_loose(about.st_mode, about.st_uid, about.st_gid, owner);
                     let is_suspect = match FileType::from_raw_mode(about.st_mode) {
                         FileType::Directory => {
@@ -253,6 +264,7 @@ impl Inventory {
                         }
                         _ => false,
                     };
+
                     if is_suspect {
                         let is_roots = about.st_uid == owner || programs::is_territory(&path);
                         self.suspect(path, is_roots);
@@ -326,6 +338,8 @@ fn foreign_mounts(real_root: &Path) -> BTreeMap<HostPath, Option<String>> {
         ) else {
             continue;
         };
+
+        // The kernel writes white space and backslashes in octal. Convert them to the form that `unescape` reads.
         let octal = [("040", "20"), ("011", "09"), ("012", "0a"), ("134", "5c")];
         let point = octal.iter().fold((*point).to_owned(), |point, (from, to)| {
             point.replace(&format!(r"\x5c{from}"), &format!(r"\x{to}"))
@@ -335,6 +349,7 @@ fn foreign_mounts(real_root: &Path) -> BTreeMap<HostPath, Option<String>> {
         else {
             continue;
         };
+
         // A later mount hides an earlier one.
         mounts.remove(&path);
         if !LOCAL_TYPES.contains(kind) {
@@ -352,6 +367,7 @@ fn foreign_packages(root: &Root, database: &Database) -> Vec<String> {
     let mut names = BTreeSet::from_iter(installed.map(|package| package.base_name().as_bytes()));
     let all = names.len();
     let lists = root.list(&HostPath::new("/var/lib/apt/lists")).unwrap_or_default();
+
     for list in lists
         .iter()
         .filter(|list| list.as_str().ends_with("_Packages"))
@@ -368,6 +384,7 @@ fn foreign_packages(root: &Root, database: &Database) -> Vec<String> {
             }
         });
     }
+
     // If most packages are in no list, apt's main list is missing.
     let foreign = names.iter().take(if names.len() * 2 < all { MAX_LISTED } else { 0 });
     foreign.map(|name| crate::path::escape(name)).collect()

@@ -78,6 +78,7 @@ pub fn change(path: &HostPath, before: Option<&Version>, version: &Version) -> S
         }
         (Source::Changed, ..) => "changed".into(),
     };
+
     for (is_so, remark) in [
         (version.is_damaged(), ", damaged"),
         (version.is_partial, ", read while it was being written"),
@@ -114,14 +115,17 @@ pub fn difference(
             vec![format!("{} -> {}", old.unwrap_or("no file".into()), new.unwrap_or("no file".into()))]
         }
     };
+
     let text = |file: Option<&FileState>, content: Option<&[u8]>| {
         file.map_or(Some(String::new()), |_| Some(String::from_utf8_lossy(content?).into_owned()))
     };
-    // A link may lead to credentials, and so may an effect.
+
+    // Treat links and the private files that jobs use as secret, because both may lead to credentials.
     let place = Place::of(path);
     let is_private = |file: &FileState| file.link.is_some() || place.is_none() && file.mode & 0o004 == 0;
     let is_secret = Place::in_any_home(path).is_some_and(|place| place.is_secret)
         || old.into_iter().chain(new).any(is_private);
+
     match text(old, old_content).zip(text(new, new_content)) {
         _ if old.map(|file| &file.sha256) == new.map(|file| &file.sha256) => {}
         _ if is_secret => {
@@ -135,5 +139,6 @@ pub fn difference(
             );
         }
     }
+
     lines.iter().map(|line| printable(line.as_bytes(), MAX_LINE_CHARS)).collect()
 }

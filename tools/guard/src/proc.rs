@@ -110,7 +110,7 @@ pub fn folder(pid: u32) -> Option<(PathBuf, PathBuf)> {
         link => Some((link.ok()?, folder)),
     };
     let of_thread = || {
-        // The count of links is 2, and one more for each thread.
+        // The task folder has two links, and one more for each thread. Give up if the process has only one thread.
         fs::metadata(path(pid, "task")).ok().filter(|about| about.nlink() > 3)?;
         numbers_in(&path(pid, "task")).find_map(|tid| with_program(path(pid, &format!("task/{tid}"))))
     };

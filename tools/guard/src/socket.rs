@@ -117,6 +117,7 @@ impl Published {
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
         BufReader::new((&stream).take(MAX_REQUEST_BYTES)).read_line(&mut line)?;
+
         let mut answers = self.0.lock();
         let json = match (serde_json::from_str(&line)?, &answers.journal) {
             _ if answers.confirmed.is_none_or(|at| at.elapsed() >= STALE_AFTER) => return Ok(()),
@@ -140,6 +141,7 @@ impl Published {
             (GuardRequest::Journal { from }, Some(journal)) => serde_json::to_vec(journal.page(from))?,
             (GuardRequest::Journal { .. }, None) => return Ok(()),
         };
+
         drop(answers);
         stream.write_all(&json)
     }

@@ -52,7 +52,7 @@ struct StoredHistory {
     versions: FileHistory,
 }
 
-/// The mark of a watching guard, which removes it when it stops in order.
+/// The marker file of a watching guard. The guard removes it when it stops cleanly.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watching {
     pub boot_id: String,
@@ -123,8 +123,8 @@ impl State {
         self.baseline().ok()??.identity
     }
 
-    /// Returns the root of the tree that the history is of. Fails if the folder is not where it was made, because
-    /// that path would then name another host's files.
+    /// Returns the root of the tree to which the history belongs. Fails if the state folder has moved, because the
+    /// recorded path would then name another host's files.
     pub fn root(&self) -> Result<Option<PathBuf>, Error> {
         match self.baseline()? {
             Some(Baseline { folder, .. }) if real_path(&self.0).ok().as_ref() != Some(&folder) => {

@@ -66,7 +66,8 @@ pub struct Tree {
     hashes: Hashes,
     /// The thread for the next short call. A thread that hangs is abandoned.
     worker: Cell<Option<Worker>>,
-    /// Tests for the end of the calls that have timed out. A path is not tried again while its call hangs.
+    /// For each call that has timed out, a function that tells whether it has ended. A path is not tried again while its
+    /// call hangs.
     hanging: RefCell<BTreeMap<HostPath, Box<dyn FnMut() -> bool>>>,
 }
 
@@ -262,6 +263,7 @@ impl Root {
     }
 
     fn replace(&self, mut path: HostPath, state: &FileState, content: &[u8]) -> io::Result<()> {
+        // If the version was a link, replace its target. The link must still lead there directly.
         if let Some(link) = &state.link {
             let target = HostPath::of_raw(&path.split().0.raw().join(unescape(link.as_bytes())));
             if self.link(&path).is_none_or(|now| escape(now.as_os_str().as_bytes()) != *link)
@@ -273,6 +275,7 @@ impl Root {
             }
             path = target;
         }
+
         let folder = self.open(&path.split().0, OFlags::DIRECTORY)?;
         let raw = path.raw();
         holdfast_atomic::replace(
@@ -387,7 +390,8 @@ impl Root {
         let known = hashes().get(&key).cloned();
         let (state, bytes) =
             known.map_or_else(|| self.read_state(&file, &about), |state| Ok((state, Vec::new())))?;
-        // A write within the same tick of the clock would not change the identity.
+        // Remember the hash only of a file that has not just changed. Another write within the same clock tick would not
+        // change the file's identity.
         if state.is_large && about.ctime() + 1 < crate::host::now().0 as i64 {
             let mut hashes = hashes();
             hashes.insert(key, state.clone());
@@ -408,6 +412,7 @@ impl Root {
         } else {
             MAX_CONTENT_BYTES
         };
+
         let mut bytes = Vec::new();
         let mut size = 0;
         let mut md5 = Md5::default();
@@ -418,6 +423,7 @@ impl Root {
             md5::Digest::update(&mut md5, chunk);
             sha2::Digest::update(&mut hash, chunk);
         })?;
+
         let about = file.metadata()?;
         let is_hashed = size <= limit;
         let state = FileState {

@@ -58,7 +58,7 @@ impl Floods {
         }
         let text =
             format!("the host has sent more than {} {} a second for a minute", flood.rate(), flood.unit());
-        // An acceptance covers one program.
+        // Include the program, so that an acceptance covers only this program's floods.
         let program =
             sender.iter().flat_map(|author| author.processes.first()).map(|it| it.program.as_bytes()).next();
         let fingerprint = Fingerprint::of(&[text.as_bytes(), program.unwrap_or_default()]);
@@ -105,14 +105,18 @@ fn counters() -> io::Result<SentCounters> {
         let pairs = names.split_whitespace().zip(values.split_whitespace().skip(1));
         all.extend(pairs.filter_map(|(name, value)| Some((format!("{group}{name}"), value.parse().ok()?))));
     }
+
+    // Add each counter of IPv6 to its counterpart of IPv4.
     for (name, value) in v6.lines().filter_map(|line| line.split_once(char::is_whitespace)) {
         let name = name.replacen('6', "", 1).replace("OutForwDatagrams", "ForwDatagrams");
         *all.entry(name).or_default() += value.trim().parse().unwrap_or(0);
     }
+
     let total = |name: &str| all.get(name).copied().unwrap_or(0);
     let interfaces = String::from_utf8_lossy(&fs::read("/proc/self/net/dev")?).into_owned();
     let real =
         interfaces.lines().filter_map(|line| line.split_once(':')).filter(|(name, _)| name.trim() != "lo");
+
     Ok(SentCounters {
         outbound: real
             .filter_map(|(_, counts)| counts.split_whitespace().nth(SENT_PACKETS_COLUMN)?.parse::<u64>().ok())

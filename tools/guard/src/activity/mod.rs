@@ -76,7 +76,7 @@ impl Activity {
             .chain(&self.losses)
     }
 
-    /// Gives the new findings the parents that their processes had when they started.
+    /// Adds to each new finding the ancestry of its process, as recorded at its start.
     pub fn name_authors(&mut self, mut author: impl FnMut(u32) -> Author) {
         for suspect in self.suspects.iter_mut().filter(|suspect| suspect.needs_author) {
             let known = suspect.processes.first().map(|first| author(first.pid));
@@ -96,16 +96,19 @@ pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
     if !rustix::process::geteuid().is_root() {
         activity.not_checked.push("the processes of other users: run this as root".into());
     }
+
     let programs = Programs::new(root, request);
     let is_known = |id: ProcessId| last.suspects.iter().any(|suspect| suspect.processes.contains(&id));
     let ports = LazyCell::new(reachable_ports);
     let uptime = clock_gettime(ClockId::Boottime).tv_sec as u64;
     let mut hashed = BTreeMap::<u32, usize>::new();
+
     for pid in proc::pids() {
         root.step();
         let Some(program) = programs.of(pid) else { continue };
         let Some(origin) = programs.origin(&program, is_known) else { continue };
         let (Some(stat), Some(uid)) = (proc::stat(pid), proc::user(pid)) else { continue };
+
         let mut process = ObservedProcess {
             origin,
             program: program.path.to_string(),
@@ -114,6 +117,7 @@ pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
             listeners: listeners(&program, origin, || &ports),
             quarantine: None,
         };
+
         if request.is_installing && !is_known(stat.id) && programs.may_be_installed(&program, &process) {
             continue;
         } else if origin == Origin::Interpreter {
@@ -126,11 +130,13 @@ pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
             let key = format!("{} {} {uid}", program.file.0, program.file.1);
             let before = last.seen.get(&key).cloned().unwrap_or(SeenProgram { since: uptime, hash: None });
             let seen = activity.seen.entry(key).or_insert(before);
-            // A program that forks again and again has no old process.
+            // Count the age from when the program was first seen, because a program that keeps forking has no old process.
             process.age_seconds = process.age_seconds.max(uptime.saturating_sub(seen.since));
             if process.fact().is_none() {
                 continue;
             }
+
+            // Hash the program unless its hash is known, within the limit for each user.
             seen.hash.take_if(|(file, _)| *file != program.file);
             let hashed = hashed.entry(uid).or_default();
             *hashed += usize::from(seen.hash.is_none());
@@ -142,6 +148,7 @@ pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
                 .program
                 .clone_from(&seen.hash.get_or_insert_with(|| (program.file, programs.hash(&program, uid))).1);
         }
+
         process.quarantine = quarantine::holder_of(pid);
         activity.add(&process, stat.id, &program.path, &last);
     }
@@ -156,10 +163,12 @@ impl Activity {
 
     fn add(&mut self, process: &ObservedProcess, id: ProcessId, path: &HostPath, last: &Activity) {
         let Some(fact) = process.fact() else { return };
+
         let is_same = |other: &Suspect| other.condition.fact == fact;
         if let Some(same) = self.suspects.iter_mut().find(|suspect| is_same(suspect)) {
             same.processes.insert(id);
-        } else if self.suspects.iter().filter(|it| it.condition.owner == process.uid).count() >= MAX_PER_USER
+        } else if self.suspects.iter().filter(|other| other.condition.owner == process.uid).count()
+            >= MAX_PER_USER
         {
             self.note_crowd(process.uid);
         } else {

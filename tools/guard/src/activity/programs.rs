@@ -102,6 +102,8 @@ impl<'a> Programs<'a> {
     /// outside the tree.
     pub fn of(&self, pid: u32) -> Option<Program> {
         let (folder, link) = proc::folder(pid)?;
+
+        // Find the program's path within the tree.
         let has_root = || {
             let own = self.root.metadata(&HostPath::new("/")).ok();
             own.zip(fs::metadata(folder.join("root")).ok()).is_some_and(|(own, its)| is_same_file(&own, &its))
@@ -110,6 +112,7 @@ impl<'a> Programs<'a> {
         if !proc::shares_namespace(&folder, "pid") && !has_root() {
             return None;
         }
+
         // A user's own file system may refuse even root.
         let about = fs::metadata(folder.join("exe")).ok().or_else(|| fs::metadata(&folder).ok())?;
         let name = inside.as_os_str().as_bytes();
@@ -136,18 +139,21 @@ impl<'a> Programs<'a> {
         // An upgrade leaves the old file running. Only root can have put that file there.
         let is_replaced = program.is_deleted && present.is_some() && program.is_roots;
         let came_from_its_path = is_present || is_replaced;
+
         let is_older_than_upgrade = || {
             let is_vendors =
                 program.path.is_within_any(&["/usr"]) && !program.path.is_within_any(&["/usr/local"]);
             let id = proc::stat(program.pid).map(|stat| stat.id);
             is_vendors && program.is_roots && id.is_some_and(|id| id.start < self.upgraded && !is_known(id))
         };
-        // `guard expect` is the parent of an operator's command.
+
+        // The guard does not count as a daemon, because `guard expect` is the parent of an operator's command.
         let is_guard =
             |pid| proc::stat(pid).is_some_and(|stat| stat.name == holdfast_grammar::guard::PROGRAM);
         // Only root's Holdfast counts, because any user can start a program of their own below Holdfast's.
         let is_daemon = |pid| self.is_holdfast(pid) && proc::user(pid) == Some(0) && !is_guard(pid);
         let is_started_by_holdfast = || proc::ancestry(program.pid).any(|it| is_daemon(it.id.pid));
+
         match () {
             () if program.path.as_str() == proc::UNNAMED => Some(Origin::Unnamed),
             () if is_packaged && came_from_its_path && program.is_loader() => {

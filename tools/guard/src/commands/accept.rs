@@ -16,10 +16,12 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
         let _lock = lock()?;
         return undo(options, &state, &ids);
     }
+
     let reason = options.reason()?;
     let mut host = options.host(Some(&state))?;
     super::examine(&mut host);
     let findings = host.findings();
+
     let _lock = lock()?;
     let mut accepted = state.accepted().unwrap_or_else(|_| host.judge().accepted.clone());
     for id in &ids {
@@ -27,18 +29,20 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
             return Err(Error::NotAcceptable((*id).into()));
         }
     }
+
     let chosen = Vec::from_iter(findings.iter().filter(|finding| ids.contains(&finding.id())));
     accepted.extend(chosen.iter().map(|f| (f.fact.fingerprint.clone(), f.acceptance(now(), reason.clone()))));
     state.set_accepted(&accepted).map_err(|error| state.error(error))?;
+
     let open = findings.len() - chosen.len();
     if options.json {
         output::json(
             &json!({ "accepted": Vec::from_iter(chosen.iter().map(|f| f.id())), "open_findings": open }),
         );
     } else {
-        chosen
-            .iter()
-            .for_each(|f| output::line(format!("Accepted {} {}: {}", f.id(), f.place(), f.fact.text)));
+        chosen.iter().for_each(|finding| {
+            output::line(format!("Accepted {} {}: {}", finding.id(), finding.place(), finding.fact.text))
+        });
         output::line(format!("{} accepted, {open} still open.", output::count(chosen.len(), "finding")));
     }
     Ok(())

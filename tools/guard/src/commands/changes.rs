@@ -39,11 +39,13 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
             entries
         }
     };
+
     entries.retain(|entry| entry.path.is_within(&folder));
     if let Some(path) = only.filter(|_| entries.is_empty()) {
         return Err(Error::NoVersions(path));
     }
     entries.retain(|entry| Some(entry.at) >= options.since());
+
     if options.json {
         let entries = entries.iter().map(|Entry { at, path, version, count, text, authors, diff }| {
             json!({ "at": output::time(*at), "path": path.as_str(), "version": version, "count": count, "text": text, "authors": authors, "diff": diff })
@@ -69,12 +71,14 @@ fn witnessed(options: &Options<'_>, host: &str) -> Result<Vec<Entry>, Error> {
     let data =
         given.or_else(|| std::env::var_os(DIR_VARIABLE).map(PathBuf::from)).unwrap_or(DEFAULT_DIR.into());
     let failed = |source| Error::State { folder: data.clone(), source };
+
     let name = |copy: &JournalCopy| copy.load().map(|(name, _)| name).unwrap_or_default();
     let copies = JournalCopy::all(&data).map_err(failed)?;
     let by_id = copies.iter().find(|copy| copy.host().to_string() == host);
     let Some(copy) = by_id.or_else(|| copies.iter().find(|copy| name(copy) == host)) else {
         return Err(Error::NotWitnessed { host: host.into(), data });
     };
+
     let mut entries = Vec::new();
     let mut last = None;
     let damaged = copy.read(|entry| {
@@ -94,6 +98,7 @@ fn witnessed(options: &Options<'_>, host: &str) -> Result<Vec<Entry>, Error> {
         entries.push(Entry::new(at, path, text, Vec::new()));
         last = Some(entry);
     });
+
     if let damaged @ 1.. = damaged.map_err(failed)? {
         output::log(format!(
             "holdfast: this copy has {}; see the other witness too",
@@ -106,6 +111,7 @@ fn witnessed(options: &Options<'_>, host: &str) -> Result<Vec<Entry>, Error> {
             output::time(last.record.at)
         ));
     }
+
     Ok(entries)
 }
 
@@ -134,14 +140,17 @@ fn entries(state: &State, folder: &HostPath, options: &Options<'_>) -> std::io::
             before = Some(version);
         }
     }
+
     entries.extend(state.links()?.changes().iter().map(|change| {
         let times = format!(", {} times since {}", change.count, output::time(change.first));
         let text = format!("{}{}", change.verb(), if change.count > 1 { &times } else { "" });
         let path = format!("/sys/class/net/{}", change.link);
         Entry { count: change.count, ..Entry::new(change.last, path, text, vec![change.author.clone()]) }
     }));
+
     let runs = state.ledger()?.log.into_iter();
     entries.extend(runs.map(|(at, text)| Entry::new(at, crate::packages::STATUS.into(), text, Vec::new())));
+
     entries.extend(state.accepted()?.into_iter().map(|(fact, accepted)| {
         let text = accepted.describe(&fact);
         Entry::new(accepted.at, accepted.path, text, Vec::new())

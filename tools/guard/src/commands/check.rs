@@ -22,13 +22,16 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
         Err(Error::StateNeeded) => (None, Vec::new()),
         Err(error) => (None, vec![format!("authors and accepted findings: {error}")]),
     };
+
     let mut host = options.host(state.as_ref())?;
     super::examine(&mut host);
     require_files(&host)?;
+
     let name = host_name(&host);
     let findings = host.findings();
     let mut not_checked = host.not_checked();
     not_checked.extend(Vec::from_iter(limits.into_iter().filter(|limit| !not_checked.contains(limit))));
+
     if options.json {
         let findings = Vec::from_iter(findings.iter().map(|finding| to_json(finding, &name)));
         output::json(&json!({ "findings": findings, "not_checked": not_checked }));
@@ -44,6 +47,7 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
         }
         print_not_checked(&not_checked);
     }
+
     match findings.iter().any(|finding| finding.fact.level > Level::Note) {
         false if host.is_installing() => Err(Error::Installing),
         has_findings => Ok(ExitCode::from(u8::from(has_findings))),

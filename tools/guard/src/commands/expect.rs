@@ -35,6 +35,7 @@ const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
 pub fn run(options: &Options<'_>, umask: Mode) -> Result<ExitCode, Error> {
     let state = options.history()?;
     let arguments = options.arguments;
+
     if let Some(id) = arguments.get_one::<String>("end") {
         end(options, &state, |it| approval_key(it).id() == id)?;
     } else if arguments.contains_id("end") {
@@ -47,9 +48,11 @@ pub fn run(options: &Options<'_>, umask: Mode) -> Result<ExitCode, Error> {
         if let [program, words @ ..] =
             &Vec::from_iter(arguments.get_many::<OsString>("command").into_iter().flatten())[..]
         {
+            // The command runs with the caller's umask, and not with the guard's strict one.
             let own = rustix::process::umask(umask);
             let status = Command::new(program).args(words).status();
             rustix::process::umask(own);
+
             if let Err(error) = end(options, &state, |it| it.command == approval.command) {
                 output::failure(&error, options.json);
             }
@@ -92,6 +95,7 @@ fn new_approval(options: &Options<'_>, caller: &Author) -> Result<Approval, Erro
         .map(|stat| stat.process())
         .filter(|_| arguments.contains_id("command"));
     let command = own.map(|own| ApprovedCommand { pid: own.pid, started_ms: own.started_ms });
+
     let login = match arguments.get_one::<String>("key") {
         Some(key) => Some(Login {
             account: arguments.get_one::<String>("account").map_or("root".into(), Clone::clone),
@@ -101,11 +105,13 @@ fn new_approval(options: &Options<'_>, caller: &Author) -> Result<Approval, Erro
         None if command.is_some() => None,
         None => Some(caller.direct_login().cloned().ok_or(Error::NoLogin)?),
     };
+
     let mut approver = caller.login.as_ref().map_or(caller.to_string(), Login::to_string);
     approver.truncate(approver.floor_char_boundary(MAX_APPROVAL_TEXT_BYTES));
     let seconds = arguments.get_one::<Duration>("for").map_or(DEFAULT_SECONDS, Duration::as_secs);
     let approval =
         Approval { reason: options.reason()?, approver, login, command, from: now(), seconds, ended: None };
+
     match approval.is_valid() {
         true => Ok(approval),
         false if seconds > holdfast_alarm::MAX_APPROVAL_SECONDS => Err(Error::ApprovalTooLong),

@@ -94,7 +94,8 @@ impl Options<'_> {
     }
 
     fn host_without_packages(&self, state: Option<&State>) -> Result<Host, Error> {
-        // The default history is this host's, even if it was begun on a mounted disk.
+        // Use the root that the history has recorded only if the operator chose the state folder. The default folder
+        // belongs to this host, even if its history was begun on a mounted disk.
         let is_open = self.path("root").is_none() && self.chosen_state().is_some();
         let recorded = state.filter(|_| is_open).map(State::root).transpose()?.flatten();
         Host::open(self.path("root").or(recorded.as_deref()).unwrap_or(Path::new("/")), state.cloned())
@@ -136,17 +137,21 @@ fn baseline(options: &Options<'_>) -> Result<(), Error> {
     let (mut host, state) = options.host_to_record()?;
     host.refresh_packages();
     let suspects = survey(&mut host);
+
     let _lock = state.lock().map_err(|error| state.error(error))?;
     host.record_all(suspects);
     host.save(|| true).map_err(|error| state.error(error))?;
     check::require_files(&host)?;
+
     let files = host.files().count();
     let findings = host.findings().len();
     let not_checked = host.not_checked();
+
     if options.json {
         output::json(&json!({ "files": files, "open_findings": findings, "not_checked": not_checked }));
         return Ok(());
     }
+
     output::line(format!("Recorded {} in {}.", output::count(files, "file"), state.folder().display()));
     if findings > 0 {
         output::line(format!(

@@ -25,9 +25,11 @@ fn begin(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
     let mut host = options.host(Some(state))?;
     super::examine(&mut host);
     let findings = host.findings();
+
     let refused = |why: std::io::Error| Error::NoQuarantine { id: id.into(), why: why.to_string() };
     let plan = Plan::new(&host, &findings, super::finding_by_id(&findings, id)?).map_err(refused)?;
     let processes = plan.find_processes(&host, &[]).map_err(refused)?;
+
     let processes = processes.iter().map(|it| format!("freeze process {}: {}", it.pid, proc::author(it.pid)));
     let files = plan.files().iter().map(|step| match &step.edit {
         Some(edit) => {
@@ -41,6 +43,7 @@ fn begin(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
         None => format!("move {} into the quarantine", step.path),
     });
     let steps = Vec::from_iter(processes.chain(files));
+
     let is_confirmed = options.arguments.get_flag("yes");
     if steps.is_empty() {
         return Err(refused(std::io::Error::other("its processes have exited")));
@@ -53,8 +56,10 @@ fn begin(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
     if !is_confirmed {
         return Err(Error::PlanOnly);
     }
+
     let _lock = state.lock().map_err(|error| state.error(error))?;
     let quarantine = Quarantine::begin(&host, state, &plan).map_err(|source| Error::Quarantine { source })?;
+
     match options.json {
         true => output::json(&to_json(&host, &quarantine)),
         false => output::line(format!(
@@ -72,12 +77,14 @@ fn undo(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
     let mut all = Quarantine::all(state).map_err(|error| state.error(error))?;
     all.retain(|quarantine| quarantine.record().id == id);
     let (record, thawed) = all.pop().ok_or_else(|| Error::NotQuarantined(id.into()))?.undo(&host)?;
+
     if options.json {
         output::json(&json!({ "undone": record, "thawed": thawed, "earlier_quarantines": all.len() }));
     } else {
         let at = output::time(record.at);
         let files = output::count(record.files.len(), "file");
         output::line(format!("Undone: the quarantine of {at}, with {files}."));
+
         if !record.processes.is_empty() {
             output::line(format!(
                 "Processes that run again: {} of {}.",

@@ -55,7 +55,7 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
     Ok(ExitCode::from(u8::from(!failures.is_empty())))
 }
 
-/// Examines all files, and begins anew if the system disk was too busy. Returns false if the disk stays busy.
+/// Examines all files, and starts again if the system disk was too busy. Returns false if the disk stays busy.
 fn examine_patiently(host: &mut Host) -> bool {
     let deadline = Instant::now() + BUSY_DISK_WAIT;
     loop {
@@ -99,18 +99,24 @@ fn repair(host: &mut Host, state: &State, path: &HostPath, file: &ExaminedFile) 
     if place.is_secret {
         return Err(doubt(Doubt::GrantsAccess));
     }
+
     // Without the acceptances, every job of the operator would be left out.
     state.accepted().map_err(|error| state.error(error))?;
+
     let about = host.tree().metadata(path).map_err(|source| Error::Read { path: path.clone(), source })?;
     let changed = UnixSeconds(about.map_or(0, |about| about.ctime() as u64));
     let present = read(host, path)?.and_then(|file| file.content).unwrap_or_default();
     let version = file.repair_version(changed, &present).map_err(doubt)?;
     let stored = version.file.as_ref().and_then(|about| Some((about, state.content(path, about)?)));
     let (attributes, content) = stored.ok_or(doubt(Doubt::NoVersion))?;
+
+    // Judge the version as if it were the present file, to find the lines that must stay out.
     let whole = HostFile { state: attributes.clone(), content: Some(content.clone()), target: None };
     let whole = host.examine(path, Some(&whole)).clone();
     let left_out = host.judge().lines_to_leave_out(&whole).map_err(doubt)?;
     let repaired = without_lines(&content, &left_out);
+
+    // Refuse a repair that would undo a later edit, or leave nothing.
     let later = file.history.versions().iter().filter(|later| later.number > version.number);
     let later =
         Vec::from_iter(later.filter_map(|later| state.content(path, later.file.as_ref()?)).chain([present]));
@@ -121,6 +127,7 @@ fn repair(host: &mut Host, state: &State, path: &HostPath, file: &ExaminedFile) 
     if is_edited || repaired.is_empty() {
         return Err(doubt(if is_edited { Doubt::LaterEdits } else { Doubt::OpenFinding }));
     }
+
     replace(
         host,
         state,
@@ -132,7 +139,7 @@ fn repair(host: &mut Host, state: &State, path: &HostPath, file: &ExaminedFile) 
     Ok(Repaired { path: path.to_string(), restored: version.number, left_out })
 }
 
-/// Records that the repair has left a file empty. That version raises the alarm.
+/// Records a version which says that the repair has left the file empty. This version raises the alarm.
 fn record_unrepaired(host: &mut Host, state: &State, path: &HostPath) -> Result<(), Error> {
     let _lock = state.lock().map_err(|error| state.error(error))?;
     let present = read(host, path)?;

@@ -34,21 +34,24 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
     if state.history(&path).map_err(|error| state.error(error))?.versions().is_empty() {
         return Err(Error::NoVersions(path));
     }
+
     // The facts about a script depend on the jobs that run it.
     host.examine_all(Default::default());
     let present = read(&host, &path)?;
     let file = host.examine(&path, present.as_ref()).clone();
     let grants_access = host.homes().place(&path).is_some_and(|place| place.is_secret);
+
     let choice = match options.arguments.get_one::<u32>("number").copied() {
-        Some(number) => {
-            choose(&state, &path, &file, |file| file.history.versions().iter().find(|v| v.number == number))
-                .ok_or_else(|| Error::NoSuchVersion { path: path.clone(), number })?
-        }
+        Some(number) => choose(&state, &path, &file, |file| {
+            file.history.versions().iter().find(|version| version.number == number)
+        })
+        .ok_or_else(|| Error::NoSuchVersion { path: path.clone(), number })?,
         None if !host.judge().needs_restore(&file) => return Err(Error::NothingWrong(path)),
         None if grants_access && !host.judge().is_damaged(&file) => return Err(Error::MayGiveAccess(path)),
         None => choose(&state, &path, &file, |file| host.judge().good_version(file))
             .ok_or_else(|| Error::NoGoodVersion(path.clone()))?,
     };
+
     let number = choice.version.number;
     let at = output::time(choice.version.at);
     let old = (file.file.as_ref(), present.as_ref().and_then(|present| present.content.as_deref()));
@@ -57,6 +60,7 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
         grants_access
             .then(|| format!("(every account, password, key and rule in it will be as it was on {at})")),
     );
+
     if !options.json {
         let warning = if choice.version.is_damaged() || choice.version.is_partial {
             ", which is not whole,"
@@ -66,9 +70,11 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
         output::line(format!("Version {number} of {at}{warning} changes {path} like this:"));
         diff.iter().for_each(|line| output::line(format!("    {line}")));
     }
+
     if !options.arguments.get_flag("yes") && (options.json || !confirm()) {
         return Err(Error::NotConfirmed);
     }
+
     let kept = replace(
         &mut host,
         &state,
@@ -77,6 +83,7 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
         (&choice.file, &choice.content),
         Source::Restored(number),
     )?;
+
     let place = match &kept {
         Kept::Version(number) => format!("version {number} of the history"),
         Kept::File(path) => format!("{path}, because the history cannot be written"),
@@ -139,6 +146,7 @@ pub fn replace(
         _ => Err(Error::ChangedMeanwhile(path.clone())),
     };
     let failed = |source| Error::Restore { path: path.clone(), source };
+
     let present = read_unchanged(host)?;
     let content = present.as_ref().map_or(Some(&[][..]), |file| file.content.as_deref());
     let content = content.ok_or_else(|| Error::TooLarge(path.clone()))?;
@@ -148,7 +156,8 @@ pub fn replace(
             host.examine(path, present.as_ref()).history.versions().last().map_or(0, |last| last.number),
         )
     } else {
-        // A full state disk must not keep a file damaged. Every reader skips this name.
+        // Keep the copy beside the file, because a full state disk must not prevent the restore. Programs that read the
+        // folder skip a name of this form.
         let (folder, name) = path.split();
         let copy = HostPath::new(format!("{folder}/.{name}.replaced-{}~", now().0));
         host.tree()
@@ -156,9 +165,11 @@ pub fn replace(
             .map_err(failed)?;
         Kept::File(copy.to_string())
     };
+
     // Check the file again, because it may have changed during the flushes above.
     read_unchanged(host)?;
     host.tree().replace(path, attributes, new).map_err(failed)?;
+
     let restored = read(host, path)?.filter(|file| file.content.as_deref() == Some(new));
     host.record(
         path,

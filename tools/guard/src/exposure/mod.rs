@@ -56,6 +56,7 @@ pub fn survey(root: &Root, request: &Request, last: Memory) -> Exposure {
         Vec::new()
     });
     exposure.add_passwords(root, &hashes);
+
     let sshd = sshd::Config::read(root);
     if let Some(file) =
         sshd.iter().filter(|sshd| sshd.takes_password(true)).find_map(|sshd| sshd.permitting_file.as_ref())
@@ -68,6 +69,7 @@ pub fn survey(root: &Root, request: &Request, last: Memory) -> Exposure {
         let remedy = "give root an ssh key, set `PermitRootLogin prohibit-password`, and reload sshd";
         exposure.add(FindingCode::RootPasswordLogin, level, file.as_str(), text.into(), "", remedy);
     }
+
     if let Some(seconds) = request.log_seconds {
         match sshd_log::attempts(root, &request.real_root, seconds) {
             Ok(attempts) => exposure.memory.note(&attempts),
@@ -75,6 +77,7 @@ pub fn survey(root: &Root, request: &Request, last: Memory) -> Exposure {
         }
     }
     exposure.add_logins();
+
     let listeners = request.is_live.then(ports::public_listeners).transpose().unwrap_or_else(|error| {
         exposure.not_checked.push(format!("ports: {error}"));
         None
@@ -85,6 +88,7 @@ pub fn survey(root: &Root, request: &Request, last: Memory) -> Exposure {
         let remedy = "bind the service to the cluster's private network; the guard cannot see whether a firewall closes the port";
         exposure.add(FindingCode::PortPublic, Level::Warning, "/proc/net/tcp", text, "", remedy);
     }
+
     let is_reached = exposure.memory.reached.is_some_and(|at| now().0.abs_diff(at.0) < REACHED_SECONDS);
     let is_public =
         |sshd: &sshd::Config| is_reached || listeners.iter().flatten().any(|port| sshd.has_port(*port));
@@ -96,6 +100,7 @@ pub fn survey(root: &Root, request: &Request, last: Memory) -> Exposure {
             "use ssh keys, set `PasswordAuthentication no` here and in sshd_config.d, and reload sshd";
         exposure.add(FindingCode::PortPublic, Level::Warning, sshd::CONFIG, text, "", remedy);
     }
+
     exposure
 }
 

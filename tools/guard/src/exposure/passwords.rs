@@ -74,6 +74,7 @@ impl Exposure {
     pub(super) fn add_passwords(&mut self, root: &Root, hashes: &[(Account, String)]) {
         let known = std::mem::take(&mut self.memory.weak);
         let mut tried = 0;
+
         for (account, hash) in hashes.iter().filter(|(_, hash)| is_usable(hash)) {
             let key = sha256(hash.as_bytes());
             let name = &account.name;
@@ -95,6 +96,7 @@ impl Exposure {
                 }
             };
             self.memory.weak.insert(key, is_weak);
+
             if is_weak {
                 let text = format!(
                     "the password of {name} is {}",

@@ -67,6 +67,7 @@ impl Config {
         } else {
             root.bytes(path, MAX_CONTENT_BYTES).unwrap_or_default()
         };
+
         for (keyword, value) in lines_of(&content).map(|line| ssh::option(&line)) {
             let keyword = keyword.replace("challengeresponse", "kbdinteractive");
             if keyword == "match" && self.blocks.len() < MAX_OPTIONS {
@@ -87,6 +88,7 @@ impl Config {
                             && (name.starts_with('.') || !file.split().1.starts_with('.'))
                     });
                     files.sort();
+
                     files.iter().for_each(|file| self.include(root, file, block));
                 }
             } else if KEYWORDS.contains(&keyword.as_str()) && self.options.len() < MAX_OPTIONS {
@@ -119,6 +121,8 @@ impl Config {
             ["address", networks] if !is_root && networks.split(',').all(is_private) => Some(false),
             _ => None,
         };
+
+        // Try each block that applies only to some connections, and then none of them.
         let optional = (0..self.blocks.len()).filter(|block| applies(*block).is_none());
         optional.map(Some).chain([None]).any(|chosen| {
             // The first value in a matching block wins, and then the first one outside the blocks.
@@ -131,10 +135,12 @@ impl Config {
                     .or(all.find(|(block, ..)| block.is_none()))
                     .map_or(default, |(.., value)| value.as_str())
             };
+
             let has_method = value("passwordauthentication", "yes") == "yes"
                 || value("kbdinteractiveauthentication", "yes") == "yes" && value("usepam", "no") == "yes";
             let needs_key =
                 value("authenticationmethods", "any").split(' ').all(|list| list.contains("publickey"));
+
             // Repeated lists of users or groups add up. Root's group is also named "root".
             let list = |keyword: &str| {
                 let all = self.options.iter().filter(|(block, name, _)| {
@@ -152,6 +158,7 @@ impl Config {
                     .map(list)
                     .iter()
                     .any(|list| lists_root(&list.replace('@', "?")));
+
             has_method && !needs_key && (admits_root || !is_root)
         })
     }

@@ -133,10 +133,12 @@ pub fn passwd(source: &Source<'_>) -> Vec<Effect> {
             effects.push(if is_nis(&line) { line.effect() } else { invalid(&line) });
             continue;
         };
+
         let Account { name, password, uid, gid, shell, .. } = &account;
         let effect = |what: &str, detail: &str| {
             line.effect_of(format!("{name} {what} {detail}")).saying(format!("the account {name} {what}"))
         };
+
         if *uid == 0 && name != "root" {
             effects.push(effect("has root's user ID", "").at(Level::Critical));
         } else if name != "root" && PRIVILEGED_GROUP_IDS.contains(gid) {
@@ -145,6 +147,7 @@ pub fn passwd(source: &Source<'_>) -> Vec<Effect> {
         effects.extend(
             is_usable(password).then(|| effect("has its password in /etc/passwd, or needs none", password)),
         );
+
         let locked = Effect { is_stock: true, ..effect("has no shell", "") };
         let was_locked = source.history.has_stock(&fingerprint(source.path, &locked.identity));
         if !account.has_shell() {
@@ -172,7 +175,8 @@ pub fn shadow(source: &Source<'_>) -> Vec<Effect> {
         let name = escape(name.as_bytes());
         let account = source.host.accounts.iter().find(|account| account.name == name);
         let is_root = account.is_some_and(|account| account.uid == 0);
-        // People change their own passwords. Every host has some password from its installation.
+        // A user's hash is no part of the identity, because people change their own passwords. The passwords of root and
+        // of people count as stock at the first look, because they come from the installation.
         let effect = line.effect_of(match account {
             Some(account) if !is_root => account.uid.to_string(),
             _ => format!("{name} {hash}"),
@@ -197,20 +201,24 @@ pub fn group(source: &Source<'_>) -> Vec<Effect> {
                 continue;
             }
         };
+
         if !PRIVILEGED_GROUPS.contains(&name)
             && !third.parse().is_ok_and(|id| PRIVILEGED_GROUP_IDS.contains(&id))
         {
             continue;
         }
+
         let effect = |text: String, detail: &str| {
             line.effect_of(format!("{text} {detail}")).saying(escape(text.as_bytes()))
         };
+
         // The members in /etc/gshadow repeat those in /etc/group. Its third field lists the administrators.
         let users =
             if is_shadow { third } else { members }.split(',').filter(|user| !["", "root"].contains(user));
         effects.extend(
             users.map(|user| effect(format!("the account {user} is in the privileged group {name}"), "")),
         );
+
         let has_password = !password.is_empty() && is_usable(password);
         effects.extend(
             has_password.then(|| effect(format!("a password opens the privileged group {name}"), password)),
@@ -226,6 +234,7 @@ pub fn sudoers(source: &Source<'_>) -> Vec<Effect> {
             !rest.starts_with("include") && !rest.starts_with(|c: char| c.is_ascii_digit())
         })
     };
+
     let effect = |line: Line| {
         let text = line.words().join(" ");
         let effect = line.effect_of(text.clone());
@@ -238,6 +247,7 @@ pub fn sudoers(source: &Source<'_>) -> Vec<Effect> {
             _ => Some(effect),
         }
     };
+
     let lines = readings(all_lines(source.content).filter(|line| !is_comment(line))).into_iter();
     let may_be_rule = |line: &Line| ["=", "include", "Defaults"].iter().any(|part| line.text.contains(part));
     lines

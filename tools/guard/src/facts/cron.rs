@@ -19,6 +19,7 @@ pub fn effects(owner: Option<&str>, content: &[u8]) -> Vec<Effect> {
     let effect = |number, identity: &[u8], text| {
         Effect { line: Some(number), identity: escape(identity), ..Effect::default() }.saying(text)
     };
+
     let mut effects = Vec::new();
     let mut error = table.errors.first().map(|first| (first.line, first.kind.message()));
     let mut entries = table.entries.iter().peekable();
@@ -45,6 +46,7 @@ pub fn effects(owner: Option<&str>, content: &[u8]) -> Vec<Effect> {
             effects.push(effect(number, raw, "cron may run this malformed line".into()));
         }
     }
+
     let error = error.map(|(number, why)| {
         let identity = [b"invalid\n", lines.get(number as usize - 1).copied().unwrap_or_default()].concat();
         let error = effect(number, &identity, format!("{why}; cron probably ignores the whole file"));

@@ -51,7 +51,7 @@ fn nuls(place: &Place, path: &HostPath, content: &[u8]) -> Option<Fact> {
     let mut nuls = NulMap::default();
     nuls.feed(0, content);
     let first = nuls.runs.first()?;
-    // A folder may also hold programs and archives.
+    // NUL bytes are normal in programs and archives, which a watched folder may also hold.
     let is_text =
         str::from_utf8(content).is_ok() && !content.starts_with(b"\x7fELF") && !has_archive(content);
     if !is_required(path) && !place.grammar.is_crontab() && !is_text {
@@ -93,11 +93,13 @@ fn loosened(
                 || file.mode & 0o020 != 0 && file.xattrs.contains_key(ACCESS_ACL)
         }
     };
+
     let is_public =
         |file: &FileState| ["/etc/shadow", "/etc/gshadow"].contains(&path.as_str()) && file.mode & 0o004 != 0;
     let is_new = |test: &dyn Fn(&FileState) -> bool| {
         test(now) && history.states().any(|state| state.size > 0 && !test(state))
     };
+
     let consequence = if place.grammar.is_crontab() { ", so cron ignores it" } else { "" };
     let was_there = host.is_first_look
         || history.versions().first().is_some_and(|first| first.source == Source::Baseline);

@@ -140,6 +140,7 @@ pub fn logrotate(source: &Source<'_>) -> Vec<Effect> {
 pub fn changes_system_file(line: &str) -> bool {
     let words = Vec::from_iter(line.split_whitespace().map(|word| word.trim_matches(['"', '\''])));
     let [kind, path, rest @ ..] = &words[..] else { return false };
+
     let is_data =
         HostPath::new(path).is_within_any(&[
             "/run",
@@ -152,6 +153,7 @@ pub fn changes_system_file(line: &str) -> bool {
             "/sys",
             "/srv",
         ]) && !has_any(path, &["..", "systemd", "udev", "dpkg", "uevent_helper", "modprobe", "/.", "*"]);
+
     let is_setting =
         kind.starts_with('w') && path.starts_with("/proc/sys/") && !sets_kernel_helper(&format!("{path}=|"));
     let is_set_id = rest
@@ -166,6 +168,7 @@ pub fn changes_system_file(line: &str) -> bool {
         && !path.contains("..")
         && matches!(rest, ["0600", "-", "-", "-", _]);
     let is_cleanup = kind.starts_with(['x', 'X', 'r', 'R']);
+
     let is_harmless = is_roots_folder || is_roots_device || is_cleanup;
     let is_system_file = !is_data && !is_setting;
     !is_harmless && (is_set_id || is_system_file)
@@ -340,6 +343,7 @@ pub fn runs_tool_hook(line: &str) -> bool {
         "= !",
         "= \"!",
     ];
+
     let is_comment = line.starts_with(['"', ';']);
     let sets_unusual_editor = line
         .split_once('=')
@@ -354,6 +358,7 @@ pub fn apt(source: &Source<'_>) -> Vec<Effect> {
         line.text.starts_with("//") || line.text.starts_with('#') && !line.text.starts_with("#include")
     };
     let lines = Vec::from_iter(all_lines(source.content).filter(|line| !is_comment(line)));
+
     let hooks = [
         "invoke",
         "pre-install-pkgs",
@@ -371,6 +376,7 @@ pub fn apt(source: &Source<'_>) -> Vec<Effect> {
         "gpgv",
         "dpkg::path",
     ];
+
     let names_hook = |line: &Line| {
         has_any(&String::from_iter(line.text.split('"').step_by(2)).replace("Binary", ""), &hooks)
             || has_any(&line.text, &["invoke"])
@@ -379,6 +385,7 @@ pub fn apt(source: &Source<'_>) -> Vec<Effect> {
         has_any(&line.text, &["unauthenticated", "allowinsecure"])
             && !has_any(&line.text, &["false", "\"0\"", "\"no\""])
     };
+
     let has_hook = lines.iter().any(names_hook);
     let effects = lines.iter().filter(|line| {
         is_unsigned(line) || has_hook && (names_hook(line) || line.text.starts_with(['"', '{']))

@@ -137,7 +137,7 @@ fn all_lines(content: &[u8]) -> impl Iterator<Item = Line> {
     });
     parts.filter_map(|(number, at, part)| {
         let text = str::from_utf8(part).map_or_else(|_| crate::path::escape(part), str::to_owned);
-        // For the other readers, a "#" after a carriage return begins no comment.
+        // Keep the text after a carriage return and a "#". It is no comment for readers that do not end a line there.
         let text = text
             .trim_start_matches(|c| c == ' ' || c == '\t' || at > 0 && c == '#')
             .trim_end_matches([' ', '\t']);
@@ -173,14 +173,17 @@ pub fn of(
     let reader = host.homes.reader(path);
     let shipped = host.database.shipped(path);
     let is_program = matches!(shipped, Some(Shipped::File(_)));
+
     let mut facts = reader
         .filter(|_| !is_program)
         .map(|place| damage::of(host, place, path, file, history))
         .unwrap_or_default();
+
     let Some(file) = file.filter(|file| !is_explained_link(host, path, file)) else { return facts };
     let has_nuls = !facts.is_empty() && file.content.as_ref().is_some_and(|content| content.contains(&0));
     let is_read = reader.is_some() || run_by.is_some();
     facts.extend(programs::facts(host, path, file, is_read));
+
     let source = Source { host, path, content: file.content.as_deref().unwrap_or_default(), history };
     if is_program || file.state.size == 0 {
         return facts;
@@ -205,12 +208,14 @@ pub fn of(
 pub fn is_explained_link(host: Context<'_>, path: &HostPath, file: &HostFile) -> bool {
     let Some(target) = &file.target else { return false };
     let Some(place) = host.homes.place(path).filter(|place| place.is_configuration()) else { return false };
+
     let shipped_link = host.database.shipped(path);
     let shipped_target = host.database.shipped(target);
     let replaces_packaged_file = matches!(shipped_link, Some(Shipped::File(_) | Shipped::Forged));
     if replaces_packaged_file || units::opens_root_shell(target.as_str()) {
         return false;
     }
+
     let is_link_packaged = shipped_link.is_some();
     let is_target_packaged = matches!(shipped_target, Some(Shipped::File(_)));
     let is_target_in_same_place =
@@ -218,10 +223,12 @@ pub fn is_explained_link(host: Context<'_>, path: &HostPath, file: &HostFile) ->
     if is_target_in_same_place {
         return place.links_enable || is_link_packaged && is_target_packaged;
     }
+
     // A package may link one of its configuration files into a folder of hooks. That file must be unchanged.
     if is_link_packaged && matches!(shipped_target, Some(Shipped::Conffile(_))) {
         return host.database.md5(target) == file.state.md5;
     }
+
     // A link to a program such as a shell would run that program as a hook.
     let is_target_system_program = shell::is_system_folder(target.split().0.as_str());
     let has_name_of_target = path.split().1 == target.split().1;
@@ -233,6 +240,8 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
     let md5 = source.host.database.md5(source.path);
     let is_packaged = md5.is_some() && md5 == file.state.md5;
     let mut own = effects(source, place, file);
+
+    // An effect counts as stock if one of the file's templates has it too.
     let mut stock = BTreeSet::new();
     if !is_packaged && file.target.is_none() && own.iter().any(|effect| !effect.is_stock) {
         for template in templates(source.host, source.path) {
@@ -251,11 +260,13 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
             );
         }
     }
-    // A link may lead to credentials.
+
+    // Never quote the lines of a secret file, or of a link, which may lead to credentials.
     let is_private = place.is_secret || file.target.is_some();
     let mut lookups = lookups(file);
     let lines = Vec::from_iter(source.content.split(|byte| *byte == b'\n'));
     let quote = |number: u64| Some(printable(lines.get(number as usize - 1)?.trim_ascii(), MAX_QUOTE_CHARS));
+
     let convert = |mut effect: Effect| {
         effect.is_stock |= stock.contains(&effect.identity);
         effect.text.get_or_insert_with(|| place.text.into());
@@ -264,7 +275,8 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
         effect.uses.retain(|_| is_open);
         let stands_alone = place.has_single_lines && !effect.affects_others;
         let fact = fact(source, place.code, effect, &mut lookups);
-        // An earlier version of the whole file may give access back, or lack the accounts of packages.
+        // Advise against a restore: an earlier version of the whole file may give access back, or lack the accounts of
+        // packages.
         let remedy = (place.is_secret && is_open && !fact.code.is_damage()).then(|| REVOKE.into());
         Fact { quote, remedy, stands_alone, ..fact }
     };
@@ -309,6 +321,7 @@ fn effects(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Effect> {
         Grammar::Lines(is_effect) => Some(lines::matching(source.content, is_effect)),
         Grammar::Parsed(parse) => Some(parse(&source)),
     };
+
     let limit = if file.state.uid == 0 { MAX_EFFECTS } else { MAX_USER_EFFECTS };
     // An intruder must not be able to hide a critical effect by making the file long.
     let too_long = || {
@@ -319,11 +332,13 @@ fn effects(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Effect> {
         .unwrap_or_else(|| vec![too_long()])
 }
 
-/// Makes one effect of a file. The comments of a script are no part of it, but its writers are.
+/// Makes one effect of a whole file. Its identity leaves out the comments of a script, but includes the owner and whether
+/// everybody may write the file.
 fn whole_file(source: Source<'_>, file: &HostFile) -> Effect {
     let script = str::from_utf8(source.content)
         .ok()
         .filter(|text| !file.state.is_large && !text.contains(['\0', '\r']));
+
     let is_code = |(at, line): &(usize, &str)| {
         let names_interpreter = *at == 0 && line.starts_with("#!");
         // Python reads its encoding from a comment.
@@ -334,6 +349,7 @@ fn whole_file(source: Source<'_>, file: &HostFile) -> Effect {
     let code =
         script.map(|text| Vec::from_iter(text.split('\n').enumerate().filter(is_code).map(|(_, line)| line)));
     let content = code.as_ref().map_or(file.state.sha256.clone(), |code| code.join("\n"));
+
     let own = Use::Read(source.path.to_string());
     Effect {
         identity: format!("{} {} {content}", file.state.uid, file.state.mode & 0o002),
@@ -360,6 +376,8 @@ fn lookups(file: &HostFile) -> usize {
 /// Turns an effect into a fact. Looks up at most `lookups` paths, and subtracts their number from `lookups`.
 fn fact(source: Source<'_>, code: FindingCode, effect: Effect, lookups: &mut usize) -> Fact {
     let Effect { line, identity, text, level, uses, is_stock, .. } = effect;
+
+    // A pattern stands for itself and for the files that match it now.
     let expand = |used: Use| match &used {
         Use::Read(pattern) if pattern.contains('*') => {
             let pattern = HostPath::new(pattern);
@@ -370,10 +388,12 @@ fn fact(source: Source<'_>, code: FindingCode, effect: Effect, lookups: &mut usi
         }
         _ => vec![used],
     };
+
     let uses = Vec::from_iter(BTreeSet::from_iter(uses).into_iter().flat_map(expand).take(*lookups));
     *lookups -= uses.len();
     let programs =
         uses.iter().filter_map(|used| followed(source, used)).filter(|path| !path.as_str().contains('*'));
+
     let code = effect.code.unwrap_or(code);
     let level = level.unwrap_or(Level::Warning);
     Fact {
@@ -387,6 +407,7 @@ fn fact(source: Source<'_>, code: FindingCode, effect: Effect, lookups: &mut usi
 /// Returns the path of a file that a command uses, unless it is data or a packaged program.
 fn followed(Source { host, path: by, .. }: Source<'_>, used: &Use) -> Option<HostPath> {
     let (Use::Read(word) | Use::Run(word) | Use::Named(word)) = used;
+
     let home = || {
         let owner = host.accounts.iter().find(|account| account.name == by.split().1);
         host.homes.of(by).or(owner.map(|owner| owner.home.clone()))
@@ -396,10 +417,12 @@ fn followed(Source { host, path: by, .. }: Source<'_>, used: &Use) -> Option<Hos
         None => HostPath::new(word),
     };
     let path = host.database.canonical(path);
+
     let is_system = matches!(host.database.shipped(&path), Some(Shipped::File(_) | Shipped::Listed));
     if is_system || path.is_within_any(&["/proc", "/sys", "/dev"]) && !path.is_within_any(&["/dev/shm"]) {
         return None;
     }
+
     let about = host.tree.metadata(&path).ok().flatten();
     let is_executable = about.as_ref().map(|about| std::os::unix::fs::MetadataExt::mode(about) & 0o111 != 0);
     let is_followed = match used {
@@ -408,6 +431,7 @@ fn followed(Source { host, path: by, .. }: Source<'_>, used: &Use) -> Option<Hos
         Use::Run(_) => is_executable != Some(false),
         Use::Named(_) => is_executable == Some(true),
     };
+
     let is_alternative = || {
         host.tree
             .target(&path)

@@ -62,6 +62,7 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
     let mut authenticates = false;
     let without_comment =
         |line: Line| Line { text: line.text.split('#').next().unwrap_or_default().trim_end().into(), ..line };
+
     for (line, is_whole) in &readings(lines_of(source.content).map(without_comment)) {
         let words = line.words();
         let rule = normal(&line.words());
@@ -70,11 +71,13 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
             .iter()
             .find_map(|word| word.strip_suffix(".so"))
             .map(|name| name.strip_prefix("pam_").unwrap_or("/"));
+
         let is_required = words.get(1).is_some_and(|control| ["required", "requisite"].contains(control));
         has_denied |= step == "auth" && is_required && module == Some("deny");
         authenticates |= *is_whole
             && (words == ["@include", "common-auth"]
                 || step == "auth" && module.is_some_and(|it| PASSWORD_MODULES.contains(&it)));
+
         let is_harmless = match module {
             None => {
                 matches!(words[..], ["@include", file] if COMMON_FILES.contains(&file))
@@ -88,6 +91,7 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
                 RESTRICTING_MODULES.contains(&module) && (can_only_refuse || step == "session")
             }
         };
+
         if !is_harmless {
             effects.push(Effect {
                 is_stock: generated.contains(&rule) || generated.contains(&format!("{rule} nullok")),
@@ -96,7 +100,8 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
             });
         }
     }
-    // The history remembers that the file has asked for a password.
+
+    // Record the password check as a stock effect, so that the history shows when it is removed.
     let asks = Effect { identity: "asks for a password".into(), is_stock: true, ..Effect::default() };
     if authenticates {
         effects.push(asks);

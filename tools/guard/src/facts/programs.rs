@@ -99,7 +99,7 @@ const SOURCED_FOLDERS: [&str; 4] = [
 
 /// Returns true if others than root may write a file or folder. `owner` owns the tree, which a user may have unpacked.
 pub fn is_loose(mode: u32, uid: u32, gid: u32, owner: u32) -> bool {
-    // Packages give services their own folders, and their own set-user-ID programs.
+    // A service's account may own a folder or a set-user-ID program, because packages install those.
     let may_be_service = uid < FIRST_USER_ID && (mode & libc::S_IFMT == libc::S_IFDIR || mode & 0o4000 != 0);
     let is_writable_by_all = mode & 0o002 != 0;
     let is_owned_by_user = uid != owner && !may_be_service;
@@ -166,6 +166,7 @@ pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool)
     let is_intact = |path| database.md5(path).is_some_and(|md5| state.md5 == Some(md5));
     let is_executable = state.mode & 0o111 != 0;
     let is_code = is_executable || has_code_name(path);
+
     let fact = |level, text: String, identity: &str, remedy: Option<String>| Fact {
         remedy,
         ..Fact::new(
@@ -175,6 +176,7 @@ pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool)
             text,
         )
     };
+
     let package = database.package(path);
     let of_content = match database.shipped(path) {
         Some(Shipped::File(_)) if is_intact(path) && file.target.is_none() => None,
@@ -198,10 +200,12 @@ pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool)
         _ if is_read || is_intact(path) || database.packages.is_empty() => None,
         _ => unpackaged(host, path, file, is_code),
     };
+
     let remedy = package
         .filter(|_| database.shipped(path) != Some(Shipped::Listed))
         .map(|package| package.reinstall());
     let of_content = of_content.map(|(level, text)| fact(level, text, &state.sha256, remedy));
+
     // A link has no mode of its own, and the set-id bits of a configuration file mean nothing.
     let of_mode = rights(host, path, file, is_intact(path) || database.packages.is_empty()).filter(|_| {
         file.target.is_none() && (!is_read || is_binary(file) || database.shipped(path).is_some())
@@ -214,6 +218,7 @@ pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool)
             Some("unless its package needs that right, take it away with chmod, chown or setcap -r".into()),
         )
     });
+
     of_content.into_iter().chain(of_mode).collect()
 }
 
@@ -238,6 +243,7 @@ fn unpackaged(host: Context<'_>, path: &HostPath, file: &HostFile, is_code: bool
     let is_script =
         is_binary(file) || file.content.as_ref().is_some_and(|content| content.starts_with(b"#!"));
     let is_on_path = ["bin", "sbin"].contains(&folder.split().1) && host.homes.place(path).is_some();
+
     let has_library = || {
         ["x86_64", "aarch64"]
             .iter()
@@ -256,6 +262,7 @@ fn unpackaged(host: Context<'_>, path: &HostPath, file: &HostFile, is_code: bool
                 && has_library()
         }
     };
+
     let (level, text) = match () {
         () if !is_code => return None,
         () if is_shadow && !is_territory(path) => {
@@ -292,6 +299,7 @@ fn rights(
 ) -> Option<(Level, &'static str, String)> {
     let state = &file.state;
     let name = path.split().1;
+
     // A backup or a guest's tree holds copies of the system's programs.
     let is_copy = || {
         SYSTEM_FOLDERS.iter().any(|folder| {
@@ -301,6 +309,7 @@ fn rights(
         })
     };
     let is_known = |names: &[&str]| names.contains(&name) && (is_packaged && is_territory(path) || is_copy());
+
     let identity = format!(
         "{:o} {}:{} {} {:?}",
         state.mode,
@@ -309,6 +318,7 @@ fn rights(
         state.sha256,
         state.xattrs.get(CAPABILITIES)
     );
+
     // The permitted set's two words are at the offsets 4 and 12 of vfs_cap_data.
     let is_for_network = |data: &Vec<u8>| matches!(data.as_chunks().0, [_, low, _, [0, 0, 0, 0], ..] if u32::from_le_bytes(*low) & !NETWORK_CAPABILITIES == 0);
     let owner = || {
@@ -318,6 +328,7 @@ fn rights(
             .flatten()
             .map_or(0, |about| std::os::unix::fs::MetadataExt::uid(&about))
     };
+
     let (level, text) = if state.mode & 0o4000 != 0 && state.mode & 0o111 != 0 && !is_known(&SET_UID_PROGRAMS)
     {
         (

@@ -131,6 +131,7 @@ fn is_interpreter(word: &str) -> bool {
 fn commands(line: &str) -> Vec<Vec<Use>> {
     let line =
         line.replace(">&", ">").replace(['"', '\''], " ").replace("${HOME}", "~").replace("$HOME", "~");
+
     let command = |text: &str| {
         let mut uses = Vec::new();
         let mut is_read = false;
@@ -139,6 +140,7 @@ fn commands(line: &str) -> Vec<Vec<Use>> {
                 || word.starts_with(|c: char| c == '-' || c.is_ascii_digit())
                 || KEYWORDS.contains(&word)
                 || WRAPPERS.contains(&base_name(word));
+
             if !uses.is_empty() || word.contains('=') {
                 let value = word.rsplit('=').next().unwrap_or(word).to_owned();
                 if !uses.is_empty() {
@@ -154,6 +156,7 @@ fn commands(line: &str) -> Vec<Vec<Use>> {
         }
         uses
     };
+
     line.split([';', '|', '&', '(', ')', '{', '}', '`']).map(command).collect()
 }
 
@@ -186,6 +189,7 @@ pub fn uses(line: &str) -> Vec<Use> {
             [] => {}
         }
     }
+
     uses.retain(|used| {
         let (Use::Read(word) | Use::Run(word) | Use::Named(word)) = used;
         (word.starts_with('/') || word.starts_with("~/"))
@@ -200,6 +204,7 @@ pub fn executed_download(line: &str) -> Option<String> {
     // A rule of udev has its command after a `=`.
     let program = &programs(&line.replace('=', ";")).find(|word| DOWNLOADERS.contains(&base_name(word)))?;
     let (before, after) = line.split_once(program)?;
+
     let reads_code = |stage: &str| {
         let words =
             stage.split([';', '&', ')', '>', '"', '\'', '#']).next().unwrap_or_default().split_whitespace();
@@ -213,14 +218,19 @@ pub fn executed_download(line: &str) -> Option<String> {
                 .is_none_or(|word| ["-", "-x", "-e", "1", "2"].contains(&word) || word.starts_with("-s"))
     };
     let is_piped = after.replace("||", ";").split('|').skip(1).any(reads_code);
+
+    // An interpreter may also get the download through a substitution, as in `sh -c "$(curl ...)"`.
     let outside = ["$(", "<(", "`"].iter().find_map(|opening| before.trim_end().strip_suffix(opening));
     let receiver =
         outside.and_then(|text| text.split([' ', '"', '\'', '=']).rfind(|word| !["", "-c"].contains(word)));
+
+    // The line may also save the download, and then run that file.
     let saved = after
         .split([' ', ';', '&'])
         .skip_while(|word| !["-o", "-O", "-qO", "-so", ">"].contains(word))
         .nth(1);
     let is_saved_and_run = saved.is_some_and(|file| programs(line).any(|program| program == file));
+
     (is_piped || is_saved_and_run || receiver.is_some_and(|word| word == "eval" || is_interpreter(word)))
         .then(|| program.into())
 }
@@ -266,11 +276,12 @@ pub fn simple_commands(line: &str) -> Option<Vec<Vec<String>>> {
     let mut word = None::<String>;
     let mut quote = None;
     let mut chars = line.chars().peekable();
-    while let Some(c) = chars.next() {
-        match (quote, c) {
-            (Some(open), _) if c == open => quote = None,
-            (Some('\''), _) => word.get_or_insert_default().push(c),
-            (None, '&' | '|') if chars.next_if_eq(&c).is_some() => {
+
+    while let Some(character) = chars.next() {
+        match (quote, character) {
+            (Some(open), _) if character == open => quote = None,
+            (Some('\''), _) => word.get_or_insert_default().push(character),
+            (None, '&' | '|') if chars.next_if_eq(&character).is_some() => {
                 words.extend(word.take());
                 commands.push(std::mem::take(&mut words));
             }
@@ -282,18 +293,20 @@ pub fn simple_commands(line: &str) -> Option<Vec<Vec<String>>> {
             {
                 return None;
             }
-            (_, '\\') => word.get_or_insert_default().extend([c, chars.next()?]),
-            (None, '\'' | '"') => (quote, _) = (Some(c), word.get_or_insert_default()),
+            (_, '\\') => word.get_or_insert_default().extend([character, chars.next()?]),
+            (None, '\'' | '"') => (quote, _) = (Some(character), word.get_or_insert_default()),
             (None, '#') if word.is_none() => break,
             (None, ' ' | '\t' | ';') => {
                 words.extend(word.take());
-                commands.extend((c == ';').then(|| std::mem::take(&mut words)));
+                commands.extend((character == ';').then(|| std::mem::take(&mut words)));
             }
-            _ => word.get_or_insert_default().push(c),
+            _ => word.get_or_insert_default().push(character),
         }
     }
+
     words.extend(word);
     commands.push(words);
+
     // Some expansions assign a variable, or run the code in one.
     let expands = |word: &String| {
         word.split("${")
@@ -311,6 +324,7 @@ pub fn is_code_variable(name: &str, value: &str) -> bool {
         let (folder, name) = value.rsplit_once('/').unwrap_or(("/bin", value));
         is_system_folder(folder) && HARMLESS_VALUES.contains(&name)
     };
+
     match name {
         _ if ["$(", "`", r"\044", r"\140"].iter().any(|code| value.contains(code))
             || is_one_of(&CODE_VARIABLES) =>

@@ -35,6 +35,7 @@ pub fn server(source: &Source<'_>) -> Vec<Effect> {
                     .contains(&file.trim_start_matches("%h/"))
             })
         };
+
         let effect = match keyword.as_str() {
             "permitrootlogin" | "permitemptypasswords" | "hostbasedauthentication" if is("yes") => effect,
             "ignorerhosts" | "strictmodes" if is("no") => effect,
@@ -75,8 +76,10 @@ pub fn server(source: &Source<'_>) -> Vec<Effect> {
             }
             _ => return None,
         };
+
         Some(effect.saying(format!("sshd's option {keyword} grants access or runs a command")))
     };
+
     lines_of(source.content).filter_map(effect).collect()
 }
 

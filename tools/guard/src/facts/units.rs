@@ -33,10 +33,12 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
     let user = lines.iter().filter_map(setting).rfind(|(key, _)| *key == "User").map(|(_, user)| user);
     let name = source.path.split().1;
     let runs = source.host.homes.place(source.path).map_or("", |place| place.text);
+
     let effect = |line: &Line| {
         let (key, value) = setting(line)?;
         let effect = line.effect_of(format!("{} {key}={value}", user.unwrap_or_default()));
         let saying = |text: &str| Some(effect.clone().saying(format!("{runs} {text}")));
+
         let is_trigger = match key {
             "Unit" | "Service" => true,
             // A drop-in only changes the schedule of a unit that was judged by itself.
@@ -46,6 +48,7 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
                     || name.ends_with(".socket") && key.starts_with("Listen")
             }
         };
+
         match key {
             "User" if name.ends_with(".conf") && ["", "root", "0"].contains(&value) => {
                 saying("this service as root")
@@ -93,5 +96,6 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
             _ => None,
         }
     };
+
     lines.iter().filter_map(effect).collect()
 }

@@ -114,7 +114,8 @@ impl Host {
         let job = self.tree.start(move |root| {
             let mut ledger = stored.clone().unwrap_or_default();
             let database = Database::load(root, &mut ledger)?;
-            // A package's lists and its version do not change at the same moment.
+            // Use the result only if dpkg did not run meanwhile, because it changes a package's lists and its version at
+            // different moments.
             let is_settled = !packages::is_at_work(root, false) && packages::stamp(root).ok() == Some(stamp);
             let must_store = !is_locked && stored.as_ref() != Some(&ledger);
             let ledgers = must_store.then(|| (stored.unwrap_or_default(), ledger));
@@ -135,12 +136,15 @@ impl Host {
             self.checked(packages::STATUS, progress);
             return false;
         };
+
         self.refresh.job = None;
-        // The file system may recover. An error in the content would only recur.
+        // Read again after an error of the file system, which may recover, or if dpkg ran meanwhile. An error in the
+        // content would only recur.
         if result.as_ref().map_or_else(|error| error.raw_os_error().is_some(), Option::is_none) {
             self.distrust_packages();
         }
         let Some(reading) = self.checked(packages::STATUS, result).flatten() else { return false };
+
         if let Some((before, ledger)) = reading.ledgers {
             let runs = ledger.log.iter().filter(|run| !before.log.contains(run));
             self.news.extend(
@@ -148,6 +152,7 @@ impl Host {
             );
             self.unsaved_ledger = Some(ledger);
         }
+
         self.database = Arc::new(reading.database);
         self.collect_conditions();
         true

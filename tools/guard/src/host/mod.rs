@@ -92,6 +92,7 @@ impl Host {
         let tree = Tree::open(root).map_err(|source| Error::Root { root: root.into(), source })?;
         let is_new = state.as_ref().map(State::has_baseline).transpose()? != Some(true);
         let empty = tree.attempt(&HostPath::new("/"), |root, _| Ok(Database::empty(root)));
+
         let mut host = Host {
             root: root.into(),
             tree,
@@ -119,6 +120,7 @@ impl Host {
             has_unflushed_files: false,
             not_checked: BTreeMap::new(),
         };
+
         host.links = host.load("the history of interfaces", State::links).unwrap_or_default();
         host.inventory.memory = host.load("the last inventory", State::inventory).unwrap_or_default();
         host.exposure.memory = host.load("the last logins", State::exposure).unwrap_or_default();
@@ -214,6 +216,7 @@ impl Host {
         let mut waiting = Vec::from_iter(with_effects.map(|(path, _)| path.clone()).filter(has_reader));
         // Follow the system's own places first, because users can fill their places up to the limit.
         waiting.sort_by_key(|path| self.files.get(path).and_then(|file| Some(file.file.as_ref()?.uid == 0)));
+
         let mut followed = BTreeMap::new();
         while let Some(by) = waiting.pop() {
             let programs =
@@ -225,8 +228,10 @@ impl Host {
                 }
             }
         }
+
         let full = (followed.len() == MAX_FOLLOWED).then(|| io::Error::other("there are too many"));
         self.checked("the files that jobs run", full.map_or(Ok(()), Err));
+
         let before = std::mem::replace(&mut self.followed, followed);
         let changed = before.keys().chain(self.followed.keys());
         changed
@@ -321,6 +326,7 @@ impl Host {
             .unwrap_or_default();
         let mut examined = self.extract(path, file);
         let stored = examined.history.clone();
+
         // An upgrade is one line in the record of packages, and not a version of each program.
         let has_history =
             !is_vendor(path) && self.homes.place(path).is_some_and(|place| place.is_configuration());
@@ -329,6 +335,7 @@ impl Host {
         if stored.versions().is_empty() && !has_history && is_quiet {
             return false;
         }
+
         let source = if self.is_new && stored.versions().is_empty() { Source::Baseline } else { source };
         examined.history.record(Change {
             at: now(),
@@ -344,6 +351,7 @@ impl Host {
         if examined.history.versions().is_empty() {
             return false;
         }
+
         let has_changed = (&examined.history, &examined.facts) != (&known.0, &known.1);
         let is_stored = examined.history == stored;
         self.note_news(
@@ -352,13 +360,15 @@ impl Host {
             &examined.history,
         );
         self.files.insert(path.clone(), examined);
+
         let lacks = |file: &&HostFile| {
             let mut waiting = self.unsaved.get(path).into_iter().flat_map(|unsaved| &unsaved.contents);
             file.content.is_some()
                 && waiting.all(|waiting| waiting.state.sha256 != file.state.sha256)
                 && self.state.iter().any(|state| state.content(path, &file.state).is_none())
         };
-        // If the state folder takes nothing, the content is dropped here, and a later scan stores it.
+        // If the state folder accepts no writes, the memory limit is reached. The content is then dropped, and a later
+        // scan stores it.
         let content = file.filter(lacks).filter(|_| self.unsaved_bytes < MAX_UNSAVED_BYTES);
         if content.is_some() || !is_stored {
             let unsaved =
@@ -366,6 +376,7 @@ impl Host {
             unsaved.contents.extend(content.cloned());
             self.unsaved_bytes += content.map_or(0, |file| file.state.size as usize);
         }
+
         if self.unsaved_bytes >= MAX_UNSAVED_BYTES {
             // Ignore the error here. The caller saves again, and reports the error then.
             _ = self.save(|| true);
@@ -377,7 +388,7 @@ impl Host {
         let last = known.versions().last().map_or(0, |last| last.number);
         let mut before = None;
         for version in history.versions() {
-            // An installation is one line for the whole run of dpkg.
+            // Skip the versions that packages wrote, because the journal gets one line for the whole run of dpkg.
             if version.number > last && !matches!(version.source, Source::Baseline | Source::Installed) {
                 let by = Author::credits(&version.authors);
                 let text =
@@ -432,7 +443,8 @@ impl Host {
             state.set_links(&self.links)?;
             self.has_unsaved_links = false;
         }
-        // Store the single files first, because a flood of files in one folder must not delay them.
+
+        // Store the required files first, because a flood of files in one folder must not delay them.
         let mut paths = Vec::from_iter(self.unsaved.keys().cloned());
         paths.sort_by_cached_key(|path| !is_required(path));
         for path in paths {
@@ -441,6 +453,7 @@ impl Host {
             };
             let is_kept =
                 |kept: &&HostFile| file.history.states().any(|state| state.sha256 == kept.state.sha256);
+
             if self.has_unflushed_files && unsaved.stored.versions().is_empty() {
                 state.set_first_history(&path, &file.history, &unsaved.contents)?;
             } else {
@@ -449,12 +462,14 @@ impl Host {
                 }
                 state.set_history(&path, &unsaved.stored, &file.history)?;
             }
+
             self.unsaved_bytes -= unsaved.contents.iter().map(|file| file.state.size as usize).sum::<usize>();
             self.unsaved.remove(&path);
             if !goes_on() {
                 return Ok(());
             }
         }
+
         self.unsaved_ledger.iter().try_for_each(|ledger| state.set_ledger(ledger))?;
         self.unsaved_ledger = None;
         if self.has_unsaved_surveys {
@@ -470,7 +485,7 @@ impl Host {
         Ok(())
     }
 
-    /// Deletes the histories of the files that have left a folder longest ago, beyond a limit.
+    /// Deletes the histories of the files that were removed longest ago, if there are too many removed files.
     pub fn forget_removed(&mut self) -> io::Result<()> {
         let last = |file: &ExaminedFile| file.history.versions().last().map(|version| version.at);
         let removed = self.files.iter().filter(|(path, file)| file.file.is_none() && !is_required(path));

@@ -20,7 +20,7 @@ const LOG_WAIT: Duration = Duration::from_secs(3);
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after a failed lookup within which the guard neither waits nor repeats it. A silent sshd must not slow it down.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The greatest distance between the start of sshd's process and its login.
+/// Maximum time between the start of sshd's process and its login.
 const LOGIN_SECONDS: u64 = 600;
 
 /// The logins that were looked up.
@@ -69,17 +69,23 @@ fn look_up(host: &Host, entrance: &[Process], deadline: Instant) -> io::Result<L
             .ok_or_else(|| io::Error::other("the kernel does not name the account of a console login"))?;
         return Ok(Login { account: host.account_name(uid), address: None, key: None });
     }
+
     loop {
         let real_root = host.root().to_owned();
         let pids = Vec::from_iter(entrance.iter().map(|it| it.pid));
         let lines = host.tree().attempt(&HostPath::new("/var/log"), move |root, _| {
             sshd_log::accepted(root, &real_root, &pids)
         })?;
-        // An earlier process with the same ID has logged before this one started. The times are rounded.
+
+        // Ignore the lines of an earlier process with the same ID. Allow some slack, because the times are rounded.
         let own = lines.into_iter().flatten().filter(|(pid, at, _)| {
-            let mut starts = entrance.iter().filter(|it| it.pid == *pid).map(|it| it.started_ms / 1000);
+            let mut starts = entrance
+                .iter()
+                .filter(|process| process.pid == *pid)
+                .map(|process| process.started_ms / 1000);
             starts.any(|start| (start.saturating_sub(2)..start + LOGIN_SECONDS).contains(at))
         });
+
         let mut logins = BTreeSet::from_iter(own.map(|(.., login)| login));
         match logins.pop_first() {
             Some(login) if logins.is_empty() => return Ok(login),

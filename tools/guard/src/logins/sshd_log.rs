@@ -53,7 +53,7 @@ pub fn accepted(root: &Root, real_root: &Path, pids: &[u32]) -> io::Result<Vec<(
         ))
     };
     match read(root, real_root, &filter, &take)? {
-        // The author of a change in another tree has logged in to this machine.
+        // Fall back to this machine's log, because the author of a change in another tree has logged in here.
         found if found.is_empty() && real_root != Path::new("/") => {
             Ok(from_journal(root, Path::new("/"), &filter, &take).unwrap_or_default())
         }
@@ -108,15 +108,18 @@ fn from_journal<T>(
     ]);
     command.args(filter);
     command.args(["_UID=0", "SYSLOG_IDENTIFIER=sshd", "SYSLOG_IDENTIFIER=sshd-session"]);
+
     let spawned =
         command.env_clear().stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
     let mut child = spawned.map_err(|error| io::Error::other(format!("cannot run journalctl: {error}")))?;
+
     let lines = child
         .stdout
         .take()
         .into_iter()
         .flat_map(|out| BufReader::new(out).split(b'\n').map_while(Result::ok));
     let found = lines.inspect(|_| root.step()).filter_map(|line| take(&parse_entry(&line)?)).collect();
+
     if child.wait()?.success() {
         Ok(found)
     } else {

@@ -87,7 +87,8 @@ impl Ledger {
         for (name, _) in self.packages.extract_if(.., |name, _| !seals.contains_key(name)) {
             actions.entry("purged").or_default().push(name);
         }
-        // The checksums of configuration files change once more when the package is configured.
+
+        // Record a package only once it is configured, because the checksums of its configuration files change until then.
         for (name, seal) in
             seals.into_iter().filter(|(_, seal)| seal.is_installed && seal.has_unrecorded_parts())
         {
@@ -102,6 +103,7 @@ impl Ledger {
                     .push(text);
             }
         }
+
         let describe = |(action, names): (&&str, &Vec<String>)| {
             format!("{action} {}", holdfast_types::text::name_some(names, MAX_NAMED))
         };

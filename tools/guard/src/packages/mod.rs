@@ -181,7 +181,8 @@ impl Database {
         self.conditions.push(Condition::new(path.as_str(), fact, &remedy));
     }
 
-    /// Reads a file whose entries the ledger records. If that fails, its true content must not count as forged later.
+    /// Reads a file whose entries the ledger records. If the read fails, the recording is postponed, so that the true
+    /// content does not count as forged later.
     fn read_sealed(&mut self, root: &Root, package: &Package, part: &str, seal: &mut Seal) -> Vec<u8> {
         let path = info(package, part);
         root.bytes(&path, MAX_FILE_BYTES).unwrap_or_else(|error| {
@@ -196,6 +197,7 @@ impl Database {
         let conffiles = std::mem::take(&mut package.conffiles);
         let sums = md5sums(&self.read_sealed(root, package, "md5sums", seal));
         let list = read(root, &info(package, "list"));
+
         let mut forged = BTreeMap::<HostPath, Vec<u8>>::new();
         for name in SCRIPTS {
             let script = self.read_sealed(root, package, name, seal);
@@ -203,9 +205,11 @@ impl Database {
                 forged.insert(info(package, name), script);
             }
         }
+
+        // `is_obsolete` is `None` for an ordinary file, and has a value for a configuration file.
         let files = sums.into_iter().map(|(path, md5)| (path, md5, None));
         for (path, md5, is_obsolete) in
-            files.chain(conffiles.into_iter().map(|it| (it.path, it.md5, Some(it.is_obsolete))))
+            files.chain(conffiles.into_iter().map(|file| (file.path, file.md5, Some(file.is_obsolete))))
         {
             root.step();
             let mut shipped = if is_obsolete.is_some() { Shipped::Conffile(md5) } else { Shipped::File(md5) };
@@ -215,6 +219,7 @@ impl Database {
                 forged.entry(list).or_default().extend(path.as_str().bytes().chain(md5));
                 shipped = Shipped::Forged;
             }
+
             let path = self.installed_path(package, path);
             if matches!(shipped, Shipped::File(_)) {
                 self.index(&path);
@@ -224,12 +229,14 @@ impl Database {
                 self.entries.insert(self.keys.hash_one(&path), (shipped, self.packages.len() as u32));
             }
         }
+
         for path in lines(&list).map(raw_path) {
             root.step();
             let key = self.keys.hash_one(self.installed_path(package, path.clone()));
             // A name matters only for a link, and only if its target is explained too.
             self.entries.entry(key).or_insert((Shipped::Listed, self.packages.len() as u32));
         }
+
         for (path, identity) in forged {
             let text =
                 format!("the database of the package {} has changed, but not its version", package.name);

@@ -42,6 +42,8 @@ pub fn parse(content: &[u8]) -> Vec<Package> {
     let mut field = &b""[..];
     let mut architecture = String::new();
     let mut is_multiarch = false;
+
+    // An empty line ends a package. One more is added, so that the last package ends too.
     for line in content.split(|byte| *byte == b'\n').chain([&b""[..]]) {
         if line.is_empty() {
             if std::mem::take(&mut is_multiarch) {

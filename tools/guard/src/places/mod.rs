@@ -31,7 +31,7 @@ const BACKUP_ENDINGS: [&str; 11] = [
     ".ucf-old",
     ".ucf-dist",
 ];
-/// The endings above that systemd does not skip.
+/// The endings of scratch files and backup copies that systemd does not skip.
 const UNUSUAL_ENDINGS: [&str; 5] = [".orig", ".save", ".disabled", ".tmp", ".swx"];
 /// Maximum number of home folders that are searched.
 const MAX_HOMES: usize = 1000;
@@ -206,7 +206,7 @@ impl Homes {
         let homes = path.ancestors().filter_map(|folder| Some((*self.0.get(&folder)?, folder.names().len())));
         let system = PATTERNS.iter().filter(|(pattern, _)| !pattern.is_in_home);
         let in_homes = homes.flat_map(|(has_shell, depth)| {
-            // An ssh key opens tunnels even without a shell.
+            // The ssh keys of an account without a shell count too, because a key can still open tunnels.
             let is_used =
                 move |pattern: &Pattern| pattern.is_in_home && (has_shell || pattern.names[0] == ".ssh");
             let used = PATTERNS.iter().filter(move |(pattern, _)| is_used(pattern));
@@ -243,6 +243,7 @@ impl Homes {
         let mut found = Found::default();
         let mut waiting = vec![start.clone()];
         let mut counts = BTreeMap::<HostPath, usize>::new();
+
         while let Some(folder) = waiting.pop() {
             let entries = match self.entries(tree, &folder, &mut found) {
                 Ok(entries) => entries,
@@ -251,6 +252,7 @@ impl Homes {
                     continue;
                 }
             };
+
             for path in entries {
                 // An ordinary user must not be able to fill the history. The files that matter most come first.
                 if let Some(home) = self
@@ -263,6 +265,7 @@ impl Homes {
                     found.errors.insert(home, std::io::Error::other("it has too many files to look at all"));
                     break;
                 }
+
                 if !is_vendor(&path) && self.place(&path).is_some() {
                     found.files.insert(path.clone());
                 }
@@ -282,6 +285,7 @@ impl Homes {
         if !tree.is_folder(folder)? {
             return Ok(BTreeSet::new());
         }
+
         let names = folder.names();
         let mut entries = BTreeSet::new();
         let mut needs_list = false;
@@ -298,8 +302,11 @@ impl Homes {
                 false => _ = entries.insert(folder.join(next.as_bytes())),
             }
         }
+
+        // Add the next folder on the way to each home below this folder.
         let homes = self.0.keys().filter(|home| *home != folder && home.is_within(folder));
         entries.extend(homes.filter_map(|home| home.ancestors().take_while(|up| up != folder).last()));
+
         found.folders.insert(folder.clone(), holds_files);
         if needs_list {
             let (listed, is_complete) = tree.list(folder)?;

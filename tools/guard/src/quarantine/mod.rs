@@ -92,6 +92,7 @@ impl Quarantine {
                 Err(error) => Some(error.to_string()),
             });
         }
+
         for process in &self.record.processes {
             match holder_of(process.id.pid).as_ref() == Some(&self.record.id) {
                 true => contents.processes.push(process),
@@ -100,6 +101,7 @@ impl Quarantine {
                 }
             }
         }
+
         contents
     }
 
@@ -115,7 +117,7 @@ impl Quarantine {
         fs::create_dir_all(&quarantine.folder)?;
         [&store, state.folder()].into_iter().try_for_each(sync_dir)?;
         quarantine.save()?;
-        // A running program would put its files back.
+        // Freeze the processes first, because a running program would put its files back.
         quarantine.freeze(host, plan)?;
         for (at, step) in quarantine.record.files.iter().enumerate() {
             step.take(host.tree(), &quarantine.kept(at))?;

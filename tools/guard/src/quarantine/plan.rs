@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::iter::successors;
 
-/// Maximum length of a chain of scripts that is searched for an ordinary user's.
+/// Maximum length of a chain of scripts that is searched for a script of an ordinary user.
 const MAX_CHAIN: usize = 32;
 
 /// The description of the processes to freeze. Their descendants are frozen with them.
@@ -145,24 +145,29 @@ impl Planner<'_> {
         if self.plan.finding.fact.level == Level::Note {
             return refusal("it is in quarantine already".into());
         }
-        let is_it = |suspect: &&Suspect| self.plan.finding.covers(&suspect.condition.fact);
-        let Some(suspect) = host.activity().suspects().iter().find(is_it) else { return Ok(()) };
+
+        let is_covered = |suspect: &&Suspect| self.plan.finding.covers(&suspect.condition.fact);
+        let Some(suspect) = host.activity().suspects().iter().find(is_covered) else { return Ok(()) };
         self.plan.targets.processes.clone_from(&suspect.processes);
         if suspect.origin == Origin::Interpreter {
             return Ok(());
         }
-        // Copies under other names are one finding.
+
+        // Collect the programs of all processes, because one finding covers the copies of a program under other names.
         let request = host.activity_request();
         let lists = [suspect.processes.clone(), self.plan.targets.accepted.clone()];
         let mut job = host.tree().start(move |root| {
             let programs = Programs::new(root, &request);
             lists.map(|ids| {
                 BTreeSet::from_iter(
-                    ids.iter().filter_map(|id| programs.of(id.pid)).map(|it| (it.path, it.file)),
+                    ids.iter()
+                        .filter_map(|id| programs.of(id.pid))
+                        .map(|program| (program.path, program.file)),
                 )
             })
         })?;
         let [own, accepted] = job.finish(TIMEOUT, || {})?;
+
         for (path, file) in own.difference(&accepted) {
             if host.tree().metadata(path)?.is_some_and(|about| file_id(&about) == *file) {
                 if self.check_move(path, controller).is_err() {
@@ -184,8 +189,10 @@ impl Planner<'_> {
         let (Some(file), Some(examined)) = (host.tree().read(path)?, host.examined(path)) else {
             return refusal(format!("{path} does not exist"));
         };
+
         let naming = successors(host.run_by(path), |by| host.run_by(by)).take(MAX_CHAIN);
         let chosen_by = naming.map(|by| self.controller(by)).filter(|uid| *uid != 0).last().unwrap_or(0);
+
         let (covered, others): (Vec<_>, Vec<_>) =
             examined.facts.iter().partition(|fact| finding.covers(fact));
         let lines = covered
@@ -193,6 +200,7 @@ impl Planner<'_> {
             .map(|fact| fact.line)
             .collect::<Option<Vec<u64>>>()
             .filter(|lines| !lines.is_empty());
+
         match (lines, &file.target, &file.content) {
             (_, None, _) if examined.file.as_ref() != Some(&file.state) => {
                 refusal(format!("{path} has just changed; check again"))?
@@ -218,6 +226,7 @@ impl Planner<'_> {
                 self.plan.targets.paths.insert(path.clone(), chosen_by);
             }
         }
+
         self.add_programs(path, if chosen_by == 0 { self.controller(path) } else { chosen_by });
         Ok(())
     }
@@ -237,20 +246,23 @@ impl Planner<'_> {
         let rest = Vec::from_iter(lines_of(&without_lines(content, &lines)));
         let edit = Edit::new(content, lines);
         let whole = || versions.iter().filter(|version| version.is_whole());
+
         // The guard may have recorded a drop-in between its empty `ExecStart=` and the new one.
         let lacks_command = is_unit
             && rest
                 .iter()
-                .rfind(|it| it.text.starts_with("ExecStart="))
-                .is_some_and(|it| it.text.ends_with('='));
+                .rfind(|line| line.text.starts_with("ExecStart="))
+                .is_some_and(|line| line.text.ends_with('='));
         if !lacks_command
             && whole().flat_map(|version| &version.file).any(|earlier| earlier.sha256 == edit.after)
         {
             return Ok(Some(edit));
         }
+
         // A file that had another content before may hold the operator's own settings.
-        let came_as_a_whole = whole().filter(|it| it.file.is_some()).all(|it| it.file == file.file)
-            && (is_unit || versions.first().is_some_and(|first| first.source == Source::Changed));
+        let came_as_a_whole =
+            whole().filter(|version| version.file.is_some()).all(|version| version.file == file.file)
+                && (is_unit || versions.first().is_some_and(|first| first.source == Source::Changed));
         match (came_as_a_whole || rest.is_empty()) && self.check_move(&path, controller).is_ok() {
             true => Ok(None),
             false => refusal(format!(
@@ -266,11 +278,12 @@ impl Planner<'_> {
         };
         let mut waiting = named(&self.plan.finding, controller);
         let mut seen = BTreeSet::from([first.clone()]);
+
         while let Some((program, controller)) = waiting.pop() {
-            let is_its = |it: &&Finding| {
-                it.path == program.as_str() && it.fact.code == FindingCode::AutostartUnexplained
+            let is_about_program = |finding: &&Finding| {
+                finding.path == program.as_str() && finding.fact.code == FindingCode::AutostartUnexplained
             };
-            let open = self.findings.iter().filter(is_its).find(|it| it.fact.line.is_none());
+            let open = self.findings.iter().filter(is_about_program).find(|it| it.fact.line.is_none());
             match open
                 .filter(|_| seen.insert(program.clone()) && self.check_move(&program, controller).is_ok())
             {
@@ -306,6 +319,7 @@ impl Targets {
             }
             _ => None,
         };
+
         let mut children = BTreeMap::<u32, Vec<proc::Stat>>::new();
         let mut waiting = Vec::new();
         for stat in proc::pids().filter_map(proc::stat).filter(|stat| !self.accepted.contains(&stat.id)) {
@@ -318,6 +332,8 @@ impl Targets {
                 waiting.push(stat.id);
             }
         }
+
+        // Add the descendants of the chosen processes, except for those that must keep running.
         let mut found = Vec::new();
         while let Some(id) = waiting.pop() {
             let own_children = children.remove(&id.pid).into_iter().flatten();

@@ -113,6 +113,7 @@ impl FileSensor {
         {
             self.paths.remove(&old);
         }
+
         let Some(file) = located else { return Ok(()) };
         let mask = match role {
             Role::File => CONTENT_EVENTS | SELF_EVENTS,
@@ -121,6 +122,7 @@ impl FileSensor {
             }
             Role::Ancestor => ENTRY_EVENTS | MaskFlags::FAN_ONDIR,
         };
+
         let kind = file.metadata()?.file_type();
         if if matches!(role, Role::File) { kind.is_file() } else { kind.is_dir() } {
             let name = format!("/proc/self/fd/{}", file.as_raw_fd());

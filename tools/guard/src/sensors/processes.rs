@@ -40,7 +40,7 @@ pub struct ProcessSensor {
     /// A descriptor that becomes readable when a ring fills up.
     filling: OwnedFd,
     network: u64,
-    /// Records that were read too early: another ring may still get older ones.
+    /// Records that are held back, because another ring may still get older ones.
     held: Vec<(Time, PerfRecord)>,
 }
 

@@ -73,6 +73,7 @@ impl WriterSensor {
         if mask.contains(MaskFlags::FAN_Q_OVERFLOW) || self.renames.len() > GENERATION_ENTRIES {
             (self.generations, self.renames) = Default::default();
         }
+
         let renamed = self.renames.remove(&pid);
         let Some(name) = objects.into_iter().find_map(|(folder, name)| Some(Key::Name(folder, name?))) else {
             // A rename ends with FAN_MOVE_SELF. Before that, the kernel reports the link count of a replaced file.
@@ -81,6 +82,8 @@ impl WriterSensor {
             }
             return;
         };
+
+        // A file that is older than the sensor's records has an unknown writer too.
         let is_older = self.get(&name).is_empty() && !mask.contains(MaskFlags::FAN_CREATE);
         let mut writers = vec![author];
         if mask.contains(MaskFlags::FAN_MOVED_TO) {
@@ -91,6 +94,7 @@ impl WriterSensor {
             writers.push(Author::UNKNOWN);
         }
         self.add(name.clone(), writers);
+
         if mask.contains(MaskFlags::FAN_MOVED_FROM) {
             self.add(Key::MovedBy(pid), self.get(&name));
             // A merged event does not tell whether the name was created first, or after an older file was moved away.

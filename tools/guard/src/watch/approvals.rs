@@ -56,22 +56,28 @@ fn is_abandoned(approval: &Approval) -> bool {
 
 impl Watch {
     pub(super) fn refresh_approvals(&mut self) {
+        // End the approvals whose `expect` command was killed.
         let own = self.state.approvals().and_then(|own| match own.iter().any(is_abandoned) {
             false => Ok(own),
             true => self.state.change_approvals(|own| {
-                own.iter_mut().filter(|it| is_abandoned(it)).for_each(|it| it.ended = Some(now()));
+                own.iter_mut()
+                    .filter(|approval| is_abandoned(approval))
+                    .for_each(|approval| approval.ended = Some(now()));
                 own.clone()
             }),
         });
         let own = self.available(APPROVALS_LIMIT, own).unwrap_or_default();
+
         let shared = self.published.shared_approvals();
         self.is_stale |= own != self.approvals.own || shared.foreign != self.approvals.shared.foreign;
         self.is_stale |= self.limits.contains_key(ACCEPTANCES_LIMIT);
+
         // The clock may have been set back.
         self.approvals.started = self.approvals.started.min(now());
         self.journal.add_approvals(&own);
         self.approvals.own = own;
         self.approvals.shared = shared;
+
         if self.approvals.windows().is_empty() {
             self.writers = None;
             self.approvals.used = BTreeSet::new();

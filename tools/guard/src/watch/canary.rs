@@ -43,7 +43,7 @@ impl Canary {
         self.awaits_process = false;
     }
 
-    /// Starts the next test if it is due, and returns what the last one has shown to be missing.
+    /// Starts the next test if it is due. Returns the kinds of reports that did not arrive during the last test.
     pub fn advance(
         &mut self,
         now: Time,
@@ -55,8 +55,8 @@ impl Canary {
         }
         let missing =
             [(self.awaits_file, "the events of files"), (self.awaits_process, "the records of processes")];
-        // Closing a file that was opened for writing is an event, and needs no space. A folder that takes no file has
-        // its own line under "not checked".
+        // Closing a file that was opened for writing causes an event, and needs no disk space. If the file cannot be
+        // created, the folder is already listed under "not checked".
         let open = || File::options().read(true).append(true).create(true).open(&self.file);
         let marked = self.marked.take().filter(|_| !self.awaits_file);
         self.marked = files.and_then(|sensor| {

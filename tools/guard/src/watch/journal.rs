@@ -61,7 +61,8 @@ impl JournalWriter {
             Some(journal) => self.journal.insert(journal),
             None => {
                 self.is_published = false;
-                // The old entries would hide from the witnesses that the file is gone.
+                // If the journal cannot be opened, stop serving the old entries. They would hide from the witnesses that
+                // the file is gone.
                 self.journal.insert(Journal::open(&self.folder).inspect_err(|_| published.set_journal(None))?)
             }
         };

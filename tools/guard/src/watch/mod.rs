@@ -60,7 +60,8 @@ const INSTALLER_TIME: Duration = Duration::from_secs(60);
 const STEP_TIME: Duration = Duration::from_millis(300);
 /// Maximum number of times that a search is repeated while it finds new folders.
 const MAX_SEARCHES: usize = 4;
-/// Maximum number of new folders that are searched at once. A scan finds the rest, so a user's flood stalls nothing.
+/// Maximum number of new folders that are searched in one tick. A later scan finds the rest, so a user who creates many
+/// folders cannot stall the guard.
 const SEARCHES_PER_TICK: u32 = 50;
 const JOURNAL_LIMIT: &str = "new entries of the journal";
 const LOGINS_LIMIT: &str = "the logins of some authors";
@@ -115,10 +116,12 @@ pub fn run(open: impl FnOnce() -> Result<(Host, State), Error>, socket: &Path) -
     let stop = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
     let stop =
         stop.thread_block().and_then(|()| SignalFd::new(&stop)).map_err(|errno| Error::Wait(errno.into()))?;
+
     let (host, state) = open()?;
     let _only_guard = state.lock_for_watching()?;
     let mounts = File::open("/proc/self/mountinfo").map_err(Error::Wait)?;
     let mut watch = Watch::start(host, state, socket);
+
     let mut next_tick = Time(0);
     loop {
         watch.read_events();
@@ -128,6 +131,7 @@ pub fn run(open: impl FnOnce() -> Result<(Host, State), Error>, socket: &Path) -
             watch.tick(now);
         }
         watch.record(now, STEP_TIME);
+
         let next_save = (!watch.is_saved()).then_some(watch.next_save);
         let until = watch.pending.next_due().into_iter().chain(next_save).fold(next_tick, Time::min);
         if watch.wait(until, &stop, &mounts).map_err(Error::Wait)? {
@@ -151,6 +155,7 @@ impl Watch {
         let surveys = Surveys::new(clock(), &host);
         let canary = Canary::new(clock(), state.folder());
         let journal = JournalWriter::open(state.folder());
+
         let mut watch = Watch {
             host,
             state,
@@ -185,6 +190,7 @@ impl Watch {
             is_stale: true,
             not_checked: Vec::new(),
         };
+
         let was_interrupted = watch.state.watching().is_ok_and(|mark| mark.is_some());
         let start = match (watch.state.has_baseline(), was_interrupted) {
             (Ok(false), _) => "the guard started without a history",
@@ -193,6 +199,7 @@ impl Watch {
         };
         watch.journal.add_acceptances(watch.host.judge().accepted);
         watch.refresh_approvals();
+
         watch.processes = watch.available("the parents of authors (perf events)", ProcessSensor::open());
         if let Some(sensor) = &mut watch.processes {
             let sampling = sensor.sample_links();
@@ -201,6 +208,7 @@ impl Watch {
         }
         watch.files = watch.available("the authors of file changes (fanotify)", FileSensor::open());
         watch.links = watch.available("interfaces (rtnetlink)", LinkSensor::open());
+
         let files = watch.search(&HostPath::new("/"));
         // Every verdict needs the database, which can take a minute. The sensors collect the authors meanwhile.
         output::log("reading the package database");
@@ -208,6 +216,7 @@ impl Watch {
         while !watch.host.advance_packages() {
             watch.read_events();
         }
+
         let lock = watch.state.lock();
         watch.read_events();
         let settled = clock() + TICK_INTERVAL;
@@ -215,18 +224,23 @@ impl Watch {
             watch.record_file(settled, &HostPath::new(path));
         }
         watch.host.record_all(files);
+
         // The first look has shown which files exist, and which of them the jobs run.
         for path in watch.search(&HostPath::new("/")) {
             watch.mark(&path, Role::File);
             watch.pending.touch(clock(), path.as_str());
         }
+
         watch.publish();
-        let served =
-            watch.published.serve(socket).map_err(|e| io::Error::other(format!("{}: {e}", socket.display())));
+        let served = watch
+            .published
+            .serve(socket)
+            .map_err(|error| io::Error::other(format!("{}: {error}", socket.display())));
         watch.available("alarms in the cluster", served);
         watch.save(lock, Time::NEVER);
         watch.journal.note_start(watch.state.identity(), start);
         watch.flush_journal(clock());
+
         if let Err(error) = notify_ready() {
             output::log(format!("cannot notify systemd: {error}"));
         }
@@ -282,10 +296,12 @@ impl Watch {
         let link_events = self.links.as_ref().map(LinkSensor::read).unwrap_or_default();
         let anywhere = self.writers.as_ref().map(WriterSensor::read).unwrap_or_default();
         let now = clock();
+
         self.read_processes(now);
         if let Some(sensor) = &mut self.writers {
             anywhere.into_iter().for_each(|event| sensor.note(self.table.author(event.pid), event));
         }
+
         for event in file_events {
             match event {
                 FileEvent::Touched { path, .. } if self.canary.takes_event(&path) => {}
@@ -298,6 +314,7 @@ impl Watch {
                 }
             }
         }
+
         let author = if link_events.is_empty() { Author::UNKNOWN } else { self.link_authors.credit(now) };
         for event in link_events {
             match event {
@@ -310,6 +327,7 @@ impl Watch {
                 LinkEvent::Other => {}
             }
         }
+
         self.link_authors.settle(began);
         self.table.settle(began);
     }
@@ -333,6 +351,7 @@ impl Watch {
                 PerfRecord::LinkSample { .. } => {}
             }
         }
+
         if has_gap {
             self.table.align(now, sensor.running());
             self.lost("the parents of some authors");
@@ -387,6 +406,8 @@ impl Watch {
         // A file may appear between the listing of a folder and its mark, so new folders are listed again.
         for _ in 0..MAX_SEARCHES {
             let mut found = self.host.search(start);
+
+            // Also mark dpkg's folders, and the folders of the watched files that belong to no place.
             let of_dpkg =
                 ["", "/info", "/updates"].map(|name| HostPath::new(format!("{}{name}", packages::FOLDER)));
             let of_files = found
@@ -397,6 +418,7 @@ impl Watch {
             found.folders.extend(
                 of_files.chain(of_dpkg).filter(|folder| folder.is_within(start)).map(|folder| (folder, true)),
             );
+
             found.folders.retain(|folder, _| marked.insert(folder.clone()));
             files = found.files;
             if found.folders.is_empty() {
@@ -422,17 +444,20 @@ impl Watch {
         self.refresh_approvals();
         self.published.answer_authors(|pid| self.logins.identify(&self.host, self.table.author(pid)));
         self.available(LOGINS_LIMIT, self.logins.failure().map_or(Ok(()), |why| Err(io::Error::other(why))));
+
         for name in self.canary.advance(now, self.files.as_mut(), self.processes.is_some()) {
             self.lost(name);
             // The scan renews the marks.
             self.next_scan = now;
         }
+
         self.refresh_packages();
         self.pending.forget_exited(now, |pid| self.table.is_running(pid));
         self.installers.retain(|pid, seen| {
             *seen = if self.table.is_running(*pid) { now } else { *seen };
             now.since(*seen) < INSTALLER_TIME
         });
+
         if now >= self.next_scan {
             self.host.refresh_accounts();
             let files = self.search(&HostPath::new("/"));
@@ -449,11 +474,13 @@ impl Watch {
             // Some findings end with time.
             self.is_stale = true;
         }
+
         if now >= self.next_poll {
             self.next_poll =
                 now + SHORT_SCAN_INTERVAL + Duration(POLL_TIME_PER_LINK.0 * self.symbolic_links.len() as u64);
             self.symbolic_links.iter().for_each(|path| self.pending.touch(now, path.as_str()));
         }
+
         self.is_stale |= self.surveys.advance_activity(now, &mut self.host, |host, pid| {
             self.logins.identify(host, self.table.author(pid))
         });
@@ -461,6 +488,7 @@ impl Watch {
             self.losses.note(now, "processes and listeners");
         }
         self.is_stale |= self.host.set_losses(self.losses.condition(now));
+
         if let Some(suspects) = self.surveys.advance(now, &mut self.host, self.processes.is_some()) {
             suspects.iter().for_each(|path| self.pending.touch(now, path.as_str()));
             self.is_stale = true;
@@ -480,7 +508,7 @@ impl Watch {
     /// Adds the logins to the writers of a file, and those writers that only the [`WriterSensor`] has seen.
     fn complete(&mut self, path: &HostPath, file: Option<&HostFile>, mut writers: Writers) -> Writers {
         let known = self.host.examined(path).and_then(|known| known.file.as_ref());
-        // The maker of a link has not written its target.
+        // Look up the writers only for new content, and not for a link, whose creator has not written the target.
         let is_new = file.is_some_and(|it| {
             it.target.is_none() && known.is_none_or(|known| known.sha256 != it.state.sha256)
         });
@@ -503,6 +531,7 @@ impl Watch {
         self.read_events();
         let (Some(writers), Some(file)) = (self.pending.take(read_at, path.as_str()), file) else { return };
         let writers = self.complete(path, file.as_ref(), writers);
+
         // A link that only enables its target has no content, and the target has a mark of its own.
         let is_polled = match &file {
             Some(file) => file.target.is_some() && file.content.is_some(),
@@ -514,6 +543,8 @@ impl Watch {
             true => self.symbolic_links.insert(path.clone()),
             false => self.symbolic_links.remove(path),
         };
+
+        // The change counts as an installation only if all its authors descend from dpkg.
         let is_by_dpkg =
             |author: &Author| author.installer().is_some_and(|dpkg| self.installers.contains_key(&dpkg));
         let is_seen = writers.authors.iter().any(|author| !author.processes.is_empty());
@@ -522,6 +553,7 @@ impl Watch {
         } else {
             Source::Changed
         };
+
         let is_known = self
             .host
             .examined(path)
@@ -539,6 +571,7 @@ impl Watch {
                 return;
             }
         }
+
         let has_new_homes = path.as_str() == "/etc/passwd" && self.host.refresh_accounts();
         self.is_stale |= self.host.record(path, file.as_ref(), source, writers);
         if has_new_homes {
@@ -554,29 +587,36 @@ impl Watch {
     /// `limit`, and the next call goes on.
     fn record(&mut self, now: Time, limit: Duration) {
         let mut due = Vec::from_iter(self.pending.due(now).iter().map(HostPath::new));
-        // Neither a scan nor a flooded folder must delay the single files.
+        // Record the files with a known writer and the required files first. Neither a scan nor a flooded folder must
+        // delay them.
         due.sort_by_cached_key(|path| (!self.pending.has_writer(path.as_str()), !is_required(path)));
+
         // Under the lock, no restore can come between reading a file and storing it.
         let is_approving = !self.approvals.windows().is_empty();
         let is_save_due = !self.is_saved() && now >= self.next_save;
         let may_accept = is_approving && self.is_stale;
         let may_write = !due.is_empty() || is_save_due || may_accept;
         let lock = may_write.then(|| self.state.lock());
+
         let until = clock() + limit;
         for path in due.into_iter().take_while(|_| clock() < until) {
             self.record_file(now, &path);
         }
+
         for path in if self.is_stale { self.host.follow() } else { Vec::new() } {
             self.mark(&path.split().0, Role::Folder);
             self.pending.touch(now, path.as_str());
         }
+
         if is_approving && self.is_stale && matches!(lock, Some(Ok(_))) {
             self.accept_approved();
         }
         self.publish();
+
         if let Some(lock) = lock.filter(|_| !self.is_saved() && now >= self.next_save) {
             self.save(lock, clock() + limit);
         }
+
         self.published.set_idle(self.pending.next_due().is_none() && self.is_saved());
         if now >= self.next_flush {
             self.flush_journal(clock());

@@ -117,7 +117,8 @@ impl Surveys {
     ) -> Option<BTreeSet<HostPath>> {
         let mut inventory = result(&mut self.inventory);
         let mut exposure = result(&mut self.exposure);
-        // A new survey starts from the last one's result, so the two never happen in one call.
+
+        // A survey starts from the last one's result, so it never starts in the call that takes this result.
         if self.inventory.is_none()
             && inventory.is_none()
             && now >= self.next_inventory
@@ -127,6 +128,7 @@ impl Surveys {
             self.inventory =
                 host.start_inventory(1, yield_to_others).map_err(|error| inventory = Some(Err(error))).ok();
         }
+
         if self.exposure.is_none() && exposure.is_none() && now >= self.next_exposure {
             self.next_exposure = now + EXPOSURE_INTERVAL;
             let may_have_logins =
@@ -142,6 +144,7 @@ impl Surveys {
                 .map_err(|error| exposure = Some(Err(error)))
                 .ok();
         }
+
         let has_news = exposure.is_some_and(|result| host.set_exposure(result));
         inventory.map(|result| host.set_inventory(result)).or(has_news.then(BTreeSet::new))
     }
