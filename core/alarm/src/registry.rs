@@ -346,8 +346,9 @@ impl AlarmRegistry {
     ) -> bool {
         let before = self.clone();
         for id in ended {
-            let alarm = self.alarms.get_mut(id).filter(|alarm| alarm.is_active());
-            alarm.into_iter().for_each(|alarm| alarm.make_mut().ended = Some(now));
+            if let Some(alarm) = self.alarms.get_mut(id).filter(|alarm| alarm.is_active()) {
+                alarm.make_mut().ended = Some(now);
+            }
         }
 
         for (id, problem) in changed {

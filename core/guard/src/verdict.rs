@@ -279,33 +279,8 @@ impl Judge<'_> {
         }
 
         let authors = origin.map(|origin| authors(&file.history, origin, fact.code)).unwrap_or_default();
-        let path = quoted(&file.path);
         let source = origin.map(|origin| origin.source);
-        let accept = format!("`holdfast guard accept {} --reason TEXT`", fact.fingerprint.id());
-        let advice = match (can_restore, fact.code.is_damage()) {
-            _ if fact.remedy.is_some() => remedy(&fact),
-            (_, true) if matches!(source, Some(Source::Repaired(_))) => {
-                format!("see `holdfast guard changes {path} --diff`, and then {accept}")
-            }
-            (_, true) if source == Some(Source::Unrepaired) => {
-                format!(
-                    "choose a version from `holdfast guard changes {path} --diff`, and run `holdfast guard restore {path} \
-                     --version N`; if the file shall stay as it is, run {accept}"
-                )
-            }
-            (true, true) => format!("run `holdfast guard restore {path}`"),
-            (false, true) => {
-                "correct the file by hand; the guard has no version of it without a finding".into()
-            }
-            (true, false) => format!("run `holdfast guard restore {path}`, or if it is intended, {accept}"),
-            (false, false) if fact.code == FindingCode::AutostartUnexplained => {
-                format!(
-                    "if it is yours, run {accept}; otherwise `holdfast guard quarantine {}`",
-                    fact.fingerprint.id()
-                )
-            }
-            (false, false) => format!("if it is yours, run {accept}; otherwise undo the change"),
-        };
+        let advice = Self::advice(file, &fact, source, can_restore);
         // The author may only have brought back a stranger's line, for example by undoing a quarantine.
         let before = file
             .history
@@ -332,6 +307,37 @@ impl Judge<'_> {
             owner: file.file.as_ref().map_or(0, |state| state.uid),
             details,
             advice,
+        }
+    }
+
+    /// Returns the advice for a fact of a file. `source` tells how the version that introduced the fact came about.
+    fn advice(file: &ExaminedFile, fact: &Fact, source: Option<Source>, can_restore: bool) -> String {
+        let path = quoted(&file.path);
+        let accept = format!("`holdfast guard accept {} --reason TEXT`", fact.fingerprint.id());
+
+        match (can_restore, fact.code.is_damage()) {
+            _ if fact.remedy.is_some() => remedy(fact),
+            (_, true) if matches!(source, Some(Source::Repaired(_))) => {
+                format!("see `holdfast guard changes {path} --diff`, and then {accept}")
+            }
+            (_, true) if source == Some(Source::Unrepaired) => {
+                format!(
+                    "choose a version from `holdfast guard changes {path} --diff`, and run `holdfast guard restore {path} \
+                     --version N`; if the file shall stay as it is, run {accept}"
+                )
+            }
+            (true, true) => format!("run `holdfast guard restore {path}`"),
+            (false, true) => {
+                "correct the file by hand; the guard has no version of it without a finding".into()
+            }
+            (true, false) => format!("run `holdfast guard restore {path}`, or if it is intended, {accept}"),
+            (false, false) if fact.code == FindingCode::AutostartUnexplained => {
+                format!(
+                    "if it is yours, run {accept}; otherwise `holdfast guard quarantine {}`",
+                    fact.fingerprint.id()
+                )
+            }
+            (false, false) => format!("if it is yours, run {accept}; otherwise undo the change"),
         }
     }
 

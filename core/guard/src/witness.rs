@@ -236,11 +236,13 @@ impl Witness {
                 RecordKind::Acceptance { key, is_critical, approval }
                     if !memory.acceptances.contains(key) =>
                 {
-                    memory
-                        .acceptances
-                        .extend((memory.acceptances.len() < MAX_KNOWN_ACCEPTANCES).then(|| key.clone()));
+                    if memory.acceptances.len() < MAX_KNOWN_ACCEPTANCES {
+                        memory.acceptances.insert(key.clone());
+                    }
                     let approval = approval.clone().filter(|_| !is_critical);
-                    accepted.entry(approval).or_default().extend(is_news.then_some(entry));
+                    if is_news {
+                        accepted.entry(approval).or_default().push(entry);
+                    }
                 }
                 RecordKind::Approval(key) if is_news => self.announce_approval(key, entry),
                 RecordKind::Withdrawal(key) => _ = memory.acceptances.remove(key),
@@ -248,7 +250,9 @@ impl Witness {
             }
         }
 
-        accepted.into_iter().for_each(|(approval, entries)| self.announce_acceptances(&entries, approval));
+        for (approval, entries) in accepted {
+            self.announce_acceptances(&entries, approval);
+        }
 
         self.memory.head = page.last().cloned().or(self.memory.head.take());
         self.memory.has_caught_up |= is_last;

@@ -52,7 +52,9 @@ pub(crate) fn blame(
             _ => suspects.contains(host),
         };
         let mut culprits = Vec::from_iter([*from, *to].into_iter().filter(is_outside).map(Some));
-        culprits.extend(culprits.is_empty().then_some(None));
+        if culprits.is_empty() {
+            culprits.push(None);
+        }
         for culprit in culprits {
             blame.entry((culprit, streak.lost)).or_default().insert((*from, *to));
         }

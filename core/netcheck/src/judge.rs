@@ -212,16 +212,7 @@ impl Judge {
     }
 
     fn guest_faults(&self, topology: &Topology, known: &[&Subject]) -> Vec<Fault> {
-        // A host is a suspect on a network if a known fault names it, or if its bridge is unplugged.
-        let mut suspects: BTreeMap<u64, BTreeSet<HostId>> = BTreeMap::new();
-        for subject in known {
-            topology
-                .networks_of(subject)
-                .for_each(|id| suspects.entry(id).or_default().extend(subject.hosts()));
-        }
-        for (host_id, report) in &self.reports {
-            report.unplugged.iter().for_each(|id| suspects.entry(*id).or_default().extend([*host_id]));
-        }
+        let mut suspects = self.suspects(topology, known);
 
         // Group the findings by the host at fault, the kind of loss and the device.
         let mut by_device: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -287,6 +278,22 @@ impl Judge {
             }
         }
         faults
+    }
+
+    /// Returns the suspects by network ID: the hosts that a known fault names, and those whose bridge is unplugged.
+    fn suspects(&self, topology: &Topology, known: &[&Subject]) -> BTreeMap<u64, BTreeSet<HostId>> {
+        let mut suspects: BTreeMap<u64, BTreeSet<HostId>> = BTreeMap::new();
+        for subject in known {
+            for id in topology.networks_of(subject) {
+                suspects.entry(id).or_default().extend(subject.hosts());
+            }
+        }
+        for (host_id, report) in &self.reports {
+            for id in &report.unplugged {
+                suspects.entry(*id).or_default().insert(*host_id);
+            }
+        }
+        suspects
     }
 }
 

@@ -208,74 +208,85 @@ impl Inventory {
             }
         }
 
-        self.memory.intact.extend(is_intact.then_some((name, stamp)));
+        if is_intact {
+            self.memory.intact.insert(name, stamp);
+        }
     }
 
     fn walk(&mut self, root: &Root, database: &Database, mounts: &BTreeMap<HostPath, Option<String>>) {
         let owner = root.metadata(&HostPath::new("/etc")).map_or(0, |about| about.uid());
         let mut waiting = vec![HostPath::new("/")];
         while let Some(folder) = waiting.pop() {
-            let mut visit = || -> io::Result<()> {
-                let handle = root.open(&folder, OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
-                for entry in Dir::read_from(&handle)? {
-                    root.step();
-                    let entry = entry?;
-                    let name = entry.file_name();
-                    let path = folder.join(name.to_bytes());
-                    if name == c"." || name == c".." || SKIPPED.contains(&path.as_str()) {
-                        continue;
-                    } else if let Some(kind) = mounts.get(&path) {
-                        kind.iter().for_each(|kind| {
-                            self.skip(&path, &format!("it is a file system of the type {kind}"))
-                        });
-                        continue;
-                    }
-
-                    let Ok(about) = statat(&handle, name, AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT)
-                    else {
-                        continue;
-                    };
-
-                    let is_loose = programs::is_loose(about.st_mode, about.st_uid, about.st_gid, owner);
-                    let is_suspect = match FileType::from_raw_mode(about.st_mode) {
-                        FileType::Directory => {
-                            self.note_folder(&path, is_loose && !database.packages.is_empty());
-                            waiting.push(path);
-                            continue;
-                        }
-                        FileType::RegularFile => {
-                            let has_capabilities = || {
-                                let file = format!("/proc/self/fd/{}/", handle.as_raw_fd());
-                                let file =
-                                    Path::new(&file).join(std::ffi::OsStr::from_bytes(name.to_bytes()));
-                                rustix::fs::lgetxattr(file, programs::CAPABILITIES, &mut [0_u8; 0]).is_ok()
-                            };
-                            let is_executable = about.st_mode & 0o111 != 0;
-                            is_executable && (about.st_mode & 0o6000 != 0 || has_capabilities())
-                                || programs::needs_look(database, &path, is_executable, is_loose)
-                        }
-                        FileType::Symlink => {
-                            programs::link_needs_look(database, &path, || root.resolve(&path))
-                                && !self.note_link(root, database, &path)
-                        }
-                        FileType::BlockDevice if about.st_mode & 0o006 != 0 || is_loose => {
-                            self.note(&path, Oddity::OpenDevice);
-                            false
-                        }
-                        _ => false,
-                    };
-
-                    if is_suspect {
-                        let is_roots = about.st_uid == owner || programs::is_territory(&path);
-                        self.suspect(path, is_roots);
-                    }
-                }
-                Ok(())
-            };
-            if let Err(error) = existing(visit()) {
+            let visited = self.visit_folder(root, database, mounts, owner, &folder, &mut waiting);
+            if let Err(error) = existing(visited) {
                 self.skip(&folder, &error);
             }
         }
+    }
+
+    /// Notes the suspects and oddities in one folder, and adds its subfolders to `waiting`. `owner` owns the tree.
+    fn visit_folder(
+        &mut self,
+        root: &Root,
+        database: &Database,
+        mounts: &BTreeMap<HostPath, Option<String>>,
+        owner: u32,
+        folder: &HostPath,
+        waiting: &mut Vec<HostPath>,
+    ) -> io::Result<()> {
+        let handle = root.open(folder, OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
+        for entry in Dir::read_from(&handle)? {
+            root.step();
+            let entry = entry?;
+            let name = entry.file_name();
+            let path = folder.join(name.to_bytes());
+            if name == c"." || name == c".." || SKIPPED.contains(&path.as_str()) {
+                continue;
+            } else if let Some(kind) = mounts.get(&path) {
+                if let Some(kind) = kind {
+                    self.skip(&path, &format!("it is a file system of the type {kind}"));
+                }
+                continue;
+            }
+
+            let Ok(about) = statat(&handle, name, AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT) else {
+                continue;
+            };
+
+            let is_loose = programs::is_loose(about.st_mode, about.st_uid, about.st_gid, owner);
+            let is_suspect = match FileType::from_raw_mode(about.st_mode) {
+                FileType::Directory => {
+                    self.note_folder(&path, is_loose && !database.packages.is_empty());
+                    waiting.push(path);
+                    continue;
+                }
+                FileType::RegularFile => {
+                    let has_capabilities = || {
+                        let file = format!("/proc/self/fd/{}/", handle.as_raw_fd());
+                        let file = Path::new(&file).join(std::ffi::OsStr::from_bytes(name.to_bytes()));
+                        rustix::fs::lgetxattr(file, programs::CAPABILITIES, &mut [0_u8; 0]).is_ok()
+                    };
+                    let is_executable = about.st_mode & 0o111 != 0;
+                    is_executable && (about.st_mode & 0o6000 != 0 || has_capabilities())
+                        || programs::needs_look(database, &path, is_executable, is_loose)
+                }
+                FileType::Symlink => {
+                    programs::link_needs_look(database, &path, || root.resolve(&path))
+                        && !self.note_link(root, database, &path)
+                }
+                FileType::BlockDevice if about.st_mode & 0o006 != 0 || is_loose => {
+                    self.note(&path, Oddity::OpenDevice);
+                    false
+                }
+                _ => false,
+            };
+
+            if is_suspect {
+                let is_roots = about.st_uid == owner || programs::is_territory(&path);
+                self.suspect(path, is_roots);
+            }
+        }
+        Ok(())
     }
 
     fn note(&mut self, path: &HostPath, oddity: Oddity) {
@@ -378,7 +389,9 @@ fn foreign_packages(root: &Root, database: &Database) -> Vec<String> {
             for piece in chunk.split_inclusive(|byte| *byte == b'\n') {
                 line.extend(&piece[..piece.len().min(256_usize.saturating_sub(line.len()))]);
                 if piece.ends_with(b"\n") {
-                    line.strip_prefix(b"Package: ").map(|name| names.remove(name.trim_ascii()));
+                    if let Some(name) = line.strip_prefix(b"Package: ") {
+                        names.remove(name.trim_ascii());
+                    }
                     line.clear();
                 }
             }

@@ -84,7 +84,9 @@ pub fn change(path: &HostPath, before: Option<&Version>, version: &Version) -> S
         (version.is_partial, ", read while it was being written"),
         (version.source == Source::Changed && version.authors.is_empty(), ", author not seen"),
     ] {
-        text += if is_so { remark } else { "" };
+        if is_so {
+            text += remark;
+        }
     }
     text
 }

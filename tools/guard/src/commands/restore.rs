@@ -56,10 +56,9 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
     let at = output::time(choice.version.at);
     let old = (file.file.as_ref(), present.as_ref().and_then(|present| present.content.as_deref()));
     let mut diff = output::difference(&path, old, (Some(&choice.file), Some(&choice.content)));
-    diff.extend(
-        grants_access
-            .then(|| format!("(every account, password, key and rule in it will be as it was on {at})")),
-    );
+    if grants_access {
+        diff.push(format!("(every account, password, key and rule in it will be as it was on {at})"));
+    }
 
     if !options.json {
         let warning = if choice.version.is_damaged() || choice.version.is_partial {

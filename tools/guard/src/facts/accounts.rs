@@ -144,9 +144,9 @@ pub fn passwd(source: &Source<'_>) -> Vec<Effect> {
         } else if name != "root" && PRIVILEGED_GROUP_IDS.contains(gid) {
             effects.push(effect("has a privileged group as its own", &gid.to_string()));
         }
-        effects.extend(
-            is_usable(password).then(|| effect("has its password in /etc/passwd, or needs none", password)),
-        );
+        if is_usable(password) {
+            effects.push(effect("has its password in /etc/passwd, or needs none", password));
+        }
 
         let locked = Effect { is_stock: true, ..effect("has no shell", "") };
         let was_locked = source.history.has_stock(&fingerprint(source.path, &locked.identity));
@@ -220,9 +220,9 @@ pub fn group(source: &Source<'_>) -> Vec<Effect> {
         );
 
         let has_password = !password.is_empty() && is_usable(password);
-        effects.extend(
-            has_password.then(|| effect(format!("a password opens the privileged group {name}"), password)),
-        );
+        if has_password {
+            effects.push(effect(format!("a password opens the privileged group {name}"), password));
+        }
     }
     effects
 }

@@ -329,13 +329,14 @@ fn rights(
             .map_or(0, |about| std::os::unix::fs::MetadataExt::uid(&about))
     };
 
-    let (level, text) = if state.mode & 0o4000 != 0 && state.mode & 0o111 != 0 && !is_known(&SET_UID_PROGRAMS)
-    {
+    let is_set_uid = state.mode & 0o4000 != 0 && state.mode & 0o111 != 0;
+    let is_set_gid = state.mode & 0o2010 == 0o2010;
+    let (level, text) = if is_set_uid && !is_known(&SET_UID_PROGRAMS) {
         (
             if state.uid == 0 { Level::Critical } else { Level::Warning },
             "this program runs with the rights of its owner (set-user-ID)",
         )
-    } else if state.mode & 0o2010 == 0o2010 && !is_known(&SET_GID_PROGRAMS) {
+    } else if is_set_gid && !is_known(&SET_GID_PROGRAMS) {
         (Level::Warning, "this program runs with the rights of its group (set-group-ID)")
     } else if state
         .xattrs

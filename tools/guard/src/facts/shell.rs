@@ -298,7 +298,9 @@ pub fn simple_commands(line: &str) -> Option<Vec<Vec<String>>> {
             (None, '#') if word.is_none() => break,
             (None, ' ' | '\t' | ';') => {
                 words.extend(word.take());
-                commands.extend((character == ';').then(|| std::mem::take(&mut words)));
+                if character == ';' {
+                    commands.push(std::mem::take(&mut words));
+                }
             }
             _ => word.get_or_insert_default().push(character),
         }

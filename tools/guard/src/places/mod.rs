@@ -269,7 +269,9 @@ impl Homes {
                 if !is_vendor(&path) && self.place(&path).is_some() {
                     found.files.insert(path.clone());
                 }
-                waiting.extend(self.leads_to_place(&path).then_some(path));
+                if self.leads_to_place(&path) {
+                    waiting.push(path);
+                }
             }
         }
         found

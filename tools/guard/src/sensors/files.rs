@@ -124,7 +124,8 @@ impl FileSensor {
         };
 
         let kind = file.metadata()?.file_type();
-        if if matches!(role, Role::File) { kind.is_file() } else { kind.is_dir() } {
+        let fits_role = if matches!(role, Role::File) { kind.is_file() } else { kind.is_dir() };
+        if fits_role {
             let name = format!("/proc/self/fd/{}", file.as_raw_fd());
             self.group.mark(MarkFlags::FAN_MARK_ADD, mask, AT_FDCWD, Some(name.as_str()))?;
             let handle = sys::file_handle(file)?;

@@ -152,44 +152,7 @@ fn notify_ready() -> io::Result<()> {
 
 impl Watch {
     fn start(host: Host, state: State, socket: &Path) -> Watch {
-        let surveys = Surveys::new(clock(), &host);
-        let canary = Canary::new(clock(), state.folder());
-        let journal = JournalWriter::open(state.folder());
-
-        let mut watch = Watch {
-            host,
-            state,
-            files: None,
-            processes: None,
-            links: None,
-            writers: None,
-            logins: Logins::default(),
-            approvals: Approvals::new(),
-            table: ProcessTable::default(),
-            pending: PendingWrites::default(),
-            link_authors: LinkAuthors::default(),
-            published: Published::default(),
-            logged: BTreeSet::new(),
-            limits: BTreeMap::new(),
-            losses: Losses::default(),
-            canary,
-            journal,
-            next_flush: Time(0),
-            next_scan: clock() + SCAN_INTERVAL,
-            symbolic_links: BTreeSet::new(),
-            installers: BTreeMap::new(),
-            surveys,
-            searches_left: SEARCHES_PER_TICK,
-            next_poll: Time(0),
-            earliest_scan: Time(0),
-            next_save: Time(0),
-            unsaved_mark: Some(Watching {
-                boot_id: boot_id(),
-                socket: std::path::absolute(socket).unwrap_or_default(),
-            }),
-            is_stale: true,
-            not_checked: Vec::new(),
-        };
+        let mut watch = Watch::new(host, state, socket);
 
         let was_interrupted = watch.state.watching().is_ok_and(|mark| mark.is_some());
         let start = match (watch.state.has_baseline(), was_interrupted) {
@@ -200,14 +163,7 @@ impl Watch {
         watch.journal.add_acceptances(watch.host.judge().accepted);
         watch.refresh_approvals();
 
-        watch.processes = watch.available("the parents of authors (perf events)", ProcessSensor::open());
-        if let Some(sensor) = &mut watch.processes {
-            let sampling = sensor.sample_links();
-            watch.table.align(clock(), sensor.running());
-            watch.available("the authors of interface changes (kprobe or tracepoint)", sampling);
-        }
-        watch.files = watch.available("the authors of file changes (fanotify)", FileSensor::open());
-        watch.links = watch.available("interfaces (rtnetlink)", LinkSensor::open());
+        watch.open_sensors();
 
         let files = watch.search(&HostPath::new("/"));
         // Every verdict needs the database, which can take a minute. The sensors collect the authors meanwhile.
@@ -248,6 +204,61 @@ impl Watch {
         let folder = watch.state.folder().display();
         output::log(format!("watching {root} with the history in {folder}"));
         watch
+    }
+
+    /// Creates a guard that has no sensors yet.
+    fn new(host: Host, state: State, socket: &Path) -> Watch {
+        let surveys = Surveys::new(clock(), &host);
+        let canary = Canary::new(clock(), state.folder());
+        let journal = JournalWriter::open(state.folder());
+
+        Watch {
+            host,
+            state,
+            files: None,
+            processes: None,
+            links: None,
+            writers: None,
+            logins: Logins::default(),
+            approvals: Approvals::new(),
+            table: ProcessTable::default(),
+            pending: PendingWrites::default(),
+            link_authors: LinkAuthors::default(),
+            published: Published::default(),
+            logged: BTreeSet::new(),
+            limits: BTreeMap::new(),
+            losses: Losses::default(),
+            canary,
+            journal,
+            next_flush: Time(0),
+            next_scan: clock() + SCAN_INTERVAL,
+            symbolic_links: BTreeSet::new(),
+            installers: BTreeMap::new(),
+            surveys,
+            searches_left: SEARCHES_PER_TICK,
+            next_poll: Time(0),
+            earliest_scan: Time(0),
+            next_save: Time(0),
+            unsaved_mark: Some(Watching {
+                boot_id: boot_id(),
+                socket: std::path::absolute(socket).unwrap_or_default(),
+            }),
+            is_stale: true,
+            not_checked: Vec::new(),
+        }
+    }
+
+    /// Opens the sensors for processes, files and interfaces, as far as the kernel allows them.
+    fn open_sensors(&mut self) {
+        self.processes = self.available("the parents of authors (perf events)", ProcessSensor::open());
+        if let Some(sensor) = &mut self.processes {
+            let sampling = sensor.sample_links();
+            self.table.align(clock(), sensor.running());
+            self.available("the authors of interface changes (kprobe or tracepoint)", sampling);
+        }
+
+        self.files = self.available("the authors of file changes (fanotify)", FileSensor::open());
+        self.links = self.available("interfaces (rtnetlink)", LinkSensor::open());
     }
 
     /// Returns the value, or notes why the guard lacks `name`.
@@ -299,7 +310,9 @@ impl Watch {
 
         self.read_processes(now);
         if let Some(sensor) = &mut self.writers {
-            anywhere.into_iter().for_each(|event| sensor.note(self.table.author(event.pid), event));
+            for event in anywhere {
+                sensor.note(self.table.author(event.pid), event);
+            }
         }
 
         for event in file_events {
@@ -454,7 +467,9 @@ impl Watch {
         self.refresh_packages();
         self.pending.forget_exited(now, |pid| self.table.is_running(pid));
         self.installers.retain(|pid, seen| {
-            *seen = if self.table.is_running(*pid) { now } else { *seen };
+            if self.table.is_running(*pid) {
+                *seen = now;
+            }
             now.since(*seen) < INSTALLER_TIME
         });
 
@@ -470,7 +485,9 @@ impl Watch {
             if let Err(error) = self.host.forget_removed() {
                 output::log(format!("cannot delete the history of a removed file: {error}"));
             }
-            self.losses.forget_old(now).into_iter().for_each(|name| _ = self.limits.remove(name));
+            for name in self.losses.forget_old(now) {
+                self.limits.remove(name);
+            }
             // Some findings end with time.
             self.is_stale = true;
         }

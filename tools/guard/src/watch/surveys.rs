@@ -125,8 +125,10 @@ impl Surveys {
             && !host.is_installing()
         {
             self.next_inventory = now + INVENTORY_INTERVAL;
-            self.inventory =
-                host.start_inventory(1, yield_to_others).map_err(|error| inventory = Some(Err(error))).ok();
+            match host.start_inventory(1, yield_to_others) {
+                Ok(job) => self.inventory = Some(job),
+                Err(error) => inventory = Some(Err(error)),
+            }
         }
 
         if self.exposure.is_none() && exposure.is_none() && now >= self.next_exposure {
@@ -139,10 +141,10 @@ impl Surveys {
                     .then_some(BURST_SECONDS + LOGIN_TIME.0 / 1_000_000_000),
             };
             self.logs_read = seconds.map(|_| now).or(self.logs_read);
-            self.exposure = host
-                .start_exposure(true, seconds, yield_to_others)
-                .map_err(|error| exposure = Some(Err(error)))
-                .ok();
+            match host.start_exposure(true, seconds, yield_to_others) {
+                Ok(job) => self.exposure = Some(job),
+                Err(error) => exposure = Some(Err(error)),
+            }
         }
 
         let has_news = exposure.is_some_and(|result| host.set_exposure(result));
