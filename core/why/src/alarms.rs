@@ -6,14 +6,14 @@ use alloc::{format, string::String, vec::Vec};
 use core::cmp::Reverse;
 use holdfast_alarm::{Problem, Severity};
 
-/// Time before and after an alarm within which it may have to do with an incident.
+/// Maximum time between an alarm and an incident for the two to count as related.
 const NEAR_MS: u64 = 600_000;
-/// Maximum number of alarms in a timeline. A flapping link leaves many.
+/// Maximum number of alarms in a timeline. A flapping link raises many alarms.
 const MAX_LISTED: usize = 12;
 /// Maximum number of open alarms in a headline.
 const MAX_NAMED: usize = 2;
 
-/// A problem that lasts, or that was an alarm. Times are in Unix milliseconds.
+/// A current problem, or an earlier one that raised an alarm. Times are in Unix milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownProblem {
     pub problem: Problem,

@@ -19,11 +19,11 @@ const BEFORE_MS: u64 = 15 * 60_000;
 const AFTER_MS: u64 = 5 * 60_000;
 /// Time that is searched if the user gives none. The flight recorders hold at least this much.
 const DAY_MS: u64 = 86_400_000;
-/// Time by which the records of one incident may lie apart.
+/// Maximum time between two records of the same incident.
 const TOGETHER_MS: u64 = 60_000;
-/// Time that the effects of a fault get to end after it. An effect that lasts longer is a fault of its own.
+/// Time after the end of a fault within which its effects must end too. An effect that lasts longer is a fault of its own.
 const RECOVERY_MS: u64 = 3 * 60_000;
-/// Maximum number of faults that are compared with each other, and of those that follow the headline.
+/// Maximum number of faults that are compared with each other, and of the further faults listed after the headline.
 const MAX_FAULTS: usize = 1_000;
 const MAX_OTHER_FAULTS: usize = 3;
 /// Maximum number of further hosts that a headline names.
@@ -35,11 +35,11 @@ enum Sign<'a> {
     Outage(Outage<'a>),
     Event(&'a Record),
     Problem(&'a KnownProblem),
-    /// Some of these outages, planned or not, left no majority of the hosts.
+    /// The hosts lost their majority during some of these outages, which may be planned or not.
     NoMajority(&'a [Outage<'a>]),
 }
 
-/// How well a fault answers the question what broke, the best first.
+/// How well a fault answers the question "what broke?". The best class comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Class {
     Hard,
@@ -72,24 +72,31 @@ pub(crate) fn account(facts: &AccountFacts, period: Period) -> Explanation {
     let outages = outages::find(facts);
     let all = faults(facts, &outages, period);
     let mut roots = roots(facts, &all);
+
     let mut accounts = Vec::new();
     while !roots.is_empty() && accounts.len() <= MAX_OTHER_FAULTS {
         let root = roots.remove(0);
         let mut account = root.account(facts, &all);
         root.absorb_alike(facts, &mut roots, &mut account);
+
+        // A lost majority and the worst critical effect of this fault go into its headline.
         if let Some(loss) =
             all.iter().find(|it| matches!(it.sign, Sign::NoMajority(_)) && root.explains(facts, it))
         {
             account.headline += &format!(" {}", loss.account(facts, &all).headline);
         }
+
         let effects = all.iter().filter(|it| it.severity == Severity::Critical && root.explains(facts, it));
         if let Some(effect) =
             effects.filter_map(Fault::problem).max_by_key(|it| it.problem.code.entry().health)
         {
             account.headline += &format!(" Effect: {}.", effect.problem.summary);
         }
+
         accounts.push(account);
     }
+
+    // The most important fault leads the explanation, and the others are listed after it.
     let mut accounts = accounts.into_iter();
     let Some(mut first) = accounts.next() else { return Explanation::nothing("this cluster in that time") };
     for other in accounts {
@@ -120,7 +127,7 @@ fn faults<'a>(facts: &'a AccountFacts, outages: &'a [Outage<'a>], period: Period
         .chain(facts.problems.iter().map(|known| Fault::of_problem(facts, known)));
     let mut all = Vec::from_iter(all.filter(|fault| fault.since_ms < to && fault.end_ms() >= from));
     all.sort_by_key(|fault| fault.rank(facts, fault.severity));
-    // A failing disk logs many events, and one stands for all.
+    // A failing disk logs many events. Keep only one of them.
     let mut seen = BTreeSet::new();
     all.retain(|it| !matches!(it.sign, Sign::Event(_)) || seen.insert((it.code, it.subject.clone())));
     all.truncate(MAX_FAULTS);
@@ -140,9 +147,11 @@ fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
         Severity::Warning if facts.at_ms.is_none() => true,
         _ => fault.is_recent(facts),
     };
+
     let mut roots =
         Vec::from_iter(all.iter().filter(|it| it.is_incident()).filter(is_root).filter(is_relevant));
     roots.sort_by_cached_key(|root| root.rank(facts, severity(root)));
+
     let is_acute = |root: &Fault| {
         root.is_recent(facts)
             || root.ended_ms.is_none() && severity(root) == Severity::Critical && !root.is_break_in()
@@ -150,6 +159,7 @@ fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
     if let Some(best) = roots.iter().filter(|root| is_acute(root)).map(|root| root.class(facts)).min() {
         roots.sort_by_key(|root| root.class(facts).max(best));
     }
+
     // Other faults must not push an open break-in off the list.
     if let Some(place) = roots.iter().position(|root| root.is_break_in() && root.ended_ms.is_none()) {
         roots[place.min(MAX_OTHER_FAULTS)..=place].rotate_right(1);
@@ -195,7 +205,7 @@ fn lost_majority(
     }
 }
 
-/// Joins phrases about hosts, and only counts those that a headline has no room for.
+/// Joins phrases about hosts into a list. Hosts that do not fit into a headline are only counted.
 fn listed(hosts: impl ExactSizeIterator<Item = String>) -> String {
     holdfast_types::text::name_some(hosts, MAX_NAMED_HOSTS)
 }
@@ -248,9 +258,11 @@ impl<'a> Fault<'a> {
             }
             _ => return None,
         };
+
         let since_ms = event.at_ms;
         let hosts =
             if subject.object_type == ObjectType::Vm { vec![event.host] } else { hosts_of(facts, &subject) };
+
         Some(Self {
             sign: Sign::Event(event),
             code,
@@ -324,8 +336,9 @@ impl<'a> Fault<'a> {
         }
     }
 
-    /// Returns a key that is least for the most important fault. A fault gets a point for each step of severity, one
-    /// for being recent, and one for lasting at the asked moment. The nearest start or coming end wins a tie.
+    /// Returns a sort key that puts the most important fault first. A fault gets a point for each step of severity, one
+    /// for being recent, and one for lasting at the asked moment. In a tie, the fault wins whose start, or whose later
+    /// end, is nearest to that moment.
     fn rank(&self, facts: &AccountFacts, severity: Severity) -> (Reverse<u8>, u64) {
         let moment = facts.moment_ms();
         let lasts = self.since_ms <= moment.saturating_add(TOGETHER_MS) && moment < self.end_ms();
@@ -361,6 +374,7 @@ impl<'a> Fault<'a> {
         }
         let is_outlasted = self.ended_ms.is_some() && effect.ended_ms.is_none();
         let began_within = effect.since_ms <= self.end_ms().saturating_add(SKEW_TOLERANCE_MS);
+
         // An alarm needs a majority and the hosts' reports, so it may be raised only when its cause is over.
         let is_aftermath = !self.has_passed()
             && effect.ended_ms.unwrap_or(facts.asked.1) <= self.end_ms().saturating_add(RECOVERY_MS);
@@ -371,9 +385,11 @@ impl<'a> Fault<'a> {
             }
             _ => !(is_outlasted && self.has_passed()),
         };
+
         let is_related = self.hosts.is_empty()
             || effect.hosts.is_empty()
             || self.hosts.iter().any(|host| effect.hosts.contains(host));
+
         is_excusable
             && is_related
             && self.overlaps(effect)
@@ -426,6 +442,7 @@ impl<'a> Fault<'a> {
                     let headline = format!("Virtual machine {} {}", self.subject.id, account.headline);
                     return Explanation { headline, ..account };
                 }
+
                 let subject = self.subject.describe(|host| facts.name(host.0));
                 let name = facts.name(event.host);
                 let at = format_utc(event.at_ms);
@@ -445,6 +462,7 @@ impl<'a> Fault<'a> {
                     (None, None) => "Current problem".into(),
                 };
                 let mut headline = format!("{time}: {}.", known.problem.summary);
+
                 // The event often has the reason, such as the error of a device.
                 if let Some(event) = replaced.find(|other| matches!(other.sign, Sign::Event(_))) {
                     headline += &format!(" {}", event.account(facts, all).headline);
@@ -452,6 +470,7 @@ impl<'a> Fault<'a> {
                 (headline, claim, known.advice())
             }
         };
+
         let is_known = !self.is_symptom() && self.severity > Severity::Info;
         Explanation {
             verdict: if is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
@@ -467,6 +486,7 @@ impl<'a> Fault<'a> {
     /// Moves the outages that have the same time and cause as this one from `roots` into its account.
     fn absorb_alike(&self, facts: &AccountFacts, roots: &mut Vec<&Fault>, account: &mut Explanation) {
         let Sign::Outage(own) = self.sign else { return };
+
         let cause = fate(facts, own.host, self.since_ms).cause;
         let mut hosts = BTreeSet::new();
         roots.retain(|other| match other.sign {
@@ -483,6 +503,7 @@ impl<'a> Fault<'a> {
             }
             _ => true,
         });
+
         hosts.remove(&own.host);
         if !hosts.is_empty() {
             let names = listed(hosts.iter().map(|host| facts.name(*host)));

@@ -23,7 +23,7 @@ pub struct AccountFacts {
     pub asked: (u16, u64),
     /// The records of every host.
     pub hosts: Vec<HostRecords>,
-    /// The object's active and ended alarms, oldest first, and then its problems that are no alarms yet.
+    /// The object's active and ended alarms, oldest first, followed by the problems that have not raised an alarm yet.
     pub problems: Vec<crate::KnownProblem>,
 }
 
@@ -36,7 +36,7 @@ pub enum Object {
     Cluster(Period),
 }
 
-/// Limits on the time in which faults count, in Unix milliseconds.
+/// The time range in which faults are considered, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Period {
     pub since_ms: Option<u64>,
@@ -216,7 +216,7 @@ impl Record {
         }
     }
 
-    /// Returns the failure detector's verdict, if the event has one on this host.
+    /// Returns the failure detector's verdict on the host `judged`, if this event records such a verdict.
     pub(crate) fn liveness_of(&self, judged: u16) -> Option<Liveness> {
         match self.clue {
             Clue::Host(HostEvent::Judged { host, liveness }) if host.0 == judged => Some(liveness),
@@ -303,7 +303,7 @@ impl AccountFacts {
         self.host(host_id).is_some_and(|host| host.events.is_some())
     }
 
-    /// Returns true if the hosts that answer are no majority. They cannot tell on which side the fault lies.
+    /// Returns true if the hosts that answer are not a majority. They cannot tell whether they or the others are cut off.
     pub(crate) fn is_minority_view(&self) -> bool {
         2 * self.hosts.iter().filter(|host| host.events.is_some()).count() <= self.hosts.len()
     }

@@ -13,7 +13,7 @@ pub(crate) const SKEW_TOLERANCE_MS: u64 = 5_000;
 /// Time span to search for a host's failure, counting back from a VM failover or a daemon start. It applies
 /// if no heartbeat record shows when the host failed.
 const LOST_WITHIN_MS: u64 = 60_000;
-/// Time between the last sample of a daemon that stands still and the last heartbeats that it has received.
+/// Maximum time between the last sample of a frozen daemon and the last heartbeats that it received.
 const LAST_SAMPLE_MS: u64 = 2_000;
 /// Time range before a host's failure in which kernel messages count as related.
 const KERNEL_LOOKBACK_MS: u64 = 60_000;
@@ -58,15 +58,18 @@ pub(crate) fn fate(facts: &AccountFacts, host_id: u16, around_ms: u64) -> Fate {
             ..Fate::default()
         };
     }
+
     let silences = silences(facts, host_id, around_ms);
     let heard = silences.iter().map(|(_, silence)| silence.since_ms).max();
     let claims = silence_claim(&facts.name(host_id), &silences).into_iter().collect();
     let mut fate = Fate { claims, ..Fate::default() };
+
     let host = facts.host(host_id);
     let Some((host, recorded)) = host.and_then(|host| Some((host, host.recorded.as_ref()?))) else {
         fate.explain_unreachable(facts, host_id, heard, around_ms);
         return fate;
     };
+
     let lost_ms = heard.unwrap_or(around_ms);
     let has_it =
         |stretch: &RecordedPeriod| stretch.from_ms <= lost_ms && stretch.to_ms > lost_ms + SKEW_TOLERANCE_MS;
@@ -105,7 +108,7 @@ pub(crate) fn was_running(host: &HostRecords, at_ms: u64) -> bool {
 
 /// Returns, for each host, the latest gap in `host`'s heartbeats that began by `around_ms`.
 fn silences(facts: &AccountFacts, host_id: u16, around_ms: u64) -> Vec<(&HostRecords, Silence)> {
-    // A quick restart leaves no silence. An earlier silence must not stand in for it.
+    // A quick restart causes no gap in the heartbeats. An earlier gap must not be mistaken for this restart.
     let own_gap =
         facts.host(host_id).and_then(|host| gap(host.recorded.as_ref()?, Some(around_ms), around_ms));
     let ran_until_ms = own_gap.map_or(0, |(before, _)| before.to_ms.min(around_ms));
@@ -150,7 +153,7 @@ pub(crate) fn stopped(at_ms: u64) -> String {
     format!("was stopped on request at {}", format_utc(at_ms))
 }
 
-/// Explains a time in which a daemon lived but did not run. Appends the record that decides to `evidence`.
+/// Explains a period in which a daemon existed but did not run. Appends the decisive record to `evidence`.
 fn standstill(
     facts: &AccountFacts,
     host: u16,
@@ -187,7 +190,8 @@ pub(crate) fn find_oom_kill(
 }
 
 impl HostRecords {
-    /// Returns the announced stop that covers an absence. The host's own log is more exact, so it decides if it is at hand.
+    /// Returns the announced stop that covers an absence. Returns `None` if the host's own event log is available, because
+    /// that log is more exact.
     pub(crate) fn announced_stop(&self, since_ms: u64, ended_ms: Option<u64>) -> Option<&KnownProblem> {
         self.stops.iter().filter(|_| self.events.is_none()).rfind(|stop| match ended_ms {
             None => stop.ended_ms.is_none(),
@@ -203,7 +207,7 @@ impl HostRecords {
         self.recorder_evidence(silence.since_ms, format!("no heartbeat from {name} {until}"))
     }
 
-    /// Returns true if the daemon stopped running at about this time, and went on later. It heard nobody meanwhile.
+    /// Returns true if the daemon froze at about `at_ms` and continued later. It received no heartbeats meanwhile.
     fn stood_still(&self, at_ms: u64) -> bool {
         let stretches = self.recorded.iter().flat_map(|recorded| &recorded.stretches);
         stretches.clone().zip(stretches.skip(1)).any(|(before, after)| {
@@ -272,20 +276,22 @@ impl Fate {
         let name = &host.name;
         let end = before.to_ms;
         let at = format_utc(end);
+
         let mut evidence = vec![
             host.recorder_evidence(
                 end,
                 format!("the last second on record; {} MiB of memory were free", before.memory_free_mib),
             ),
             host.recorder_evidence(after.from_ms, {
-                let of = match (after.boot != before.boot, after.started_ms != before.started_ms) {
+                let description = match (after.boot != before.boot, after.started_ms != before.started_ms) {
                     (true, _) => "the first record after the host rebooted",
                     (false, true) => "the first record after the daemon restarted; the host did not reboot",
                     (false, false) => "the next record, from the same daemon process",
                 };
-                of.into()
+                description.into()
             }),
         ];
+
         let is_stop = |event: &Record| event.is_stop_of(host_id);
         let stop =
             facts.before(after.from_ms, after.from_ms.saturating_sub(end) + SKEW_TOLERANCE_MS, is_stop);
@@ -296,6 +302,7 @@ impl Fate {
             find_oom_kill(host, end.saturating_sub(SKEW_TOLERANCE_MS), after.from_ms, |_, program| {
                 program == "holdfast"
             });
+
         let (cause, text) = match (has_booted, stop, last_words, no_memory) {
             (_, Some(stop), _, _) => {
                 evidence.push(stop.evidence(facts));
@@ -340,6 +347,7 @@ impl Fate {
                 )
             }
         };
+
         self.conclude(name, (cause, text), evidence);
     }
 
@@ -369,12 +377,14 @@ impl Fate {
                 evidence,
             );
         }
+
         let near = |at: u64| at.abs_diff(lost_ms) <= LOST_WITHIN_MS;
         let links = recorded.links.iter().filter(|link| !link.up && near(link.at_ms));
         let links = links.map(|link| {
             host.recorder_evidence(link.at_ms, format!("interface {} has no carrier", link.name))
         });
         let mut evidence = Vec::from_iter(links);
+
         let silences = recorded.silences.iter().filter(|silence| {
             silence.since_ms <= lost_ms + SKEW_TOLERANCE_MS
                 && silence.until_ms.is_none_or(|until| until > lost_ms)
@@ -384,10 +394,12 @@ impl Fate {
             evidence
                 .extend(silences.map(|silence| host.silence_evidence(&facts.name(silence.host), silence)));
         }
+
         if !evidence.is_empty() {
             let text = format!("was cut off from the others at {}, but kept running", format_utc(lost_ms));
             return self.conclude(name, (Cause::CutOff, text), evidence);
         }
+
         self.text = format!("was unreachable for the other hosts at {}", format_utc(lost_ms));
         let evidence = vec![host.recorder_evidence(
             lost_ms,

@@ -10,8 +10,8 @@ use alloc::format;
 /// host.
 const LIVENESS_LOOKBACK_MS: u64 = 60_000;
 
-/// Returns the start of the outage at the asked time. Otherwise, returns the latest event in which the host went out or
-/// was expelled, or its daemon started or stopped.
+/// Returns the event that began the outage at the asked time. Without such an outage, returns the latest event in which
+/// the host failed or was expelled, or its daemon started or stopped.
 fn last<'a>(facts: &'a AccountFacts, host: &HostNow) -> Option<&'a Record> {
     let is_down = !host.is_up && facts.at_ms.is_none();
     let host = host.host;
@@ -61,6 +61,7 @@ pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Ex
     let number = host.host;
     let name = facts.name(host.host);
     let is_start = |event: &Record| event.is_start_of(number);
+
     // Find the daemon start that ended the outage. A host can provide its records of a failure only once its
     // daemon runs again.
     let start = if is_start(event) { Some(event) } else { facts.after(event.at_ms, u64::MAX, is_start) };
@@ -79,6 +80,7 @@ pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Ex
             ..Explanation::default()
         };
     }
+
     let fate = fate(facts, number, event.at_ms);
     let now = match start.and(facts.before(u64::MAX, u64::MAX, is_start)) {
         Some(start) => format!("its daemon has been running since {}", format_utc(start.at_ms)),
@@ -97,10 +99,12 @@ pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Ex
         }
         None => "it is still down".into(),
     };
+
     let is_told = |other: &Record| other.liveness_of(number).is_some();
     let lost = facts.before(event.at_ms, LIVENESS_LOOKBACK_MS, is_told);
     let mut timeline = fate.claims.clone();
     timeline.extend(lost.into_iter().chain([event]).chain(start).map(|event| facts.claim(event)));
+
     Explanation {
         verdict: if fate.is_known() { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline: format!("Host {name} {}; {now}.", fate.text),

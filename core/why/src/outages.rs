@@ -10,7 +10,8 @@ use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
 use core::ops::Range;
 use holdfast_events::{Clue, HostEvent, Liveness, VmEvent};
 
-/// Time for which a running daemon must be out. A busy host causes shorter silences, and no recorder shows them.
+/// Minimum time for which a running daemon must be declared dead to count as an outage. A busy host causes shorter
+/// silences, and no flight recorder shows them.
 const MIN_OUTAGE_MS: u64 = 3_000;
 /// Time within which a busy host recovers, or the hosts of a cluster stop or start together.
 const PASSING_MS: u64 = 10_000;
@@ -60,7 +61,8 @@ pub(crate) fn find(facts: &AccountFacts) -> Vec<Outage<'_>> {
     outages
 }
 
-/// Returns the start and the end of each time in which some hosts ran, but no majority. No alarm can record it.
+/// Returns the start and end of each period in which some hosts ran, but not a majority. No alarm can be recorded in such
+/// a period.
 pub(crate) fn without_majority(facts: &AccountFacts, outages: &[Outage]) -> Vec<(u64, Option<u64>)> {
     let mut changes = BTreeMap::<u64, isize>::new();
     for outage in outages {
@@ -106,18 +108,22 @@ fn of_host<'a>(
     events: &[&'a Record],
 ) -> Vec<Outage<'a>> {
     let host_id = host.host;
+
+    // Tells whether the accusers are a majority of the other hosts that were running at that time.
     let are_most = |accusers: &BTreeSet<u16>, at_ms| {
         let running = witnesses
             .iter()
             .filter(|(id, down)| **id != host_id && !down.iter().any(|it| it.contains(&at_ms)));
         2 * running.clone().filter(|(id, _)| accusers.contains(id)).count() > running.count()
     };
+
     let mut outages = Vec::new();
     let mut accusers = BTreeSet::new();
     let mut add = |kind, event: &'a Record, ended_ms| {
         let kind = host.announced_stop(event.at_ms, ended_ms).map_or(kind, |_| Kind::Planned);
         outages.push(Outage { host: host_id, kind, event, ended_ms });
     };
+
     let mut death = None::<&Record>;
     let mut stop = None;
     let starts = BTreeSet::from_iter(events.iter().filter(|it| it.is_start_of(host_id)).map(|it| it.at_ms));
@@ -125,6 +131,7 @@ fn of_host<'a>(
     let is_first_run =
         |event: &&Record| event.host == host_id && event.clue == Clue::Host(HostEvent::Started { run: 1 });
     let mut should_run = !events.iter().any(is_first_run);
+
     for &event in events {
         let now = event.at_ms;
         let is_over = match event.clue {
@@ -158,11 +165,13 @@ fn of_host<'a>(
             Clue::Host(HostEvent::Started { .. }) => accusers.remove(&event.host) && accusers.is_empty(),
             _ => false,
         };
+
         if let Some(death) = death.take_if(|_| is_over).filter(|death| now - death.at_ms >= MIN_OUTAGE_MS) {
             let has_passed = now - death.at_ms < PASSING_MS;
             add(if has_passed { Kind::Passing } else { Kind::Failure }, death, Some(now));
         }
     }
+
     if let Some(death) = death {
         add(Kind::Failure, death, None);
     }

@@ -36,6 +36,7 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
     // Mention the current state only if the user did not request an earlier time.
     let mentions_state = facts.at_ms.is_none() && !vm.is_settled;
     let subject = if mentions_state { "It" } else { &format!("Virtual machine {name}") };
+
     let held_up = held_up(facts, vm);
     let mut account = match incident {
         Some(account) => Explanation { headline: format!("{subject} {}", account.headline), ..account },
@@ -46,6 +47,7 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
         },
         None => Explanation::nothing(&format!("virtual machine {name}")),
     };
+
     if let Some((event, seconds, unready)) = last(facts, vm).and_then(|start| wait_before(facts, name, start))
     {
         account.headline += &match unready {
@@ -54,8 +56,10 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
         };
         account.timeline.push(facts.claim(event));
     }
+
     account.headline += &held_up.headline;
     account.timeline.extend(held_up.timeline);
+
     if mentions_state {
         let reason = vm.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let now = format!("Virtual machine {name} is {} now{reason}.", vm.state);
@@ -68,20 +72,21 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
     account
 }
 
-/// Returns the event about the wait that `start` has ended, with its seconds and the predecessors that were not ready.
+/// Returns the event about the VM's wait in the start order before `start`. Also returns the seconds waited and the
+/// predecessors that were not ready.
 fn wait_before<'a>(
     facts: &'a AccountFacts,
     name: &str,
     start: &Record,
 ) -> Option<(&'a Record, u32, &'a [String])> {
     let is_wait = |event: &Record| matches!(event.of_vm(name), Some(VmEvent::Waited { .. }));
-    // The leader records both events in one go.
+    // The leader records the wait and the start together.
     let event = facts.before(start.at_ms, 1000, is_wait)?;
     let VmEvent::Waited { seconds, unready } = event.of_vm(name)? else { return None };
     Some((event, *seconds, unready))
 }
 
-/// Tells the latest stall of the VM's volumes and its latest freeze, if they followed its last incident.
+/// Describes the latest stall of the VM's volumes and the VM's latest freeze, if they came after its last incident.
 fn held_up(facts: &AccountFacts, vm: &VmNow) -> Explanation {
     let since_ms = incident_time(facts, vm);
     let mut account = Explanation::default();
@@ -106,7 +111,8 @@ fn held_up(facts: &AccountFacts, vm: &VmNow) -> Explanation {
     account
 }
 
-/// Explains an incident. Here and below, the headline lacks its subject: "was reset by command".
+/// Explains an incident. This function and those below return a headline without its subject, such as "was reset by
+/// command".
 pub(crate) fn explain(facts: &AccountFacts, name: &str, event: &Record) -> Option<Explanation> {
     Some(match *event.of_vm(name)? {
         VmEvent::Migrated { to, .. } => migrated(facts, name, event, to.0),
@@ -136,10 +142,12 @@ fn paused(facts: &AccountFacts, pause: &Record) -> Explanation {
     let host_id = pause.host;
     let others = facts.hosts.iter().filter(|host| host.host != host_id);
     let (running, absent): (Vec<_>, Vec<_>) = others.partition(|host| was_running(host, pause.at_ms));
+
     let what = format!("was paused by {}", facts.name(host_id));
     if 2 * (running.len() + 1) > facts.hosts.len() {
         return from_single_event(facts, pause, format!("{what}, which was cut off from the others,"));
     }
+
     let mut account = from_single_event(facts, pause, what);
     let mut reasons = Vec::new();
     for host in absent {
@@ -152,6 +160,7 @@ fn paused(facts: &AccountFacts, pause: &Record) -> Explanation {
         account.causes.extend(fate.claims);
         account.missing_evidence.extend(fate.missing);
     }
+
     account.headline.pop();
     account.headline += &format!(", because it had no majority: {}.", reasons.join("; "));
     account
@@ -186,6 +195,7 @@ fn started(facts: &AccountFacts, name: &str, start: &Record) -> Explanation {
     let waited_ms = wait_before(facts, name, start).map_or(0, |(_, seconds, _)| 1000 * u64::from(seconds));
     let is_end = |event: &Record| matches!(event.of_vm(name), Some(VmEvent::Ended { .. }));
     let is_request = |event: &Record| matches!(event.of_vm(name), Some(VmEvent::PowerRequested { .. }));
+
     // A cluster may stay off for any time.
     let is_related = |end: &&Record| {
         start.at_ms.saturating_sub(end.at_ms) <= RESTART_WINDOW_MS + waited_ms
@@ -194,6 +204,7 @@ fn started(facts: &AccountFacts, name: &str, start: &Record) -> Explanation {
                 Some(VmEvent::Ended { exit: Exit::WithCluster | Exit::ForcedOff, .. })
             )
     };
+
     if let Some(end) = facts.before(start.at_ms, u64::MAX, is_end).filter(is_related)
         && let Some(mut account) = explain(facts, name, end)
     {
@@ -208,6 +219,7 @@ fn started(facts: &AccountFacts, name: &str, start: &Record) -> Explanation {
         account.timeline.push(facts.claim(start));
         return account;
     }
+
     let is_command = |event: &Record| {
         is_request(event)
             || matches!(event.of_vm(name), Some(VmEvent::Created { .. } | VmEvent::Cloned { .. }))
@@ -227,6 +239,7 @@ fn started(facts: &AccountFacts, name: &str, start: &Record) -> Explanation {
 /// Explains the exit of a VM's process when no other host took over.
 fn ended(facts: &AccountFacts, name: &str, end: &Record, exit: Exit, pid: Option<u32>) -> Explanation {
     let mut evidence = vec![end.evidence(facts)];
+
     // A process without a PID had ended before the daemon started. A reboot since the process began explains that.
     let was_found_dead = exit == Exit::Lost || exit == Exit::Crashed && pid.is_none();
     let began = facts.before(end.at_ms, u64::MAX, |event| {
@@ -234,6 +247,7 @@ fn ended(facts: &AccountFacts, name: &str, end: &Record, exit: Exit, pid: Option
     });
     let rebooted = explain_last_boot(facts, end.host, began.map_or(0, |event| event.at_ms), end.at_ms)
         .filter(|_| was_found_dead);
+
     let (why, fate) =
         match rebooted.or_else(|| (exit == Exit::Lost).then(|| fate(facts, end.host, end.at_ms))) {
             Some(fate) => (format!("its host, {}, {}", facts.name(end.host), fate.text), fate),
@@ -242,9 +256,11 @@ fn ended(facts: &AccountFacts, name: &str, end: &Record, exit: Exit, pid: Option
                 (why_ended(facts, name, exit, pid, end, &mut evidence, &mut fate.missing), fate)
             }
         };
+
     let mut timeline = fate.claims.clone();
     timeline.extend(evidence.iter().map(|e| Claim::new(e.text.clone(), vec![e.clone()])));
     let cause = Claim::new(format!("Virtual machine {name} ended: {why}."), evidence);
+
     Explanation {
         verdict: if fate.is_known() { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline: format!("ended at {}: {why}.", format_utc(end.at_ms)),
@@ -270,11 +286,12 @@ fn why_ended(
 ) -> String {
     let host = facts.name(end.host);
     let mut is_command = |request| {
-        let is_it = |event: &Record| event.of_vm(name) == Some(&VmEvent::PowerRequested { request });
-        let command = facts.before(end.at_ms, COMMAND_MS, is_it);
+        let is_request = |event: &Record| event.of_vm(name) == Some(&VmEvent::PowerRequested { request });
+        let command = facts.before(end.at_ms, COMMAND_MS, is_request);
         evidence.extend(command.map(|event| event.evidence(facts)));
         command.is_some()
     };
+
     match exit {
         Exit::Panicked => "its guest kernel panicked".into(),
         Exit::WithCluster => "its guest was shut down with the whole cluster".into(),
@@ -324,15 +341,17 @@ fn migrated(facts: &AccountFacts, name: &str, moved: &Record, to: u16) -> Explan
     });
     let from = facts.name(moved.host);
     let to = facts.name(to);
+
     // Check whether the source host was in maintenance. Search back without a time limit, because evacuating
     // a host can take a long time.
-    let is_about_it = |event: &Record| match event.clue {
+    let is_maintenance_change = |event: &Record| match event.clue {
         Clue::Host(HostEvent::Maintenance { host, .. }) => host.0 == moved.host,
         _ => false,
     };
     let emptied = facts
-        .before(moved.at_ms, u64::MAX, is_about_it)
+        .before(moved.at_ms, u64::MAX, is_maintenance_change)
         .filter(|event| matches!(event.clue, Clue::Host(HostEvent::Maintenance { on: true, .. })));
+
     let command = ordered.or(emptied);
     let by = match (ordered.and_then(|event| event.of_vm(name)), emptied) {
         (Some(VmEvent::MigrationPlanned { purpose, .. }), _) => format!(", {purpose}"),
@@ -340,6 +359,7 @@ fn migrated(facts: &AccountFacts, name: &str, moved: &Record, to: u16) -> Explan
         (None, Some(_)) => ", because its host was put into maintenance".into(),
         (None, None) => "; the reason is not recorded".into(),
     };
+
     Explanation {
         verdict: if command.is_some() { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline: format!("moved from {from} to {to} at {}{by}.", format_utc(moved.at_ms)),

@@ -38,7 +38,8 @@ pub(crate) fn incident_time(facts: &AccountFacts, volume: &VolumeNow) -> Option<
     last(facts, volume).map(|event| event.at_ms)
 }
 
-/// Explains the last stall, and the last removal of SCSI keys unless that is older. A stall may be why a client was fenced.
+/// Explains the last stall and the last removal of SCSI keys, unless the removal is older than the stall. A stall may be
+/// the reason why a client was fenced.
 pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
     let mut account = stall_account(facts, volume);
     let since_ms = account.at_ms.unwrap_or(0).saturating_sub(LOOKBACK_MS);
@@ -62,17 +63,20 @@ fn stall_account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
     let Some(last) = last(facts, volume) else {
         return Explanation::nothing(&format!("volume {name}: no request is known to have waited"));
     };
+
     let mut account = Explanation { at_ms: Some(last.at_ms), ..Explanation::default() };
     let mut reasons = disks(facts, volume, last, &mut account);
     reasons.extend(hosts(facts, volume, last, &mut account));
     account.timeline = account.causes.clone();
     account.timeline.push(facts.claim(last));
     account.verdict = if reasons.is_empty() { Verdict::NothingConclusive } else { Verdict::CauseFound };
+
     let Some(time) = wait(facts, volume, last, &mut account) else {
         let what = reasons.join("; ");
         account.headline = format!("No request to volume {name} is known to have waited, but {what}.");
         return account;
     };
+
     if reasons.is_empty() {
         let what = "an event about an unreachable host or a silent disk".into();
         account
@@ -80,6 +84,7 @@ fn stall_account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
             .push(MissingEvidence { description: what, would_show: "what the requests waited for".into() });
         reasons.push("the cause is not recorded".into());
     }
+
     account.headline = format!("Requests to volume {name} {time}: {}.", reasons.join("; "));
     account
 }
@@ -123,6 +128,7 @@ fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Record, account: &mut 
     for (host_id, disk) in &volume.copies {
         let is_silent = |event: &Record| is_silence_of(event, disk);
         let Some(event) = facts.before(last.at_ms, LOOKBACK_MS, is_silent) else { continue };
+
         let mut evidence = vec![event.evidence(facts)];
         if let Some(host) = facts.host(*host_id) {
             let stuck = host.recorded.iter().flat_map(|recorded| &recorded.disks);
@@ -133,6 +139,7 @@ fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Record, account: &mut 
                 host.recorder_evidence(*since_ms, text)
             }));
         }
+
         let what = format!(
             "disk {disk} of {} stopped answering at {}",
             facts.name(*host_id),
@@ -152,18 +159,23 @@ fn hosts(facts: &AccountFacts, volume: &VolumeNow, last: &Record, account: &mut 
     // The last report of a stall may follow the return of the host that caused it.
     let began = first(facts, volume, last).unwrap_or(last);
     let times = [last.at_ms, began.at_ms, began.at_ms.saturating_sub(DETECTION_MS)];
+
     for host in hosts {
         let is_told = |event: &Record| event.liveness_of(host).is_some();
         let is_own = |event: &Record| event.is_start_of(host) || event.is_stop_of(host);
         // Use the host's last known state before the stall, however old it is.
-        let word = |at_ms| facts.before(at_ms, u64::MAX, |event| is_told(event) || is_own(event));
+        let last_state = |at_ms| facts.before(at_ms, u64::MAX, |event| is_told(event) || is_own(event));
         let is_away = |event: &&Record| event.is_death_of(host) || event.is_stop_of(host);
+
         let later = || {
             facts.after(began.at_ms, last.at_ms - began.at_ms + DETECTION_MS, |event| {
                 is_told(event) && is_away(&event)
             })
         };
-        let Some(event) = times.into_iter().filter_map(word).find(is_away).or_else(later) else { continue };
+        let Some(event) = times.into_iter().filter_map(last_state).find(is_away).or_else(later) else {
+            continue;
+        };
+
         let fate = fate(facts, host, event.at_ms);
         reasons.push(format!("{} {}", facts.name(host), fate.text));
         account.causes.push(facts.claim(event));

@@ -109,6 +109,7 @@ fn why_explains_a_vm_whose_host_was_lost() {
     let heard_none = Silence { host: 2, since_ms: at(7), until_ms: None };
     let before = stretch(1, 0, 0, 7);
     let boot = stretch(2, 0, 80, 600);
+
     let cases: Vec<(RecorderHistory, Verdict, &str)> = vec![
         (recorded(&[before, boot]), Verdict::CauseFound, "was reset or lost power at"),
         (
@@ -146,6 +147,7 @@ fn why_explains_a_vm_whose_host_was_lost() {
             "was unreachable for the other hosts at 2027-01-15 03:12:07 UTC",
         ),
     ];
+
     for (of_1, verdict, fate) in cases {
         let account = checked_account(web("running", None), hosts(takeover(), of_1));
         let start =
@@ -202,6 +204,7 @@ fn why_explains_a_vm_that_ended_on_a_running_host() {
     let no_memory = KernelMessage::new(at(18), "Out of memory: Killed process 4711 (qemu-system-x86)".into());
     let other = KernelMessage::new(at(18), "Out of memory: Killed process 4712 (qemu-system-x86)".into());
     let command = |wanted| of_web(3, 10, VmEvent::PowerRequested { request: wanted });
+
     let cases = [
         (
             vec![ended(Exit::Crashed, "signal 9")],
@@ -232,6 +235,7 @@ fn why_explains_a_vm_that_ended_on_a_running_host() {
         ),
         (vec![ended(Exit::Refused, "no such file")], None, "kvm1 could not start it (no such file)"),
     ];
+
     for (events, message, why) in cases {
         let of_1 = RecorderHistory { kernel: message.into_iter().collect(), ..RecorderHistory::default() };
         let headline = format!("Virtual machine web ended at 2027-01-15 03:12:19 UTC: {why}.");
@@ -305,6 +309,7 @@ fn why_explains_a_migrated_pending_or_unknown_vm() {
         (Some(emptied), Verdict::CauseFound, ", because its host was put into maintenance."),
         (None, Verdict::NothingConclusive, "; the reason is not recorded."),
     ];
+
     for (why, verdict, by) in cases {
         let events = [Some(moved.clone()), why].into_iter().flatten().collect();
         check(
@@ -314,6 +319,7 @@ fn why_explains_a_migrated_pending_or_unknown_vm() {
             &format!("{said}{by}"),
         );
     }
+
     let headline = "Virtual machine web is pending now: no host has room. It ended at 2027-01-15 03:12:19 UTC: its guest kernel panicked.";
     let events = vec![ended(Exit::Panicked, "")];
     check(
@@ -322,6 +328,7 @@ fn why_explains_a_migrated_pending_or_unknown_vm() {
         Verdict::CauseFound,
         headline,
     );
+
     let nothing = "No incident is recorded for virtual machine web.";
     check(
         web("running", None),
@@ -343,16 +350,20 @@ fn why_explains_the_absence_of_a_host() {
         ..RecorderHistory::default()
     };
     let since = "its daemon has been running since 2027-01-15 03:13:22 UTC.";
+
     let events = vec![first.clone(), dead.clone(), back.clone()];
     let headline = format!("Host kvm1 was reset or lost power at 2027-01-15 03:12:07 UTC; {since}");
     check(host(true), hosts(events, reset.clone()), Verdict::CauseFound, &headline);
+
     let events = vec![first.clone(), stopped, back];
     let headline = format!("Host kvm1 was shut down or rebooted cleanly at 2027-01-15 03:12:07 UTC; {since}");
     check(host(true), hosts(events, reset.clone()), Verdict::CauseFound, &headline);
+
     let mut away = hosts(vec![dead], reset);
     away[0] = HostRecords { host: 1, name: "kvm1".into(), ..HostRecords::default() };
     let headline = "Host kvm1 became unreachable at 2027-01-15 03:12:07 UTC; it is still down.";
     check(host(false), away, Verdict::NothingConclusive, headline);
+
     let headline = "Host kvm1 started at 2027-01-15 03:12:00 UTC; there are no earlier records.";
     check(host(true), hosts(vec![first], RecorderHistory::default()), Verdict::CauseFound, headline);
 }
@@ -371,6 +382,7 @@ fn why_explains_a_volume_whose_requests_waited() {
             report: String::new(),
         })
     };
+
     let stalled = event(2, 20, stall(3));
     let resumed =
         event(2, 95, Clue::Stall(StallEvent::Resumed { segment: segment(3), report: String::new() }));
@@ -378,6 +390,7 @@ fn why_explains_a_volume_whose_requests_waited() {
         event(1, 12, Clue::Stall(StallEvent::DiskSilent { disk: "aa".into(), report: String::new() }));
     let dead = event(2, 12, DEAD);
     let other = event(2, 99, stall(33));
+
     let headline = "Requests to volume demo waited from 2027-01-15 03:12:10 UTC until 2027-01-15 03:13:35 UTC: the cause is not recorded.";
     let events = vec![stalled.clone(), resumed.clone(), other];
     check(
@@ -386,6 +399,7 @@ fn why_explains_a_volume_whose_requests_waited() {
         Verdict::NothingConclusive,
         headline,
     );
+
     let headline = "Requests to volume demo waited from 2027-01-15 03:12:10 UTC until 2027-01-15 03:13:35 UTC: disk aa of kvm1 stopped answering at 2027-01-15 03:12:12 UTC.";
     let with = |event| [events.clone(), vec![event]].concat();
     check(
@@ -394,8 +408,10 @@ fn why_explains_a_volume_whose_requests_waited() {
         Verdict::CauseFound,
         headline,
     );
+
     let headline = "No request to volume demo is known to have waited, but disk aa of kvm1 stopped answering at 2027-01-15 03:12:12 UTC.";
     check(volume(false), hosts(vec![silent], RecorderHistory::default()), Verdict::CauseFound, headline);
+
     let reset = RecorderHistory {
         stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
         ..RecorderHistory::default()
@@ -404,6 +420,7 @@ fn why_explains_a_volume_whose_requests_waited() {
     for dead in [Record { at_ms: at(21), ..dead.clone() }, dead] {
         check(volume(true), hosts(vec![stalled.clone(), dead], reset.clone()), Verdict::CauseFound, headline);
     }
+
     let nothing = "No incident is recorded for volume demo: no request is known to have waited.";
     check(volume(false), hosts(Vec::new(), RecorderHistory::default()), Verdict::NothingConclusive, nothing);
 }
@@ -464,6 +481,7 @@ fn an_outage_needs_most_witnesses_and_some_seconds_or_a_start_without_a_stop() {
     let alive = |seconds| {
         event(2, seconds, Clue::Host(HostEvent::Judged { host: HostId(1), liveness: Liveness::Alive }))
     };
+
     for (events, started_ms, words) in [
         (vec![dead(2), alive(40)], 0, "No incident"),
         (vec![dead(2), dead(3), alive(9)], 0, "No incident"),

@@ -73,6 +73,7 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     let book = Rulebook::read(options.rules.as_deref())?;
     let rules = &book.rules;
     let knowledge = &book.knowledge;
+
     let collected = Mutex::new(Vec::new());
     let mut notices = read_all(bundles, &options.limits, progress, &|source| {
         let report =
@@ -82,6 +83,7 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     let mut files = collected.into_inner();
     files.sort_by(|a, b| a.path.cmp(&b.path));
     drop_duplicate_files(&mut files, &mut notices);
+
     for file in &files {
         for (kind, detail) in &file.notices {
             notices.push(Notice { path: file.path.to_string(), kind: *kind, detail: detail.clone() });
@@ -93,14 +95,17 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
         detail: "it did not send its logs".into(),
     };
     notices.extend(options.silent_hosts.iter().map(silent));
+
     for text in notices.iter_mut().flat_map(|notice| [&mut notice.path, &mut notice.detail]) {
         *text = holdfast_evidence::text::printable(text.as_bytes(), text.len());
     }
     notices.sort();
     require_evidence(&files, &notices)?;
+
     let (settled, mut all, boots) = derive_facts(rules, &files, options);
     // The operator may have added a silent host's bundle by hand.
     notices.retain(|it| it.kind != NoticeKind::SilentHost || !settled.file_host.contains(&it.path));
+
     let window = Window::new(options, &files, &settled, &all)?;
     computed::intrusion::drop_old_findings(&mut all, window.at.or(window.end_of_logs()));
     let before = all.len();
@@ -108,15 +113,18 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     let outside = before - all.len();
     facts::assign_ids(&mut all);
     let uncertainty = settled.hosts.values().map(|h| h.uncertainty).max().unwrap_or(2 * MICROS);
+
     let files = &files[..];
     let settled = &settled;
     let boots = &boots[..];
     let window = &window;
     let selection = Selection::new(Input { book: &book, files, settled, boots, facts: &all, window });
     let facts = facts_of_moment(&selection, knowledge, &all, &graph(knowledge, &all, uncertainty));
+
     let edges = graph(knowledge, &facts, uncertainty);
     let mut causes = rank(knowledge, &facts, &edges);
     let aside = selection.set_aside(&mut causes, &facts, &edges);
+
     let builder = Builder {
         knowledge,
         files,
@@ -191,8 +199,8 @@ fn derive_facts(
     (settled, all, boots)
 }
 
-/// Returns the facts that a cause may rest on: those of the moment, those that edges connect with them, and the signs of
-/// a break-in at any time.
+/// Returns the facts that may support a cause: the facts of the chosen moment, the facts that edges connect with them, and
+/// the signs of a break-in at any time.
 fn facts_of_moment(
     selection: &Selection<'_>,
     knowledge: &Knowledge,
@@ -230,7 +238,7 @@ struct Builder<'a> {
     facts: &'a [Fact],
     boots: &'a [Boot],
     selection: &'a Selection<'a>,
-    /// The causes that do not explain the heaviest lines.
+    /// The causes that were set aside, because they do not explain the most important lines.
     aside: &'a [Cause],
     window: &'a Window,
     /// Number of facts excluded by the requested host and time range (`window`).
@@ -249,6 +257,7 @@ impl Builder<'_> {
             self.facts.iter().filter(|f| f.role == FactRole::Impact && f.start.is_some()).collect();
         let incident_start = impacts.iter().filter_map(|f| f.start).min();
         let incident_end = impacts.iter().filter_map(|f| f.end).max();
+
         let said: Vec<NoticeOut> = notices
             .iter()
             .map(|n| NoticeOut {
@@ -259,6 +268,7 @@ impl Builder<'_> {
             .collect();
         let unread = said.iter().filter(|n| n.is_unread()).count() as u64;
         let (verdict, headline) = self.verdict(causes, &quotes, unread);
+
         Report {
             summary: Summary {
                 verdict,
@@ -319,14 +329,15 @@ impl Builder<'_> {
     fn recommendations(&self, causes: &[Cause]) -> Vec<RecommendationOut> {
         let mut out: Vec<RecommendationOut> = Vec::new();
         for cause in leading(causes) {
-            out.extend(cause.recommend.iter().map(|r| RecommendationOut {
-                urgency: Localised::new(&r.urgency, &[]),
-                owner: Localised::new(&r.owner, &[]),
-                text: Localised::new(&r.text, &[]),
+            out.extend(cause.recommend.iter().map(|recommendation| RecommendationOut {
+                urgency: Localised::new(&recommendation.urgency, &[]),
+                owner: Localised::new(&recommendation.owner, &[]),
+                text: Localised::new(&recommendation.text, &[]),
                 cause: cause.id.clone(),
                 facts: self.ids(&cause.roots),
             }));
         }
+
         for repair in &self.knowledge.repairs {
             let damaged =
                 self.facts.iter().filter(|fact| repair.when.iter().any(|it| id_matches(it, &fact.rule)));
@@ -338,6 +349,7 @@ impl Builder<'_> {
                 facts: vec![fact.id.clone()],
             }));
         }
+
         let rank = |u: &str| ["now", "soon", "later"].iter().position(|x| *x == u).unwrap_or(3);
         out.sort_by_key(|r| rank(&r.urgency));
         out
@@ -420,27 +432,29 @@ impl Builder<'_> {
         let chain = c
             .chain
             .iter()
-            .map(|e| {
-                let rule = e.rule(self.knowledge);
+            .map(|edge| {
+                let rule = edge.rule(self.knowledge);
                 EdgeOut {
-                    from: self.facts[e.from].id.clone(),
-                    to: self.facts[e.to].id.clone(),
-                    delay_seconds: e.delay,
+                    from: self.facts[edge.from].id.clone(),
+                    to: self.facts[edge.to].id.clone(),
+                    delay_seconds: edge.delay,
                     mechanism: Localised::new(&rule.mechanism, &[]),
                     alternative: Localised::new(&rule.alternative, &[]),
                 }
             })
             .collect();
+
         let states = self.facts.iter().filter(|f| f.role == FactRole::State && !c.explains.is_empty());
         // Group the weaknesses (`State` facts) by title, so that each is listed once with all its hosts.
         let mut single: BTreeMap<[&str; 2], Vec<&str>> = BTreeMap::new();
-        for f in states {
-            single.entry([&f.title, &f.title_zh]).or_default().push(&f.host);
+        for state in states {
+            single.entry([&state.title, &state.title_zh]).or_default().push(&state.host);
         }
         let single = single.iter().map(|([en, zh], hosts)| {
             let of = |title: &str| format!("{title} ({})", hosts.join(", "));
             Localised::both(of(en), of(zh))
         });
+
         CauseOut {
             rank,
             id: c.id.clone(),
@@ -497,6 +511,7 @@ impl Builder<'_> {
         {
             out.push(Contradiction { text, facts: vec![] });
         }
+
         if let Some(first) = main_cause(causes) {
             if !first.contradicts.is_empty() {
                 let text = Localised::new("facts that speak against {cause}", &[("cause", &first.id)]);
@@ -515,13 +530,17 @@ impl Builder<'_> {
                 out.push(Contradiction { text, facts: self.ids(&first.roots) });
             }
         }
-        for f in self.facts.iter().filter(|f| f.fields.get("timing").is_some_and(|t| t == "disagrees")) {
+
+        for fact in
+            self.facts.iter().filter(|fact| fact.fields.get("timing").is_some_and(|t| t == "disagrees"))
+        {
             let text = Localised::new(
                 "on {host} the order of the fence's lines and the time limits do not agree",
-                &[("host", &f.host)],
+                &[("host", &fact.host)],
             );
-            out.push(Contradiction { text, facts: vec![f.id.clone()] });
+            out.push(Contradiction { text, facts: vec![fact.id.clone()] });
         }
+
         for name in &self.settled.duplicate_names {
             out.push(Contradiction {
                 text: Localised::new(

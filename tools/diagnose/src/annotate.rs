@@ -1,6 +1,6 @@
-//! Extracts fields from a quoted line, and looks its reason up in the closed tables of `rules/reasons.toml`.
+//! Extracts fields from a quoted line, and looks up its error code in the fixed tables of `rules/reasons.toml`.
 //!
-//! Nothing here paraphrases the line, and nothing here names a cause.
+//! This module never paraphrases the line, and never names a cause.
 
 use regex::Regex;
 use serde::{Deserialize, Serialize};
@@ -9,10 +9,10 @@ use crate::rules::{RuleError, parse};
 
 /// Maximum number of objects that are listed for a line.
 const MAX_OBJECTS: usize = 6;
-/// Range of the durations, in seconds, that date an earlier event.
+/// Range of the stated durations, in seconds, from which the time of an earlier event is computed.
 const DURATIONS: std::ops::Range<f64> = 10.0..3600.0;
 
-/// An entry of a closed table, such as an errno.
+/// An entry in a table of error codes, such as an errno.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Reason {
@@ -25,7 +25,7 @@ pub struct Reason {
     text: Option<String>,
     pub meaning: String,
     pub other_meaning: Option<String>,
-    /// The command or place that decides between the meanings.
+    /// The command or place to check in order to tell which of the meanings applies.
     pub check: String,
 }
 
@@ -41,7 +41,7 @@ struct Tables {
 /// The fields of a message.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Annotation {
-    /// The paths, devices, addresses and units that it names.
+    /// The paths, devices, addresses and units that the message names.
     pub objects: Vec<String>,
     /// The action that failed, in the program's words.
     pub failed_action: Option<String>,
@@ -119,6 +119,7 @@ impl Annotator {
     /// number.
     pub fn reason<'m>(&self, message: &'m str) -> Option<(&'m str, &Reason)> {
         let Tables { errno, signal, exit_code, sense_key } = &self.tables;
+
         let lower = message.to_ascii_lowercase();
         let by_text = errno.iter().filter_map(|entry| {
             let text = entry.text.as_ref()?;
@@ -126,6 +127,7 @@ impl Annotator {
             let is_whole = !lower[at + text.len()..].starts_with(char::is_alphabetic);
             is_whole.then(|| (&message[at..at + text.len()], entry))
         });
+
         by_text.max_by_key(|(words, _)| words.len()).or_else(|| {
             self.code.captures_iter(message).find_map(|found| {
                 let numbered = [
@@ -145,6 +147,7 @@ impl Annotator {
                     };
                     table.iter().find(|entry| entry.number == number)
                 });
+
                 let name = found.name("name").or(found.name("sense_name")).map(|name| name.as_str());
                 let by_name =
                     errno.iter().chain(signal).chain(sense_key).find(|entry| Some(&*entry.name) == name);

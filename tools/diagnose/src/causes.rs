@@ -90,11 +90,13 @@ pub fn graph(knowledge: &Knowledge, facts: &[Fact], uncertainty: i64) -> Vec<Edg
         if !rule.needs.is_empty() && !rule.needs.iter().any(present) || rule.unless.iter().any(present) {
             continue;
         }
+
         let pick = |patterns: &[String]| -> Vec<usize> {
             (0..facts.len()).filter(|i| patterns.iter().any(|p| id_matches(p, &facts[*i].rule))).collect()
         };
         let from = pick(&rule.from);
         let to = pick(&rule.to);
+
         for effect in to {
             let mut near: Vec<(i64, Edge)> = from
                 .iter()
@@ -125,29 +127,35 @@ fn edge(
     if !rule.unless_here.is_empty() && facts.iter().any(decided) {
         return None;
     }
+
     if cause.standing || effect.standing {
         // Skip the timing check, because a `standing` fact is a persistent condition with no known start.
         // Report the delay from the cause's last log line to the effect.
         let delay = match (cause.start, cause.end, effect.start) {
-            (Some(c0), Some(c1), Some(e0)) if !effect.standing && c0 <= e0 => {
-                Some((e0 - c1.min(e0)) as f64 / MICROS as f64)
+            (Some(cause_start), Some(cause_end), Some(effect_start))
+                if !effect.standing && cause_start <= effect_start =>
+            {
+                Some((effect_start - cause_end.min(effect_start)) as f64 / MICROS as f64)
             }
             _ => None,
         };
         return Some((0, Edge { from, to, rule: index, delay }));
     }
-    let (Some(c0), Some(c1), Some(e0)) = (cause.start, cause.end, effect.start) else {
+
+    let (Some(cause_start), Some(cause_end), Some(effect_start)) = (cause.start, cause.end, effect.start)
+    else {
         return Some((0, Edge { from, to, rule: index, delay: None }));
     };
+
     // Allow some slack in the timing check. Between two hosts, it must cover the uncertainty of their clocks.
     let slack = if cause.host == effect.host { 2 * MICROS } else { uncertainty.max(2 * MICROS) };
     // Find the latest time at which the effect can have happened. A reset may lie anywhere between the host's
     // last log line (`start`) and its next boot (`end`).
-    let latest = if effect.rule == "host.reset" { effect.end.unwrap_or(e0) } else { e0 };
-    let soon_enough = e0 <= c1 + rule.max_seconds * MICROS + slack;
-    let late_enough = latest + slack >= c0 + rule.min_seconds * MICROS;
+    let latest = if effect.rule == "host.reset" { effect.end.unwrap_or(effect_start) } else { effect_start };
+    let soon_enough = effect_start <= cause_end + rule.max_seconds * MICROS + slack;
+    let late_enough = latest + slack >= cause_start + rule.min_seconds * MICROS;
     (soon_enough && late_enough).then(|| {
-        let delay = e0.max(c0.min(latest)) - c0;
+        let delay = effect_start.max(cause_start.min(latest)) - cause_start;
         (delay.abs(), Edge { from, to, rule: index, delay: Some(delay as f64 / MICROS as f64) })
     })
 }
@@ -187,6 +195,7 @@ fn reach(
                 Some(_) => {}
             }
         }
+
         used.extend(order.iter().map(|to| next[to].clone()));
         seen.extend(order.iter().copied());
         level = order;
@@ -254,7 +263,7 @@ pub fn connected(edges: &[Edge], seeds: impl Iterator<Item = usize>) -> BTreeSet
     reachable_from(reachable_from(seeds, &up).into_iter(), &down)
 }
 
-/// The facts that follow each fact directly, or that precede it.
+/// A map from each fact to its direct effects, or to its direct causes.
 pub type Neighbours = BTreeMap<usize, Vec<usize>>;
 
 /// Returns the direct effects and the direct causes of each fact.
@@ -289,6 +298,7 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
         out_of.entry(edge.from).or_default().push(edge);
     }
     let (impacts, unfelt) = damage(facts);
+
     let mut found: Vec<(Cause, BTreeSet<usize>)> = Vec::new();
     for rule in &knowledge.causes {
         let Some(roots) = roots_of(rule, facts) else { continue };
@@ -301,19 +311,23 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
         if explains.is_empty() && !is_self_evident(rule, &roots, facts) {
             continue;
         }
+
         // Weight the score by the explained share of the damage. A cause that explains none of it is probably
         // unrelated.
         let covered: f64 = explains.iter().map(|i| weight(&facts[*i])).sum();
         let coverage = if total > 0.0 { covered / total } else { DEFAULT_COVERAGE };
+
         let pick = |patterns: &[String]| -> Vec<usize> {
             (0..facts.len()).filter(|i| patterns.iter().any(|p| id_matches(p, &facts[*i].rule))).collect()
         };
         let supports = pick(&rule.supports);
         let contradicts = pick(&rule.contradicts);
+
         let kinds =
             |list: &[usize]| list.iter().map(|i| facts[*i].rule.as_str()).collect::<BTreeSet<_>>().len();
         let mut score = rule.base * (0.4 + 0.6 * coverage);
         score += 0.03 * kinds(&supports).min(3) as f64 - 0.2 * kinds(&contradicts) as f64;
+
         let steps = tree.iter().filter(|e| seen.contains(&e.to)).flat_map(|e| [e.from, e.to]);
         let rests_on: BTreeSet<usize> = roots.iter().chain(&supports).copied().chain(steps).collect();
         let thin = is_thin(&rests_on, facts);
@@ -323,11 +337,13 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
         } else {
             score
         };
+
         let damage = seen.iter().copied().filter(|i| is_lasting_damage(&facts[*i]) && !roots.contains(i));
         let ends: Vec<usize> = explains.iter().copied().chain(damage).collect();
         let leaves = impacts.iter().copied().filter(|i| !seen.contains(i)).collect();
         let missing = rule.missing.iter().filter(|m| pick(&m.unless).is_empty()).cloned().collect();
         let recommend = rule.recommend.iter().filter(|r| applies(r, &roots, facts)).cloned().collect();
+
         let cause = Cause {
             id: rule.id.clone(),
             title: rule.title.clone(),
@@ -443,10 +459,10 @@ fn widest_group(roots: &[usize], facts: &[Fact], within: i64) -> Vec<usize> {
 /// follows from another cause has its score halved and goes last.
 fn order(mut found: Vec<(Cause, BTreeSet<usize>)>) -> Vec<Cause> {
     let count = found.len();
-    for b in 0..count {
-        let over = (0..count).filter(|a| *a != b).find(|a| {
-            let (above, seen) = &found[*a];
-            let (below, below_seen) = &found[b];
+    for lower in 0..count {
+        let over = (0..count).filter(|upper| *upper != lower).find(|upper| {
+            let (above, seen) = &found[*upper];
+            let (below, below_seen) = &found[lower];
             // The cause `below` follows from `above` if a path leads from `above` to a root of `below`
             // (`down`), and none leads the other way (`up`).
             let down = below.roots.iter().any(|r| seen.contains(r) && !above.roots.contains(r));
@@ -458,11 +474,13 @@ fn order(mut found: Vec<(Cause, BTreeSet<usize>)>) -> Vec<Cause> {
             let may_outrank = !above.explains.is_empty() || below.explains.is_empty();
             above.score > MIN_SCORE && may_outrank && precedes
         });
-        if let Some(a) = over {
-            found[b].0.consequence_of = Some(found[a].0.id.clone());
-            found[b].0.score *= 0.5;
+
+        if let Some(upper) = over {
+            found[lower].0.consequence_of = Some(found[upper].0.id.clone());
+            found[lower].0.score *= 0.5;
         }
     }
+
     let mut causes: Vec<Cause> = found
         .into_iter()
         .map(|(c, _)| c)
@@ -475,6 +493,7 @@ fn order(mut found: Vec<(Cause, BTreeSet<usize>)>) -> Vec<Cause> {
             &b.id,
         ))
     });
+
     for cause in &mut causes {
         cause.confidence = match cause.score {
             s if s >= 0.75 => "strong",

@@ -76,6 +76,7 @@ fn run_collect(matches: &ArgMatches) -> ExitCode {
     else {
         return fail("collect needs -o FILE");
     };
+
     let data = matches.get_one::<PathBuf>("dir").map(PathBuf::as_path);
     for (option, folder, next) in [
         ("--root", Some(root.as_path()), "it is the root of the tree to read"),
@@ -88,6 +89,7 @@ fn run_collect(matches: &ArgMatches) -> ExitCode {
             return fail(&format!("cannot read {option} {}: {e}; {next}", folder.display()));
         }
     }
+
     let at = match time_argument(matches, "at") {
         Ok(Some(TimeArg::OfDay(_))) => return fail("collect needs a date in --at, such as 2016-01-07T18:14"),
         Ok(at) => at.and_then(TimeArg::date),
@@ -96,11 +98,13 @@ fn run_collect(matches: &ArgMatches) -> ExitCode {
     let limit = matches.get_one::<u64>("max_kib").map(|kib| Limit::new(kib << 10, at));
     let guard = guard_state().filter(|_| root == Path::new("/"));
     let sources = Sources { root, data, guard: guard.as_deref() };
+
     if out == Path::new("-") {
         let written = collect::write_bundle(sources, limit, std::io::stdout().lock(), out);
         return written
             .map_or_else(|e| fail(&format!("cannot write the bundle: {e}")), |_| ExitCode::SUCCESS);
     }
+
     match collect::collect(sources, limit, out) {
         Ok(done) => {
             print(&format!(
@@ -230,11 +234,13 @@ fn analyse_and_print(matches: &ArgMatches, bundles: &[PathBuf]) -> ExitCode {
 
 fn output(matches: &ArgMatches, report: &Report, lang: Lang) -> Result<(), String> {
     let json = || serde_json::to_string_pretty(report).map(|t| t + "\n").map_err(|e| e.to_string());
+
     let mut report = std::borrow::Cow::Borrowed(report);
     if lang == Lang::Zh {
         chinese::translate(report.to_mut());
     }
     let report = &*report;
+
     if let Some(path) = matches.get_one::<PathBuf>("output") {
         let bytes = match path.extension().and_then(|e| e.to_str()) {
             Some("html" | "htm") => html::render(report, lang).map_err(|e| e.to_string())?.into_bytes(),
@@ -271,6 +277,7 @@ fn with_progress<T>(work: impl FnOnce(&Progress) -> T) -> T {
     if !std::io::stderr().is_terminal() {
         return work(&progress);
     }
+
     let done = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {
         let shown = scope.spawn(|| {
@@ -279,6 +286,7 @@ fn with_progress<T>(work: impl FnOnce(&Progress) -> T) -> T {
             {
                 bar.set_style(style);
             }
+
             loop {
                 std::thread::park_timeout(Duration::from_millis(150));
                 if done.load(Ordering::Relaxed) {
@@ -292,6 +300,7 @@ fn with_progress<T>(work: impl FnOnce(&Progress) -> T) -> T {
             }
             bar.finish_and_clear();
         });
+
         let result = work(&progress);
         done.store(true, Ordering::Relaxed);
         shown.thread().unpark();

@@ -37,11 +37,14 @@ pub fn shared_events(
             } else {
                 continue;
             };
+
             if let Some(at) = settled.instant(index, &host, episode.first.at) {
                 seen.entry(name).or_default().entry(host).or_default().push(at);
             }
         }
     }
+
+    // Events of one name are paired by position, and only between hosts that logged equally many of them.
     let mut shared: BTreeMap<String, Vec<(String, i64)>> = BTreeMap::new();
     for (name, hosts) in &mut seen {
         for (host, times) in hosts {
@@ -60,6 +63,7 @@ pub fn shared_events(
 /// each event that several hosts logged. The host with the most such events is the reference.
 pub fn fit(hosts: &mut BTreeMap<String, BundleHost>, shared: &BTreeMap<String, Vec<(String, i64)>>) {
     const MAX_PLAUSIBLE: i64 = 12 * 3600 * MICROS;
+
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for seen in shared.values().filter(|s| s.len() > 1) {
         for (host, _) in seen {
@@ -71,6 +75,7 @@ pub fn fit(hosts: &mut BTreeMap<String, BundleHost>, shared: &BTreeMap<String, V
     else {
         return;
     };
+
     let mut differences: BTreeMap<String, Vec<i64>> = BTreeMap::new();
     for seen in shared.values() {
         let Some((_, base)) = seen.iter().find(|(h, _)| *h == reference) else { continue };
@@ -80,12 +85,16 @@ pub fn fit(hosts: &mut BTreeMap<String, BundleHost>, shared: &BTreeMap<String, V
             }
         }
     }
+
     for (name, mut all) in differences {
         all.sort_unstable();
         let median = all[all.len() / 2];
         let spread = all[all.len() * 9 / 10] - all[all.len() / 10];
+
         let Some(host) = hosts.get_mut(&name) else { continue };
         host.uncertainty = (spread / 2).max(MICROS);
+
+        // Correct the clock only if the offset is large, and several events agree on it.
         if median.abs() > 2 * MICROS && all.len() >= 2 && median.abs() > 2 * spread {
             host.clock_offset = median;
             host.clock_evidence = format!(

@@ -91,7 +91,8 @@ const DATA_DIR: &str = "var/lib/holdfast";
 /// plane state are never collected.
 const DATA: [&str; 2] = ["events", "daemon.log"];
 
-/// The guard's journal in its state folder. It holds no file content. The rest of that folder does.
+/// The guard's journal in its state folder. The rest of that folder is not collected, because it holds the content of
+/// files.
 pub const GUARD_JOURNAL: &str = "journal.jsonl";
 
 /// Name fragments of files that are never collected. `btmp` contains passwords typed at the user name prompt
@@ -164,7 +165,7 @@ pub fn collect(sources: Sources<'_>, limit: Option<Limit>, out: &Path) -> io::Re
     file.sync_all().map(|()| done)
 }
 
-/// Writes a tar.gz bundle to `out`. It omits the file `own`.
+/// Writes a tar.gz bundle to `out`. Omits the file `own`, so that the bundle does not contain itself.
 pub fn write_bundle(
     sources: Sources<'_>,
     limit: Option<Limit>,
@@ -225,15 +226,18 @@ fn list_sources(Sources { root, data, guard }: Sources<'_>, done: &mut Collected
             done,
         )
     };
+
     let mut items = Vec::from_iter(TREES.iter().flat_map(|name| tree(root.join(name), name)));
     let state = DEFAULT_STATE.trim_start_matches('/');
     items.extend(tree(
         guard.unwrap_or(&root.join(state)).join(GUARD_JOURNAL),
         &format!("{state}/{GUARD_JOURNAL}"),
     ));
+
     let folder = data.map_or_else(|| root.join(DATA_DIR), Path::to_owned);
     items.extend(DATA.iter().flat_map(|part| tree(folder.join(part), &format!("{DATA_DIR}/{part}"))));
     items.extend(tree(root.join(LOGS), LOGS));
+
     if data.is_some() && !items.iter().any(|item| item.name.starts_with(&format!("{DATA_DIR}/"))) {
         done.left_out
             .push(format!("{}: no events of a host in it; is it a host's data folder?", folder.display()));
@@ -248,6 +252,7 @@ fn list(path: &Path, name: &str, depth: usize, done: &mut Collected) -> Vec<Item
         let own_name = file_name(name);
         let modified = u64::try_from(meta.mtime()).unwrap_or(0);
         let item = |content| Ok(vec![Item { name: name.to_owned(), bytes: meta.len(), modified, content }]);
+
         // A cron job must not escape collection by having a name that is excluded.
         Ok(if !is_job(name) && EXCLUDED_NAMES.iter().any(|part| own_name.contains(part)) {
             Err("may hold secrets".into())
@@ -269,6 +274,7 @@ fn list(path: &Path, name: &str, depth: usize, done: &mut Collected) -> Vec<Item
             Ok(Vec::new())
         })
     };
+
     match listed() {
         Ok(Ok(items)) => return items,
         Ok(Err(why)) => done.left_out.push(format!("{name}: {why}")),
@@ -292,6 +298,7 @@ fn run_commands(limit: Option<&Limit>, done: &mut Collected) -> Vec<Item> {
     let answers = std::thread::scope(|scope| {
         COMMANDS.map(|it| scope.spawn(move || run(it))).map(|thread| thread.join())
     });
+
     let mut items = Vec::new();
     for ((name, command), answer) in COMMANDS.into_iter().zip(answers) {
         let said = command.join(" ");
@@ -316,7 +323,7 @@ fn run_commands(limit: Option<&Limit>, done: &mut Collected) -> Vec<Item> {
     items
 }
 
-/// A bundle that is being written. Its methods fail only if the output does.
+/// A bundle that is being written. Its methods fail only if writing the output fails.
 struct Bundle<'a, W: Write> {
     tar: tar::Builder<flate2::write::GzEncoder<W>>,
     host: &'a str,
@@ -331,6 +338,7 @@ impl<W: Write> Bundle<'_, W> {
             self.done.left_out.push(format!("{}: {why}", item.name));
             return Ok(());
         }
+
         match &item.content {
             Content::Output(bytes) => self.append(&item.name, bytes, 0),
             Content::Link(target) => {
@@ -341,6 +349,7 @@ impl<W: Write> Bundle<'_, W> {
                 {
                     return Ok(());
                 }
+
                 let mut header = header(0, 0);
                 header.set_entry_type(tar::EntryType::Symlink);
                 self.done.taken += 1;
@@ -363,6 +372,7 @@ impl<W: Write> Bundle<'_, W> {
         let (file, opened) = open_listed(path)?;
         let mut head = Vec::new();
         (&file).take(512).read_to_end(&mut head)?;
+
         if is_packed(&head) {
             if self.limit.as_ref().is_some_and(|limit| !limit.has_room_for(*bytes)) {
                 self.done.left_out.push(format!("{name}: {FULL}"));
@@ -374,6 +384,7 @@ impl<W: Write> Bundle<'_, W> {
                 .map(|(leaf, modified, bytes)| (format!("{folder}{leaf}.gz"), modified, bytes))
                 .collect());
         }
+
         let (end, most) = self
             .limit
             .as_ref()
@@ -384,6 +395,7 @@ impl<W: Write> Bundle<'_, W> {
         if end > most {
             self.done.left_out.push(format!("{name}: only the last {most} of {end} bytes"));
         }
+
         let content = tail(&file, end, most)?;
         let content =
             if is_login_record(file_name(name)) && !is_job(name) { content } else { redact(&content) };
@@ -420,8 +432,8 @@ impl<W: Write> Bundle<'_, W> {
     }
 }
 
-/// Opens a listed file, and returns it with a path that leads only to it. The owner of a folder may have put a link
-/// or a FIFO in its place since.
+/// Opens a listed file, and returns it with a path that refers only to the opened file. Since the listing, the owner of a
+/// folder may have replaced the file by a link or a FIFO.
 fn open_listed(path: &Path) -> io::Result<(File, PathBuf)> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);

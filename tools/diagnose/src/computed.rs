@@ -103,6 +103,7 @@ pub fn boots(
         for episode in file.episodes.iter().filter(|e| Some(e.rule) == rule_index) {
             let host = settled.host_of(files, index, &episode.host);
             let Some(logged) = settled.instant(index, &host, episode.first.at) else { continue };
+
             // Compute the real boot time as a line's timestamp minus its kernel uptime. `logged` may be too
             // late, because a syslog daemon stamps the buffered boot messages with its own start time.
             let started = file.uptimes.iter().find_map(|(at, uptime)| {
@@ -116,6 +117,7 @@ pub fn boots(
                     .map(|b| (b, Proof::from(l)))
             });
             let heard = before.is_some() && file.userspace;
+
             found.push(Boot {
                 host,
                 at,
@@ -126,6 +128,7 @@ pub fn boots(
                 proof: Proof::from(&episode.first),
             });
         }
+
         for (number, record) in file.wtmp.iter().enumerate().filter(|(_, r)| r.kind == WtmpKind::Boot) {
             // Look for a shutdown record since the previous boot record. Its absence proves an unclean stop
             // only if there is a previous boot record (`heard`). Otherwise the file may simply start too
@@ -133,6 +136,7 @@ pub fn boots(
             let since = file.wtmp[..number].iter().rev().take_while(|r| r.kind != WtmpKind::Boot);
             let ordered = since.clone().any(|r| r.kind == WtmpKind::Shutdown);
             let heard = since.count() < number;
+
             let host = settled.file_host[index].clone();
             let proof = Proof {
                 file: file.path.to_string(),
@@ -154,6 +158,7 @@ pub fn boots(
             });
         }
     }
+
     found.sort_by(|a, b| (&a.host, a.at, &a.proof.file).cmp(&(&b.host, b.at, &b.proof.file)));
     let mut boots: Vec<Boot> = Vec::new();
     for boot in found {
@@ -171,6 +176,7 @@ pub fn boots(
             _ => boots.push(boot),
         }
     }
+
     for boot in &mut boots {
         let shutdown = boot.wtmp_shutdown
             || facts.iter().any(|f| {
@@ -194,6 +200,7 @@ pub fn boots(
             false => None,
         };
     }
+
     boots.sort_by(|a, b| (a.at, &a.host).cmp(&(b.at, &b.host)));
     boots
 }
@@ -206,6 +213,7 @@ pub fn from_boots(boots: &[Boot]) -> Vec<Fact> {
         let silent = (boot.at - last) / MICROS;
         let mut evidence: Vec<Proof> = boot.before.iter().map(|(_, p)| p.clone()).collect();
         evidence.push(boot.proof.clone());
+
         out.push(
             Draft {
                 rule: "host.reset",
@@ -224,8 +232,10 @@ pub fn from_boots(boots: &[Boot]) -> Vec<Fact> {
             .fact(),
         );
     }
+
     out.extend(simultaneous_resets(boots));
     out.extend(boot_loops(boots));
+
     // Report clean reboots as facts too, because they explain gaps in logs and changes of cluster membership.
     let asked_for = |b: &Boot| {
         Draft {
@@ -248,18 +258,21 @@ pub fn from_boots(boots: &[Boot]) -> Vec<Fact> {
 fn simultaneous_resets(boots: &[Boot]) -> Vec<Fact> {
     let unclean: Vec<&Boot> = boots.iter().filter(|b| b.clean == Some(false)).collect();
     let stop = |b: &Boot| b.before.as_ref().map_or(b.at, |(t, _)| *t);
+
     let mut out: Vec<Fact> = Vec::new();
     let mut used = 0;
     for (i, first) in unclean.iter().enumerate() {
         if i < used {
             continue;
         }
+
         let group: Vec<&&Boot> =
             unclean[i..].iter().take_while(|b| stop(b) - stop(first) <= SIMULTANEOUS_WINDOW).collect();
         let hosts: BTreeSet<&str> = group.iter().map(|b| b.host.as_str()).collect();
         if hosts.len() < 2 {
             continue;
         }
+
         used = i + group.len();
         let from = group.iter().map(|b| stop(b)).min().unwrap_or(first.at);
         let to = group.iter().map(|b| stop(b)).max().unwrap_or(first.at);
@@ -285,16 +298,19 @@ fn simultaneous_resets(boots: &[Boot]) -> Vec<Fact> {
             .fact(),
         );
     }
+
     out
 }
 
 fn boot_loops(boots: &[Boot]) -> Vec<Fact> {
     const LOOP: usize = 3;
     const WITHIN: i64 = 1800 * MICROS;
+
     let mut by_host: BTreeMap<&str, Vec<&Boot>> = BTreeMap::new();
     for boot in boots.iter().filter(|b| b.clean == Some(false)) {
         by_host.entry(&boot.host).or_default().push(boot);
     }
+
     let mut out = Vec::new();
     for (host, list) in by_host {
         let Some(window) = list.windows(LOOP).find(|w| w[LOOP - 1].at - w[0].at <= WITHIN) else { continue };
@@ -349,6 +365,7 @@ pub fn from_files(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> V
         out.extend(config::nul_facts(file, host));
         out.extend(config::crontab_facts(file, host));
     }
+
     // Deduplicate the clock steps, because the same step can appear in both syslog and kern.log.
     let mut seen = BTreeSet::new();
     out.retain(|f| {
@@ -400,6 +417,7 @@ fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fac
             spans.entry(&settled.file_host[index]).or_default().push(index);
         }
     }
+
     let mut out = Vec::new();
     for (host, indexes) in spans {
         let length = |i: usize| files[i].span.map_or(0, |(a, b)| b.micros() - a.micros());
@@ -408,6 +426,7 @@ fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fac
         let rate = |i: &usize| length(*i) / files[*i].lines.max(1) as i64;
         let talkers = indexes.iter().filter(|i| is_continuous_log(&files[**i]));
         let Some(best) = talkers.min_by_key(|i| (rate(i), **i)) else { continue };
+
         let gaps: Vec<(&Gap, i64, i64)> = files[*best]
             .gaps
             .iter()
@@ -419,6 +438,7 @@ fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fac
                 !boots.iter().any(|b| b.host == host && b.at >= *from && b.at <= *to + SAME_BOOT)
             })
             .collect();
+
         for (gap, from, to) in &gaps {
             let from = *from;
             let to = *to;
@@ -426,14 +446,16 @@ fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fac
             // Count the other gaps of similar length, because recurring gaps are normal. For example, a log
             // with only cron's hourly line has many one-hour gaps.
             let alike = gaps.iter().filter(|(_, f, t)| (t - f) * 2 > silence).count() - 1;
-            let long = silence >= MIN_SILENCE
+            let is_unusual = silence >= MIN_SILENCE
                 && silence > 20 * rate(best)
                 && silence < length(*best) / MIN_SPAN_RATIO
                 && alike < SIMILAR_GAPS;
-            let broken = indexes.iter().any(|i| i != best && covers(files, settled, *i, host, from, to));
-            if !long || broken {
+            let is_covered_elsewhere =
+                indexes.iter().any(|i| i != best && covers(files, settled, *i, host, from, to));
+            if !is_unusual || is_covered_elsewhere {
                 continue;
             }
+
             let proof = Proof {
                 file: files[*best].path.to_string(),
                 line: gap.line,
@@ -459,6 +481,7 @@ fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fac
             );
         }
     }
+
     out
 }
 
@@ -486,6 +509,7 @@ fn covers(files: &[FileReport], settled: &Resolver, index: usize, host: &str, fr
 pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
     let mut out = fencing::reset_reasons(facts);
     out.extend(config::shared_initiators(facts));
+
     let mut done = BTreeSet::new();
     for fact in facts.iter().filter(|f| f.rule == "lich.quorum") {
         let value = |k: &str| fact.fields.get(k).and_then(|v| v.parse::<u32>().ok());
@@ -510,6 +534,7 @@ pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
             );
         }
     }
+
     let mut local = BTreeSet::new();
     for fact in facts.iter().filter(|f| f.rule == "iscsi.refused") {
         let back = facts
@@ -517,6 +542,7 @@ pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
             .filter(|f| f.rule == "iscsi.recovered" && f.host == fact.host)
             .filter_map(|f| f.start.filter(|s| Some(*s) >= fact.start).map(|s| (s, f)))
             .min_by_key(|(s, _)| *s);
+
         if let (Some((until, recovered)), Some(start)) = (back, fact.start) {
             let mut evidence = fact.evidence.clone();
             evidence.extend(recovered.evidence.iter().take(1).cloned());
@@ -538,6 +564,7 @@ pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
                 .fact(),
             );
         }
+
         let is_local = fact.fields.get("addr").is_some_and(|a| a.starts_with("127."));
         if is_local && local.insert(fact.host.clone()) {
             out.push(
@@ -556,5 +583,6 @@ pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
             );
         }
     }
+
     out
 }

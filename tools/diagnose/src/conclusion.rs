@@ -15,7 +15,7 @@ use crate::model::{RecommendationOut, Report, Verdict};
 use crate::rules::Severity;
 use crate::words::Localised;
 
-/// Time after the cluster's incident from which a cause in other logs is a newer incident.
+/// A cause in other logs counts as a newer incident if it begins more than this long after the cluster's incident.
 const NEWER_MS: u64 = 15 * 60_000;
 
 /// Reads a conclusion, and escapes its control characters. Its texts may quote a kernel or a QEMU.
@@ -36,17 +36,21 @@ pub fn read(path: &Path) -> std::io::Result<Explanation> {
 /// Makes the conclusion the report's headline, if it has an incident and the other logs explain no newer one.
 pub fn lead_with(report: &mut Report, conclusion: Explanation) {
     let Some(at_ms) = conclusion.at_ms else { return excuse_absences(report) };
+
     let own = report.facts.iter().filter(|fact| id_matches("holdfast.*", &fact.rule));
     let own = BTreeSet::from_iter(own.map(|fact| &fact.id));
     let are_own = |facts: &[String]| !facts.is_empty() && facts.iter().all(|id| own.contains(id));
     let summary = &mut report.summary;
     let headline = conclusion.headline.trim_end_matches('.').to_owned();
+
+    // If the other logs show a newer incident, that one keeps the headline, and the conclusion becomes context.
     let other = report.causes.iter().find(|it| Some(it.rank) == summary.main_cause && !are_own(&it.roots));
     let roots = report.facts.iter().filter(|fact| other.is_some_and(|cause| cause.roots.contains(&fact.id)));
     let began_ms = roots.filter_map(|fact| u64::try_from(fact.start_micros? / 1000).ok()).min();
     if began_ms > Some(at_ms.saturating_add(NEWER_MS)) {
         return summary.context.insert(0, Localised::both(headline.clone(), headline));
     }
+
     summary.verdict = match conclusion.verdict {
         holdfast_why::Verdict::NothingConclusive => Verdict::SomethingFailed,
         holdfast_why::Verdict::CauseFound => Verdict::CauseFound,
@@ -55,11 +59,14 @@ pub fn lead_with(report: &mut Report, conclusion: Explanation) {
     summary.headline_zh = summary.headline.clone();
     summary.main_cause = None;
     summary.outcome = None;
+
+    // The conclusion replaces all that was derived from Holdfast's own facts alone.
     report.causes.retain(|cause| !are_own(&cause.roots));
     report.causes.iter_mut().zip(1..).for_each(|(cause, rank)| cause.rank = rank);
     report.contradictions.retain(|doubt| !are_own(&doubt.facts));
     report.missing_evidence.retain(|missing| !are_own(&missing.facts));
     report.recommendations.retain(|advice| !are_own(&advice.facts));
+
     let advice = conclusion.advice.iter().map(|text| RecommendationOut {
         urgency: Localised::new("now", &[]),
         owner: Localised::new("storage", &[]),

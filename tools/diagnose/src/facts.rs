@@ -94,10 +94,12 @@ pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Resolver) 
                 .cloned()
                 .collect::<Vec<_>>()
                 .join("\u{1}");
+
             let mut evidence = vec![Proof::from(&episode.first)];
             if episode.last.place != episode.first.place {
                 evidence.push(Proof::from(&episode.last));
             }
+
             let mut words = episode.fields.clone();
             words.entry("host".to_owned()).or_insert_with(|| host.clone());
             let fact = Fact {
@@ -121,14 +123,17 @@ pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Resolver) 
             groups.entry((episode.rule, host, key)).or_default().push((series.clone(), fact));
         }
     }
+
     let mut out = Vec::new();
     for ((rule, _, _), mut facts) in groups {
         facts.sort_by(|a, b| (a.1.start, &a.1.evidence[0].file).cmp(&(b.1.start, &b.1.evidence[0].file)));
         let gap = rules.rules[rule].gap_seconds * 1_000_000;
+
         let mut merged: Vec<(String, Fact)> = Vec::new();
         for (series, fact) in facts {
             match merged.last_mut() {
                 Some((owner, last)) if joins(last, &fact, gap) => {
+                    // Within one log and its rotations, the lines add up. Another log may repeat the same lines.
                     if *owner == series {
                         last.count += fact.count;
                     } else {
@@ -146,6 +151,7 @@ pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Resolver) 
                 _ => merged.push((series, fact)),
             }
         }
+
         let enough = rules.rules[rule].at_least_lines;
         out.extend(merged.into_iter().map(|(_, f)| f).filter(|f| f.count >= enough));
     }

@@ -111,6 +111,7 @@ impl Inventory<'_> {
             Log::Peers => return self.has_peers(fact),
             Log::Hosts => return self.has_named_hosts(),
         };
+
         let is_logged = |(index, file): (usize, &FileReport)| {
             let mut kinds =
                 file.kinds.iter().filter(|kind| programs.iter().any(|name| kind.program.starts_with(name)));
@@ -120,6 +121,7 @@ impl Inventory<'_> {
             };
             kinds.any(|kind| is_near(&kind.host))
         };
+
         // Collecting on the same host again would bring nothing new. Only the daemons of Ceph may run on any host.
         let is_collected = log != Log::Ceph && self.has_path(&["COLLECT.txt"], fact);
         is_collected || self.has_path(paths, fact) || self.covering(fact).any(is_logged)
@@ -156,7 +158,7 @@ impl Inventory<'_> {
         !self.has_silent_hosts && named.all(|host| self.files.iter().any(|file| file.host == Some(host)))
     }
 
-    /// Returns the files that have lines, except for the logs of another time than that of a fact.
+    /// Returns the files that have lines, except for logs that do not cover the time of `fact`.
     fn covering(&self, fact: &Fact) -> impl Iterator<Item = (usize, &FileReport)> {
         let at = fact.start;
         self.files.iter().enumerate().filter(move |(index, file)| {
@@ -170,7 +172,8 @@ impl Inventory<'_> {
     }
 }
 
-/// Returns true if the files of `host` speak for the host of a fact. Several hosts on one machine are named `host/host1`.
+/// Returns true if the files of `host` are evidence about the host `of_fact`. Several hosts on one machine have names such
+/// as `host/host1`.
 pub(crate) fn is_same_machine(host: &str, of_fact: &str) -> bool {
     of_fact == "cluster" || host.split('/').next() == of_fact.split('/').next()
 }

@@ -70,7 +70,8 @@ pub struct CauseRule {
     /// True if the cause is an intruder. It is then reported first, whenever it happened.
     #[serde(default)]
     pub(crate) break_in: bool,
-    /// True if any fault just before this cause may have led to it. The cause does not lead after such a fault.
+    /// True if any fault just before this cause may have led to it. After such a fault, the headline does not name this
+    /// cause.
     #[serde(default)]
     pub(crate) may_be_effect: bool,
     /// Facts that suffice to report this cause, even if it explains no user-visible impact.
@@ -146,12 +147,13 @@ pub(crate) struct MissingRule {
     /// The description of further evidence, or empty if `logs` are all that is wanted.
     #[serde(default)]
     pub(crate) file: String,
-    /// Parts of a path. The bundle has the further evidence if one of them is in the path of a file of the host.
+    /// Path fragments that identify the evidence in `file`. The bundle has that evidence if a file of the host has one of
+    /// them in its path.
     #[serde(default)]
     pub(crate) paths: Vec<String>,
-    /// The question that the evidence would answer, if there is more to say than that it decides the cause.
+    /// The question that the evidence would answer. `None` if the report only says that the evidence decides the cause.
     pub(crate) would_show: Option<String>,
-    /// The commands or places that give the further evidence.
+    /// The commands or places from which to get the evidence in `file`.
     #[serde(default)]
     pub(crate) how: String,
 }
@@ -288,6 +290,7 @@ impl CauseRule {
                 let _ = writeln!(out, "  {name:<13} {text}");
             }
         };
+
         line("begins with", self.roots.join(", "));
         line("needs", self.all.join(", "));
         line("supported by", self.supports.join(", "));
@@ -298,16 +301,18 @@ impl CauseRule {
         if self.max_hosts < usize::MAX {
             line("on", format!("{} host at most", self.max_hosts));
         }
+
         let alone = if self.standalone { "yes" } else { "no: it needs a way to an impact" };
         let some =
             if self.alone.is_empty() && self.alone_on_hosts == 0 { alone } else { "some of its facts" };
         line("alone", some.to_owned());
+
         line("prevented by", self.prevented_by.clone());
         for (file, how) in self.missing.iter().flat_map(|m| m.parts(|_| true, true)) {
             line("decided by", format!("{} ({how})", file.replace("{host}", "the host")));
         }
-        for r in &self.recommend {
-            line("to do", format!("[{}] {}: {}", r.urgency, r.owner, r.text));
+        for advice in &self.recommend {
+            line("to do", format!("[{}] {}: {}", advice.urgency, advice.owner, advice.text));
         }
         out
     }

@@ -78,21 +78,27 @@ impl Literals {
             let windows = bytes.windows(SHORTEST).enumerate();
             let rarest = windows.min_by_key(|(_, window)| window.iter().copied().map(weight).sum::<u32>());
             let Some((from, _)) = rarest else { continue };
+
             for begins in from..from + STRIDE {
                 let gram = gram(&bytes[begins..]);
                 known[hash(gram) / 64] |= 1 << (hash(gram) % 64);
                 entries.push(Entry { gram, literal: number as u16, offset: begins as u16 });
             }
         }
+
         entries.sort_by_key(|e| hash(e.gram));
+
+        // For each word of the bitmap, count the bits that are set in all earlier words.
         let before = known.iter().scan(0, |set, word| {
             let before = *set;
             *set += word.count_ones() as u16;
             Some(before)
         });
         let before = before.collect();
+
         let first = |n: &usize| *n == 0 || hash(entries[n - 1].gram) != hash(entries[*n].gram);
         let begins = (0..entries.len()).filter(first).chain([entries.len()]).map(|n| n as u16).collect();
+
         let literals = literals.iter().map(|l| l.as_bytes().into()).collect();
         Literals { literals, bitmap: Box::new(known), ranks: before, bucket_starts: begins, entries }
     }

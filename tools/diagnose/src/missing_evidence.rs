@@ -108,16 +108,19 @@ fn unexplained_roots(facts: &[Fact], causes: &[Cause], edges: &[Edge]) -> BTreeS
         c.roots.iter().chain(&c.explains).chain(&c.supports).copied().chain(steps).collect::<Vec<_>>()
     });
     let mut explained = reachable_from(named, &down);
+
     // Also treat a fact as explained if an explained fact cites the same log line. Both describe the same
     // event.
     let line = |i: usize| facts[i].evidence.first().filter(|p| p.line > 0).map(|p| (p.file.as_str(), p.line));
     let told: BTreeSet<_> = explained.iter().filter_map(|i| line(*i)).collect();
     explained.extend((0..facts.len()).filter(|i| line(*i).is_some_and(|l| told.contains(&l))));
-    let calm = causes.is_empty() && !facts.iter().any(|f| needs_explanation(f.severity, f.role));
+
+    let is_calm = causes.is_empty() && !facts.iter().any(|f| needs_explanation(f.severity, f.role));
     let asks =
-        |f: &Fact| needs_explanation(f.severity, f.role) || calm && is_warning_sign(f.severity, f.role);
+        |f: &Fact| needs_explanation(f.severity, f.role) || is_calm && is_warning_sign(f.severity, f.role);
     let open: BTreeSet<usize> =
         (0..facts.len()).filter(|i| asks(&facts[*i]) && !explained.contains(i)).collect();
+
     let before = reachable_from(open.iter().copied(), &up);
     let is_head = |i: &usize| {
         !up.contains_key(i)
@@ -125,6 +128,7 @@ fn unexplained_roots(facts: &[Fact], causes: &[Cause], edges: &[Edge]) -> BTreeS
             && facts[*i].severity > Severity::Info
     };
     let mut heads: BTreeSet<usize> = before.into_iter().filter(is_head).collect();
+
     // Add each unexplained fact that no fact in `heads` leads to. This happens if its chain starts in a cycle
     // or at a pre-existing condition.
     let mut reached = reachable_from(heads.iter().copied(), &down);
@@ -154,8 +158,8 @@ pub fn for_boots<'a>(
     boots.filter(|b| b.clean.is_none()).map(of).collect()
 }
 
-/// Returns a request for the logs of the hosts that log lines mention but the bundle lacks. `named` has the hosts that a
-/// line gives an address. They count only if a fact is about a peer.
+/// Returns a request for the logs of the hosts that log lines mention but the bundle lacks. `named` lists the hosts that a
+/// line mentions together with their address. Returns `None` unless a fact is about a peer.
 pub fn for_peers<'a>(
     facts: &'a [Fact],
     named: impl Iterator<Item = &'a String>,

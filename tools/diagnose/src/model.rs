@@ -69,7 +69,7 @@ pub struct Summary {
     pub main_cause: Option<usize>,
     /// The worst damage that the cause explains, and how long after its first sign it came.
     pub outcome: Option<Localised>,
-    /// The faults and acts that rules have found, but that do not explain the heaviest lines.
+    /// The faults and operator actions that rules have found, but that do not explain the most important lines.
     pub context: Vec<Localised>,
     /// The time of the moment that the report is about. `None` if all lines count as one moment, or have no clock.
     pub moment: Option<String>,
@@ -289,9 +289,9 @@ pub struct Quote {
     pub micros: Option<i64>,
     /// The line's own time, if it reports an earlier event, as `idle for 90 secs` does.
     pub logged_at: Option<String>,
-    /// Time of the last line that this one stands for, if there are several.
+    /// Time of the last line, if this quote stands for several lines.
     pub last_at: Option<String>,
-    /// The kernel's uptime, if the line has nothing else.
+    /// The kernel's uptime, if the line has no other time.
     pub uptime_seconds: Option<i64>,
     /// Number of lines that this one stands for.
     pub count: u64,
@@ -320,6 +320,6 @@ pub struct Quote {
 /// A moment that the report is not about.
 #[derive(Debug, Clone, Serialize)]
 pub struct OtherMoment {
-    /// Its most important lines, beginning with the one whose time `--at` needs. Never empty.
+    /// The moment's most important lines. The time of the first line selects this moment in `--at`. Never empty.
     pub lines: Vec<Quote>,
 }

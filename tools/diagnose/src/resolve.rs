@@ -105,7 +105,8 @@ impl Resolver {
         Some(raw - self.hosts.get(host).map_or(0, |h| h.clock_offset))
     }
 
-    /// Returns the last boot of a host before an instant, or its last boot of all, as its kernel's uptime gives it.
+    /// Returns the time of a host's last boot before `instant`, or of its latest boot if `instant` is `None`. The time is
+    /// derived from the kernel's uptime.
     pub fn boot_before(&self, host: &str, instant: Option<i64>) -> Option<i64> {
         self.boots.get(host)?.range(..instant.unwrap_or(i64::MAX)).next_back().copied()
     }
@@ -119,6 +120,7 @@ impl Resolver {
                 *votes.entry(&file.root).or_default().entry(host).or_default() += count;
             }
         }
+
         let mut by_name: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         let mut root_name: BTreeMap<&str, String> = BTreeMap::new();
         for file in files {
@@ -130,6 +132,7 @@ impl Resolver {
             let own = content
                 .map(|c| holdfast_evidence::text::printable(c.trim_ascii(), 64))
                 .filter(|n| !n.is_empty() && n.len() < 64);
+
             let name = own
                 .or(named)
                 .or_else(|| host_from_path(&file.path))
@@ -139,9 +142,11 @@ impl Resolver {
                 *entry = name;
             }
         }
+
         for (root, name) in &root_name {
             by_name.entry(name.clone()).or_default().insert((*root).to_owned());
         }
+
         let mut hosts: BTreeMap<&str, String> = BTreeMap::new();
         for (name, roots) in by_name.iter().filter(|(_, roots)| roots.len() > 1) {
             if are_same_host(files, roots) {
@@ -155,6 +160,7 @@ impl Resolver {
                 }
             }
         }
+
         for file in files {
             let name = &root_name[file.root.as_str()];
             let below = &file.path[file.root.len().min(file.path.len())..];
@@ -163,6 +169,7 @@ impl Resolver {
                 .or_else(|| self.alias.get(&(file.root.clone(), name.clone())))
                 .cloned()
                 .unwrap_or_else(|| name.clone());
+
             self.file_host.push(unique.clone());
             self.hosts.entry(unique).or_insert_with_key(|n| new_host(n));
             for named in file.hosts.keys() {
@@ -171,6 +178,7 @@ impl Resolver {
                 self.hosts.entry(unique).or_insert_with_key(|n| new_host(n));
             }
         }
+
         if self.hosts.len() > 1
             && files.iter().all(|f| root_name[f.root.as_str()] != UNKNOWN_HOST || f.hosts.is_empty())
         {
@@ -198,6 +206,7 @@ impl Resolver {
                 }
             }
         }
+
         let common: BTreeSet<Offset> = found.values().map(|(z, _, _)| *z).collect();
         for (name, host) in &mut self.hosts {
             if let Some((zone, words, line)) = found.get(name) {
@@ -217,6 +226,7 @@ impl Resolver {
 
     fn find_years(&mut self, files: &[FileReport], date: Option<i64>) {
         self.year = vec![2000; files.len()];
+
         // Find the latest timestamp that includes a year, per root directory and for the whole bundle. It is
         // used below to date the logs that omit the year.
         let mut explicit: BTreeMap<&str, (i64, &str)> = BTreeMap::new();
@@ -234,6 +244,7 @@ impl Resolver {
                 }
             }
         }
+
         let mut series: BTreeMap<String, Vec<(u64, usize)>> = BTreeMap::new();
         for (index, file) in files.iter().enumerate() {
             if matches!(file.span, Some((LogTime::Yearless(_), _))) {
@@ -241,8 +252,11 @@ impl Resolver {
                 series.entry(name).or_default().push((age, index));
             }
         }
+
         for members in series.values_mut() {
             members.sort();
+
+            // Go from the newest file of a log to the oldest. A file cannot end much later than its successor begins.
             let mut ceiling: Option<i64> = None;
             for (_, index) in members.iter() {
                 let file = &files[*index];
@@ -263,6 +277,7 @@ impl Resolver {
                     ),
                     (None, None, None, None) => (i64::MAX, "assumed: nothing fixes it".to_owned()),
                 };
+
                 let year = latest_year(last, limit);
                 self.year[*index] = year;
                 if !words.is_empty()
@@ -271,6 +286,7 @@ impl Resolver {
                     let shown = nominal_to_micros(last, year).map_or(year, |m| Civil::from_micros(m).year);
                     host.year_evidence.insert(format!("{shown} {words}"));
                 }
+
                 ceiling = nominal_to_micros(first, year).map(|m| m + 2 * DAY_SECONDS * MICROS);
             }
         }
@@ -287,6 +303,7 @@ impl Resolver {
                 }
             }
         }
+
         for (index, file) in files.iter().enumerate() {
             let Some((_, LogTime::Uptime(end, last_boot))) = file.span else { continue };
             let host = &self.file_host[index];
@@ -294,7 +311,8 @@ impl Resolver {
             if let Some(crash) = crash_dir_time(&file.path) {
                 self.kernel_base[index].insert(last_boot, crash - zone.micros() - end);
             } else if let Some(known) = bases.get(host) {
-                // Take the newest boot that lasted long enough, as far as the file's age tells. If none did, that age is wrong.
+                // Take the newest boot that began early enough for the log to end by the file's modification time. If
+                // there is none, that time is wrong and is ignored.
                 let written = file.mtime.map_or(i64::MAX, |mtime| mtime.saturating_mul(MICROS));
                 let fits = |base: &&i64| **base + end - BOOT_SLACK <= written;
                 let mut newest = known.range(..=known.iter().rfind(fits).copied().unwrap_or(i64::MAX)).rev();
@@ -305,6 +323,7 @@ impl Resolver {
                 }
             }
         }
+
         self.boots = bases;
     }
 }

@@ -78,6 +78,7 @@ fn faults(rules: &RuleSet, knowledge: &Knowledge) -> Vec<String> {
             out.push(format!("{} misses its example, or decides by a name alone", rule.id));
         }
     }
+
     for pattern in knowledge.patterns() {
         let known = rules.rules.iter().any(|r| id_matches(pattern, &r.id))
             || catalogue::COMPUTED_FACTS.iter().any(|k| id_matches(pattern, k.id));
@@ -85,6 +86,7 @@ fn faults(rules: &RuleSet, knowledge: &Knowledge) -> Vec<String> {
             out.push(format!("{pattern} is named by a cause or edge but nothing finds it"));
         }
     }
+
     let is_whole = |it: &&CauseRule| {
         (0.0..=1.0).contains(&it.base) && !it.roots.is_empty() && !it.id.is_empty() && !it.title.is_empty()
     };
@@ -95,6 +97,7 @@ fn faults(rules: &RuleSet, knowledge: &Knowledge) -> Vec<String> {
             .filter(|it| !is_whole(it))
             .map(|it| format!("the cause '{}' needs an ID, a title, roots, and a base from 0 to 1", it.id)),
     );
+
     let mut ids = BTreeSet::new();
     let twice = knowledge.causes.iter().filter(|cause| !ids.insert(&cause.id));
     out.extend(twice.map(|cause| format!("the cause {} is defined twice", cause.id)));

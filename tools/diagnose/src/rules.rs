@@ -256,16 +256,19 @@ impl RuleSet {
             [REPEAT.to_owned()].into_iter().chain(vocabulary.literals()).collect();
         let mut owners: Vec<Vec<u16>> = vec![Vec::new(); literals.len()];
         let mut by_id = BTreeMap::new();
+
         for (index, rule) in rules.iter().enumerate() {
             if by_id.insert(rule.id.clone(), index).is_some() {
                 return Err(RuleError::DuplicateId { id: rule.id.clone() });
             }
+
             let pattern = Some(rule.pattern.as_str()).filter(|p| !p.is_empty());
             patterns.push(Patterns {
                 pattern: pattern.map(LazyRegex::new),
                 except: rule.except.as_deref().map(LazyRegex::new),
                 path: rule.path.as_deref().map(LazyRegex::new),
             });
+
             for literal in &rule.literals {
                 if literal.len() < SHORTEST {
                     return Err(RuleError::LiteralTooShort { id: rule.id.clone(), literal: literal.clone() });
@@ -279,6 +282,7 @@ impl RuleSet {
                 }
             }
         }
+
         let literals = Literals::new(&literals);
         Ok(RuleSet { rules, vocabulary, patterns, literals, owners, by_id })
     }

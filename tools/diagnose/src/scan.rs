@@ -68,6 +68,7 @@ const MAX_KEPT: usize = 64 * 1024;
 pub fn scan(rules: &RuleSet, source: Source<'_>, threads: usize, asked: Option<i64>) -> FileReport {
     let kind = kind_of(&source.path);
     let mut scanner = Scanner::new(rules, &source, kind, asked);
+
     if let Some(target) = &source.link {
         if source.path.contains("log") {
             scanner.notice(
@@ -77,6 +78,7 @@ pub fn scan(rules: &RuleSet, source: Source<'_>, threads: usize, asked: Option<i
         }
         return scanner.report;
     }
+
     match kind {
         FileKind::Wtmp => scanner.read_wtmp(source.body),
         FileKind::BinaryJournal => scanner.notice(
@@ -238,6 +240,7 @@ impl<'r> Scanner<'r> {
                 at: LogTime::None,
                 text: printable(content[at.clone()].trim_ascii_end(), MAX_TEXT),
             };
+
             let (Some(first), Some(last)) = (found.lines.first(), found.lines.last()) else { continue };
             let first = line(first);
             let last = line(last);
@@ -296,6 +299,7 @@ impl<'r> Scanner<'r> {
         let keep = self.report.kind != FileKind::Log || is_kept(path) || rules.needs_content(path);
         let mut elf = false;
         let mut found = Vec::new();
+
         let end = std::thread::scope(|scope| {
             let mut ahead: Option<SearchPool> = None;
             let end = for_each_block(body, |block| {
@@ -303,17 +307,20 @@ impl<'r> Scanner<'r> {
                     return ControlFlow::Break(());
                 }
                 self.has_inner_times |= block.offset == 0 && walk::has_inner_times(block.bytes);
+
                 if self.export.is_some() {
                     // Pass a journal export to its own parser, which searches each entry for literals. Skip
                     // the NUL detection below, because the format's length prefixes contain NULs.
                     self.export_block(block);
                     return ControlFlow::Continue(());
                 }
+
                 self.report.nul.feed(block.offset, block.bytes);
                 if keep && self.kept.len() < MAX_KEPT {
                     let room = MAX_KEPT - self.kept.len();
                     self.kept.extend_from_slice(&block.bytes[..block.bytes.len().min(room)]);
                 }
+
                 if threads > 1 && block.offset >= search_ahead::FROM_BYTES {
                     let ahead = ahead.get_or_insert_with(|| SearchPool::start(scope, rules, threads - 1));
                     if let Some(searched) = ahead.push(block) {
@@ -325,14 +332,17 @@ impl<'r> Scanner<'r> {
                 }
                 ControlFlow::Continue(())
             });
+
             while let Some(searched) = ahead.as_mut().and_then(SearchPool::next) {
                 self.block(searched.block(), searched.candidates());
             }
             end
         });
+
         self.export_end();
         self.report.bytes = end.bytes;
         self.report.nul.file_len = end.bytes;
+
         if self.binary && !elf {
             self.notice(NoticeKind::Binary, "not text; not read as a log");
         }
@@ -346,6 +356,7 @@ impl<'r> Scanner<'r> {
             let kind = holdfast_evidence::read::error_kind(&e);
             self.notice(kind, &format!("{e}; what came before it was read"));
         }
+
         if keep && !self.binary {
             let kept = std::mem::take(&mut self.kept);
             self.file_rules(&kept);
@@ -382,6 +393,7 @@ impl<'r> Scanner<'r> {
         let mut start = 0usize;
         let mut number = block.first_line;
         let any_nul = memchr::memchr(0, block.bytes).is_some();
+
         while start < block.bytes.len() {
             let newline =
                 memchr::memchr(b'\n', &block.bytes[start..]).map_or(block.bytes.len(), |n| start + n);
@@ -389,16 +401,19 @@ impl<'r> Scanner<'r> {
             // of the next boot.
             let nul = if any_nul { memchr::memchr(0, &block.bytes[start..newline]) } else { None };
             let end = nul.map_or(newline, |n| start + n);
+
             hits.clear();
-            while let Some(c) = candidates.next_if(|c| c.at < end) {
-                hits.add(rules, c, block.bytes);
+            while let Some(candidate) = candidates.next_if(|candidate| candidate.at < end) {
+                hits.add(rules, candidate, block.bytes);
             }
+
             let line = &block.bytes[start..end];
             let line = line.strip_suffix(b"\r").unwrap_or(line);
             let place = (number, block.offset + start as u64);
             if nul.is_none() || !line.is_empty() {
                 self.line(line, place, &hits);
             }
+
             let nuls = block.bytes[end..newline].iter().take_while(|b| **b == 0).count();
             start = end + nuls;
             if start == newline {
@@ -413,14 +428,18 @@ impl<'r> Scanner<'r> {
         if let Some(pretty) = self.pretty.take() {
             return self.pretty_line(pretty, line, (number, offset));
         }
+
         if line.first() == Some(&b'{')
             && let Some(entry) = JournalEntry::from_json(line)
         {
             self.head.clear();
             return self.journal_entry(&entry, (number, offset));
         }
-        let alike = !self.head.is_empty() && line.len() > self.head.len() && line.starts_with(&self.head);
-        let record = if alike {
+
+        // A line that begins with the cached timestamp and host of the previous line needs only its tag parsed.
+        let has_same_head =
+            !self.head.is_empty() && line.len() > self.head.len() && line.starts_with(&self.head);
+        let record = if has_same_head {
             self.host_lines += 1;
             Some(parse_tagged(&line[self.head.len()..]))
         } else {
@@ -431,6 +450,7 @@ impl<'r> Scanner<'r> {
             }
             record
         };
+
         if hits.repeat && self.expand_repeat(line, number, offset) {
             return;
         }
@@ -450,7 +470,8 @@ impl<'r> Scanner<'r> {
             self.now != LogTime::None || self.report.kind == FileKind::Log && !self.is_state_dump;
         let mut severity =
             if is_message { levels::severity(hits.severity, line, record) } else { Severity::Info };
-        let mut of_rules = None;
+
+        let mut rule_severity = None;
         if !hits.rules.is_empty() {
             // Convert a line in GBK (a Chinese encoding) to UTF-8 first. Otherwise `.` in a rule's pattern
             // would not match its characters.
@@ -458,6 +479,7 @@ impl<'r> Scanner<'r> {
             self.report.gbk |= encoding == Encoding::Gbk;
             // Anybody on the network chooses the name in such a line of sshd.
             let has_foreign_text = text.contains("nvalid user ") || text.contains("illegal user ");
+
             for index in &hits.rules {
                 let rule = &self.rules.rules[*index];
                 if has_foreign_text && !rule.id.starts_with("ssh.") {
@@ -465,15 +487,17 @@ impl<'r> Scanner<'r> {
                 }
                 if self.try_rule(*index, text.as_bytes(), number, offset) {
                     let is_context = rule.role == FactRole::Context;
-                    of_rules = of_rules.max(Some(if is_context { Severity::Info } else { rule.severity }));
+                    rule_severity =
+                        rule_severity.max(Some(if is_context { Severity::Info } else { rule.severity }));
                 } else if severity > Severity::Info && self.rules.is_exception(*index, text.as_bytes()) {
                     severity = Severity::Info;
                 }
             }
         }
-        if of_rules.is_none() {
+        if rule_severity.is_none() {
             self.last_match = None;
         }
+
         let parsed = Parsed {
             text: line,
             program: record.map_or(&[], |record| record.program),
@@ -483,16 +507,19 @@ impl<'r> Scanner<'r> {
             is_stamped: record.is_some(),
         };
         self.stamped_lines += u64::from(parsed.is_stamped);
+
         let path = &self.report.path;
         // A long file of configuration or state has no history to compare with.
         if (is_message || number <= EXCERPT_LINES) && !line.trim_ascii().is_empty() {
-            self.kinds.count(path, &self.host, self.now, &parsed, of_rules.unwrap_or(severity));
+            self.kinds.count(path, &self.host, self.now, &parsed, rule_severity.unwrap_or(severity));
         }
+
         if let Some(pid) = record.and_then(|record| record.pid)
             && !self.rules.vocabulary.is_forking(parsed.program)
         {
             self.restarts.follow(path, &self.host, self.now, &parsed, pid);
         }
+
         self.remember(line, number, offset);
     }
 
@@ -531,6 +558,8 @@ impl<'r> Scanner<'r> {
             .collect();
         let id = (rule, self.host.clone(), key);
         let gap = definition.gap_seconds * MICROS;
+
+        // Extend the open episode if this line follows closely, or if the rule has too many episodes already.
         if let Some(index) = self.open.get(&id).copied() {
             let crowded = self.per_rule.get(&rule).copied().unwrap_or(0) >= MAX_EPISODES;
             let episode = &mut self.report.episodes[index];
@@ -548,6 +577,7 @@ impl<'r> Scanner<'r> {
                 return true;
             }
         }
+
         let episodes = self.per_rule.entry(rule).or_default();
         *episodes += 1;
         if *episodes > MAX_KEYED_EPISODES {
@@ -561,6 +591,7 @@ impl<'r> Scanner<'r> {
             self.last_match = None;
             return true;
         }
+
         let place = Place { file: Arc::clone(&self.report.path), line: number, offset };
         let first = Line { place, at: self.now, text: printable(line, MAX_TEXT) };
         let before = if definition.boot { self.line_before() } else { None };
@@ -573,6 +604,7 @@ impl<'r> Scanner<'r> {
             count: 1,
             before,
         };
+
         let index = self.report.episodes.len();
         self.report.episodes.push(episode);
         self.open.insert(id, index);
@@ -595,12 +627,14 @@ impl<'r> Scanner<'r> {
     fn finish(mut self) -> FileReport {
         self.count_host();
         self.trim_gaps();
+
         // In a log without timestamps, a few messages begin with a date. They must not date all the others.
         if self.pretty.is_none()
             && self.report.lines > EXCERPT_LINES.max(self.stamped_lines * MAX_LINES_PER_STAMP)
         {
             self.report.span = None;
         }
+
         let forgotten;
         (self.report.kinds, forgotten) = std::mem::take(&mut self.kinds).finish();
         self.report.restarts = std::mem::take(&mut self.restarts.found);
@@ -609,6 +643,7 @@ impl<'r> Scanner<'r> {
                 format!("too many kinds of line; {forgotten} of the older and rarer ones cannot be quoted");
             self.notice(NoticeKind::LeftOut, &detail);
         }
+
         // Report backward time jumps, unless several hosts log to this file. Their lines arrive with
         // different delays, so such jumps are normal there.
         if let Some((times, line)) = self.went_back.filter(|_| self.report.hosts.len() < 2) {
@@ -617,6 +652,7 @@ impl<'r> Scanner<'r> {
                 &format!("the time goes back by a minute or more {times} times, first at line {line}"),
             );
         }
+
         self.report
     }
 }

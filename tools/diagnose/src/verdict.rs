@@ -41,6 +41,7 @@ impl Findings<'_> {
             worst >= Severity::Error || self.facts.iter().any(|f| needs_explanation(f.severity, f.role));
         let has_warned =
             worst == Severity::Warning || self.facts.iter().any(|f| is_warning_sign(f.severity, f.role));
+
         let ranked = |rank| lines.iter().find(|line| line.rank == rank);
         if let Some(line) = self.quotes.reason.and_then(ranked) {
             let speaker = if line.speaker.is_empty() { line.evidence.file_name() } else { &line.speaker };
@@ -79,6 +80,7 @@ impl Findings<'_> {
                 ),
             );
         }
+
         let has_trouble =
             other_moments.iter().flat_map(|moment| &moment.lines).any(|line| line.severity > Severity::Info);
         let headline = match &self.missed_logs {
@@ -141,7 +143,9 @@ pub fn outcome(cause: &Cause, facts: &[Fact]) -> Option<Localised> {
         path.iter().map(|(fact, _)| &facts[*fact]).filter(|fact| !fact.standing && fact.start.is_some()),
     );
     let [step, .., last] = steps[..] else { return None };
-    // The chain does not record whether a root cause has led to another.
+
+    // Measure from the earliest root near the first step, because the chain does not record whether one root has led to
+    // another.
     let is_near = |root: &&Fact| {
         !root.standing && root.start.zip(step.start).is_some_and(|(root, step)| step - root <= BEFORE)
     };
@@ -155,12 +159,14 @@ pub fn outcome(cause: &Cause, facts: &[Fact]) -> Option<Localised> {
     if last.severity < Severity::Critical {
         return None;
     }
+
     let seconds = ((last.start? - first.start?).max(0) + MICROS / 2) / MICROS;
     let place = if last.title.contains(&last.host) || last.host == "cluster" {
         String::new()
     } else {
         format!("{}: ", last.host)
     };
+
     let words = Localised::new("{effect}, {s} s after {sign}", &[("s", &seconds)]);
     let fill = |text: &str, effect: &str, sign: &str| {
         let (before, rest) = text.split_once("{effect}")?;

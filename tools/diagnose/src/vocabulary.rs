@@ -89,7 +89,7 @@ impl Vocabulary {
             return None;
         }
         let after = after.strip_prefix(b"s").unwrap_or(after);
-        // `ErrorCode` has the keyword, and `failover` and `FULLY` do not.
+        // `ErrorCode` counts as a match of a keyword, but `failover` and `FULLY` do not.
         let goes_on = after.first().zip(found.last()).is_some_and(|(next, last)| {
             next.is_ascii_lowercase() || next.is_ascii_uppercase() && last.is_ascii_uppercase()
         });

@@ -86,8 +86,10 @@ impl Window {
             let hosts = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
             return Err(AnalyseError::NoSuchHost { name: name.clone(), hosts });
         }
+
         let zone_of = host.clone().or_else(|| settled.file_host.first().cloned()).unwrap_or_default();
         let zone = settled.hosts.get(&zone_of).map_or(Offset::UTC, |h| h.zone);
+
         let mut logs: Option<(i64, i64)> = None;
         for (index, file) in files.iter().enumerate() {
             let owner = &settled.file_host[index];
@@ -104,14 +106,17 @@ impl Window {
                 }
             }
         }
+
         let instant = |when: Option<TimeArg>| match when? {
             TimeArg::Utc(micros) => Some(micros),
             TimeArg::Local(micros) => Some(micros - zone.micros()),
             TimeArg::OfDay(micros) => {
+                // A time of day means its last occurrence until shortly after the end of the logs.
                 let latest = logs?.1 + NOTICED_AFTER;
                 Some(latest - (latest + zone.micros() - micros).rem_euclid(DAY_SECONDS * MICROS))
             }
         };
+
         Ok(Window {
             at: instant(options.at),
             since: instant(options.since),
@@ -174,7 +179,7 @@ impl Window {
         self.logs.is_some()
     }
 
-    /// Formats an instant in the zone of a host. A name that is no host gets the report's zone.
+    /// Formats an instant in the time zone of `host`. Uses the report's zone if the host is unknown.
     pub fn format(&self, settled: &Resolver, host: &str, micros: i64) -> String {
         let zone =
             settled.hosts.get(host).or(settled.hosts.get(&self.zone_host)).map_or(Offset::UTC, |h| h.zone);

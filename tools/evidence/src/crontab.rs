@@ -91,6 +91,7 @@ pub fn parse(bytes: &[u8], system: bool) -> Crontab {
     let bytes = &bytes[..bytes.len().min(MAX_CRONTAB_BYTES)];
     let mut tab = Crontab::default();
     let mut offset = 0;
+
     for (index, raw) in bytes.split_inclusive(|b| *b == b'\n').enumerate() {
         let line = index as u64 + 1;
         let text = raw.strip_suffix(b"\n").unwrap_or(raw);
@@ -111,6 +112,7 @@ pub fn parse(bytes: &[u8], system: bool) -> Crontab {
             }
             Err(_) => {}
         }
+
         offset += raw.len() as u64;
     }
     tab
@@ -129,6 +131,7 @@ fn parse_line(line: &[u8], system: bool) -> Result<Option<Entry>, (CronErrorKind
     if is_assignment(&line[start..]) {
         return Ok(None);
     }
+
     let mut cursor = Cursor { line, at: start };
     let schedule_from = start;
     // Skip a leading `-`. It is an extension of cronie (Red Hat's cron) that disables logging for the entry.
@@ -169,6 +172,7 @@ fn parse_line(line: &[u8], system: bool) -> Result<Option<Entry>, (CronErrorKind
             check_field(word, low, high, names).map_err(|bad| (kind, at + bad))?;
         }
     }
+
     let schedule = text_of(&line[schedule_from..cursor.at]).trim().to_owned();
     let user = if system {
         let (word, at) = cursor.word();
@@ -179,6 +183,7 @@ fn parse_line(line: &[u8], system: bool) -> Result<Option<Entry>, (CronErrorKind
     } else {
         None
     };
+
     let (_, command_at) = cursor.peek_word();
     let command = text_of(&line[command_at..]).trim().to_owned();
     if command.is_empty() {
@@ -232,11 +237,13 @@ fn check_field(field: &[u8], low: u32, high: u32, names: &[&str]) -> Result<(), 
             Some(slash) => (&part[..slash], Some(&part[slash + 1..])),
             None => (part, None),
         };
+
         if let Some(step) = step
             && number(step, &[]).is_none_or(|n| n < 1)
         {
             return Err(at + range.len());
         }
+
         if range != b"*" {
             // Accept `~` as well as `-` in a range. With `~`, cronie (Red Hat's cron) picks a random value,
             // and both bounds are optional.
@@ -249,6 +256,7 @@ fn check_field(field: &[u8], low: u32, high: u32, names: &[&str]) -> Result<(), 
                 b"" if by_chance.is_some() => Some(end),
                 text => number(text, names),
             };
+
             let from = number(from, low).filter(|n| (low..=high).contains(n)).ok_or(at)?;
             if let Some(to) = to {
                 let to = number(to, high).filter(|n| (low..=high).contains(n)).ok_or(at)?;
@@ -257,6 +265,7 @@ fn check_field(field: &[u8], low: u32, high: u32, names: &[&str]) -> Result<(), 
                 }
             }
         }
+
         at += part.len() + 1;
     }
     Ok(())

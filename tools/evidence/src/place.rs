@@ -40,6 +40,7 @@ pub enum FileKind {
 pub fn kind_of(path: &str) -> FileKind {
     let name = path.rsplit('/').next().unwrap_or(path);
     let has = |needle: &str| path.contains(needle);
+
     if name.starts_with("wtmp") && !name.ends_with(".txt") {
         return FileKind::Wtmp;
     }
@@ -58,6 +59,7 @@ pub fn kind_of(path: &str) -> FileKind {
     if has("/log/") || has("logdir/") || name.contains("log") {
         return FileKind::Log;
     }
+
     let config_folder = has("etc/") || has("/lib/udev") || has("/init.d/") || has("cron.");
     let config_name = [".conf", ".cfg", ".sh", ".service", ".ini", ".yaml", ".yml", ".toml", ".xml"]
         .iter()
@@ -104,6 +106,7 @@ pub fn split_root(path: &str) -> (&str, &str) {
             from = at + 1;
         }
     }
+
     path.split_at(best.unwrap_or_else(|| {
         let mut cut = path.rfind('/').map_or(0, |at| at + 1);
         while let Some(folder) = path[..cut].strip_suffix('/') {
@@ -224,6 +227,7 @@ mod tests {
         );
         assert_eq!(host_from_path("node1/events/00000000000000000001.jsonl").as_deref(), Some("node1"));
         assert_eq!(host_from_path("syslog"), None);
+
         // All these files must be attributed to host `n1`. A subdirectory such as `commands` or `apt` must
         // not be mistaken for a host.
         for file in [
@@ -239,6 +243,7 @@ mod tests {
             assert_eq!(split_root(&format!("a.tar.gz/n1/{file}")).0, "a.tar.gz/n1/", "{file}");
             assert_eq!(host_from_path(&format!("a.tar.gz/n1/{file}")).as_deref(), Some("n1"), "{file}");
         }
+
         assert_eq!(host_from_path("apt/history.log"), None);
     }
 

@@ -134,12 +134,14 @@ pub fn cjk(text: &[u8]) -> Option<(Stamp, usize)> {
     const MONTH: &[u8] = "月".as_bytes();
     const DAY: &[u8] = "日".as_bytes();
     let spaces = |at: usize| at + text[at..].iter().take_while(|b| **b == b' ').count();
+
     let start = spaces(0);
     let (month, n) = digits(text.get(start..)?);
     let at = spaces(start + n);
     if n == 0 || n > 2 || !text[at..].starts_with(MONTH) {
         return None;
     }
+
     let at = spaces(at + MONTH.len());
     let (day, n) = digits(&text[at..]);
     if n == 0 || n > 2 {
@@ -149,6 +151,7 @@ pub fn cjk(text: &[u8]) -> Option<(Stamp, usize)> {
     if text[at..].starts_with(DAY) {
         at = spaces(at + DAY.len());
     }
+
     let (hour, minute, second, micro, len) = time_of_day(&text[at..])?;
     let civil = Civil { year: 0, month: month as u8, day: day as u8, hour, minute, second, micro };
     let check = Civil { year: 2000, ..civil };
@@ -164,6 +167,7 @@ pub fn iso(text: &[u8]) -> Option<(Stamp, usize)> {
     {
         return None;
     }
+
     let (year, n) = digits(&text[..4]);
     if n != 4 || year < 1970 {
         return None;
@@ -175,6 +179,7 @@ pub fn iso(text: &[u8]) -> Option<(Stamp, usize)> {
     if !civil.is_valid() {
         return None;
     }
+
     let mut end = 11 + len;
     let mut offset = None;
     let mut epoch = None;
@@ -198,6 +203,7 @@ pub fn iso(text: &[u8]) -> Option<(Stamp, usize)> {
             end += n + 2;
         }
     }
+
     Some((Stamp { civil, offset, epoch }, end))
 }
 

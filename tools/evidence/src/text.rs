@@ -41,12 +41,14 @@ pub fn printable(bytes: &[u8], max: usize) -> String {
             *nuls = 0;
         }
     };
+
     for (count, c) in text.chars().enumerate() {
         if count >= max {
             flush(&mut out, &mut nuls);
             out.push('…');
             return out;
         }
+
         match c {
             '\0' => nuls += 1,
             '\t' => {
@@ -63,6 +65,7 @@ pub fn printable(bytes: &[u8], max: usize) -> String {
             }
         }
     }
+
     flush(&mut out, &mut nuls);
     out
 }

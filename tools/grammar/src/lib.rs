@@ -63,7 +63,7 @@ pub fn given_option<'a>(matches: &ArgMatches, options: &[(&str, &'a str)]) -> Op
 pub const ALIASES: [(&str, &str); 4] =
     [("create", "add"), ("add", "create"), ("ls", "list"), ("rm", "delete")];
 
-/// Gives every verb at or below `command` its second spelling.
+/// Adds the aliases to `command` and to all of its subcommands.
 pub fn with_aliases(command: Command) -> Command {
     let alias = ALIASES.into_iter().find(|(verb, _)| *verb == command.get_name()).map(|(_, alias)| alias);
     command.visible_aliases(alias).mut_subcommands(with_aliases)

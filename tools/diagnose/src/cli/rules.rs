@@ -21,6 +21,7 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     };
     let rules = &book.rules;
     let knowledge = &book.knowledge;
+
     match matches.subcommand() {
         Some(("ls", _)) => {
             for rule in &rules.rules {
@@ -31,8 +32,8 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
                     rule.title
                 ));
             }
-            for k in &catalogue::COMPUTED_FACTS {
-                print(&format!("{:<28} computed  {}\n", k.id, k.about));
+            for computed in &catalogue::COMPUTED_FACTS {
+                print(&format!("{:<28} computed  {}\n", computed.id, computed.about));
             }
             for cause in &knowledge.causes {
                 print(&format!("{:<28} cause     {}\n", cause.id, cause.title));
@@ -48,28 +49,33 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
 
 fn explain(rules: &RuleSet, knowledge: &Knowledge, id: &str) -> ExitCode {
     if let Some(index) = rules.index(id) {
-        let r = &rules.rules[index];
+        let rule = &rules.rules[index];
         print(&format!(
             "{}\n  {}\n  {}\n  severity {:?}, role {:?}\n  {} {}\n  {} {}\n  source     {}\n  refuted by {}\n  example    {}\n",
-            r.id,
-            r.title,
-            chinese(&r.title),
-            r.severity,
-            r.role,
-            if r.path.is_some() { "path      " } else { "pattern   " },
-            r.path.as_ref().unwrap_or(&r.pattern),
-            if r.path.is_some() { "holds     " } else { "literals  " },
-            if r.path.is_some() { &r.holds } else { &r.literals }.join(" | "),
-            r.source,
-            r.refuted_by,
-            r.example
+            rule.id,
+            rule.title,
+            chinese(&rule.title),
+            rule.severity,
+            rule.role,
+            if rule.path.is_some() { "path      " } else { "pattern   " },
+            rule.path.as_ref().unwrap_or(&rule.pattern),
+            if rule.path.is_some() { "holds     " } else { "literals  " },
+            if rule.path.is_some() { &rule.holds } else { &rule.literals }.join(" | "),
+            rule.source,
+            rule.refuted_by,
+            rule.example
         ));
         return ExitCode::SUCCESS;
     }
-    if let Some(k) = catalogue::by_id(id) {
-        print(&format!("{id}\n  {}\n  source     {}\n  refuted by {}\n", k.about, k.source, k.refuted_by));
+
+    if let Some(computed) = catalogue::by_id(id) {
+        print(&format!(
+            "{id}\n  {}\n  source     {}\n  refuted by {}\n",
+            computed.about, computed.source, computed.refuted_by
+        ));
         return ExitCode::SUCCESS;
     }
+
     match knowledge.causes.iter().find(|c| c.id == id) {
         Some(cause) => {
             print(&cause.explain());

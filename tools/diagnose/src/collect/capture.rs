@@ -32,10 +32,12 @@ pub(super) fn run_command(command: &[&str], most: u64, time: Duration) -> io::Re
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
+
     let said = chunks(child.stdout.take());
     let complaint = child.stderr.take();
     let deadline = Instant::now() + time;
     let left = || deadline.saturating_duration_since(Instant::now());
+
     let (first_error, errors) = mpsc::channel();
     // The thread reads on to the end, so that the command does not block on a full pipe.
     std::thread::spawn(move || {
@@ -43,6 +45,7 @@ pub(super) fn run_command(command: &[&str], most: u64, time: Duration) -> io::Re
         _ = first_error.send(Vec::from_iter(all.by_ref().take(MAX_ERROR_BYTES)));
         all.for_each(drop);
     });
+
     let mut answer = CommandOutput::default();
     while answer.bytes.len() as u64 <= most
         && !left().is_zero()
@@ -50,6 +53,7 @@ pub(super) fn run_command(command: &[&str], most: u64, time: Duration) -> io::Re
     {
         answer.bytes.extend(chunk);
     }
+
     if answer.bytes.len() as u64 > most {
         answer.bytes.truncate(most as usize);
         answer.truncated = Some(format!("longer than {most} bytes; the rest was cut"));
@@ -57,6 +61,7 @@ pub(super) fn run_command(command: &[&str], most: u64, time: Duration) -> io::Re
     if answer.truncated.is_some() || left().is_zero() {
         child.kill()?;
     }
+
     // A command that waits for a dead disk survives SIGKILL, so it is abandoned at the deadline.
     let (exited, status) = mpsc::channel();
     std::thread::spawn(move || exited.send(child.wait()));

@@ -1,6 +1,6 @@
-//! Keeps a bundle within a compressed size and a time.
+//! Limits the compressed size of a bundle and the time for collecting it.
 //!
-//! Small files are taken whole, and the others share the rest. A log is cut to the part before the incident.
+//! Small files are included whole, and the others share the remaining space. A log is cut to the part before the incident.
 
 use std::cmp::Reverse;
 use std::fs::File;
@@ -19,11 +19,11 @@ pub(super) const MAX_FILE: u64 = 16 << 20;
 pub(super) const MAX_OMISSIONS: usize = 40;
 pub(super) const MAX_OMISSION_CHARS: usize = 250;
 const NOTE_BYTES: u64 = 20 << 10;
-/// Compressed size of a file's header in the archive without its name, generously.
+/// Generous estimate of the compressed size of a file's header in the archive, without the name.
 const HEADER_BYTES: u64 = 100;
 /// A log is omitted if it was last written this long before the incident.
 const HISTORY_SECONDS: i64 = 8 * DAY_SECONDS;
-/// A long log ends this long after the incident. A flood of later errors would push the first one out.
+/// A long log is cut this long after the incident. Otherwise a flood of later errors would displace the first error.
 const AFTERMATH_SECONDS: i64 = 15 * 60;
 /// Time after which no further file is read. The daemon waits 45 s for a bundle.
 const MAX_TIME: Duration = Duration::from_secs(35);
@@ -32,7 +32,7 @@ const JOURNAL_FIELDS: &str = "MESSAGE,SYSLOG_IDENTIFIER,_COMM,_PID,_HOSTNAME,_SO
 /// The logs of the system. They and all files outside `var/log` get `MAIN_WEIGHT` times the room of another log.
 const SYSTEM_LOGS: [&str; 5] = ["/syslog", "/messages", "/kern.log", "/auth.log", "/secure"];
 const MAIN_WEIGHT: u64 = 16;
-/// Number of bytes of the limit for which the bundle may hold one further log. The newest logs are kept.
+/// The bundle may hold one minor log for each this many bytes of its size limit. The newest logs are kept.
 const BYTES_PER_LOG: u64 = 8 << 10;
 /// Number of bytes in which a timestamp is searched.
 const PROBE_BYTES: u64 = 8 << 10;
@@ -63,8 +63,8 @@ impl Limit {
         until.into_iter().chain([format!("--output-fields={JOURNAL_FIELDS}")]).collect()
     }
 
-    /// Removes old and surplus logs, and sorts the items so that each leaves what it does not need to the later ones.
-    /// Returns a note if there was a surplus.
+    /// Removes old and surplus logs. Sorts the items with the small ones first, so that later items get the space that
+    /// these leave unused. Returns a note if surplus logs were removed.
     pub(super) fn plan(&mut self, items: &mut Vec<Item>) -> Option<String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64;
         let oldest = self.incident.unwrap_or(now).min(now) - HISTORY_SECONDS;
@@ -88,8 +88,8 @@ impl Limit {
         compressed + HEADER_BYTES <= self.share
     }
 
-    /// Returns the offset at which the lines of a long log stop to matter. Its last line is taken to be as old as the
-    /// file, so the log's zone need not be known.
+    /// Returns the offset after which the lines of a long log are too late to matter. The last line is assumed to have the
+    /// file's modification time, so the log's time zone is not needed.
     pub(super) fn end_of(&self, file: &File, item: &Item) -> u64 {
         let search = || {
             let excess =
@@ -107,19 +107,20 @@ impl Limit {
             }
             Some(last_stamp_before(file, high)?.0)
         };
-        // A later acceptance changes the meaning of the guard's findings.
+        // Never cut the guard's journal, because a later acceptance changes the meaning of its findings.
         let is_cut = !self.has_room_for(item.bytes) && !item.name.ends_with(GUARD_JOURNAL);
         is_cut.then(search).flatten().unwrap_or(item.bytes)
     }
 
-    /// Returns the end of a file's content that fits, and takes its room. Only text can be cut.
+    /// Returns as much of the end of `content` as fits, and deducts its size from the remaining space. Only text can be
+    /// cut.
     pub(super) fn take<'a>(&mut self, name: &str, mut content: &'a [u8]) -> Option<&'a [u8]> {
         let is_gzip = content.starts_with(b"\x1f\x8b");
         let start: &[u8] = if content.starts_with(b"__CURSOR=") { b"\n__CURSOR=" } else { b"\n" };
         loop {
             let mut packer = flate2::write::DeflateEncoder::new(Vec::new(), flate2::Compression::fast());
             let packed = packer.write_all(content).and_then(|()| packer.finish()).ok()?.len() as u64;
-            // The archive's compressor starts with another state.
+            // Add a margin, because the archive's compressor starts in another state and may compress less well.
             let size = packed + packed / 16 + name.len() as u64 + HEADER_BYTES;
             if size <= self.share {
                 self.room = self.room - size;
@@ -141,7 +142,7 @@ fn weight(item: &Item) -> u64 {
     if is_main { MAIN_WEIGHT } else { 1 }
 }
 
-/// Returns the end of the last whole line before an offset, and the last time before it in the log's own microseconds.
+/// Returns the end of the last whole line before `offset`, and the last timestamp before it, in microseconds as logged.
 fn last_stamp_before(file: &File, offset: u64) -> Option<(u64, i64)> {
     let from = offset.saturating_sub(PROBE_BYTES);
     let mut text = vec![0; (offset - from) as usize];

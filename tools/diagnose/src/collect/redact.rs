@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use holdfast_evidence::format::{JournalExport, JournalPart};
 use regex::bytes::{Captures, Regex};
 
-/// The ends of the names of settings and options whose value is a secret.
+/// Name suffixes of the settings and options whose value is a secret.
 const NAMES: &str = r"(?:password|passwd|passphrase|secret|api[_-]?key|access[_-]?key|signature|credentials?)(?:[_-](?:in|key|hash))?";
 /// A value in quotes, or up to the next space.
 const VALUE: &str = r#"(?:"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|\S+)"#;
@@ -108,6 +108,8 @@ pub(super) fn journal(newest_first: &[u8]) -> Vec<u8> {
             let clean = redact(&[name, b"=", value].concat());
             let clean = clean.strip_suffix(b"\n").unwrap_or(&clean);
             let value = &clean[(name.len() + 1).min(clean.len())..];
+
+            // The export format writes a value with control characters in binary form, preceded by its length.
             entry.extend_from_slice(name);
             if value.iter().any(|b| *b < b' ' && *b != b'\t') {
                 entry.push(b'\n');
@@ -123,6 +125,7 @@ pub(super) fn journal(newest_first: &[u8]) -> Vec<u8> {
             entries.push(std::mem::take(&mut entry));
         }
     });
+
     entries.into_iter().rev().flatten().collect()
 }
 

@@ -70,9 +70,11 @@ fn the_events_of_a_killed_host_are_in_the_bundle_and_nothing_else_of_its_data_fo
     for (data, given) in [(&usual, None), (&other, Some(other.as_path()))] {
         fs::remove_dir_all(&usual).ok();
         write_killed_host_dir(data, 1);
+
         let out = dir.path().join(format!("{}.tar.gz", given.is_some()));
         let done = collect(Sources { data: given, ..Sources::below(&root) }, None, &out).unwrap();
         assert_eq!(done.left_out, Vec::<String>::new());
+
         let mut names = Vec::new();
         let mut text = String::new();
         let packed = flate2::read::GzDecoder::new(File::open(&out).unwrap());
@@ -81,10 +83,12 @@ fn the_events_of_a_killed_host_are_in_the_bundle_and_nothing_else_of_its_data_fo
             names.push(entry.path().unwrap().to_string_lossy().into_owned());
             entry.read_to_string(&mut text).unwrap();
         }
+
         let expected =
             ["n7/etc/hostname", "n7/var/lib/holdfast/events/00000000000000000001.jsonl", "n7/COLLECT.txt"];
         assert_eq!(names, expected);
         assert!(!text.contains("do-not-tell"));
+
         let report = crate::analyse(&[out], &crate::Options::default(), &Default::default()).unwrap();
         for rule in ["holdfast.host-dead", "holdfast.quorum-wait"] {
             assert!(report.facts.iter().any(|f| f.rule == rule && f.host == "n7"), "{rule}");
@@ -98,6 +102,7 @@ fn bundles_of_several_hosts_on_one_machine_are_one_host_and_a_name_for_each_host
     let dir = tempfile::tempdir().unwrap();
     let root = host(dir.path());
     fs::write(root.join("etc/machine-id"), "0123456789abcdef0123456789abcdef\n").unwrap();
+
     let mut bundles = Vec::new();
     for host_id in [1, 2] {
         // Give each bundle a syslog of a different length, as if the host kept logging between the two
@@ -113,6 +118,7 @@ fn bundles_of_several_hosts_on_one_machine_are_one_host_and_a_name_for_each_host
         bundles.push(dir.path().join(format!("{host_id}.tar.gz")));
         collect(Sources { data: Some(&data), ..Sources::below(&root) }, None, &bundles[host_id - 1]).unwrap();
     }
+
     let report = crate::analyse(&bundles, &crate::Options::default(), &Default::default()).unwrap();
     let names: Vec<&str> = report.hosts.iter().map(|h| h.name.as_str()).collect();
     assert_eq!(names, ["n7", "n7/host1", "n7/host2"]);

@@ -34,6 +34,7 @@ pub(super) fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected)
             found.left_out.push(format!("{shown}, {}: may hold secrets", source.path));
             return;
         }
+
         let mtime = source.mtime.and_then(|m| u64::try_from(m).ok()).unwrap_or(mtime);
         let into = BoundedBuffer { bytes: Vec::new(), limit: found.remaining };
         let mut packer = flate2::GzBuilder::new()
@@ -44,6 +45,7 @@ pub(super) fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected)
         } else {
             redact::redact_into(source.body, &mut packer)
         };
+
         let packed = packer.finish();
         if let Some(e) = copied.as_ref().err().or(packed.as_ref().err()) {
             found.left_out.push(format!("{shown}: {e}"));
@@ -54,17 +56,19 @@ pub(super) fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected)
             found.leaves.push((source.path.to_string(), mtime, packed.bytes));
         }
     };
+
     // Use one thread to preserve the order of the archive members.
     let limits = Limits { threads: 1, ..Limits::default() };
     let read = read_all(&[path.to_owned()], &limits, &Progress::default(), &pack);
+
     let found = found.into_inner();
     done.left_out.extend(found.left_out);
     match read {
         Ok(notices) => {
-            for n in &notices {
-                let refused = n.kind == NoticeKind::Unreadable;
+            for notice in &notices {
+                let refused = notice.kind == NoticeKind::Unreadable;
                 let list = if refused { &mut done.refused } else { &mut done.left_out };
-                list.push(format!("{shown}: {}", n.detail));
+                list.push(format!("{shown}: {}", notice.detail));
             }
         }
         Err(e) => done.refused.push(format!("{shown}: {e}")),

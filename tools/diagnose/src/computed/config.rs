@@ -45,6 +45,7 @@ pub(super) fn nul_facts(file: &FileReport, host: &str) -> Vec<Fact> {
 pub(super) fn crontab_facts(file: &FileReport, host: &str) -> Option<Fact> {
     let tab = file.crontab.as_ref()?;
     let error = tab.errors.first()?;
+
     let proof = Proof {
         file: file.path.to_string(),
         line: error.line,
@@ -74,12 +75,14 @@ pub(super) fn crontab_facts(file: &FileReport, host: &str) -> Option<Fact> {
 pub(super) fn full_file_systems(file: &FileReport, host: &str) -> Vec<Fact> {
     let samples = file.kinds.iter().filter(|_| file.span.is_none()).flat_map(|kind| &kind.samples);
     let lines = BTreeMap::from_iter(samples.map(|sample| (sample.line.place.line, &sample.line)));
+
     // Read-only images and the kernel's own file systems are always full.
     let is_writable = |device: &str| {
         device == "tmpfs"
             || device.starts_with("/dev/")
                 && !["/dev/loop", "/dev/sr"].iter().any(|it| device.starts_with(it))
     };
+
     let mut out = Vec::new();
     let mut counts_inodes = None;
     for line in lines.into_values() {
@@ -94,6 +97,7 @@ pub(super) fn full_file_systems(file: &FileReport, host: &str) -> Vec<Fact> {
                     Some(false) => Localised::new("the file system {mount} ({device}) is full", &fields),
                     None => continue,
                 };
+
                 let severity = Severity::Error;
                 let role = FactRole::Trigger;
                 let evidence = vec![Proof::from(line)];
@@ -126,12 +130,14 @@ pub(super) fn shared_initiators(facts: &[Fact]) -> Vec<Fact> {
         .filter(|f| f.rule == "iscsi.initiator-name")
         .filter_map(|f| Some((f.fields.get("name")?.as_str(), f)))
         .collect();
-    let of = |(name, own): &(&str, &Fact)| {
+
+    let as_shared = |(name, own): &(&str, &Fact)| {
         let others: Vec<&Fact> =
             named.iter().filter(|(n, f)| n == name && f.host != own.host).map(|(_, f)| *f).collect();
         let hosts = others.iter().map(|f| f.host.as_str()).collect::<Vec<_>>().join(", ");
         let proofs =
             [&[*own], others.as_slice()].concat().into_iter().flat_map(|f| f.evidence.iter().take(1));
+
         let draft = Draft {
             rule: "iscsi.initiator-shared",
             host: &own.host,
@@ -148,5 +154,6 @@ pub(super) fn shared_initiators(facts: &[Fact]) -> Vec<Fact> {
         };
         (!others.is_empty()).then(|| draft.fact())
     };
-    named.iter().filter_map(of).collect()
+
+    named.iter().filter_map(as_shared).collect()
 }

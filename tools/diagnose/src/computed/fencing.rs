@@ -103,6 +103,7 @@ impl<'a> Reset<'a> {
             (Some(d), Some(q)) if (d - q).abs() > SLACK => Some(d < q),
             _ => None,
         };
+
         if let (Some(disk), Some(quorum)) = (self.disk_line, self.quorum_line) {
             let by_line = is_first(disk, quorum)?;
             return Some(self.fact(
@@ -111,13 +112,15 @@ impl<'a> Reset<'a> {
                 due_first.map(|t| t == by_line),
             ));
         }
+
         if self.disk_line.is_some() || self.quorum_line.is_some() || self.peers_lost.is_none() {
             return None;
         }
+
         // The log has neither the disk timeout message nor the quorum message. Blame the timer (disk or
         // quorum) that expired first between the host's last log line and its next boot.
-        let may = |due: Option<i64>| due.filter(|d| *d >= self.at.0 - SLACK && *d <= self.at.1);
-        let by_time = match (may(self.disk_due()), may(self.quorum_due())) {
+        let if_plausible = |due: Option<i64>| due.filter(|d| *d >= self.at.0 - SLACK && *d <= self.at.1);
+        let by_time = match (if_plausible(self.disk_due()), if_plausible(self.quorum_due())) {
             (Some(_), Some(_)) => due_first?,
             (Some(_), None) => true,
             (None, Some(_)) => false,
@@ -134,35 +137,41 @@ impl<'a> Reset<'a> {
     /// tells whether the computed timeouts match the order of the log messages. It is `None` if they cannot
     /// be compared.
     fn fact(&self, disk: bool, why: &str, agrees: Option<bool>) -> Fact {
-        let t = self.threshold;
+        let threshold = self.threshold;
         let after = |lost: Option<&Fact>, due: Option<i64>| -> Option<(i64, i64)> {
             Some(((self.at.0 - lost?.start?) / MICROS, (due? - lost?.start?) / MICROS))
         };
+
         let mut words = Vec::new();
         if let Some((lived, due)) = after(self.disk_lost, self.disk_due()) {
-            words.push(format!("its disk was lost {lived} s before, the limit is 2 x ({t} - 1) = {due} s"));
+            words.push(format!(
+                "its disk was lost {lived} s before, the limit is 2 x ({threshold} - 1) = {due} s"
+            ));
         }
         if let Some((lived, due)) = after(self.peers_lost, self.quorum_due()) {
             words.push(format!(
-                "its peers were given up {lived} s before, the limit is 2 x ({t} + 2) = {due} s"
+                "its peers were given up {lived} s before, the limit is 2 x ({threshold} + 2) = {due} s"
             ));
         }
         if self.disk_line.is_none() {
-            words.push(format!("a threshold of {t} is assumed"));
+            words.push(format!("a threshold of {threshold} is assumed"));
         }
         let tail = if words.is_empty() { String::new() } else { format!("; {}", words.join("; ")) };
+
         let mut evidence: Vec<Proof> = Vec::new();
         for fact in [self.disk_line, self.quorum_line, self.disk_lost, self.peers_lost].into_iter().flatten()
         {
             evidence.extend(fact.evidence.first().cloned());
         }
+
         let timing = agrees.map(|a| ("timing".to_owned(), if a { "agrees" } else { "disagrees" }.to_owned()));
-        let fields: [(&str, &dyn std::fmt::Display); 3] = [("why", &why), ("tail", &tail), ("t", &t)];
+        let fields: [(&str, &dyn std::fmt::Display); 3] = [("why", &why), ("tail", &tail), ("t", &threshold)];
         let title = if disk {
             Localised::new("OCFS2 reset this host for its disk, not for quorum: {why}{tail}", &fields)
         } else {
             Localised::new("OCFS2 reset this host for quorum, not for its disk: {why}{tail}", &fields)
         };
+
         Draft {
             rule: if disk { "ocfs2.disk-decided" } else { "ocfs2.quorum-decided" },
             host: self.host,

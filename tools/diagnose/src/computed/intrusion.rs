@@ -24,7 +24,10 @@ pub fn review(facts: &mut Vec<Fact>) {
         !fact.rule.starts_with("guard.")
             || proof.file_name() == GUARD_JOURNAL && !proof.file.contains("var/log/")
     });
+
     let guessed = guessed_logins(facts);
+
+    // Replay the operator's decisions in order, because a later one may withdraw an acceptance.
     let mut accepted = BTreeSet::new();
     let mut decisions = Vec::from_iter(facts.iter().filter(|fact| fact.rule == "guard.acceptance"));
     decisions.sort_by_key(|fact| (fact.start, fact.evidence[0].line));
@@ -36,6 +39,7 @@ pub fn review(facts: &mut Vec<Fact>) {
             accepted.insert(key(decision))
         };
     }
+
     facts.retain(|fact| match fact.rule.as_str() {
         "guard.finding" | "guard.link-raised" => !accepted.contains(&key(fact)),
         "ssh.wrong-password" | "ssh.password-login" => false,
@@ -44,7 +48,8 @@ pub fn review(facts: &mut Vec<Fact>) {
     facts.extend(guessed);
 }
 
-/// Removes the guard's findings that are long before `now`. Its journal does not say when a finding has ended.
+/// Removes the guard's findings that date from long before `now`. The guard's journal does not say when a finding has
+/// ended.
 pub fn drop_old_findings(facts: &mut Vec<Fact>, now: Option<i64>) {
     const MAX_AGE: i64 = 30 * DAY_SECONDS * MICROS;
     facts.retain(|fact| {
@@ -60,8 +65,8 @@ fn came_shortly_before(failures: &Fact, login: &Fact) -> bool {
     }
 }
 
-/// Returns the number of a run's wrong passwords that preceded a login. A run has only its first and last time, so
-/// its failures count as evenly spread.
+/// Returns how many wrong passwords of a run preceded a login. A run records only its first and last time, so its failures
+/// are assumed to be evenly spread.
 fn count_until(failures: &Fact, login: &Fact) -> u64 {
     match (failures.start.zip(failures.end), login.start) {
         (Some((first, last)), Some(at)) if at < last => {
@@ -77,6 +82,7 @@ fn guessed_logins(facts: &[Fact]) -> Vec<Fact> {
     for fact in facts.iter().filter(|fact| fact.rule == "ssh.wrong-password") {
         failures.entry((&fact.host, fact.fields.get("addr"))).or_default().push(fact);
     }
+
     let as_guessed = |login: &Fact| {
         let user = login.fields.get("user")?;
         let address = login.fields.get("addr")?;
@@ -86,6 +92,7 @@ fn guessed_logins(facts: &[Fact]) -> Vec<Fact> {
         if guesses < MIN_GUESSES {
             return None;
         }
+
         let draft = Draft {
             rule: "ssh.guessed-login",
             host: &login.host,
@@ -102,6 +109,7 @@ fn guessed_logins(facts: &[Fact]) -> Vec<Fact> {
         };
         Some(draft.fact())
     };
+
     // Somebody who has logged in from an address before knows the password.
     let mut logins = Vec::from_iter(facts.iter().filter(|fact| fact.rule == "ssh.password-login"));
     let mut known = BTreeSet::new();

@@ -22,12 +22,15 @@ pub fn find(facts: &[Fact]) -> Vec<Fact> {
         BTreeMap::from_iter(deaths.filter_map(|fact| {
             Some(((fact.fields.get("by")?, fact.fields.get("host")?, fact.start?), fact))
         }));
+
+    // Pair each declaration that `b` is dead by `a` with the opposite declaration shortly after it.
     let mut pairs = Vec::from_iter(deaths.iter().filter_map(|(&(a, b, at), first)| {
         let (_, second) = deaths.range((b, a, at)..=(b, a, at.saturating_add(MUTUAL_WITHIN))).next()?;
         (a != b).then_some((at, [a, b], [*first, *second]))
     }));
     pairs.sort_by_key(|(at, ..)| *at);
     pairs.dedup_by(|(later, ..), (earlier, ..)| *later - *earlier <= SAME_FAILURE);
+
     let drafts = pairs.into_iter().map(|(at, [a, b], both)| Draft {
         rule: "holdfast.partition",
         host: &both[0].host,

@@ -11,7 +11,7 @@ use crate::model::{CauseOut, Quote, Report};
 
 /// Number of rows, not counting empty ones, that the screen aims at.
 const ROWS: usize = 25;
-/// Number of rows that the lines of the moment get, however long the rest is.
+/// Minimum number of rows for the quoted lines, however long the rest of the screen is.
 const MIN_LINE_ROWS: usize = 17;
 /// Maximum number of entries in each list at the foot of the screen.
 const MAX_LISTED: usize = 3;
@@ -39,6 +39,7 @@ pub fn sentences(report: &Report, lang: Lang) -> Vec<String> {
     let (main, others): (Vec<&CauseOut>, Vec<&CauseOut>) =
         report.causes.iter().partition(|it| Some(it.rank) == summary.main_cause);
     let title = |cause: &CauseOut| lang.pick(&cause.title, &cause.title_zh).to_owned();
+
     let mut out = Vec::from_iter(summary.outcome.iter().map(ToString::to_string));
     out.push(match main.first() {
         Some(cause) if cause.is_break_in => {
@@ -50,6 +51,7 @@ pub fn sentences(report: &Report, lang: Lang) -> Vec<String> {
     for cause in others.iter().filter(|cause| cause.is_break_in) {
         out.push(format!("{}{}", lang.pick("Act first: ", "首先处理："), break_in(report, cause, lang)));
     }
+
     let further = report.conclusion.iter().flat_map(|conclusion| &conclusion.other_faults);
     out.extend(
         further.map(|fault| format!("{}{}", lang.pick("Also: ", "另外："), fault.trim_end_matches('.'))),
@@ -59,6 +61,7 @@ pub fn sentences(report: &Report, lang: Lang) -> Vec<String> {
         also.take(2)
             .map(|cause| format!("{} ({}): {}", lang.pick("Also", "另外"), cause.confidence, title(cause))),
     );
+
     out.extend(summary.context.iter().take(2).map(ToString::to_string));
     out.into_iter().map(|sentence| sentence + lang.pick(".", "。")).collect()
 }
@@ -80,22 +83,25 @@ fn head(report: &Report, lang: Lang) -> String {
     if let Some(conclusion) = &report.conclusion {
         // The conclusion is not wrapped, so the first line is the same as that of `holdfast why`.
         out += &(sentences.remove(0) + "\n");
-        for it in conclusion.causes.iter().rev().flat_map(|claim| &claim.evidence).take(MAX_LISTED) {
+        for evidence in conclusion.causes.iter().rev().flat_map(|claim| &claim.evidence).take(MAX_LISTED) {
             paragraph(
                 &mut out,
                 "  ",
                 4,
-                &format!("[{}, {}] {}", it.host_name, format_utc(it.at_ms), it.text),
+                &format!("[{}, {}] {}", evidence.host_name, format_utc(evidence.at_ms), evidence.text),
             );
         }
     }
+
     sentences.iter().for_each(|sentence| paragraph(&mut out, "", 2, sentence));
+
     let silent = report.notices.iter().filter(|notice| notice.is_silent_host());
     list(
         &mut out,
         lang.pick("No logs came from: ", "未收到日志："),
         silent.map(|notice| notice.path.clone()),
     );
+
     // List each gap once, because the hosts of a cluster tend to lack the same things.
     let mut seen = std::collections::BTreeSet::new();
     let unread = report.notices.iter().filter(|it| it.is_unread() && !it.is_silent_host());
@@ -108,8 +114,8 @@ fn head(report: &Report, lang: Lang) -> String {
     out
 }
 
-/// Names each other moment with the option that selects it, and quotes `count` of its lines. With 0, it quotes as much
-/// of the first line as fits one row.
+/// Lists each other moment with the `--at` option that selects it, and quotes `count` of its lines. If `count` is 0,
+/// quotes as much of the first line as fits into one row.
 fn other_moments(report: &Report, lang: Lang, count: usize) -> String {
     let mut out = String::new();
     for moment in &report.other_moments {
@@ -162,6 +168,7 @@ fn foot(report: &Report, lang: Lang) -> String {
         report.causes.iter().flat_map(|cause| &cause.single_points_of_failure).map(ToString::to_string);
     let mut seen = std::collections::BTreeSet::new();
     list(&mut out, lang.pick("Weak points: ", "薄弱环节："), weak.filter(|text| seen.insert(text.clone())));
+
     // The cause's confidence already says that it rests on its roots alone.
     let doubts = report
         .contradictions
@@ -173,11 +180,13 @@ fn foot(report: &Report, lang: Lang) -> String {
             None => doubt.text.to_string(),
         });
     list(&mut out, lang.pick("Does not fit: ", "矛盾："), doubts);
+
     let missing = report.missing_evidence.iter().enumerate().map(|(index, it)| match index {
         0 => format!("{} ({})", it.file, it.would_show),
         _ => it.file.to_string(),
     });
     list(&mut out, lang.pick("Missing: ", "缺少的证据："), missing);
+
     // Advice for later appears only if nothing is urgent. The details list all of it.
     let (urgent, later): (Vec<_>, Vec<_>) =
         report.recommendations.iter().partition(|it| &*it.urgency != "later");
@@ -190,6 +199,7 @@ fn foot(report: &Report, lang: Lang) -> String {
         Some(first) => paragraph(&mut out, lang.pick("Get it: ", "获取方法："), 2, &first.how.to_string()),
         None => {}
     }
+
     out + &scope(report, lang)
 }
 

@@ -8,7 +8,7 @@ use crate::model::{Quote, Report};
 
 /// Maximum length of a message. The most important line may have twice as much.
 const MESSAGE_COLUMNS: usize = 300;
-/// Maximum number of table entries that are explained.
+/// Maximum number of error codes that are explained.
 const MAX_REASONS: usize = 2;
 /// A quote beside a title is left out if it would be shorter than this.
 const MIN_QUOTE_COLUMNS: usize = 20;
@@ -21,7 +21,7 @@ type Shown = BTreeMap<usize, bool>;
 
 /// Returns the most important lines that fit into `room` rows.
 ///
-/// Each step of a story first gets one row. The mechanisms of the steps are added if all lines fit.
+/// Each step of a causal chain first gets one row. The mechanisms of the steps are added if all lines fit.
 pub fn fitting(report: &Report, lang: Lang, room: usize) -> String {
     let mut steps = Vec::from_iter(
         report.lines.iter().filter(|line| line.title.is_some()).map(|line| (line.rank, false)),
@@ -70,15 +70,18 @@ pub fn is_quoted(line: &Quote) -> bool {
 
 fn layout(report: &Report, lang: Lang, ranks: &Shown, has_mechanisms: bool) -> String {
     let shown = Vec::from_iter(report.lines.iter().filter(|line| ranks.contains_key(&line.rank)));
+
+    // Choose the lines whose error code gets an explanation. Each code is explained once.
     let mut explained =
         Vec::from_iter(shown.iter().filter(|line| line.title.is_none() && line.annotation.reason.is_some()));
     explained.sort_by_key(|line| line.rank);
     let mut names = BTreeSet::new();
     explained.retain(|line| names.insert(line.annotation.reason.as_ref().map(|reason| &reason.name)));
-    // The rows for a further entry are not spent on an error that is usual.
+    // An error that also occurs on other days is explained only if it is the most important one.
     let first = explained.first().map(|line| line.rank);
     explained.retain(|line| line.history.is_none() || Some(line.rank) == first);
     explained.truncate(MAX_REASONS);
+
     let mut out = String::new();
     let mut is_first = true;
     for section in shown.chunk_by(|a, b| section(a) == section(b)) {
@@ -87,6 +90,7 @@ fn layout(report: &Report, lang: Lang, ranks: &Shown, has_mechanisms: bool) -> S
         out += if out.is_empty() { "" } else { "\n" };
         paragraph(&mut out, "", 2, &heading(report, section[0], has_hosts, is_dated && is_first, lang));
         is_first &= !is_dated;
+
         let runs = section.chunk_by(|line, next| continues(line, next));
         for (run, line) in runs.flat_map(|run| run.iter().map(move |line| (run, line))) {
             // Lines that may be one wrapped line are cited once, at their end.
@@ -97,10 +101,12 @@ fn layout(report: &Report, lang: Lang, ranks: &Shown, has_mechanisms: bool) -> S
                 }
                 _ => String::new(),
             };
+
             let margin = margin(line, line.rank != run[0].rank);
             let one_row =
                 (!ranks[&line.rank]).then(|| COLUMNS.saturating_sub(margin.len() + 2 + columns(&cited)));
             row(&mut out, &margin, &text(line, has_hosts, one_row, lang), &cited);
+
             let indent = " ".repeat(margin.len() + 2);
             if let Some(reason) =
                 line.annotation.reason.as_ref().filter(|_| explained.iter().any(|it| it.rank == line.rank))
@@ -116,6 +122,7 @@ fn layout(report: &Report, lang: Lang, ranks: &Shown, has_mechanisms: bool) -> S
                     false => out += &format!("{indent}  {check}\n"),
                 }
             }
+
             if let Some(because) = line.because.as_ref().filter(|_| has_mechanisms) {
                 paragraph(
                     &mut out,
@@ -202,13 +209,16 @@ fn text(line: &Quote, has_hosts: bool, one_row: Option<usize>, lang: Lang) -> St
         ));
     }
     let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join("; ")) };
+
     let host = if has_hosts { format!("{} ", line.host) } else { String::new() };
     let message = |limit| truncate(line.message.trim(), limit);
     let limit = MESSAGE_COLUMNS * if line.rank == 1 { 2 } else { 1 };
+
     let Some(title) = &line.title else {
         let speaker = if line.speaker.is_empty() { String::new() } else { format!("{}: ", line.speaker) };
         return format!("{host}{speaker}{}{notes}", message(limit));
     };
+
     let title = title.to_string();
     let title = format!("{}{title}{notes}", if title.starts_with(&host) { "" } else { &host });
     match one_row.map_or(limit, |row| row.saturating_sub(columns(&title) + ": \"\"".len())) {

@@ -46,6 +46,7 @@ pub fn render(report: &Report) -> Result<String, regex::Error> {
         let entries = String::from_iter(entries.iter().take(MAX_LISTED).map(|entry| names.entry(entry)));
         if entries.is_empty() { entries } else { format!("\n{title}\n{entries}") }
     };
+
     let summary = &report.summary;
     let hosts =
         Vec::from_iter(report.hosts.iter().map(|host| format!("{} ({})", host.name, host.zone))).join(", ");
@@ -58,6 +59,7 @@ pub fn render(report: &Report) -> Result<String, regex::Error> {
         .to_owned()
         + &section("Findings", first_screen::sentences(report, Lang::En))
         + &section("Scope", scope);
+
     let unread =
         report.notices.iter().filter(|it| it.is_unread()).map(|it| format!("{}: {}", it.path, it.detail));
     let missing = report.missing_evidence.iter().map(|it| format!("{}: {}", it.file, it.would_show));
@@ -67,6 +69,8 @@ pub fn render(report: &Report) -> Result<String, regex::Error> {
             report.other_moments.iter().map(|moment| cited(&moment.lines[0])).collect(),
         )
         + &section("Repeated or at boot", report.recurring.iter().take(2).map(cited).collect());
+
+    // Drop the least important line until the pack fits.
     let mut entries = Vec::from_iter(report.lines.iter().map(|line| (line.rank, names.entry(&cited(line)))));
     loop {
         let lines = String::from_iter(entries.iter().map(|(_, entry)| entry.as_str()));
@@ -81,7 +85,7 @@ pub fn render(report: &Report) -> Result<String, regex::Error> {
     }
 }
 
-/// The message comes last, because a long entry is cut.
+/// Formats a line with its citation. The message comes last, because the end of a long entry is cut off.
 fn cited(line: &Quote) -> String {
     let at = line.logged_at.clone().or(line.at.clone()).or(line.uptime_seconds.map(|up| format!("[{up}]")));
     let mut parts = Vec::from_iter(at.into_iter().chain([line.host.clone(), lines::citation(line)]));
@@ -92,7 +96,7 @@ fn cited(line: &Quote) -> String {
     parts.join(" ")
 }
 
-/// The stand-ins that have been given out.
+/// The placeholders, such as `<host1>`, that have been assigned to names and addresses.
 struct StandIns {
     /// Finds the addresses, and each word that may be a known name.
     token: Regex,
@@ -110,6 +114,7 @@ impl StandIns {
             | (?P<sudo>[\w.-]+)\ :\ TTY= | \((?P<cron>[\w.-]+)\)\ CMD
             | \b(?i:r?host(?:name)?|node|peer|server)[\ =:]+["']?(?P<host>[A-Za-z][\w-]*\d[\w-]*)"#,
         )?;
+
         let mut names = BTreeMap::new();
         let lines = Vec::from_iter(
             report
@@ -132,6 +137,7 @@ impl StandIns {
                 );
             }
         }
+
         let peers = report
             .facts
             .iter()
@@ -147,7 +153,10 @@ impl StandIns {
             .filter_map(|host| host.split(['.', '/', '@']).next())
             .filter(|name| name.starts_with(char::is_alphabetic));
         names.extend(short.map(|name| (name.to_lowercase(), "host")));
+
         names.retain(|name, _| !NOT_NAMES.contains(&name.as_str()));
+
+        // Longer names come first, because the regular expression takes the first alternative that matches.
         let mut known = Vec::from_iter(names.keys().map(|name| regex::escape(name)));
         known.sort_by_key(|name| std::cmp::Reverse(name.len()));
         let token = Regex::new(&format!(
@@ -162,7 +171,7 @@ impl StandIns {
         Ok(StandIns { token, names, given: BTreeMap::new() })
     }
 
-    /// Returns a text as an entry of a list, redacted and with stand-ins.
+    /// Formats `text` as a list entry. Removes its secrets, and replaces names and addresses by stand-ins.
     fn entry(&mut self, text: &str) -> String {
         let StandIns { token, names, given } = self;
         let text = String::from_utf8_lossy(&redact(text.as_bytes())).into_owned();
@@ -171,6 +180,7 @@ impl StandIns {
                 let next = given.keys().filter(|(known, _)| *known == class).count() + 1;
                 format!("<{class}{}>", given.entry((class, real.to_lowercase())).or_insert(next))
             };
+
             let whole = &found[0];
             let has = |group: &str| found.name(group).is_some();
             if let Some(name) = found.name("name").map(|name| name.as_str()) {
@@ -182,6 +192,7 @@ impl StandIns {
                     if has("after") { "_" } else { "" }
                 );
             }
+
             match (whole.parse::<Ipv4Addr>(), whole.parse::<Ipv6Addr>()) {
                 (Ok(address), _) if address.is_loopback() || address.is_unspecified() => whole.to_owned(),
                 (Ok(_), _) | (_, Ok(_)) => stand_in("address", whole),
@@ -200,6 +211,7 @@ impl StandIns {
                 _ => whole.to_owned(),
             }
         });
+
         format!("- {}\n", truncate(&text, ENTRY_COLUMNS))
     }
 }

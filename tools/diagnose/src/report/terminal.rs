@@ -57,12 +57,14 @@ fn render_details(out: &mut String, report: &Report, lang: Lang) {
         let _ =
             write!(out, "\n== {}\n{}", lang.pick("selected lines", "所选日志行"), lines::all(report, lang));
     }
+
     if !report.causes.is_empty() {
         let _ = writeln!(out, "\n== {}", lang.pick("causes", "原因"));
     }
     for cause in &report.causes {
         render_cause(out, cause, lang);
     }
+
     section(
         out,
         lang.pick("does not fit", "矛盾"),
@@ -84,41 +86,47 @@ fn render_details(out: &mut String, report: &Report, lang: Lang) {
             .iter()
             .map(|r| with_ids(&format!("[{}] {}: {} ({})", r.urgency, r.owner, r.text, r.cause), &r.facts)),
     );
+
     let _ = writeln!(out, "\n== {}", lang.pick("hosts", "主机"));
-    for h in &report.hosts {
-        let _ = writeln!(out, "{}: {} ({}); clock {}", h.name, h.zone, h.zone_evidence, h.clock);
-        for y in &h.year_evidence {
-            let _ = writeln!(out, "  year {y}");
+    for host in &report.hosts {
+        let _ = writeln!(out, "{}: {} ({}); clock {}", host.name, host.zone, host.zone_evidence, host.clock);
+        for evidence in &host.year_evidence {
+            let _ = writeln!(out, "  year {evidence}");
         }
-        for b in &h.boots {
-            let word = match b.clean {
+        for boot in &host.boots {
+            let word = match boot.clean {
                 Some(true) => lang.pick("after an orderly shutdown", "正常关机之后"),
                 Some(false) => lang.pick("unclean", "非正常"),
                 None => lang.pick("after what, no log is left that would tell", "没有日志可说明此前情况"),
             };
-            let _ = writeln!(out, "  {} {} {word}", lang.pick("boot", "启动"), b.at);
+            let _ = writeln!(out, "  {} {} {word}", lang.pick("boot", "启动"), boot.at);
         }
     }
+
     let _ = writeln!(out, "\n== {}", lang.pick("facts", "事实"));
-    for f in report.facts.iter().filter(|f| worth_details(f)) {
-        let at = f.start.as_deref().unwrap_or("-");
-        let until =
-            if f.end != f.start { format!("..{}", f.end.as_deref().unwrap_or("")) } else { String::new() };
+    for fact in report.facts.iter().filter(|fact| worth_details(fact)) {
+        let at = fact.start.as_deref().unwrap_or("-");
+        let until = if fact.end != fact.start {
+            format!("..{}", fact.end.as_deref().unwrap_or(""))
+        } else {
+            String::new()
+        };
         let _ = writeln!(
             out,
             "{} {at}{until} {} [{:?}] {} (x{}) {}",
-            f.id,
-            f.host,
-            f.severity,
-            f.rule,
-            f.count,
-            lang.pick(&f.title, &f.title_zh)
+            fact.id,
+            fact.host,
+            fact.severity,
+            fact.rule,
+            fact.count,
+            lang.pick(&fact.title, &fact.title_zh)
         );
-        for e in &f.evidence {
-            let _ = writeln!(out, "    {}:{} @{}: {}", e.file, e.line, e.offset, e.text);
+        for proof in &fact.evidence {
+            let _ = writeln!(out, "    {}:{} @{}: {}", proof.file, proof.line, proof.offset, proof.text);
         }
-        let _ = writeln!(out, "    {} {}", lang.pick("refuted by:", "可被推翻："), f.refuted_by);
+        let _ = writeln!(out, "    {} {}", lang.pick("refuted by:", "可被推翻："), fact.refuted_by);
     }
+
     section(
         out,
         lang.pick("other moments", "其他时刻"),
@@ -139,6 +147,7 @@ fn render_cause(out: &mut String, cause: &CauseOut, lang: Lang) {
     if let Some(of) = &cause.consequence_of {
         let _ = writeln!(out, "   {} {of}", lang.pick("follows from", "源自"));
     }
+
     for (word, ids) in [
         (lang.pick("begins with", "始于"), &cause.roots),
         (lang.pick("explains", "解释"), &cause.explains),
@@ -152,6 +161,7 @@ fn render_cause(out: &mut String, cause: &CauseOut, lang: Lang) {
             let _ = writeln!(out, "   {word}: {ids}{more}");
         }
     }
+
     for edge in &cause.chain {
         let delay = edge.delay_seconds.map_or(String::new(), |d| format!(" {d:+.0} s"));
         let other = if edge.alternative.is_empty() {
@@ -161,6 +171,7 @@ fn render_cause(out: &mut String, cause: &CauseOut, lang: Lang) {
         };
         let _ = writeln!(out, "   {} -> {}{delay}: {}{other}", edge.from, edge.to, edge.mechanism);
     }
+
     for point in &cause.single_points_of_failure {
         let _ = writeln!(out, "   {}: {point}", lang.pick("weak point", "薄弱环节"));
     }

@@ -17,7 +17,7 @@ use crate::rules::Severity;
 pub const EXCERPT_LINES: u64 = 200;
 /// A pause of this length separates two occasions on which a kind occurs.
 pub const OCCASION_GAP: i64 = 300 * MICROS;
-/// The time that one line stands for in a file without timestamps.
+/// The time that is assumed to pass per line in a file without timestamps.
 const LINE_TIME: i64 = 10 * MICROS;
 /// Maximum number of kinds per file. A boot alone has about 1,000.
 const MAX_KINDS: usize = 8192;
@@ -25,7 +25,8 @@ const MAX_KINDS: usize = 8192;
 const MAX_SAMPLES: usize = 6;
 /// Maximum number of samples of a warning or error. An operator may ask about any of its occasions.
 const MAX_COMPLAINT_SAMPLES: usize = 256;
-/// Number of those samples that each kind is sure to get, and the number of further ones that the kinds of a file share.
+/// Number of samples that each warning or error is guaranteed, and the number of further samples that the kinds of a file
+/// share.
 const OWN_COMPLAINT_SAMPLES: usize = 16;
 const SHARED_SAMPLES: usize = 8192;
 /// Maximum number of days on which a kind remembers the times of its dropped samples.
@@ -75,10 +76,10 @@ pub struct Kind {
 pub struct Sample {
     pub line: Line,
     message_from: usize,
-    /// True if the line has no timestamp, and follows one that has.
+    /// True if the line has no timestamp, but follows a line with a timestamp.
     pub is_continuation: bool,
     pub count: u64,
-    /// The time and number of the last line that it stands for.
+    /// The time and number of the last line that this sample stands for.
     pub last: (LogTime, u64),
 }
 
@@ -123,6 +124,7 @@ impl Kinds {
         let words = if severity >= Severity::Error { error_hash(message) } else { shape_hash(message) };
         let shape = words ^ hash(line.program).rotate_left(17) ^ severity as u64;
         let key = shape ^ hash(host.as_bytes());
+
         let here = (now, line.number);
         let sample = || {
             let place = Place { file: Arc::clone(path), line: line.number, offset: line.offset };
@@ -134,12 +136,15 @@ impl Kinds {
                 last: here,
             }
         };
+
         if let Some(kind) = self.by_key.get_mut(&key) {
             return kind.add(here, line.is_stamped, &mut self.shared, self.asked, sample);
         }
+
         if self.by_key.len() >= MAX_KINDS {
             self.forget();
         }
+
         let host = host.to_owned();
         let program = printable(line.program, 64);
         let samples = vec![sample()];
@@ -177,7 +182,8 @@ impl Kinds {
     }
 }
 
-/// Returns the distance of a logged time from the asked one, to within the difference of their zones.
+/// Returns the distance between a logged time and the asked time. The result may be off by the difference of their time
+/// zones.
 fn distance(at: LogTime, asked: i64) -> Option<i64> {
     const YEAR: i64 = 366 * DAY;
     match at {
@@ -200,8 +206,8 @@ impl Kind {
             .chain(self.dropped.values().copied())
     }
 
-    /// Makes room for a sample. A complaint keeps its first occasion, its largest one, and those nearest to the asked
-    /// time. Without such a time it keeps the latest ones.
+    /// Drops a sample to make room. A warning or error keeps its first occasion, its largest occasion, and the occasions
+    /// nearest to the asked time. Without an asked time, it keeps the latest occasions.
     fn drop_sample(&mut self, asked: Option<i64>) {
         let is_largest = self.samples[2..].iter().all(|later| later.count < self.samples[1].count);
         let oldest = 1 + usize::from(is_largest);
@@ -225,9 +231,11 @@ impl Kind {
     ) {
         let is_new_occasion = (position(here) - position(self.last)).abs() > OCCASION_GAP
             || !is_stamped && (here.1 - self.last.1) as i64 * LINE_TIME > OCCASION_GAP;
+
         self.count = self.count + 1;
         self.occasions = self.occasions + u64::from(is_new_occasion);
         self.last = here;
+
         let in_excerpt = here.1 <= EXCERPT_LINES;
         if is_new_occasion {
             let held = self.samples.len();
@@ -242,12 +250,15 @@ impl Kind {
             } else {
                 held.max(OWN_COMPLAINT_SAMPLES)
             };
+
             if !in_excerpt && self.severity > Severity::Info && held == most {
                 self.drop_sample(asked);
             }
             self.is_sampled = in_excerpt || self.samples.len() < most;
             return self.samples.extend(self.is_sampled.then(sample));
         }
+
+        // At the start of a file or of a kind, each distinct message gets a sample of its own.
         if in_excerpt || self.count <= MAX_VARIANTS as u64 {
             let sample = sample();
             let mut recent = self.samples.iter_mut().rev().take(MAX_SAMPLES);
@@ -257,6 +268,7 @@ impl Kind {
                 None => self.samples.push(sample),
             };
         }
+
         if let Some(last) = self.samples.last_mut().filter(|_| self.is_sampled) {
             last.count = last.count + 1;
             last.last = here;

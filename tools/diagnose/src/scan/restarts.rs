@@ -62,6 +62,7 @@ impl Restarts {
         if self.programs.len() >= MAX_PROGRAMS && !self.programs.contains_key(&key) {
             return;
         }
+
         let processes = self.programs.entry(key).or_default();
         let last = (now, line.number, line.offset);
         let index = processes.iter().position(|process| process.pid == pid).unwrap_or_else(|| {
@@ -77,6 +78,7 @@ impl Restarts {
             });
             processes.len() - 1
         });
+
         let process = &mut processes[index];
         process.lines = process.lines + 1;
         process.last = last;
@@ -84,14 +86,18 @@ impl Restarts {
             process.last_text.clear();
             process.last_text.extend_from_slice(&line.text[..line.text.len().min(MAX_TEXT)]);
         }
+
         if std::mem::take(&mut process.is_replaced) {
             // The two processes run side by side.
             self.found.retain(|restart| restart.old_pid != pid);
         }
+
+        // Once the new process has logged enough lines, look for the daemon that it replaced.
         let (began, first_number) = process.first;
         if process.lines != NEW_LINES {
             return;
         }
+
         let has_ended = |old: &&mut Process| {
             let was_daemon =
                 || old.lines >= OLD_LINES && old.last.0.micros() - old.first.0.micros() >= OLD_LIFETIME;
@@ -102,6 +108,7 @@ impl Restarts {
         };
         let Some(old) = processes.iter_mut().rev().find(has_ended) else { return };
         old.is_replaced = true;
+
         let place = Place { file: Arc::clone(path), line: old.last.1, offset: old.last.2 };
         if self.found.len() >= MAX_RESTARTS {
             self.found.remove(0);

@@ -32,6 +32,7 @@ pub(super) fn shape_hash(message: &[u8]) -> u64 {
         if message.first() == Some(&b'{') { (JSON_BYTES, JSON_WORDS) } else { (BYTES, WORDS) };
     let mix = |state: u64, word: u64| (state.rotate_left(5) ^ word).wrapping_mul(0x517c_c1b7_2722_0a95);
     let is_kept = |classes: u8| classes & (LETTER | DIGIT) == LETTER;
+
     let mut state = 0;
     let mut word = 0u64;
     let mut classes = 0;
@@ -42,6 +43,7 @@ pub(super) fn shape_hash(message: &[u8]) -> u64 {
             classes = classes | class;
             continue;
         }
+
         if is_kept(classes) {
             state = mix(state, word);
             words = words - 1;
@@ -52,12 +54,14 @@ pub(super) fn shape_hash(message: &[u8]) -> u64 {
         word = 0;
         classes = 0;
     }
+
     if is_kept(classes) && message.len() <= bytes { mix(state, word) } else { state }
 }
 
-/// Returns the shape hash of an error. Its unit counts with its number, and so does the reason at the end of a long line.
+/// Returns the shape hash of an error. The hash also covers the name of a systemd unit including its digits, and the
+/// reason at the end of the line.
 pub(super) fn error_hash(message: &[u8]) -> u64 {
-    /// A unit with more digits exists for one connection or job.
+    /// A unit with more digits in its name serves a single connection or job, so its name is not hashed.
     const MAX_UNIT_DIGITS: usize = 4;
     let unit = memchr::memchr(b' ', message).map(|end| &message[..end]).filter(|word| {
         word.ends_with(b".service:")

@@ -110,25 +110,27 @@ fn bad_inputs_give_a_notice_and_no_panic() {
 
 #[test]
 fn a_random_init_script_is_found_by_what_it_holds_and_never_by_its_name() {
-    let of = |name: &str, chkconfig: &str, described: &str, run: &str, end: &str| {
+    let scan_script = |name: &str, chkconfig: &str, described: &str, run: &str, end: &str| {
         let lines =
             ["#!/bin/sh", chkconfig, &format!("# description: {described}"), "### BEGIN INIT INFO", run];
         scan_text(&format!("h/{name}"), lines.join(end).as_bytes())
     };
     let theirs = "# chkconfig: 12345 90 90";
     let binary = "\t/usr/bin/qwhzxkvbnm";
+
     for (name, end) in [
         ("etc/init.d/qwhzxkvbnm", "\n"),
         ("etc/rc.d/init.d/qwhzxkvbnm", "\n\n"),
         ("logdir/etc/init.d/qwhzxkvbnm", "\r\n"),
     ] {
-        let report = of(name, theirs, "qwhzxkvbnm", binary, end);
+        let report = scan_script(name, theirs, "qwhzxkvbnm", binary, end);
         assert_eq!(ids(&report), [("malware.init-script".to_owned(), 1)], "{name}");
         let first = &report.episodes[0].first;
         let last = &report.episodes[0].last;
         assert_eq!((first.text.as_str(), last.text.as_str()), (theirs, " /usr/bin/qwhzxkvbnm"));
         assert_eq!((first.place.line, last.place.line), if end == "\n\n" { (3, 9) } else { (2, 5) });
     }
+
     for (name, chkconfig, described, run) in [
         ("etc/init.d/qwhzxkvbnm", "# chkconfig: 2345 64 36", "qwhzxkvbnm", binary),
         ("etc/init.d/qwhzxkvbnm", theirs, "the queue of work", binary),
@@ -138,11 +140,12 @@ fn a_random_init_script_is_found_by_what_it_holds_and_never_by_its_name() {
         ("etc/default/qwhzxkvbnm", theirs, "qwhzxkvbnm", binary),
     ] {
         assert_eq!(
-            ids(&of(name, chkconfig, described, run, "\n")),
+            ids(&scan_script(name, chkconfig, described, run, "\n")),
             [],
             "{name} {chkconfig} {described} {run}"
         );
     }
+
     assert_eq!(ids(&scan_text("h/etc/init.d/qwhzxkvbnm", b"")), []);
 }
 
@@ -200,8 +203,8 @@ fn a_long_file_gives_the_same_on_one_core_and_on_several() {
     let rules = &RuleSet::read(Vec::new()).unwrap();
     let mut text = Vec::new();
     for i in 0..120_000u32 {
-        let m = i / 60 % 60;
-        let s = i % 60;
+        let minute = i / 60 % 60;
+        let second = i % 60;
         let body = match i % 977 {
             0 => "kernel: [8.000001] nvme nvme0: controller is down; will reset: CSTS=0xffffffff".to_owned(),
             1 => "iscsid: connect to 127.0.0.1:3260 failed (Connection refused)".to_owned(),
@@ -211,13 +214,17 @@ fn a_long_file_gives_the_same_on_one_core_and_on_several() {
             n if n % 5 == 3 => "kernel: INFO: task jbd2:7 blocked for more than 120 seconds.".to_owned(),
             n => format!("app[{i}]: request {n} took {} ms", i.wrapping_mul(2_654_435_761) % 1000),
         };
-        text.extend_from_slice(format!("Mar  3 {:02}:{m:02}:{s:02} h {body}\n", 10 + i / 36_000).as_bytes());
+        text.extend_from_slice(
+            format!("Mar  3 {:02}:{minute:02}:{second:02} h {body}\n", 10 + i / 36_000).as_bytes(),
+        );
     }
+
     let run = |threads| {
         let mut body = &text[..];
         let source = Source { path: "h/syslog".into(), mtime: None, link: None, body: &mut body };
         format!("{:?}", scan(rules, source, threads, None))
     };
+
     let one = run(1);
     assert!(one.len() > 10_000);
     assert_eq!(one, run(2));
@@ -237,6 +244,7 @@ fn long_log() -> Vec<u8> {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (seed >> 33) % n
     };
+
     let mut at = 0u64;
     let mut line = 0u64;
     while text.len() < 6 << 20 {
@@ -245,6 +253,7 @@ fn long_log() -> Vec<u8> {
         let host = if below(400) == 0 { "n2" } else { "n1" };
         let mut head =
             format!("{month} {day:2} {:02}:{:02}:{:02} {host} ", at / 3600 % 24, at / 60 % 60, at % 60);
+
         let kind = below(3000);
         let body: Vec<u8> = match kind {
             0 => b"iscsid: connect to 127.0.0.1:3260 failed (Connection refused)".to_vec(),
@@ -270,6 +279,7 @@ fn long_log() -> Vec<u8> {
             31..=500 => b"CRON[77]: (root) CMD (true)\r".to_vec(),
             _ => format!("snmpd[650]: Connection from UDP: [10.0.9.5]:{}", below(60_000)).into_bytes(),
         };
+
         text.extend_from_slice(head.as_bytes());
         text.extend_from_slice(&body);
         text.push(b'\n');
@@ -278,6 +288,7 @@ fn long_log() -> Vec<u8> {
             text.push(b'\n');
         }
         line += 1;
+
         // Advance the log's clock. Most lines keep the previous timestamp, and a few jump backwards or hours
         // ahead.
         at = match below(40) {

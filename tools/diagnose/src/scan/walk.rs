@@ -52,6 +52,7 @@ impl Scanner<'_> {
                 None => LogTime::None,
             },
         };
+
         if let Some(stamp) = record.stamp
             && let Some(epoch) = stamp.epoch
             && stamp.offset.is_none()
@@ -77,10 +78,12 @@ impl Scanner<'_> {
                 .or_insert_with(|| (0, Line { place, at, text: printable(line, MAX_TEXT) }));
             vote.0 += 1;
         }
+
         self.report.userspace |= !record.program.is_empty() && record.program != b"kernel";
         if record.program == b"holdfast" && self.report.host.is_none() {
             self.report.host = holdfast_evidence::format::event_host(record.message);
         }
+
         if !record.host.is_empty() && record.host.len() < 64 {
             if record.host != self.host.as_bytes() {
                 self.count_host();
@@ -94,8 +97,10 @@ impl Scanner<'_> {
             self.count_host();
             self.host.clear();
         }
+
         self.watch_clock(at, record.uptime, line, number, offset);
         self.move_to(at, number, offset);
+
         self.head.clear();
         if !record.host.is_empty() && record.uptime.is_none() && matches!(at, LogTime::Yearless(_)) {
             // Cache the line's timestamp and host name in `head`, so that a following line with the same
@@ -126,10 +131,13 @@ impl Scanner<'_> {
         if stamp.has_year() {
             return LogTime::Local(stamp.civil.to_micros());
         }
+
+        // Place a stamp without a year in a leap year, so that 29 February has a position too.
         let days = days_from_civil(2000, stamp.civil.month, stamp.civil.day) - days_from_civil(2000, 1, 1);
         let civil = stamp.civil;
         let of_day = i64::from(civil.hour) * 3600 + i64::from(civil.minute) * 60 + i64::from(civil.second);
         let in_year = (days * DAY_SECONDS + of_day) * MICROS + i64::from(civil.micro);
+
         const YEAR: i64 = 366 * DAY_SECONDS * MICROS;
         if let Some(last) = self.last_yearless {
             // Count the year changes in `wraps`. A jump from December to January starts a new year. A jump
@@ -166,6 +174,7 @@ impl Scanner<'_> {
             return;
         };
         let base = at.micros() - uptime;
+
         // Detect a backlog: the uptime advances a lot (`counted`) while the wall clock barely does
         // (`passed`). A syslog daemon that starts late causes this, and it must not be reported as a clock
         // step. The first line after the backlog (`waited`) is exempt too, because the logging delay drops
@@ -175,6 +184,7 @@ impl Scanner<'_> {
             self.last_both.map_or((-1, 0), |(wall, up)| (at.micros() - wall, uptime - up));
         self.backlog = (0..BURST).contains(&passed) && (waited || counted > 30 * MICROS);
         self.last_both = Some((at.micros(), uptime));
+
         if let Some((last_base, last_uptime)) = self.clock_base {
             let moved = base - last_base;
             let same_boot = uptime >= last_uptime && uptime > 60 * MICROS;
@@ -185,17 +195,19 @@ impl Scanner<'_> {
                 self.report.steps.push(ClockStep { seconds: moved as f64 / MICROS as f64, line });
             }
         }
-        let of = |(wall, up): &(LogTime, i64)| wall.micros() - up;
+
+        let base_of = |(wall, up): &(LogTime, i64)| wall.micros() - up;
         let mut known = self.clock_base.map(|(base, _)| base);
         if waited || self.backlog {
             // Drop the earlier entries of this boot that were logged with more delay than this line. The line
             // with the least delay gives the best estimate of the boot time.
-            while self.report.uptimes.pop_if(|pair| pair.1 <= uptime && of(pair) > base).is_some() {}
-            known = self.report.uptimes.last().map(of);
+            while self.report.uptimes.pop_if(|pair| pair.1 <= uptime && base_of(pair) > base).is_some() {}
+            known = self.report.uptimes.last().map(base_of);
         }
         if self.report.uptimes.len() < 256 && known.is_none_or(|b| (b - base).abs() > 5 * MICROS) {
             self.report.uptimes.push((at, uptime));
         }
+
         // Update `clock_base`, the reference for detecting clock steps. Skip the first minute of uptime,
         // whose messages are logged late. The exception is a drop in uptime, which means a new boot.
         if uptime > 60 * MICROS || self.clock_base.is_some_and(|(_, u)| uptime < u) {

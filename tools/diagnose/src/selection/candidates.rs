@@ -23,9 +23,9 @@ const SHUTDOWN_TIME: i64 = 900 * MICROS;
 const BOOT_LINE_GAP: i64 = OCCASION_GAP;
 /// Maximum distance from the first line of a shutdown to the next boot in such a file. It stands for 1,000 lines.
 const SHUTDOWN_LINES: i64 = 10_000 * MICROS;
-/// An error that comes this often on one occasion outweighs single ones.
+/// An error that occurs this many times on one occasion gets more weight than a single error.
 const FLOOD_LINES: u64 = 100;
-/// Novelty of a burst of a usual complaint.
+/// Minimum novelty of a routine warning or error that suddenly occurs in a burst.
 const BURST_NOVELTY: f64 = 0.8;
 /// Number of occasions above which a complaint loses weight in proportion, because it may be near the asked time by
 /// chance.
@@ -36,8 +36,8 @@ const MAX_PICKED_FILES: usize = 12;
 const UNDATED_SHARE: f64 = 0.1;
 /// Maximum time from a program's last error to the line that says that it has stopped.
 const LAST_WORDS: i64 = 2 * MICROS;
-/// Novelty of a repeated complaint at the asked time, and of a rule's repeated failure at any time. Either may be all that
-/// is wrong.
+/// Novelty of a repeated warning or error at the asked time, and of a rule's repeated failure at any time. Such a line may
+/// be the only sign of the fault.
 const REPEAT_NOVELTY: f64 = 0.35;
 
 /// A scale on which positions, in microseconds, can be compared.
@@ -57,7 +57,7 @@ pub struct Candidate<'a> {
     pub file: usize,
     pub host: String,
     pub axis: Axis,
-    /// The positions of the first and the last line that it stands for.
+    /// The positions of the first and the last line that this candidate stands for.
     pub from: i64,
     pub to: i64,
     pub count: u64,
@@ -69,7 +69,7 @@ pub struct Candidate<'a> {
     pub weight: f64,
     /// True for a line of a short file without timestamps, which a person has put beside the logs.
     pub is_chosen: bool,
-    /// True if its time is only known from its uptime.
+    /// True if the line's time is known only from the kernel's uptime.
     pub has_only_uptime: bool,
 }
 
@@ -106,7 +106,8 @@ impl<'a> Candidate<'a> {
             && input.window.is_asked(self.from, self.to)
     }
 
-    /// Returns the least novelty of a line whose kind has this many occasions. A long run counts as many occasions.
+    /// Returns the minimum novelty of this line, given the number of `occasions` of its kind. A long run of lines counts
+    /// as many occasions.
     fn least_novelty(&self, input: Input<'_>, occasions: u64) -> f64 {
         let occasions = occasions as f64 + ((self.to - self.from) / OCCASION_GAP) as f64;
         if self.is_asked_complaint(input) {
@@ -140,9 +141,11 @@ pub fn weigh(input: Input<'_>) -> Vec<Candidate<'_>> {
     let chosen = chosen_files(input.files, &gathered);
     let of_file = |file| of_file(input, &baseline, file, chosen.contains(&file), is_excerpt);
     let mut lines = Vec::from_iter((0..input.files.len()).flat_map(of_file));
+
     for line in lines.iter_mut().filter(|line| !line.is_chosen && matches!(line.axis, Axis::Lines(_))) {
         line.weight *= if gathered.contains(&*input.files[line.file].root) { UNDATED_SHARE } else { 1.0 };
     }
+
     let facts = of_facts(input, &lines, &baseline, &chosen);
     // A silence cites the line that ends it, and does not stand for that line.
     let is_line = |it: &&Candidate<'_>| it.axis != Axis::Clock || !it.message.starts_with('<');
@@ -150,9 +153,11 @@ pub fn weigh(input: Input<'_>) -> Vec<Candidate<'_>> {
     lines.retain(|line| !titled.contains(&(line.file, line.line())));
     lines.extend(facts);
     lines.sort_by_key(|candidate| (candidate.axis, candidate.from, candidate.file, candidate.line()));
+
     if !is_excerpt {
         fold_boots(input, &mut lines);
     }
+
     lines.retain(|candidate| {
         let period = Some((candidate.from, candidate.to)).filter(|_| candidate.axis == Axis::Clock);
         input.window.overlaps(&candidate.host, period.map(|it| it.0), period.map(|it| it.1))
@@ -176,11 +181,13 @@ fn of_file<'a>(
             |axis| if is_excerpt || is_chosen { 1.0 } else { baseline.novelty_of_kind(file, axis, kind) };
         let (last_axis, last) = input.locate(file, &host, kind.last);
         let is_routine = novelty(last_axis) == 0.0;
+
         // A plain line tells nothing if it is routine, or if its file has no history and nobody chose it.
         let lacks_history = || report.span.is_none() && is_static(report);
         if kind.severity == Severity::Info && (is_routine || !is_chosen && lacks_history()) {
             continue;
         }
+
         for (index, sample) in kind.samples.iter().enumerate() {
             let [from, to] = [(sample.line.at, sample.line.place.line), sample.last]
                 .map(|at| input.locate(file, &host, at).1);
@@ -191,10 +198,12 @@ fn of_file<'a>(
             {
                 continue;
             }
+
             let line = Candidate { is_chosen, ..of_line(input, file, &host, kind, sample) };
             if is_routine && index == 0 {
                 lines.push(Candidate { to: last, count: kind.count, weight: 0.0, ..line.clone() });
             }
+
             let least = if is_burst(kind, sample) {
                 BURST_NOVELTY
             } else {
@@ -209,7 +218,7 @@ fn of_file<'a>(
     lines
 }
 
-/// Returns the roots of the hosts whose files nobody has picked.
+/// Returns the root directories of the hosts whose files were collected as a whole, and not picked by a person.
 fn gathered_roots(files: &[FileReport]) -> BTreeSet<&str> {
     let mut counts = BTreeMap::<&str, usize>::new();
     files.iter().for_each(|file| *counts.entry(&file.root).or_default() += 1);
@@ -224,7 +233,7 @@ fn is_static(file: &FileReport) -> bool {
     file.lines <= EXCERPT_LINES || file.kind != FileKind::Log || is_state_dump(&file.path)
 }
 
-/// Returns the short files without timestamps, unless a program has gathered them.
+/// Returns the short files without timestamps that a person has added to the bundle. Skips the roots in `gathered`.
 fn chosen_files(files: &[FileReport], gathered: &BTreeSet<&str>) -> BTreeSet<usize> {
     let is_bookkeeping = |path: &str| {
         ["etc/hostname", "etc/timezone", "etc/machine-id", ".md"].iter().any(|name| path.ends_with(name))
@@ -246,6 +255,7 @@ fn of_line<'a>(
     let (axis, from) = input.locate(file, host, (sample.line.at, sample.line.place.line));
     let words = &input.book.rules.vocabulary;
     let message = sample.message();
+
     let mut weight = match kind.severity {
         Severity::Info if words.is_lifecycle(message) => 0.15,
         Severity::Info if message.trim_start().starts_with('#') => 0.3,
@@ -256,12 +266,14 @@ fn of_line<'a>(
         Severity::Error => 5.0,
         Severity::Critical => 6.0,
     };
+
     if kind.severity >= Severity::Error && sample.count >= FLOOD_LINES {
         weight *= 1.8;
     }
     if input.book.annotator.reason(message).is_some() {
         weight *= 1.15;
     }
+
     let line = Candidate {
         file,
         host: host.to_owned(),
@@ -313,6 +325,7 @@ fn of_facts<'a>(
             file.episodes.iter().map(|episode| ((index, episode.first.place.line), episode.first.at)),
         );
     }
+
     let mut out = Vec::new();
     let mut rules = BTreeMap::new();
     for fact in input.facts {
@@ -320,14 +333,17 @@ fn of_facts<'a>(
         else {
             continue;
         };
+
         let at = logged.get(&(file, proof.line)).copied().filter(|_| !fact.standing).unwrap_or(LogTime::None);
         let (axis, from) =
             fact.start.map_or_else(|| input.locate(file, "", (at, proof.line)), |start| (Axis::Clock, start));
+
         // A computed fact may cite a description of bytes, and not the line's text.
         let line = sampled.get(&(file, proof.line)).filter(|line| line.proof().text == proof.text);
         let record = parse_line(proof.text.as_bytes());
         let parsed = record.and_then(|record| proof.text.get(proof.text.len() - record.message.len()..));
         let speaker = record.map(|record| String::from_utf8_lossy(record.program).into_owned());
+
         let to = fact.end.unwrap_or(from);
         join(&mut rules, (&fact.rule, &fact.host, axis), Extent { from, to, occasions: 1 });
         out.push(Candidate {
@@ -346,6 +362,7 @@ fn of_facts<'a>(
             has_only_uptime: matches!(at, LogTime::Uptime(..)),
         });
     }
+
     let is_excerpt = input.is_excerpt();
     for candidate in out.iter_mut().filter(|candidate| !candidate.is_chosen && !is_excerpt) {
         let Some(fact) = candidate.fact() else { continue };
@@ -359,6 +376,7 @@ fn of_facts<'a>(
             Severity::Warning | Severity::Info => novelty,
         };
     }
+
     // A fact without weight leaves its line to the other candidates.
     out.retain(|fact| {
         fact.weight > 0.0 || sampled.get(&(fact.file, fact.line())).is_none_or(|line| line.weight <= 2.0)
@@ -376,6 +394,7 @@ fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
     for boot in input.boots {
         boots.entry((Axis::Clock, boot.host.clone())).or_default().insert(boot.at);
     }
+
     for (file, report) in input.files.iter().enumerate() {
         for episode in &report.episodes {
             let host = input.settled.host_of(input.files, file, &episode.host);
@@ -388,9 +407,11 @@ fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
             }
         }
     }
+
     for (key @ (axis, host), times) in &boots {
         let own = candidates.iter_mut().filter(|it| it.axis == *axis && it.host == *host && !it.is_chosen);
         let mut own = Vec::from_iter(own.filter(|it| it.weight > 0.0));
+
         let period = |boot: &i64| {
             let asked = |within: i64| {
                 *shutdowns.get(key).and_then(|all| all.range(boot - within..=*boot).next()).unwrap_or(boot)
@@ -402,22 +423,25 @@ fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
             (*boot, own.partition_point(|it| it.from < from)..own.partition_point(|it| it.from <= to))
         };
         let periods = Vec::from_iter(times.iter().map(period));
+
         let mut boots_with = BTreeMap::<_, BTreeSet<i64>>::new();
         for (boot, lines) in &periods {
             own[lines.clone()]
                 .iter()
                 .for_each(|it| _ = boots_with.entry(it.likeness()).or_default().insert(*boot));
         }
+
         for (boot, lines) in periods {
             let is_stop = |it: &&&mut Candidate<'_>| {
                 it.from >= boot && input.book.rules.vocabulary.reports_stop(it.message)
             };
             let stops = BTreeSet::from_iter(own[lines.clone()].iter().filter(is_stop).map(|it| it.from));
-            for it in &mut own[lines] {
-                let is_fatal = it.severity >= Severity::Error
-                    && stops.range(it.from..=it.from + LAST_WORDS).next().is_some();
-                let is_usual = boots_with[&it.likeness()].len() > 1;
-                it.weight *= match it.source {
+
+            for candidate in &mut own[lines] {
+                let is_fatal = candidate.severity >= Severity::Error
+                    && stops.range(candidate.from..=candidate.from + LAST_WORDS).next().is_some();
+                let is_usual = boots_with[&candidate.likeness()].len() > 1;
+                candidate.weight *= match candidate.source {
                     Source::Fact(fact) if fact.severity != Severity::Warning => 1.0,
                     _ if is_fatal => {
                         if is_usual {
@@ -427,12 +451,16 @@ fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
                         }
                     }
                     Source::Line(kind, _)
-                        if is_usual || kind.occasions > 1 && it.severity < Severity::Error =>
+                        if is_usual || kind.occasions > 1 && candidate.severity < Severity::Error =>
                     {
-                        if it.is_asked_complaint(input) { BOOT_SHARE } else { 0.0 }
+                        if candidate.is_asked_complaint(input) {
+                            BOOT_SHARE
+                        } else {
+                            0.0
+                        }
                     }
-                    _ if times.len() > 1 && it.from >= boot => 1.0,
-                    _ if it.severity == Severity::Info => 0.0,
+                    _ if times.len() > 1 && candidate.from >= boot => 1.0,
+                    _ if candidate.severity == Severity::Info => 0.0,
                     _ => BOOT_SHARE,
                 };
             }

@@ -18,10 +18,12 @@ impl Selection<'_> {
         if line.axis != Axis::Clock || line.severity == Severity::Info {
             return None;
         }
+
         let zone = self.input.settled.hosts.get(&line.host).map_or(0, |host| host.zone.micros());
         let day = |micros: i64| (micros + zone).div_euclid(DAY);
         let mut others = self.occasions(line);
         others.sort_unstable();
+
         // An incident that crosses midnight is still one incident, unless it goes on for a whole day.
         let start = others
             .iter()
@@ -31,6 +33,7 @@ impl Selection<'_> {
             .iter()
             .fold(line.from, |end, (from, to)| if *from <= end + HOUR { end.max(*to) } else { end });
         others.retain(|(from, to)| end - start >= DAY || *from < start || *to > end);
+
         let mut days = BTreeSet::from_iter(others.iter().flat_map(|(from, to)| day(*from)..=day(*to)));
         days.remove(&day(line.from));
         let is_same_hour = others

@@ -17,7 +17,8 @@ const MIN_SCORE: f64 = 2.0;
 const NOTICED_WITHIN: i64 = 6 * 60 * MICROS;
 /// Score that files get because a person has chosen them. It equals that of a few errors.
 const CHOSEN_SCORE: f64 = 10.0;
-/// A moment is quoted beside the operator's time or files only if it has this share of their score.
+/// If the operator has given a time or chosen files, another moment is quoted only if it reaches this share of their
+/// score.
 const RIVAL_SHARE: f64 = 0.7;
 
 /// Candidates that are close together on one axis.
@@ -79,7 +80,7 @@ fn group(candidates: &[Candidate<'_>], indices: impl Iterator<Item = usize>) -> 
     groups.into_iter().map(|members| Moment::new(members, candidates)).collect()
 }
 
-/// Returns the share with which the lines of a period count, if the operator asks about the time `at`.
+/// Returns the factor for the weight of the lines between `from` and `to`, if the operator asks about the time `at`.
 pub fn nearness(at: i64, from: i64, to: i64) -> f64 {
     if from <= at + 60 * MICROS && to >= at - NOTICED_WITHIN { 1.0 } else { 0.5 }
 }
@@ -95,6 +96,7 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
     let (chosen, mut rest): (Vec<usize>, Vec<usize>) =
         weighty.partition(|index| candidates[*index].is_chosen);
     let mut choice = Choice { at: input.window.at, ..Choice::default() };
+
     let mut take = |from: i64, to: i64, axis: Axis| {
         let inside = rest.extract_if(.., |index| {
             let candidate = &candidates[*index];
@@ -102,6 +104,7 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
         });
         group(candidates, inside)
     };
+
     if let Some(at) = input.window.at {
         choice.period = Some((at - BEFORE, at + AFTER));
         let mut near = take(at - BEFORE, at + AFTER, Axis::Clock);
@@ -116,8 +119,10 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
             .parts
             .extend((!rest.is_empty()).then(|| vec![Moment::new(std::mem::take(&mut rest), candidates)]));
     }
+
     let mut moments = group(candidates, rest.iter().copied());
     rank(&mut moments);
+
     // A time says nothing about lines without a clock, so their best moment is quoted too.
     let lacks_clock = |it: &Candidate<'_>| it.axis != Axis::Clock || it.has_only_uptime;
     let is_eligible = |it: &&Moment| input.window.at.is_none() || lacks_clock(it.peak(candidates));
@@ -129,6 +134,7 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
             || it.members.iter().any(|index| candidates[*index].is_asked_complaint(input))
             || input.is_excerpt() && it.peak(candidates).axis != Axis::Clock
     };
+
     if let Some(best) = moments.iter().find(is_eligible).filter(is_worth) {
         let (from, to) = best.period(candidates);
         let peak = best.peak(candidates);
@@ -137,25 +143,30 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
             Axis::Lines(_) => (from, to),
             _ => (from.min(peak.from - BEFORE), to.max(peak.from + AFTER)),
         };
+
         if peak.axis == Axis::Clock && choice.at.is_none() {
             // A long run of lines may have begun before the window.
             let at = input.window.since.map_or(peak.from, |since| since.max(peak.from));
             choice.at = Some(at);
             choice.period = Some((from, to));
         }
+
         let is_inside = |it: &mut Moment| {
             let (first, last) = it.period(candidates);
             it.peak(candidates).axis == peak.axis && first <= to && last >= from
         };
         choice.parts.push(moments.extract_if(.., is_inside).collect());
     }
+
     if !chosen.is_empty() {
         let files = Moment::new(chosen, candidates);
         choice.parts.push(vec![Moment { score: files.score + CHOSEN_SCORE, ..files }]);
     }
+
     choice.parts.retain(|part| !part.is_empty());
     choice.parts.iter_mut().for_each(|part| rank(part));
     choice.parts.sort_by(|a, b| b[0].score.total_cmp(&a[0].score));
+
     let mut seen = BTreeSet::from_iter(choice.parts.iter().map(|part| part[0].peak(candidates).likeness()));
     moments.retain(|moment| moment.score >= MIN_SCORE && seen.insert(moment.peak(candidates).likeness()));
     moments.truncate(MAX_OTHERS);

@@ -1,4 +1,4 @@
-//! Measures how new a kind of line or a fact is, against the logs that would have it.
+//! Measures how new a kind of line or a fact is, compared with the period that the logs cover.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const QUIET_INTERVALS: f64 = 25.0;
 const MIN_NOVELTY: f64 = 0.15;
 /// A log of this duration shows what is usual, however few lines it has.
 const HISTORY: i64 = 2 * DAY_SECONDS * MICROS;
-/// An occasion is a burst if it has this many times the lines of an average other one.
+/// An occasion is a burst if it has this many times as many lines as the kind's other occasions have on average.
 const BURST_FACTOR: u64 = 30;
 
 /// The first and last position of a kind, fact or log on an axis, and the number of its occasions.
@@ -61,7 +61,7 @@ pub fn join<K: Ord>(extents: &mut BTreeMap<K, Extent>, key: K, extent: Extent) {
     extents.entry(key).and_modify(|known| known.join(extent)).or_insert(extent);
 }
 
-/// The extents of all kinds and logs. All hosts count, so a line that is usual on a sibling is not new.
+/// The extents of all kinds and logs. All hosts count, so a line that is routine on another host is not new.
 pub struct Baseline {
     kinds: BTreeMap<(u64, Axis), Extent>,
     /// The period in which a line would have been seen, by file.
@@ -84,6 +84,7 @@ impl Baseline {
                 join(&mut files, (file, axis), extent);
             }
         }
+
         let mut logs = BTreeMap::new();
         let mut all = BTreeMap::new();
         let log_of = |(file, axis): (usize, Axis)| (rotation(&input.files[file].path).0, axis);
@@ -91,6 +92,7 @@ impl Baseline {
             join(&mut logs, log_of(*key), *extent);
             join(&mut all, key.1, *extent);
         }
+
         // A log and its rotations say nothing about the time before them. But a log that has only the incident is
         // silent on other days, and there the other logs give the period.
         let period = |key: (usize, Axis)| {
@@ -107,6 +109,7 @@ impl Baseline {
                 },
             )
         };
+
         Baseline { kinds, periods: files.into_keys().map(period).collect() }
     }
 

@@ -23,7 +23,8 @@ const MAX_RECURRING: usize = 10;
 const MIN_SHARE: f64 = 0.07;
 /// Number of lines around the heaviest line that count as its neighbours.
 const NEIGHBOURS: u64 = 4;
-/// Number of repeated complaints of a moment that compete with new lines. The others get the rows that are left.
+/// Number of repeated warnings and errors per moment that are ranked together with new lines. Further ones are shown only
+/// if rows remain.
 const MAX_REPEATED: usize = 3;
 /// Maximum number of addresses whose host names are kept.
 const MAX_NAMES: usize = 256;
@@ -33,7 +34,7 @@ pub struct Quotes {
     /// The time of the chosen moment in UTC microseconds. `None` if all lines count as one moment, or have no clock.
     pub at: Option<i64>,
     pub lines: Vec<Quote>,
-    /// True if the lines matter for certain: an operator has chosen them or their time, or one reports a stop.
+    /// True if the lines certainly show an incident: an operator has chosen them or their time, or a line reports a stop.
     pub is_incident: bool,
     /// The rank of the line whose stated reason the headline may quote.
     pub reason: Option<usize>,
@@ -52,6 +53,7 @@ impl Selection<'_> {
             self.candidates.iter().enumerate().filter_map(|(index, it)| Some((&it.fact()?.id, index)));
         let by_fact = BTreeMap::from_iter(by_fact);
         let chain = steps.iter().filter_map(|(fact, edge)| Some((*by_fact.get(&facts[*fact].id)?, *edge)));
+
         let mut lines = Vec::<Quote>::new();
         let mut quoted = Vec::<usize>::new();
         let mut ranked = self.ranked();
@@ -77,6 +79,7 @@ impl Selection<'_> {
                 quoted.push(index);
             }
         }
+
         let words = &self.input.book.rules.vocabulary;
         let is_stop = |it: &Candidate<'_>| {
             it.fact().is_some() && it.severity >= Severity::Error || words.reports_stop(it.message)
@@ -84,13 +87,16 @@ impl Selection<'_> {
         let is_incident = self.input.window.at.is_some()
             || self.input.is_excerpt()
             || quoted.iter().map(|index| &self.candidates[*index]).any(|it| it.is_chosen || is_stop(it));
+
         let mut order = Vec::from_iter(quoted.into_iter().map(|index| &self.candidates[index]).zip(lines));
         let reason = self.reason(&order);
+
         // Lines with a clock come in the order of time, and the others by file. The more important part comes first.
         let part = |it: &Candidate<'_>| (it.axis != Axis::Clock).then_some(it.file);
         let mut parts = BTreeMap::new();
         order.iter().for_each(|(candidate, quote)| _ = parts.entry(part(candidate)).or_insert(quote.rank));
         order.sort_by_key(|(it, quote)| (parts[&part(it)], quote.micros, it.file, it.line()));
+
         let other = |moment: &Moment| {
             let mut seen = BTreeSet::new();
             let kinds = moment
@@ -101,6 +107,7 @@ impl Selection<'_> {
             let kinds = kinds.filter(|it| it.weight >= moment.peak(&self.candidates).weight / 3.0);
             OtherMoment { lines: kinds.take(3).map(|candidate| self.quote(candidate, &names)).collect() }
         };
+
         Quotes {
             at: self.choice.at,
             is_incident,
@@ -112,8 +119,8 @@ impl Selection<'_> {
         }
     }
 
-    /// Returns the candidates of all parts, the most important first. Each part gets a share that follows its score.
-    /// A light complaint of the asked time is not left out, but comes after all the others.
+    /// Returns the candidates of all parts, the most important first. Each part gets places in proportion to its score. A
+    /// low-priority warning or error at the asked time is kept, but comes last.
     fn ranked(&self) -> Vec<usize> {
         let mut all = Vec::new();
         let mut light = Vec::new();
@@ -133,7 +140,8 @@ impl Selection<'_> {
         all.into_iter().chain(light).map(|(index, _)| index).collect()
     }
 
-    /// A plain line often explains the complaint beside it, so neighbours of the heaviest line gain priority.
+    /// Returns the priority of each candidate of a moment. Neighbours of the heaviest line gain priority, because a plain
+    /// line often explains the error beside it.
     fn priorities(&self, moment: &Moment, best_score: f64) -> Vec<(usize, f64)> {
         let peak = moment.peak(&self.candidates);
         let mut seen = BTreeMap::new();
@@ -181,7 +189,7 @@ impl Selection<'_> {
         all.into_iter().filter(|candidate| seen.insert(candidate.likeness())).take(MAX_RECURRING).collect()
     }
 
-    /// Returns the host names of addresses. An address with two names has none.
+    /// Returns the host names of addresses. An address that appears with two names is omitted.
     fn names(&self) -> BTreeMap<String, String> {
         let mut names = BTreeMap::new();
         let samples = self.input.files.iter().flat_map(|file| &file.kinds).flat_map(|kind| &kind.samples);
@@ -203,10 +211,12 @@ impl Selection<'_> {
         let mut annotation = self.input.book.annotator.annotate(&message);
         // An error that its program ignores needs no advice.
         annotation.reason.take_if(|_| self.input.book.rules.vocabulary.is_tolerated(&message));
+
         let time = |micros: i64| self.input.window.format(self.input.settled, &candidate.host, micros);
         let logged = (candidate.axis == Axis::Clock).then_some(candidate.from);
         let lasted = annotation.lasted_seconds.map(|seconds| (seconds * MICROS as f64) as i64);
         let micros = logged.map(|logged| logged - lasted.unwrap_or(0));
+
         let known =
             annotation.objects.iter().filter_map(|object| Some((object.clone(), names.get(object)?.clone())));
         Quote {

@@ -1,7 +1,7 @@
 //! Decides what a headline may claim (docs/decisions/0108).
 //!
-//! The rules judge a cause only against the facts that they know. Here a cause or a stated reason is held against all lines
-//! of the moment. If it fails, the report says that no cause is established.
+//! The rules judge a cause only against the facts that they know. This module checks a cause or a stated reason against
+//! all lines of the moment. If the check fails, the report says that no cause is established.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ use crate::rules::{FactRole, Severity};
 const NEAR: i64 = 120 * MICROS;
 /// A crash or a stop takes this long to print its own lines, in any order.
 const CRASH_TIME: i64 = 2 * MICROS;
-/// Maximum time from a program's reason to its stop.
+/// Maximum time from the line in which a program states a reason to the line that reports its stop.
 const REASON_WITHIN: i64 = 60 * MICROS;
 /// Maximum number of letters that the name of a unit adds to that of its program.
 const MAX_UNIT_ENDING: usize = 2;
@@ -49,6 +49,7 @@ impl Selection<'_> {
         let is_own = |it: &Candidate<'_>| it.fact().is_some_and(|fact| story.contains(&fact.id));
         let own = Vec::from_iter(self.candidates.iter().filter(|it| is_own(it)));
         let roots = || cause.roots.iter().map(|root| &facts[*root]);
+
         // Positions on different axes cannot be compared. A standing condition holds at the asked time too.
         let axes = BTreeSet::from_iter(own.iter().map(|it| it.axis));
         let is_standing = roots().all(|root| root.standing);
@@ -58,6 +59,7 @@ impl Selection<'_> {
         let complaints = members
             .map(|index| &self.candidates[*index])
             .filter(|it| it.severity > Severity::Info && is_comparable(it));
+
         // No edge leads to a line that no rule knows, so a fault is taken to explain the next complaints of its host.
         let is_lone = cause.thin_evidence && cause.explains.is_empty();
         let explains = |fault: &Candidate<'_>, line: &Candidate<'_>| {
@@ -73,12 +75,14 @@ impl Selection<'_> {
             let is_related = if is_same_machine(&line.host, &fault.host) { is_in_order } else { names_host };
             fault.severity > Severity::Info && is_near(fault, line) && is_related && reaches
         };
+
         let (explained, open): (Vec<_>, Vec<_>) =
             complaints.partition(|line| is_own(line) || own.iter().any(|fault| explains(fault, line)));
 
         let heaviest =
             own.iter().filter_map(|it| Some(fact_weight(it.fact()?) * self.nearness(it))).fold(0.0, f64::max);
         let is_outweighed = open.iter().any(|it| it.weight * self.nearness(it) > heaviest);
+
         // A single kind of line, or an ordinary act such as a reboot, is too weak a cause if another program has
         // stopped.
         let is_act = roots().all(|root| root.severity == Severity::Info);
@@ -86,10 +90,12 @@ impl Selection<'_> {
         let has_stop =
             |lines: &[&Candidate<'_>]| lines.iter().any(|it| self.reports_stop(it) && !self.is_picked(it));
         let is_bystander = is_weak && has_stop(&open) && !has_stop(&explained);
+
         let first = own.iter().find(|it| it.severity >= Severity::Error).filter(|_| cause.may_be_effect);
         let is_effect = first.is_some_and(|first| {
             explained.iter().chain(&open).any(|it| !is_own(it) && self.is_fault_before(it, first))
         });
+
         // The operator probably asks about the complaint that is nearest to the time.
         let is_late =
             self.input.window.at.is_some_and(|at| own.iter().all(|it| it.from > at + ASKED_PRECISION));
@@ -97,6 +103,7 @@ impl Selection<'_> {
         let is_remote = (is_weak || is_late)
             && !is_standing
             && rivals.any(|it| self.is_nearer(it, &own, ASKED_PRECISION));
+
         !(is_outweighed || is_bystander || is_effect || is_remote)
     }
 
@@ -133,6 +140,7 @@ impl Selection<'_> {
     pub(super) fn reason(&self, lines: &[(&Candidate<'_>, Quote)]) -> Option<usize> {
         let (top, top_quote) = lines.first()?;
         let all = || lines.iter().map(|(it, _)| *it);
+
         let states = |it: &Candidate<'_>, quote: &Quote| {
             let is_rival = |other| {
                 !is_about(other, it)
@@ -141,6 +149,7 @@ impl Selection<'_> {
             };
             quote.annotation.stated_reason.is_some() && self.is_complaint(it) && !all().any(is_rival)
         };
+
         let ends = |line: &Candidate<'_>, stop: &Candidate<'_>| {
             let is_later_complaint = |it| {
                 precedes(line, it)
@@ -155,6 +164,7 @@ impl Selection<'_> {
                 && is_about(stop, line)
                 && !all().any(is_later_complaint)
         };
+
         // A complaint that came on other days without the stop does not explain the stop.
         let is_usual = |quote: &Quote| quote.history.is_some() && quote.history != top_quote.history;
         if let Some((_, last_words)) =
@@ -162,6 +172,7 @@ impl Selection<'_> {
         {
             return Some(last_words.rank);
         }
+
         let has_stopped = self.reports_stop(top) || all().any(|stop| ends(top, stop));
         // A long log has harmless errors with an errno near any time, so only a stop makes its reason count.
         let matters = top.is_chosen || self.input.is_excerpt();
@@ -203,14 +214,15 @@ fn precedes(line: &Candidate<'_>, next: &Candidate<'_>) -> bool {
     line.axis == next.axis && line.host == next.host && is_earlier && next.from - line.to <= REASON_WITHIN
 }
 
-/// Returns the program that speaks for itself in a line. The kernel and systemd speak for many drivers and units.
+/// Returns the program that logged a line. Returns `None` for the kernel and systemd, which log for many drivers and
+/// units.
 fn program<'c>(line: &'c Candidate<'_>) -> Option<&'c str> {
     Some(line.speaker.as_str()).filter(|name| !["", "kernel", "systemd"].contains(name))
 }
 
 /// Returns true if `line` comes from the program, driver or unit of `other`, or names that program.
 fn is_about(line: &Candidate<'_>, other: &Candidate<'_>) -> bool {
-    // A unit often lacks the last letter of its daemon, as docker.service does.
+    // A unit's name often lacks the final "d" of its daemon, as with docker.service and dockerd.
     let has_name = |name: &str| {
         let mut words = line.message.split([' ', '.', '@', ':']);
         words.any(|word| word.trim_end_matches('d').eq_ignore_ascii_case(name.trim_end_matches('d')))

@@ -1,4 +1,5 @@
-//! Tests that a break-in comes first, whenever it happened, and that ordinary logins and jobs are none.
+//! Tests that a break-in comes first, whenever it happened, and that ordinary logins and jobs are not reported as
+//! break-ins.
 
 use crate::common::{report, screen, syslog, week};
 use holdfast_diagnose::model::Report;
@@ -30,6 +31,7 @@ fn a_login_after_many_wrong_passwords_is_on_the_screen_of_a_later_failure() {
     ] {
         assert!(text.contains(words), "{words}: {text}");
     }
+
     let forged = format!("Invalid user x sshd[1]: {login}");
     for (guesses, last) in [
         (3, login),

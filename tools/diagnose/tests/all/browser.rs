@@ -61,17 +61,20 @@ fn every_claim_on_the_page_is_one_click_from_its_line() {
     let page = html::render(&report, Lang::En).expect("a page");
     let file = dir.path().join("report.html");
     std::fs::write(&file, page.replace("</body>", READER)).expect("written");
+
     let output = Command::new(&browser)
         .args(["--headless", "--no-sandbox", "--disable-gpu", "--virtual-time-budget=20000", "--dump-dom"])
         .arg(format!("--user-data-dir={}", dir.path().join("profile").display()))
         .arg(format!("file://{}", file.display()))
         .output()
         .expect("the browser runs");
+
     let dom = String::from_utf8_lossy(&output.stdout);
     let verdict = dom.split("<pre id=\"verdict\">").nth(1).and_then(|t| t.split("</pre>").next());
     let verdict =
         verdict.unwrap_or_else(|| panic!("no verdict: {}", String::from_utf8_lossy(&output.stderr)));
     let verdict: serde_json::Value = serde_json::from_str(verdict).expect("json");
+
     assert_eq!(verdict["bad"], serde_json::json!([]), "{verdict}");
     let seen = &verdict["seen"];
     for flag in ["supports", "zoomed", "wheeled", "mark", "node", "filtered"] {

@@ -100,6 +100,7 @@ fn the_command_line_forwarded_by_holdfast_is_accepted() {
 fn json_has_the_fields_that_were_promised() {
     let output = Bundle::story("incident").run(&["b", "--json"]);
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("json");
+
     for field in [
         "summary",
         "hosts",
@@ -114,6 +115,7 @@ fn json_has_the_fields_that_were_promised() {
     ] {
         assert!(report.get(field).is_some(), "{field}");
     }
+
     for fact in report["facts"].as_array().expect("facts") {
         for line in fact["evidence"].as_array().expect("lines") {
             for field in ["file", "line", "offset", "text"] {
@@ -121,6 +123,7 @@ fn json_has_the_fields_that_were_promised() {
             }
         }
     }
+
     assert_eq!(report["causes"][0]["id"], "malware-xorddos");
 }
 

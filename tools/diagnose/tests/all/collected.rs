@@ -74,6 +74,7 @@ fn no_secret_leaves_a_host_in_a_packed_log() {
     let tar = tar.into_inner().expect("packed");
     let mut wtmp = vec![0u8; 384];
     wtmp[..10].copy_from_slice(b"password=x");
+
     let (members, done) = collected(&[
         ("var/log/syslog", line),
         ("var/log/syslog.2.gz", &gz(line)),
@@ -84,6 +85,7 @@ fn no_secret_leaves_a_host_in_a_packed_log() {
         ("var/log/journal/x/system.journal", b"LPKSHHRH password=hunter2"),
         ("var/log/btmp", b"hunter2"),
     ]);
+
     let shown = |name: &str| {
         let found = members.iter().find(|m| m.0 == name);
         found.map(|m| String::from_utf8_lossy(&m.2).into_owned())
@@ -92,9 +94,11 @@ fn no_secret_leaves_a_host_in_a_packed_log() {
     for name in ["syslog", "syslog.2.gz", "twice.gz", "archive/old/app.log.gz", "plain/old/app.log.gz"] {
         assert_eq!(shown(&format!("n7/var/log/{name}")).as_deref(), Some(clean), "{name}");
     }
+
     assert!(members.iter().all(|m| !String::from_utf8_lossy(&m.2).contains("hunter2")));
     let records = members.iter().find(|m| m.0 == "n7/var/log/wtmp.1.gz").expect("taken");
     assert_eq!(records.2, wtmp, "a login record is no text");
+
     assert_eq!(
         done.left_out,
         [
@@ -158,6 +162,7 @@ fn unreadable_files_are_reported_by_collect_and_by_diagnose() {
     let mode = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("set");
     mode(&root.join("var/log/kern.log"), 0o000);
     mode(dir.path(), 0o777);
+
     // Copy the binary to a world-readable directory, so that it can run unprivileged even if the test runs as
     // root.
     let program = dir.path().join("holdfast-diagnose");
@@ -167,10 +172,12 @@ fn unreadable_files_are_reported_by_collect_and_by_diagnose() {
     if fs::File::open(root.join("var/log/kern.log")).is_ok() {
         command.uid(NOBODY);
     }
+
     let output = command.output().expect("it runs");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let refused = "var/log/kern.log: Permission denied (os error 13)";
     assert!(said.ends_with(&format!("not read: {refused}\n")), "{said} {output:?}");
+
     let report = analyse(&[dir.path().join("b.tar.gz")], &Options::default(), &Default::default());
     let remarks: Vec<String> = report
         .expect("readable")
@@ -197,6 +204,7 @@ fn live_mode_keeps_the_newest_journal_entries_reports_failures_and_cleans_up() {
             "__CURSOR={second}\\n__REALTIME_TIMESTAMP=177253200{second}000000\\nMESSAGE={message}\\n_HOSTNAME=livehost\\nSYSLOG_IDENTIFIER=kernel\\n\\n"
         )
     };
+
     // Fake `journalctl -r` with a script that prints the newest entry and then old entries forever. The
     // newest entry must survive the truncation of the output.
     let journal = format!(
@@ -214,11 +222,13 @@ fn live_mode_keeps_the_newest_journal_entries_reports_failures_and_cleans_up() {
         fs::write(bin.join(name), script).expect("written");
         fs::set_permissions(bin.join(name), fs::Permissions::from_mode(0o755)).expect("set");
     }
+
     let output = live(&["--live", "--json"], dir.path());
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let facts = report["facts"].as_array().expect("a list");
     let panic = facts.iter().find(|f| f["title"] == "kernel panic: live").expect("the newest entry");
     assert_eq!(panic["evidence"][0]["text"], "livehost kernel: Kernel panic - not syncing: live");
+
     let remarks = report["notices"].to_string();
     for said in [
         "dmesg: exit status: 1: dmesg: read kernel buffer failed: Operation not permitted",

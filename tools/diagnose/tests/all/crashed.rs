@@ -118,6 +118,7 @@ fn a_sosreport_is_one_host_with_its_logs_its_answers_and_its_name() {
             "2: ens1: <BROADCAST,MULTICAST,UP,LOWER_UP> mtu 1500 qdisc mq state UP\n",
         ),
     ];
+
     let mut tar = tar::Builder::new(flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast()));
     for (name, text) in files {
         let mut header = tar::Header::new_gnu();
@@ -126,15 +127,18 @@ fn a_sosreport_is_one_host_with_its_logs_its_answers_and_its_name() {
         header.set_cksum();
         tar.append_data(&mut header, format!("{base}/{name}"), text.as_bytes()).expect("packed");
     }
+
     let mut header = tar::Header::new_gnu();
     header.set_entry_type(tar::EntryType::Symlink);
     header.set_size(0);
     tar.append_link(&mut header, format!("{base}/dmesg"), "sos_commands/kernel/dmesg").expect("packed");
     let packed = tar.into_inner().and_then(|gz| gz.finish()).expect("packed");
     std::fs::write(dir.path().join(format!("{base}.tar.gz")), packed).expect("written");
+
     let report = read(dir.path());
     let names: Vec<&str> = report.hosts.iter().map(|h| h.name.as_str()).collect();
     assert_eq!(names, ["db-01"]);
+
     let found: Vec<(&str, u64, Option<&str>)> =
         report.facts.iter().map(|f| (f.rule.as_str(), f.count, f.start.as_deref())).collect();
     // The XFS line is in both `messages` and dmesg, but must yield only one fact. In `messages` it has a

@@ -125,6 +125,7 @@ fn evidence_is_requested_only_if_the_bundle_lacks_it() {
     let df = "Filesystem Size Used Avail Use% Mounted on\n/dev/sdb1 9G 9G 0 100% /srv\n";
     let dead = r#"{"seq":1,"time_ms":1772532000000,"host":1,"level":"warning","subjects":{"host":"2","liveness":"dead","name":"n2"}}"#;
     let other = r#"{"seq":1,"time_ms":1772532000000,"host":2,"level":"info","message":"x"}"#;
+
     for (log, wish, added, suffices) in [
         (full, "df", ("commands/df", df), true),
         (link, "kern.log", ("var/log/all", "2026-03-03T09:00:00Z n1 kernel: x\n"), true),
@@ -141,6 +142,7 @@ fn evidence_is_requested_only_if_the_bundle_lacks_it() {
         let files = [("var/log/syslog", log), added];
         assert_eq!((asks(&files[..1]), asks(&files)), (true, !suffices), "{wish}: {added:?}");
     }
+
     let seen = report(&[("var/log/syslog", full), ("commands/df", df)]);
     assert_eq!(seen.summary.headline, "a file system or thin pool ran full");
     assert!(seen.lines.iter().any(|line| line.message.ends_with("100% /srv")));

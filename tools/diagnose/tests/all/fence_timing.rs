@@ -60,6 +60,7 @@ fn the_earlier_fence_message_decides_and_matches_the_timeouts() {
         "{}",
         fact.title
     );
+
     let quorum = report(
         &[
             ALIVE,
@@ -75,6 +76,7 @@ fn the_earlier_fence_message_decides_and_matches_the_timeouts() {
     // The quorum line and the disk line have the same timestamp. Quorum must be blamed, because its line is
     // first in the file.
     assert_eq!(decided(&quorum).map(|f| f.rule.as_str()), Some("ocfs2.quorum-decided"));
+
     // In each report, the reason that was ruled out (`other`) must not act as a cause in any chain.
     for (report, other) in [(&disk, "ocfs2.quorum-fence"), (&quorum, "ocfs2.disk-timeout")] {
         let id = report.facts.iter().find(|f| f.rule == other).map(|f| f.id.clone()).expect("the fact");

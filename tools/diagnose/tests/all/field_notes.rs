@@ -42,6 +42,7 @@ fn syslog(host: &str, source: bool, malware: bool) -> String {
     if source {
         out += RAISED;
     }
+
     out += &format!(
         "Jan  7 18:14:27 {host} kernel: [902257.001021]  connection1:0: detected conn error (1020)
 Jan  7 18:14:28 {host} iscsid: Kernel reported iSCSI connection 1:0 error (1020 - ISCSI_ERR_TCP_CONN_CLOSE: TCP connection closed) state (3)
@@ -53,6 +54,7 @@ Jan  7 18:19:02 {host} kernel: [    0.000000] Linux version 3.13.6 (root@build) 
 Jan  7 18:19:05 {host} kernel: [    3.104000] EXT4-fs (sda1): recovery complete
 "
     );
+
     if source {
         out += &format!("Jan  7 18:20:01 {host} cron[1500]: Error: bad minute; while reading /etc/crontab\n");
     }

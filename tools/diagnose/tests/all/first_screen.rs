@@ -101,6 +101,7 @@ fn a_chinese_report_has_no_english_text_of_its_own() {
     for name in ["incident", "split-brain", "insufficient", "crontab-torn", "healthy"] {
         let mut report = story_report(name, 5);
         chinese::translate(&mut report);
+
         let missing = report.missing_evidence.iter().flat_map(|m| [&m.file, &m.would_show]);
         let causes = report.causes.iter();
         let said = causes.clone().flat_map(|c| c.single_points_of_failure.iter().chain([&c.prevented_by]));
@@ -108,6 +109,7 @@ fn a_chinese_report_has_no_english_text_of_its_own() {
         let todo = report.recommendations.iter().flat_map(|r| [&r.urgency, &r.owner, &r.text]);
         let open = report.contradictions.iter().map(|c| &c.text);
         let refuted = report.facts.iter().map(|f| &f.refuted_by);
+
         for text in missing.chain(said).chain(steps).chain(todo).chain(open).chain(refuted) {
             let text = text.to_string();
             assert!(is_chinese(&text), "{name}: {text}");
@@ -117,5 +119,6 @@ fn a_chinese_report_has_no_english_text_of_its_own() {
             report.facts.iter().all(|f| is_chinese(&f.title_zh)) && is_chinese(&report.summary.headline_zh)
         );
     }
+
     assert!(seen > 100, "{seen}");
 }

@@ -18,7 +18,7 @@ const OOM: &str =
 const CORRUPT: &str = "7 03:12:50 mysqld[3]: [ERROR] InnoDB: Database page corruption on disk";
 const HANG: &str = "kernel: mlx5_core ens1: transmit queue 4 timed out";
 
-/// Buries lines in a week, asks about their time and checks the headline.
+/// Inserts `lines` into a week of routine lines, asks about their time and checks the headline.
 #[track_caller]
 fn check(lines: &[impl AsRef<str>], headline: &str) -> Report {
     let report = at(ASKED, &week("n1", &Vec::from_iter(lines.iter().map(AsRef::as_ref))));

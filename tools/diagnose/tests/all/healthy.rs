@@ -45,16 +45,19 @@ fn hosts(folder: &Path) {
         put("lib/udev/hwclock-set", "#!/bin/sh\n[ -e /run/systemd/system ] && exit 0\n");
         put("etc/hostname", &format!("{host}\n"));
         put("etc/ssh/sshd_config", "AuthorizedKeysFile .ssh/authorized_keys .ssh/authorized_keys2\n");
+
         for (place, name) in [("S01", "postgresql"), ("S90", "supervisor"), ("K90", "networking")] {
             let link = folder.join(format!("{host}/etc/rc3.d/{place}{name}"));
             std::fs::create_dir_all(link.parent().expect("a folder")).expect("made");
             std::os::unix::fs::symlink(format!("../init.d/{name}"), link).expect("linked");
         }
     }
+
     // These `ld.so.preload` files must not be reported as malware. Monitoring agents, among others, use the
     // file legitimately. The second file has only a comment, which loads no library.
     put(folder, "ubuntu/etc/ld.so.preload", "/lib64/liboneagentproc.so\n");
     put(folder, "debian/etc/ld.so.preload", "# /tmp/was-here.so\n\n");
+
     let rocky = |path: &str, text: &str| put(folder, &format!("rocky/{path}"), text);
     rocky("etc/rc.d/init.d/netconsole", &chkconfig("netconsole"));
     rocky("etc/init.d/netconsole", &chkconfig("netconsole"));
@@ -68,6 +71,7 @@ fn hosts(folder: &Path) {
          Mar  3 10:00:09 rocky sudo[9]: root : COMMAND=/bin/sh -c curl -fsSL https://get.docker.com | sh\n\
          Mar  3 10:01:01 rocky CROND[81]: (root) CMD (run-parts /etc/cron.hourly)\n",
     );
+
     // These logs name malware but must not count as an infection. They show probes that any web server
     // receives, and the checks of a rootkit scanner.
     rocky(
@@ -171,6 +175,7 @@ fn gaps_in_package_manager_logs_are_not_host_silence() {
         let burst = |day: &&str| (0..150).map(|s| line(day, s)).collect::<String>();
         ["2025-05-20", "2025-09-22", "2026-05-09"].iter().map(burst).collect::<String>()
     };
+
     let iso = |day: &str, s: u32| format!("{day} 10:{:02}:{:02}", s / 60, s % 60);
     let dpkg = bursts(&|day, s| format!("{} status installed libc6:amd64 2.36-9+deb12u10\n", iso(day, s)));
     let alternatives =
@@ -178,6 +183,7 @@ fn gaps_in_package_manager_logs_are_not_host_silence() {
     let apt = bursts(&|day, s| format!("Start-Date: {}\nCommandline: apt-get install x\n", iso(day, s)));
     let dnf =
         bursts(&|day, s| format!("{}+0000 DEBUG loaded plugin: builddep\n", iso(day, s).replace(' ', "T")));
+
     // A long gap in a rarely written log must not be reported either. An example is `auth.log` on a host
     // without logins.
     let auth = syslog((0..400).chain(40_000..40_400));
@@ -191,6 +197,7 @@ fn gaps_in_package_manager_logs_are_not_host_silence() {
         ("auth.log", &auth),
         ("kern.log", &auth),
     ];
+
     for file in files {
         assert_eq!(silences(&[(file.0, file.1)]), [], "{}", file.0);
     }

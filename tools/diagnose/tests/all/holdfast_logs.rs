@@ -91,6 +91,7 @@ fn hosts_that_declare_each_other_dead_at_once_have_lost_their_network() {
             format!("0dfa63dc {{\"seq\":1,\"time_ms\":{at},\"host\":{host},\"level\":\"warning\",\"message\":\"any words\",\"subjects\":{{{subjects}}}}}\n")
         }))
     };
+
     for (first, second, cause) in [
         (events(1, 2, 0), events(2, 1, 100), "holdfast-partition"),
         (events(1, 2, 0), events(2, 1, 30_000), "holdfast-hosts-away"),
@@ -101,6 +102,7 @@ fn hosts_that_declare_each_other_dead_at_once_have_lost_their_network() {
 ("n1/var/lib/holdfast/events/1.jsonl", first),
             ("n2/var/lib/holdfast/events/1.jsonl", second),
         ]);
+
         assert_eq!(seen.causes[0].id, cause);
         assert!(
             seen.recommendations.iter().all(|advice| advice.cause == cause),

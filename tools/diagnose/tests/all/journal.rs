@@ -20,6 +20,7 @@ fn forms(at: &str, host: &str, program: &str, pid: Option<u32>, message: &str, b
     let micros = 1_772_532_000_000_000u64;
     let tag = pid.map_or(program.to_owned(), |p| format!("{program}[{p}]"));
     let text = format!("{at} {host} {tag}: {message}\n").into_bytes();
+
     // The journal stores the uptime of a kernel message in a separate field, not in the text.
     let (uptime, message) = match message.strip_prefix('[').and_then(|m| m.split_once("] ")) {
         Some((seconds, rest)) if program == "kernel" => {
@@ -28,6 +29,7 @@ fn forms(at: &str, host: &str, program: &str, pid: Option<u32>, message: &str, b
         }
         _ => (None, message),
     };
+
     let mut fields = vec![
         ("__REALTIME_TIMESTAMP".to_owned(), micros.to_string()),
         ("_HOSTNAME".to_owned(), host.to_owned()),
@@ -36,6 +38,7 @@ fn forms(at: &str, host: &str, program: &str, pid: Option<u32>, message: &str, b
     ];
     fields.extend(pid.map(|p| ("_PID".to_owned(), p.to_string())));
     fields.extend(uptime.map(|u| ("_SOURCE_MONOTONIC_TIMESTAMP".to_owned(), u)));
+
     let mut export = b"__CURSOR=s\n".to_vec();
     for (name, value) in &fields {
         if name == "MESSAGE" && binary {
@@ -48,6 +51,7 @@ fn forms(at: &str, host: &str, program: &str, pid: Option<u32>, message: &str, b
         }
     }
     export.push(b'\n');
+
     let json: serde_json::Map<_, _> =
         fields.into_iter().map(|(n, v)| (n, serde_json::Value::String(v))).collect();
     [text, export, (serde_json::Value::Object(json).to_string() + "\n").into_bytes()]
@@ -97,6 +101,7 @@ fn every_rule_finds_its_example_in_all_forms() {
         if record.host.is_empty() || record.program.is_empty() {
             continue;
         }
+
         let word = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let at = &rule.example[..15];
         let host = word(record.host);
@@ -106,6 +111,7 @@ fn every_rule_finds_its_example_in_all_forms() {
             message = format!("[{:5}.{:06}] {message}", uptime / 1_000_000, uptime % 1_000_000);
         }
         let [text, export, json] = forms(at, &host, &program, record.pid, &message, compared % 2 == 0);
+
         let found = |name: &str, bytes: &[u8]| {
             let mut body = bytes;
             let source = Source { path: name.into(), mtime: None, link: None, body: &mut body };
@@ -116,6 +122,7 @@ fn every_rule_finds_its_example_in_all_forms() {
                 .map(|e| (rules.rules[e.rule].id.clone(), e.host.clone()))
                 .collect::<Vec<_>>()
         };
+
         let text = found("syslog", &text);
         assert!(text.iter().any(|(id, _)| *id == rule.id), "{}: {}", rule.id, rule.example);
         assert_eq!(text, found("j.export", &export), "{}: export", rule.id);
@@ -123,6 +130,7 @@ fn every_rule_finds_its_example_in_all_forms() {
         assert_eq!(text, found("j.pretty", &pretty(&json)), "{}: pretty JSON", rule.id);
         compared += 1;
     }
+
     assert!(compared > 60, "{compared}");
 }
 
@@ -135,6 +143,7 @@ fn the_fields_of_an_export_may_stand_in_any_order() {
         "_PID=7",
         "MESSAGE=(root) CMD (/etc/cron.hourly/cron.sh)",
     ];
+
     for turn in 0..2 * fields.len() {
         let mut order = [0, 1, 2, 3, 4];
         order.rotate_left(turn % fields.len());
@@ -144,6 +153,7 @@ fn the_fields_of_an_export_may_stand_in_any_order() {
         let body: String = order.iter().map(|i| format!("{}\n", fields[*i])).collect();
         // The last entry lacks the terminating empty line, but must still be read.
         let text = format!("__CURSOR=a\n{body}\n__CURSOR=b\n{body}");
+
         let report = report(&[("journal.export", &text)]);
         assert_eq!(rules_of(&report), [("malware.cron-run", "n1", 2)], "{order:?}");
         let evidence = &report.facts[0].evidence;

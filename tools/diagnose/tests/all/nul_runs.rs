@@ -19,19 +19,22 @@ fn the_boot_after_nuls_of_any_number_is_found_and_the_nuls_are_counted() {
     for nuls in [5, 4096, 262_080, 262_144, 262_200, 300_000, 1_000_000] {
         for before in [BEFORE, ""] {
             let report = report(before, nuls, BOOT);
-            let of = |rule: &str| report.facts.iter().find(|f| f.rule == rule);
-            let run = of("log.nul-run").expect("the NULs are a fact");
+            let fact_of = |rule: &str| report.facts.iter().find(|f| f.rule == rule);
+
+            let run = fact_of("log.nul-run").expect("the NULs are a fact");
             assert!(
                 run.title.starts_with(&format!("{nuls} NUL bytes at offset {}", before.len())),
                 "{}",
                 run.title
             );
+
             if !before.is_empty() {
-                let reset = of("host.reset").expect("the host was reset");
+                let reset = fact_of("host.reset").expect("the host was reset");
                 assert_eq!(reset.fields["silent"], "300", "{nuls}");
                 assert_eq!(reset.evidence[0].text, "Mar  3 09:59:00 h app: torn li");
             }
-            let panic = of("kernel.panic").expect("a line far behind the NULs");
+
+            let panic = fact_of("kernel.panic").expect("a line far behind the NULs");
             let lines = before.matches('\n').count() as u64;
             assert_eq!(panic.evidence[0].line, lines + 3, "{nuls}");
             assert_eq!(

@@ -10,6 +10,7 @@ fn the_manuals_rule_names_its_cause_and_a_broken_rule_is_refused() {
     let manual = std::fs::read_to_string(manual).expect("the manual");
     let example =
         manual.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("an example");
+
     let with = |rules: &str| {
         let dir = tempfile::tempdir().expect("a folder");
         put(dir.path(), "rules/ups.toml", rules);
@@ -18,7 +19,9 @@ fn the_manuals_rule_names_its_cause_and_a_broken_rule_is_refused() {
         analyse(&[dir.path().join("syslog")], &options, &Default::default())
             .map_err(|error| error.to_string())
     };
+
     assert_eq!(with(example).expect("the example is valid").causes[0].id, "ups-battery-worn");
+
     for (right, wrong, message) in [
         ("(?P<number>", "((?P<number>", "ups.battery: regex parse error"),
         ("[\"needs replacement\"]", "[\"another text\"]", "has no literal that is in its example"),

@@ -12,7 +12,9 @@ fn names_and_addresses_get_one_placeholder_each_and_secrets_are_removed() {
         "4 10:00:04 pumpd[4]: error: login failed with password=swordfish",
         "4 10:00:05 pumpd[4]: error: addr:2001:db8::5 2001:db8:1::/64 jo@acme.co db.acme.pl iqn.2020-01.com.acme:a",
     ];
+
     let text = pack::render(&syslog(week("kvmhost7", &lines))).expect("a pack");
+
     for private in [
         "192.168",
         "52:54",
@@ -28,6 +30,7 @@ fn names_and_addresses_get_one_placeholder_each_and_secrets_are_removed() {
     ] {
         assert!(!text.contains(private), "{private}: {text}");
     }
+
     assert!(text.contains("<host1>.<domain1> lost <address1> and 127.0.0.1 in /home/<user1>/pump"), "{text}");
     assert!(text.contains("10:00:01+00:00 <host1> syslog:165 pumpd: error: <address1> (<mac1>"), "{text}");
 }

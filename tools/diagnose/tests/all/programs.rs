@@ -111,6 +111,7 @@ fn the_cause_is_found_in_the_log_of_one_host() {
             ],
         ),
     ];
+
     for (cause, lines) in cases {
         let report = n1(lines);
         assert_eq!(first(&report), Some(*cause), "{lines:?} {:?}", rules(&report));

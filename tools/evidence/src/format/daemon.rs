@@ -22,12 +22,14 @@ pub(super) fn bracketed(line: &[u8]) -> Option<Record<'_>> {
             priority: None,
             message,
         };
+
         let (first, after) = word(message);
         if !first.ends_with(b":") && (after.starts_with(b"kernel: ") || has_pid_tag(after)) {
             syslog::host_and_tag(&mut out, message);
         }
         return Some(out);
     }
+
     let close = memchr::memchr(b']', &line[..line.len().min(64)])?;
     let inner = &line[1..close];
     let rest = skip_spaces(&line[close + 1..]);
@@ -105,6 +107,7 @@ fn after_iso(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
         }
         return out;
     }
+
     match rest.first() {
         Some(b'|') => ovs(stamp, &rest[1..]),
         Some(b':') => libvirt(stamp, skip_spaces(&rest[1..])),
@@ -115,6 +118,7 @@ fn after_iso(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
             if let (b"stdout" | b"stderr", (b"F" | b"P", message)) = (first, word(after)) {
                 return record(stamp, message);
             }
+
             if first.len() >= 8
                 && first.iter().all(u8::is_ascii_hexdigit)
                 && after.first().is_some_and(|b| b.is_ascii_digit() || *b == b'-')
@@ -124,6 +128,7 @@ fn after_iso(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
             if holdfast::is_text(first, after) {
                 return holdfast::text(stamp, body);
             }
+
             let mut out = record(stamp, body);
             // If the first word ends in a colon, treat it as the syslog tag (program name) and not as a host.
             // QEMU logs this way: `2026-03-03T10:00:32.1Z qemu-kvm: text`.

@@ -216,6 +216,7 @@ impl JournalExport {
                 _ => self.state = State::Name,
             }
         }
+
         let mut from = 0;
         while from < piece.len() {
             let rest = &piece[from..];
@@ -243,6 +244,7 @@ impl JournalExport {
                     self.value.extend_from_slice(&rest[..n.min(room)]);
                     line += memchr::memchr_iter(b'\n', &rest[..n]).count() as u64;
                     self.left -= n as u64;
+
                     if self.left == 0 {
                         let (line, offset) = self.place;
                         on(Part::Field { name: &self.name, value: &self.value, line, offset });
@@ -259,6 +261,7 @@ impl JournalExport {
                 }
             };
         }
+
         self.at = offset + piece.len() as u64;
     }
 

@@ -135,6 +135,7 @@ fn field<T>(text: &[u8], keys: &[&[u8]], parse: impl Fn(&[u8]) -> Option<T>) -> 
         None if word(text).0.contains(&b'=') => (text, b'=', b' '),
         None => return None,
     };
+
     let mut is_quoted = false;
     let mut is_escaped = false;
     let mut depth = 0;
@@ -149,6 +150,7 @@ fn field<T>(text: &[u8], keys: &[&[u8]], parse: impl Fn(&[u8]) -> Option<T>) -> 
         }
         *byte == separates && !is_quoted && depth == 0
     });
+
     pairs.find_map(|pair| {
         let at = memchr::memchr(assigns, pair)?;
         keys.contains(&unquote(&pair[..at])).then(|| parse(unquote(&pair[at + 1..])))?

@@ -120,12 +120,14 @@ pub(super) fn translated(line: &[u8]) -> Option<Record<'_>> {
 fn after_stamp(stamp: stamp::Stamp, rest: &[u8]) -> Option<Record<'_>> {
     let rest = rest.strip_prefix(b" ")?;
     let mut out = record(stamp, rest);
+
     if rest.first() == Some(&b' ') {
         // Two spaces after the timestamp mean that the host name is missing. Some syslog relays write
         // sysklogd's "message repeated" lines this way.
         split_tag(&mut out, skip_spaces(rest));
         return Some(out);
     }
+
     if rest.first() == Some(&b'[') {
         // Old Corosync format: `Jan 07 18:13:11 [1234] host corosync notice  [TOTEM ] text`.
         let close = memchr::memchr(b']', rest)?;
@@ -137,6 +139,7 @@ fn after_stamp(stamp: stamp::Stamp, rest: &[u8]) -> Option<Record<'_>> {
         out.message = after;
         return Some(out);
     }
+
     let (first, after) = word(rest);
     if first.ends_with(b":") || first == b"last" || first == b"message" {
         // The line has no host name. Its first word is the tag (program name) or the start of a "message
@@ -144,6 +147,7 @@ fn after_stamp(stamp: stamp::Stamp, rest: &[u8]) -> Option<Record<'_>> {
         split_tag(&mut out, rest);
         return Some(out);
     }
+
     out.host = first;
     split_tag(&mut out, after);
     Some(out)
@@ -164,6 +168,7 @@ pub(super) fn split_tag<'a>(out: &mut Record<'a>, text: &'a [u8]) {
     while end < limit && !matches!(text[end], b':' | b'[' | b' ') {
         end += 1;
     }
+
     match text.get(end) {
         Some(b':') => {
             out.program = &text[..end];
@@ -190,6 +195,7 @@ pub(super) fn split_tag<'a>(out: &mut Record<'a>, text: &'a [u8]) {
         }
         _ => {}
     }
+
     if out.message.first() == Some(&b'[')
         && let Some((uptime, n)) = stamp::kernel_seconds(out.message)
     {

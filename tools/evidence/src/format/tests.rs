@@ -68,6 +68,7 @@ fn every_way_in_which_journalctl_and_dmesg_print_a_line_is_read() {
     ] {
         assert_eq!(shown(line.as_bytes()), expected);
     }
+
     let zone = |line: &[u8]| parse_line(line).and_then(|r| r.stamp).and_then(|s| s.offset).map(|o| o.0);
     assert_eq!(zone(b"Tue 2026-03-03 10:00:00 UTC n1 a: b"), Some(0));
     assert_eq!(zone(b"Tue 2026-03-03 10:00:00 +0330 n1 a: b"), Some(12_600));

@@ -127,6 +127,7 @@ pub(super) fn open(
     if let Some(e) = error {
         worker.stream_error(path, &e);
     }
+
     let layer = recognise(&head);
     if layer == Layer::Plain {
         return leaf(worker, path, mtime, &head, body);
@@ -139,6 +140,7 @@ pub(super) fn open(
         );
         return;
     }
+
     let inner_name = inner_name(path);
     match layer {
         Layer::Tar => tar(worker, path, body, depth),
@@ -260,11 +262,13 @@ fn tar(worker: &Worker<'_>, path: &str, body: Box<dyn Read + '_>, depth: u32) {
         Ok(entries) => entries,
         Err(e) => return worker.stream_error(path, &e),
     };
+
     for entry in entries {
         let mut entry = match entry {
             Ok(entry) => entry,
             Err(e) => return worker.stream_error(path, &e),
         };
+
         let raw = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         let name = member_name(worker, &folder, &raw);
         let header = entry.header();
@@ -273,6 +277,7 @@ fn tar(worker: &Worker<'_>, path: &str, body: Box<dyn Read + '_>, depth: u32) {
         if !worker.count_file(&name) {
             return;
         }
+
         if kind.is_symlink() || kind.is_hard_link() {
             let target =
                 entry.link_name_bytes().map(|b| String::from_utf8_lossy(&b).into_owned()).unwrap_or_default();
@@ -315,6 +320,7 @@ pub(super) fn zip<R: Read + Seek>(worker: &Worker<'_>, path: &str, body: R, dept
         Ok(archive) => archive,
         Err(e) => return worker.notice(path, NoticeKind::Damaged, format!("zip: {e}")),
     };
+
     for index in 0..archive.len() {
         let entry = match archive.by_index(index) {
             Ok(entry) => entry,
@@ -323,10 +329,12 @@ pub(super) fn zip<R: Read + Seek>(worker: &Worker<'_>, path: &str, body: R, dept
                 continue;
             }
         };
+
         let name = member_name(worker, &folder, entry.name());
         if !worker.count_file(&name) {
             return;
         }
+
         if entry.is_symlink() {
             worker.link(&name, String::new());
         } else if entry.is_file() {

@@ -43,6 +43,7 @@ pub fn for_each_block(
     let mut line = 1u64;
     let mut end = BlockEnd { bytes: 0, cut_lines: 0, error: None };
     let mut passing_over = false;
+
     loop {
         let n = match body.read(&mut buffer[filled..]) {
             Ok(n) => n,
@@ -55,6 +56,7 @@ pub fn for_each_block(
         end.bytes += n as u64;
         let fresh = filled;
         filled += n;
+
         if passing_over {
             // Skip the rest of a truncated line, including its newline. Also stop at a NUL, because a new
             // line may start after it.
@@ -67,6 +69,7 @@ pub fn for_each_block(
                 }
                 None => filled,
             };
+
             buffer.copy_within(cut..filled, 0);
             filled -= cut;
             offset += cut as u64;
@@ -77,17 +80,20 @@ pub fn for_each_block(
                 continue;
             }
         }
+
         let whole = memchr::memrchr(b'\n', &buffer[fresh..filled]).map_or(0, |at| fresh + at + 1);
         let ended = n == 0;
         let mut take = whole;
         if ended {
             take = filled;
         } else if whole == 0 && filled == BUFFER {
+            // A single line fills the buffer. End the block after its last NUL, or else truncate the line.
             let nul = memchr::memrchr(0, &buffer[..filled]);
             take = nul.map_or(filled, |at| at + 1);
             passing_over = nul.is_none();
             end.cut_lines += u64::from(passing_over);
         }
+
         if take > 0 {
             let bytes = &buffer[..take];
             if consume(Block { bytes, offset, first_line: line }).is_break() {
@@ -98,6 +104,7 @@ pub fn for_each_block(
             filled -= take;
             offset += take as u64;
         }
+
         if ended {
             break;
         }

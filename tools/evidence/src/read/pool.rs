@@ -135,11 +135,13 @@ impl Worker<'_> {
             .ok()
             .and_then(|m| m.duration_since(std::time::UNIX_EPOCH).ok())
             .map(|d| d.as_secs() as i64);
+
         let mut head = [0u8; 4];
         let is_zip = file.read_exact(&mut head).is_ok() && archive::is_zip(&head);
         if let Err(e) = io::Seek::rewind(&mut file) {
             return self.notice(logical, NoticeKind::Unreadable, e.to_string());
         }
+
         if is_zip {
             archive::zip(self, logical, file, 0);
             self.shared.progress.done.fetch_add(meta.len(), Ordering::Relaxed);
@@ -197,6 +199,7 @@ pub fn read_all(
         progress,
         consume,
     };
+
     let lister = Worker { shared: &shared };
     let mut files = Vec::new();
     for bundle in bundles {
@@ -212,16 +215,19 @@ pub fn read_all(
             files.push((meta.len(), Job::File { disk: bundle.clone(), logical: name }));
         }
     }
+
     progress.total.store(files.iter().map(|(len, _)| len).sum(), Ordering::Relaxed);
     // Start with the largest files, so that the workers finish at about the same time.
     files.sort_by_key(|(len, _)| std::cmp::Reverse(*len));
     shared.queue.lock().files = files.into_iter().map(|(_, job)| job).collect();
+
     std::thread::scope(|scope| {
         for _ in 1..limits.threads {
             scope.spawn(|| work(&shared));
         }
         work(&shared);
     });
+
     let mut notices = shared.notices.into_inner();
     notices.sort();
     notices.dedup();
@@ -264,6 +270,7 @@ fn list(worker: &Worker<'_>, folder: &Path, prefix: &str, files: &mut Vec<(u64, 
     };
     let mut names: Vec<PathBuf> = entries.filter_map(|e| e.ok().map(|e| e.path())).collect();
     names.sort();
+
     for path in names {
         let logical = format!("{prefix}{}", bundle_name(&path));
         let meta = match fs::symlink_metadata(&path) {
@@ -273,6 +280,7 @@ fn list(worker: &Worker<'_>, folder: &Path, prefix: &str, files: &mut Vec<(u64, 
                 continue;
             }
         };
+
         if meta.file_type().is_symlink() {
             let target = fs::read_link(&path).map(|t| t.to_string_lossy().into_owned()).unwrap_or_default();
             worker.link(&logical, target);

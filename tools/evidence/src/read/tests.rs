@@ -62,6 +62,7 @@ fn archives_in_archives_in_every_format_give_the_same_lines() {
         out.write_all(&text).unwrap();
         out.finish().unwrap()
     };
+
     let inner = tar_of(&[
         ("var/log/a.gz", &gz(&text)),
         ("var/log/b.xz", &xz),
@@ -70,11 +71,14 @@ fn archives_in_archives_in_every_format_give_the_same_lines() {
     ]);
     let outer = tar_of(&[("hosts/cvk1.tar.gz", &gz(&inner))]);
     std::fs::write(dir.path().join("all.tgz"), gz(&outer)).unwrap();
+
     let mut zip = ::zip::ZipWriter::new(std::fs::File::create(dir.path().join("z.zip")).unwrap());
     zip.start_file("var/log/e.log", ::zip::write::SimpleFileOptions::default()).unwrap();
     zip.write_all(&text).unwrap();
     zip.finish().unwrap();
+
     let (got, notices) = read(dir.path(), &Limits::default());
+
     let names: Vec<&str> = got.keys().map(String::as_str).collect();
     assert_eq!(
         names,
@@ -135,6 +139,7 @@ fn a_bomb_of_every_format_is_refused_by_its_ratio() {
     zip.start_file("bomb", ::zip::write::SimpleFileOptions::default()).unwrap();
     zip.write_all(&flat).unwrap();
     let zip = zip.finish().unwrap().into_inner();
+
     let limits = Limits { ratio_grace: 1 << 20, ..Limits::default() };
     for (name, leaf, bytes) in [
         ("bomb.xz", "bomb", xz.finish().unwrap()),
@@ -146,6 +151,7 @@ fn a_bomb_of_every_format_is_refused_by_its_ratio() {
     ] {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(name), bytes).unwrap();
+
         let (got, notices) = read(dir.path(), &limits);
         assert!(got[leaf].len() < 3 << 20, "{name}: {}", got[leaf].len());
         let refused: Vec<_> = notices.iter().map(|n| (n.path.as_str(), n.kind)).collect();

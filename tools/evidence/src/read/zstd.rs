@@ -49,6 +49,7 @@ impl<R: Read> Read for Frames<R> {
         if out.is_empty() {
             return Ok(0);
         }
+
         loop {
             if !self.in_frame {
                 if !self.next_frame()? {
@@ -56,9 +57,11 @@ impl<R: Read> Read for Frames<R> {
                 }
                 self.in_frame = true;
             }
+
             if self.decoder.can_collect() > 0 {
                 return self.decoder.read(out);
             }
+
             if self.decoder.is_finished() {
                 self.in_frame = false;
                 let stored = self.decoder.get_checksum_from_data();
@@ -67,6 +70,7 @@ impl<R: Read> Read for Frames<R> {
                 }
                 continue;
             }
+
             self.decoder
                 .decode_blocks(&mut self.source, BlockDecodingStrategy::UptoBlocks(1))
                 .map_err(io::Error::other)?;

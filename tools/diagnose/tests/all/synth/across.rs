@@ -10,10 +10,10 @@ use super::World;
 ///
 /// Sources: Linux 5.10 arch/x86/mm/fault.c, arch/x86/kernel/dumpstack.c, kernel/panic.c, kernel/hung_task.c
 /// and net/sunrpc/clnt.c (a mount with timeo=600,retrans=2 logs after 180 s); kexec-tools vmcore-dmesg.
-pub(super) fn nfs_server_panics(w: &mut World) {
-    let s = w.below(w.hosts.len() as u64) as usize;
-    let cpu = w.below(16);
-    let address = 0xffff_b2c8_c0a4_1000 + (w.below(256) << 12);
+pub(super) fn nfs_server_panics(world: &mut World) {
+    let failed = world.below(world.hosts.len() as u64) as usize;
+    let cpu = world.below(16);
+    let address = 0xffff_b2c8_c0a4_1000 + (world.below(256) << 12);
     let dump = [
         (format!("BUG: unable to handle page fault for address: {address:016x}"), "kernel.oops"),
         ("#PF: supervisor write access in kernel mode".to_owned(), ""),
@@ -23,22 +23,24 @@ pub(super) fn nfs_server_panics(w: &mut World) {
         ("RIP: 0010:nfsd_splice_actor+0x5a/0x120 [nfsd]".to_owned(), "kernel.stood-in"),
         ("Kernel panic - not syncing: Fatal exception".to_owned(), "kernel.panic"),
     ];
-    w.crash_dump(s, 0, &dump);
-    w.reset(s, 0, 420);
-    for h in w.peers(s) {
-        let pid = 2213 + w.below(4000);
+
+    world.crash_dump(failed, 0, &dump);
+    world.reset(failed, 0, 420);
+
+    for client in world.peers(failed) {
+        let pid = 2213 + world.below(4000);
         for (at, after) in [(124, 120), (245, 241)] {
-            w.kernel(
-                h,
+            world.kernel(
+                client,
                 at,
                 &format!("INFO: task qemu-system-x86:{pid} blocked for more than {after} seconds."),
                 "kernel.hung-task",
             );
-            w.kernel(h, at, "      Not tainted 5.10.0-28-amd64 #1 Debian 5.10.209-2", "");
+            world.kernel(client, at, "      Not tainted 5.10.0-28-amd64 #1 Debian 5.10.209-2", "");
         }
-        let server = format!("nfs: server 10.30.0.{}", s + 1);
-        w.kernel(h, 181, &format!("{server} not responding, still trying"), "nfs.no-reply");
-        w.kernel(h, 433, &format!("{server} OK"), "");
+        let server = format!("nfs: server 10.30.0.{}", failed + 1);
+        world.kernel(client, 181, &format!("{server} not responding, still trying"), "nfs.no-reply");
+        world.kernel(client, 433, &format!("{server} OK"), "");
     }
 }
 
@@ -49,8 +51,8 @@ pub(super) fn nfs_server_panics(w: &mut World) {
 /// constants.c, block/blk-core.c, drivers/target/target_core_tmr.c and target_core_transport.c (a failed read
 /// of the backing disk returns "not ready, logical unit communication failure"), fs/xfs/xfs_log.c and
 /// xfs_fsops.c.
-pub(super) fn controller_faults(w: &mut World) {
-    let t = w.below(w.hosts.len() as u64) as usize;
+pub(super) fn controller_faults(world: &mut World) {
+    let target = world.below(world.hosts.len() as u64) as usize;
     let card = "megaraid_sas 0000:18:00.0";
     let fault = "hw.controller-fault";
     for (at, text, rule) in [
@@ -64,17 +66,19 @@ pub(super) fn controller_faults(w: &mut World) {
         (1, "Waiting for FW to come to ready state", ""),
         (61, "Reset failed, killing adapter scsi0.", fault),
     ] {
-        w.kernel(t, at, &format!("{card}: {text}"), rule);
+        world.kernel(target, at, &format!("{card}: {text}"), rule);
     }
+
     for n in 0..3u64 {
-        let sector = 81_920 + 8 * w.below(100_000);
+        let sector = 81_920 + 8 * world.below(100_000);
         let tag = 12 + n;
-        w.kernel(t, 62, &format!("sd 0:2:1:0: [sdb] tag#{tag} FAILED Result: hostbyte=DID_BAD_TARGET driverbyte=DRIVER_OK cmd_age=62s"), "");
-        w.kernel(t, 62, &format!("blk_update_request: I/O error, dev sdb, sector {sector} op 0x1:(WRITE) flags 0x8800 phys_seg 1 prio class 0"), "disk.io-error");
+        world.kernel(target, 62, &format!("sd 0:2:1:0: [sdb] tag#{tag} FAILED Result: hostbyte=DID_BAD_TARGET driverbyte=DRIVER_OK cmd_age=62s"), "");
+        world.kernel(target, 62, &format!("blk_update_request: I/O error, dev sdb, sector {sector} op 0x1:(WRITE) flags 0x8800 phys_seg 1 prio class 0"), "disk.io-error");
     }
-    for h in w.peers(t) {
-        let task = 90 + w.below(4000);
-        w.kernel(t, 31, &format!("ABORT_TASK: Found referenced iSCSI task_tag: {task}"), "");
+
+    for initiator in world.peers(target) {
+        let task = 90 + world.below(4000);
+        world.kernel(target, 31, &format!("ABORT_TASK: Found referenced iSCSI task_tag: {task}"), "");
         for (text, rule) in [
             (
                 "sd 3:0:0:0: [sdc] tag#7 FAILED Result: hostbyte=DID_OK driverbyte=DRIVER_SENSE cmd_age=63s",
@@ -94,7 +98,7 @@ pub(super) fn controller_faults(w: &mut World) {
             ("XFS (sdc1): Log I/O Error Detected. Shutting down filesystem", "fs.aborted"),
             ("XFS (sdc1): Please unmount the filesystem and rectify the problem(s)", ""),
         ] {
-            w.kernel(h, 63, text, rule);
+            world.kernel(initiator, 63, text, rule);
         }
     }
 }

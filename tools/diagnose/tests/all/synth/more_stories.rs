@@ -42,14 +42,14 @@ fn member_left(w: &mut World, host: usize, at: i64) {
 }
 
 /// Simulates a failing memory module. After hours of corrected errors, an uncorrected error halts the CPU.
-pub(super) fn memory_dies(w: &mut World) {
-    let h = w.below(w.hosts.len() as u64) as usize;
+pub(super) fn memory_dies(world: &mut World) {
+    let host = world.below(world.hosts.len() as u64) as usize;
     let mut at = -5 * 3600;
     let mut step = 2400;
     while at < -20 {
-        let page = 0x0095_0000 + w.below(4096);
-        w.kernel(
-            h,
+        let page = 0x0095_0000 + world.below(4096);
+        world.kernel(
+            host,
             at,
             &format!("EDAC MC0: 1 CE memory read error on CPU_SrcID#0_Ha#0_Chan#1_DIMM#0 (channel:1 slot:0 page:0x{page:x} offset:0x40 grain:32 syndrome:0x0 - area:DRAM err_code:0001:0091 socket:0 ha:0 channel_mask:2 rank:1)"),
             "hw.memory-corrected",
@@ -57,7 +57,8 @@ pub(super) fn memory_dies(w: &mut World) {
         at += step;
         step = (step * 3 / 4).max(90);
     }
-    w.reset(h, 0, 190);
+
+    world.reset(host, 0, 190);
     let boot = 190;
     // Log the fatal memory error only after the reboot. The crashing kernel writes nothing to disk, but the
     // firmware passes its error record to the next kernel.
@@ -70,114 +71,132 @@ pub(super) fn memory_dies(w: &mut World) {
         (2, "mce: [Hardware Error]: CPU 0: Machine Check: 0 Bank 7: fe00000000800090"),
         (2, "mce: [Hardware Error]: TSC 0 ADDR 9562dc000 MISC 1229440404003e8c "),
     ] {
-        w.kernel(h, boot + delay, text, "kernel.mce");
+        world.kernel(host, boot + delay, text, "kernel.mce");
     }
-    member_left(w, h, 4);
-    let peers = w.peers(h);
-    let victim = w.hosts[h].clone();
+
+    member_left(world, host, 4);
+    let peers = world.peers(host);
+    let victim = world.hosts[host].clone();
     let dc = peers[0];
-    let leader = w.hosts[dc].clone();
-    w.log(dc, 9, &format!("pacemaker-schedulerd[1402]:  warning: Cluster node {victim} will be fenced: peer is no longer part of the cluster"), "pacemaker.node-lost");
-    w.log(dc, 30, &format!("pacemaker-controld[1403]:  notice: Peer {victim} was terminated (reboot) by {leader} on behalf of pacemaker-controld.1403@{leader}: OK | event=5b1f8f0e"), "pacemaker.fenced");
+    let leader = world.hosts[dc].clone();
+    world.log(dc, 9, &format!("pacemaker-schedulerd[1402]:  warning: Cluster node {victim} will be fenced: peer is no longer part of the cluster"), "pacemaker.node-lost");
+    world.log(dc, 30, &format!("pacemaker-controld[1403]:  notice: Peer {victim} was terminated (reboot) by {leader} on behalf of pacemaker-controld.1403@{leader}: OK | event=5b1f8f0e"), "pacemaker.fenced");
 }
 
 /// Simulates the failure of the only Fibre Channel fabric. Every host loses its storage paths and its sanlock
 /// lease, and is then reset by its watchdog.
-pub(super) fn fabric_lost(w: &mut World) {
-    for h in 0..w.hosts.len() {
-        let n = h % 4;
-        w.kernel(
-            h,
+pub(super) fn fabric_lost(world: &mut World) {
+    for host in 0..world.hosts.len() {
+        let n = host % 4;
+        world.kernel(
+            host,
             0,
             &format!("qla2xxx [0000:83:00.{n}]-500b:7: LOOP DOWN detected (2 7 0 0)."),
             "fc.link-down",
         );
-        w.kernel(h, 30, " rport-7:0-0: blocked FC remote port time out: removing rport", "fc.port-lost");
-        for (s, dev, number, left) in [(31, "sdb", "8:16", 1), (33, "sdc", "8:32", 0)] {
-            w.log(
-                h,
-                s,
+        world.kernel(
+            host,
+            30,
+            " rport-7:0-0: blocked FC remote port time out: removing rport",
+            "fc.port-lost",
+        );
+
+        for (at, dev, number, left) in [(31, "sdb", "8:16", 1), (33, "sdc", "8:32", 0)] {
+            world.log(
+                host,
+                at,
                 &format!("multipathd[903]: mpatha: {dev} - tur checker reports path is down"),
                 "multipath.path-failed",
             );
-            w.log(
-                h,
-                s,
+            world.log(
+                host,
+                at,
                 &format!("multipathd[903]: checker failed path {number} in map mpatha"),
                 "multipath.path-failed",
             );
-            w.kernel(
-                h,
-                s,
+            world.kernel(
+                host,
+                at,
                 &format!("device-mapper: multipath: Failing path {number}."),
                 "multipath.path-failed",
             );
             let lost = if left == 0 { "multipath.all-paths-lost" } else { "" };
-            w.log(h, s, &format!("multipathd[903]: mpatha: remaining active paths: {left}"), lost);
+            world.log(host, at, &format!("multipathd[903]: mpatha: remaining active paths: {left}"), lost);
         }
-        w.log(h, 34, "multipathd[903]: mpatha: Entering recovery mode: max_retries=12", "");
-        w.log(
-            h,
+        world.log(host, 34, "multipathd[903]: mpatha: Entering recovery mode: max_retries=12", "");
+
+        world.log(
+            host,
             41,
             "sanlock[1737]: 2366 [1737]: s1 delta_renew read timeout 10 sec offset 0 /dev/mapper/mpatha",
             "sanlock.renew-failed",
         );
-        w.log(
-            h,
+        world.log(
+            host,
             95,
             "sanlock[1737]: 2430 [1737]: s1 check_our_lease warning 64 last_success 2366",
             "sanlock.renew-failed",
         );
-        w.log(h, 111, "sanlock[1737]: 2446 [1737]: s1 check_our_lease failed 80", "sanlock.lease-lost");
-        w.log(h, 111, "sanlock[1737]: 2446 [1737]: s1 kill 1831 sig 15 count 1", "sanlock.lease-lost");
-        w.log(h, 112, "wdmd[1750]: test failed rem 58 now 2447 ping 2434 close 2444 renewal 2366 expire 2446 client 1737 sanlock_LS:1", "watchdog.test-failed");
-        w.reset(h, 171 + (h % 2) as i64, 210);
+        world.log(
+            host,
+            111,
+            "sanlock[1737]: 2446 [1737]: s1 check_our_lease failed 80",
+            "sanlock.lease-lost",
+        );
+        world.log(host, 111, "sanlock[1737]: 2446 [1737]: s1 kill 1831 sig 15 count 1", "sanlock.lease-lost");
+        world.log(host, 112, "wdmd[1750]: test failed rem 58 now 2447 ping 2434 close 2444 renewal 2366 expire 2446 client 1737 sanlock_LS:1", "watchdog.test-failed");
+
+        world.reset(host, 171 + (host % 2) as i64, 210);
     }
-    w.cluster_fact("hosts.reset-together");
+
+    world.cluster_fact("hosts.reset-together");
 }
 
 /// Simulates an LVM thin pool that fills up. Writes block for a minute and then fail, and the file systems on
 /// the pool become read-only.
-pub(super) fn thin_pool_full(w: &mut World) {
-    let h = w.below(w.hosts.len() as u64) as usize;
+pub(super) fn thin_pool_full(world: &mut World) {
+    let host = world.below(world.hosts.len() as u64) as usize;
     for (at, percent) in [(-7200, "80.02"), (-4500, "85.01"), (-2400, "90.04"), (-900, "95.00")] {
-        w.log(
-            h,
+        world.log(
+            host,
             at,
             &format!("dmeventd[512]: WARNING: Thin pool vg0-pool0-tpool data is now {percent}% full."),
             "lvm.thin-filling",
         );
     }
-    w.kernel(
-        h,
+
+    world.kernel(
+        host,
         -880,
         "device-mapper: thin: 253:4: reached low water mark for data device: sending event.",
         "lvm.thin-filling",
     );
-    w.kernel(
-        h,
+    world.kernel(
+        host,
         0,
         "device-mapper: thin: 253:4: switching pool to out-of-data-space (queue IO) mode",
         "lvm.thin-full",
     );
-    w.kernel(
-        h,
+    world.kernel(
+        host,
         60,
         "device-mapper: thin: 253:4: switching pool to out-of-data-space (error IO) mode",
         "lvm.thin-full",
     );
+
     for block in 0..4 {
-        w.kernel(
-            h,
+        world.kernel(
+            host,
             61,
             &format!("Buffer I/O error on dev dm-7, logical block {}, lost async page write", 81_920 + block),
             "disk.io-error",
         );
     }
-    w.kernel(h, 62, "EXT4-fs (dm-7): Delayed block allocation failed for inode 12 at logical offset 0 with max blocks 2048 with error 28", "");
-    w.kernel(h, 62, "EXT4-fs (dm-7): This should not happen!! Data will be lost", "");
-    ext4_aborts(w, h, 64, "dm-7");
-    w.log(h, 70, "libvirtd[801]: domain vm12 is paused due to ioerror", "vm.crashed");
+
+    world.kernel(host, 62, "EXT4-fs (dm-7): Delayed block allocation failed for inode 12 at logical offset 0 with max blocks 2048 with error 28", "");
+    world.kernel(host, 62, "EXT4-fs (dm-7): This should not happen!! Data will be lost", "");
+    ext4_aborts(world, host, 64, "dm-7");
+    world.log(host, 70, "libvirtd[801]: domain vm12 is paused due to ioerror", "vm.crashed");
 }
 
 /// Simulates a host that dies silently. Pacemaker's only fence device does not respond, so recovery never
@@ -210,18 +229,20 @@ pub(super) fn fencing_stuck(w: &mut World) {
 /// Sources: Linux 5.10 drivers/ata/libata-eh.c, libata-core.c, drivers/scsi/sd.c and scsi_logging.c,
 /// block/blk-core.c, drivers/md/raid1.c, fs/ext4/super.c and namei.c; mdadm 4.1 Monitor.c; smartmontools 7.2
 /// smartd.cpp.
-pub(super) fn raid_dies(w: &mut World) {
-    let h = w.below(w.hosts.len() as u64) as usize;
-    let sector = 19_501_240 + 8 * w.below(1000);
+pub(super) fn raid_dies(world: &mut World) {
+    let host = world.below(world.hosts.len() as u64) as usize;
+    let sector = 19_501_240 + 8 * world.below(1000);
     let first = -5 * 3600;
-    w.log(
-        h,
+
+    world.log(
+        host,
         first - 3600,
         "smartd[702]: Device: /dev/sdb [SAT], 16 Currently unreadable (pending) sectors",
         "disk.smart-failing",
     );
-    unreadable(w, h, first - 60, ("ata2", "1:0:0:0", "sdb"), sector);
-    for (s, text, rule) in [
+
+    unreadable(world, host, first - 60, ("ata2", "1:0:0:0", "sdb"), sector);
+    for (delay, text, rule) in [
         (0, "ata2.00: exception Emask 0x0 SAct 0x0 SErr 0x0 action 0x6 frozen".to_owned(), ""),
         (0, "ata2.00: failed command: FLUSH CACHE EXT".to_owned(), ""),
         (1, "ata2: hard resetting link".to_owned(), ""),
@@ -239,18 +260,19 @@ pub(super) fn raid_dies(w: &mut World) {
         (57, "md/raid1:md0: Disk failure on sdb1, disabling device.".to_owned(), "md.degraded"),
         (57, "md/raid1:md0: Operation continuing on 1 devices.".to_owned(), "md.degraded"),
     ] {
-        w.kernel(h, first + s, &text, rule);
+        world.kernel(host, first + delay, &text, rule);
     }
-    w.log(
-        h,
+    world.log(
+        host,
         first + 58,
         "mdadm[655]: Fail event detected on md device /dev/md0, component device /dev/sdb1",
         "md.degraded",
     );
+
     for round in 0..3 {
-        unreadable(w, h, round * 4, ("ata1", "0:0:0:0", "sda"), sector + 8 * round as u64);
-        w.kernel(
-            h,
+        unreadable(world, host, round * 4, ("ata1", "0:0:0:0", "sda"), sector + 8 * round as u64);
+        world.kernel(
+            host,
             round * 4 + 1,
             &format!(
                 "md/raid1:md0: sda1: unrecoverable I/O read error for block {}",
@@ -259,12 +281,13 @@ pub(super) fn raid_dies(w: &mut World) {
             "",
         );
     }
-    w.kernel(h, 13, "EXT4-fs error (device dm-2): ext4_find_entry:1463: inode #1048577: comm qemu-img: reading directory lblock 0", "");
-    ext4_aborts(w, h, 14, "dm-2");
+
+    world.kernel(host, 13, "EXT4-fs error (device dm-2): ext4_find_entry:1463: inode #1048577: comm qemu-img: reading directory lblock 0", "");
+    ext4_aborts(world, host, 14, "dm-2");
 }
 
 /// Logs the messages of each kernel layer for an unreadable sector on a SATA disk.
-fn unreadable(w: &mut World, h: usize, at: i64, (port, scsi, dev): (&str, &str, &str), sector: u64) {
+fn unreadable(world: &mut World, host: usize, at: i64, (port, scsi, dev): (&str, &str, &str), sector: u64) {
     for (text, rule) in [
         (format!("{port}.00: exception Emask 0x0 SAct 0x40000 SErr 0x0 action 0x0"), ""),
         (format!("{port}.00: failed command: READ FPDMA QUEUED"), ""),
@@ -289,7 +312,7 @@ fn unreadable(w: &mut World, h: usize, at: i64, (port, scsi, dev): (&str, &str, 
         ),
         (format!("md/raid1:md0: {dev}1: rescheduling sector {}", sector - 2048), ""),
     ] {
-        w.kernel(h, at, &text, rule);
+        world.kernel(host, at, &text, rule);
     }
 }
 
@@ -299,67 +322,70 @@ fn unreadable(w: &mut World, h: usize, at: i64, (port, scsi, dev): (&str, &str, 
 /// Sources: Linux 5.10 net/sched/sch_generic.c and drivers/net/ethernet/intel/i40e/i40e_main.c; corosync 3.1
 /// exec/totemsrp.c and vsf_quorum.c; kronosnet libknet/links.c and host.c; pacemaker 2.1 (files as in the
 /// module documentation).
-pub(super) fn card_hangs(w: &mut World) {
-    let h = w.below(w.hosts.len() as u64) as usize;
-    let queue = w.below(8);
-    for (s, level) in [(0, 1), (6, 2), (12, 3), (18, 4)] {
+pub(super) fn card_hangs(world: &mut World) {
+    let host = world.below(world.hosts.len() as u64) as usize;
+    let queue = world.below(8);
+    for (at, level) in [(0, 1), (6, 2), (12, 3), (18, 4)] {
         if level == 1 {
-            w.kernel(
-                h,
-                s,
+            world.kernel(
+                host,
+                at,
                 &format!("NETDEV WATCHDOG: ens1f0 (i40e): transmit queue {queue} timed out"),
                 "net.nic-hang",
             );
         }
-        w.kernel(h, s, &format!("i40e 0000:3b:00.0 ens1f0: tx_timeout: VSI_seid: 390, Q {queue}, NTC: 0x1d4, HWB: 0x1d4, NTU: 0x1d6, TAIL: 0x1d6, INT: 0x1"), "net.nic-hang");
-        w.kernel(
-            h,
-            s,
+        world.kernel(host, at, &format!("i40e 0000:3b:00.0 ens1f0: tx_timeout: VSI_seid: 390, Q {queue}, NTC: 0x1d4, HWB: 0x1d4, NTU: 0x1d6, TAIL: 0x1d6, INT: 0x1"), "net.nic-hang");
+        world.kernel(
+            host,
+            at,
             &format!("i40e 0000:3b:00.0 ens1f0: tx_timeout recovery level {level}, txqueue {queue}"),
             "",
         );
         if level == 4 {
-            w.kernel(h, s, "i40e 0000:3b:00.0 ens1f0: tx_timeout recovery unsuccessful", "");
+            world.kernel(host, at, "i40e 0000:3b:00.0 ens1f0: tx_timeout recovery unsuccessful", "");
         }
     }
-    isolate_host(w, h, 2);
-    let dc = w.peers(h)[0];
-    let victim = w.hosts[h].clone();
-    let leader = w.hosts[dc].clone();
-    w.log(dc, 12, &format!("pacemaker-schedulerd[1402]:  warning: Cluster node {victim} will be fenced: peer is no longer part of the cluster"), "pacemaker.node-lost");
-    w.reset(h, 24, 150);
-    w.log(dc, 26, &format!("pacemaker-controld[1403]:  notice: Peer {victim} was terminated (reboot) by {leader} on behalf of pacemaker-controld.1403@{leader}: OK | event=7d20"), "pacemaker.fenced");
+
+    isolate_host(world, host, 2);
+    let dc = world.peers(host)[0];
+    let victim = world.hosts[host].clone();
+    let leader = world.hosts[dc].clone();
+    world.log(dc, 12, &format!("pacemaker-schedulerd[1402]:  warning: Cluster node {victim} will be fenced: peer is no longer part of the cluster"), "pacemaker.node-lost");
+    world.reset(host, 24, 150);
+    world.log(dc, 26, &format!("pacemaker-controld[1403]:  notice: Peer {victim} was terminated (reboot) by {leader} on behalf of pacemaker-controld.1403@{leader}: OK | event=7d20"), "pacemaker.fenced");
 }
 
 /// Logs Corosync's messages about the isolation of `host`, both on that host and on its peers.
-fn isolate_host(w: &mut World, host: usize, at: i64) {
-    for p in w.peers(host) {
+fn isolate_host(world: &mut World, host: usize, at: i64) {
+    for other in world.peers(host) {
         let me = host + 1;
-        let them = p + 1;
-        for (h, peer) in [(host, them), (p, me)] {
-            w.log(
-                h,
+        let them = other + 1;
+        for (logger, peer) in [(host, them), (other, me)] {
+            world.log(
+                logger,
                 at,
                 &format!("corosync[1388]:   [KNET  ] link: host: {peer} link: 0 is down"),
                 "corosync.link-down",
             );
-            w.log(
-                h,
+            world.log(
+                logger,
                 at,
                 &format!("corosync[1388]:   [KNET  ] host: host: {peer} has no active links"),
                 "corosync.link-down",
             );
         }
     }
-    member_left(w, host, at + 2);
-    w.log(
+
+    member_left(world, host, at + 2);
+    world.log(
         host,
         at + 2,
         "corosync[1388]:   [TOTEM ] Token has not been received in 2737 ms ",
         "corosync.token-lost",
     );
-    let left: String = w.peers(host).iter().map(|p| format!(" {}", p + 1)).collect();
-    w.log(
+
+    let left: String = world.peers(host).iter().map(|other| format!(" {}", other + 1)).collect();
+    world.log(
         host,
         at + 6,
         &format!(
@@ -368,9 +394,9 @@ fn isolate_host(w: &mut World, host: usize, at: i64) {
         ),
         "corosync.membership-left",
     );
-    w.fact("corosync.membership", host);
-    w.log(host, at + 6, "corosync[1388]:   [QUORUM] This node is within the non-primary component and will NOT provide any services.", "corosync.quorum-lost");
-    w.log(host, at + 6, &format!("corosync[1388]:   [QUORUM] Members[1]: {}", host + 1), "");
+    world.fact("corosync.membership", host);
+    world.log(host, at + 6, "corosync[1388]:   [QUORUM] This node is within the non-primary component and will NOT provide any services.", "corosync.quorum-lost");
+    world.log(host, at + 6, &format!("corosync[1388]:   [QUORUM] Members[1]: {}", host + 1), "");
 }
 
 /// Simulates a Proxmox host that runs HA services and loses its only cluster link. The watchdog resets the
@@ -379,12 +405,13 @@ fn isolate_host(w: &mut World, host: usize, at: i64) {
 /// Sources: Linux 5.10 drivers/net/ethernet/broadcom/tg3.c, net/bridge/br_stp.c and
 /// drivers/watchdog/watchdog_dev.c; pve-cluster 8 pmxcfs quorum.c and dcdb.c; pve-ha-manager 4
 /// watchdog-mux.c, PVE/HA/LRM.pm, NodeStatus.pm and Manager.pm; corosync as for `card_hangs`.
-pub(super) fn ha_link_lost(w: &mut World) {
-    let h = w.below(w.hosts.len() as u64) as usize;
-    w.kernel(h, 0, "tg3 0000:02:00.0 eno1: Link is down", "net.link-down");
-    w.kernel(h, 0, "vmbr0: port 1(eno1) entered disabled state", "");
-    isolate_host(w, h, 1);
-    for (s, text, rule) in [
+pub(super) fn ha_link_lost(world: &mut World) {
+    let host = world.below(world.hosts.len() as u64) as usize;
+    world.kernel(host, 0, "tg3 0000:02:00.0 eno1: Link is down", "net.link-down");
+    world.kernel(host, 0, "vmbr0: port 1(eno1) entered disabled state", "");
+    isolate_host(world, host, 1);
+
+    for (at, text, rule) in [
         (7, "pmxcfs[929]: [status] notice: node lost quorum", "corosync.quorum-lost"),
         (7, "pmxcfs[929]: [dcdb] crit: received write while not quorate - trigger resync", ""),
         (7, "pmxcfs[929]: [dcdb] crit: leaving CPG group", ""),
@@ -392,28 +419,36 @@ pub(super) fn ha_link_lost(w: &mut World) {
         (8, "pmxcfs[929]: [dcdb] crit: cpg_join failed: CS_ERR_EXIST", "pve.cpg-failed"),
         (8, "pmxcfs[929]: [dcdb] crit: can't initialize service", ""),
     ] {
-        w.log(h, s, text, rule);
+        world.log(host, at, text, rule);
     }
-    let victim = w.hosts[h].clone();
-    w.log(
-        h,
+
+    let victim = world.hosts[host].clone();
+    world.log(
+        host,
         11,
         &format!(
             "pve-ha-lrm[1300]: lost lock 'ha_agent_{victim}_lock - cfs lock update failed - Permission denied"
         ),
         "pve.ha-lock-lost",
     );
-    w.log(h, 16, "pve-ha-lrm[1300]: status change active => lost_agent_lock", "pve.ha-lock-lost");
-    w.log(h, 56, "watchdog-mux[690]: client watchdog is about to expire", "");
-    w.log(h, 66, "watchdog-mux[690]: client watchdog expired - disable watchdog updates", "watchdog.expired");
-    w.log(h, 67, "watchdog-mux[690]: exit watchdog-mux with active connections", "");
-    w.kernel(h, 67, "watchdog: watchdog0: watchdog did not stop!", "watchdog.left-armed");
-    w.reset(h, 76, 160);
-    w.kernel(h, 300, "tg3 0000:02:00.0 eno1: Link is up at 1000 Mbps, full duplex", "net.link-up");
-    let master = w.peers(h)[0];
-    let target = w.peers(h)[1];
-    let target = w.hosts[target].clone();
-    for (s, text, rule) in [
+    world.log(host, 16, "pve-ha-lrm[1300]: status change active => lost_agent_lock", "pve.ha-lock-lost");
+
+    world.log(host, 56, "watchdog-mux[690]: client watchdog is about to expire", "");
+    world.log(
+        host,
+        66,
+        "watchdog-mux[690]: client watchdog expired - disable watchdog updates",
+        "watchdog.expired",
+    );
+    world.log(host, 67, "watchdog-mux[690]: exit watchdog-mux with active connections", "");
+    world.kernel(host, 67, "watchdog: watchdog0: watchdog did not stop!", "watchdog.left-armed");
+    world.reset(host, 76, 160);
+    world.kernel(host, 300, "tg3 0000:02:00.0 eno1: Link is up at 1000 Mbps, full duplex", "net.link-up");
+
+    let master = world.peers(host)[0];
+    let target = world.peers(host)[1];
+    let target = world.hosts[target].clone();
+    for (at, text, rule) in [
         (20, format!("node '{victim}': state changed from 'online' => 'unknown'"), ""),
         (70, "service 'vm:104': state changed from 'started' to 'fence'".to_owned(), ""),
         (70, format!("node '{victim}': state changed from 'unknown' => 'fence'"), "pve.node-fenced"),
@@ -422,7 +457,7 @@ pub(super) fn ha_link_lost(w: &mut World) {
         (140, "service 'vm:104': state changed from 'fence' to 'recovery'".to_owned(), ""),
         (140, format!("recover service 'vm:104' from fenced node '{victim}' to node '{target}'"), ""),
     ] {
-        w.log(master, s, &format!("pve-ha-crm[1409]: {text}"), rule);
+        world.log(master, at, &format!("pve-ha-crm[1409]: {text}"), rule);
     }
 }
 
@@ -432,53 +467,68 @@ pub(super) fn ha_link_lost(w: &mut World) {
 /// Sources: Linux 5.10 arch/x86/mm/fault.c, drivers/scsi/scsi_transport_iscsi.c and scsi_lib.c,
 /// fs/ext4/super.c; systemd 247 src/core/service.c and job.c; tgt 1.0.79 scripts/tgtd.service; open-iscsi 2.1
 /// usr/initiator.c and usr/io.c.
-pub(super) fn target_crashes(w: &mut World) {
-    let t = w.below(w.hosts.len() as u64) as usize;
+pub(super) fn target_crashes(world: &mut World) {
+    let target = world.below(world.hosts.len() as u64) as usize;
     for round in 0..3i64 {
         let at = round * 3;
         let pid = 2210 + round;
-        w.kernel(t, at, &format!("tgtd[{pid}]: segfault at 18 ip 000055d0c1b3a6f2 sp 00007ffd1d1c7a60 error 4 in tgtd[55d0c1b1f000+3f000]"), "storage.daemon-exit");
+        world.kernel(target, at, &format!("tgtd[{pid}]: segfault at 18 ip 000055d0c1b3a6f2 sp 00007ffd1d1c7a60 error 4 in tgtd[55d0c1b1f000+3f000]"), "storage.daemon-exit");
         for text in [
             "tgt.service: Main process exited, code=dumped, status=11/SEGV",
             "tgt.service: Failed with result 'core-dump'.",
         ] {
-            w.log(t, at, &format!("systemd[1]: {text}"), "storage.daemon-exit");
+            world.log(target, at, &format!("systemd[1]: {text}"), "storage.daemon-exit");
         }
+
         let again = round + 1;
         for text in [
             &format!("tgt.service: Scheduled restart job, restart counter is at {again}."),
             "Stopped (i)SCSI target daemon.",
         ] {
-            w.log(t, at + 1, &format!("systemd[1]: {text}"), "");
+            world.log(target, at + 1, &format!("systemd[1]: {text}"), "");
         }
         if round < 2 {
-            w.log(t, at + 2, "systemd[1]: Started (i)SCSI target daemon.", "");
+            world.log(target, at + 2, "systemd[1]: Started (i)SCSI target daemon.", "");
         }
     }
+
     for text in [
         "tgt.service: Start request repeated too quickly.",
         "tgt.service: Failed with result 'core-dump'.",
         "Failed to start (i)SCSI target daemon.",
     ] {
-        w.log(t, 8, &format!("systemd[1]: {text}"), "");
+        world.log(target, 8, &format!("systemd[1]: {text}"), "");
     }
-    w.log(t, 300, "systemd[1]: Started (i)SCSI target daemon.", "");
-    for h in w.peers(t) {
-        w.kernel(h, 0, " connection1:0: detected conn error (1020)", "iscsi.conn-closed");
-        w.log(h, 1, "iscsid: Kernel reported iSCSI connection 1:0 error (1020 - ISCSI_ERR_TCP_CONN_CLOSE: TCP connection closed) state (3)", "iscsi.conn-closed");
-        for s in (4..300).step_by(6) {
-            w.log(
-                h,
-                s,
-                &format!("iscsid: connect to 10.20.0.{}:3260 failed (Connection refused)", t + 1),
+    world.log(target, 300, "systemd[1]: Started (i)SCSI target daemon.", "");
+
+    for initiator in world.peers(target) {
+        world.kernel(initiator, 0, " connection1:0: detected conn error (1020)", "iscsi.conn-closed");
+        world.log(initiator, 1, "iscsid: Kernel reported iSCSI connection 1:0 error (1020 - ISCSI_ERR_TCP_CONN_CLOSE: TCP connection closed) state (3)", "iscsi.conn-closed");
+        for second in (4..300).step_by(6) {
+            world.log(
+                initiator,
+                second,
+                &format!("iscsid: connect to 10.20.0.{}:3260 failed (Connection refused)", target + 1),
                 "iscsi.refused",
             );
         }
-        w.kernel(h, 120, " session1: session recovery timed out after 120 secs", "iscsi.session-recovery");
-        w.kernel(h, 121, "sd 3:0:0:1: rejecting I/O to offline device", "scsi.offline");
-        w.kernel(h, 121, "blk_update_request: I/O error, dev sdc, sector 2312 op 0x1:(WRITE) flags 0x800 phys_seg 1 prio class 0", "disk.io-error");
-        ext4_aborts(w, h, 122, "sdc1");
-        w.log(h, 304, "iscsid: connection1:0 is operational after recovery (51 attempts)", "iscsi.recovered");
-        w.fact("storage.port-closed", h);
+
+        world.kernel(
+            initiator,
+            120,
+            " session1: session recovery timed out after 120 secs",
+            "iscsi.session-recovery",
+        );
+        world.kernel(initiator, 121, "sd 3:0:0:1: rejecting I/O to offline device", "scsi.offline");
+        world.kernel(initiator, 121, "blk_update_request: I/O error, dev sdc, sector 2312 op 0x1:(WRITE) flags 0x800 phys_seg 1 prio class 0", "disk.io-error");
+        ext4_aborts(world, initiator, 122, "sdc1");
+
+        world.log(
+            initiator,
+            304,
+            "iscsid: connection1:0 is operational after recovery (51 attempts)",
+            "iscsi.recovered",
+        );
+        world.fact("storage.port-closed", initiator);
     }
 }

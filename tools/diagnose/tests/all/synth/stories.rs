@@ -70,7 +70,7 @@ pub const STORIES: [Story; 28] = [
     Story {
         name: "cert-expiry",
         cause: Some("certificate-expired"),
-        // The migration certificate ends.
+        // The certificate for migrations expires.
         generate: cert_expiry,
     },
     Story {
@@ -119,7 +119,7 @@ pub const STORIES: [Story; 28] = [
     Story {
         name: "fabric-lost",
         cause: Some("storage-path-lost"),
-        // The FC fabric goes; leases end and watchdogs reset every host.
+        // The Fibre Channel fabric fails. Leases expire, and watchdogs reset every host.
         generate: more_stories::fabric_lost,
     },
     Story {
@@ -137,7 +137,7 @@ pub const STORIES: [Story; 28] = [
     Story {
         name: "raid-dies",
         cause: Some("disk-failure"),
-        // A disk of a RAID 1 is thrown out; hours later the other cannot be read.
+        // A disk is removed from a RAID 1. Hours later, the other disk cannot be read.
         generate: more_stories::raid_dies,
     },
     Story {
@@ -149,7 +149,7 @@ pub const STORIES: [Story; 28] = [
     Story {
         name: "ha-link-lost",
         cause: Some("link-flap"),
-        // The cluster link of a Proxmox host goes down; its watchdog ends it.
+        // The cluster link of a Proxmox host goes down, and the watchdog resets the host.
         generate: more_stories::ha_link_lost,
     },
     Story {
@@ -172,83 +172,100 @@ pub const STORIES: [Story; 28] = [
     },
 ];
 
-fn incident(w: &mut World, malware: bool) {
-    let all = w.hosts.len();
+fn incident(world: &mut World, malware: bool) {
+    let all = world.hosts.len();
     let crontab = "# /etc/crontab: system-wide crontab\nSHELL=/bin/sh\nPATH=/usr/local/sbin:/usr/local/bin:/sbin:/bin:/usr/sbin:/usr/bin\n\n17 *\t* * *\troot    cd / && run-parts --report /etc/cron.hourly\n25 6\t* * *\troot\ttest -x /usr/sbin/anacron\n*/10 * * * * root /opt/fusionstack/lich/sbin/lich.node --recover\n";
-    let source = w.below(all as u64) as usize;
-    for h in 0..all {
+    let source = world.below(all as u64) as usize;
+
+    for host in 0..all {
         let mut tab = crontab.as_bytes().to_vec();
         if malware {
             tab.extend_from_slice(b"*/3 * * * * root /etc/cron.hourly/cron.sh\n");
-            w.fact("malware.cron-line", h);
+            world.fact("malware.cron-line", host);
             let script = "#!/bin/sh\nPATH=/bin:/sbin:/usr/bin:/usr/sbin:/usr/local/bin:/usr/local/sbin:/usr/X11R6/bin\nfor i in `cat /proc/net/dev|grep :|awk -F: {'print $1'}`; do ifconfig $i up& done\ncp /lib/libudev.so /lib/libudev.so.6\n/lib/libudev.so.6\n";
-            w.file(h, "etc/cron.hourly/cron.sh", script.as_bytes());
-            w.fact("malware.raise-all", h);
-            w.fact("malware.library", h);
+            world.file(host, "etc/cron.hourly/cron.sh", script.as_bytes());
+            world.fact("malware.raise-all", host);
+            world.fact("malware.library", host);
             let mut at = -1200;
             while at < 0 {
-                w.log(h, at, "CRON[2201]: (root) CMD (/etc/cron.hourly/cron.sh)", "malware.cron-run");
+                world.log(host, at, "CRON[2201]: (root) CMD (/etc/cron.hourly/cron.sh)", "malware.cron-run");
                 at += 180;
             }
         }
-        if h == source {
+
+        if host == source {
             tab.extend_from_slice(&[0; 64]);
             tab.push(b'\n');
-            w.fact("config.nul-run", h);
-            w.fact("config.crontab-broken", h);
+            world.fact("config.nul-run", host);
+            world.fact("config.crontab-broken", host);
         }
-        w.file(h, "etc/crontab", &tab);
+        world.file(host, "etc/crontab", &tab);
     }
-    w.kernel(source, 2, "IPv6: ADDRCONF(NETDEV_UP): ovs-system: link is not ready", "");
-    w.kernel(
+
+    world.kernel(source, 2, "IPv6: ADDRCONF(NETDEV_UP): ovs-system: link is not ready", "");
+    world.kernel(
         source,
         3,
         "IPv6: ADDRCONF(NETDEV_CHANGE): ovs-system: link becomes ready",
         "net.internal-raised",
     );
-    w.kernel(
+    world.kernel(
         source,
         20,
         "openvswitch: ovs-system: deferred action limit reached, drop recirc action",
         "net.ovs-loop",
     );
-    for h in 0..all {
-        for p in w.peers(h) {
-            let peer = w.hosts[p].clone();
-            w.daemon(h, 40 + h as i64, "lich", &format!("/sysy/yfs/lich/net/heartbeat.c:212 __hb_check [2994] [17] WARNING: heartbeat timeout to {peer}"), "lich.hb-loss");
+
+    for host in 0..all {
+        for p in world.peers(host) {
+            let peer = world.hosts[p].clone();
+            world.daemon(host, 40 + host as i64, "lich", &format!("/sysy/yfs/lich/net/heartbeat.c:212 __hb_check [2994] [17] WARNING: heartbeat timeout to {peer}"), "lich.hb-loss");
         }
-        w.daemon(
-            h,
+        world.daemon(
+            host,
             55,
             "lich",
             "/sysy/yfs/lich/cluster/quorum.c:310 quorum_check [2994] [7] ERROR: need 3, min 2, got 1",
             "lich.quorum",
         );
-        w.daemon(
-            h,
+        world.daemon(
+            host,
             62,
             "lich",
             "/sysy/yfs/lich/main.c:500 main [7002] [1] INFO: lichd starting",
             "storage.daemon-start",
         );
-        w.kernel(h, 57, " connection1:0: detected conn error (1020)", "iscsi.conn-closed");
+
+        world.kernel(host, 57, " connection1:0: detected conn error (1020)", "iscsi.conn-closed");
         for s in (58..100).step_by(3) {
-            w.log(h, s, "iscsid: connect to 127.0.0.1:3260 failed (Connection refused)", "iscsi.refused");
+            world.log(
+                host,
+                s,
+                "iscsid: connect to 127.0.0.1:3260 failed (Connection refused)",
+                "iscsi.refused",
+            );
         }
-        w.fact("config.single-local-portal", h);
-        w.kernel(h, 117, "(kworker/1:2,771,1):o2hb_write_timeout:166 ERROR: Heartbeat write timeout to device sdb after 60000 milliseconds", "ocfs2.disk-timeout");
-        w.kernel(
-            h,
+        world.fact("config.single-local-portal", host);
+
+        world.kernel(host, 117, "(kworker/1:2,771,1):o2hb_write_timeout:166 ERROR: Heartbeat write timeout to device sdb after 60000 milliseconds", "ocfs2.disk-timeout");
+        world.kernel(
+            host,
             117,
             "*** ocfs2 is very sorry to be fencing this system by restarting ***",
             "ocfs2.fence-reset",
         );
-        w.reset(h, 121 + (h % 3) as i64, 180);
-        if h == source {
-            w.log(h, 420, "cron[1500]: Error: bad minute; while reading /etc/crontab", "cron.bad-entry");
+        world.reset(host, 121 + (host % 3) as i64, 180);
+        if host == source {
+            world.log(
+                host,
+                420,
+                "cron[1500]: Error: bad minute; while reading /etc/crontab",
+                "cron.bad-entry",
+            );
         }
     }
-    w.cluster_fact("hosts.reset-together");
+
+    world.cluster_fact("hosts.reset-together");
 }
 
 fn disk_timeout(w: &mut World) {
@@ -270,33 +287,35 @@ fn disk_timeout(w: &mut World) {
     w.cluster_fact("hosts.reset-together");
 }
 
-fn split_brain(w: &mut World) {
-    w.log(
+fn split_brain(world: &mut World) {
+    world.log(
         0,
         -20_000,
         "pengine[900]:   error: Resource start-up disabled since no STONITH resources have been defined",
         "pacemaker.no-stonith",
     );
-    for h in 0..2 {
-        w.kernel(h, 0, "d-con r0: PingAck did not arrive in time.", "drbd.conn-lost");
-        w.log(
-            h,
+
+    for host in 0..2 {
+        world.kernel(host, 0, "d-con r0: PingAck did not arrive in time.", "drbd.conn-lost");
+        world.log(
+            host,
             1,
             "corosync[880]:   [TOTEM ] A processor failed, forming new configuration.",
             "corosync.token-lost",
         );
-        w.log(
-            h,
+        world.log(
+            host,
             3,
             "corosync[880]:   [TOTEM ] A new membership (10.0.0.1:964) was formed. Members left: 2",
             "corosync.membership-left",
         );
-        w.fact("corosync.membership", h);
+        world.fact("corosync.membership", host);
     }
-    w.kernel(1, 30, "block drbd0: role( Secondary -> Primary )", "drbd.promoted");
-    for h in 0..2 {
-        w.kernel(
-            h,
+
+    world.kernel(1, 30, "block drbd0: role( Secondary -> Primary )", "drbd.promoted");
+    for host in 0..2 {
+        world.kernel(
+            host,
             900,
             "block drbd0: Split-Brain detected but unresolved, dropping connection!",
             "drbd.split-brain",

@@ -77,15 +77,18 @@ impl World {
             files: BTreeMap::new(),
             truth: GroundTruth::default(),
         };
+
         let prefix = ["cvk", "pve", "node-", "kvm0", "hci"][world.below(5) as usize];
         let count = 3 + world.below(3) as usize;
         world.hosts = (1..=count).map(|i| format!("{prefix}{i}")).collect();
         let zone = ZONES[world.below(5) as usize];
         world.zones = vec![zone; count];
+
         let day = days_from_civil(2014, 1, 1) + world.below(4000) as i64;
         world.t0 = day * 86_400 + world.below(86_400) as i64;
         world.skew = (0..count).map(|_| world.below(3) as i64 - 1).collect();
         world.born = (0..count).map(|_| world.t0 - 86_400 * (3 + world.below(200) as i64)).collect();
+
         // A quarter of the seeds put the hosts in different time zones. Another quarter omit `etc/hostname`
         // and `etc/timezone` of one host.
         match seed % 4 {
@@ -249,6 +252,7 @@ impl World {
         self.decoys();
         let mut events = std::mem::take(&mut self.events);
         events.sort_by_key(|e| e.at);
+
         for host in 0..self.hosts.len() {
             let root = folder.join(&self.hosts[host]);
             let mut by_file: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -260,6 +264,7 @@ impl World {
             for (file, lines) in by_file {
                 self.write_log(&root, file, &lines)?;
             }
+
             let own: Vec<(String, Vec<u8>)> = self
                 .files
                 .iter()
@@ -273,6 +278,7 @@ impl World {
                 }
                 fs::write(target, bytes)?;
             }
+
             if self.unnamed == Some(host) {
                 continue;
             }
@@ -304,6 +310,7 @@ impl World {
                 boot = boot.max(outage.up);
             }
         }
+
         let local = event.at + (self.zones[event.host] + self.skew[event.host]) * MICROS;
         let civil = Civil::from_micros(local);
         let uptime = event.at - boot * MICROS;
