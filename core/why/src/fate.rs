@@ -207,6 +207,17 @@ impl HostRecords {
         self.recorder_evidence(silence.since_ms, format!("no heartbeat from {name} {until}"))
     }
 
+    /// Cites the last record before a gap in the recording, and the first record after it.
+    fn gap_evidence(&self, before: &RecordedPeriod, after: &RecordedPeriod) -> Vec<Evidence> {
+        let last = format!("the last second on record; {} MiB of memory were free", before.memory_free_mib);
+        let next = match (after.boot != before.boot, after.started_ms != before.started_ms) {
+            (true, _) => "the first record after the host rebooted",
+            (false, true) => "the first record after the daemon restarted; the host did not reboot",
+            (false, false) => "the next record, from the same daemon process",
+        };
+        vec![self.recorder_evidence(before.to_ms, last), self.recorder_evidence(after.from_ms, next.into())]
+    }
+
     /// Returns true if the daemon froze at about `at_ms` and continued later. It received no heartbeats meanwhile.
     fn stood_still(&self, at_ms: u64) -> bool {
         let stretches = self.recorded.iter().flat_map(|recorded| &recorded.stretches);
@@ -277,20 +288,7 @@ impl Fate {
         let end = before.to_ms;
         let at = format_utc(end);
 
-        let mut evidence = vec![
-            host.recorder_evidence(
-                end,
-                format!("the last second on record; {} MiB of memory were free", before.memory_free_mib),
-            ),
-            host.recorder_evidence(after.from_ms, {
-                let description = match (after.boot != before.boot, after.started_ms != before.started_ms) {
-                    (true, _) => "the first record after the host rebooted",
-                    (false, true) => "the first record after the daemon restarted; the host did not reboot",
-                    (false, false) => "the next record, from the same daemon process",
-                };
-                description.into()
-            }),
-        ];
+        let mut evidence = host.gap_evidence(before, after);
 
         let is_stop = |event: &Record| event.is_stop_of(host_id);
         let stop =

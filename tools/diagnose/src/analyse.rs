@@ -428,8 +428,8 @@ impl Builder<'_> {
         list.iter().map(|i| self.facts[*i].id.clone()).collect()
     }
 
-    fn cause(&self, rank: usize, c: &Cause) -> CauseOut {
-        let chain = c
+    fn cause(&self, rank: usize, cause: &Cause) -> CauseOut {
+        let chain = cause
             .chain
             .iter()
             .map(|edge| {
@@ -444,7 +444,7 @@ impl Builder<'_> {
             })
             .collect();
 
-        let states = self.facts.iter().filter(|f| f.role == FactRole::State && !c.explains.is_empty());
+        let states = self.facts.iter().filter(|f| f.role == FactRole::State && !cause.explains.is_empty());
         // Group the weaknesses (`State` facts) by title, so that each is listed once with all its hosts.
         let mut single: BTreeMap<[&str; 2], Vec<&str>> = BTreeMap::new();
         for state in states {
@@ -457,21 +457,21 @@ impl Builder<'_> {
 
         CauseOut {
             rank,
-            id: c.id.clone(),
-            title: c.title.clone(),
-            title_zh: c.title_zh.clone(),
-            score: (c.score * 1000.0).round() / 1000.0,
-            confidence: c.confidence,
-            roots: self.ids(&c.roots),
+            id: cause.id.clone(),
+            title: cause.title.clone(),
+            title_zh: cause.title_zh.clone(),
+            score: (cause.score * 1000.0).round() / 1000.0,
+            confidence: cause.confidence,
+            roots: self.ids(&cause.roots),
             chain,
-            explains: self.ids(&c.explains),
-            unexplained: self.ids(&c.unexplained),
-            supports: self.ids(&c.supports),
-            contradicts: self.ids(&c.contradicts),
-            is_break_in: c.is_break_in,
-            consequence_of: c.consequence_of.clone(),
+            explains: self.ids(&cause.explains),
+            unexplained: self.ids(&cause.unexplained),
+            supports: self.ids(&cause.supports),
+            contradicts: self.ids(&cause.contradicts),
+            is_break_in: cause.is_break_in,
+            consequence_of: cause.consequence_of.clone(),
             single_points_of_failure: single.collect(),
-            prevented_by: Localised::new(&c.prevented_by, &[]),
+            prevented_by: Localised::new(&cause.prevented_by, &[]),
         }
     }
 

@@ -355,14 +355,15 @@ impl<W: Write> Bundle<'_, W> {
                 self.done.taken += 1;
                 self.tar.append_link(&mut header, format!("{}/{}", self.host, item.name), target)
             }
-            Content::File(path) => {
-                let files =
-                    self.read(item, path).map_err(|e| self.done.refused.push(format!("{}: {e}", item.name)));
-                files
-                    .iter()
-                    .flatten()
-                    .try_for_each(|(name, modified, bytes)| self.append(name, bytes, *modified))
-            }
+            Content::File(path) => match self.read(item, path) {
+                Ok(files) => {
+                    files.iter().try_for_each(|(name, modified, bytes)| self.append(name, bytes, *modified))
+                }
+                Err(e) => {
+                    self.done.refused.push(format!("{}: {e}", item.name));
+                    Ok(())
+                }
+            },
         }
     }
 

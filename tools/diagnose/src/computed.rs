@@ -100,65 +100,87 @@ pub fn boots(
 ) -> Vec<Boot> {
     let mut found: Vec<Boot> = Vec::new();
     for (index, file) in files.iter().enumerate() {
-        for episode in file.episodes.iter().filter(|e| Some(e.rule) == rule_index) {
-            let host = settled.host_of(files, index, &episode.host);
-            let Some(logged) = settled.instant(index, &host, episode.first.at) else { continue };
-
-            // Compute the real boot time as a line's timestamp minus its kernel uptime. `logged` may be too
-            // late, because a syslog daemon stamps the buffered boot messages with its own start time.
-            let started = file.uptimes.iter().find_map(|(at, uptime)| {
-                settled.instant(index, &host, *at).filter(|at| *at >= logged).map(|at| at - uptime)
-            });
-            let at = started.filter(|s| *s < logged - SAME_BOOT).unwrap_or(logged);
-            let before = episode.before.as_ref().and_then(|l| {
-                settled
-                    .instant(index, &host, l.at)
-                    .filter(|b| *b <= at + 5 * MICROS)
-                    .map(|b| (b, Proof::from(l)))
-            });
-            let heard = before.is_some() && file.userspace;
-
-            found.push(Boot {
-                host,
-                at,
-                before,
-                shutdown_observable: heard,
-                wtmp_shutdown: false,
-                clean: None,
-                proof: Proof::from(&episode.first),
-            });
-        }
-
-        for (number, record) in file.wtmp.iter().enumerate().filter(|(_, r)| r.kind == WtmpKind::Boot) {
-            // Look for a shutdown record since the previous boot record. Its absence proves an unclean stop
-            // only if there is a previous boot record (`heard`). Otherwise the file may simply start too
-            // late.
-            let since = file.wtmp[..number].iter().rev().take_while(|r| r.kind != WtmpKind::Boot);
-            let ordered = since.clone().any(|r| r.kind == WtmpKind::Shutdown);
-            let heard = since.count() < number;
-
-            let host = settled.file_host[index].clone();
-            let proof = Proof {
-                file: file.path.to_string(),
-                line: 0,
-                offset: 0,
-                text: "wtmp: system boot".to_owned(),
-            };
-            let Some(at) = settled.instant(index, &host, LogTime::Utc(record.seconds * MICROS)) else {
-                continue;
-            };
-            found.push(Boot {
-                host,
-                at,
-                before: None,
-                shutdown_observable: heard,
-                wtmp_shutdown: ordered,
-                clean: None,
-                proof,
-            });
-        }
+        found.extend(logged_boots(files, index, settled, rule_index));
+        found.extend(wtmp_boots(file, index, settled));
     }
 
+    let mut boots = merge_boots(found);
+    for boot in &mut boots {
+        boot.clean = was_clean(boot, facts);
+    }
+
+    boots.sort_by(|a, b| (a.at, &a.host).cmp(&(b.at, &b.host)));
+    boots
+}
+
+/// Returns the boots that the lines of file `index` show. `rule_index` is the rule that matches a boot.
+fn logged_boots(
+    files: &[FileReport],
+    index: usize,
+    settled: &Resolver,
+    rule_index: Option<usize>,
+) -> Vec<Boot> {
+    let file = &files[index];
+    let mut found = Vec::new();
+    for episode in file.episodes.iter().filter(|e| Some(e.rule) == rule_index) {
+        let host = settled.host_of(files, index, &episode.host);
+        let Some(logged) = settled.instant(index, &host, episode.first.at) else { continue };
+
+        // Compute the real boot time as a line's timestamp minus its kernel uptime. `logged` may be too
+        // late, because a syslog daemon stamps the buffered boot messages with its own start time.
+        let started = file.uptimes.iter().find_map(|(at, uptime)| {
+            settled.instant(index, &host, *at).filter(|at| *at >= logged).map(|at| at - uptime)
+        });
+        let at = started.filter(|s| *s < logged - SAME_BOOT).unwrap_or(logged);
+        let before = episode.before.as_ref().and_then(|l| {
+            settled.instant(index, &host, l.at).filter(|b| *b <= at + 5 * MICROS).map(|b| (b, Proof::from(l)))
+        });
+        let shutdown_observable = before.is_some() && file.userspace;
+
+        found.push(Boot {
+            host,
+            at,
+            before,
+            shutdown_observable,
+            wtmp_shutdown: false,
+            clean: None,
+            proof: Proof::from(&episode.first),
+        });
+    }
+    found
+}
+
+/// Returns the boots in the login records of `file`, which has the index `index`.
+fn wtmp_boots(file: &FileReport, index: usize, settled: &Resolver) -> Vec<Boot> {
+    let mut found = Vec::new();
+    for (number, record) in file.wtmp.iter().enumerate().filter(|(_, r)| r.kind == WtmpKind::Boot) {
+        // Look for a shutdown record since the previous boot record. Its absence proves an unclean stop only if there is
+        // a previous boot record. Otherwise the file may simply start too late.
+        let since = file.wtmp[..number].iter().rev().take_while(|r| r.kind != WtmpKind::Boot);
+        let has_shutdown = since.clone().any(|r| r.kind == WtmpKind::Shutdown);
+        let has_earlier_boot = since.count() < number;
+
+        let host = settled.file_host[index].clone();
+        let proof =
+            Proof { file: file.path.to_string(), line: 0, offset: 0, text: "wtmp: system boot".to_owned() };
+        let Some(at) = settled.instant(index, &host, LogTime::Utc(record.seconds * MICROS)) else {
+            continue;
+        };
+        found.push(Boot {
+            host,
+            at,
+            before: None,
+            shutdown_observable: has_earlier_boot,
+            wtmp_shutdown: has_shutdown,
+            clean: None,
+            proof,
+        });
+    }
+    found
+}
+
+/// Merges the records that several files have of the same boot.
+fn merge_boots(mut found: Vec<Boot>) -> Vec<Boot> {
     found.sort_by(|a, b| (&a.host, a.at, &a.proof.file).cmp(&(&b.host, b.at, &b.proof.file)));
     let mut boots: Vec<Boot> = Vec::new();
     for boot in found {
@@ -176,33 +198,27 @@ pub fn boots(
             _ => boots.push(boot),
         }
     }
+    boots
+}
 
-    for boot in &mut boots {
-        let shutdown = boot.wtmp_shutdown
-            || facts.iter().any(|f| {
-                f.host == boot.host
-                    && (f.rule == "boot.shutdown-mark" || f.rule == "admin.reboot")
-                    && f.end.is_some_and(|e| e <= boot.at + MICROS && boot.at - e <= CLEAN_WINDOW)
-            });
-        let recovered = facts.iter().any(|f| {
-            f.host == boot.host
-                && f.rule == "fs.recovery"
-                && f.start.is_some_and(|s| s >= boot.at - 5 * MICROS && s - boot.at < SAME_BOOT)
-        });
-        let crashed = facts.iter().any(|f| {
-            f.host == boot.host
-                && f.severity == Severity::Critical
-                && f.end.is_some_and(|e| e <= boot.at + MICROS && boot.at - e <= CLEAN_WINDOW)
-        });
-        boot.clean = match shutdown {
-            true => Some(true),
-            false if boot.shutdown_observable || recovered || crashed && boot.before.is_some() => Some(false),
-            false => None,
-        };
+/// Returns whether a clean shutdown preceded `boot`, or `None` if there is no evidence either way.
+fn was_clean(boot: &Boot, facts: &[Fact]) -> Option<bool> {
+    let of_host = || facts.iter().filter(|fact| fact.host == boot.host);
+    let ended_just_before =
+        |fact: &Fact| fact.end.is_some_and(|end| end <= boot.at + MICROS && boot.at - end <= CLEAN_WINDOW);
+    let began_with_boot = |fact: &Fact| {
+        fact.start.is_some_and(|start| start >= boot.at - 5 * MICROS && start - boot.at < SAME_BOOT)
+    };
+
+    let is_shutdown = |fact: &Fact| fact.rule == "boot.shutdown-mark" || fact.rule == "admin.reboot";
+    if boot.wtmp_shutdown || of_host().any(|fact| is_shutdown(fact) && ended_just_before(fact)) {
+        return Some(true);
     }
 
-    boots.sort_by(|a, b| (a.at, &a.host).cmp(&(b.at, &b.host)));
-    boots
+    let recovered = of_host().any(|fact| fact.rule == "fs.recovery" && began_with_boot(fact));
+    let crashed = of_host().any(|fact| fact.severity == Severity::Critical && ended_just_before(fact));
+    let is_unclean = boot.shutdown_observable || recovered || crashed && boot.before.is_some();
+    is_unclean.then_some(false)
 }
 
 /// Derives facts about resets, boot loops and clean reboots.
@@ -509,7 +525,37 @@ fn covers(files: &[FileReport], settled: &Resolver, index: usize, host: &str, fr
 pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
     let mut out = fencing::reset_reasons(facts);
     out.extend(config::shared_initiators(facts));
+    out.extend(quorums_below_majority(facts));
 
+    let mut local = BTreeSet::new();
+    for fact in facts.iter().filter(|f| f.rule == "iscsi.refused") {
+        out.extend(closed_port(fact, facts));
+
+        let is_local = fact.fields.get("addr").is_some_and(|a| a.starts_with("127."));
+        if is_local && local.insert(fact.host.clone()) {
+            out.push(
+                Draft {
+                    rule: "config.single-local-portal",
+                    host: &fact.host,
+                    start: None,
+                    end: None,
+                    severity: Severity::Warning,
+                    role: FactRole::State,
+                    title: Localised::new("one local path to the shared disk", &[]),
+                    evidence: fact.evidence.iter().take(1).cloned().collect(),
+                    fields: BTreeMap::new(),
+                }
+                .fact(),
+            );
+        }
+    }
+
+    out
+}
+
+/// Returns a fact for each host whose storage is configured to accept less than a majority of the copies.
+fn quorums_below_majority(facts: &[Fact]) -> Vec<Fact> {
+    let mut out = Vec::new();
     let mut done = BTreeSet::new();
     for fact in facts.iter().filter(|f| f.rule == "lich.quorum") {
         let value = |k: &str| fact.fields.get(k).and_then(|v| v.parse::<u32>().ok());
@@ -534,55 +580,33 @@ pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
             );
         }
     }
-
-    let mut local = BTreeSet::new();
-    for fact in facts.iter().filter(|f| f.rule == "iscsi.refused") {
-        let back = facts
-            .iter()
-            .filter(|f| f.rule == "iscsi.recovered" && f.host == fact.host)
-            .filter_map(|f| f.start.filter(|s| Some(*s) >= fact.start).map(|s| (s, f)))
-            .min_by_key(|(s, _)| *s);
-
-        if let (Some((until, recovered)), Some(start)) = (back, fact.start) {
-            let mut evidence = fact.evidence.clone();
-            evidence.extend(recovered.evidence.iter().take(1).cloned());
-            out.push(
-                Draft {
-                    rule: "storage.port-closed",
-                    host: &fact.host,
-                    start: Some(start),
-                    end: Some(until),
-                    severity: Severity::Error,
-                    role: FactRole::Symptom,
-                    title: Localised::new(
-                        "the storage port stayed closed for at least {s} s",
-                        &[("s", &((until - start) / MICROS))],
-                    ),
-                    evidence,
-                    fields: BTreeMap::new(),
-                }
-                .fact(),
-            );
-        }
-
-        let is_local = fact.fields.get("addr").is_some_and(|a| a.starts_with("127."));
-        if is_local && local.insert(fact.host.clone()) {
-            out.push(
-                Draft {
-                    rule: "config.single-local-portal",
-                    host: &fact.host,
-                    start: None,
-                    end: None,
-                    severity: Severity::Warning,
-                    role: FactRole::State,
-                    title: Localised::new("one local path to the shared disk", &[]),
-                    evidence: fact.evidence.iter().take(1).cloned().collect(),
-                    fields: BTreeMap::new(),
-                }
-                .fact(),
-            );
-        }
-    }
-
     out
+}
+
+/// Returns a fact about the time from a refused iSCSI connection to the host's next recovery, if there is one.
+fn closed_port(refused: &Fact, facts: &[Fact]) -> Option<Fact> {
+    let start = refused.start?;
+    let (until, recovered) = facts
+        .iter()
+        .filter(|fact| fact.rule == "iscsi.recovered" && fact.host == refused.host)
+        .filter_map(|fact| fact.start.filter(|at| *at >= start).map(|at| (at, fact)))
+        .min_by_key(|(at, _)| *at)?;
+
+    let mut evidence = refused.evidence.clone();
+    evidence.extend(recovered.evidence.iter().take(1).cloned());
+    let draft = Draft {
+        rule: "storage.port-closed",
+        host: &refused.host,
+        start: Some(start),
+        end: Some(until),
+        severity: Severity::Error,
+        role: FactRole::Symptom,
+        title: Localised::new(
+            "the storage port stayed closed for at least {s} s",
+            &[("s", &((until - start) / MICROS))],
+        ),
+        evidence,
+        fields: BTreeMap::new(),
+    };
+    Some(draft.fact())
 }

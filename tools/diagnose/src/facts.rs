@@ -125,37 +125,42 @@ pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Resolver) 
     }
 
     let mut out = Vec::new();
-    for ((rule, _, _), mut facts) in groups {
-        facts.sort_by(|a, b| (a.1.start, &a.1.evidence[0].file).cmp(&(b.1.start, &b.1.evidence[0].file)));
+    for ((rule, _, _), facts) in groups {
         let gap = rules.rules[rule].gap_seconds * 1_000_000;
-
-        let mut merged: Vec<(String, Fact)> = Vec::new();
-        for (series, fact) in facts {
-            match merged.last_mut() {
-                Some((owner, last)) if joins(last, &fact, gap) => {
-                    // Within one log and its rotations, the lines add up. Another log may repeat the same lines.
-                    if *owner == series {
-                        last.count += fact.count;
-                    } else {
-                        last.count = last.count.max(fact.count);
-                    }
-                    last.end = last.end.max(fact.end);
-                    // Another log may say more about the same event.
-                    for (name, value) in fact.fields {
-                        last.fields.entry(name).or_insert(value);
-                    }
-                    if last.evidence.len() < 4 {
-                        last.evidence.extend(fact.evidence.into_iter().take(1));
-                    }
-                }
-                _ => merged.push((series, fact)),
-            }
-        }
-
         let enough = rules.rules[rule].at_least_lines;
-        out.extend(merged.into_iter().map(|(_, f)| f).filter(|f| f.count >= enough));
+        out.extend(merge(facts, gap).into_iter().filter(|fact| fact.count >= enough));
     }
     out
+}
+
+/// Merges the facts that are at most `gap` microseconds apart. Each fact comes with the name of its rotation series.
+fn merge(mut facts: Vec<(String, Fact)>, gap: i64) -> Vec<Fact> {
+    facts.sort_by(|a, b| (a.1.start, &a.1.evidence[0].file).cmp(&(b.1.start, &b.1.evidence[0].file)));
+
+    let mut merged: Vec<(String, Fact)> = Vec::new();
+    for (series, fact) in facts {
+        match merged.last_mut() {
+            Some((owner, last)) if joins(last, &fact, gap) => {
+                // Within one log and its rotations, the lines add up. Another log may repeat the same lines.
+                if *owner == series {
+                    last.count += fact.count;
+                } else {
+                    last.count = last.count.max(fact.count);
+                }
+                last.end = last.end.max(fact.end);
+                // Another log may say more about the same event.
+                for (name, value) in fact.fields {
+                    last.fields.entry(name).or_insert(value);
+                }
+                if last.evidence.len() < 4 {
+                    last.evidence.extend(fact.evidence.into_iter().take(1));
+                }
+            }
+            _ => merged.push((series, fact)),
+        }
+    }
+
+    merged.into_iter().map(|(_, fact)| fact).collect()
 }
 
 fn joins(last: &Fact, next: &Fact, gap: i64) -> bool {

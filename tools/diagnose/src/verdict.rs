@@ -29,7 +29,7 @@ pub struct Findings<'a> {
 
 impl Findings<'_> {
     pub fn verdict(&self) -> (Verdict, Localised) {
-        let Quotes { lines, is_incident, other_moments, recurring, .. } = self.quotes;
+        let Quotes { lines, is_incident, .. } = self.quotes;
         // A usual error beside a new warning does not make that warning a failure.
         let worst = lines
             .iter()
@@ -81,9 +81,16 @@ impl Findings<'_> {
             );
         }
 
+        (Verdict::NothingNew, self.nothing_new_headline())
+    }
+
+    /// Returns the headline for a moment in which no new line reports trouble.
+    fn nothing_new_headline(&self) -> Localised {
+        let Quotes { lines, other_moments, recurring, .. } = self.quotes;
         let has_trouble =
             other_moments.iter().flat_map(|moment| &moment.lines).any(|line| line.severity > Severity::Info);
-        let headline = match &self.missed_logs {
+
+        match &self.missed_logs {
             Some((a, b)) => Localised::new(
                 "no log line lies in that time: the logs reach from {a} to {b}",
                 &[("a", a), ("b", b)],
@@ -111,8 +118,7 @@ impl Findings<'_> {
                 &[("n", &self.unread_files)],
             ),
             None => Localised::new("no sign of an incident in this evidence", &[]),
-        };
-        (Verdict::NothingNew, headline)
+        }
     }
 
     /// Returns the history of the heaviest complaint, if every complaint of the moment also occurred on other days.

@@ -87,6 +87,23 @@ fn render_details(out: &mut String, report: &Report, lang: Lang) {
             .map(|r| with_ids(&format!("[{}] {}: {} ({})", r.urgency, r.owner, r.text, r.cause), &r.facts)),
     );
 
+    render_hosts(out, report, lang);
+    render_facts(out, report, lang);
+
+    section(
+        out,
+        lang.pick("other moments", "其他时刻"),
+        report.other_moments.iter().flat_map(|it| &it.lines).map(cited),
+    );
+    section(out, lang.pick("repeated or at boot", "重复或启动时出现"), report.recurring.iter().map(cited));
+    section(
+        out,
+        lang.pick("read with a remark", "读取说明"),
+        report.notices.iter().take(50).map(|n| format!("{} [{}] {}", n.path, n.kind, n.detail)),
+    );
+}
+
+fn render_hosts(out: &mut String, report: &Report, lang: Lang) {
     let _ = writeln!(out, "\n== {}", lang.pick("hosts", "主机"));
     for host in &report.hosts {
         let _ = writeln!(out, "{}: {} ({}); clock {}", host.name, host.zone, host.zone_evidence, host.clock);
@@ -102,7 +119,9 @@ fn render_details(out: &mut String, report: &Report, lang: Lang) {
             let _ = writeln!(out, "  {} {} {word}", lang.pick("boot", "启动"), boot.at);
         }
     }
+}
 
+fn render_facts(out: &mut String, report: &Report, lang: Lang) {
     let _ = writeln!(out, "\n== {}", lang.pick("facts", "事实"));
     for fact in report.facts.iter().filter(|fact| worth_details(fact)) {
         let at = fact.start.as_deref().unwrap_or("-");
@@ -126,18 +145,6 @@ fn render_details(out: &mut String, report: &Report, lang: Lang) {
         }
         let _ = writeln!(out, "    {} {}", lang.pick("refuted by:", "可被推翻："), fact.refuted_by);
     }
-
-    section(
-        out,
-        lang.pick("other moments", "其他时刻"),
-        report.other_moments.iter().flat_map(|it| &it.lines).map(cited),
-    );
-    section(out, lang.pick("repeated or at boot", "重复或启动时出现"), report.recurring.iter().map(cited));
-    section(
-        out,
-        lang.pick("read with a remark", "读取说明"),
-        report.notices.iter().take(50).map(|n| format!("{} [{}] {}", n.path, n.kind, n.detail)),
-    );
 }
 
 /// Renders all evidence for and against a cause, and its consequences.

@@ -255,7 +255,10 @@ impl Kind {
                 self.drop_sample(asked);
             }
             self.is_sampled = in_excerpt || self.samples.len() < most;
-            return self.samples.extend(self.is_sampled.then(sample));
+            if self.is_sampled {
+                self.samples.push(sample());
+            }
+            return;
         }
 
         // At the start of a file or of a kind, each distinct message gets a sample of its own.

@@ -9,7 +9,7 @@ use holdfast_evidence::format::{Record, parse_inner_time, parse_line, parse_pref
 use holdfast_evidence::place::{FileKind, Place};
 use holdfast_evidence::stamp::Stamp;
 use holdfast_evidence::text::printable;
-use holdfast_evidence::zone::from_pair;
+use holdfast_evidence::zone::{Offset, from_pair};
 
 use super::{ClockStep, Gap, Line, LogTime, MAX_GAPS, MAX_TEXT, MIN_GAP, Scanner};
 
@@ -33,6 +33,17 @@ pub(super) fn has_inner_times(start: &[u8]) -> bool {
     dated.first() == Some(&true) || 2 * dated.iter().filter(|it| **it).count() > dated.len()
 }
 
+/// Returns the host's time zone if a record shows it: by a local time beside a Unix time, or by a stated offset.
+fn zone_of(record: &Record<'_>) -> Option<Offset> {
+    let stamp = record.stamp?;
+    match (stamp.epoch, stamp.offset) {
+        (Some(epoch), None) => from_pair(stamp.civil.to_micros(), epoch),
+        // Many programs log in UTC whatever the host's zone is.
+        (None, Some(zone)) if zone.0 != 0 || record.program == b"corosync" => Some(zone),
+        _ => None,
+    }
+}
+
 impl Scanner<'_> {
     /// Looks for the time inside a line that fits no format. The dates in configuration and in a command's output say
     /// nothing about the time of their lines.
@@ -53,30 +64,11 @@ impl Scanner<'_> {
             },
         };
 
-        if let Some(stamp) = record.stamp
-            && let Some(epoch) = stamp.epoch
-            && stamp.offset.is_none()
-            && let Some(zone) = from_pair(stamp.civil.to_micros(), epoch)
-        {
+        if let Some(zone) = zone_of(record) {
             let place = Place { file: Arc::clone(&self.report.path), line: number, offset };
-            let vote = self
-                .report
-                .zone_votes
-                .entry(zone.0)
-                .or_insert_with(|| (0, Line { place, at, text: printable(line, MAX_TEXT) }));
-            vote.0 += 1;
-        } else if let Some(stamp) = record.stamp
-            && let Some(zone) = stamp.offset
-            && stamp.epoch.is_none()
-            && (zone.0 != 0 || record.program == b"corosync")
-        {
-            let place = Place { file: Arc::clone(&self.report.path), line: number, offset };
-            let vote = self
-                .report
-                .zone_votes
-                .entry(zone.0)
-                .or_insert_with(|| (0, Line { place, at, text: printable(line, MAX_TEXT) }));
-            vote.0 += 1;
+            let first_vote = || (0, Line { place, at, text: printable(line, MAX_TEXT) });
+            let (votes, _) = self.report.zone_votes.entry(zone.0).or_insert_with(first_vote);
+            *votes += 1;
         }
 
         self.report.userspace |= !record.program.is_empty() && record.program != b"kernel";

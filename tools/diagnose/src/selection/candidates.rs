@@ -389,25 +389,7 @@ fn of_facts<'a>(
 /// A line keeps its weight if the logs have another boot, and the line is not in that one. A program that stops during
 /// the boot keeps its last errors. A complaint at the asked time always keeps some weight.
 fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
-    let mut boots: BTreeMap<(Axis, String), BTreeSet<i64>> = BTreeMap::new();
-    let mut shutdowns = boots.clone();
-    for boot in input.boots {
-        boots.entry((Axis::Clock, boot.host.clone())).or_default().insert(boot.at);
-    }
-
-    for (file, report) in input.files.iter().enumerate() {
-        for episode in &report.episodes {
-            let host = input.settled.host_of(input.files, file, &episode.host);
-            let (axis, at) = input.locate(file, &host, (episode.first.at, episode.first.place.line));
-            let rule = &input.book.rules.rules[episode.rule];
-            if rule.boot && axis != Axis::Clock {
-                boots.entry((axis, host)).or_default().insert(at);
-            } else if rule.id == "admin.reboot" || rule.id == "boot.shutdown-mark" {
-                shutdowns.entry((axis, host)).or_default().insert(at);
-            }
-        }
-    }
-
+    let (boots, shutdowns) = boots_and_shutdowns(input);
     for (key @ (axis, host), times) in &boots {
         let own = candidates.iter_mut().filter(|it| it.axis == *axis && it.host == *host && !it.is_chosen);
         let mut own = Vec::from_iter(own.filter(|it| it.weight > 0.0));
@@ -426,9 +408,9 @@ fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
 
         let mut boots_with = BTreeMap::<_, BTreeSet<i64>>::new();
         for (boot, lines) in &periods {
-            own[lines.clone()]
-                .iter()
-                .for_each(|it| _ = boots_with.entry(it.likeness()).or_default().insert(*boot));
+            for candidate in &own[lines.clone()] {
+                boots_with.entry(candidate.likeness()).or_default().insert(*boot);
+            }
         }
 
         for (boot, lines) in periods {
@@ -443,13 +425,8 @@ fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
                 let is_usual = boots_with[&candidate.likeness()].len() > 1;
                 candidate.weight *= match candidate.source {
                     Source::Fact(fact) if fact.severity != Severity::Warning => 1.0,
-                    _ if is_fatal => {
-                        if is_usual {
-                            0.3
-                        } else {
-                            1.0
-                        }
-                    }
+                    _ if is_fatal && is_usual => 0.3,
+                    _ if is_fatal => 1.0,
                     Source::Line(kind, _)
                         if is_usual || kind.occasions > 1 && candidate.severity < Severity::Error =>
                     {
@@ -466,6 +443,32 @@ fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
             }
         }
     }
+}
+
+/// Positions of events, by axis and host.
+type Positions = BTreeMap<(Axis, String), BTreeSet<i64>>;
+
+fn boots_and_shutdowns(input: Input<'_>) -> (Positions, Positions) {
+    let mut boots = Positions::new();
+    let mut shutdowns = Positions::new();
+    for boot in input.boots {
+        boots.entry((Axis::Clock, boot.host.clone())).or_default().insert(boot.at);
+    }
+
+    for (file, report) in input.files.iter().enumerate() {
+        for episode in &report.episodes {
+            let host = input.settled.host_of(input.files, file, &episode.host);
+            let (axis, at) = input.locate(file, &host, (episode.first.at, episode.first.place.line));
+            let rule = &input.book.rules.rules[episode.rule];
+            if rule.boot && axis != Axis::Clock {
+                boots.entry((axis, host)).or_default().insert(at);
+            } else if rule.id == "admin.reboot" || rule.id == "boot.shutdown-mark" {
+                shutdowns.entry((axis, host)).or_default().insert(at);
+            }
+        }
+    }
+
+    (boots, shutdowns)
 }
 
 /// Returns the last position of the candidates that follow each other closely from `start` on.

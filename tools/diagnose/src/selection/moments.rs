@@ -115,9 +115,9 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
         choice.parts.push(near);
     } else if input.is_excerpt() {
         choice.period = Some((i64::MIN, i64::MAX));
-        choice
-            .parts
-            .extend((!rest.is_empty()).then(|| vec![Moment::new(std::mem::take(&mut rest), candidates)]));
+        if !rest.is_empty() {
+            choice.parts.push(vec![Moment::new(std::mem::take(&mut rest), candidates)]);
+        }
     }
 
     let mut moments = group(candidates, rest.iter().copied());

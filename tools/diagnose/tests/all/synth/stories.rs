@@ -174,33 +174,8 @@ pub const STORIES: [Story; 28] = [
 
 fn incident(world: &mut World, malware: bool) {
     let all = world.hosts.len();
-    let crontab = "# /etc/crontab: system-wide crontab\nSHELL=/bin/sh\nPATH=/usr/local/sbin:/usr/local/bin:/sbin:/bin:/usr/sbin:/usr/bin\n\n17 *\t* * *\troot    cd / && run-parts --report /etc/cron.hourly\n25 6\t* * *\troot\ttest -x /usr/sbin/anacron\n*/10 * * * * root /opt/fusionstack/lich/sbin/lich.node --recover\n";
     let source = world.below(all as u64) as usize;
-
-    for host in 0..all {
-        let mut tab = crontab.as_bytes().to_vec();
-        if malware {
-            tab.extend_from_slice(b"*/3 * * * * root /etc/cron.hourly/cron.sh\n");
-            world.fact("malware.cron-line", host);
-            let script = "#!/bin/sh\nPATH=/bin:/sbin:/usr/bin:/usr/sbin:/usr/local/bin:/usr/local/sbin:/usr/X11R6/bin\nfor i in `cat /proc/net/dev|grep :|awk -F: {'print $1'}`; do ifconfig $i up& done\ncp /lib/libudev.so /lib/libudev.so.6\n/lib/libudev.so.6\n";
-            world.file(host, "etc/cron.hourly/cron.sh", script.as_bytes());
-            world.fact("malware.raise-all", host);
-            world.fact("malware.library", host);
-            let mut at = -1200;
-            while at < 0 {
-                world.log(host, at, "CRON[2201]: (root) CMD (/etc/cron.hourly/cron.sh)", "malware.cron-run");
-                at += 180;
-            }
-        }
-
-        if host == source {
-            tab.extend_from_slice(&[0; 64]);
-            tab.push(b'\n');
-            world.fact("config.nul-run", host);
-            world.fact("config.crontab-broken", host);
-        }
-        world.file(host, "etc/crontab", &tab);
-    }
+    write_crontabs(world, source, malware);
 
     world.kernel(source, 2, "IPv6: ADDRCONF(NETDEV_UP): ovs-system: link is not ready", "");
     world.kernel(
@@ -266,6 +241,36 @@ fn incident(world: &mut World, malware: bool) {
     }
 
     world.cluster_fact("hosts.reset-together");
+}
+
+/// Gives each host its crontab, and the malware if `malware` is set. The crontab of `source` is torn.
+fn write_crontabs(world: &mut World, source: usize, malware: bool) {
+    let crontab = "# /etc/crontab: system-wide crontab\nSHELL=/bin/sh\nPATH=/usr/local/sbin:/usr/local/bin:/sbin:/bin:/usr/sbin:/usr/bin\n\n17 *\t* * *\troot    cd / && run-parts --report /etc/cron.hourly\n25 6\t* * *\troot\ttest -x /usr/sbin/anacron\n*/10 * * * * root /opt/fusionstack/lich/sbin/lich.node --recover\n";
+
+    for host in 0..world.hosts.len() {
+        let mut tab = crontab.as_bytes().to_vec();
+        if malware {
+            tab.extend_from_slice(b"*/3 * * * * root /etc/cron.hourly/cron.sh\n");
+            world.fact("malware.cron-line", host);
+            let script = "#!/bin/sh\nPATH=/bin:/sbin:/usr/bin:/usr/sbin:/usr/local/bin:/usr/local/sbin:/usr/X11R6/bin\nfor i in `cat /proc/net/dev|grep :|awk -F: {'print $1'}`; do ifconfig $i up& done\ncp /lib/libudev.so /lib/libudev.so.6\n/lib/libudev.so.6\n";
+            world.file(host, "etc/cron.hourly/cron.sh", script.as_bytes());
+            world.fact("malware.raise-all", host);
+            world.fact("malware.library", host);
+            let mut at = -1200;
+            while at < 0 {
+                world.log(host, at, "CRON[2201]: (root) CMD (/etc/cron.hourly/cron.sh)", "malware.cron-run");
+                at += 180;
+            }
+        }
+
+        if host == source {
+            tab.extend_from_slice(&[0; 64]);
+            tab.push(b'\n');
+            world.fact("config.nul-run", host);
+            world.fact("config.crontab-broken", host);
+        }
+        world.file(host, "etc/crontab", &tab);
+    }
 }
 
 fn disk_timeout(w: &mut World) {
