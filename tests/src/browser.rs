@@ -39,18 +39,21 @@ impl Browser {
         command.arg(format!("--user-data-dir={}", profile.path().display())).arg("about:blank");
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut process = command.spawn().expect("the browser starts");
-        let mut said = BufReader::new(process.stderr.take().expect("it is piped")).lines();
-        let url = said
+
+        let mut stderr_lines = BufReader::new(process.stderr.take().expect("it is piped")).lines();
+        let url = stderr_lines
             .by_ref()
             .map_while(Result::ok)
             .find_map(|line| Some(line.split_once("DevTools listening on ")?.1.trim().to_owned()));
         let url = url.expect("it says where it listens");
         // Drain stderr, because a full pipe would block the browser.
-        std::thread::spawn(move || said.for_each(drop));
+        std::thread::spawn(move || stderr_lines.for_each(drop));
+
         let host = url.trim_start_matches("ws://").split('/').next().expect("the URL has a host");
         let stream = TcpStream::connect(host).expect("it listens there");
         stream.set_read_timeout(Some(LIMIT)).expect("a socket takes a limit");
         let (socket, _) = client(&url, stream).expect("it speaks WebSocket");
+
         let (page, last, asked, complaints, received) = Default::default();
         let mut browser = Self {
             process,
@@ -62,6 +65,7 @@ impl Browser {
             received,
             _profile: profile,
         };
+
         let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
         let attach = json!({"targetId": target["targetId"], "flatten": true});
         let session = browser.call("Target.attachToTarget", attach);

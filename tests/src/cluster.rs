@@ -138,10 +138,12 @@ impl Cluster {
             queried: Mutex::default(),
             folder: Some(folder),
         };
+
         for i in 0..options.hosts {
             cluster.set_up_host(Some(&options.disk), options.disk_dirs.get(i).map(PathBuf::as_path));
         }
         (1..=options.hosts).for_each(|n| cluster.wait_joined(n));
+
         let copies = options.copies.unwrap_or(options.hosts.min(3)).to_string();
         let create = ["volume", "create", VOLUME, "--size", &options.volume, "--copies", &copies];
         // If the test host stalls for seconds, the request times out with an unknown outcome. Retry in that
@@ -151,6 +153,7 @@ impl Cluster {
             Err(said) => said.contains("there is a volume named") || panic!("{said}"),
             Ok(_) => true,
         });
+
         cluster.wait_healthy();
         // Also wait until every host has opened its disk. The cluster is already healthy and writable with
         // two of three copies, so the third disk may not be formatted yet.
@@ -173,7 +176,8 @@ impl Cluster {
         self.wait_joined(n);
     }
 
-    /// Waits until a new host has its disk, and reports its hardware. It votes by then, if a vote is free.
+    /// Waits until a new host has its disk and has reported its hardware. By then the host is a voter, unless the cluster
+    /// has enough voters.
     fn wait_joined(&self, n: usize) {
         let has_joined =
             |host: Value| host["hardware"].is_object() && (host["disks"] == 1 || host["tie_breaker"] == true);
@@ -184,16 +188,17 @@ impl Cluster {
 
     /// A host without a disk `size` joins as a tie-breaker.
     fn set_up_host(&mut self, size: Option<&str>, disk_dir: Option<&Path>) -> usize {
-        let n = self.hosts.len() + 1;
-        let dir = self.folder.as_ref().expect("taken in drop only").path().join(format!("host{n}"));
-        let disk = disk_dir.unwrap_or(&dir).join(format!("disk{n}.img"));
+        let host = self.hosts.len() + 1;
+        let dir = self.folder.as_ref().expect("taken in drop only").path().join(format!("host{host}"));
+        let disk = disk_dir.unwrap_or(&dir).join(format!("disk{host}.img"));
         let (address, reached_at) = match &mut self.namespaces {
-            Some(namespaces) => (namespaces::loopback(namespaces.add()), namespaces::address(n)),
-            None => (format!("{}.{n}", self.net), format!("{}.{n}", self.net)),
+            Some(namespaces) => (namespaces::loopback(namespaces.add()), namespaces::address(host)),
+            None => (format!("{}.{host}", self.net), format!("{}.{host}", self.net)),
         };
         let spec = size.map_or("--tie-breaker".into(), |size| format!("--disk={}:{size}", disk.display()));
+
         // The second host joins with the token that `init` printed, as in a real installation.
-        let token = (n > 1).then(|| match self.init_token.take() {
+        let token = (host > 1).then(|| match self.init_token.take() {
             Some(token) => token,
             None => text(&self.json(self.first_running(), &["join-token", "create"])["token"]),
         });
@@ -201,27 +206,30 @@ impl Cluster {
             None => vec!["init", "--name", "test"],
             Some(token) => vec!["join", token],
         };
+
         let program = self.program.clone();
         self.hosts.push(Host { dir, address, disk, program, daemon: None });
-        let name = format!("host-{n}");
+
+        let name = format!("host-{host}");
         let mut made = [&verb[..], &["--addr", &reached_at, &spec, "--host-name", &name]].concat();
-        let management = format!("192.0.2.{n}");
+        let management = format!("192.0.2.{host}");
         if self.management {
-            self.namespaces().ip(n, &["address", "add", &management, "dev", "lo"]);
+            self.namespaces().ip(host, &["address", "add", &management, "dev", "lo"]);
             made.extend(["--management-addr", &management]);
         }
-        let made = self.json(n, &made);
-        if n == 1 {
+        let made = self.json(host, &made);
+
+        if host == 1 {
             self.init_token = Some(text(&made["token"]["token"]));
         }
-        if let Some(count) = self.shards.iter().cycle().nth(n - 1) {
-            self.set_shards(n, *count);
+        if let Some(count) = self.shards.iter().cycle().nth(host - 1) {
+            self.set_shards(host, *count);
         }
-        self.start_host(n);
-        n
+        self.start_host(host);
+        host
     }
 
-    /// Sets the number of a host's shards from its next start.
+    /// Sets a host's number of shards. Takes effect at the next daemon start.
     pub fn set_shards(&self, n: usize, count: u8) {
         let file = self.dir(n).join("holdfast.toml");
         let text = std::fs::read_to_string(&file).expect("the host is set up");
@@ -371,7 +379,7 @@ impl Cluster {
         self.hosts[n - 1].daemon.as_mut().expect("the daemon was started").signal(signal);
     }
 
-    /// Stops a host in good order, and waits until its daemon has ended.
+    /// Stops a host's daemon gracefully, and waits until it has exited.
     pub fn stop_host(&mut self, host: usize) {
         self.cli(host, &["host", "stop"]);
         self.wait_exit(host);

@@ -14,7 +14,7 @@ const DEAD_AFTER: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug)]
 pub struct Death {
     pub host: usize,
-    /// The time of the verdict.
+    /// The time at which the host was declared dead.
     pub declared: SystemTime,
     /// The time when the host was heard again. `None` if it is still taken for dead.
     pub ended: Option<SystemTime>,
@@ -26,8 +26,8 @@ impl Death {
         (self.declared - DEAD_AFTER, self.ended.unwrap_or_else(SystemTime::now))
     }
 
-    /// Returns true if the silence would have been too short for a death, had the daemons not waited `waited`
-    /// for a CPU.
+    /// Returns true if a lack of CPU time explains the death: without the time `waited` for a CPU, the silence would have
+    /// been too short.
     pub fn is_explained_by(&self, waited: Duration) -> bool {
         let (from, to) = self.silence();
         to.duration_since(from).unwrap_or_default().saturating_sub(waited) < DEAD_AFTER

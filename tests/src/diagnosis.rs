@@ -11,7 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum number of diagnoses for one fault. The cluster may change between a conclusion and the next diagnosis.
 const MAX_DIAGNOSES: usize = 5;
-/// The words of the faults in which a daemon got no processor time or started slowly, or a disk was busy.
+/// Words that identify the faults of a busy machine: a daemon got no processor time or started slowly, or a disk was busy.
 const SIGNS_OF_LOAD: [&[&str]; 5] = [
     &["its daemon got no processor time"],
     &["a fault of disk", "does not answer"],
@@ -35,6 +35,7 @@ impl Cluster {
         let since = succeed("date", &["-u", "-d", &format!("@{seconds}"), "+--since=%FT%T"]);
         let dir = self.dir(asked).to_string_lossy();
         let arguments = ["diagnose", "--cluster", "--brief", since.trim(), "--dir", &dir];
+
         let mut last = Vec::new();
         for _ in 0..MAX_DIAGNOSES {
             // A diagnosis collects all logs, so it is too expensive for polling.
@@ -46,12 +47,14 @@ impl Cluster {
                 last = now;
                 leads_with(&last, words)
             });
+
             let output = output_of(&binary().to_string_lossy(), &arguments);
             if leads_with(&faults_on_screen(&String::from_utf8_lossy(&output.stdout)), words) {
                 return;
             }
             println!("the diagnosis differs: {output:?}");
         }
+
         timed_out(format!("none of {MAX_DIAGNOSES} diagnoses began with {words:?}"));
     }
 }
@@ -73,7 +76,7 @@ pub fn is_from_load(fault: &str) -> bool {
     SIGNS_OF_LOAD.iter().any(|words| has_words(fault, words))
 }
 
-/// Returns true if a fault has all of `words`, and only those of a busy machine come before it.
+/// Returns true if a fault has all of `words`, and every fault before it is one that a busy machine causes.
 pub fn leads_with(faults: &[String], words: &[&str]) -> bool {
     let place = faults.iter().position(|fault| has_words(fault, words));
     place.is_some_and(|place| faults[..place].iter().all(|fault| is_from_load(fault)))

@@ -117,7 +117,7 @@ impl Esxi {
         std::fs::read_to_string(self.folder.join("user")).expect("the key exists")
     }
 
-    /// Calls `start`, and waits until the server has sent `bytes`. The line then stands still.
+    /// Calls `start`, and waits until the server has sent `bytes`. The connection then stalls.
     pub fn stall_after<T>(&self, bytes: i64, start: impl FnOnce() -> T) -> T {
         self.line.budget.store(bytes, SeqCst);
         let started = start();
@@ -125,14 +125,14 @@ impl Esxi {
         started
     }
 
-    /// Kills the connection that stands still, and lets new ones work.
+    /// Kills the stalled connection, and lets new connections work.
     pub fn break_line(&self) {
         self.line.must_break.store(true, SeqCst);
         until("the line is broken", LIMIT, || !self.line.must_break.load(SeqCst));
         self.line.budget.store(i64::MAX, SeqCst);
     }
 
-    /// Returns the number of bytes that the server has sent since the line broke.
+    /// Returns the number of bytes that the server has sent since [`Self::break_line`].
     pub fn sent_bytes(&self) -> i64 {
         i64::MAX - self.line.budget.load(SeqCst)
     }

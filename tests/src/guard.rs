@@ -1,4 +1,5 @@
-//! A small host tree with a history and a real guard. All changes that tests make in it are inert.
+//! A small directory tree that stands for a host's root file system, with a history and a real guard. The changes that
+//! tests make in it are never executed.
 
 use crate::cluster::Cluster;
 use crate::command::{parse_json, succeed};

@@ -25,6 +25,7 @@ pub fn in_debian_kernel(test: impl FnOnce()) {
     if std::env::var_os(namespaces::ISOLATED).is_some() {
         return namespaces::isolated(test);
     }
+
     let folder = tempfile::tempdir().expect("a temporary directory");
     let record = std::env::var("HOLDFAST_RECORD").unwrap_or_else(|_| folder.path().display().to_string());
     let mut command = Command::new("qemu-system-x86_64");
@@ -34,6 +35,7 @@ pub fn in_debian_kernel(test: impl FnOnce()) {
     }
     let mut guest = Guest::start_with(command, 1, folder.path());
     guest.wait_booted(1);
+
     let me = std::env::current_exe().expect("a process knows its file");
     let program =
         std::env::var("HOLDFAST_BIN").map(|path| format!("HOLDFAST_BIN='{path}'")).unwrap_or_default();
@@ -91,15 +93,18 @@ impl Guest {
         command.args(["-netdev", "user,id=host", "-device", "virtio-net-pci,netdev=host"]);
         command.args(["-netdev", &link, "-device", &mac]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
+
         let mut qemu = command.spawn().expect("qemu-system-x86_64 runs (package qemu-system-x86)");
         let (input, output) = match (qemu.stdin.take(), qemu.stdout.take()) {
             (Some(input), Some(output)) => (input, output),
             _ => unreachable!("both are piped"),
         };
+
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             BufReader::new(output).lines().map_while(Result::ok).for_each(|line| drop(sender.send(line)))
         });
+
         if host == 1 {
             // Wait until this QEMU listens on the socket that links the two guests, because the second guest
             // tries to connect only once. In `/proc/PID/net/unix`, the flags `00010000` mark a listening

@@ -258,31 +258,35 @@ impl Session {
     pub fn run(&mut self, load: Load, start: u64) -> Result<Vec<Duration>, String> {
         self.allocate_slots(load.depth)?;
         self.data = vec![0xa5; load.bytes as usize];
+
         let mut times = Vec::new();
         let mut random = RandomState::new().hash_one(start) | 1;
         let mut count = 0;
         let places = load.span / u64::from(load.bytes);
         let end = Instant::now() + load.time;
+
         loop {
-            let going = Instant::now() < end;
-            let mut flying = 0;
-            for i in 0..self.slots.len() {
-                if let Slot::Done { status, took, .. } = self.slots[i] {
+            let has_time_left = Instant::now() < end;
+            let mut in_flight = 0;
+            for slot in 0..self.slots.len() {
+                if let Slot::Done { status, took, .. } = self.slots[slot] {
                     if status != 0 {
                         return Err(format!("SCSI status {status:#x}: {}", self.error()));
                     }
                     times.push(took);
-                    self.slots[i] = Slot::Idle;
+                    self.slots[slot] = Slot::Idle;
                 }
-                if going && matches!(self.slots[i], Slot::Idle) {
+
+                if has_time_left && matches!(self.slots[slot], Slot::Idle) {
                     random = crate::pattern::next(random);
                     count += 1;
                     let place = if load.random { random } else { count } % places;
-                    self.submit(load, (start + place * u64::from(load.bytes)) / SECTOR, i)?;
+                    self.submit(load, (start + place * u64::from(load.bytes)) / SECTOR, slot)?;
                 }
-                flying += usize::from(matches!(self.slots[i], Slot::InFlight { .. }));
+                in_flight += usize::from(matches!(self.slots[slot], Slot::InFlight { .. }));
             }
-            if flying == 0 && !going {
+
+            if in_flight == 0 && !has_time_left {
                 return Ok(times);
             }
             self.serve(BOTH, 1000)?;
@@ -336,6 +340,7 @@ impl Session {
     pub(crate) fn begin_command(&mut self, cdb: &[u8], transfer: Transfer) -> Result<(), String> {
         assert!(cdb.len() <= 16, "a task has no room for this command");
         self.allocate_slots(1)?;
+
         let direction;
         (direction, self.data) = match transfer {
             Transfer::None => (0, Vec::new()),
@@ -344,6 +349,7 @@ impl Session {
         };
         let add_buffer =
             if direction == 1 { scsi_task_add_data_in_buffer } else { scsi_task_add_data_out_buffer };
+
         self.slots[0] = Slot::InFlight { start: Instant::now() };
         let slot = self.slots.as_mut_ptr().cast();
         let len = self.data.len() as c_int;

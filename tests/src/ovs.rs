@@ -13,7 +13,7 @@ pub fn run_dir(host: usize) -> String {
 
 /// The database server and the switch of one host. Both are killed on drop.
 pub struct OpenVswitch {
-    /// The words that run a program on the host, with this Open vSwitch.
+    /// The command prefix that runs a program on the host, with this Open vSwitch.
     prefix: Vec<String>,
     folder: PathBuf,
     /// The database server, then the switch.
@@ -21,7 +21,7 @@ pub struct OpenVswitch {
 }
 
 impl OpenVswitch {
-    /// Starts it on one of the simulated hosts. Its database and logs are kept below `folder`.
+    /// Starts Open vSwitch on one of the simulated hosts. Its database and logs are kept below `folder`.
     pub fn start(host: usize, folder: &Path) -> Self {
         Self::new(
             &["ip", "netns", "exec", &namespaces::name(host)],
@@ -30,7 +30,7 @@ impl OpenVswitch {
         )
     }
 
-    /// Starts it in the test's own namespace, with the default sockets.
+    /// Starts Open vSwitch in the test's own namespace, with the default sockets.
     pub fn start_here(folder: &Path) -> Self {
         Self::new(&[], "/run/openvswitch", folder.join("ovs"))
     }
@@ -68,7 +68,7 @@ impl OpenVswitch {
         self.spawn(&["ovs-vswitchd"]);
     }
 
-    /// Restarts it with an empty database, as hosts do that create their bridges at each start.
+    /// Restarts Open vSwitch with an empty database, like a host that creates its bridges at each start.
     pub fn restart_empty(&mut self) {
         std::fs::remove_file(self.folder.join("conf.db")).expect("the database exists");
         self.restart();

@@ -192,7 +192,7 @@ pub fn usage_of(pid: u32) -> Option<Usage> {
     Some(Usage { cpu: TICK * ticks, resident: kib << 10 })
 }
 
-/// A moment, and each thread's total wait until then. `None` stands for a thread that has exited.
+/// A point in time, and how long each thread had waited for a CPU until then. `None` stands for a thread that has exited.
 type Sample = (SystemTime, Vec<Option<Duration>>);
 
 /// A record of how long the liveness threads of some daemons were ready to run but had no CPU. These threads send

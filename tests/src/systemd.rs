@@ -41,8 +41,8 @@ pub struct SystemdHost {
 }
 
 impl SystemdHost {
-    /// Boots a new host on the cluster's switch and joins it to the cluster, as the manual describes. The
-    /// cluster needs `Options::hosts`.
+    /// Boots a new host on the cluster's switch and joins it to the cluster, as the manual describes. The cluster needs
+    /// `Options::namespaces`.
     pub fn join(cluster: &mut Cluster) -> SystemdHost {
         succeed("systemd-nspawn", &["--version"]);
         let host_id = cluster.add_namespace();
@@ -81,18 +81,22 @@ impl SystemdHost {
         let group = own_group().join(format!("holdfast-test-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&group)
             .unwrap_or_else(|e| panic!("cannot create {}: {e}; run this test as root", group.display()));
+
         let log = File::create(folder.join("console.log")).expect("the cluster's folder can be written");
         let mut command = Command::new("sh");
         command.args(["-c", IN_GROUP]).arg(&group).args(["systemd-nspawn", "--quiet", "--console=read-only"]);
+
         // These options make the container independent of this machine's init system.
         command.args(["--register=no", "--keep-unit", "--link-journal=no", "--resolv-conf=off"]);
         command.env("SYSTEMD_NSPAWN_UNIFIED_HIERARCHY", "1");
+
         // Allow bpf(2) in the container, because systemd needs it to enforce `IPAddressDeny=`. The others are the
         // guard's sensors.
         command.arg("--system-call-filter=bpf fanotify_init fanotify_mark perf_event_open");
         command.arg(format!("--machine={name}")).arg(format!("--network-namespace-path=/run/netns/{name}"));
         // The daemon creates taps and their filters in that namespace.
         command.arg("--capability=CAP_NET_ADMIN").env("SYSTEMD_NSPAWN_API_VFS_WRITABLE", "network");
+
         command.arg("--directory").arg(folder.join("root"));
         command.arg(format!("--overlay-ro=/usr:{}:/usr", folder.join("usr").display()));
         command.arg(format!("--bind-ro={}:/usr/bin/holdfast", binary().display()));
@@ -100,8 +104,10 @@ impl SystemdHost {
         let guard = Some(binary().with_file_name("holdfast-guard")).filter(|guard| guard.exists());
         command.args(guard.map(|guard| format!("--bind-ro={}:/usr/bin/holdfast-guard", guard.display())));
         command.args(HIDDEN.map(|hidden| format!("--tmpfs=/usr/lib/systemd/{hidden}")));
+
         command.args(["--boot", "--", "systemd.unit=basic.target", "systemd.journald.forward_to_console=1"]);
         command.stdin(Stdio::null()).stderr(log.try_clone().expect("a descriptor is left")).stdout(log);
+
         let container = ChildGuard(command.spawn().expect("sh(1) runs"));
         let mut host = SystemdHost { host: host_id, folder, group, container };
         until("the container has booted", LIMIT, || {
@@ -179,6 +185,7 @@ fn write_files(folder: &Path) -> io::Result<()> {
         path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         std::fs::write(path, content)
     };
+
     // The executable is mounted over this file.
     write("usr/bin/holdfast", "")?;
     write("usr/bin/holdfast-guard", "")?;
@@ -190,10 +197,12 @@ fn write_files(folder: &Path) -> io::Result<()> {
     write("usr/lib/systemd/system/holdfast-guard-repair.service", repair)?;
     write("usr/lib/systemd/system/holdfast.service", include_str!("../../packaging/holdfast.service"))?;
     write("usr/lib/systemd/system/holdfast.socket", include_str!("../../packaging/holdfast.socket"))?;
+
     write("root/etc/os-release", "ID=holdfast-test\n")?;
     write("root/etc/machine-id", "")?;
     write("root/etc/resolv.conf", "")?;
     write("root/etc/systemd/system/basic.target.d/journal.conf", "[Unit]\nWants=systemd-journald.service\n")?;
+
     std::fs::create_dir(folder.join("root/usr"))?;
     let link = |name| symlink(format!("usr/{name}"), folder.join("root").join(name));
     ["bin", "sbin", "lib", "lib64"].into_iter().try_for_each(link)

@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 pub struct Tap(File);
 
 impl Tap {
-    /// Opens a tap. Creates it if necessary, and then it disappears on drop.
+    /// Opens a tap device, and creates it if necessary. A device that was created here disappears on drop.
     pub fn open(name: &str) -> Tap {
         let file = File::options().read(true).write(true).custom_flags(libc::O_NONBLOCK).open("/dev/net/tun");
         let file = file.expect("the kernel has tap devices");

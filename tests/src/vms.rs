@@ -171,7 +171,8 @@ impl Cluster {
         self.add_image_file(name, &file);
     }
 
-    /// Adds [`POLITE`] in place of the test VM image. A test that never looks into its guest thus saves each boot of Linux.
+    /// Adds [`POLITE`] in place of the test VM image. This saves the time of booting Linux in tests that never look into
+    /// their guests.
     pub fn add_idle_image(&self) {
         self.add_boot_sector(IMAGE, &POLITE.concat());
     }

@@ -7,7 +7,7 @@ use crate::{namespaces, record_measurement, succeed, until};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// The time within which a fault should be named.
+/// The time within which an alarm should name a network fault.
 const GOAL: Duration = Duration::from_secs(60);
 
 /// Runs a shell script on a host.

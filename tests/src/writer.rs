@@ -189,7 +189,7 @@ impl Writer {
         self.wait_done(self.done() + count, limit);
     }
 
-    /// Waits until each writer has completed `count` more requests. All of them count from now.
+    /// Waits until each writer has completed `count` more requests than it had when this function was called.
     pub fn wait_each<K>(writers: &[(K, Writer)], count: u64) {
         let goals = Vec::from_iter(writers.iter().map(|(_, writer)| writer.done() + count));
         for ((_, writer), goal) in writers.iter().zip(goals) {
@@ -291,6 +291,7 @@ impl Worker {
             } else {
                 self.write_sequential()
             };
+
             if let Err(failure) = worked {
                 match failure {
                     Failure::Abandoned => {}
@@ -305,6 +306,7 @@ impl Worker {
                 }
                 break;
             }
+
             self.shared.done.fetch_add(1, Ordering::Relaxed);
             self.shared.waits.lock().expect("no worker panicked").push((start, start.elapsed()));
             std::thread::sleep(self.pause());
@@ -373,6 +375,7 @@ impl Worker {
                     Initiator::connect_as(&name, self.plan.protocol, address, REQUEST_TIMEOUT)
                 }
             };
+
             let error = match tried.and_then(|mut client| request(&mut client).map(|answer| (client, answer)))
             {
                 Ok((client, answer)) => {
@@ -381,6 +384,7 @@ impl Worker {
                 }
                 Err(error) => error,
             };
+
             if is_refusal(&error) || !self.plan.reconnect {
                 return Err(Failure::Error(error.to_string()));
             }
@@ -390,6 +394,7 @@ impl Worker {
             if start.elapsed() > REQUEST_TIMEOUT {
                 return Err(Failure::Error(format!("{TIMEOUT_MARK} no host served it: {error}")));
             }
+
             self.turn += 1;
             std::thread::sleep(RECONNECT_DELAY);
         }

@@ -90,7 +90,7 @@ fn stream(argument: &[u8]) -> bool {
     let chunk_bytes = (usize::from(chunk_bytes) + 1).max(bytes.len() / 64);
     let mut reader = FrameReader::new(Trickle { rest: bytes, chunk_bytes, ready: false });
     let mut writer = FrameWriter::new(Vec::new());
-    // A read that is not ready is cancelled, which must lose nothing.
+    // The loop cancels each read that is not ready. Cancelling a read must not lose any bytes.
     let ended_between_frames = loop {
         match reader.read().now_or_never() {
             None => {}
@@ -112,7 +112,7 @@ fn stream(argument: &[u8]) -> bool {
 
 fn hello(argument: &[u8]) -> bool {
     let (bytes, _) = take(argument);
-    // The first six bytes end with the version, which may be a later one.
+    // Compare from byte 6 onwards. The bytes before end with the version, which may be newer than this build's.
     let hello = Hello::decode(&bytes).inspect(|hello| assert_eq!(hello.encode()[6..], bytes[6..]));
     let response = HelloResponse::decode(&take(argument).0);
     assert!(response.is_none_or(|response| HelloResponse::decode(&response.encode()) == Some(response)));
@@ -160,6 +160,7 @@ fn command(map: &mut ClusterMap, argument: &[u8]) -> bool {
     let Ok(command) = read_grown::<Command>(argument) else { return false };
     let is_batch = matches!(command, Command::Batch(_) | Command::AtVersion { .. });
     let has_large_disk = |map: &ClusterMap| map.disks.values().any(|disk| disk.size > DISK_BYTES_MAX);
+
     // A batch could add a large disk and fill it in one step.
     let sizes_a_disk = |single: &_| {
         matches!(
@@ -172,11 +173,13 @@ fn command(map: &mut ClusterMap, argument: &[u8]) -> bool {
     {
         return true;
     }
+
     let before = map.clone();
     let result = apply(map, command);
     assert!(result.is_ok() || *map == before, "the map changed despite {result:?}");
     assert!(is_batch || map.version <= before.version + 1);
     assert!(map.version > before.version || *map == before, "the map changed, but its version did not");
+
     if has_large_disk(map) {
         *map = before;
     }

@@ -20,7 +20,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock};
 
-// Actions. Those from `FIRST_OF_PROTOCOL` up are defined by the client.
+// The actions of a script. Each protocol's client defines the actions from `FIRST_OF_PROTOCOL` upwards.
 pub(crate) const RAW: u8 = 0;
 pub(crate) const COMPLETE_ONE: u8 = 1;
 pub(crate) const COMPLETE_ALL: u8 = 2;
@@ -138,7 +138,7 @@ pub(crate) fn run<C: Client>(input: &[u8]) -> usize {
     whole.submitted
 }
 
-/// Returns seeds that add each event of the surroundings to `busy`, a script with requests in flight.
+/// Returns seeds that each add one external event to `busy`, a script with requests in flight.
 pub(crate) fn with_events(busy: &Script) -> Vec<Script> {
     let events: [(u8, &[u8]); 7] = [
         (COMPLETE_ONE, &[1, 0]),
@@ -193,6 +193,7 @@ impl<C: Client> Gateway<C> {
             sent: Vec::new(),
         };
         gateway.deliver(Input::Timer);
+
         let mut previous = (WAIT, &[][..]);
         for (action, argument) in steps(input).skip(1) {
             if action % ACTIONS == AGAIN {
@@ -203,6 +204,7 @@ impl<C: Client> Gateway<C> {
                 gateway.step(previous.0, argument, 0);
             }
         }
+
         gateway.deliver(Input::PeerReading(true));
         gateway.complete_all();
         if gateway.logged_in && !gateway.closed {
@@ -215,6 +217,7 @@ impl<C: Client> Gateway<C> {
         if self.budget == 0 {
             return;
         }
+
         self.spend(STEP_COST);
         let ([first, second], _) = take(argument);
         match action {
@@ -295,6 +298,7 @@ impl<C: Client> Gateway<C> {
                 return self.deliver(Input::Completed(tag, result));
             }
         };
+
         let cost = STEP_COST
             + match &request {
                 BlockRequest::Read { len, .. } => *len as usize,
@@ -317,11 +321,13 @@ impl<C: Client> Gateway<C> {
             }
             _ => Ok(BlockReply::Done),
         };
+
         self.spend(if result.is_ok() { cost } else { STEP_COST });
         self.deliver(Input::Completed(tag, result));
     }
 
-    /// Applies a change. A `sender` other than zero attributes it to another initiator, so one session can play several.
+    /// Applies a change of the reservations. A `sender` other than zero attributes the change to another initiator, so
+    /// that one session can play several initiators.
     fn change(&mut self, change: ReservationChange, sender: u8) -> BlockResult {
         let nexus = if sender == 0 { self.nexus.clone() } else { format!("other-{}", sender % 4) };
         let before = self.reservations.clone();
@@ -383,6 +389,7 @@ impl<C: Client> Gateway<C> {
                 SessionOutput::Close(_) => self.closed = true,
             }
         }
+
         self.client.check_replies(&self.sent[checked..], self.logged_in);
     }
 }

@@ -64,7 +64,7 @@ fn check_lengths(input: &[u8]) {
         Ok::<_, DiskError>(input.repeat(bytes / input.len() + 2)[start..][..bytes].to_vec())
     };
     for format in ["qcow2", "vhdx", "vpc", "raw"] {
-        // Any verdict is acceptable.
+        // The check may accept or refuse the image. It only must not panic.
         let _ = disk::check_length(format, IMAGE_BYTES, read);
     }
 }
@@ -106,6 +106,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let sparse: &[(usize, &[u8])] =
         &[(0, b"KDMV\x01"), (12, &[2]), (20, &[1]), (45, &[2]), (56, &[1]), (512, &[2]), (1024, &[3])];
     let compressed = image(&[sparse, &[(10, &[3]), (77, &[1])]].concat());
+
     vec![
         include_bytes!("../../../core/import/testdata/shop.ovf").into(),
         include_bytes!("../../../core/import/testdata/esxi.vmx").into(),

@@ -106,10 +106,13 @@ impl Iscsi {
             }
             opcode => panic!("{opcode:#x} is not the opcode of a response"),
         };
+
         if has_status {
             self.stat_sn += 1;
             assert_eq!(word(header, 24), self.stat_sn, "the StatSN of {header:x?}");
         }
+
+        // A Login Response agrees on the digests. They apply once the session enters the full feature phase.
         if header[0] == 0x23 {
             self.command_sn = word(header, 28);
             let says = |pair: &[u8]| data.split(|byte| *byte == 0).any(|said| said == pair);
@@ -140,7 +143,7 @@ impl Client for Iscsi {
     }
     fn deliver(&mut self, now: Time, input: Input, exports: &Exports, out: &mut Vec<SessionOutput>) {
         deliver!(self.session, now, input, exports, out);
-        // The session checks its limit between reads, so one PDU may exceed it.
+        // The session checks its memory limit only between reads, so it may exceed the limit by one PDU.
         let held = self.session.held_bytes();
         assert!(held <= MAX_HELD_BYTES + DATA_BYTES_MAX, "the session holds {held} bytes");
     }
@@ -169,12 +172,14 @@ impl Client for Iscsi {
         if action == RAW {
             return argument.to_vec();
         }
+
         if action == ANSWER_R2T {
             let Some(r2t) = self.r2ts.pop_front() else { return Vec::new() };
             let mut header = header(0x05, FINAL, word(&r2t, 16), word(&r2t, 20));
             set_word(&mut header, 40, word(&r2t, 40));
             return self.frame(header, &repeat(argument, DATA_BYTES_MAX.min(word(&r2t, 44) as usize)));
         }
+
         let (mut header, data) = take::<48>(argument);
         let task_tag = word(&header, 16);
         let ahead = word(&header, 24);
@@ -183,6 +188,7 @@ impl Client for Iscsi {
         if ahead == 0 && matches!(header[0] & 0x7f, 0x00..=0x02 | 0x04 | 0x06) {
             self.command_sn = self.command_sn.wrapping_add(1);
         }
+
         let mut bytes = match word(&header, 4) as usize & 0xff_ffff {
             0 => self.frame(header, data),
             len => self.frame(header, &repeat(data, len.min(DATA_BYTES_MAX))),
@@ -243,7 +249,8 @@ impl Script {
         let list = [keys[0], keys[1], 5 << 24].map(u64::to_be_bytes).concat();
         self.scsi(7, WRITES, 24, &[0x5f, action, kind, 0, 0, 0, 0, 0, 24]).step(ANSWER_R2T, &list)
     }
-    /// Completes the oldest request. A change of reservations counts as that of the initiator `sender`.
+    /// Completes the oldest request. If that request changes the reservations, the change is attributed to the initiator
+    /// `sender`.
     fn sent_by(self, sender: u8) -> Self {
         self.step(gateway::COMPLETE_ONE, &[0, sender])
     }
@@ -293,6 +300,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             .login(TO_FULL_FEATURE, "");
         seeds.push(script.scsi(0, FINAL, 0, &[]).scsi(1, READS, 2048, &read));
     }
+
     let discovery = start(MANY_VOLUMES | SLOW_LOOKUP, 0)
         .login(0x40, "InitiatorName=iqn.2026-")
         .login(TO_OPERATIONAL, "11.test:a\0SessionType=Discovery\0AuthMethod=None\0")
@@ -306,6 +314,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
                 MaxRecvDataSegmentLength=512\0ErrorRecoveryLevel=2\0TaskReporting=RFC3720\0IFMarker=No\0";
     let unsolicited = ready(keys).scsi(1, 0x20, 2048, &write).pdu(header(0x05, FINAL, 1, NO_TAG), &[7; 512]);
     seeds.push(unsolicited.step(ANSWER_R2T, b"a").step(ANSWER_R2T, b"b").scsi(2, READS, 2048, &read));
+
     let busy = ready("").scsi(1, WRITES, 2048, &write).step(ANSWER_R2T, b"a").scsi(2, WRITES, 2048, &write);
     let busy = busy.scsi(3, READS, 2048, &read);
     seeds.extend(gateway::with_events(&busy));
@@ -345,6 +354,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         (READS, 16, &[0xa3, 0x0d, 0x80, 0, 0, 0, 0, 0, 0, 16], &[]),
         (READS, 8, &[0xb7, 0x18, 0, 0, 0, 0, 0, 0, 0, 8], &[]),
     ];
+
     for (flags, expected, cdb, data) in commands {
         seeds.push(ready("").scsi(1, flags, expected, cdb).step(ANSWER_R2T, data).step(COMPLETE_ALL, &[]));
     }

@@ -1,6 +1,6 @@
 //! The NBD target: negotiation and transmission.
 //!
-//! Besides the rules in `gateway.rs`, every reply must be well formed, and every command must get exactly one.
+//! Besides the rules in `gateway.rs`, every reply must be well formed, and every command must get exactly one reply.
 
 use crate::gateway::{self, Client, FIRST_OF_PROTOCOL, Gateway, Input, RAW, deliver};
 use crate::script::{Script, repeat, take};
@@ -76,6 +76,7 @@ impl Client for Nbd {
                 let kind = fields.get_u16();
                 let offset = fields.get_u64();
                 let len = fields.get_u32();
+
                 self.last_cookie += 1;
                 bytes.put_u32(0x2560_9513);
                 bytes.put_u16(flags);
@@ -85,6 +86,7 @@ impl Client for Nbd {
                 bytes.put_u32(len);
                 let data_bytes = if kind == WRITE { len as usize } else { 0 };
                 bytes.extend(repeat(pattern, data_bytes.min(WRITE_BYTES_MAX)));
+
                 self.out_of_step |= !self.logged_in || data_bytes > WRITE_BYTES_MAX;
                 if kind != DISCONNECT {
                     self.unanswered.insert(self.last_cookie, (kind, len));
@@ -99,11 +101,13 @@ impl Client for Nbd {
         if !logged_in {
             return check_negotiation(bytes);
         }
+
         while !bytes.is_empty() && !self.out_of_step {
             let magic = bytes.get_u32();
             let word = bytes.get_u32();
             let cookie = bytes.get_u64();
             let (kind, len) = self.unanswered.remove(&cookie).expect("the command awaits a reply");
+
             let data_bytes = match magic {
                 0x6744_6698 if kind == READ && word == 0 => len,
                 0x6744_6698 => 0,
@@ -147,11 +151,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let command = |kind: u8, len: u32| {
         [&[0, 0, 0, kind][..], &8192_u64.to_be_bytes(), &len.to_be_bytes(), b"data"].concat()
     };
+
     let simple = Script::default().step(0, &[5]).step(RAW, &[0, 0, 0, 1]).step(OPTION, b"\x01demo");
     let structured = greeted(0)
         .step(OPTION, &[8])
         .step(OPTION, &meta(10, "base:allocation"))
         .step(OPTION, &info(7, VOLUME));
+
     let mut seeds = vec![
         greeted(MANY_VOLUMES).step(OPTION, &[3]).step(OPTION, &meta(9, "base:")).step(OPTION, &[2]),
         greeted(FOR_VMS).step(OPTION, &info(6, "")).step(OPTION, &info(7, "demo=7@web.12")),
@@ -161,9 +167,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
             .step(FINISH_LOOKUP, &[1]),
         greeted(NOT_JOINED).step(OPTION, &info(7, VOLUME)),
     ];
+
     for opened in [simple, structured] {
-        let busy =
-            [0, 1, 3, 4, 5, 6, 7].iter().fold(opened, |s, kind| s.step(COMMAND, &command(*kind, 4096)));
+        let busy = [0, 1, 3, 4, 5, 6, 7]
+            .iter()
+            .fold(opened, |script, kind| script.step(COMMAND, &command(*kind, 4096)));
         seeds.extend(gateway::with_events(&busy));
         seeds.push(
             busy.step(COMPLETE_ALL, &[]).step(COMMAND, &command(0, 16 << 20)).step(COMMAND, &command(2, 0)),

@@ -17,12 +17,14 @@ fn replay(target: &str, run: fn(&[u8]) -> usize, seeds: Vec<Vec<u8>>) {
         entry.read_to_end(&mut input).unwrap();
         stored.push((entry.path().unwrap().display().to_string(), input));
     }
+
     for entry in fs::read_dir(dir.join("regressions")).unwrap().map(Result::unwrap) {
         let name = entry.file_name().into_string().unwrap();
         if name.starts_with(&format!("{target}-")) {
             stored.push((name, fs::read(entry.path()).unwrap()));
         }
     }
+
     let seeds = seeds.into_iter().enumerate().map(|(number, seed)| (number.to_string(), seed)).collect();
     for (kind, inputs) in [("seeds", seeds), ("stored inputs", stored)] {
         let achieves = |(name, input): &&(String, Vec<u8>)| match std::panic::catch_unwind(|| run(input)) {
@@ -31,6 +33,7 @@ fn replay(target: &str, run: fn(&[u8]) -> usize, seeds: Vec<Vec<u8>>) {
         };
         let deep = inputs.iter().filter(achieves).count();
         let all = inputs.len();
+
         println!("{deep} of {all} {kind} get past the first checks");
         assert!(deep * 10 > all, "too few; update the seeds and run ./x fuzz {target}");
     }

@@ -1,6 +1,7 @@
 //! The VMs of the replay. Each guest writes numbered blocks to its disk and reads them back (`images/tiny/disk.rs`).
 //!
-//! A guest that boots from an older state of its disk cannot notice that, so its count is also followed from outside.
+//! A guest that boots from an older state of its disk cannot notice the loss. The replay therefore also reads the guest's
+//! write count from outside.
 
 use holdfast_tests::vms::{GuestHeartbeat, HeartbeatReader};
 use holdfast_tests::wait::LIMIT;
@@ -9,7 +10,7 @@ use holdfast_tests::{Cluster, until};
 /// Number of writes after which a guest has read each of its blocks again.
 const ROUND: u64 = 64;
 
-/// A VM, and the state of its disk at the last look.
+/// A VM, and the state of its disk when the replay last read it.
 pub struct Guest {
     name: &'static str,
     disk: HeartbeatReader,
@@ -42,7 +43,7 @@ impl Guest {
         self.last.generation
     }
 
-    /// Reads the guest's disk, and counts the writes that have been lost since the last look.
+    /// Reads the guest's disk, and counts the writes that have been lost since the previous call.
     pub fn look(&mut self) {
         let now =
             self.disk.latest().unwrap_or_else(|| panic!("the disk of {} has lost its count", self.name));

@@ -34,7 +34,7 @@ impl Narrator {
         println!("{}:{:02}  {text}", seconds / 60, seconds % 60);
     }
 
-    /// Prints a program's words, marked as a quotation.
+    /// Prints a program's output, marked as a quotation.
     pub fn quote(&self, text: &str) {
         for mut rest in text.trim_end().lines() {
             let mut margin = "";

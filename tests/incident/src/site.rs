@@ -29,6 +29,7 @@ impl Site {
             &format!("{SCRIPTS}/install.sh"),
             &[&folder, &binary().to_string_lossy(), &count.to_string()],
         );
+
         let mut options = Options {
             program: format!("{SCRIPTS}/boot.sh").into(),
             environment: vec![("HOSTS_FOLDER".into(), folder)],
@@ -36,6 +37,7 @@ impl Site {
             disk: "4G".into(),
             ..Options::new(count)
         };
+
         let mut disks = Vec::new();
         for host in 1..=count {
             let [disk, backing] =
@@ -44,6 +46,7 @@ impl Site {
             disks.push(PowerCut::mount(&disk, &backing).expect("FUSE mounts (package fuse3)"));
             options.disk_dirs.push(disk);
         }
+
         let site = Site { cluster: Cluster::with(options), disks };
         site.cluster.namespaces().plug(&Vec::from_iter(site.hosts()), "guests");
         for host in site.hosts() {
@@ -53,6 +56,7 @@ impl Site {
             );
             site.shell(host, "ethtool -K guests tx off; ip link set guests up");
         }
+
         // A daemon reads an image itself, so the file must be on its host under the same path.
         let image = target_dir().join(format!("images/{IMAGE}.img"));
         succeed("cp", &["--parents", &image.to_string_lossy(), &site.path(1, "/").to_string_lossy()]);
@@ -130,7 +134,7 @@ impl Site {
 
     /// Kills all processes of a host and takes it off the network. Its data disk loses unflushed writes.
     pub fn cut_power(&mut self, host: usize) {
-        // The link goes first, because a host without power does not close its connections.
+        // Take the link down before killing the processes, because a host without power does not close its connections.
         self.cluster.namespaces().ip(host, &["link", "set", "net", "down"]);
         let disk = self.disks[host - 1].hang();
         self.cluster.kill(host);

@@ -12,7 +12,8 @@ use std::fs;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// Time between the returns of two switch ports. The last of five comes more than a takeover time after the majority.
+/// Delay between restoring one switch port and the next. With five hosts, the last port returns more than a takeover time
+/// after the majority is back.
 const PORT_DELAY: Duration = Duration::from_secs(6);
 
 const STEPS: &[fn(&mut Story)] = &[
@@ -79,15 +80,18 @@ impl Story {
         for vm in VMS {
             cluster.run_vm(vm, &["--network", "lan", "--disk", "64M"]);
         }
+
         for (host, vm) in (1..).zip(VMS) {
             if cluster.wait_vm_runs(vm, None) != host {
                 cluster.cli(DESK, &["vm", "migrate", vm, "--to", &format!("host-{host}")]);
             }
         }
+
         let guests = VMS.map(|vm| Guest::follow(cluster, DESK, vm));
         guests::ping(cluster, DESK, VMS);
         let places = VMS.map(|vm| format!("{vm} on host-{}", cluster.wait_vm_runs(vm, None))).join(" and ");
         narrator.say(format!("The VMs {places} reach each other on VLAN 20, and verify every write."));
+
         let stock_crontab = site.read(VICTIM, CRONTAB);
         Story { narrator, guests, site, table: Table::default(), outage, stock_crontab }
     }
@@ -108,6 +112,7 @@ impl Story {
                 .expect("the host can be written");
             self.site.shell(host, "/tmp/intruder.sh");
         }
+
         let alarm = self.site.wait_alarm(DESK, "host-changed", &format!("cron runs {JOB}"));
         // The alarm's summary changes at most once a minute, so it may not list the second host yet.
         for host in INFECTED {
@@ -119,6 +124,7 @@ impl Story {
             });
         }
         let took = began.elapsed();
+
         self.narrator.say("The cluster raises an alarm.");
         self.narrator.quote(&alarm);
         let now = format!("{:.1} s", took.as_secs_f64());
@@ -142,6 +148,7 @@ impl Story {
         let site = &self.site;
         let cluster = self.site.cluster();
         let boots = Vec::from_iter(site.hosts().map(|host| site.boot_id(host).expect("the host is up")));
+
         self.narrator.announce(
             "The storage network fails: no host hears another. In 2016, a host reset itself 99 s later.",
         );
@@ -152,11 +159,13 @@ impl Story {
                 Cut::All,
             );
         }
+
         let began = Instant::now();
         until("the majority is gone", LIMIT, || cluster.json(DESK, &["status"])["control_quorum"] == false);
         self.show(DESK, "holdfast status | head -3");
         until("the VMs are paused", LIMIT, || cluster.events("vm-paused").len() >= VMS.len());
         self.narrator.say("The hosts pause their VMs, and wait.");
+
         self.damage_the_crontab();
         std::thread::sleep(self.outage.saturating_sub(began.elapsed()));
 
@@ -169,6 +178,7 @@ impl Story {
             cluster.namespaces().heal(host);
         }
         guests::wait_writing(&mut self.guests);
+
         // reboot(2) ends the first process of a host, which then has no boot ID.
         let resets = site
             .hosts()

@@ -20,6 +20,7 @@ pub fn breadth_first<State: Copy + Eq + Hash, Step: Copy, Fault>(
     let mut open = VecDeque::from([(start, None)]);
     // For each state: the trail index of its predecessor and the step that led to the state.
     let mut trail: Vec<(Option<usize>, Step)> = Vec::new();
+
     while let Some((state, reached)) = open.pop_front() {
         for (step, result) in next(&state) {
             match result {
@@ -30,6 +31,7 @@ pub fn breadth_first<State: Copy + Eq + Hash, Step: Copy, Fault>(
                     }
                 }
                 Err(fault) => {
+                    // Follow the trail back to the start, to list the steps that lead to the fault.
                     let mut steps = vec![step];
                     let mut before = reached;
                     while let Some(place) = before {

@@ -27,7 +27,7 @@ pub const MAX_CHANGES: usize = 5;
 /// A rule that makes a reservation hold on every gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// A change that takes a right away starts a generation.
+    /// A change that takes an access right from an initiator starts a new generation.
     LossStartsGeneration,
     /// PREEMPT AND ABORT starts a generation, even on a volume that is not reserved.
     AbortStartsGeneration,
@@ -35,9 +35,10 @@ pub enum Rule {
     ChangeAwaitsFences,
     /// A change also waits for the fences of earlier changes, whose gateways may have crashed.
     ChangeAwaitsEarlierFences,
-    /// READ KEYS shows only a state whose fences every segment has.
+    /// READ KEYS shows a state only after the fences of that state have reached every segment.
     PendingIsHidden,
-    /// A superseded request is judged again before it gets a later generation.
+    /// The gateway checks a superseded request against the reservation again, before it resends the request with a later
+    /// generation.
     JudgedAgain,
     /// The map remembers an abort, even if the victim regains its rights.
     AbortIsRemembered,
@@ -122,7 +123,7 @@ struct State {
     reported: u8,
     /// The version of the gateway's map.
     applied: u8,
-    /// True if a reply need not wait for the gateway, until that has the newest map.
+    /// True if replies need not wait for the gateway. This lasts until the gateway has the newest map.
     is_skipped: bool,
     /// The lowest generation that each segment still serves.
     fences: [u8; SEGMENTS],
@@ -227,6 +228,7 @@ impl State {
         let old = self.map(self.committed);
         let version = self.committed + 1;
         let victim = 1 - initiator;
+
         let mut map = old;
         match change {
             Change::Register => map.has_key[initiator] = true,
@@ -238,10 +240,12 @@ impl State {
         if map == old {
             return None;
         }
+
         let aborts = change == Change::PreemptAndAbort;
         if aborts && victim == 0 {
             map.aborted = version;
         }
+
         // A new reservation always takes a right from initiators without a key.
         let takes_right = change == Change::Reserve || old.allows(victim) && !map.allows(victim);
         if takes_right && rules.has(Rule::LossStartsGeneration)
@@ -253,6 +257,7 @@ impl State {
             map.generation = version;
             map.needs_fence = version;
         }
+
         Some(self.commit(map))
     }
 

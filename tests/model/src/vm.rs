@@ -68,7 +68,7 @@ struct Process {
     generation: u8,
     /// The highest write number that the guest believes to be on each segment.
     knows: [u8; SEGMENTS],
-    /// The write in flight.
+    /// The number of the write that is in flight, if any.
     sent: Option<u8>,
 }
 
@@ -156,6 +156,7 @@ impl State {
             state.processes[source].life = ProcessState::Runs;
             next.push((Step::ReturnedToSource { process: source }, Ok(state)));
         }
+
         for process in 0..PROCESSES {
             match self.processes[process].life {
                 ProcessState::Off => {

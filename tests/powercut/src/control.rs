@@ -68,10 +68,10 @@ fn execute(power: &PowerCut, line: &str) -> Result<String, PowerError> {
             "powered".into()
         }
         ("STATUS", "") => {
-            let s = power.status();
+            let status = power.status();
             format!(
                 "status powered={} cached={} durable_writes={} flushes={}",
-                s.powered, s.cached_bytes, s.durable_writes, s.flushes
+                status.powered, status.cached_bytes, status.durable_writes, status.flushes
             )
         }
         ("STOP", "") => {

@@ -120,6 +120,7 @@ impl Drive {
         let end = offset + data.len() as u64;
         let first = offset / SECTOR;
         let last = end.div_ceil(SECTOR);
+
         let aligned = offset.is_multiple_of(SECTOR) && end.is_multiple_of(SECTOR);
         let whole = if aligned {
             Bytes::copy_from_slice(data)
@@ -130,6 +131,7 @@ impl Drive {
             whole[at..at + data.len()].copy_from_slice(data);
             Bytes::from(whole)
         };
+
         self.size = self.size.max(end);
         self.writes += 1;
         for sector in first..last {
@@ -143,6 +145,7 @@ impl Drive {
                 self.cache.entry(sector).or_default().push(Version { write: self.writes, data });
             }
         }
+
         if durable {
             self.store(first, &whole)?;
         } else if self.cached_bytes > CACHE_BYTES_MAX {
@@ -196,6 +199,7 @@ impl Drive {
     pub(crate) fn cut(&mut self, seed: u64) -> io::Result<CutReport> {
         let cache = std::mem::take(&mut self.cache);
         self.cached_bytes = 0;
+
         let mut report = CutReport::default();
         let mut fates: BTreeMap<u64, Fate> = BTreeMap::new();
         for write in cache.values().flatten().map(|version| version.write) {
@@ -208,6 +212,7 @@ impl Drive {
                 Fate::Tear => report.torn += 1,
             }
         }
+
         let survives = |sector: u64, write: u64| match fates.get(&write) {
             Some(Fate::Keep) => true,
             Some(Fate::Tear) => mix(seed ^ mix(write) ^ mix(sector.rotate_left(32))) & 1 == 1,
@@ -218,6 +223,7 @@ impl Drive {
             Some((sector, newest.data))
         });
         self.store_runs(kept)?;
+
         self.size = self.backing.metadata()?.len();
         Ok(report)
     }

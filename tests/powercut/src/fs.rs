@@ -301,8 +301,9 @@ impl Filesystem for PowerFs {
         _lock_owner: LockOwner,
         reply: ReplyEmpty,
     ) {
-        // FUSE sends `flush` for close(2), which makes nothing durable. After this answer the kernel sends no more. A process
-        // that serves this file system and exits with an open file would otherwise wait for itself, beyond SIGKILL.
+        // FUSE sends `flush` for close(2), which makes nothing durable. After ENOSYS, the kernel stops sending `flush`.
+        // Otherwise a process that serves this file system and exits with an open file would wait for its own reply, and
+        // not even SIGKILL would end it.
         reply.error(Errno::ENOSYS);
     }
 

@@ -169,11 +169,13 @@ impl PowerCut {
             let path = path.to_path_buf();
             move |source| PowerError { doing, path, source }
         };
+
         let stale = std::fs::metadata(mount).err().and_then(|e| e.raw_os_error());
         if stale == Some(rustix::io::Errno::NOTCONN.raw_os_error()) {
             let gone = unmount(mount, UnmountFlags::DETACH).map_err(io::Error::from);
             gone.map_err(fail("take away the old mount on", mount))?;
         }
+
         let names = BTreeMap::new();
         let files = BTreeMap::new();
         let mut state = State { life: 1, powered: true, names, files, next_inode: ROOT };
@@ -184,10 +186,12 @@ impl PowerCut {
                 state.add(&entry.file_name(), drive.map_err(fail("open", &entry.path()))?);
             }
         }
+
         let state = RwLock::new(state);
         let backing = backing.to_path_buf();
         let shared =
             Arc::new(Shared { backing, state, counters: Mutex::default(), delay: AtomicU64::new(0) });
+
         let mut config = Config::default();
         config.mount_options =
             vec![MountOption::FSName("holdfast-powercut".into()), MountOption::NoSuid, MountOption::NoDev];

@@ -118,8 +118,8 @@ fn durable_orders_of_both_backends_survive_and_others_do_not() {
     for backend in [Backend::Uring, Backend::Threads] {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let s = setup();
-            let path = s.mount.join("disk");
+            let rig = setup();
+            let path = rig.mount.join("disk");
             create_file(&path, BLOCKS * BLOCK as u64, &mut |_| {}).unwrap();
             let mut disks = Disks::new(backend).unwrap();
             let (slot, _) = disks.open(&path).unwrap();
@@ -127,9 +127,11 @@ fn durable_orders_of_both_backends_survive_and_others_do_not() {
                 Disks::new(backend).unwrap().open(&path).is_err(),
                 "the lock holds on this file system too"
             );
+
             (0..100).for_each(|token| disks.submit(slot, write(token, token % 2 == 0)));
             assert!(finish(&mut disks).await.iter().all(|d| d.result.is_ok()));
-            assert_eq!(s.power.status().durable_writes, 50, "{backend:?}: each asked once, by its flag");
+            assert_eq!(rig.power.status().durable_writes, 50, "{backend:?}: each asked once, by its flag");
+
             disks.submit(
                 slot,
                 DiskOrder { token: DiskToken(0), kind: DiskOrderKind::Read { offset: 0, len: 8192 } },
@@ -137,12 +139,13 @@ fn durable_orders_of_both_backends_survive_and_others_do_not() {
             let read = finish(&mut disks).await.remove(0).result.unwrap();
             assert_eq!(read, [[1; BLOCK], [2; BLOCK]].concat());
 
-            let report = s.power.cut(3).unwrap();
+            let report = rig.power.cut(3).unwrap();
             assert_eq!(report.kept + report.dropped + report.torn, 50);
-            let left = std::fs::read(s.backing.join("disk")).unwrap();
+            let left = std::fs::read(rig.backing.join("disk")).unwrap();
             for token in (0..100).step_by(2) {
                 assert_eq!(left[token * BLOCK..(token + 1) * BLOCK], [token as u8 + 1; BLOCK]);
             }
+
             disks.submit(slot, write(0, true));
             assert_eq!(finish(&mut disks).await[0].result, Err(DiskFault::Io(5)));
         });
@@ -232,6 +235,7 @@ fn the_binary_obeys_its_socket_and_takes_over_from_a_killed_one() {
     file.write_all_at(&[1; BLOCK], 0).unwrap();
     assert_eq!(send_command(&stream, "STATUS"), "status powered=true cached=4096 durable_writes=0 flushes=0");
     file.sync_data().unwrap();
+
     assert!(send_command(&stream, "JUMP").starts_with("error"));
     assert!(send_command(&stream, "CUT x").starts_with("error"));
     assert_eq!(send_command(&stream, "CUT 5"), "cut kept=0 dropped=0 torn=0");

@@ -122,6 +122,7 @@ impl World {
         if call.is_retry && !lives {
             return Ok(());
         }
+
         let mut answer = CallReply::Unknown;
         let is_of_procedure = matches!(call.then, OnReply::Procedure(_));
         if self.reaches_control(call.host) && !(is_of_procedure && self.loses_message()) {
@@ -131,6 +132,7 @@ impl World {
             if grant || self.control.map.version != before {
                 self.note(|| format!("control: host {} {:?} -> {result:?}", call.host, call.command));
             }
+
             if let (Command::Snapshot(command), Ok(result)) = (&call.command, &result) {
                 self.watch_snapshot(command, result);
             }
@@ -139,11 +141,13 @@ impl World {
             {
                 self.watch_reservations(command)?;
             }
+
             answer = CallReply::Result(result);
             if self.control.flaky && self.rng.one_in(4) || is_of_procedure && self.loses_message() {
                 answer = CallReply::Unknown;
             }
         }
+
         let delay = Duration::from_micros(300 + self.rng.below(5000));
         self.queue.after(delay, Event::Answer(Box::new(call), Box::new(answer)));
         Ok(())
@@ -155,6 +159,7 @@ impl World {
         if self.hosts[&host].run != call.process || self.hosts[&host].process.is_none() {
             return Ok(());
         }
+
         let result = match (answer, &call.then) {
             (CallReply::Unknown, OnReply::Proposed(number)) => {
                 let input = Input::Proposed { number: *number, result: SegmentCommandResult::Unknown };
@@ -169,6 +174,7 @@ impl World {
             }
             (CallReply::Result(result), _) => result,
         };
+
         match (call.then, result) {
             (OnReply::Proposed(number), Ok(CommandResult::Segment(result))) => {
                 self.input(host, Input::Proposed { number, result })
@@ -232,12 +238,14 @@ impl World {
         for host in &answers {
             self.control.answered.insert(*host, now);
         }
+
         if answers.is_empty() {
             // No host reaches a majority, so there is no leader. Restart every host's failure timeout, as a
             // newly elected leader does.
             self.control.answered.extend(hosts.iter().map(|n| (*n, now)));
             return;
         }
+
         self.report_disks(&answers);
         let seen = hosts.into_iter().map(|host| (host, self.seen(host, &answers))).collect();
         let map = self.map();
@@ -246,17 +254,22 @@ impl World {
         if decision.commands.is_empty() {
             return;
         }
+
         let result = self.control.apply(Command::Batch(decision.commands.clone()));
         let Ok(result) = result else { return self.note(|| format!("director: {result:?}")) };
         self.note(|| format!("director: {:?} -> {result:?}", decision.commands));
+
         let replaced = decision.outcome(&result).replaced;
         self.watch.replaced += replaced.len() as u64;
         self.watch.evacuated +=
-            replaced.iter().filter(|r| r.reason == ReplacementReason::Evacuating).count() as u64;
+            replaced.iter().filter(|replacement| replacement.reason == ReplacementReason::Evacuating).count()
+                as u64;
         self.watch.balanced +=
-            replaced.iter().filter(|r| r.reason == ReplacementReason::Balancing).count() as u64;
+            replaced.iter().filter(|replacement| replacement.reason == ReplacementReason::Balancing).count()
+                as u64;
         self.watch.moved_for_room +=
-            replaced.iter().filter(|r| r.reason == ReplacementReason::NoRoom).count() as u64;
+            replaced.iter().filter(|replacement| replacement.reason == ReplacementReason::NoRoom).count()
+                as u64;
     }
 
     /// Returns the leader's view of a host.

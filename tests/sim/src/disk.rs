@@ -46,7 +46,8 @@ pub struct Disk {
     dropped_page_writes: u64,
     /// The blocks that held a slot of an extent page when they were damaged.
     damaged_slots: BTreeSet<u64>,
-    /// Number of page writes that had left no trace at the last crash, and that a replay may therefore have to repeat.
+    /// Number of page writes that were dropped or destroyed before the last crash. The journal's replay may have to repeat
+    /// them.
     pub vanished_before_crash: u64,
 }
 
@@ -147,8 +148,8 @@ impl Disk {
         Some(block)
     }
 
-    /// Makes a random non-zero block unreadable until it is rewritten, and returns the block number. Its neighbours
-    /// sometimes share its fate, as those in one page of flash memory do.
+    /// Makes a random non-zero block unreadable until it is rewritten, and returns the block number. Sometimes its
+    /// neighbours become unreadable too, like the blocks in one page of flash memory.
     pub fn lose_block(&mut self, rng: &mut Rng) -> Option<u64> {
         let block = self.some_block(rng)?;
         let count = if block.is_multiple_of(3) { FLASH_PAGE_BLOCKS } else { 1 };

@@ -1,4 +1,4 @@
-//! Errors that pass, on one, several or all disks, as during a reset of their controllers.
+//! Temporary errors on one, several or all disks, as during a reset of their controllers.
 //!
 //! No disk loses what it has reported as durable, and no operator steps in. The final checks therefore demand every
 //! acknowledged write, and that all segments accept writes again (docs/replication.md, invariant I16).
@@ -13,11 +13,12 @@ use holdfast_cluster::{Command, DiskCommand, Format};
 use holdfast_store::testing::Traces;
 use holdfast_types::{DiskId, Duration};
 
-/// Timeout for the return of the disks that segments wait for. It exceeds their longest delay.
+/// Timeout for the return of the failed disks that segments wait for. It exceeds the longest delay before a disk is
+/// reopened.
 const RETURNED_WITHIN: Duration = Duration::from_secs(400);
 /// Time after which the hosts have reported all errors.
 const REPORTED_WITHIN: Duration = Duration::from_secs(3);
-/// Interval between two looks at a closed disk whose requests have not ended.
+/// Interval between two checks of whether a closed disk still has requests in flight.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of these faults per run, because each can double the time that a disk stays away.
 const MAX_ERRORS: u64 = 3;
@@ -44,7 +45,8 @@ impl World {
 
     /// Makes a disk fail its flushes, and perhaps its writes and reads.
     pub fn begin_disk_errors(&mut self, disk: DiskId, lasts: Duration) {
-        // An error that a dying daemon cannot report is a power cut, which only tears writes.
+        // If the daemon may die before it reports the error, the error must look like a power cut. A power cut only tears
+        // writes.
         let may_die = self.options.has_any(&[FaultKind::Crash, FaultKind::Stop, FaultKind::Away]);
         let traces = if may_die { Traces::Torn } else { Traces::Garbage };
         let writes = self.rng.one_in(2);
@@ -74,7 +76,8 @@ impl World {
         self.attach(host, disk)
     }
 
-    /// Sometimes ends the check of a returned disk. The final comparison of the copies stands in for its work.
+    /// Sometimes reports that a returned disk has been checked. No check really runs: the final comparison of the copies
+    /// replaces it.
     pub(crate) fn report_checks(&mut self) {
         for disk in self.map().disks.values().filter(|disk| disk.errors.is_unchecked && disk.serves()) {
             if self.rng.one_in(8) {

@@ -48,11 +48,11 @@ pub enum Event {
         /// Timer ID, used to ignore outdated timers.
         number: u64,
     },
-    /// A shard takes the oldest mail of a sender.
+    /// A shard takes the oldest item from the queue of one sender.
     Mail {
         from: Sender,
         to: ShardRef,
-        /// The daemon incarnation that has the mail.
+        /// The daemon incarnation whose shard has the queue.
         process: u64,
     },
     /// A shard reads what a client has sent during its pause.

@@ -74,11 +74,11 @@ pub struct Faults {
     pub delayed_io: bool,
     /// The permanently lost host or disk, if any.
     pub gone: Option<PermanentLoss>,
-    /// Number of times that disks began to have passing errors.
+    /// Number of times that temporary disk errors were injected.
     pub errors: u64,
     /// The disks that had errors, or that an operator declared lost.
     pub declared_lost: BTreeSet<DiskId>,
-    /// The most segments that an owner fences for one request, which makes a large fence slow.
+    /// The maximum number of segments that an owner fences for one request. A low value makes fencing a large volume slow.
     pub fences_per_request: Option<usize>,
 }
 
@@ -141,11 +141,13 @@ impl World {
         if !self.faults.active {
             return Ok(());
         }
+
         let pause = Duration::from_millis(self.rng.below(self.options.fault_interval_ms));
         self.queue.after(pause, Event::Fault);
         let kinds: Vec<FaultKind> = self.options.faults.iter().copied().collect();
         let lasts = Duration::from_millis(self.rng.below(self.options.fault_duration_ms));
         let kind = kinds[self.rng.below(kinds.len() as u64) as usize];
+
         if kind != FaultKind::Vms && kinds.contains(&FaultKind::Vms) && self.rng.one_in(2) {
             // Also give the VM a new process, because in practice VM takeovers coincide with host faults.
             self.reassign_vm();
@@ -158,6 +160,7 @@ impl World {
             // Few evacuations move an owner to another shard, so they must be frequent.
             self.evacuate();
         }
+
         match kind {
             FaultKind::Crash => {
                 let all = self.faults.victim.is_none() && self.rng.one_in(8);
@@ -238,7 +241,8 @@ impl World {
         Ok(())
     }
 
-    /// Sometimes moves a client that has just sent a request. A move at a random time rarely meets one in flight.
+    /// Sometimes makes a client switch sessions just after it has sent a request. A switch at a random time rarely happens
+    /// while a request is in flight.
     pub(crate) fn may_move_during_request(&mut self, client: usize) {
         if self.injects(FaultKind::Move) && self.clients[client].outstanding() > 0 && self.rng.one_in(50) {
             self.client_moves(client);
@@ -352,14 +356,17 @@ impl World {
         self.faults.active = false;
         self.heal(Healing::Control);
         self.net.restore_all_paths(&mut self.queue);
+
         if self.options.faults.contains(&FaultKind::Balance) {
             // The final checks need copies that stay where they are.
             self.pause_balancing(true);
         }
+
         let hosts: Vec<HostId> = self.hosts.keys().copied().collect();
         for host in hosts {
             self.resume(host);
             self.shards_of(host).into_iter().for_each(|at| self.resume_shard(at));
+
             let disks: Vec<DiskId> = self.hosts[&host].disks.keys().copied().collect();
             for disk in disks {
                 self.resume_disk(disk);
@@ -369,6 +376,7 @@ impl World {
                 self.disk(disk).fail(false, false);
                 self.heal(Healing::FreeSpace(disk));
             }
+
             if self.hosts[&host].stopping {
                 // Finish the planned stop immediately. Otherwise the daemon would exit during the final
                 // checks.

@@ -42,13 +42,16 @@ impl World {
         self.await_failed_disks()?;
         self.end_flood()?;
         self.recover_vm();
+
         let idle =
             |w: &World| w.clients.iter().all(|c| c.is_ready() && c.outstanding() == 0 || !w.has_volume(c));
         self.end_rollback("the run ends")?;
         let is_idle = self.comes_true(ANSWERED_WITHIN, idle)?;
+
         // The copies first need time to learn which of their records are committed.
         self.run_for(WRITTEN_BACK_WITHIN)?;
         self.check_that_disks_settle()?;
+
         let may_be_filled = self.options.wide && self.options.faults.contains(&crate::FaultKind::Snapshots);
         let may_wait = !is_idle && may_be_filled && self.has_full_disk();
         self.watch.waited_for_space += u64::from(may_wait);
@@ -57,10 +60,12 @@ impl World {
             self.read_every_snapshot()?;
             self.delete_every_snapshot();
         }
+
         if !is_idle {
             let limit = if may_wait { ANSWERED_WITHIN } else { Duration::ZERO };
             self.run_until(limit, "every request is answered", idle)?;
         }
+
         // Wait until recent discards have freed their space. Only then is it clear which copies lack space.
         self.run_for(WRITTEN_BACK_WITHIN)?;
         let complete = |w: &World| w.all_placeable_copies_in_set() && w.all_replaced_freed();
@@ -71,6 +76,7 @@ impl World {
             self.run_for(RELOCATED_WITHIN)?;
             self.run_until(COMPLETE_WITHIN, COMPLETE, complete)?;
         }
+
         self.end_reservations()?;
         self.read_everything()?;
         self.read_every_snapshot()?;
@@ -78,6 +84,7 @@ impl World {
         if !self.options.skips_comparisons {
             self.compare_copies()?;
         }
+
         // The reads and the comparison may have found more damage.
         self.run_until_healthy()?;
         self.check_that_disks_settle()?;

@@ -42,7 +42,7 @@ struct Guest {
     in_flight: BTreeMap<u64, Option<u8>>,
     /// The byte that fills each slot that was written.
     content: BTreeMap<u64, u8>,
-    /// Slots whose content is unknown, because a write of a broken session may land at any time.
+    /// Slots whose content is unknown, because a write of a broken session may still take effect at any time.
     unknown: BTreeSet<u64>,
     /// The slot to which a sequential guest writes next. Such writes bypass the journal.
     next: Option<u64>,
@@ -106,10 +106,12 @@ impl World {
         if self.faults.active || !self.flood.guests.is_empty() {
             self.queue.after(TURN_INTERVAL, Event::FloodTurn);
         }
+
         let may_operate = self.flood.bytes_left > 0 && !self.control.unavailable;
         if may_operate && self.flood.guests.len() < GUESTS {
             self.add_guest();
         }
+
         for mut guest in core::mem::take(&mut self.flood.guests) {
             let waits =
                 !guest.in_flight.is_empty() && self.queue.now().since(guest.last_reply) >= WAITING_FROM;
@@ -156,6 +158,7 @@ impl World {
         if guest.session.take_if(|session| !self.is_connected(session)).is_some() {
             guest.disconnected();
         }
+
         let Some(session) = &mut guest.session else {
             let host = HostId(1 + self.rng.below(self.hosts.len() as u64) as u16);
             if self.flood.bytes_left > 0 && self.hosts[&host].is_running() {
@@ -163,12 +166,14 @@ impl World {
             }
             return Ok(());
         };
+
         let mut requests = Vec::new();
         while guest.is_ready && guest.in_flight.len() < DEPTH && self.flood.bytes_left > 0 {
             let slot = guest.next.unwrap_or_else(|| self.rng.below(SLOTS));
             if guest.in_flight.contains_key(&slot) {
                 break;
             }
+
             guest.next = guest.next.map(|_| (slot + 1) % SLOTS);
             let byte = (!self.rng.one_in(16)).then(|| 1 + self.rng.below(255) as u8);
             // A write that leaves out the slot's first block begins no stream.
@@ -179,9 +184,11 @@ impl World {
                 Some(byte) => session.nbd.command(Verb::Write, slot, offset, len, &vec![byte; len as usize]),
                 None => session.nbd.command(Verb::Read, slot, offset, len, &[]),
             });
+
             guest.in_flight.insert(slot, byte);
             self.flood.bytes_left = self.flood.bytes_left.saturating_sub(SLOT_BYTES);
         }
+
         self.send_in_session(session, requests)
     }
 
@@ -191,6 +198,7 @@ impl World {
         let mut answers = Vec::new();
         let mut is_closed = bytes.is_none();
         let Some(mut session) = guest.session.take() else { return Ok(()) };
+
         for message in session.nbd.received(bytes.unwrap_or_default(), &mut answers) {
             match message {
                 ServerMessage::Ready => guest.is_ready = true,
@@ -200,6 +208,7 @@ impl World {
             }
             guest.last_reply = self.queue.now();
         }
+
         if is_closed {
             self.close_session(&session)?;
             guest.disconnected();

@@ -210,10 +210,12 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
         _ => None,
     };
     let seen: BTreeSet<Value> = operations.iter().filter_map(shown).collect();
+
     // Count the COMPARE AND WRITEs that miscompared. A miscompare does not reveal the value that it saw, so
     // every write then counts as possibly observed.
     let unequal = |o: &Operation| matches!(o.action, Action::CompareAndWrite { done: Some(false), .. });
     let miscompares = operations.iter().filter(|o| unequal(o)).count();
+
     let expected = |o: &Operation| match o.action {
         Action::CompareAndWrite { expect, .. } => Some(expect),
         Action::Read(_) | Action::Write(_) => None,
@@ -227,6 +229,7 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
         }
         read => read,
     };
+
     // Decide which unanswered operations the search must include. It can skip reads, which returned nothing.
     // It can also skip writes that were never observed, by assuming that they never happened.
     let may_matter = |o: &Operation| match o.action {
@@ -235,6 +238,7 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
         }
         Action::Read(_) => false,
     };
+
     // Each miscompare needs at most one unobserved write. The earliest that stay open can stand in for all later ones.
     let mut stand_ins = 0;
     let mut is_surplus = |o: &Operation| {
@@ -243,6 +247,7 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
         is_alike && stand_ins > miscompares
     };
     let mut matters = |o: &Operation| !o.refused && (o.answered.is_some() || may_matter(o) && !is_surplus(o));
+
     let mut moments: BTreeMap<u64, (usize, Moment)> = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate().filter(|(_, o)| matters(o)) {
         moments.insert(operation.sent, (index, Moment::Sent));
@@ -253,6 +258,7 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
             (None, None) => {}
         }
     }
+
     let mut open: BTreeMap<usize, Open> = BTreeMap::new();
     let mut explanations: BTreeSet<Explanation> = BTreeSet::from([(name(0), 0)]);
     for (moment, (index, kind)) in moments {
@@ -263,6 +269,7 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
             let Some(bit) = Set::checked_shl(1, free.trailing_zeros()) else {
                 return Err(violation(cell, operations, index, moment, true));
             };
+
             let Operation { action, answered, superseded, .. } = operations[index];
             let action = named(action);
             let is_answered = answered.is_some();
@@ -275,6 +282,7 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
             open.insert(index, Open { action, bit, after, until, is_answered });
             continue;
         }
+
         let Some(all) = reachable_states(explanations, &open) else {
             return Err(violation(cell, operations, index, moment, true));
         };
@@ -326,6 +334,7 @@ fn reachable_states(
         }
         (value, done)
     };
+
     let mut all: BTreeSet<Explanation> = from.into_iter().map(settled).collect();
     let mut todo: Vec<Explanation> = all.iter().copied().collect();
     while let Some((value, done)) = todo.pop() {
@@ -340,11 +349,13 @@ fn reachable_states(
                 }
                 Action::Read(_) | Action::CompareAndWrite { .. } => continue,
             };
+
             let after = settled((written, done | bit));
             if all.insert(after) {
                 todo.push(after);
             }
         }
+
         if all.len() > MAX_EXPLANATIONS {
             return None;
         }

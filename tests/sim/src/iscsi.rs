@@ -184,6 +184,7 @@ impl Iscsi {
         if opcode != NOP_IN || tag != NO_TAG {
             self.last_stat_sn = word(24);
         }
+
         match opcode {
             LOGIN_RESPONSE if header[36] != 0 => Some(ServerMessage::NoExport),
             LOGIN_RESPONSE => {

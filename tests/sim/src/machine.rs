@@ -94,6 +94,7 @@ impl World {
         if !self.options.faults.contains(&FaultKind::Vms) {
             return;
         }
+
         let copies = self.options.data_hosts().min(3) as u8;
         let disk = NewDisk {
             name: DISK.into(),
@@ -109,9 +110,11 @@ impl World {
         let spec = spec.into();
         let disks = disks.into_iter().map(Growing::from).collect();
         let new = NewVm { name, uuid: 1, spec, disks, wanted, ..NewVm::default() };
+
         let result = self.control.apply(Command::Vm(VmCommand::Create(new.into())));
         self.note(|| format!("control: a virtual machine is made -> {result:?}"));
         let Ok(CommandResult::Vm(vm)) = result else { return };
+
         let volume = self.map().vms[&vm].spec.disks[0].volume;
         self.machine.vm = Some((vm, volume));
         for n in 0..BYSTANDERS {

@@ -145,17 +145,20 @@ impl Nbd {
         if self.input.len() < OPTION_REPLY_LEN {
             return None;
         }
+
         let mut head = &self.input[..OPTION_REPLY_LEN];
         let magic = head.get_u64();
         let _option = head.get_u32();
         let kind = head.get_u32();
         let len = head.get_u32();
+
         if magic != OPTION_REPLY_MAGIC {
             return Some(Some(ServerMessage::ProtocolError));
         }
         if self.input.len() < OPTION_REPLY_LEN + len as usize {
             return None;
         }
+
         self.input.advance(OPTION_REPLY_LEN + len as usize);
         Some(match kind {
             ANSWER_ACK => {

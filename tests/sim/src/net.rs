@@ -48,7 +48,8 @@ impl Net {
         link.up = true;
     }
 
-    /// Breaks links after a delay. `selects` gets the sender and the reader of each.
+    /// Breaks the links for which `selects` returns true, after a delay. `selects` gets the sending and the reading shard
+    /// of a link.
     pub fn break_links(
         &self,
         queue: &mut Queue,

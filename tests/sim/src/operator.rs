@@ -194,7 +194,7 @@ impl World {
         }
     }
 
-    /// Replaces the operator's volume by a clone of a snapshot, which may be one of that volume.
+    /// Replaces the operator's volume by a clone of a snapshot. The snapshot may belong to the replaced volume.
     pub(crate) fn clone_some_snapshot(&mut self) {
         let Some((origin, values)) = self.any_known_snapshot().filter(|_| !self.control.unavailable) else {
             return;

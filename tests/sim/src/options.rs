@@ -211,8 +211,8 @@ impl Options {
         if seed < FIRST_SMALL_SEED { Self::large(seed) } else { Self::small(seed) }
     }
 
-    /// Returns a short run with frequent faults and no floods. Only a share of these runs pays for nearly full disks,
-    /// and for each of the two dearest checks.
+    /// Returns the options for a short run with frequent faults and no floods. Nearly full disks, the full space check and
+    /// the comparison of copies are expensive, so only some of these runs have them.
     fn small(seed: u64) -> Self {
         let mut rng = Rng(seed.rotate_left(16));
         let mut large = Self::large(seed);
@@ -222,7 +222,7 @@ impl Options {
         large.faults.extend(has_errors.then_some(FaultKind::Errors));
 
         let nearly_full = large.nearly_full && rng.one_in(4);
-        // The requests of a wide run rarely meet in one cell.
+        // Make wide runs rarer, because their requests seldom hit the same cell.
         let wide = nearly_full || large.wide && rng.one_in(2);
         // Many bugs need only a few requests, but a rare combination of faults.
         let is_tiny = !nearly_full && rng.one_in(3);
@@ -242,11 +242,12 @@ impl Options {
         }
     }
 
-    /// Returns a long run with all checks, which often has floods or full disks.
+    /// Returns the options for a long run with all checks, which often has floods or full disks.
     fn large(seed: u64) -> Self {
         let mut options = Self::mixed_without_shards(seed);
         let mut rng = Rng(!seed);
         let mut later = Rng(seed.rotate_left(32));
+
         let may_lose_data = options.has_any(&[FaultKind::Blackout, FaultKind::LastCopy]);
         let takes_flood = !options.may_lack_space() && !options.one_checksum && !may_lose_data;
         options.faults.extend((takes_flood && later.one_in(2)).then_some(FaultKind::Flood));
@@ -256,18 +257,23 @@ impl Options {
         options
             .faults
             .extend((!may_lose_data && !loses_a_disk && later.one_in(3)).then_some(FaultKind::Copies));
-        // The seeds in failed_seeds.txt that have room for a further volume lack these remainders, and keep their runs.
+
+        // Only seeds with these remainders get a shared volume. No seed in failed_seeds.txt with room for a further volume
+        // has them, so those seeds keep their runs.
         let shares = takes_flood && [0, 2, 3].contains(&(seed % 5));
         options.faults.extend(shares.then_some(FaultKind::Reservations));
+
         if rng.one_in(5) {
             return options;
         }
+
         options.shards = MAX_SHARDS;
         // Further disks would relieve those that are meant to fill up.
         if !(options.nearly_full || options.small_disks) || rng.one_in(3) {
             options.disks = 2 + rng.below(2) as u16;
             options.faults.extend((!rng.one_in(3)).then_some(FaultKind::Evacuate));
         }
+
         options.faults.extend([FaultKind::ShardPause, FaultKind::Link].into_iter().filter(|_| rng.one_in(2)));
         options
     }
@@ -292,11 +298,14 @@ impl Options {
             FaultKind::Errors,
         ];
         let harmless = harmless.filter(|kind| !undrawn.contains(kind));
+
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();
         faults.extend(DESTRUCTIVE.get(rng.below(9) as usize).copied().unwrap_or(&[Crash]));
         // Decide this without a draw, so that the seeds in failed_seeds.txt keep their runs.
         faults.extend(seed.is_multiple_of(4).then_some(FaultKind::Evacuate));
-        // A good third of the seeds have these remainders, which the oldest seeds in failed_seeds.txt lack.
+
+        // A good third of all seeds have these remainders. The oldest seeds in failed_seeds.txt do not, so they keep their
+        // runs.
         let nearly_full = [0, 6, 7, 9, 13, 15].contains(&(seed % 17));
         let wide = rng.one_in(3) || nearly_full;
         faults.extend(seed.is_multiple_of(8).then_some(Snapshots));
@@ -306,6 +315,7 @@ impl Options {
             faults.extend([Snapshots, Crash]);
             faults.extend(seed.is_multiple_of(2).then_some(Rollbacks));
         }
+
         // A failed write may leave a batch with old data, which only a checksum reveals.
         let one_checksum =
             seed.is_multiple_of(16) && !faults.contains(&FaultKind::NoSpace) && !faults.contains(&Fail);

@@ -30,7 +30,7 @@ use std::ops::Range;
 
 /// Time after which a task is given up, which leaves its volume read-only if it has begun.
 const TASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Odds that the operator tries to mend an interrupted rollback: one in this many turns.
+/// Odds that the operator retries an interrupted rollback: one in this many turns.
 const RETRY_ONE_IN: u64 = 8;
 
 /// The state of the operator's rollbacks.
@@ -48,7 +48,7 @@ pub(crate) struct Rollbacks {
 enum Hold {
     /// The cluster map has a rollback of the volume.
     InMap(VolumeId),
-    /// The map has none from this version on, but some gateway has an older map.
+    /// The map has no rollback of the volume from this version on, but some gateway still has an older map.
     Ending(u64),
     Ended(Time),
 }
@@ -162,7 +162,7 @@ impl World {
         {
             let queries = self.list_changes(&mut task)?;
             let host = task.procedure.host;
-            // A copy on the same host may answer at once.
+            // Put the task back before sending the queries, because a copy on the same host may answer at once.
             self.rollbacks.task = Some(task);
             queries.into_iter().try_for_each(|query| self.input(host, query))?;
         }
@@ -201,7 +201,7 @@ impl World {
             RollbackAction::ListChanges { current, reply, .. } => {
                 task.stage = Stage::Reading((id, reply), current)
             }
-            // The count is too low, so that rollbacks also meet disks that fill up while they write.
+            // Understate the space that the rollback needs, so that some rollbacks fill a disk while they write.
             RollbackAction::Measure(_, reply) => self.answer((id, reply), Ok(SpaceNeed::default())),
             RollbackAction::Overwrite(volumes, reply) => {
                 let changed = Vec::from_iter(volumes.into_iter().flat_map(|volume| volume.changed));
@@ -237,6 +237,7 @@ impl World {
             &Stage::Reading(caller, id) => {
                 let Some(current) = self.ask_for_values(id, caller.0.host)? else { return Ok(Vec::new()) };
                 task.current = current;
+
                 let query = SnapshotQuery::Changed { since: task.wanted.number, until: id.number };
                 let mut inputs = vec![Input::Map(map)];
                 let mut unanswered = BTreeMap::new();
@@ -247,6 +248,7 @@ impl World {
                     unanswered.insert(number, index);
                     inputs.push(Input::QuerySnapshots { number, segment, query });
                 }
+
                 task.stage = Stage::Listing { caller, unanswered, changed: BTreeSet::new() };
                 return Ok(inputs);
             }
@@ -275,12 +277,14 @@ impl World {
         if !self.is_connected(&copying.session) {
             return Ok(Some("the host has stopped"));
         }
+
         let mut send = Vec::new();
         let first_cell = task.number as usize * self.layout.len();
         for message in copying.session.nbd.received(bytes, &mut send) {
             match message {
                 ServerMessage::Ready => send.extend(self.write_cells(copying, first_cell, &task.values)),
                 ServerMessage::Reply { cookie, error: 0, data } => {
+                    // A reply that belongs to no write answers one of the verifying reads.
                     let Some(ticket) = copying.writes.remove(&cookie) else {
                         let value = value_of(&data)?;
                         let wanted = task.values[cookie as usize];
@@ -311,6 +315,7 @@ impl World {
                 send.extend(copying.session.read_all(&self.layout));
             }
         }
+
         self.send_in_session(&copying.session, send)?;
         if copying.verified == self.layout.len() {
             self.answer(copying.caller, Ok(()));
@@ -320,7 +325,7 @@ impl World {
 
     fn write_cells(&mut self, copying: &mut Copying, first_cell: usize, values: &[Value]) -> Vec<Bytes> {
         let write = |&cell: &usize| {
-            // The reads have the cookies below these.
+            // Reads use the cell's number as their cookie, so writes use the numbers above those.
             let (offset, size) = self.layout.cell(cell);
             let cookie = (self.layout.len() + cell) as u64;
             let ticket = self.history.sent(OPERATOR, first_cell + cell, Action::Write(values[cell]), false);

@@ -198,7 +198,7 @@ impl World {
         self.finish()
     }
 
-    /// Runs until the clients have only so many requests left, or the time has come.
+    /// Runs until the clients have only `requests_left` requests left to send, or until the time `until`.
     fn run_clients(&mut self, requests_left: u64, until: Time) -> Result<(), Failure> {
         while self.watch.requests_left > requests_left && self.queue.now() < until {
             self.run_for(Duration::from_millis(50))?;
@@ -213,8 +213,8 @@ impl World {
         raised.map(drop).map_err(|error| Failure::new(Checker::NoError, error.to_string()))
     }
 
-    /// Ends the workload with a trim and often with a restart of all hosts. The operator would soon mend a disk
-    /// that these stop at an earlier time, by deleting a snapshot.
+    /// Ends the workload with a trim, and often with a restart of all hosts. Both can stall a nearly full disk. They come
+    /// last, because earlier in the run the operator would soon hide the stall by deleting a snapshot.
     fn strain_full_disks(&mut self) -> Result<(), Failure> {
         self.faults.active = false;
         let can_trim =

@@ -26,7 +26,7 @@ use std::ops::Range;
 
 /// Number of snapshots that the operator takes at the same time, perhaps of the same volume.
 const MAX_CONCURRENT: usize = 2;
-/// Number of snapshots from which the operator deletes one before taking another.
+/// Maximum number of snapshots to keep. At this number, the operator deletes a snapshot before taking another.
 const MAX_KEPT: usize = 6;
 /// Maximum pause between two turns of the operator, in milliseconds.
 const MAX_PAUSE_MS: u64 = 100;
@@ -41,7 +41,7 @@ const FREED_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
     kept: BTreeMap<SnapshotId, Taken>,
-    /// The snapshots that the map has begun, and has not finished.
+    /// The snapshots that the map lists as begun but not yet finished.
     begun: BTreeMap<SnapshotId, Taken>,
     taking: Vec<ProcedureId>,
     /// The history's number for the first cell of each subject.
@@ -79,6 +79,7 @@ impl World {
     pub(crate) fn step_snapshots(&mut self) -> Result<(), Failure> {
         let pause = Duration::from_millis(1 + self.rng.below(MAX_PAUSE_MS));
         self.queue.after(pause, Event::SnapshotTurn);
+
         let now = self.queue.now();
         self.forget_deleted_snapshots();
         if self.snapshots.reading.as_ref().is_some_and(|reading| now.since(reading.since) > READ_TIMEOUT) {
@@ -87,6 +88,7 @@ impl World {
         self.step_rollback()?;
         self.snapshots.taking =
             self.snapshots.taking.iter().copied().filter(|id| self.is_in_progress(*id)).collect();
+
         if !self.faults.active {
             return Ok(());
         }
@@ -133,7 +135,7 @@ impl World {
         (number != DISK_NUMBER && number != SHARED_NUMBER).then_some((id, number, values))
     }
 
-    /// Returns a snapshot's values. If they are not known yet, reads them as soon as the operator is free to.
+    /// Returns a snapshot's values. If they are not known yet, starts reading them as soon as no other read is running.
     pub(crate) fn ask_for_values(
         &mut self,
         id: SnapshotId,
@@ -148,7 +150,7 @@ impl World {
         Ok(values)
     }
 
-    /// Returns `None` if the control plane is unavailable or refuses.
+    /// Applies a snapshot command to the map. Returns `None` if the control plane is unavailable or refuses.
     pub(crate) fn apply_snapshot_command(&mut self, command: SnapshotCommand) -> Option<CommandResult> {
         let result =
             (!self.control.unavailable).then(|| self.control.apply(Command::Snapshot(command.clone())))?;
@@ -249,6 +251,7 @@ impl World {
     pub(crate) fn snapshot_bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let Some(mut reading) = self.snapshots.reading.take() else { return Ok(()) };
         let is_listed = self.map().snapshot(reading.id).is_some_and(|snapshot| snapshot.is_listed());
+
         let mut send = Vec::new();
         let mut has_ended = !self.is_connected(&reading.session);
         for message in reading.session.nbd.received(bytes, &mut send) {
@@ -269,10 +272,12 @@ impl World {
                 }
             }
         }
+
         if reading.values.len() == self.layout.len() {
             self.compare_snapshot(reading.id, reading.values.values().copied().collect())?;
             has_ended = true;
         }
+
         if has_ended {
             return self.close_session(&reading.session);
         }
@@ -304,8 +309,10 @@ impl World {
             w.snapshots.taking.is_empty()
                 && w.control.map.lineages.values().all(|lineage| lineage.pending().is_none())
         })?;
+
         self.stop_reading()?;
         self.forget_deleted_snapshots();
+
         let hosts: Vec<HostId> = self.hosts.values().filter(|n| n.is_running()).map(|n| n.id).collect();
         for id in self.snapshots.kept.keys().copied().collect::<Vec<_>>() {
             for host in &hosts {

@@ -112,6 +112,7 @@ impl World {
             return;
         }
         self.control.last_disk_report = now;
+
         let shards = answers.iter().flat_map(|n| &self.hosts[n].process).flat_map(|process| &process.shards);
         let engines = shards.filter(|shard| shard.paused.is_none()).map(|shard| &shard.engine);
         let disks: BTreeSet<DiskId> =
@@ -124,28 +125,37 @@ impl World {
             self.note(|| format!("control: {command:?} -> {result:?}"));
         }
         self.report_checks();
+
         for disk in disks {
             let Some((incarnation, usage)) = self.usage(disk) else { continue };
-            let known =
-                |w: &World| w.map().disks.get(&disk).filter(|d| d.incarnation == incarnation).cloned();
+            let known = |w: &World| {
+                w.map().disks.get(&disk).filter(|listed| listed.incarnation == incarnation).cloned()
+            };
+
             let silent = usage.is_silent;
-            if known(self).is_some_and(|d| silent != (d.state == DiskState::Silent)) {
+            if known(self).is_some_and(|listed| silent != (listed.state == DiskState::Silent)) {
                 let result =
                     self.control.apply(Command::Disk(DiskCommand::Silent { disk, incarnation, silent }));
                 self.note(|| format!("control: disk {disk} is silent: {silent} -> {result:?}"));
             }
+
             let slow = usage.is_slow;
-            if known(self).is_some_and(|d| slow != d.slow) {
+            if known(self).is_some_and(|listed| slow != listed.slow) {
                 let result = self.control.apply(Command::Disk(DiskCommand::Slow { disk, incarnation, slow }));
                 self.note(|| format!("control: disk {disk} is slow: {slow} -> {result:?}"));
             }
-            if let Some(report) = known(self).and_then(|d| self.map().journal_report(&d, usage.journal_fill))
+
+            if let Some(report) =
+                known(self).and_then(|listed| self.map().journal_report(&listed, usage.journal_fill))
             {
                 let result = self.control.apply(Command::Disk(report));
                 self.note(|| format!("control: disk {disk} has {:?} -> {result:?}", usage.journal_fill));
             }
+
             let free = usage.extents_for_new_data * self.claimed_extent_bytes();
-            let Some(size) = known(self).filter(|d| d.serves() && d.should_report_free(free)).map(|d| d.size)
+            let Some(size) = known(self)
+                .filter(|listed| listed.serves() && listed.should_report_free(free))
+                .map(|listed| listed.size)
             else {
                 continue;
             };

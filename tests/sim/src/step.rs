@@ -26,6 +26,7 @@ impl World {
         self.watch.event(self.queue.now())?;
         self.show_map_to_oracle();
         let Some(event) = self.hold_if_paused(event) else { return Ok(()) };
+
         match event {
             Event::Frame { from, to, generation, header, payload } => {
                 self.receive(from, to, generation, (header, payload))
@@ -123,12 +124,15 @@ impl World {
             }
             _ => return Some(event),
         };
+
+        // The event may also concern one shard, which can be paused on its own.
         let at = match &event {
             Event::LinkLost { from, .. } | Event::Dial { from, .. } => Some(*from),
             Event::Timer { at, .. } | Event::Mail { to: at, .. } => Some(*at),
             Event::Disk { disk, .. } => self.shard_of_disk(*disk),
             _ => None,
         };
+
         let host = self.host(host);
         let of_shard =
             at.and_then(|at| host.process.as_mut()?.shards.get_mut(at.shard.index())?.paused.as_mut());
@@ -201,7 +205,7 @@ impl World {
         let mut outputs = Vec::new();
         shard.engine.handle(local, input, &mut outputs);
         shard.engine.pump(local, &mut outputs);
-        // A random draw would give the seed another history than it has with the full check.
+        // Sample by a counter. A random draw would change the seed's history compared to a run with the full check.
         self.inputs += 1;
         if !self.options.samples_space || self.inputs.is_multiple_of(SPACE_SAMPLE_ONE_IN) {
             self.check_space(at)?;
@@ -245,6 +249,7 @@ impl World {
                     let times = if is_read && self.rng.one_in(4) { READ_RETRY_FACTOR } else { 1 };
                     delay = delay + Duration((SLOW_DISK.0 + self.rng.below(SLOW_DISK.0)) * times);
                 }
+
                 self.disk(disk).order(order);
                 let process = self.hosts[&host].run;
                 self.queue.after(delay, Event::Disk { disk, process });
@@ -253,6 +258,7 @@ impl World {
                 if self.control.map.format == holdfast_cluster::Format::FIRST {
                     crate::released::assert_frame_is_read(&frame);
                 }
+
                 self.watch.frames += 1;
                 let payload = match &frame.payload[..] {
                     [only] => only.clone(),

@@ -119,6 +119,7 @@ impl World {
         let host = at.host;
         let damaged = self.faults.damaged > 0;
         let fail = |checker, text: String| Err(Failure::new(checker, format!("host {host}: {text}")));
+
         match event {
             EngineEvent::Replication { segment, event } => {
                 self.note(|| format!("host {at}, segment {}: {event}", segment.segment));
@@ -227,6 +228,7 @@ impl World {
         {
             let status = engine.status();
             let limits = host.config.owner.clone().divided_by(host.config.shards.into());
+
             for (segment, owner) in &status.owned {
                 let most = limits.in_flight_bytes + limits.retained_bytes + SLACK_BYTES;
                 if owner.log_bytes > most || owner.queued > limits.queued_requests {
@@ -237,11 +239,13 @@ impl World {
                     return Err(Failure::new(Checker::BoundedMemory, detail));
                 }
             }
+
             let retained: usize = status.owned.iter().map(|(_, owner)| owner.retained_bytes).sum();
             if retained > limits.retained_bytes {
                 let detail = format!("host {}: its owners keep {retained} bytes for copies behind", host.id);
                 return Err(Failure::new(Checker::BoundedMemory, detail));
             }
+
             for (_, _, usage) in &status.disks {
                 let store = &host.config.store;
                 let most = (store.dirty_limit_bytes + store.page_cache_bytes + SLACK_BYTES) as u64;

@@ -122,8 +122,10 @@ impl World {
             inputs: 0,
             options: options.clone(),
         };
+
         world.bootstrap()?;
         world.set_up()?;
+
         if options.disks_lie {
             // Start faking flushes only after the disks are formatted. Otherwise a power cut could undo the
             // formatting, and the run would fail on a rejected disk instead of on lost writes.
@@ -146,9 +148,11 @@ impl World {
             evacuate_after: balances.then_some(Duration::from_secs(1)),
             localize_after: balances.then_some(Duration::from_secs(1)),
         });
+
         // Choose a random timeout for declaring a host down. It can be shorter than a read lease, so some
         // runs have a host that is declared down but still serves reads.
         self.control.down_after = Duration::from_millis(200 + self.rng.below(1000));
+
         let config = self.engine_config();
         let extents =
             |size: &u64| holdfast_store::layout(*size, &config.store).map_or(0, |l| l.extent_count());
@@ -164,6 +168,7 @@ impl World {
                 DISK_BYTES
             });
             let size = u64::from(extents(&disk_bytes)) * self.claimed_extent_bytes();
+
             let name = format!("host{n}");
             let address = format!("10.0.0.{n}:1");
             let admitted = NewHost { name, address, key: KeyHash::default() };
@@ -172,12 +177,14 @@ impl World {
             if n == 1 && self.options.format == FormatPlan::Newest {
                 commands.push(Command::RaiseFormat { to: Format::KNOWN });
             }
+
             let mut disks = BTreeMap::new();
             for number in (0..self.options.disks).filter(|_| !is_tie_breaker) {
                 let (identity, command) = self.blank_disk(disk_id(host, number), size);
                 commands.push(command);
                 disks.insert(identity.disk, Disk::new(disk_bytes, self.rng.draw(), identity));
             }
+
             self.hosts.insert(
                 host,
                 Host {
@@ -191,6 +198,7 @@ impl World {
                 },
             );
         }
+
         for command in commands {
             let error = |e| Failure::new(Checker::NoError, format!("the cluster cannot be made: {e}"));
             self.control.apply(command).map_err(error)?;
@@ -224,6 +232,7 @@ impl World {
             drop_after: Duration::from_secs(1 + self.rng.below(4)),
             ..OwnerConfig::default()
         };
+
         let store = StoreConfig {
             journal_bytes: self.options.journal_bytes.or(Some(JOURNAL_BYTES)),
             dirty_limit_bytes: 256 << 10,
@@ -233,6 +242,7 @@ impl World {
             direct_from_blocks: 1 + self.rng.below(4) as u32,
             idle_writeback: Duration::from_millis(50 + self.rng.below(1000)),
         };
+
         EngineConfig {
             host: HostId(0),
             shards: 1,
@@ -250,6 +260,7 @@ impl World {
         let formatted =
             |w: &World| w.hosts.values().flat_map(|n| n.disks.values()).all(|d| d.format.is_none());
         self.run_until(SET_UP_WITHIN, "every disk is formatted", formatted)?;
+
         let spare = self.options.has_any(&[FaultKind::Gone, FaultKind::Lost, FaultKind::Fail]);
         let five = self.options.hosts == 5 && !spare && self.rng.one_in(2);
         let most = if self.options.has_any(&[FaultKind::LastCopy]) {
@@ -260,6 +271,7 @@ impl World {
             3
         };
         let copies = self.options.data_hosts().min(most) as u8;
+
         let name = VOLUME.to_owned();
         let pool = POOL.to_owned();
         let volume = Command::Volume(VolumeCommand::Create {
@@ -271,10 +283,12 @@ impl World {
         });
         let error = |e| Failure::new(Checker::NoError, format!("the volume cannot be made: {e}"));
         self.control.apply(volume).map_err(error)?;
+
         for _ in 0..hosts.len() * CLIENTS_PER_HOST {
             let client = self.add_client();
             self.queue.after(Duration::from_millis(self.rng.below(50)), Event::ClientTurn { client });
         }
+
         self.add_operators_clients();
         self.create_vm();
         if self.options.faults.contains(&FaultKind::Reservations) {
@@ -283,6 +297,7 @@ impl World {
         if self.options.faults.contains(&FaultKind::Snapshots) {
             self.queue.after(Duration::ZERO, Event::SnapshotTurn);
         }
+
         self.run_until(SET_UP_WITHIN, "every segment is active", World::all_copies_in_set)
     }
 
@@ -348,10 +363,12 @@ impl World {
         if gone || this.process.is_some() {
             return;
         }
+
         this.run += 1;
         this.config.shards = shards;
         // Clear injected write and flush errors, as if a failed disk had been replaced before the restart.
         this.disks.values_mut().for_each(|disk| disk.fail(false, false));
+
         let process = this.run;
         this.process = Some(Process {
             shards: ShardId::all(shards).map(|id| Shard::new(this.config.clone(), id)).collect(),
@@ -364,10 +381,12 @@ impl World {
             checks: BTreeMap::new(),
         });
         self.seen.remove(&host);
+
         let boot_nonce = self.rng.draw().max(1);
         let address = format!("10.0.0.{host}:1");
         self.call(host, Command::Host(HostCommand::Started { host, boot_nonce, address }), OnReply::Start);
         self.queue.after(Duration::from_millis(1), Event::PollMap { host, process });
+
         let peers: Vec<HostId> = self.hosts.keys().copied().filter(|n| *n != host).collect();
         for to in peers {
             self.shards_of(host).into_iter().for_each(|from| self.dial_later(from, to));

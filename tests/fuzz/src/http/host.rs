@@ -65,6 +65,7 @@ impl Host {
             is_for_unit: false,
         };
         setup::init(&options, "fuzz", &mut |_, _| {}).expect("a cluster can be created");
+
         let admin = DataDir::new(&dir).load_admin_token().expect("the host has a token");
         let address = (options.address, options.ports.api).into();
         let options = RunOptions {
@@ -86,6 +87,7 @@ impl Host {
             Err(error) => client.ask(&holdfast_api::volumes::VOLUME, VOLUME).await.map(drop).or(Err(error)),
         })
         .await;
+
         let disks = vec![CreateDisk { size: Some(1 << 20), ..CreateDisk::default() }];
         let vm = CreateVm {
             name: VM.into(),
@@ -101,11 +103,13 @@ impl Host {
             }
         })
         .await;
+
         let request =
             CreateApiToken { name: "fuzz-viewer".into(), role: Role::Viewer, tag: None, days: None };
         let viewer = client.send(&CREATE_API_TOKEN, (), &request).await.expect("a token").token;
         let request = CreateLoginLink { role: Some(Role::Viewer) };
         let link = client.send(&CREATE_LOGIN_LINK, (), &request).await.expect("a login link");
+
         let mut host = Self { tls: client, credentials: Default::default(), connection: None };
         let login = Request::get(link.url).body(Full::default()).expect("a request");
         let login = host.connect().await.send_request(login).await.expect("the host responds");
@@ -128,12 +132,14 @@ impl Host {
         {
             request.headers_mut().append(name, value.clone());
         }
+
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.connect().await,
         };
         let method = request.method().clone();
         let path = request.uri().path().to_owned();
+
         let ready = connection.ready().await;
         let response = match ready {
             Ok(()) => connection.try_send_request(request.clone().map(Full::new)).await.ok(),
@@ -147,6 +153,7 @@ impl Host {
                 connection.send_request(request.map(Full::new)).await.expect("the host responds")
             }
         };
+
         super::check_authorisation(caller, &method, &path, &response);
         let succeeded = response.status().is_success();
         if super::check(&method, response).await {
@@ -178,7 +185,7 @@ fn make_harmless(caller: u8, mut request: Request<Bytes>) -> Option<Request<Byte
     let uri = match *request.method() {
         // The HTTP client would treat the connection as a tunnel.
         Method::CONNECT => return None,
-        // The host itself must refuse the changes of other callers.
+        // Send these requests without a dry run: the host itself must refuse changes by callers other than the admin.
         _ if caller != ADMIN => format!("{path}?{query}"),
         Method::GET | Method::HEAD => format!("{path}?{query}"),
         Method::POST | Method::PUT if HARMLESS.contains(&path) => format!("{path}?{query}"),

@@ -38,7 +38,8 @@ const STEPS_MAX: usize = 4;
 const RESPONSE_BYTES_MAX: usize = 2 << 20;
 
 thread_local! {
-    /// The directory of both clusters. Unlike a static, a thread-local value is dropped, which removes it.
+    /// The directory for the cluster's files. It is thread-local because a static is never dropped, and only the drop
+    /// removes the directory.
     static DIR: TempDir = tempfile::tempdir().expect("a temporary directory can be created");
 }
 

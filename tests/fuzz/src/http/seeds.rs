@@ -1,4 +1,4 @@
-//! Seeds for the HTTP target. They derive from the OpenAPI document, so a new endpoint gets its own.
+//! Seeds for the HTTP target. They derive from the OpenAPI document, so a new endpoint gets seeds automatically.
 
 use super::host::{HOST, VM, VOLUME};
 use super::{ADMIN, ANONYMOUS, SESSION, VIEWER};
@@ -10,12 +10,14 @@ use serde_json::{Value, json};
 pub fn seeds() -> Vec<Vec<u8>> {
     let document = holdfast_server::openapi::document("0");
     let mut requests = Vec::new();
+
     for (path, operations) in fields(&document["paths"]) {
         let fill = |part: &str| match part.strip_prefix('{') {
             Some(name) => text(&sample(name.trim_end_matches('}')).unwrap_or(json!(1))),
             None => part.to_owned(),
         };
         let path = path.split('/').map(fill).collect::<Vec<_>>().join("/");
+
         for (method, operation) in fields(operations) {
             let start = format!("{} {path}", method.to_uppercase());
             let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
@@ -23,9 +25,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
                 Value::Null => String::new(),
                 schema => example(&document, "", schema, all).to_string(),
             };
+
             requests.extend([false, true].map(|all| (ADMIN, format!("{start}\n\n{}", body(all)))));
             let others = [ANONYMOUS].into_iter().chain((method != "get").then_some(VIEWER));
             requests.extend(others.map(|caller| (caller, format!("{start}\n\n{}", body(false)))));
+
             for parameter in operation["parameters"].as_array().into_iter().flatten() {
                 let name = text(&parameter["name"]);
                 let value = text(&example(&document, &name, &parameter["schema"], true));
@@ -42,6 +46,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         }
     }
     requests.dedup();
+
+    // Add the requests that cannot be derived from the OpenAPI document.
     let join = example(&document, "", &document["components"]["schemas"]["JoinRequest"], true);
     let join = format!("POST /v1/join\n\n{join}");
     let token = format!("GET /v1/me\nauthorization: Bearer {}.{}", "1".repeat(64), "2".repeat(32));
@@ -71,6 +77,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         ),
     ];
     requests.extend(others.map(|(caller, request)| (caller, request.to_owned())));
+
     requests.iter().map(|(caller, request)| Script::default().step(*caller, request.as_bytes()).0).collect()
 }
 
@@ -82,7 +89,8 @@ fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Returns a value that the cluster accepts for the field or parameter `name`, where its type is not enough.
+/// Returns a value that the cluster accepts for the field or parameter `name`, or `None` if its type suffices to choose
+/// one.
 fn sample(name: &str) -> Option<Value> {
     Some(match name {
         "host" | "to" => json!(HOST),

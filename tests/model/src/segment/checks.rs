@@ -68,6 +68,7 @@ pub fn reads(state: &State, rules: Rules) -> Result<(), Fault> {
         if ownership.phase != super::state::Phase::Active {
             continue;
         }
+
         let needed = if rules.has(Mutation::OneLease) { 1 } else { ownership.set.write_quorum() };
         if ownership.leases.len() >= needed {
             if ownership.committed != committed {
@@ -77,6 +78,7 @@ pub fn reads(state: &State, rules: Rules) -> Result<(), Fault> {
                 return Err(Fault::UncommittedRead { lsn: ownership.log.len() });
             }
         }
+
         if rules.has(Mutation::AppliesByNumber) {
             // With this mutation, a copy that hears "committed up to N" applies its own first N records
             // unchecked. Report a fault if they differ from the committed history.

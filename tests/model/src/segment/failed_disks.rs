@@ -1,12 +1,13 @@
 //! The transitions of a disk that reports an error and may work again (`docs/replication.md`, rule H21).
 //!
-//! A failed disk may return at any time. The product waits until a segment needs it, which only removes histories.
+//! In the model, a failed disk may return at any time. The product waits until a segment needs the disk, so its histories
+//! are a subset of the model's.
 
 use super::rules::{Bounds, Mutation, Rules};
 use super::state::{COPIES, Epoch, Record, State};
 use super::steps::{Step, end, is_listed, wipe};
 
-/// Removes the steps that need a failed disk, and adds the errors and the ways back.
+/// Removes the steps that would use a failed disk. Adds the steps in which a disk fails, returns or is emptied.
 pub fn adjust_steps(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<Step>) {
     steps.retain(|step| match step {
         Step::Seal { copy, .. } | Step::Append { copy, .. } | Step::Lease { copy, .. } => {
@@ -38,7 +39,7 @@ fn is_spare(state: &State) -> bool {
     set.iter().filter(works).count() >= set.seal_quorum()
 }
 
-/// Returns the record of this epoch's owner with which the copy's log would continue.
+/// Returns the record that the owner of `epoch` would append next to the copy's log.
 fn next_record(state: &State, epoch: Epoch, copy: usize) -> Option<Record> {
     let ownership = state.ownership(epoch);
     let replica = &state.replicas[copy];

@@ -39,11 +39,13 @@ pub fn explore(bounds: &Bounds, rules: Rules, states_most: usize, within: Durati
     let mut seen = HashSet::new();
     let mut open = vec![State::new(bounds)];
     let mut possible = Vec::new();
+
     let keeps_hosts = |name: &[usize; COPIES]| {
         (0..COPIES).all(|copy| bounds.host_of(copy).len() == bounds.host_of(name[copy]).len())
     };
     let symmetries: Vec<_> = PERMUTATIONS.into_iter().filter(keeps_hosts).collect();
     seen.insert(fingerprint(&State::new(bounds), &symmetries));
+
     while let Some(state) = open.pop() {
         steps::possible(&state, bounds, rules, &mut possible);
         for step in &possible {
@@ -56,6 +58,7 @@ pub fn explore(bounds: &Bounds, rules: Rules, states_most: usize, within: Durati
                 open.push(next);
             }
         }
+
         visited += 1;
         let is_late = visited.is_multiple_of(CLOCK_EVERY) && began.elapsed() > within;
         if seen.len() > states_most || is_late {
@@ -79,11 +82,14 @@ pub fn walk(bounds: &Bounds, rules: Rules, seed: u64) -> Result<usize, Counterex
     let mut possible = Vec::new();
     let mut taken = Vec::new();
     let rarity = 1 + random.below(24);
+
     while taken.len() < WALK_STEPS {
         steps::possible(&state, bounds, rules, &mut possible);
         if possible.is_empty() {
             break;
         }
+
+        // Draw again, up to three times, to make the disruptive steps as rare as `rarity` says.
         let mut step = possible[random.below(possible.len())];
         for _ in 0..3 {
             let is_rare = matches!(
@@ -94,6 +100,7 @@ pub fn walk(bounds: &Bounds, rules: Rules, seed: u64) -> Result<usize, Counterex
                 step = possible[random.below(possible.len())];
             }
         }
+
         taken.push(step);
         if let Err(fault) = steps::take(&mut state, rules, step) {
             return Err(shortened(bounds, rules, Counterexample { steps: taken, fault }));
@@ -162,6 +169,7 @@ fn fingerprint(state: &State, symmetries: &[[usize; COPIES]]) -> u64 {
     let unnamed = mix(packed(counters.map(usize::from)), log_hash(&state.history));
     let replica_logs = state.replicas.map(|replica| log_hash(&replica.log));
     let ownership_logs = state.ownerships.map(|ownership| log_hash(&ownership.log));
+
     let named = |name: &[usize; COPIES]| {
         let mut copies = [0; COPIES];
         for copy in 0..COPIES {
@@ -174,6 +182,7 @@ fn fingerprint(state: &State, symmetries: &[[usize; COPIES]]) -> u64 {
                 .map(usize::from);
             hash = mix(mix(hash, replica_logs[copy]), packed(epochs) << 5 | replica.flushed as u64);
         }
+
         for epoch in state.epochs() {
             let ownership = state.ownership(epoch);
             let renamed = |set: CopySet| set.iter().fold(0, |renamed, copy| renamed | 1 << name[copy]);
@@ -194,6 +203,7 @@ fn fingerprint(state: &State, symmetries: &[[usize; COPIES]]) -> u64 {
         }
         hash
     };
+
     symmetries.iter().map(named).min().unwrap_or_default()
 }
 

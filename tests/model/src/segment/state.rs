@@ -217,6 +217,7 @@ impl State {
             wipes: 0,
             errors: 0,
         };
+
         state.ownerships[1] = Ownership {
             set,
             base_epoch: 1,

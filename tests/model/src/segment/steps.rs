@@ -78,6 +78,7 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
         if phase == Phase::Active {
             serving(state, epoch, bounds, rules, steps);
         }
+
         for copy in state.ownership(epoch).releases.iter() {
             let Replica { promised, lease, .. } = state.replicas[copy];
             if promised <= epoch && lease != 0 && is_free_for(state, epoch, copy, bounds, rules) {
@@ -85,6 +86,7 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
             }
         }
     }
+
     for (copy, replica) in state.replicas.iter().enumerate() {
         // Let a lease expire at the copy only after it has expired at the owner. The owner's lease ends
         // earlier by more than the clock drift (rule H10). The `ClocksDrift` mutation removes this guarantee.
@@ -96,6 +98,7 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
             steps.push(Step::Flush { copy });
         }
     }
+
     if state.crashes < bounds.crashes {
         let firsts = (0..COPIES).filter(|copy| bounds.host_of(*copy).iter().next() == Some(*copy));
         steps.extend(firsts.map(|copy| Step::Crash { host: bounds.host_of(copy) }));
@@ -214,16 +217,19 @@ fn serving(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules, steps: &m
             }
         }
     }
+
     if ownership.committed < ownership.log.len() && is_on_quorum(state, epoch, ownership.committed + 1, rules)
     {
         steps.push(Step::Commit { epoch });
     }
+
     if !bounds.leases {
         return;
     }
     if bounds.releases && ownership.releases != ownership.set {
         steps.push(Step::Release { epoch });
     }
+
     for (copy, replica) in state.replicas.iter().enumerate() {
         let has_lease = ownership.leases.contains(copy);
         // The owner accepts a lease only from the disk incarnation that its set lists (rule H5). The
@@ -231,6 +237,7 @@ fn serving(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules, steps: &m
         let listed =
             ownership.set.contains(copy) && (is_listed(replica, epoch) || rules.has(Mutation::WipedLeases));
         let may_give = replica.promised <= epoch && is_free_for(state, epoch, copy, bounds, rules);
+
         if listed && may_give && !has_lease {
             steps.push(Step::Lease { epoch, copy, answered: true });
             if replica.lease != epoch {
@@ -326,6 +333,7 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
         Step::OwnersLeaseEnds { epoch, copy } => state.ownership_mut(epoch).leases.remove(copy),
         Step::CopysLeaseEnds { copy } | Step::ReleaseArrives { copy, .. } => state.replicas[copy].lease = 0,
     }
+
     forget_ended(state, rules);
     checks::errors_cost_nothing(state)?;
     checks::reads(state, rules)
@@ -341,10 +349,12 @@ fn seal(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rul
             end(state, older);
         }
     }
+
     let replica = &mut state.replicas[copy];
     let promised_before = std::mem::replace(&mut replica.promised, epoch);
     let replica = *replica;
     let ownership = state.ownership_mut(epoch);
+
     // Count only copies of the previously active set (rule H1), and only if they have not been wiped since
     // its grant (rule H5). A learner's log may be incomplete (rule H6). The mutations `SealsNewSet` and
     // `WipedCounts` break the first two rules.
@@ -358,6 +368,7 @@ fn seal(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rul
     if !answered || !counts {
         return;
     }
+
     // Rank logs by the epoch of their last record, then by length (rule H2). The mutations `TailByPromise`
     // and `LongestLog` replace the first criterion.
     let rank = |log: &Log, promise: Epoch| {
@@ -370,6 +381,7 @@ fn seal(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rul
         };
         (first, log.len())
     };
+
     let is_better = rank(&replica.log, promised_before) > rank(&ownership.log, ownership.tail_promise);
     if is_better || ownership.seals.len() == 0 {
         ownership.log = replica.log;
@@ -389,6 +401,7 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
     let trusts_cache = rules.has(Mutation::ReturnsUnflushed) && replica.flushed < replica.log.len();
     let owners = ownership.log;
     let matched = ownership.log.matches(&replica.log);
+
     if rules.has(Mutation::TakesGaps) && owners.len() > replica.log.len() {
         while replica.log.len() + 1 < owners.len() {
             replica.log.push(Record::HOLE);
@@ -398,6 +411,7 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
         ownership.acknowledged[copy] = owners.len();
         return Ok(());
     }
+
     if let Some(next) = owners.records().get(matched) {
         if rules.has(Mutation::AppliesOnReceipt) && matched < replica.log.len() {
             return Err(Fault::AppliedIsCut { copy, lsn: matched + 1 });
@@ -408,6 +422,7 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
     } else if has_old_tail(replica, &owners, epoch) {
         replica.log.cut_after(owners.len());
     }
+
     // Flush the whole log before acknowledging, because a copy may acknowledge only flushed records
     // (invariant I7). The `AcknowledgesEarly` mutation breaks this rule by skipping the flush.
     let acknowledges_early = rules.has(Mutation::AcknowledgesEarly) || trusts_cache;
@@ -456,6 +471,7 @@ fn crash(state: &mut State, copy: usize, rules: Rules) {
     if rules.has(Mutation::ForgetsLeases) {
         replica.lease = 0;
     }
+
     let log = replica.log;
     for epoch in state.epochs() {
         let ownership = state.ownership_mut(epoch);
@@ -464,6 +480,7 @@ fn crash(state: &mut State, copy: usize, rules: Rules) {
         if ownership.owner != copy || ownership.seals.len() == 0 {
             continue;
         }
+
         if ownership.phase == Phase::Active && rules.has(Mutation::OwnerKeepsEpoch) {
             ownership.log = log;
             ownership.leases = CopySet::default();

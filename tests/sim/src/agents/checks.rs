@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Time that a working daemon may take to receive the map and end a process.
 const ENDED_WITHIN: Duration = Duration::from_secs(10);
-/// Time after which a stuck data thread, a crash loop, or one after the other must have marked a host as down.
+/// Time within which a host must be marked as down if its data thread is stuck, its daemon is in a crash loop, or both
+/// happen in turn.
 const NOTICED_WITHIN: Duration = Duration::from_secs(25);
 /// The shortest time after which a failed action may be repeated.
 const REPEATED_AFTER: Duration = Duration::from_secs(1);
@@ -22,7 +23,8 @@ pub(super) struct Checks {
     written_at: BTreeMap<VmId, Time>,
     /// The processes that an operator has stopped, and the time for which their daemon has been able to end them.
     doomed: BTreeMap<ProcessId, Duration>,
-    /// The time for which each host has served nothing while the leader could have noticed it.
+    /// The time for which each host has served nothing but counted as up, although the leader could have noticed the
+    /// fault.
     unnoticed: BTreeMap<HostId, Duration>,
     /// The last failed action of each process, and its time.
     failures: BTreeMap<ProcessId, (Action, Time)>,
@@ -103,6 +105,7 @@ impl Checks {
             let has = |fault| {
                 host.daemon.as_ref().is_none_or(|daemon| daemon.has(fault)) || now < host.crashes_until
             };
+
             let is_unnoticed = host.has_control
                 && has(HostFault::DataThreadStuck)
                 && map.hosts[host_id].state.is_responsive();
@@ -111,6 +114,7 @@ impl Checks {
             if *unnoticed > NOTICED_WITHIN {
                 return fail(Checker::Progress, format!("host {host_id} serves nothing, and counts as up"));
             }
+
             for (id, qemu) in host.processes.iter().filter(|(_, qemu)| qemu.life.is_alive()) {
                 if let Some(waited) = self.doomed.get_mut(id) {
                     waited.0 = if host.has_control && !has(HostFault::ControlThreadStuck) {
@@ -122,6 +126,7 @@ impl Checks {
                         return fail(Checker::Progress, format!("process {id} survives a stop request"));
                     }
                 }
+
                 if qemu.can_send()
                     && let Some(other) = senders.insert(qemu.vm, id)
                 {

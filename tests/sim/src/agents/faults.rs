@@ -19,12 +19,14 @@ impl Simulation {
         }) {
             return Ok(());
         }
+
         let host_id = HostId(1 + cluster.rng.below(self.hosts.len() as u64) as u16);
         let vm = VmId(1 + cluster.rng.below(VMS.into()));
         let now = cluster.now;
         let clock = cluster.clock();
         let Some(host) = self.hosts.get_mut(&host_id) else { return Ok(()) };
         let qemu = host.processes.values_mut().find(|qemu| qemu.vm == vm && qemu.life.is_alive());
+
         let choice = cluster.rng.below(30);
         let want = |wanted| Command::Vm(VmCommand::SetDesiredState { vm, wanted, now: clock });
         let what = match (choice, qemu) {
@@ -121,6 +123,7 @@ impl Simulation {
             }
             _ => return Ok(()),
         };
+
         cluster.note(format!("host {host_id} {what}"));
         Ok(())
     }

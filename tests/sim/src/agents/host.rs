@@ -40,7 +40,7 @@ pub(super) struct Qemu {
     pub vm: VmId,
     launch: Arc<Launch>,
     pub life: Lifecycle,
-    /// `None` in a migration target that has not received it.
+    /// The guest's memory. `None` in a migration target that has not received the memory yet.
     pub memory: Option<Memory>,
     pub hangs_since: Option<Time>,
     /// The watchdog's state for this process.
@@ -57,7 +57,7 @@ impl Qemu {
         self.hangs_since.is_none() && !self.is_frozen
     }
 
-    /// A guest has no network before it has booted from its disk.
+    /// Returns true if the guest can send packets. A guest has no network before it has booted from its disk.
     pub fn can_send(&self) -> bool {
         self.runs_guest() && self.memory.is_some_and(|memory| memory.writes > 0)
     }
@@ -95,7 +95,7 @@ pub(super) struct Daemon {
     plan_at: Time,
     pub since: Time,
     pub incarnation: ProcessIncarnation,
-    /// The last heartbeat of each host, and whether that host took this one for responsive.
+    /// The time of the last heartbeat from each other host, and whether that host considered this host responsive.
     pub heard: BTreeMap<HostId, (Time, bool)>,
     pub leases: Leases,
     voters: BTreeSet<HostId>,
@@ -146,7 +146,7 @@ pub(super) struct Host {
     pub last_heartbeat: (Time, HostObservation),
     /// True if the host can reach a majority.
     pub has_control: bool,
-    /// True if an operator has given the host up. It may still run, but reaches nobody.
+    /// True if an operator has expelled the host or declared it lost. The host may still run, but reaches no other host.
     pub is_gone: bool,
     /// The times of the host's power cuts.
     resets: Vec<UnixSeconds>,
@@ -193,6 +193,7 @@ impl Host {
         if self.daemon.is_none() && self.has_control {
             self.start_daemon(cluster);
         }
+
         let has_crashed =
             |daemon: &Daemon| now < self.crashes_until && now.since(daemon.since) >= CRASH_AFTER;
         if let Some(mut daemon) = self.daemon.take().filter(|daemon| !has_crashed(daemon)) {
@@ -202,6 +203,7 @@ impl Host {
                 daemon.map = cluster.map.clone();
                 daemon.plan_at = now;
             }
+
             self.probe_and_renew(cluster, &mut daemon);
             if !daemon.has(HostFault::DataThreadStuck) && self.run_guests(cluster)? {
                 daemon.plan_at = now;
@@ -211,6 +213,7 @@ impl Host {
             }
             self.daemon = Some(daemon);
         }
+
         for qemu in self.processes.values_mut() {
             cluster.counts.freezes += u64::from(qemu.can_send() && qemu.deadline.has_passed(now));
             qemu.is_frozen = qemu.deadline.has_passed(now);
@@ -231,6 +234,7 @@ impl Host {
             boot_nonce: now.0,
             address: format!("n{host}"),
         }));
+
         cluster.checks.note_daemon_started();
         self.daemon = Some(Daemon {
             agent: Agent::new(host, HostFeatures::default()),
@@ -280,12 +284,14 @@ impl Host {
                 ..Probes::PASSED
             });
         }
+
         if self.has_control {
             daemon.voters.clone_from(&cluster.voters);
             if let Some((_, command)) = daemon.confirmation.take_if(|(at, _)| *at <= now) {
                 cluster.propose(command);
             }
         }
+
         if age.is_multiple_of(RENEW_INTERVAL.0) {
             if daemon.leases.renew(now, &daemon.map, &daemon.contact(now)) && self.has_control {
                 daemon.map = cluster.map.clone();
@@ -315,6 +321,7 @@ impl Host {
             daemon.agent.finish(now, &step, outcome);
             daemon.plan_at = now;
         }
+
         if daemon.plan_at <= now {
             let observe = |qemu: &Qemu| LocalProcess {
                 launch: qemu.launch.clone(),
@@ -332,6 +339,7 @@ impl Host {
                 daemon.steps.push((at, step, daemon.map.clone()));
             }
             daemon.plan_at = now + PLAN_INTERVAL;
+
             let guest = |id| {
                 self.processes.get(&id).map_or(GuestState::Down, |qemu| {
                     let is_held = qemu.is_frozen || daemon.agent.holds_paused(id);
@@ -384,6 +392,7 @@ impl Host {
                 return Ok(Some(Outcome::Failed("rejected".into())));
             }
         }
+
         let fails = cluster.has_faults && cluster.rng.one_in(8);
         match (&step.action, self.processes.get_mut(&step.process), step.vm) {
             (Action::Start | Action::Forget | Action::Grow(_) | Action::SetClock, ..) if fails => {

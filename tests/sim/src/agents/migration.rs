@@ -1,4 +1,4 @@
-//! A model of QEMU's transfer of memory, under the daemon's procedure for a migration's source.
+//! A model of how QEMU transfers a guest's memory. The daemon's real procedure for a migration's source drives it.
 
 use super::host::{Host, Qemu};
 use super::procedures::Driven;
@@ -39,6 +39,7 @@ impl Simulation {
                 .tasks
                 .values()
                 .filter(|task| task.ended.is_none() && (task.host, task.run) == (host_id, run));
+
             for migration in tasks.filter_map(|task| OutgoingMigration::of_task(map, task.id)) {
                 if self.transfers.iter().all(|known| known.migration.target.task != migration.target.task) {
                     let procedure =
@@ -52,6 +53,7 @@ impl Simulation {
                 }
             }
         }
+
         self.transfers.retain_mut(|transfer| transfer.advance(&mut self.cluster, &mut self.hosts));
     }
 }
@@ -66,6 +68,7 @@ impl Transfer {
             self.disconnect(hosts);
             return false;
         };
+
         if let Some(error) = &self.failure {
             if host.has_control {
                 let task = self.migration.target.task;
@@ -75,10 +78,12 @@ impl Transfer {
             }
             return !host.has_control;
         }
+
         let outcome = self.procedure.tick(cluster, host, |cluster, host, action| {
             self.stream.act(cluster, host, source, is_connected, *action)
         });
         let Some(outcome) = outcome else { return true };
+
         cluster.note(format!("migration of process {source}: {outcome:?}"));
         cluster.counts.migrations += u64::from(outcome.is_ok());
         cluster.counts.rollbacks += u64::from(matches!(outcome, Err(MigrationError::NotReceived)));
@@ -99,11 +104,13 @@ impl Transfer {
                 .is_some_and(|daemon| !daemon.has(HostFault::ControlThreadStuck))
             && hosts[&host_id].side(now).is_some()
             && hosts[&host_id].side(now) == hosts[&target.host].side(now);
+
         let source = hosts.get_mut(&host_id).and_then(|host| host.processes.get_mut(&self.migration.source));
         let Some(source) = source.filter(|qemu| qemu.life.is_alive()) else {
             self.disconnect(hosts);
             return false;
         };
+
         let flows = is_connected && source.answers();
         let memory = source.memory;
         self.stream = match self.stream {
@@ -129,7 +136,7 @@ impl Transfer {
         hosts.get_mut(&self.migration.target.host)?.processes.get_mut(&self.migration.target.process)
     }
 
-    /// Closes the connection. A target exits unless it has all memory.
+    /// Closes the connection. The target's QEMU exits unless it has received all of the guest's memory.
     fn disconnect(&self, hosts: &mut BTreeMap<HostId, Host>) {
         self.target(hosts).filter(|qemu| qemu.memory.is_none()).into_iter().for_each(Qemu::crash);
     }
@@ -148,6 +155,7 @@ impl Stream {
         let is_held = host.holds_paused(source);
         let fails = cluster.has_faults && cluster.rng.one_in(50);
         let qemu = host.processes.get_mut(&source).filter(|qemu| qemu.life.is_alive());
+
         let reply = match action {
             IsHeldPaused(reply) => return Some(reply.with(is_held)),
             AwaitUnresponsive(reply) => return qemu?.is_unresponsive(cluster.now).then(|| reply.done()),
@@ -159,6 +167,7 @@ impl Stream {
             Thaw(reply) | Connect(reply) | SendMemory(reply) | SwitchOver(reply) | Cancel(reply) => reply,
             AllowDowntime { reply, .. } => reply,
         };
+
         let failed = |why: &str| Some(reply.with_result(Err(why)));
         match (action, qemu) {
             (_, None) => return failed("QEMU has exited"),
@@ -170,6 +179,7 @@ impl Stream {
             (Cancel(_), Some(qemu)) => (*self, qemu.life) = (Self::Idle, Lifecycle::Running),
             _ => {}
         }
+
         cluster.note(format!("migration of process {source}: {action:?}"));
         Some(reply.with(Ok(())))
     }

@@ -2,7 +2,7 @@
 //! off or split, daemons die, stop, loop or get stuck, QEMU crashes or hangs, disks fill up, and an operator starts, stops
 //! and migrates. Some faults hit all hosts a few seconds apart, and repeat. Only the first three hosts vote.
 //!
-//! The storage is reduced to its promise, which the main simulation checks: only the process that the map names can
+//! The storage is reduced to one guarantee, which the main simulation checks: only the process that the map names can
 //! write. The checks here are:
 //! - no process ID is started twice;
 //! - no guest continues from memory that is older than its last write;
@@ -70,21 +70,22 @@ pub struct Counts {
     pub lease_changes: u64,
     /// Notifications that were sent.
     pub messages: u64,
-    /// Starts that waited until the predecessors were ready: in a failover, and after a power cut.
+    /// Starts in a failover that waited until the VM's predecessors were ready. The next field counts such starts after a
+    /// power cut.
     pub ordered_failovers: u64,
     pub ordered_cold_starts: u64,
-    /// Starts after the limit of a wait.
+    /// Starts that stopped waiting for a predecessor, because the wait had reached its time limit.
     pub early_starts: u64,
     /// Starts and migrations under a strict rule.
     pub strict_placements: u64,
-    /// Times that a strict rule was seen to keep a VM off.
+    /// Times that a VM stayed off because a strict placement rule allowed no host.
     pub kept_off: u64,
-    /// Starts against a preference.
+    /// Starts on a host that breaks a non-strict placement rule.
     pub broken_preferences: u64,
-    /// Migrations that the mover has begun, and those of them that mend a rule.
+    /// Migrations that the mover has begun. The next field counts those that repair a broken placement rule.
     pub moves: u64,
     pub mending_moves: u64,
-    /// Returns from a shutdown of the cluster.
+    /// Times that the cluster resumed after a shutdown.
     pub resumptions: u64,
 }
 
@@ -179,8 +180,10 @@ impl Simulation {
             counts: Counts::default(),
             trace: Trace::new(echo),
         };
+
         let members = (1..=[3, 3, 5, 7, 2][seed as usize % 5]).map(HostId);
         cluster.voters = members.clone().take(MAX_VOTERS).collect();
+
         // A quarter of the clusters of three are two hosts and a tie-breaker.
         let is_pair = seed % 10 == 6;
         let copies = cluster.voters.len() as u8 - u8::from(is_pair);
@@ -190,11 +193,13 @@ impl Simulation {
                 assert!(cluster.propose(command), "the set-up is valid");
             },
         );
+
         let has_rules = !seed.is_multiple_of(2);
         if has_rules {
             order::arrange(&mut cluster);
             (0..4).for_each(|_| cluster.change_placement());
         }
+
         Self {
             cluster,
             leader: new_leader(),
@@ -229,11 +234,13 @@ impl Simulation {
             }
             self.tick()?;
         }
+
         self.heal();
         self.retire_gone_hosts();
         if self.has_rules {
             self.cluster.release_placement();
         }
+
         let until = self.cluster.now + SETTLED_WITHIN;
         let moves = self.cluster.counts.moves;
         loop {
@@ -251,12 +258,16 @@ impl Simulation {
     fn tick(&mut self) -> Result<(), Failure> {
         self.cluster.now += TICK;
         let now = self.cluster.now;
+
+        // Find out which side of a network split, if any, has a majority of the voters.
         let sides = BTreeMap::from_iter(self.hosts.iter().map(|(host_id, host)| (*host_id, host.side(now))));
         let voters = &self.cluster.voters;
         let leads =
             |side| 2 * voters.iter().filter(|voter| sides[voter] == Some(side)).count() > voters.len();
         let has_majority = leads(true) || leads(false);
         let counted = self.majority.tick(now, has_majority, has_majority);
+
+        // Exchange heartbeats within each side. A heartbeat tells which hosts its sender's map counts as down.
         let maps =
             self.hosts.iter().filter_map(|(host_id, host)| Some((*host_id, &host.daemon.as_ref()?.map)));
         let down = |map: &ClusterMap| {
@@ -273,6 +284,7 @@ impl Simulation {
                 self.majority.note_heartbeat(*host_id, &self.cluster.map);
             }
         }
+
         if has_majority {
             self.lead(counted)?;
         } else if self.hosts.values().all(|host| host.daemon.is_none()) {
@@ -281,11 +293,13 @@ impl Simulation {
         if self.has_rules {
             self.drive_shutdown()?;
         }
+
         self.hosts.values_mut().try_for_each(|host| host.tick(&mut self.cluster))?;
         self.apply_late_proposals();
         self.drive_transfers();
         self.drive_stops();
         self.operators.observe(&self.cluster, &self.hosts);
+
         if has_majority && now.0 % promises::HEALTH_INTERVAL.0 < TICK.0 {
             self.cluster.check_preferences()?;
             self.operators.evaluate(&mut self.cluster, &self.hosts)?;
@@ -307,17 +321,20 @@ impl Simulation {
                 },
             )
         };
+
         self.leader.observe_map(counted, map);
         self.patience.tick(*now, map, &self.hosts);
         let decision =
             self.leader.decide(counted, self.cluster.clock(), map, &self.hosts.iter().map(observe).collect());
         decision.starts.iter().try_for_each(|start| self.patience.check(start, map, &self.hosts))?;
+
         self.cluster.counts.faulty_hosts += (decision.down.len() - decision.silent.len()) as u64;
         decision.starts.iter().try_for_each(|start| self.cluster.check_order_of(start, &self.hosts))?;
         if let Some((_, MoverStep::Move(planned))) = &decision.mover {
             self.cluster.counts.moves += 1;
             self.cluster.counts.mending_moves += u64::from(matches!(planned.purpose, Purpose::Mend(_)));
         }
+
         // Leave out the grants, because no segment has an owner that would activate them.
         let commands = decision.commands.into_iter().filter(|c| !matches!(c, SingleCommand::Segment(_)));
         for command in commands {
@@ -329,6 +346,7 @@ impl Simulation {
             }
             self.cluster.propose(Command::Batch(vec![command]));
         }
+
         self.cluster.check_waits(&self.hosts)
     }
 }
@@ -357,7 +375,7 @@ fn create_vm(number: u8, copies: u8) -> Command {
     let name = format!("vm{number}");
     let disk =
         NewDisk { name: name.clone(), size: 1 << 20, copies, pool: "default".into(), ..NewDisk::default() };
-    // All VMs fit on one host, and two of them are worth a move for balance.
+    // With this size, all VMs fit on one host, and two VMs make a host uneven enough for a balancing move.
     let spec = VmSpec::sized(1, 3072).into();
     let disks = vec![disk.into()];
     let wanted = DesiredState::Running;

@@ -1,4 +1,5 @@
-//! The start order of a run, and the checks that it holds until its limit, and no longer.
+//! The start order of a run's VMs. The checks ensure that a VM waits for its predecessors until its time limit, and no
+//! longer.
 
 use super::host::{Host, Memory};
 use super::{Cluster, DEAD_AFTER, TICK, VMS};
@@ -16,7 +17,8 @@ use std::collections::BTreeMap;
 const BOOT_TIME: Duration = Duration::from_secs(4);
 /// Time by which a wait may exceed its limit, because it is recorded in steps.
 const TOLERANCE: Duration = Duration::from_secs(20);
-/// Time for which a start after the limit must be a problem, so that a message is sent.
+/// Time for which the cluster must list a problem after a VM has started at its wait limit, so that a notification is
+/// sent.
 const TOLD_FOR: Duration = Duration::from_secs(120);
 
 impl Memory {
@@ -51,9 +53,10 @@ pub(super) struct OrderChecks {
     booted: BTreeMap<ProcessId, Time>,
     /// The time of each VM's last start, and whether a predecessor was not ready then.
     granted: BTreeMap<VmId, (Time, bool)>,
-    /// The beginning of each wait.
+    /// The time at which each VM began to wait for its predecessors.
     began: BTreeMap<VmId, Time>,
-    /// The time with a majority for which each VM was held back, since it last ran or was switched off.
+    /// The time for which each VM has been held back since it last ran or was switched off. Only time with a majority
+    /// counts.
     held: BTreeMap<VmId, Duration>,
 }
 
@@ -69,7 +72,7 @@ impl OrderChecks {
         self.held.remove(&vm);
     }
 
-    /// Checks that no daemon boots a VM on a grant from before its own start.
+    /// Records a boot. Fails if the VM has predecessors, and its start was granted before its daemon started.
     pub fn note_boot(
         &mut self,
         now: Time,
@@ -146,7 +149,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Checks that a wait is no problem, and that a start after the limit is one.
+    /// Checks that the cluster lists no problem for a VM that waits, but lists one for a VM that started at its wait
+    /// limit.
     pub(super) fn check_problems_of_order(&self, found: &[Problem]) -> Result<(), Failure> {
         let graph = StartGraph::new(&self.map);
         for vm in self.map.vms.values() {

@@ -12,7 +12,7 @@ use holdfast_types::{HostId, VmId};
 const MAX_FINAL_MOVES: u64 = 4 * VMS as u64;
 
 impl Cluster {
-    /// Gives a random command. The map refuses a rule that contradicts another.
+    /// Proposes a random placement command, as an operator would. The map refuses a rule that contradicts another rule.
     pub(super) fn change_placement(&mut self) {
         let Self { rng, map, .. } = self;
         let name = format!("rule{}", rng.below(3));
@@ -35,14 +35,15 @@ impl Cluster {
         self.forget_failures();
     }
 
-    /// Stands in for the half hour after which the mover trusts a host again.
+    /// Clears the recorded outages of all hosts. A real cluster does this after half an hour, and the mover then trusts
+    /// the hosts again.
     fn forget_failures(&mut self) {
         for (host, outages) in Vec::from_iter(self.map.hosts.values().map(|host| (host.id, host.outages))) {
             self.propose(Command::Placement(PlacementCommand::ForgetFailures { host, outages }));
         }
     }
 
-    /// Turns all rules into preferences, so that every VM must run, and lets the mover do all that it wants.
+    /// Turns all rules into preferences, so that every VM must run. Also enables automatic moves and requests a rebalance.
     pub(super) fn release_placement(&mut self) {
         for name in Vec::from_iter(self.map.rules.keys().cloned()) {
             let change = RuleChange { is_strict: Some(false), ..RuleChange::default() }.into();
@@ -53,7 +54,7 @@ impl Cluster {
         self.propose(Command::Placement(PlacementCommand::Rebalance));
     }
 
-    /// Checks that a VM which finds no host would find none without the preferences either.
+    /// Checks that preferences keep no VM off: a VM that finds no host must also find none without the preferences.
     pub(super) fn check_preferences(&mut self) -> Result<(), Failure> {
         let map = &self.map;
         let clock = self.clock();
@@ -85,7 +86,7 @@ impl Cluster {
             let is_broken = match &rule.kind {
                 RuleKind::OnlyOn(hosts) => !hosts.contains(&host),
                 RuleKind::Apart => taken.contains(&host),
-                // A group migrates one VM at a time.
+                // The VMs of a group migrate one at a time, so only a start can break this rule.
                 RuleKind::Together => is_start && !taken.is_empty() && !taken.contains(&host),
             };
             if is_broken && rule.is_strict {

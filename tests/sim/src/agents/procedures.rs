@@ -102,7 +102,7 @@ fn execute<A>(
 }
 
 impl Simulation {
-    /// Applies the proposals that arrive after their procedure has given them up.
+    /// Applies the proposals that reach the control plane after their procedure has cancelled them.
     pub(super) fn apply_late_proposals(&mut self) {
         let now = self.cluster.now;
         for (_, host, command) in

@@ -1,4 +1,5 @@
-//! Checks that protection causes no outage, and that nothing a guest suffers is silent.
+//! Checks that a failover never restarts a running guest too early, and that the operators are told when a guest stands
+//! still.
 
 use super::host::Host;
 use super::{Cluster, TICK};
@@ -11,7 +12,7 @@ use holdfast_types::{Duration, HostId, Time, VmId};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Time without a majority after which the next one has not been standing.
+/// Time without a majority that counts as an outage. After an outage, the wait for absent hosts begins again.
 const OUTAGE: Duration = Duration::from_secs(3);
 /// Interval between two evaluations of the cluster's health.
 pub(super) const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
@@ -20,7 +21,7 @@ const SHOWN_WITHIN: Duration = Duration::from_secs(45);
 /// Time after which a critical alarm must have led to a message.
 const SENT_WITHIN_SECONDS: u64 = 60;
 
-/// The time for which a standing majority has had each host as down.
+/// Measures how long each host has been marked as down while the cluster had a majority.
 #[derive(Default)]
 pub(super) struct Patience {
     down_for: BTreeMap<HostId, Duration>,
@@ -66,7 +67,7 @@ impl Patience {
 pub(super) struct Operators {
     debouncer: Debouncer,
     registry: AlarmRegistry,
-    /// The codes of the critical alarms that were sent, and whose ends were not.
+    /// The codes of the critical alarms that the operators were notified of, and that they still believe to be open.
     heard: BTreeMap<u64, Code>,
     /// For each VM whose guest stands still: since when, in which process, and under which daemon.
     suffering: BTreeMap<VmId, (Time, Option<VmRun>, Option<Time>)>,
@@ -109,6 +110,8 @@ impl Operators {
             ..HealthFacts::from_map(map, HostId(1))
         });
         cluster.check_problems_of_order(&found)?;
+
+        // A VM that has stood still for too long must show as a critical problem.
         let is_shown =
             health(&found) != Health::Healthy && found.iter().any(|it| it.severity == Severity::Critical);
         let has_suffered = |vm: &Vm| {
@@ -120,6 +123,8 @@ impl Operators {
                 format!("{} stands still, and the problems are {found:?}", vm.name),
             ));
         }
+
+        // Raise and end alarms, and record which critical ones the operators have been told about.
         if let Some(change) = self.debouncer.evaluate(now, &found, &self.registry) {
             self.registry.apply(change).expect("it names no entry");
         }
@@ -134,6 +139,8 @@ impl Operators {
             let alarms = message.alarms.iter().map(|alarm| alarm.id).collect();
             self.registry.apply(AlarmChange::Notified { alarms, now }).expect("it names no entry");
         }
+
+        // The operators must soon hear of each critical alarm, or of another alarm that explains it.
         let codes = BTreeSet::from_iter(self.heard.values());
         let before = std::mem::take(&mut self.unheard);
         for alarm in self.registry.active().filter(|alarm| alarm.severity == Severity::Critical) {

@@ -40,6 +40,7 @@ impl Simulation {
             }
             cluster.counts.shared_faults += 1;
         }
+
         let now = cluster.now;
         for Blow { fault, host: host_id, until, .. } in self.blows.extract_if(.., |blow| blow.from <= now) {
             cluster.note(format!("host {host_id} suffers {fault:?}"));
@@ -66,14 +67,17 @@ impl Simulation {
         if !cluster.rng.one_in(150) {
             return;
         }
+
         let host_id = HostId(1 + cluster.rng.below(self.hosts.len() as u64) as u16);
         let vm = VmId(1 + cluster.rng.below(VMS.into()));
         let now = cluster.clock();
+
         let has_majority = self.hosts.values().any(|host| host.has_control);
         let is_whole = self.hosts.values().all(|host| !host.is_gone);
         let is_down = |host_id: &HostId| !cluster.map.hosts[host_id].state.is_responsive();
         let is_noticed = self.hosts.iter().all(|(host_id, host)| host.has_control != is_down(host_id));
         let may_leave = is_whole && is_noticed && is_down(&host_id) && !cluster.voters.contains(&host_id);
+
         let command = match cluster.rng.below(12) {
             0 if !has_majority && is_whole && self.hosts.len() == 2 => return self.recover_without(host_id),
             _ if !has_majority => return,
@@ -91,6 +95,7 @@ impl Simulation {
             _ if self.hosts[&host_id].is_off() => Command::Host(HostCommand::ConfirmOff { host: host_id }),
             _ => return,
         };
+
         let leaves = matches!(command, Command::Host(HostCommand::Expel { .. } | HostCommand::Lost { .. }));
         if cluster.propose(command) {
             cluster.counts.lease_changes += 1;
@@ -100,7 +105,8 @@ impl Simulation {
 
     fn add_voter(&mut self) {
         let host = HostId(self.cluster.map.next_host);
-        // The other faults choose among consecutive IDs, and a recovery skips some.
+        // Add the host only if it gets ID 3. The other faults choose among consecutive host IDs, but a recovery skips some
+        // IDs.
         if host == HostId(3) {
             add_host(host, false).into_iter().for_each(|command| _ = self.cluster.propose(command));
             self.cluster.voters.insert(host);
@@ -119,7 +125,7 @@ impl Simulation {
         }
     }
 
-    /// Powers off the hosts that were given up, and tells the cluster so.
+    /// Powers off the hosts that were expelled or declared lost, and tells the cluster that they are off.
     pub(super) fn retire_gone_hosts(&mut self) {
         for (&host_id, host) in self.hosts.iter_mut().filter(|(_, host)| host.is_gone) {
             (host.processes, host.daemon) = Default::default();

@@ -1,4 +1,5 @@
-//! Drives each daemon's part in the shutdown of the cluster. Checks that it keeps its deadline, and switches no VM off for good.
+//! Drives each daemon's part in the shutdown of the cluster. Checks that the shutdown keeps its deadline, and switches no
+//! VM off permanently.
 
 use super::{Cluster, Simulation, TICK};
 use crate::failure::{Checker, Failure};
@@ -11,7 +12,7 @@ use std::collections::BTreeSet;
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Simulation {
-    /// Gives the order to a random host, which may have no majority.
+    /// Sends the order to shut down the cluster to a random host, which may have no majority.
     pub(super) fn request_shutdown(&mut self) {
         let cluster = &mut self.cluster;
         let host = HostId(1 + cluster.rng.below(self.hosts.len() as u64) as u16);
@@ -37,6 +38,7 @@ impl Simulation {
         let Some(mut daemon) = host.daemon.take_if(|it| !it.has(HostFault::ControlThreadStuck)) else {
             return Ok(());
         };
+
         let facts = Facts {
             clock: cluster.clock(),
             map: &daemon.map,
@@ -50,6 +52,7 @@ impl Simulation {
         let has_begun = daemon.participant.running().is_some();
         let round = daemon.participant.plan(now, &facts);
         host.shutdown_memory.clone_from(daemon.participant.memory());
+
         for (process, qemu) in &mut host.processes {
             if round.force.contains(process) {
                 qemu.stop(now);
@@ -58,11 +61,13 @@ impl Simulation {
                 cluster.ended_for_shutdown.insert(*process);
             }
         }
+
         if let Some(command) = round.propose.filter(|_| host.has_control) {
             let was_down = cluster.map.is_shut_down();
             cluster.propose(Command::Shutdown(command));
             cluster.counts.resumptions += u64::from(was_down && !cluster.map.is_shut_down());
         }
+
         let activity = daemon.participant.activity(&daemon.map);
         let side = host.side(now);
         let is_over =
@@ -72,6 +77,7 @@ impl Simulation {
             host.has_control = false;
             host.down_until = cluster.within(30) + Duration::from_secs(10);
         }
+
         let has_guests = host.processes.values().any(|qemu| qemu.runs_guest());
         if activity == Activity::Halting && has_guests || activity != Activity::Halting && is_over {
             return Err(Failure::new(
@@ -79,6 +85,8 @@ impl Simulation {
                 format!("host {id} misses the deadline, or leaves a guest running"),
             ));
         }
+
+        // Exchange shutdown reports with the daemons on the same side of the network.
         if let Some(report) =
             daemon.participant.report(now).filter(|_| activity != Activity::Idle && side.is_some())
         {
@@ -93,6 +101,7 @@ impl Simulation {
                 }
             }
         }
+
         self.hosts
             .entry(id)
             .and_modify(|host| host.daemon = (activity != Activity::Halting).then_some(daemon));

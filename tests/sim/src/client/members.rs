@@ -16,7 +16,7 @@ use holdfast_types::{ConnectionId, SECTOR_BYTES};
 /// The first cell and the length of each request. They are few, so that a read soon meets a write that landed late.
 /// Three lie in the first segment, one spans both, and two lie in the second.
 const RANGES: [(usize, usize); 6] = [(12, 1), (13, 1), (16, 1), (13, 2), (14, 1), (35, 1)];
-/// Number of different keys. Members thus sometimes share one.
+/// Number of different reservation keys. It is small, so that members sometimes share a key.
 const KEYS: u64 = 5;
 
 impl World {
@@ -27,8 +27,8 @@ impl World {
         if is_iscsi && !is_busy && self.rng.one_in(2) {
             return self.reservation_command(client, connection);
         }
-        // A request fences its segment too. The others leave the second one to a host with an old map, so that only the
-        // procedure's fence protects it.
+        // A request also fences its segment. While a host has an old map, only that host's members use the second segment.
+        // The segment is then protected by the procedure's fence alone.
         let host = self.connections.get(&connection).map(|(_, host)| *host);
         let (first, count) = match self.host_behind().filter(|_| !self.rng.one_in(40)) {
             Some(behind) if Some(behind) == host => self.any_of(&RANGES[4..]),
@@ -90,7 +90,8 @@ impl World {
         all[self.rng.below(all.len() as u64) as usize]
     }
 
-    /// Sends a read or a write that the client has listed, and tells the oracle if the client is a member.
+    /// Sends a read or a write that is already in the client's `requests`. If the client is a member, also tells the
+    /// oracle.
     pub(super) fn send_io(&mut self, client: usize, connection: ConnectionId, cookie: u64) {
         let Request { tickets, sent, writes, bytes, .. } = &self.clients[client].requests[&cookie];
         if self.clients[client].role == ClientRole::Member {
@@ -108,14 +109,18 @@ impl World {
         request: &Request,
         (error, data): (u32, &[u8]),
     ) -> Result<bool, Failure> {
-        let this = &self.clients[client];
-        let (ClientRole::Member, Some(connection)) = (this.role, this.connection) else { return Ok(false) };
+        let member = &self.clients[client];
+        let (ClientRole::Member, Some(connection)) = (member.role, member.connection) else {
+            return Ok(false);
+        };
+
         let now = self.queue.now();
         let oracle = &mut self.shared.oracle;
         oracle
             .answered(now, (connection, cookie), (error, data), &mut self.history)
             .map_err(|detail| Failure::new(Checker::Reservations, detail))?;
-        let is_nbd = this.kind == FrontEndKind::Nbd;
+
+        let is_nbd = member.kind == FrontEndKind::Nbd;
         let is_conflict = error == if is_nbd { NOT_PERMITTED } else { CONFLICT };
         if !request.tickets.is_empty() && !is_conflict && error != TASK_ABORTED {
             if error == 0 && !is_nbd {
@@ -123,6 +128,7 @@ impl World {
             }
             return Ok(false);
         }
+
         self.note(|| format!("client {client} gets {cookie}: {error:#x} {data:x?}"));
         for ticket in &request.tickets {
             match is_conflict && request.whole {

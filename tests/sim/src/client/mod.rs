@@ -258,6 +258,7 @@ impl World {
         if self.clients[client].role == ClientRole::Ended {
             return Ok(());
         }
+
         let is_guest = self.clients[client].is_guest();
         let most = match is_guest {
             true if self.clients[client].next_boot_cell < self.layout.len() => 0,
@@ -270,6 +271,7 @@ impl World {
         };
         let again = Duration::from_micros(500 + self.rng.below(most.max(1)));
         self.queue.after(again, Event::ClientTurn { client });
+
         if is_guest && !self.has_volume(&self.clients[client]) && self.rng.one_in(GUEST_ENDS_ONE_IN) {
             self.end_process(client);
             return Ok(());
@@ -280,12 +282,14 @@ impl World {
                 self.client_moves(client);
             }
         }
+
         if self.is_deleted(client) {
             self.client_leaves(client);
         }
         if self.clients[client].connection.is_none() && !self.select_volume(client) {
             return Ok(());
         }
+
         let this = &self.clients[client];
         let depth = if is_guest { GUEST_DEPTH } else { DEPTH };
         match this.connection {
@@ -363,6 +367,7 @@ impl World {
         if self.clients[client].role == ClientRole::Member {
             return self.member_request(client);
         }
+
         let first = self.rng.below(self.layout.len() as u64) as usize;
         if self.clients[client].kind == FrontEndKind::Iscsi {
             if self.clients[client].port.is_some() && self.rng.one_in(2) {
@@ -375,6 +380,7 @@ impl World {
                 _ => self.request(client, Verb::Read, first, 1, false),
             };
         }
+
         if self.options.nearly_full && self.change_dense_extents(client) {
             return;
         }
@@ -382,12 +388,14 @@ impl World {
             let other = self.rng.below(self.layout.sparse_len() as u64) as usize;
             return self.change_range(client, (first % self.layout.sparse_len(), other), 0);
         }
+
         let boots = self.clients[client].next_boot_cell;
         if self.clients[client].is_guest() && boots < self.layout.len() {
             let count = self.layout.contiguous(boots, MAX_REQUEST_CELLS);
             self.clients[client].next_boot_cell += count;
             return self.request(client, Verb::Read, boots, count, false);
         }
+
         let most = 1 + self.rng.below(MAX_REQUEST_CELLS);
         let count = self.layout.contiguous(first, most);
         let verb = match self.rng.below(20) {
@@ -409,6 +417,7 @@ impl World {
         if writes && self.clients[client].is_guest() && self.clients[client].is_writing(&named) {
             return;
         }
+
         let stake = if verb == Verb::Flush { None } else { self.vm_access(client, writes, offset, len) };
         let mut data = Vec::new();
         let mut tickets = Vec::new();
@@ -426,11 +435,13 @@ impl World {
             };
             tickets.push(self.history.sent(client, cell, action, last));
         }
+
         let sent = self.queue.now();
         let this = &mut self.clients[client];
         let Some(connection) = this.connection else { return };
         let cookie = this.next_cookie;
         this.next_cookie += 1;
+
         let whole = is_in_one_extent(offset, len);
         let cell = (verb == Verb::Read && count == 1).then_some((first, None));
         let (offset, len) = if verb == Verb::Flush { (0, 0) } else { (offset, len) };
@@ -439,6 +450,7 @@ impl World {
             Protocol::Iscsi(iscsi) if verb == Verb::Write => iscsi.write(cookie, offset, &data),
             Protocol::Iscsi(iscsi) => iscsi.read(cookie, offset, len),
         };
+
         let request = Request { tickets, sent, whole, size, cell, writes, bytes, stake };
         this.requests.insert(cookie, request);
         let value = self.watch.values;
@@ -460,7 +472,7 @@ impl World {
         self.send_to_server(connection, bytes);
     }
 
-    /// Sometimes changes dense extents, and then returns true.
+    /// Sometimes sends a request that fills, trims or empties dense extents. Returns true in that case.
     fn change_dense_extents(&mut self, client: usize) -> bool {
         let extents = self.layout.dense_extents();
         let [first, _, last] = extents[self.rng.below(extents.len() as u64) as usize];
@@ -477,8 +489,8 @@ impl World {
         true
     }
 
-    /// Discards all but one block of each dense extent, as `fstrim` may. That frees no extent, while a snapshot needs
-    /// almost one for each.
+    /// Discards all but one block of each dense extent, as `fstrim` may. This frees no extent, but a snapshot needs almost
+    /// a whole extent to keep the discarded blocks of each.
     pub(crate) fn trim_dense_extents(&mut self, client: usize) {
         for [_, second, last] in self.layout.dense_extents() {
             self.change_range(client, (second, last), 0);
@@ -494,17 +506,20 @@ impl World {
         if self.clients[client].is_guest() && self.clients[client].is_writing(&named) {
             return;
         }
+
         let stake = self.vm_access(client, true, offset, len);
         let this = &mut self.clients[client];
         let (Some(connection), Protocol::Nbd(nbd)) = (this.connection, &mut this.protocol) else { return };
         let cookie = this.next_cookie;
         this.next_cookie += 1;
+
         let bytes = if value == 0 {
             nbd.command(Verb::WriteZeroes, cookie, offset, len, &[])
         } else {
             let data = content_of(value, BLOCK_BYTES, &self.options).repeat(len as usize / BLOCK_BYTES);
             nbd.command(Verb::Write, cookie, offset, len, &data)
         };
+
         let whole = is_in_one_extent(offset, len);
         let ticket = |cell: &usize| self.history.sent(client, *cell, Action::Write(value), false);
         let tickets = named.iter().map(ticket).collect();
@@ -512,6 +527,7 @@ impl World {
         let writes = true;
         let request = Request { tickets, sent, whole, size, cell: None, writes, bytes: bytes.clone(), stake };
         this.requests.insert(cookie, request);
+
         self.note(|| {
             format!(
                 "client {client} sends {cookie}: value {value} for {len} bytes from {offset}, cells {cells:?}"
@@ -527,14 +543,17 @@ impl World {
         let write = self.watch.values;
         let named = self.history_cell(client, cell);
         let sent = self.queue.now();
+
         let this = &mut self.clients[client];
         let (Some(connection), Protocol::Iscsi(iscsi)) = (this.connection, &mut this.protocol) else {
             return;
         };
+
         let content = |value: Value| content_of(value, size, &self.options);
         let cookie = this.next_cookie;
         this.next_cookie += 1;
         let bytes = iscsi.compare_and_write(cookie, offset, &content(expect), &content(write));
+
         let action = Action::CompareAndWrite { expect, write, done: None };
         let tickets = vec![self.history.sent(client, named, action, false)];
         let whole = true;
@@ -543,6 +562,7 @@ impl World {
         let stake = None;
         let request = Request { tickets, sent, whole, size, cell: cell_and_value, writes, bytes, stake };
         this.requests.insert(cookie, request);
+
         self.note(|| format!("client {client} sends {cookie}: cell {cell} from {expect} to {write}"));
         self.send_io(client, connection, cookie);
     }
@@ -571,12 +591,14 @@ impl World {
         if self.clients[client].connection != Some(connection) {
             return Ok(());
         }
+
         let mut send = Vec::new();
         let said = match &mut self.clients[client].protocol {
             Protocol::Nbd(nbd) => nbd.received(bytes, &mut send),
             Protocol::Iscsi(iscsi) => iscsi.received(bytes, &mut send),
         };
         send.into_iter().for_each(|bytes| self.send_to_server(connection, bytes));
+
         for said in said {
             match said {
                 ServerMessage::Ready => {

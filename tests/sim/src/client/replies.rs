@@ -46,6 +46,7 @@ impl World {
         let Some(request) = self.clients[client].requests.remove(&cookie) else {
             return Err(fail("answered twice, or never sent".into()));
         };
+
         if self.member_replied(client, cookie, &request, (error, data))? {
             return Ok(());
         }
@@ -54,6 +55,7 @@ impl World {
         {
             return self.compared(client, &request, cell, (error == 0).then_some(write));
         }
+
         if error == NOT_BEGUN {
             request.tickets.into_iter().for_each(|ticket| self.history.refused(ticket));
             return Ok(());
@@ -61,6 +63,7 @@ impl World {
         if error != 0 && self.is_deleted(client) {
             return Ok(());
         }
+
         if error == NO_SPACE && self.options.may_lack_space() {
             self.note(|| format!("client {client}: no space for {cookie}"));
             self.watch.refused += 1;
@@ -70,6 +73,7 @@ impl World {
             refused.into_iter().for_each(|ticket| self.history.refused(ticket));
             return Ok(());
         }
+
         let is_bystander = self.clients[client].role == ClientRole::Bystander;
         let is_held = is_bystander || self.rollbacks.may_refuse(self.clients[client].volume, request.sent);
         if error == NOT_PERMITTED && is_held && request.writes {
@@ -86,12 +90,14 @@ impl World {
             }
             return Ok(());
         }
+
         if error != 0 && request.tickets.iter().any(|ticket| self.is_destroyed(ticket.cell())) {
             return Ok(());
         }
         if error != 0 {
             return Err(fail(format!("error {error}")));
         }
+
         if let Some(stake) = &request.stake {
             self.served(client, stake)?;
         }
@@ -99,6 +105,7 @@ impl World {
         if let (Some((cell, None)), [value]) = (request.cell, &read[..]) {
             self.clients[client].known.insert(cell, *value);
         }
+
         self.note(|| format!("client {client} gets {cookie}: {read:?}"));
         self.watch.answered += 1;
         self.earlier_sessions_ended(client);

@@ -27,6 +27,7 @@ fn explained(steps: &[&str]) -> bool {
             history.answered(tickets[which], Some(read.parse().expect("a number")));
         }
     }
+
     history.check().is_ok()
 }
 

@@ -34,7 +34,8 @@ impl World {
             return self.answer(caller, segments.iter().map(|key| key.segment.index).collect());
         }
 
-        // The owner of a large volume fences only some of its segments at once. Those of a small one must get the same.
+        // The owner of a large volume fences only some of its segments per request. Simulated volumes are small, so drop
+        // half of the segments to exercise that case.
         if self.faults.active && self.rng.one_in(2) {
             segments.truncate(segments.len().div_ceil(2));
         }

@@ -1,4 +1,5 @@
-//! Drives the daemon's procedures (`holdfast-procedures`) on simulated hosts. No step is decided here.
+//! Drives the daemon's procedures (`holdfast-procedures`) on simulated hosts. The procedures decide; this module only
+//! executes their orders.
 //!
 //! Faults reach every step. Proposals and their replies get lost, fences arrive late or never, and a daemon may
 //! crash before it handles any answer.
@@ -27,7 +28,7 @@ use std::sync::Arc;
 /// Odds that a daemon crashes between two steps, in runs with crashes: one in this many.
 const CRASH_ONE_IN: u64 = 100;
 
-/// A procedure of one daemon. The numbers are never reused.
+/// The ID of a running procedure: its host, and a number that is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcedureId {
     pub(crate) host: HostId,
@@ -83,7 +84,7 @@ type Step = Box<dyn FnMut(&mut World, Option<Answer>) -> Result<(), Failure>>;
 /// The state of a daemon's control thread.
 #[derive(Default)]
 pub(crate) struct ControlThread {
-    /// The host's own map. The engine's may be older.
+    /// The map that the host's procedures see. The engine's map may be older.
     map: Arc<ClusterMap>,
     /// The procedures by their numbers. An entry is empty while its procedure makes a step.
     running: BTreeMap<u64, Option<Step>>,
@@ -102,6 +103,7 @@ impl World {
     ) -> ProcedureId {
         self.last_number += 1;
         let id = ProcedureId { host, number: self.last_number };
+
         let mut running = Running::new(procedure);
         let mut timer = None;
         let step = move |world: &mut World, answer| {
@@ -112,17 +114,21 @@ impl World {
                 world.drop_procedure(id);
                 return end(world, outcome);
             }
+
+            // Schedule a wake-up whenever the procedure's timer has changed.
             if std::mem::replace(&mut timer, running.next_timer()) != timer
                 && let Some((at, process)) = timer.zip(world.hosts[&host].process.as_ref())
             {
                 world.queue.at(process.clock.global(at), Event::Procedure(ProcedureEvent::Wake(id)));
             }
+
             outputs.into_iter().try_for_each(|output| match output {
                 Output::Start(_, order) => world.execute_order(id, order, act),
                 // A cancelled order that still takes effect is the harder case.
                 Output::Cancel(_) => Ok(()),
             })
         };
+
         if let Some(thread) = self.control_thread(host) {
             thread.running.insert(id.number, Some(Box::new(step)));
             self.queue.after(Duration::ZERO, Event::Procedure(ProcedureEvent::Wake(id)));
@@ -153,7 +159,7 @@ impl World {
         self.hosts[&host].process.as_ref().map(|process| process.control.map.clone()).unwrap_or_default()
     }
 
-    /// Gives a map to a host's procedures, unless they have a newer one.
+    /// Gives a map to a host's procedures, unless they already have a newer map.
     pub(crate) fn update_local_map(&mut self, host: HostId, map: &Arc<ClusterMap>) {
         let Some(thread) = self.control_thread(host).filter(|thread| thread.map.version < map.version) else {
             return;

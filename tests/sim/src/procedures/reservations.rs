@@ -17,7 +17,7 @@ impl World {
         self.spawn(host, procedure, World::send_notice, move |world, input| world.input(host, input));
     }
 
-    /// Returns `None` if the run has no shared volume.
+    /// Starts the procedure that clears the shared volume's reservations. Returns `None` if the run has no shared volume.
     pub(crate) fn clear_reservations(&mut self, host: HostId) -> Option<ProcedureId> {
         let procedure = ClearReservations::new(host, self.shared.volume?);
         Some(self.spawn(host, procedure, World::send_notice, |_, _| Ok(())))
@@ -33,7 +33,7 @@ impl World {
         Ok(None)
     }
 
-    /// Gives a notice to the engines once the host has its map.
+    /// Gives a notice of changed reservations to the engines, once the host has the map with that change.
     pub(super) fn take_notice(
         &mut self,
         caller: Caller<bool>,

@@ -9,7 +9,8 @@ use holdfast_procedures::abandoned::{EndAbandonedSessions, ListSessions, SCAN_IN
 use holdfast_procedures::session::{EndSession, RegisterSession, SessionAction, is_of_earlier_daemon};
 use holdfast_types::{ConnectionId, Duration, HostId};
 
-/// Interval between the scans for abandoned sessions in half of the runs. Few runs last for two of the daemon's.
+/// Interval between the scans for abandoned sessions in half of the runs. The daemon's real interval is so long that few
+/// runs would see two scans.
 const SHORT_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 impl World {
@@ -25,7 +26,8 @@ impl World {
             world.input(host, input)
         });
         self.replace_session_procedure(registration, id);
-        // A login that is answered before its registration is the harder case, so most do not wait for the delay.
+        // Answering a login before its session is registered is the harder case. Most logins are therefore told at once
+        // that their registration is delayed.
         if self.rng.one_in(4) { Ok(()) } else { self.input(host, Input::RegistrationDelayed(connection)) }
     }
 

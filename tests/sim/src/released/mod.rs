@@ -1,6 +1,6 @@
 //! Checks that version 0.1 could read all that a cluster in the first format stores and sends (docs/decisions/0143).
 //!
-//! The judge is the list of types among that release's samples. It does not depend on the product's tables of formats.
+//! The check uses the list of types in that release's samples. It does not depend on the product's tables of formats.
 
 mod schema;
 

@@ -16,7 +16,7 @@ pub enum Shape {
     Record(Vec<Shape>),
     /// An enum or an option, with its name and its variants.
     Choice(String, Vec<Shape>),
-    /// A record with its length, and with its name.
+    /// A record that is encoded with its length, so that it can gain fields. The string is its name.
     Growing(String, Box<Shape>),
 }
 
@@ -89,7 +89,8 @@ impl<'a> Schema<'a> {
         }
     }
 
-    /// Returns the shape of a struct, an enum or an alias. A type of the mentioning crate hides those of others.
+    /// Returns the shape of a struct, an enum or an alias. If several crates define the name, the type in the crate
+    /// `mentioned_in` wins.
     fn defined(&self, name: &str, mentioned_in: &str, argument: Option<&Shape>) -> Shape {
         let named = self.types.iter().filter(|((its_name, _), _)| *its_name == name);
         let found = named.max_by_key(|((_, package), _)| *package == mentioned_in);
@@ -154,8 +155,8 @@ fn take<'a>(bytes: &mut &'a [u8], count: u128) -> Result<&'a [u8], String> {
 }
 
 impl Shape {
-    /// Fails, and names the place, unless a decoder of this shape gets all that `bytes` say. Fields that it does not
-    /// know must be zeros, which a later decoder reads back if they are dropped.
+    /// Checks that a decoder of this shape loses nothing of `bytes`, and names the place if it does. Fields that the
+    /// decoder does not know must be zeros, because a newer decoder reads dropped fields as zeros.
     pub fn check(&self, mut bytes: &[u8]) -> Result<(), String> {
         self.skip(&mut bytes)?;
         match bytes.iter().all(|byte| *byte == 0) {

@@ -59,7 +59,7 @@ impl World {
         }
     }
 
-    /// Sometimes lets an administrator clear the reservations, or keeps the maps from a host.
+    /// Sometimes lets an administrator clear the reservations, or withholds map updates from a host.
     pub(crate) fn disturb_members(&mut self, lasts: Duration) {
         let host = self.any_host();
         match self.rng.below(12) {
@@ -69,8 +69,8 @@ impl World {
         }
     }
 
-    /// Sometimes disturbs the gateway of a victim of the change that was just committed. A fault at a random time
-    /// rarely meets one.
+    /// Sometimes injects a fault at the gateway of a member that has just lost its right to write. A fault at a random
+    /// time rarely hits that moment.
     fn disturb_victim(&mut self) {
         let is_victim = |(connection, (client, _)): &(&ConnectionId, &(usize, HostId))| {
             self.clients[*client].uses(**connection) && self.shared.oracle.is_victim(*client)
@@ -90,7 +90,8 @@ impl World {
         }
     }
 
-    /// Lets a host fall behind while it counts as up. This is the hardest case, because nothing else fences its gateway.
+    /// Withholds map updates from a host that still counts as up. This is the hardest case, because nothing else fences
+    /// its gateway.
     fn keep_maps_from(&mut self, host: HostId, lasts: Duration) {
         if self.host_behind().is_none() {
             self.note(|| format!("fault: host {host} gets no maps for {:.1} s", lasts.as_secs_f64()));

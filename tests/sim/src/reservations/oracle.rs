@@ -16,7 +16,8 @@ use holdfast_cluster::ClusterMap;
 use holdfast_types::{ConnectionId, Duration, Time};
 use std::collections::BTreeMap;
 
-/// Time within which no timeout of a procedure ends. A command that is answered sooner has skipped no wait.
+/// A time that is shorter than every timeout of the procedures. A command that is answered within it cannot have skipped a
+/// wait.
 const PROMPT: Duration = Duration::from_millis(1900);
 
 /// A command's connection and tag.
@@ -29,7 +30,7 @@ pub(crate) enum Kind {
     Change(Change),
 }
 
-/// The situations that a run has met.
+/// Counters of the situations that have occurred in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReservationCounts {
     pub changes: u64,
@@ -40,7 +41,8 @@ pub struct ReservationCounts {
     pub conflicts: u64,
     /// Reads and writes that another initiator has aborted.
     pub aborted: u64,
-    /// Writes that their gateway had let in, and that were unanswered when the loss of their right was reported.
+    /// Writes that a gateway had admitted, and that were still unanswered when a reply showed that their client may no
+    /// longer write.
     pub fenced: u64,
 }
 
@@ -51,7 +53,7 @@ struct State {
     version: u64,
     /// The clients whose commands the change has aborted.
     aborted: Vec<usize>,
-    /// True for a change that waits for no earlier one, and so proves no fence.
+    /// True if the change did not wait for earlier changes. Such a state does not prove that their fences are complete.
     overtakes: bool,
 }
 
@@ -189,7 +191,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// Executes an administrator's clearing.
+    /// Records that an administrator has cleared the reservations.
     pub(crate) fn cleared(&mut self, version: u64) {
         self.overtake(self.unit().cleared(), version);
     }
@@ -220,11 +222,14 @@ impl Oracle {
             (_, Some(state)) => {
                 self.counts.changes += 1;
                 self.reported = self.reported.max(state);
+
+                // A reply to a registration also confirms the state in which its key appeared.
                 if let Kind::Change(Change::Register { new_key: new_key @ 1.., .. }) = open.kind {
                     let lacks_key = |earlier: &State| earlier.unit.keys.values().all(|key| *key != new_key);
                     let introduced = self.states[..state].iter().rposition(lacks_key).map_or(0, |n| n + 1);
                     self.confirmed = self.confirmed.max(introduced);
                 }
+
                 for session in open.audience.iter().filter(|_| is_prompt) {
                     let told = self.told.entry(*session).or_default();
                     *told = state.max(*told);
@@ -247,6 +252,7 @@ impl Oracle {
             }
             (Kind::Change(change), _) => self.explains_refusal(&open, change, error),
         };
+
         if !is_explained {
             let states = self.states.iter().enumerate().skip(open.oldest);
             let states = String::from_iter(states.map(|(n, state)| format!("\n  {n}: {state:?}")));
@@ -254,6 +260,7 @@ impl Oracle {
                 "no state explains the reply {error:#x} {data:x?} to {id:?}, {open:?}{states}"
             ));
         }
+
         self.set_deadlines(history);
         Ok(())
     }
@@ -268,7 +275,7 @@ impl Oracle {
                 self.counts.conflicts += 1;
                 self.states[open.oldest..].iter().any(|state| !state.unit.allows(open.client, writes))
             }
-            // The client judges the errors that every volume can have.
+            // Other errors have nothing to do with reservations. The client's general checks judge them.
             _ => true,
         }
     }
@@ -283,13 +290,14 @@ impl Oracle {
         self.shows(open.client, open.reported, |unit| unit.after(open.client, change) == Err(refusal))
     }
 
-    /// Reports the earliest state from `first` that fits a reply to `client`. Returns false if there is none.
+    /// Finds the earliest state from `first` onwards that fits a reply to `client`, and usually marks it as reported.
+    /// Returns false if no state fits.
     fn shows(&mut self, client: usize, first: usize, fits: impl Fn(&Unit) -> bool) -> bool {
         let Some(n) = (first..self.states.len()).find(|n| fits(&self.states[*n].unit)) else { return false };
         let before = &self.states[n.saturating_sub(1)];
         let state = &self.states[n];
         let lost_key = before.unit.key(client) != 0 && state.unit.key(client) == 0;
-        // A victim learns of a change before its fences are complete.
+        // A victim learns of a change before its fences are complete, so a reply to a victim does not count as a report.
         if !state.overtakes && !lost_key && !state.aborted.contains(&client) {
             self.reported = self.reported.max(n);
         }

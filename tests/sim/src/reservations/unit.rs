@@ -92,6 +92,7 @@ impl Unit {
         let own = self.key(sender);
         let is_own = |key| key == own && key != 0;
         let is_held = |kind| self.holds(sender) && self.reservation.is_some_and(|(held, _)| held == kind);
+
         let mut aborted = Vec::new();
         match change {
             Change::Register { key, new_key } if self.reserve6.is_none() && key.unwrap_or(own) == own => {
@@ -120,13 +121,15 @@ impl Unit {
             Change::Release6 if self.keys.is_empty() => _ = next.reserve6.take_if(|holder| *holder == sender),
             _ => return Err(Refusal::Conflict),
         }
+
+        // A reservation ends when no registered initiator holds it.
         if !next.keys.keys().any(|client| next.holds(*client)) {
             next.reservation = None;
         }
         Ok((next, aborted))
     }
 
-    /// Returns the preempted initiators.
+    /// Executes PREEMPT against the key `victim`, and returns the preempted initiators.
     fn preempt(&mut self, sender: usize, victim: u64, kind: u8) -> Result<Vec<usize>, Refusal> {
         let own = self.key(sender);
         let names_holder = self.reservation_key() == Some(victim);

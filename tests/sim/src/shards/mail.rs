@@ -1,5 +1,5 @@
-//! The queues through which a shard is reached. Each sender has its own, with its own delays. That is harder than the
-//! daemon's single queue, where a message cannot overtake the map that caused it.
+//! The queues that carry messages and inputs ("mail") to a shard. Each sender has its own queue, with its own delays. This
+//! allows more orders than the daemon's single queue, where a message cannot overtake the map that caused it.
 
 use super::ShardRef;
 use crate::event::Event;
@@ -18,7 +18,8 @@ const MAX_DELAY_US: u64 = 60;
 const MAX_MESSAGE_DELAY_US: u64 = 50_000;
 /// Maximum delay of a late input from the control thread, in microseconds.
 const MAX_CONTROL_DELAY_US: u64 = 600_000;
-/// Maximum delay of the map that ends an owner, in microseconds. Its successor serves clients in this time.
+/// Maximum delay of the map that tells an owner that it is replaced, in microseconds. The new owner serves clients
+/// meanwhile.
 const MAX_OLD_OWNER_DELAY_US: u64 = 2_000_000;
 
 /// The origin of mail.

@@ -35,7 +35,7 @@ impl fmt::Display for ShardRef {
     }
 }
 
-/// Counters of what only several shards do.
+/// Counters of the events that occur only if a daemon has several shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShardCounts {
     /// Sessions that went to the shard of their volume.

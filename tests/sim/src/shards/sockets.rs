@@ -1,4 +1,5 @@
-//! The daemon's ends of its clients' connections. Any shard accepts one, and may pass it on at the login.
+//! The daemon's ends of its clients' connections. Any shard may accept a connection, and may pass it to another shard at
+//! the login.
 
 use super::{Mail, Sender, ShardRef};
 use crate::event::Event;
@@ -13,7 +14,7 @@ use std::collections::VecDeque;
 #[derive(Default)]
 pub(crate) struct Socket {
     shard: ShardId,
-    /// True while the socket is in the mail to `shard`.
+    /// True while the socket is being transferred to `shard`.
     is_moving: bool,
     unread: VecDeque<Input>,
 }
@@ -33,7 +34,7 @@ impl World {
         self.run_engine(at, Input::SessionOpened { connection, opening })
     }
 
-    /// Passes a connection's bytes or its end to its shard, as soon as that can read them.
+    /// Passes a connection's bytes, or the news that it has closed, to its shard as soon as the shard can read.
     pub(crate) fn socket_input(
         &mut self,
         host: HostId,
@@ -55,11 +56,14 @@ impl World {
                 held.push(Event::Readable { host, connection });
                 break;
             }
+
+            // Give the shard the newest map before it gets further bytes of the session.
             let (layout, map) = process.dispatcher.latest();
             if shard.map < map.version && matches!(socket.unread.front(), Some(Input::SessionBytes { .. })) {
                 self.run_engine(at, Input::Layout { layout, map })?;
                 continue;
             }
+
             let (Some(input), version) = (socket.unread.pop_front(), shard.map) else { break };
             if let Input::SessionBytes { bytes, .. } = &input {
                 self.show_arrival_to_oracle(connection, version, bytes);
@@ -92,7 +96,7 @@ impl World {
             world.note(|| format!("shard {to} takes connection {} from {from}", connection.0));
             world.watch.shards.transfers += 1;
             world.socket(to.host, connection).into_iter().for_each(|socket| socket.is_moving = false);
-            // The session brings its map along.
+            // The session carries the map of its old shard, so the new shard now has at least that version.
             world.shard(to).into_iter().for_each(|shard| shard.map = shard.map.max(version));
             world.run_engine(to, Input::SessionTransferred { connection, session })?;
             world.read_socket(to.host, connection)

@@ -8,6 +8,7 @@ fn each_vm_has_one_guest_through_failures_and_migrations() {
     let run =
         |seed| run(seed, false).unwrap_or_else(|report| panic!("{}\n{report}", report.trace.join("\n")));
     let mut all: Vec<Counts> = seeds(0..600).map(run).collect();
+
     // A few seeds may miss the rarest cases, which only odd seeds can reach.
     let lacks_cases = |all: &[Counts]| {
         all.iter().all(|it| it.ordered_failovers == 0)
@@ -19,6 +20,7 @@ fn each_vm_has_one_guest_through_failures_and_migrations() {
             all.push(run(seed));
         }
     }
+
     let sum = |of: fn(&Counts) -> u64| all.iter().map(of).sum();
     assert_happened("a guest migrated", sum(|counts| counts.migrations), 1000);
     assert_happened("a migration fell back", sum(|counts| counts.rollbacks), 50);

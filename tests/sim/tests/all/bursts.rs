@@ -11,7 +11,7 @@ const BURST_WRITES: usize = 64;
 /// A cell of the second segment. The burst goes to the first one.
 const OTHER_CELL: usize = 14;
 
-/// Returns when a burst is answered. All its writes were in flight together.
+/// Sends a burst of writes that are all in flight together, and waits for their replies.
 fn write_burst(world: &mut World) -> Result<(), Failure> {
     let disks = [1, 2, 3].map(|host| disk_id(HostId(host), 0));
     world.run_until(LIMIT, "the client is connected", |world| world.clients[CLIENT].is_ready())?;
@@ -24,7 +24,7 @@ fn write_burst(world: &mut World) -> Result<(), Failure> {
     world.run_until(LIMIT, "the burst is answered", |world| world.clients[CLIENT].outstanding() == 0)
 }
 
-/// Returns the bytes that all journals still charge beyond their bare copies, long after a burst.
+/// Returns the extra bytes that the journals' ledgers still reserve long after a burst, summed over all disks.
 fn charges_after_burst(loses_notice: bool) -> Result<u64, Failure> {
     let mut world = World::new(&Options { faults: [].into(), ..Options::default() })?;
     world.watch.think_us = 20_000;
@@ -37,7 +37,7 @@ fn charges_after_burst(loses_notice: bool) -> Result<u64, Failure> {
         world.start(gateway);
     }
 
-    // A write becomes a lasting charge only when its record is trimmed from the log.
+    // Push the burst out of the log. The ledger keeps a charge for a write only once its record is trimmed.
     each(&mut world, Verb::Write, [OTHER_CELL; 700])?;
 
     let engines = world.hosts.values().flat_map(|host| host.engines());

@@ -104,7 +104,7 @@ fn disks_are_balanced_under_random_faults() {
     }
 }
 
-/// Without the journal's ledger, a quarter of these seeds stop a disk for good.
+/// Without the journal's ledger, a disk stalls permanently in a quarter of these seeds.
 #[test]
 fn copies_are_deleted_moved_and_resynced_behind_a_full_journal() {
     let mut deleted = 0;

@@ -409,7 +409,7 @@ fn ownership_leaves_a_slow_disk_until_it_keeps_up() {
         world.heal(Healing::RestoreDiskSpeed(disk_id(owner, 0)));
         let keeps_up = |w: &World| w.map().disks.values().all(|d| !d.slow);
 
-        // The recovery counts seconds, not requests.
+        // The recovery depends on time, not on the number of requests, so the clients can slow down.
         world.watch.think_us = 10 * THINK_US;
         world.run_until(Duration::from_secs(60), "the disk keeps up", keeps_up)?;
         busy(world);
@@ -493,20 +493,24 @@ fn a_returning_host_frees_its_replaced_copies() {
         let options =
             Options { seed, hosts: 5, faults: BTreeSet::from([FaultKind::Gone]), ..Options::default() };
         let mut world = World::new(&options).expect("a cluster starts");
+
         let result = drive(&mut world, |world| {
             busy(world);
             world.run_for(BUSY)?;
+
             let lost = world.owner_of(first_segment(world));
             world.crash(lost, Cut::Torn);
             let replaced =
                 |w: &World| w.map().segments.values().all(|s| s.members.iter().all(|m| m.host != lost));
             world.run_until(Duration::from_secs(60), "its copies are placed anew", replaced)?;
             assert!(!world.map().tombstones.is_empty(), "they are to be freed");
+
             world.start(lost);
             world.finish()?;
             assert!(world.map().tombstones.is_empty(), "they are freed");
             Ok(())
         });
+
         if let Err(failure) = result {
             panic!("{}\nseed {seed}: {failure}", world.trace.lines().join("\n"));
         }
@@ -522,10 +526,12 @@ fn a_lost_copy_waits_while_no_disk_has_room_for_it() {
         let faults = BTreeSet::from([FaultKind::Gone]);
         let options = Options { seed, hosts: 5, small_disks: true, faults, ..Options::default() };
         let mut world = World::new(&options).expect("a cluster starts");
+
         let result = drive(&mut world, |world| {
             world.watch.requests_left = 200;
             world.watch.think_us = 25 * THINK_US;
             world.run_for(Duration::from_secs(4))?;
+
             let owner = world.owner_of(first_segment(world));
             let key = first_segment(world);
             let members: Vec<HostId> =
@@ -535,18 +541,22 @@ fn a_lost_copy_waits_while_no_disk_has_room_for_it() {
             };
             let lost = members.iter().copied().find(|n| *n != owner && others(world, *n) == 1);
             let lost = lost.expect("one that carries nothing else");
+
             world.crash(lost, Cut::LoseAll);
             // This is longer than any grace period.
             world.run_for(Duration::from_secs(20))?;
             waited += u64::from(world.map().segments.on_host(lost).next().is_some());
+
             world.start(lost);
             // `finish` checks that no copy lacks space while an eligible disk could hold it.
             world.finish()
         });
+
         if let Err(failure) = result {
             panic!("{}\nseed {seed}: {failure}", world.trace.lines().join("\n"));
         }
     }
+
     assert_happened("a copy waited for room", waited, 1);
 }
 
@@ -597,7 +607,7 @@ fn healing_a_healthy_cluster_changes_nothing() {
 #[test]
 fn seeds_that_once_failed_pass() {
     const LAST_SEED_WITHOUT_SHARDS: u64 = 54_500_423;
-    // A seed plays another history after most changes, so the newest seeds are worth the most.
+    // Most code changes give a seed another history, so the newest seeds are the most likely to still reach their bug.
     let count = if runs_all_seeds() { usize::MAX } else { 5 };
     for seed in include_str!("../failed_seeds.txt").lines().rev().take(count) {
         let seed = seed.parse().expect("a seed on each line");

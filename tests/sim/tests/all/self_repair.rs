@@ -107,8 +107,10 @@ fn all_disks_share_a_rebuild_within_their_limits() {
             world.control.apply(Command::Volume(create)).expect("a volume");
         }
         each(world, Verb::Write, 0..2)?;
+
         let lost = first_segment(world).members[2];
         world.lose(PermanentLoss::Disk(lost.disk));
+
         let most = std::cell::Cell::new(0);
         world.run_until(LIMIT, "every copy is rebuilt", |w| {
             let map = w.map();
@@ -122,6 +124,7 @@ fn all_disks_share_a_rebuild_within_their_limits() {
             most.set(most.get().max(ends.len() / 2));
             ends.is_empty() && !map.segments.count_by_member().contains_key(&lost)
         })?;
+
         assert!(most.get() >= 7, "only {most:?} copies were built at once");
         Ok(())
     });
@@ -223,6 +226,7 @@ fn a_segment_whose_copies_all_lost_a_page_waits_for_a_salvage_and_then_becomes_h
             each(world, Verb::Write, [0])?;
             each(world, Verb::Write, [9])?;
             each(world, Verb::Write, [9])?;
+
             for copy in first_segment(world).members {
                 let first_page = world.layout_of(copy.disk).metadata.start;
                 let lost = world.disk(copy.disk).lose_block_in(first_page..first_page + 4096, &mut Rng(0));
@@ -230,8 +234,10 @@ fn a_segment_whose_copies_all_lost_a_page_waits_for_a_salvage_and_then_becomes_h
                 world.crash(copy.host, Cut::KeepAll);
                 world.start(copy.host);
             }
+
             world.run_until(LIMIT, "the copies report", |w| w.map().needs_salvage(&first_segment(w)))?;
             world.run_for(LIMIT)?;
+
             let volume = first_segment(world).key.segment.volume;
             world
                 .control
@@ -249,6 +255,7 @@ fn a_lost_disk_returns_after_a_power_cut_during_its_reformatting() {
         let host = HostId(2);
         let disk = disk_id(HostId(2), 0);
         let incarnation = world.map().disks[&disk].incarnation;
+
         world.crash(host, Cut::KeepAll);
         world.faults.declared_lost.insert(disk);
         world
@@ -257,12 +264,14 @@ fn a_lost_disk_returns_after_a_power_cut_during_its_reformatting() {
             .expect("the disk is known");
         let lost = DiskCommand::Lost { disk, accept_loss: false };
         world.control.apply(Command::Disk(lost)).expect("the other copies have all data");
+
         world.start(host);
         world.run_until(LIMIT, "the disk is being reformatted", |w| {
             let mut disks = w.hosts[&host].engines().flat_map(|engine| engine.status().disks);
             w.map().disks[&disk].incarnation > incarnation
                 && disks.any(|(_, phase, _)| matches!(phase, DiskPhase::Opening))
         })?;
+
         world.run_for(Duration::from_micros(40 * world.options.seed))?;
         world.crash(host, Cut::Torn);
         Ok(())
@@ -277,25 +286,30 @@ fn a_copy_that_is_salvaged_during_its_resync_keeps_all_later_writes() {
         let seed = world.options.seed;
         let volume = first_segment(world).key.segment.volume;
         each(world, Verb::Write, 0..12)?;
+
         world.crash(other, Cut::KeepAll);
         run_until_set_has(world, 1)?;
         outrun_the_log(world)?;
         each(world, Verb::Write, 0..8)?;
+
         world.start(other);
         world.run_until(LIMIT, "the resync from images begins", |w| {
             let mut copies = w.hosts[&other].engines().flat_map(|engine| engine.status().replicas);
             copies.any(|(key, _, copy)| key.segment.index == 0 && copy.incomplete_since.is_some())
         })?;
         world.run_for(Duration::from_micros(300 * seed))?;
+
         world.crash(survivor, Cut::KeepAll);
         world.run_until(LIMIT, "the stale copy reports", |w| !w.map().stale_volumes().is_empty())?;
         world.run_for(IDLE)?;
         assert!(world.map().stale_volumes()[&volume].mixing.is_some());
+
         world.faults.declared_lost.insert(disk_id(survivor, 0));
         let lost = Command::Host(HostCommand::Lost { host: survivor, accept_loss: true });
         for command in [lost, Command::Volume(VolumeCommand::Salvage { volume, now: UnixSeconds(0) })] {
             world.control.apply(command).expect("the operator may accept the loss");
         }
+
         if seed % 2 == 1 {
             world.run_for(Duration::from_millis(seed))?;
             world.crash(other, Cut::Torn);

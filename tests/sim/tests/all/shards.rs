@@ -20,7 +20,7 @@ fn no_write_is_lost_while_single_shards_pause_and_lose_messages() {
     assert_happened("a hung shard lost a message", sum(|c| c.dropped), 25);
 }
 
-/// The old owner's shard gets the map late, so only the leases keep it from reading.
+/// The old owner's shard gets the map late, so only the leases keep the old owner from serving stale reads.
 #[test]
 fn no_read_is_stale_while_an_owner_moves_to_another_shard() {
     let mut moves = 0;

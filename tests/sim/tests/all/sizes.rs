@@ -13,7 +13,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// Time after which an idle store has written everything back.
 const IDLE: Duration = Duration::from_secs(3);
 const HOSTS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
-/// A number for the large volume that no volume with clients has.
+/// The simulator's ID of the large volume. No volume with clients has this ID.
 const VOLUME_NUMBER: u64 = 77;
 
 fn options() -> Options {
@@ -191,7 +191,8 @@ fn most_unactivated(world: &mut World, is_done: impl Fn(&World) -> bool) -> Resu
 #[test]
 fn idle_segments_drop_and_add_the_copies_of_a_host_in_turns() -> Result<(), Failure> {
     const SEGMENTS: u64 = 900;
-    /// The windows of the two owners, and a few segments of the volumes with clients.
+    /// The limit on pending grants: one activation window for each of the two owners, plus a few segments of the volumes
+    /// with clients.
     const MOST: usize = 2 * ACTIVATION_WINDOW + 16;
     let options = Options { shards: 1, journal_bytes: Some(128 << 20), ..options() };
     let (mut world, _) = with_volume(&options, SEGMENTS, 3)?;

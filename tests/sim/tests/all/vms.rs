@@ -61,31 +61,38 @@ fn nothing_is_read_for_a_new_process_before_every_later_owner_knows_of_it() {
     for seed in seeds(11_319..11_364) {
         let options = Options { seed, faults: BTreeSet::from([FaultKind::Vms]), ..Options::default() };
         let mut world = World::new(&options).expect("a cluster starts");
+
         let result = drive(&mut world, |world| {
             world.watch.requests_left = u64::MAX;
             world.watch.think_us = 20_000;
             let segment = world.disk_of_machine().expect("there is a machine");
             let owner = world.owner_of(segment);
             let others: Vec<HostId> = world.hosts.keys().copied().filter(|n| *n != owner).collect();
+
             world.start_machine_on(others[0]);
             world.run_for(Duration::from_millis(400))?;
+
             world.delay_map_updates(others[0], Duration::from_millis(100));
             world.start_machine_on(owner);
             let version = world.map().version;
             let knows =
                 |w: &World| w.hosts[&owner].process.as_ref().is_some_and(|p| p.map_version() >= version);
             world.run_until(Duration::from_secs(1), "the new process may begin", knows)?;
+
             others.iter().for_each(|n| world.cut(owner, *n));
             let replaced = |w: &World| w.owner_of(segment) != owner;
             world.run_until(Duration::from_secs(30), "another host takes over", replaced)?;
             world.run_for(Duration::from_secs(1))?;
+
             others.iter().for_each(|n| world.restore_path(owner, *n));
             world.finish()
         });
+
         if let Err(failure) = result {
             panic!("{}\nseed {seed}: {failure}", world.trace.lines().join("\n"));
         }
         superseded += world.watch.superseded;
     }
+
     assert_happened("the earlier process had something under way", superseded, 45);
 }

@@ -19,8 +19,8 @@ pub fn seeds(all: Range<u64>) -> Range<u64> {
     if runs_all_seeds() { all } else { all.start..all.end.min(all.start + few) }
 }
 
-/// Runs the [`seeds`], and then more of `all` until a run has met a rare situation. Any change of the schedules moves
-/// that situation to other seeds.
+/// Runs the [`seeds`], and then further seeds of `all` until a rare situation has occurred. A fixed seed would not do,
+/// because any change in the order of events moves the situation to other seeds.
 pub fn run_until(
     all: Range<u64>,
     options: impl Fn(u64) -> Options,
