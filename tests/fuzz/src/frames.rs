@@ -244,7 +244,6 @@ static MAP: LazyLock<ClusterMap> = LazyLock::new(|| {
 
 /// Returns valid messages of each kind, and rough outlines of all other variants.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let single = |action, argument: &[u8]| Script::default().step(action, argument);
     let hello = Hello {
         purpose: Purpose::Data,
         host: HostId(2),
@@ -253,27 +252,50 @@ pub fn seeds() -> Vec<Vec<u8>> {
     };
     let mut seeds = vec![single(HELLO, &hello.encode()), single(HELLO, &HelloResponse::Welcome.encode())];
 
+    seeds.extend(replication_seeds());
+
+    for (kind, sample) in testing::samples(create_vm("c", 2), &MAP) {
+        seeds.push(single(CONTROL + kind as u8, &[&sample[..1], &sample[5..]].concat()));
+    }
+    seeds.extend(command_seeds());
+
+    // Drop the outlines that match no variant.
+    seeds.into_iter().map(|script| script.0).filter(|seed| run(seed) > 0).collect()
+}
+
+/// Returns a script with one step.
+fn single(action: u8, argument: &[u8]) -> Script {
+    Script::default().step(action, argument)
+}
+
+/// Returns valid replication messages, and outlines of the other variants.
+fn replication_seeds() -> Vec<Script> {
     let segment = MAP.segments.values().next().expect("the map has a volume");
     let replica = *segment.granted.set.first().expect("a segment has a copy");
     let header = |body| {
         wire::encode(&Message::Replication(Envelope { segment: segment.key, epoch: Epoch(1), replica, body }))
             .header
     };
+
     let range = BlockRange::new(BlockIndex(9), 1);
     let write = WriteData { range, data: vec![0; BLOCK_BYTES].into(), checksums: [1].into() };
     let bodies = [RecordBody::Start, RecordBody::Write(write), RecordBody::Zero(range)];
     let record = |(lsn, body)| Record { position: LogPosition::new(Epoch(1), Lsn(lsn)), body, request: None };
     let records = (1..).zip(bodies).map(record).collect();
-    seeds.push(single(MESSAGE, &header(Body::Append { prev: LogPosition::ZERO, records, commit: Lsn(0) })));
+    let append = header(Body::Append { prev: LogPosition::ZERO, records, commit: Lsn(0) });
+    let mut seeds = vec![single(MESSAGE, &append)];
+
     let probe = header(Body::Probe { number: 1 });
     let frame = [&(probe.len() as u32).to_le_bytes()[..], &[0; 4], &probe].concat();
     seeds.push(single(STREAM, &[&[3][..], &frame, &frame].concat()));
+
     // The header of a probe ends with the variant of the body and its number. Messages end without padding, so
     // the outlines have every length.
     let envelope = &probe[..probe.len() - 2];
     for (variant, len) in (0..32).flat_map(|variant| (0..8).map(move |len| (variant, len))) {
         seeds.push(single(MESSAGE, &[envelope, &[variant], &vec![0; len]].concat()));
     }
+
     let id = [1, 1, 1];
     let key = [1, 0, 1];
     for variant in 0..15 {
@@ -284,9 +306,24 @@ pub fn seeds() -> Vec<Vec<u8>> {
         seeds.push(single(MESSAGE, &[&[wire::VERSION, 2][..], &id, &key, &[1, variant]].concat()));
     }
 
-    for (kind, sample) in testing::samples(create_vm("c", 2), &MAP) {
-        seeds.push(single(CONTROL + kind as u8, &[&sample[..1], &sample[5..]].concat()));
-    }
+    seeds
+}
+
+/// Returns valid commands, alone and in pairs, and outlines of the other variants.
+fn command_seeds() -> Vec<Script> {
+    let encode = |command: &Command| postcard::to_allocvec(command).expect("a command can be encoded");
+    let mut seeds = Vec::from_iter(valid_commands().iter().map(|command| single(COMMAND, &encode(command))));
+    let pairs = command_pairs();
+    seeds.extend(pairs.iter().map(|[a, b]| single(COMMAND, &encode(a)).step(COMMAND, &encode(b))));
+
+    let variants = (0..24).flat_map(|object| (0..20).map(move |change| [object, change]));
+    seeds.extend(variants.map(|variant| single(COMMAND, &[&variant[..], &[1; 40]].concat())));
+    seeds
+}
+
+/// Returns commands that are meant to succeed on [`MAP`].
+fn valid_commands() -> [Command; 8] {
+    let segment = MAP.segments.values().next().expect("the map has a volume");
     let vm = VmId(1);
     let now = UnixSeconds(2);
     let task = || NewTask { host: HostId(1), run: ProcessIncarnation(1), ..NewTask::default() }.into();
@@ -296,7 +333,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let vlans = holdfast_settings::Vlans::Access(7);
     let epoch = segment.granted.epoch;
     let tail = LogPosition::new(epoch, Lsn(1));
-    let commands = [
+
+    [
         create_volume("c"),
         create_vm("c", 2),
         Command::Image(ImageCommand::Create(image.into())),
@@ -315,9 +353,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
             host: host(4),
         }),
         Command::Segment(SegmentCommand::Activated { segment: segment.key, epoch, tail }),
-    ];
-    let encode = |command: &Command| postcard::to_allocvec(command).expect("a command can be encoded");
-    seeds.extend(commands.iter().map(|command| single(COMMAND, &encode(command))));
+    ]
+}
+
+/// Returns pairs of commands in which the first prepares the map for the second.
+fn command_pairs() -> [[Command; 2]; 5] {
+    let vm = VmId(1);
+    let now = UnixSeconds(2);
+    let process = MAP.vms[&vm].run.map_or(ProcessId::NOBODY, |run| run.process);
     let host = HostId(1);
     let incarnation = ProcessIncarnation(1);
     let role = Role::Viewer;
@@ -331,10 +374,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
         expires: Some(now),
         used: Some(now),
     };
+
     let last_task = TaskId(MAP.tasks.len() as u64 + 1);
     let fail = || Command::Task(TaskCommand::End { task: last_task, error: Some("e".into()), now });
-    let [_, _, create_image, _, _, migrate, ..] = commands.clone();
-    let pairs = [
+    let [_, _, create_image, _, _, migrate, ..] = valid_commands();
+
+    [
         [
             Command::Host(HostCommand::Down { host, incarnation }),
             Command::Host(HostCommand::Lost { host, accept_loss: true }),
@@ -349,10 +394,5 @@ pub fn seeds() -> Vec<Vec<u8>> {
         ],
         [create_image, fail()],
         [migrate, fail()],
-    ];
-    seeds.extend(pairs.iter().map(|[a, b]| single(COMMAND, &encode(a)).step(COMMAND, &encode(b))));
-    let variants = (0..24).flat_map(|object| (0..20).map(move |change| [object, change]));
-    seeds.extend(variants.map(|variant| single(COMMAND, &[&variant[..], &[1; 40]].concat())));
-    // Drop the outlines that match no variant.
-    seeds.into_iter().map(|script| script.0).filter(|seed| run(seed) > 0).collect()
+    ]
 }

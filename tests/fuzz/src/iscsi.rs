@@ -280,7 +280,7 @@ fn reservation_seeds(ready: &Script, write: &[u8]) -> Vec<Script> {
 
 /// Returns valid conversations.
 pub fn seeds() -> Vec<Vec<u8>> {
-    use gateway::{COMPLETE_ALL, FINISH_LOOKUP, MANY_VOLUMES, SLOW_LOOKUP};
+    use gateway::{FINISH_LOOKUP, MANY_VOLUMES, SLOW_LOOKUP};
     let start = |settings, chunk_bytes| Script::default().step(settings, &[chunk_bytes]);
     // The first command only clears the unit attention.
     let ready =
@@ -323,6 +323,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
     );
     seeds.push(busy.pdu(header(0x00, FINAL, 9, NO_TAG), b"ping"));
 
+    seeds.extend(command_seeds(&ready("")));
+    seeds.into_iter().map(|script| script.0).collect()
+}
+
+/// Returns conversations that each send one SCSI command after `ready`.
+fn command_seeds(ready: &Script) -> Vec<Script> {
     let unmap = [&[0, 22, 0, 16, 0, 0, 0, 0][..], &[0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 1, 0, 0, 0, 0, 0]].concat();
     let control_page = [0, 0, 0, 0, 0x0a, 0x0a, 0, 0x10, 0, 0x40, 0, 0, 0xff, 0xff, 0, 0];
     let commands: [(u8, u32, &[u8], &[u8]); 27] = [
@@ -355,10 +361,18 @@ pub fn seeds() -> Vec<Vec<u8>> {
         (READS, 8, &[0xb7, 0x18, 0, 0, 0, 0, 0, 0, 0, 8], &[]),
     ];
 
+    let mut seeds = Vec::new();
     for (flags, expected, cdb, data) in commands {
-        seeds.push(ready("").scsi(1, flags, expected, cdb).step(ANSWER_R2T, data).step(COMPLETE_ALL, &[]));
+        seeds.push(
+            ready
+                .clone()
+                .scsi(1, flags, expected, cdb)
+                .step(ANSWER_R2T, data)
+                .step(gateway::COMPLETE_ALL, &[]),
+        );
     }
+
     let pages = [0x00, 0x80, 0xb0, 0xb1, 0xb2];
-    seeds.extend(pages.map(|page| ready("").scsi(1, READS, 255, &[0x12, 1, page, 0, 255])));
-    seeds.into_iter().map(|script| script.0).collect()
+    seeds.extend(pages.map(|page| ready.clone().scsi(1, READS, 255, &[0x12, 1, page, 0, 255])));
+    seeds
 }

@@ -189,12 +189,16 @@ impl History {
 
     /// Undoes [`History::superseded`].
     pub(crate) fn resumed(&mut self, ticket: Ticket) {
-        self.operation(ticket).into_iter().for_each(|o| o.superseded = None);
+        if let Some(operation) = self.operation(ticket) {
+            operation.superseded = None;
+        }
     }
 
     /// Records that an operation was rejected.
     pub fn refused(&mut self, ticket: Ticket) {
-        self.operation(ticket).into_iter().for_each(|o| o.refused = true);
+        if let Some(operation) = self.operation(ticket) {
+            operation.refused = true;
+        }
     }
 
     /// Checks that every cell behaved as a register with the initial value zero.
@@ -259,8 +263,20 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
         }
     }
 
+    search_orders(cell, operations, moments, name(0), named)
+}
+
+/// Replays the `moments` in order, and fails at the first reply that no order of the operations explains.
+/// `initial` is the cell's first value. `named` replaces the unobserved values in an action by [`UNOBSERVED`].
+fn search_orders(
+    cell: usize,
+    operations: &[Operation],
+    moments: BTreeMap<u64, (usize, Moment)>,
+    initial: Value,
+    named: impl Fn(Action) -> Action,
+) -> Result<(), Violation> {
     let mut open: BTreeMap<usize, Open> = BTreeMap::new();
-    let mut explanations: BTreeSet<Explanation> = BTreeSet::from([(name(0), 0)]);
+    let mut explanations: BTreeSet<Explanation> = BTreeSet::from([(initial, 0)]);
     for (moment, (index, kind)) in moments {
         if kind == Moment::Sent {
             let free = !open.values().fold(0, |used, o| used | o.bit);
@@ -286,10 +302,12 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
         let Some(all) = reachable_states(explanations, &open) else {
             return Err(violation(cell, operations, index, moment, true));
         };
+
+        // The operation ends. If it was answered, keep only the states in which it has taken effect.
         let bit = open.remove(&index).expect("what is answered was sent before").bit;
         open.values_mut().for_each(|o| o.after &= !bit);
-        let holds = |e: &Explanation| kind == Moment::Superseded || e.1 & bit != 0;
-        explanations = all.into_iter().filter(holds).map(|e| (e.0, e.1 & !bit)).collect();
+        let holds = |(_, done): &Explanation| kind == Moment::Superseded || *done & bit != 0;
+        explanations = all.into_iter().filter(holds).map(|(value, done)| (value, done & !bit)).collect();
         if explanations.is_empty() {
             return Err(violation(cell, operations, index, moment, false));
         }

@@ -219,7 +219,9 @@ impl Options {
         large.faults.remove(&FaultKind::Flood);
         // A disk with errors may leave the in-sync set, so no other copy may be destroyed.
         let has_errors = !large.has_any(&DESTRUCTIVE.concat()) && !large.one_checksum && seed % 7 < 3;
-        large.faults.extend(has_errors.then_some(FaultKind::Errors));
+        if has_errors {
+            large.faults.insert(FaultKind::Errors);
+        }
 
         let nearly_full = large.nearly_full && rng.one_in(4);
         // Make wide runs rarer, because their requests seldom hit the same cell.
@@ -250,18 +252,24 @@ impl Options {
 
         let may_lose_data = options.has_any(&[FaultKind::Blackout, FaultKind::LastCopy]);
         let takes_flood = !options.may_lack_space() && !options.one_checksum && !may_lose_data;
-        options.faults.extend((takes_flood && later.one_in(2)).then_some(FaultKind::Flood));
+        if takes_flood && later.one_in(2) {
+            options.faults.insert(FaultKind::Flood);
+        }
         let is_damaged = options.faults.contains(&FaultKind::BitFlip) && !options.one_checksum;
-        options.faults.extend((is_damaged && later.one_in(2)).then_some(FaultKind::DroppedWrite));
+        if is_damaged && later.one_in(2) {
+            options.faults.insert(FaultKind::DroppedWrite);
+        }
         let loses_a_disk = options.has_any(&[FaultKind::Gone, FaultKind::Lost, FaultKind::Fail]);
-        options
-            .faults
-            .extend((!may_lose_data && !loses_a_disk && later.one_in(3)).then_some(FaultKind::Copies));
+        if !may_lose_data && !loses_a_disk && later.one_in(3) {
+            options.faults.insert(FaultKind::Copies);
+        }
 
         // Only seeds with these remainders get a shared volume. No seed in failed_seeds.txt with room for a further volume
         // has them, so those seeds keep their runs.
         let shares = takes_flood && [0, 2, 3].contains(&(seed % 5));
-        options.faults.extend(shares.then_some(FaultKind::Reservations));
+        if shares {
+            options.faults.insert(FaultKind::Reservations);
+        }
 
         if rng.one_in(5) {
             return options;
@@ -271,7 +279,9 @@ impl Options {
         // Further disks would relieve those that are meant to fill up.
         if !(options.nearly_full || options.small_disks) || rng.one_in(3) {
             options.disks = 2 + rng.below(2) as u16;
-            options.faults.extend((!rng.one_in(3)).then_some(FaultKind::Evacuate));
+            if !rng.one_in(3) {
+                options.faults.insert(FaultKind::Evacuate);
+            }
         }
 
         options.faults.extend([FaultKind::ShardPause, FaultKind::Link].into_iter().filter(|_| rng.one_in(2)));
@@ -302,18 +312,26 @@ impl Options {
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();
         faults.extend(DESTRUCTIVE.get(rng.below(9) as usize).copied().unwrap_or(&[Crash]));
         // Decide this without a draw, so that the seeds in failed_seeds.txt keep their runs.
-        faults.extend(seed.is_multiple_of(4).then_some(FaultKind::Evacuate));
+        if seed.is_multiple_of(4) {
+            faults.insert(FaultKind::Evacuate);
+        }
 
         // A good third of all seeds have these remainders. The oldest seeds in failed_seeds.txt do not, so they keep their
         // runs.
         let nearly_full = [0, 6, 7, 9, 13, 15].contains(&(seed % 17));
         let wide = rng.one_in(3) || nearly_full;
-        faults.extend(seed.is_multiple_of(8).then_some(Snapshots));
-        faults.extend(seed.is_multiple_of(32).then_some(Rollbacks));
+        if seed.is_multiple_of(8) {
+            faults.insert(Snapshots);
+        }
+        if seed.is_multiple_of(32) {
+            faults.insert(Rollbacks);
+        }
         if nearly_full {
             // A restart makes a store execute its log again, when other data may have taken the space.
             faults.extend([Snapshots, Crash]);
-            faults.extend(seed.is_multiple_of(2).then_some(Rollbacks));
+            if seed.is_multiple_of(2) {
+                faults.insert(Rollbacks);
+            }
         }
 
         // A failed write may leave a batch with old data, which only a checksum reveals.

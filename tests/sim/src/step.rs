@@ -11,7 +11,7 @@ use bytes::Bytes;
 use holdfast_cluster::{Command, CopyCommand, HostCommand};
 use holdfast_engine::shards::ShardId;
 use holdfast_engine::{Input, Lane, Output, PeerConnection};
-use holdfast_types::{CloseReason, DiskId, DiskOrderKind, Duration, HostId, ProcessIncarnation};
+use holdfast_types::{CloseReason, DiskId, DiskOrder, DiskOrderKind, Duration, HostId, ProcessIncarnation};
 
 /// Minimum added latency per operation on a slow disk. The actual value is up to twice as high. Some reads
 /// take `READ_RETRY_FACTOR` times longer, to simulate sector retries.
@@ -241,19 +241,7 @@ impl World {
     fn execute_output(&mut self, at: ShardRef, output: Output) -> Result<(), Failure> {
         let host = at.host;
         match output {
-            Output::Disk { disk, order } => {
-                let slow = if self.rng.one_in(100) { 10_000 } else { 0 };
-                let mut delay = Duration::from_micros(10 + self.rng.below(150) + self.rng.below(slow + 1));
-                if self.disk(disk).slow {
-                    let is_read = matches!(order.kind, DiskOrderKind::Read { .. });
-                    let times = if is_read && self.rng.one_in(4) { READ_RETRY_FACTOR } else { 1 };
-                    delay = delay + Duration((SLOW_DISK.0 + self.rng.below(SLOW_DISK.0)) * times);
-                }
-
-                self.disk(disk).order(order);
-                let process = self.hosts[&host].run;
-                self.queue.after(delay, Event::Disk { disk, process });
-            }
+            Output::Disk { disk, order } => self.submit_to_disk(host, disk, order),
             Output::Send { to, frame, .. } => {
                 if self.control.map.format == holdfast_cluster::Format::FIRST {
                     crate::released::assert_frame_is_read(&frame);
@@ -326,5 +314,20 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Queues an order at a disk, and schedules its execution after a random delay.
+    fn submit_to_disk(&mut self, host: HostId, disk: DiskId, order: DiskOrder) {
+        let slow = if self.rng.one_in(100) { 10_000 } else { 0 };
+        let mut delay = Duration::from_micros(10 + self.rng.below(150) + self.rng.below(slow + 1));
+        if self.disk(disk).slow {
+            let is_read = matches!(order.kind, DiskOrderKind::Read { .. });
+            let times = if is_read && self.rng.one_in(4) { READ_RETRY_FACTOR } else { 1 };
+            delay = delay + Duration((SLOW_DISK.0 + self.rng.below(SLOW_DISK.0)) * times);
+        }
+
+        self.disk(disk).order(order);
+        let process = self.hosts[&host].run;
+        self.queue.after(delay, Event::Disk { disk, process });
     }
 }

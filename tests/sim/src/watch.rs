@@ -122,36 +122,7 @@ impl World {
 
         match event {
             EngineEvent::Replication { segment, event } => {
-                self.note(|| format!("host {at}, segment {}: {event}", segment.segment));
-                match event {
-                    ReplicationEvent::Activated { epoch, .. } => {
-                        self.watch.activations += 1;
-                        let run = self.hosts[&host].process.as_ref().and_then(|p| p.incarnation);
-                        let mut earlier =
-                            self.watch.activated.range((*segment, Epoch(0))..(*segment, *epoch));
-                        let has_moved = earlier.next_back().is_some_and(|(_, (before, of_run))| {
-                            before.host == host && *of_run == run && *before != at
-                        });
-                        self.watch.shards.moves += u64::from(has_moved);
-                        let first = *self.watch.activated.entry((*segment, *epoch)).or_insert((at, run));
-                        if first != (at, run) {
-                            return fail(Checker::OneOwner, format!("{event}, as before {first:?}"));
-                        }
-                    }
-                    ReplicationEvent::ResyncFinished { .. } => self.watch.resyncs += 1,
-                    ReplicationEvent::Diverged { .. } | ReplicationEvent::Regressed { .. } if !damaged => {
-                        return fail(Checker::NoError, event.to_string());
-                    }
-                    ReplicationEvent::Unreadable { block } if self.may_have_lost(block.in_extent()) => {}
-                    ReplicationEvent::Unreadable { .. } | ReplicationEvent::ResyncConflicts { .. } => {
-                        return fail(Checker::NoError, event.to_string());
-                    }
-                    ReplicationEvent::StoreRefused { .. } if !self.faults.declared_lost.is_empty() => {}
-                    ReplicationEvent::BadBlock { .. } | ReplicationEvent::StoreRefused { .. } if !damaged => {
-                        return fail(Checker::NoError, event.to_string());
-                    }
-                    _ => {}
-                }
+                self.watch_replication_event(at, *segment, event)?
             }
             // An interrupted reformatting has overwritten the first batch of the old journal.
             EngineEvent::Store {
@@ -162,7 +133,9 @@ impl World {
                 let known = self.control.map.disks.get(disk).map(|d| d.incarnation);
                 let failed =
                     known.map(|incarnation| Command::Disk(DiskCommand::Failed { disk: *disk, incarnation }));
-                failed.into_iter().for_each(|command| self.call(host, command, OnReply::Nothing));
+                if let Some(command) = failed {
+                    self.call(host, command, OnReply::Nothing);
+                }
             }
             EngineEvent::Store {
                 event: StoreEvent::BackingFull | StoreEvent::BackingSpaceAvailable, ..
@@ -186,6 +159,49 @@ impl World {
                 return fail(Checker::NoError, format!("a frame of host {from} is bad: {error}"));
             }
             EngineEvent::LoggedIn { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// Does the work of [`Self::watch_event`] for an event of a segment's owner or replica.
+    fn watch_replication_event(
+        &mut self,
+        at: ShardRef,
+        segment: SegmentKey,
+        event: &ReplicationEvent,
+    ) -> Result<(), Failure> {
+        let host = at.host;
+        let damaged = self.faults.damaged > 0;
+        let fail = |checker, text: String| Err(Failure::new(checker, format!("host {host}: {text}")));
+        self.note(|| format!("host {at}, segment {}: {event}", segment.segment));
+
+        match event {
+            ReplicationEvent::Activated { epoch, .. } => {
+                self.watch.activations += 1;
+                let run = self.hosts[&host].process.as_ref().and_then(|p| p.incarnation);
+                let mut earlier = self.watch.activated.range((segment, Epoch(0))..(segment, *epoch));
+                let has_moved = earlier.next_back().is_some_and(|(_, (before, of_run))| {
+                    before.host == host && *of_run == run && *before != at
+                });
+                self.watch.shards.moves += u64::from(has_moved);
+                let first = *self.watch.activated.entry((segment, *epoch)).or_insert((at, run));
+                if first != (at, run) {
+                    return fail(Checker::OneOwner, format!("{event}, as before {first:?}"));
+                }
+            }
+            ReplicationEvent::ResyncFinished { .. } => self.watch.resyncs += 1,
+            ReplicationEvent::Diverged { .. } | ReplicationEvent::Regressed { .. } if !damaged => {
+                return fail(Checker::NoError, event.to_string());
+            }
+            ReplicationEvent::Unreadable { block } if self.may_have_lost(block.in_extent()) => {}
+            ReplicationEvent::Unreadable { .. } | ReplicationEvent::ResyncConflicts { .. } => {
+                return fail(Checker::NoError, event.to_string());
+            }
+            ReplicationEvent::StoreRefused { .. } if !self.faults.declared_lost.is_empty() => {}
+            ReplicationEvent::BadBlock { .. } | ReplicationEvent::StoreRefused { .. } if !damaged => {
+                return fail(Checker::NoError, event.to_string());
+            }
+            _ => {}
         }
         Ok(())
     }

@@ -12,11 +12,9 @@ impl Simulation {
     pub(super) fn inject_faults(&mut self) -> Result<(), Failure> {
         let cluster = &mut self.cluster;
         // Migrations are short, so faults are more frequent during them.
-        if !cluster.rng.one_in(if self.transfers.is_empty() {
-            if self.is_calm { 200 } else { 40 }
-        } else {
-            15
-        }) {
+        let usual_odds = if self.is_calm { 200 } else { 40 };
+        let odds = if self.transfers.is_empty() { usual_odds } else { 15 };
+        if !cluster.rng.one_in(odds) {
             return Ok(());
         }
 
@@ -86,9 +84,9 @@ impl Simulation {
                 } else {
                     HostFault::ControlThreadStuck
                 };
-                host.daemon
-                    .iter_mut()
-                    .for_each(|daemon| _ = daemon.stuck.get_or_insert((fault, cluster.within(50))));
+                if let Some(daemon) = &mut host.daemon {
+                    daemon.stuck.get_or_insert((fault, cluster.within(50)));
+                }
                 "has a stuck thread"
             }
             (16, _) if cluster.rng.one_in(2) => {

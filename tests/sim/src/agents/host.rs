@@ -399,29 +399,7 @@ impl Host {
                 return Ok(Some(Outcome::Failed("no space".into())));
             }
             (Action::Start, _, Some(vm)) => {
-                cluster.checks.note_start(step.process)?;
-                cluster.counts.starts += 1;
-                let launch =
-                    Arc::new(launch(planned, &HostFeatures::default(), &planned.vms[&vm], step.process));
-                let life = if launch.incoming {
-                    Lifecycle::Paused(PauseReason::Incoming)
-                } else {
-                    cluster.order.note_boot(cluster.now, &planned.vms[&vm], step.process, daemon.since)?;
-                    Lifecycle::Running
-                };
-                let memory = (!launch.incoming).then_some(Memory { boot: step.process, writes: 0 });
-                self.processes.insert(
-                    step.process,
-                    Qemu {
-                        vm,
-                        launch,
-                        life,
-                        memory,
-                        hangs_since: None,
-                        deadline: Deadline::PASSED,
-                        is_frozen: false,
-                    },
-                );
+                self.start_qemu(cluster, daemon, step.process, vm, planned)?;
             }
             (Action::Forget, ..) => drop(self.processes.remove(&step.process)),
             (Action::Stop, Some(qemu), _) => qemu.stop(cluster.now),
@@ -453,5 +431,42 @@ impl Host {
             _ => {}
         }
         Ok(Some(Outcome::Done))
+    }
+
+    /// Starts a QEMU process, which boots its guest or waits for a migration.
+    /// `planned` is the map that the step was planned from.
+    fn start_qemu(
+        &mut self,
+        cluster: &mut Cluster,
+        daemon: &Daemon,
+        process: ProcessId,
+        vm: VmId,
+        planned: &ClusterMap,
+    ) -> Result<(), Failure> {
+        cluster.checks.note_start(process)?;
+        cluster.counts.starts += 1;
+
+        let launch = Arc::new(launch(planned, &HostFeatures::default(), &planned.vms[&vm], process));
+        let life = if launch.incoming {
+            Lifecycle::Paused(PauseReason::Incoming)
+        } else {
+            cluster.order.note_boot(cluster.now, &planned.vms[&vm], process, daemon.since)?;
+            Lifecycle::Running
+        };
+
+        let memory = (!launch.incoming).then_some(Memory { boot: process, writes: 0 });
+        self.processes.insert(
+            process,
+            Qemu {
+                vm,
+                launch,
+                life,
+                memory,
+                hangs_since: None,
+                deadline: Deadline::PASSED,
+                is_frozen: false,
+            },
+        );
+        Ok(())
     }
 }

@@ -74,7 +74,9 @@ impl Transfer {
                 let task = self.migration.target.task;
                 let error = Some(error.to_string());
                 cluster.propose(Command::Task(TaskCommand::End { task, error, now: cluster.clock() }));
-                host.daemon.iter_mut().for_each(|daemon| daemon.map = cluster.map.clone());
+                if let Some(daemon) = &mut host.daemon {
+                    daemon.map = cluster.map.clone();
+                }
             }
             return !host.has_control;
         }
@@ -96,14 +98,14 @@ impl Transfer {
     fn carry_memory(&mut self, now: Time, hosts: &mut BTreeMap<HostId, Host>) -> bool {
         let host_id = self.procedure.host;
         let target = self.migration.target;
-        let is_connected = self.target(hosts).is_some_and(|qemu| qemu.life.is_alive() && qemu.answers())
-            && self.procedure.has_daemon(&hosts[&host_id])
-            && hosts[&host_id]
-                .daemon
-                .as_ref()
-                .is_some_and(|daemon| !daemon.has(HostFault::ControlThreadStuck))
-            && hosts[&host_id].side(now).is_some()
-            && hosts[&host_id].side(now) == hosts[&target.host].side(now);
+        let target_answers = self.target(hosts).is_some_and(|qemu| qemu.life.is_alive() && qemu.answers());
+        let host = &hosts[&host_id];
+        let daemon_works = self.procedure.has_daemon(host)
+            && host.daemon.as_ref().is_some_and(|daemon| !daemon.has(HostFault::ControlThreadStuck));
+        let is_connected = target_answers
+            && daemon_works
+            && host.side(now).is_some()
+            && host.side(now) == hosts[&target.host].side(now);
 
         let source = hosts.get_mut(&host_id).and_then(|host| host.processes.get_mut(&self.migration.source));
         let Some(source) = source.filter(|qemu| qemu.life.is_alive()) else {
@@ -138,7 +140,9 @@ impl Transfer {
 
     /// Closes the connection. The target's QEMU exits unless it has received all of the guest's memory.
     fn disconnect(&self, hosts: &mut BTreeMap<HostId, Host>) {
-        self.target(hosts).filter(|qemu| qemu.memory.is_none()).into_iter().for_each(Qemu::crash);
+        if let Some(qemu) = self.target(hosts).filter(|qemu| qemu.memory.is_none()) {
+            qemu.crash();
+        }
     }
 }
 

@@ -188,11 +188,10 @@ impl Simulation {
         let is_pair = seed % 10 == 6;
         let copies = cluster.voters.len() as u8 - u8::from(is_pair);
         let add_host = |host| add_host(host, is_pair && host == HostId(3));
-        members.clone().flat_map(add_host).chain((1..=VMS).map(|number| create_vm(number, copies))).for_each(
-            |command| {
-                assert!(cluster.propose(command), "the set-up is valid");
-            },
-        );
+        let vms = (1..=VMS).map(|number| create_vm(number, copies));
+        for command in members.clone().flat_map(add_host).chain(vms) {
+            assert!(cluster.propose(command), "the set-up is valid");
+        }
 
         let has_rules = !seed.is_multiple_of(2);
         if has_rules {
@@ -366,7 +365,9 @@ fn add_host(host: HostId, is_tie_breaker: bool) -> Vec<Command> {
     let disk = DiskCommand::Add { disk, host, size: 10 << 30, path: "/disk".into(), pool, boot_nonce: 1 };
     let mut commands = crate::world::admission(host, new, is_tie_breaker);
     commands.push(Command::Host(HostCommand::Started { host, boot_nonce: 0, address: name }));
-    commands.extend((!is_tie_breaker).then_some(Command::Disk(disk)));
+    if !is_tie_breaker {
+        commands.push(Command::Disk(disk));
+    }
     commands.push(Command::Host(HostCommand::SetCapabilities { host, facts: facts.into() }));
     commands
 }

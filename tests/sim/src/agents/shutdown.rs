@@ -79,7 +79,9 @@ impl Simulation {
         }
 
         let has_guests = host.processes.values().any(|qemu| qemu.runs_guest());
-        if activity == Activity::Halting && has_guests || activity != Activity::Halting && is_over {
+        let leaves_guest_running = activity == Activity::Halting && has_guests;
+        let misses_deadline = activity != Activity::Halting && is_over;
+        if leaves_guest_running || misses_deadline {
             return Err(Failure::new(
                 Checker::Shutdown,
                 format!("host {id} misses the deadline, or leaves a guest running"),

@@ -260,15 +260,7 @@ impl World {
         }
 
         let is_guest = self.clients[client].is_guest();
-        let most = match is_guest {
-            true if self.clients[client].next_boot_cell < self.layout.len() => 0,
-            true => self.watch.think_us / GUEST_RATE_FACTOR,
-            false if self.watch.burst_left > 0 => self.watch.think_us / GUEST_RATE_FACTOR,
-            false if self.shared.volume.is_some() && self.clients[client].role != ClientRole::Member => {
-                self.watch.think_us * MEMBER_RATE_FACTOR
-            }
-            false => self.watch.think_us,
-        };
+        let most = self.max_pause_us(client);
         let again = Duration::from_micros(500 + self.rng.below(most.max(1)));
         self.queue.after(again, Event::ClientTurn { client });
 
@@ -297,26 +289,7 @@ impl World {
                 let other = HostId(1 + self.rng.below(self.hosts.len() as u64) as u16);
                 let host = if !is_guest && self.rng.one_in(4) { other } else { self.clients[client].home };
                 if let Some(connection) = self.connect(client, host)? {
-                    let export = self.export(client);
-                    let this = &mut self.clients[client];
-                    this.connection = Some(connection);
-                    this.ready = false;
-                    if let (Protocol::Nbd(nbd), false) = (&mut this.protocol, this.requests.is_empty()) {
-                        nbd.reconnected();
-                    } else if this.kind == FrontEndKind::Nbd {
-                        this.protocol = Protocol::Nbd(Nbd::new(export));
-                    } else {
-                        let target = format!("{IQN_PREFIX}{export}");
-                        let port = match this.port {
-                            Some(InitiatorPort::Fixed(port)) => port,
-                            Some(InitiatorPort::PerLogin) | None => FIRST_PER_LOGIN_PORT + connection.0,
-                        };
-                        let name =
-                            if this.role == ClientRole::Member { &format!("member{client}") } else { "a" };
-                        let (iscsi, login) = Iscsi::login(name, &target, port);
-                        this.protocol = Protocol::Iscsi(iscsi);
-                        self.send_to_server(connection, login);
-                    }
+                    self.begin_login(client, connection);
                 }
             }
             Some(_) if this.ready && this.requests.len() < depth && self.watch.requests_left > 0 => {
@@ -333,6 +306,43 @@ impl World {
             Some(_) => {}
         }
         Ok(())
+    }
+
+    /// Returns the maximum pause before a client's next turn, in microseconds.
+    fn max_pause_us(&self, client: usize) -> u64 {
+        match self.clients[client].is_guest() {
+            true if self.clients[client].next_boot_cell < self.layout.len() => 0,
+            true => self.watch.think_us / GUEST_RATE_FACTOR,
+            false if self.watch.burst_left > 0 => self.watch.think_us / GUEST_RATE_FACTOR,
+            false if self.shared.volume.is_some() && self.clients[client].role != ClientRole::Member => {
+                self.watch.think_us * MEMBER_RATE_FACTOR
+            }
+            false => self.watch.think_us,
+        }
+    }
+
+    /// Gives a client its new connection, and starts the handshake of its protocol.
+    fn begin_login(&mut self, client: usize, connection: ConnectionId) {
+        let export = self.export(client);
+        let this = &mut self.clients[client];
+        this.connection = Some(connection);
+        this.ready = false;
+
+        if let (Protocol::Nbd(nbd), false) = (&mut this.protocol, this.requests.is_empty()) {
+            nbd.reconnected();
+        } else if this.kind == FrontEndKind::Nbd {
+            this.protocol = Protocol::Nbd(Nbd::new(export));
+        } else {
+            let target = format!("{IQN_PREFIX}{export}");
+            let port = match this.port {
+                Some(InitiatorPort::Fixed(port)) => port,
+                Some(InitiatorPort::PerLogin) | None => FIRST_PER_LOGIN_PORT + connection.0,
+            };
+            let name = if this.role == ClientRole::Member { &format!("member{client}") } else { "a" };
+            let (iscsi, login) = Iscsi::login(name, &target, port);
+            this.protocol = Protocol::Iscsi(iscsi);
+            self.send_to_server(connection, login);
+        }
     }
 
     /// Points a [`ClientRole::OfOperator`] client at the simulated operator's current volume, and returns

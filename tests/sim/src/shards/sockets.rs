@@ -95,9 +95,13 @@ impl World {
         let adopt = move |world: &mut World| {
             world.note(|| format!("shard {to} takes connection {} from {from}", connection.0));
             world.watch.shards.transfers += 1;
-            world.socket(to.host, connection).into_iter().for_each(|socket| socket.is_moving = false);
+            if let Some(socket) = world.socket(to.host, connection) {
+                socket.is_moving = false;
+            }
             // The session carries the map of its old shard, so the new shard now has at least that version.
-            world.shard(to).into_iter().for_each(|shard| shard.map = shard.map.max(version));
+            if let Some(shard) = world.shard(to) {
+                shard.map = shard.map.max(version);
+            }
             world.run_engine(to, Input::SessionTransferred { connection, session })?;
             world.read_socket(to.host, connection)
         };
