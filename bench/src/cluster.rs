@@ -39,7 +39,7 @@ pub enum Disks<'a> {
     Large,
     /// A sparse disk that is formatted at this size, and thus has a journal to match.
     Sparse { bytes: u64 },
-    /// This number of small sparse disks.
+    /// The given number of small sparse disks.
     Small(u8),
     /// An existing file for each host.
     Given(&'a [&'a Path]),
@@ -124,30 +124,33 @@ impl Cluster {
 
     fn add(&mut self, disks: Disks, shards: Option<u8>) -> Result<(), BenchError> {
         let folder = self.folder.path();
-        let n = self.hosts.len() + 1;
-        let dir = folder.join(format!("host{n}"));
-        let address = self.address(n);
+        let number = self.hosts.len() + 1;
+        let dir = folder.join(format!("host{number}"));
+        let address = self.address(number);
         let dir_text = dir.to_string_lossy().into_owned();
-        let file = folder.join(format!("disk{n}"));
+
+        let file = folder.join(format!("disk{number}"));
         let small = |i: u8| SparseDisk::with_size(&file.with_extension(i.to_string()), SMALL_DISK_BYTES);
         let (plain, sparse) = match disks {
             Disks::File { mib } => (Some(format!("{}:{mib}M", file.display())), Vec::new()),
-            Disks::Given(files) => (Some(files[n - 1].display().to_string()), Vec::new()),
+            Disks::Given(files) => (Some(files[number - 1].display().to_string()), Vec::new()),
             Disks::Large => (None, vec![SparseDisk::create(&file)?]),
             Disks::Sparse { bytes } => (None, vec![SparseDisk::with_size(&file, bytes)?]),
             Disks::Small(count) => (None, (0..count).map(small).collect::<Result<_, _>>()?),
         };
-        let mut more = vec!["--dir", &dir_text, "--addr", &address];
-        more.extend(
+
+        let mut options = vec!["--dir", &dir_text, "--addr", &address];
+        options.extend(
             sparse.iter().map(SparseDisk::device).chain(plain.as_deref()).flat_map(|d| ["--disk", d]),
         );
-        if n == 1 {
-            command::run(&self.binary, &[&["init", "--name", VOLUME], &more[..]].concat())?;
+        if number == 1 {
+            command::run(&self.binary, &[&["init", "--name", VOLUME], &options[..]].concat())?;
         } else {
             let answer = self.json(1, &["join-token", "create"])?;
             let token = answer["token"].as_str().unwrap_or_default();
-            command::run(&self.binary, &[&["join", token], &more[..]].concat())?;
+            command::run(&self.binary, &[&["join", token], &options[..]].concat())?;
         }
+
         if disks == Disks::Large {
             sparse.iter().try_for_each(SparseDisk::grow)?;
         }
@@ -156,9 +159,10 @@ impl Cluster {
             let rest = std::fs::read_to_string(&path).map_err(BenchError::io(&path))?;
             std::fs::write(&path, format!("shards = {shards}\n{rest}")).map_err(BenchError::io(&path))?;
         }
+
         let daemon = self.spawn(&dir)?;
         self.hosts.push(Host { dir, daemon, sparse });
-        self.wait(&format!("host {n} answers"), |c| c.json(n, &["status"]).is_ok())
+        self.wait(&format!("host {number} answers"), |c| c.json(number, &["status"]).is_ok())
     }
 
     fn spawn(&self, dir: &Path) -> Result<Child, BenchError> {
@@ -223,7 +227,7 @@ impl Cluster {
     /// Counts the disks that have reported their free space, on which placement depends.
     fn disks_ready(&self) -> usize {
         let disks = self.json(1, &["disk", "ls"]).unwrap_or_default();
-        // The journal of a large disk is too small a share of it to cause a report of free space.
+        // A large disk sends no report of free space, because its journal takes too small a share of the disk.
         let has_reported = |d: &Value| d["free"] != d["size"] || d["size"].as_u64() >= Some(1 << 40);
         let is_ready = |d: &&Value| d["state"] == "ok" && has_reported(d);
         disks.as_array().map_or(0, |all| all.iter().filter(is_ready).count())

@@ -20,10 +20,12 @@ pub fn run(program: &str, arguments: &[&str]) -> Result<String, BenchError> {
     let mut command = interrupt::child(program);
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(start)?;
+
     let out = child.stdout.take();
     let errors = child.stderr.take();
     let out = thread::spawn(|| read_output(out));
     let errors = thread::spawn(|| read_output(errors));
+
     let status = loop {
         if let Some(status) = child.try_wait().map_err(start)? {
             break status;
@@ -35,18 +37,21 @@ pub fn run(program: &str, arguments: &[&str]) -> Result<String, BenchError> {
         }
         thread::sleep(POLL_INTERVAL);
     };
+
     let out = out.join().unwrap_or_default();
     let errors = errors.join().unwrap_or_default();
     if status.success() {
         return Ok(out);
     }
+
+    // Report only the end of a long error text.
     let said = if errors.trim().is_empty() { out } else { errors };
     let skipped = said.trim().chars().count().saturating_sub(MAX_ERROR_CHARS);
     let said = said.trim().chars().skip(skipped).collect();
     Err(BenchError::Failed { program: format!("{program} {}", arguments.join(" ")), said })
 }
 
-/// Starts this program again in a new network namespace, unless that has happened.
+/// Starts this program again in a new network namespace, unless it already runs in its own.
 pub fn isolate() -> Result<(), BenchError> {
     const MARK: &str = "BENCH_IS_ISOLATED";
     if std::env::var_os(MARK).is_some() {

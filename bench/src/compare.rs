@@ -1,7 +1,7 @@
 //! The report of `--against`: an old and a new program, measured in turn.
 //!
-//! Each ratio is the median of the rounds' own ratios. A change in the machine's speed therefore spoils only
-//! the round in which it happens.
+//! The ratio of the two programs is computed for each round, and the median is reported. A change in the machine's speed
+//! therefore spoils only the round in which it happens.
 
 use crate::counts::Counts;
 use crate::report;

@@ -49,7 +49,8 @@ impl Counts {
         let mut perf = interrupt::child("perf");
         perf.args(["record", "--no-buildid", "--no-buildid-cache", "--no-bpf-event", "--synth=no", "-m8M"]);
         perf.args(["-e", DISK_EVENTS, "-p", &pids, "-o", &trace, "--"]);
-        // The echo of `cat` shows that counting has begun, and the end of its input ends the counting.
+        // `perf` counts while `cat` runs. An echo from `cat` shows that counting has begun, and closing the input of `cat`
+        // ends the counting.
         perf.args(["perf", "stat", "-x,", "-e", SYSTEM_CALL, "-p", &pids, "--", "cat"]);
         perf.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut perf = perf.spawn().map_err(start)?;
@@ -93,7 +94,7 @@ impl Counts {
 }
 
 impl DiskCounts {
-    /// Pairs each submission, which has the operation, with its completion, which has the length. Returns
+    /// Pairs each io_uring submission, which names the operation, with its completion, which states the length. Returns
     /// `None` if events were lost, or if the daemons did not use io_uring.
     fn parse(events: &str, requests: f64) -> Option<DiskCounts> {
         let mut pending = HashMap::new();

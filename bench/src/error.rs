@@ -47,7 +47,7 @@ pub enum BenchError {
     /// The file system is too full for the sparse disks.
     #[error("{} has {free_mib} MiB free, but {needed_mib} MiB are needed; choose another --dir", path.display())]
     NoSpace { path: PathBuf, needed_mib: u64, free_mib: u64 },
-    /// A volume is not spread as its rows require.
+    /// A volume is not spread over the number of disks that its workloads require.
     #[error(
         "volume {volume} lies on {found} disks instead of {wanted}; try other numbers of hosts and disks"
     )]

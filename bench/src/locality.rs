@@ -82,13 +82,15 @@ pub fn measure(options: &Options, binary: &Path, folder: &Path, as_json: bool) -
     let scale = Scale { seconds: 1, raw_seconds: 1, span_mib: 128 };
     let cluster = Cluster::start(binary, folder, NETWORKS[0], HOSTS, Volume::Filled, scale)?;
     load::sweep(&cluster.nbd(1), "write", Volume::Filled, scale)?;
-    let mut all = Vec::new();
+
+    let mut comparisons = Vec::new();
     // The reads come first, so that no writeback disturbs them.
     for row in ROWS.into_iter().filter_map(Row::find) {
         for (link, mbit) in
             [("loopback".into(), UNLIMITED), (format!("{} Mbit/s", options.mbit), options.mbit)]
         {
             limit_link(mbit)?;
+
             let mut pairs = vec![[Round::default(); 2]; options.rounds.into()];
             for (number, pair) in pairs.iter_mut().enumerate() {
                 let hosts = sides(&cluster)?;
@@ -96,14 +98,16 @@ pub fn measure(options: &Options, binary: &Path, folder: &Path, as_json: bool) -
                     pair[side] = round(&cluster, hosts[side], row, scale)?;
                 }
             }
-            all.push(Comparison { link, row, pairs });
+            comparisons.push(Comparison { link, row, pairs });
         }
     }
+
     if as_json {
-        return Ok(format!("{:#}", Value::from_iter(all.iter().map(Comparison::json))));
+        return Ok(format!("{:#}", Value::from_iter(comparisons.iter().map(Comparison::json))));
     }
+
     let headings = [&["", "link", "copy"][..], &FIGURES.map(|(_, heading)| heading)].concat();
-    let table = report::grid(&headings, all.iter().flat_map(Comparison::cells));
+    let table = report::grid(&headings, comparisons.iter().flat_map(Comparison::cells));
     Ok(format!("{table}\nratio: local / remote. CPU: all five daemons. All hosts share the limited link."))
 }
 
@@ -145,7 +149,7 @@ fn prepare_link() -> Result<(), BenchError> {
 }
 
 fn limit_link(mbit: u32) -> Result<(), BenchError> {
-    // A burst of one millisecond makes up for late timers.
+    // Allow a burst of one millisecond's worth of bytes, so that late timers do not lower the rate.
     let burst = mbit * 125;
     tc(&format!("class replace dev lo parent 1: classid 1:1 htb rate {mbit}mbit burst {burst} cburst {burst} quantum 65536")).map(drop)
 }

@@ -238,9 +238,11 @@ fn measure(arguments: &Arguments) -> Result<String, BenchError> {
     if let Some(shards) = arguments.shards {
         return measure_shards(arguments, shards);
     }
+
     let binary = binary()?;
     let old = arguments.old()?;
     let folder = arguments.folder()?;
+
     let mut skipped = Skipped::new();
     let setups = arguments.setups(&arguments.rows(folder.path(), &mut skipped));
     let mut can_count = !arguments.no_counts;
@@ -248,10 +250,12 @@ fn measure(arguments: &Arguments) -> Result<String, BenchError> {
         skipped.push(("counts", format!("they need root and perf (Debian: linux-perf); {error}")));
         can_count = false;
     }
+
     let progress = ProgressBar::new(setups.iter().map(Setup::steps).sum::<usize>() as u64);
     let style = ProgressStyle::with_template("{elapsed_precise} {bar:30} {pos}/{len} {wide_msg}");
     progress.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     let run = Run { folder: folder.path(), scale: arguments.scale(), can_count, progress };
+
     let (mut table, mut sections) = match old {
         Some(old) => {
             let all = run.compare(&old, &binary, arguments.rounds.unwrap_or(4), &setups)?;
@@ -263,6 +267,7 @@ fn measure(arguments: &Arguments) -> Result<String, BenchError> {
         }
     };
     run.progress.finish_and_clear();
+
     for (name, reason) in skipped {
         table = format!("{table}\nSkipped {name}: {reason}");
         sections.push(json!({ "name": name, "rows": [], "skipped": reason }));

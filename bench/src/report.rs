@@ -89,11 +89,13 @@ pub fn table(sections: &[Section]) -> String {
         ];
         let table =
             grid(&headings.concat(), section.lines.iter().map(|line| cells(line, section.copies).to_vec()));
+
         let resident: Vec<String> =
             section.resident.iter().map(|r| format!("{:.0}", *r as f64 / 1e6)).collect();
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "{}\n{table}", section.name);
         let _ = writeln!(text, " resident, each daemon: {} MB", resident.join(", "));
+
         for line in section.lines.iter().filter(|l| l.raw_spread > MAX_SPREAD) {
             let _ = writeln!(
                 text,
@@ -101,11 +103,13 @@ pub fn table(sections: &[Section]) -> String {
                 line.row.name, line.raw_spread
             );
         }
+
         for line in section.lines.iter() {
-            if let Some(s) = line.stages {
-                let _ = writeln!(text, " {}", latency_breakdown(line, s));
+            if let Some(stages) = line.stages {
+                let _ = writeln!(text, " {}", latency_breakdown(line, stages));
             }
         }
+
         text.push('\n');
     }
     format!("{text}{COUNTS_NOTE}\n{NOTE}")
@@ -153,31 +157,36 @@ fn latency_breakdown(line: &RowResult, s: Stages) -> String {
 
 /// Returns the results as one JSON object per section.
 pub fn json(sections: &[Section]) -> Vec<Value> {
-    let round = |m: &Measurement| {
+    let round = |measured: &Measurement| {
         json!({
-            "iops": m.iops, "bytes_per_second": m.bytes_per_second, "mean_us": m.mean_us, "p50_us": m.p50_us,
-            "p99_us": m.p99_us, "count": m.count,
+            "iops": measured.iops, "bytes_per_second": measured.bytes_per_second, "mean_us": measured.mean_us,
+            "p50_us": measured.p50_us, "p99_us": measured.p99_us, "count": measured.count,
         })
     };
+
     let stages = |s: Stages| {
         json!({
             "writes": s.writes, "queue_us": s.queue, "own_journal_us": s.own_journal, "quorum_us": s.quorum,
             "flush_us": s.flush, "network_us": s.others.map(|o| o.network), "other_journal_us": s.others.map(|o| o.journal),
         })
     };
-    let line = |l: &RowResult, copies| {
+
+    let line = |result: &RowResult, copies| {
         json!({
-            "row": l.row.key, "name": l.row.name, "measured": round(&l.measured), "raw": round(&l.raw), "raw_spread": l.raw_spread,
-            "raw_flushed": l.raw_flushed.as_ref().map(round),
-            "ratio_to_raw": l.ratio_to_raw(), "ratio_to_flushed": l.ratio_to_flushed(copies),
-            "cpu_us_per_io": l.cpu_us, "per_io": l.counts.json(),
-            "write_time": l.stages.map(stages),
+            "row": result.row.key, "name": result.row.name, "measured": round(&result.measured),
+            "raw": round(&result.raw), "raw_spread": result.raw_spread,
+            "raw_flushed": result.raw_flushed.as_ref().map(round),
+            "ratio_to_raw": result.ratio_to_raw(), "ratio_to_flushed": result.ratio_to_flushed(copies),
+            "cpu_us_per_io": result.cpu_us, "per_io": result.counts.json(),
+            "write_time": result.stages.map(stages),
         })
     };
+
     let section = |s: &Section| {
         let lines: Vec<Value> = s.lines.iter().map(|l| line(l, s.copies)).collect();
         json!({ "name": s.name, "copies": s.copies, "rows": lines, "resident_bytes": s.resident })
     };
+
     sections.iter().map(section).collect()
 }
 
@@ -195,6 +204,7 @@ mod tests {
             flush: 120.0,
             others: Some(RemoteStages { network: 90.0, journal: 140.0 }),
         };
+
         let line = RowResult {
             row: Row::ALL[0],
             measured: m(2500.0),
@@ -205,6 +215,7 @@ mod tests {
             counts: Counts::default(),
             stages: Some(stages),
         };
+
         Section {
             name: "three copies, NBD".to_owned(),
             copies: 3,

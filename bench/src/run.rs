@@ -24,8 +24,8 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Returns a setup of each size for the rows on the filled volume. Each other row gets a host of its own,
-    /// so that its segments burden no other row.
+    /// Returns a setup of each cluster size for the rows that use the filled volume. Every other row gets a host of its
+    /// own, so that its segments do not slow down other rows.
     pub fn plan(rows: &[Row], sizes: &[usize], protocols: &[Protocol]) -> Vec<Setup> {
         let (filled, sparse): (Vec<Row>, Vec<Row>) =
             rows.iter().partition(|row| row.volume == Volume::Filled);
@@ -101,24 +101,30 @@ impl Run<'_> {
         sections: &mut [Section],
     ) -> Result<(), BenchError> {
         let on_file = Row { volume: Volume::Filled, ..row };
-        let mut around = vec![load::raw(file, on_file, self.scale)?];
+        let mut raw_rounds = vec![load::raw(file, on_file, self.scale)?];
         let mut results = Vec::new();
+
         for (&protocol, section) in protocols.iter().zip(&mut *sections) {
             self.progress.inc(1);
             self.show(&section.name, row);
+
             let page = metrics::read(cluster);
             let (measured, cpu_us) = self.time(cluster, protocol, row)?;
             let stages = Stages::between(&page, &metrics::read(cluster)).filter(|_| row.write);
+
             for (most, now) in section.resident.iter_mut().zip(cluster.usage()) {
                 *most = now.resident.max(*most);
             }
+
             results.push((measured, cpu_us, stages, self.count(cluster, protocol, row)?));
-            around.push(load::raw(file, on_file, self.scale)?);
+            raw_rounds.push(load::raw(file, on_file, self.scale)?);
         }
+
         let raw_flushed =
             (row.write && row.depth > 1).then(|| load::raw_flushed(file, on_file, self.scale)).transpose()?;
-        let raw_spread = spread(&around);
-        let raw = median(around);
+        let raw_spread = spread(&raw_rounds);
+        let raw = median(raw_rounds);
+
         for (section, (measured, cpu_us, stages, counts)) in sections.iter_mut().zip(results) {
             section.lines.push(RowResult {
                 row,
@@ -143,10 +149,11 @@ impl Run<'_> {
         rounds: u8,
         setups: &[Setup],
     ) -> Result<Vec<Comparison>, BenchError> {
-        let mut all = Vec::new();
+        let mut comparisons = Vec::new();
         for setup in setups {
             let cases = || setup.protocols.iter().flat_map(|p| setup.rows.iter().map(|row| (*p, *row)));
             let mut results: Vec<[Side; 2]> = cases().map(|_| Default::default()).collect();
+
             // With equal programs, the cluster that started second was often the faster one. The clusters
             // therefore start again in the other order after half of the rounds, unless filling them is slow.
             let half = if setup.volume == Volume::Filled { rounds / 2 } else { 0 };
@@ -154,10 +161,12 @@ impl Run<'_> {
                 if part.is_empty() {
                     continue;
                 }
+
                 let mut clusters = self.start_pair([old, new], swapped, setup)?;
                 for ((protocol, row), sides) in cases().zip(&mut results) {
                     self.progress.inc(u64::from(!swapped));
                     self.show(&setup.name(protocol), row);
+
                     // The order alternates, so that a machine that speeds up or slows down favours neither.
                     for (round, i) in part.clone().flat_map(|r| [(r, r % 2), (r, 1 - r % 2)]) {
                         let cluster = &mut clusters[usize::from(i)];
@@ -170,11 +179,12 @@ impl Run<'_> {
                     }
                 }
             }
+
             for ((protocol, row), [old, new]) in cases().zip(results) {
-                all.push(Comparison { section: setup.name(protocol), row, old, new });
+                comparisons.push(Comparison { section: setup.name(protocol), row, old, new });
             }
         }
-        Ok(all)
+        Ok(comparisons)
     }
 
     /// Returns a cluster for each program, in the order of `binaries`. If `swapped`, the second starts first.
@@ -226,8 +236,8 @@ impl Run<'_> {
         Ok((measured, spent.as_secs_f64() * 1e6 / measured.count.max(1) as f64))
     }
 
-    /// Runs a counted round. It must follow a timed round directly, so that it inherits about as much pending
-    /// writeback as it leaves behind.
+    /// Runs a round that counts system calls and disk requests. Call it directly after a timed round, so that it inherits
+    /// about as much pending writeback as it leaves behind.
     fn count(&self, cluster: &mut Cluster, protocol: Protocol, row: Row) -> Result<Counts, BenchError> {
         if !self.can_count {
             return Ok(Counts::default());

@@ -6,7 +6,8 @@ use crate::error::BenchError;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// Size at which the disk is formatted. It keeps the journal small, which in time is written completely.
+/// Size at which the disk is formatted. A small size keeps the journal small, which matters because the whole journal is
+/// eventually written.
 const FORMATTED_BYTES: u64 = 4 << 30;
 /// Final size. The pool must accept the largest volume of any row.
 const GROWN_BYTES: u64 = 1 << 40;
@@ -21,7 +22,7 @@ pub struct SparseDisk {
 }
 
 impl SparseDisk {
-    /// Checks that `count` such disks are possible in `folder`.
+    /// Checks that `count` sparse disks can be created in `folder`.
     pub fn probe(folder: &Path, count: usize) -> Result<(), BenchError> {
         check_space(folder, OCCUPIED_MIB * count as u64)?;
         SparseDisk::create(&folder.join("probe"))?.grow()
@@ -37,7 +38,7 @@ impl SparseDisk {
             .map_err(|source| BenchError::NoLoopDevice { source: Box::new(source) })?;
         let device = device.trim().to_owned();
         let opened = File::open(&device).map_err(BenchError::io(&device));
-        // The kernel postpones this until the device is closed.
+        // The kernel postpones the detach until the device is closed.
         run("losetup", &["--detach", &device])?;
         Ok(SparseDisk { file: file.to_owned(), device, _keeps_attached: opened? })
     }
@@ -59,7 +60,7 @@ impl SparseDisk {
     }
 }
 
-/// Checks that `folder` has this much free space.
+/// Checks that `folder` has `needed_mib` MiB of free space.
 pub fn check_space(folder: &Path, needed_mib: u64) -> Result<(), BenchError> {
     let said = run("df", &["--output=avail", "-m", &folder.to_string_lossy()])?;
     let free_mib = said.split_whitespace().last().and_then(|n| n.parse().ok()).unwrap_or(0);

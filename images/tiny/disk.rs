@@ -102,18 +102,21 @@ impl Layout {
         if block.iter().all(|byte| *byte == 0) {
             return Err("zeros".into());
         }
+
         let line = block.split(|byte| *byte == b'\n').next().unwrap_or_default();
         let line = String::from_utf8_lossy(line);
         let mut words = line.splitn(6, ' ');
         if words.next() != Some(MAGIC) || words.next() != Some(&self.disk_bytes.to_string()) {
             return Err("a block that is no slot's of this disk".into());
         }
+
         let found_slot = words.next();
         let count = words.next().and_then(|count| count.parse().ok());
         let (Some(count), Some(generation), Some(name)) = (count, words.next(), words.next()) else {
             return Err("a damaged block".into());
         };
         let record = Record { count, generation: generation.into(), name: name.into() };
+
         if found_slot != Some(&slot.to_string()) {
             return Err(format!("{record}, which belongs to slot {}", found_slot.unwrap_or_default()));
         }

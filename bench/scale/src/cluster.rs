@@ -26,7 +26,8 @@ const BRIDGE: &str = "br0";
 /// The wall clock at the start, in Unix seconds.
 const EPOCH: u64 = 1_800_000_000;
 
-/// Returns three rules for every 25 VMs: three VMs are apart, two together, and five on one half of the hosts.
+/// Returns three placement rules for every 25 VMs. They keep three VMs apart, two together, and five on one half of the
+/// hosts.
 fn rules(hosts: u16, vms: usize) -> impl Iterator<Item = PlacementCommand> {
     (0..vms / 25).flat_map(move |block| {
         let half = (1..=hosts).filter(|host| usize::from(*host) % 2 == block % 2).map(HostId).collect();
@@ -47,7 +48,7 @@ pub struct Cluster {
     leader: Leader,
     /// The host that sends no heartbeats.
     dead: Option<HostId>,
-    /// Time since the start. It advances by the CPU time of each step, and by a second if nothing is to do.
+    /// Time since the start. Each step advances it by the step's CPU time, or by a second if the leader is idle.
     pub now: Duration,
 }
 
@@ -58,12 +59,15 @@ impl Cluster {
         let mut change = |command| drop(apply(&mut map, command).expect("the command is valid"));
         let host =
             |n: u16| NewHost { name: format!("host{n}"), address: address(n), key: KeyHash([n as u8; 32]) };
+
         change(Command::Bootstrap { cluster: ClusterId(1), name: "scale".into(), first: host(1) });
         change(Command::RaiseFormat { to: holdfast_cluster::Format::KNOWN });
         (2..=hosts).for_each(|n| change(Command::Host(HostCommand::Add(host(n)))));
+
         let network = Network { name: NETWORK.into(), bridge: BRIDGE.into(), ..Network::default() };
         change(Command::Network(NetworkCommand::Create(network.into())));
         let networks = vec![map.networks[NETWORK].id];
+
         let mut change = |command| drop(apply(&mut map, command).expect("the command is valid"));
         // The VMs use about two thirds of the memory.
         let memory_mib = vms.div_ceil(hosts.into()) as u32 * VM_MEMORY_MIB * 5 / 3;
@@ -72,6 +76,7 @@ impl Cluster {
         for host in (1..=hosts).map(HostId) {
             change(Command::Host(HostCommand::Started { host, boot_nonce: 1, address: address(host.0) }));
             change(Command::Host(HostCommand::SetCapabilities { host, facts: capabilities.clone().into() }));
+
             for n in 0..DISKS_PER_HOST {
                 let disk = DiskId(u128::MAX / 1000 * u128::from(host.0) + u128::from(n));
                 let path = format!("/dev/nvme{n}n1");
@@ -85,9 +90,11 @@ impl Cluster {
                 }));
             }
         }
+
         (0..vms).for_each(|n| change(Command::Vm(VmCommand::Create(new_vm(n).into()))));
         rules(hosts, vms).for_each(|command| change(Command::Placement(command)));
         change(Command::Placement(PlacementCommand::SetAutomatic { on: true }));
+
         let terms = LeaderTimeouts {
             stuck_after: ACTIVATION_TIMEOUT,
             replace_after: holdfast_types::Duration::from_secs(600),
@@ -96,6 +103,7 @@ impl Cluster {
             evacuate_after: None,
             localize_after: Some(holdfast_types::Duration::ZERO),
         };
+
         let mut cluster =
             Self { map: Arc::new(map), leader: Leader::new(terms), dead: None, now: Duration::ZERO };
         cluster.activate_grants();
@@ -126,7 +134,7 @@ impl Cluster {
     pub fn step(&mut self) -> Duration {
         let (decision, deciding) = cpu_time(|| self.decide());
         let ((), applying) = cpu_time(|| {
-            // No host would finish a migration, or bring a copy to its VM.
+            // Skip migrations and moves of a copy to its VM's host, because no daemon exists here to finish them.
             let moved = decision.mover.as_ref().map(|(command, _)| command);
             let follows = decision.replacements.iter().filter(|it| it.reason == ReplacementReason::Locality);
             let skipped = Vec::from_iter(follows.map(|it| &it.command).chain(moved));
@@ -139,7 +147,7 @@ impl Cluster {
         deciding
     }
 
-    /// Applies commands as the Raft state machine does: to a copy, while readers still hold the old map.
+    /// Applies commands to a copy of the map, as the Raft state machine does while readers still hold the old map.
     pub fn commit(&mut self, commands: impl IntoIterator<Item = SingleCommand>) {
         let _published = self.map.clone();
         for command in commands {

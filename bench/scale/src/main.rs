@@ -28,29 +28,37 @@ fn main() -> ExitCode {
         eprintln!("usage: ./x scale [HOSTS]; HOSTS is the number of hosts of the largest cluster to measure");
         return ExitCode::from(2);
     };
+
     let work = ["hosts", "VMs", "decision", "alarm check", "console update", "status", "vm run", "next move"];
     let [mut healthy, mut uneven, mut degraded, mut rebuilding] = [(); 4].map(|()| table(&work));
     let mut large =
         table(&["hosts", "volumes", "segments", "map", "longest decision", "VMs started", "segments served"]);
+
     for (hosts, vms) in SIZES.into_iter().filter(|(hosts, _)| *hosts <= max_hosts) {
         eprintln!("Measuring {hosts} hosts with {vms} VMs");
         let cluster = Cluster::new(hosts, vms);
         healthy.add_row(work_row(&cluster, work::decision(&cluster)));
+
         let mut with_new_disk = cluster.clone();
         with_new_disk.add_empty_disk();
         uneven.add_row(work_row(&with_new_disk, work::decision(&with_new_disk)));
         drop(with_new_disk);
+
         let (mut without_one, longest_decision) = lose_a_host(cluster.clone());
         degraded.add_row(work_row(&without_one, longest_decision));
+
+        // Advance the clock until the leader replaces the copies of the lost host.
         without_one.now += Duration::from_secs(3600);
         let longest_decision = (0..REPETITIONS).map(|_| without_one.step()).max().unwrap_or_default();
         rebuilding.add_row(work_row(&without_one, longest_decision));
         drop(without_one);
+
         let bytes = postcard::to_allocvec(&*cluster.map).map_or(0, |bytes| bytes.len());
         let size = [hosts.into(), vms * VOLUMES_PER_VM, cluster.map.segments.len()].map(|n| n.to_string());
         let stored = format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
         large.add_row(size.into_iter().chain([stored]).chain(cut_power(cluster)));
     }
+
     println!("All hosts up (CPU time, median of {REPETITIONS}; * marks more than {GOAL:?})\n{healthy}\n");
     println!("One empty disk added (the decision plans a round of balancing)\n{uneven}\n");
     println!("One host down (the decision is the longest of the failover)\n{degraded}\n");

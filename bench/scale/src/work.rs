@@ -1,5 +1,5 @@
-//! The work that a daemon does on a map, through the functions that the daemon calls. Waiting for other hosts
-//! and for disks is not part of it.
+//! Measures the work that a daemon does on a map, by calling the same functions as the daemon. The times include no
+//! waiting for other hosts or for disks.
 
 use crate::cluster::{Cluster, new_vm};
 use crate::median_time;
@@ -55,6 +55,7 @@ pub fn console_update(cluster: &Cluster) -> Duration {
         };
         reports.entry(run.host).or_default().push(report);
     }
+
     let objects = || -> Objects {
         let (segments, problems) = health(cluster);
         let leader = Some(ME);
@@ -66,11 +67,12 @@ pub fn console_update(cluster: &Cluster) -> Duration {
         WatchedState { map, segments, summary, leader, voters: Vec::new(), reports, progress, clock }
             .objects()
     };
+
     let before = objects();
     median_time(|| objects().changed_since(&before))
 }
 
-/// Measures the answer to `GET /v1/status`, up to its JSON text.
+/// Measures building the answer to `GET /v1/status`, including its JSON text.
 pub fn status(cluster: &Cluster) -> Duration {
     median_time(|| {
         let (segments, problems) = health(cluster);
@@ -78,7 +80,7 @@ pub fn status(cluster: &Cluster) -> Duration {
     })
 }
 
-/// Measures the choice of a new VM's host, the check of the failover capacity, and its creation.
+/// Measures choosing a host for a new VM, checking the failover capacity, and creating the VM.
 pub fn vm_run(cluster: &Cluster) -> Duration {
     let mut new = new_vm(cluster.map.vms.len());
     median_time(|| {

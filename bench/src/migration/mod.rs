@@ -1,7 +1,7 @@
 //! `./x bench migration`: compares a live migration with QEMU's own, or measures the storage beside it on a slow link.
 //!
-//! The source's QEMU times each migration, from its first memory until the target has confirmed the last. Holdfast's
-//! time thus includes the handover of the disks, and no time includes the start of the target process.
+//! The source's QEMU times each migration, from sending the first memory until the target has confirmed the last.
+//! Holdfast's time thus includes the handover of the disks. Neither time includes the start of the target process.
 
 pub mod qemu;
 mod shared_link;
@@ -70,31 +70,39 @@ impl Guests {
         entries.map(|entry| entry.path()).filter(|folder| folder.join("host.sock").exists()).collect()
     }
 
-    /// Migrates all guests at once to the other host, and calls `meanwhile` when they send. Returns the seconds.
+    /// Migrates all guests at once to the other host, and calls `meanwhile` once they are sending memory. Returns the
+    /// duration of the migrations in seconds, and the result of `meanwhile`.
     fn migrate<T>(
         &mut self,
         meanwhile: impl FnOnce(&Self) -> Result<T, BenchError>,
     ) -> Result<(f64, T), BenchError> {
         let cluster = &self.cluster;
+
+        // The two hosts have the numbers 1 and 2.
         let to = &(3 - self.host).to_string();
         let folders = self.process_folders(self.host);
         let mut monitors = folders.iter().map(|it| Monitor::connect(it)).collect::<Result<Vec<_>, _>>()?;
+
         let mut times = |status| {
             let times = monitors.iter_mut().map(|it| it.time_of(status)).collect::<Result<Vec<_>, _>>();
             times.map(|times| summary(times.into_iter()))
         };
+
         let measured = std::thread::scope(|scope| {
             let start = |name: &&'static str| {
                 let arguments = ["vm", "migrate", *name, "--to", to];
                 scope.spawn(move || cluster.json(1, &arguments))
             };
             let commands = Vec::from_iter(self.names.iter().map(start));
+
             let during = times("active").and_then(|[first, ..]| Ok((first, meanwhile(self)?)));
             commands.into_iter().flat_map(|command| command.join()).try_for_each(|ended| ended.map(drop))?;
+
             let (first, result) = during?;
             let [.., last] = times("completed")?;
             Ok::<_, BenchError>((last - first, result))
         })?;
+
         qemu::wait_for("the old processes end", || self.process_folders(self.host).is_empty().then_some(()))?;
         self.host = 3 - self.host;
         Ok(measured)

@@ -62,12 +62,12 @@ pub fn wait_until_full(folder: &Path) -> Result<(), BenchError> {
     wait_for("the guest fills its memory", || log()?.contains(&FULL).then_some(()))
 }
 
-/// A connection to the monitor that Holdfast's daemon leaves free.
+/// A connection to QEMU's second monitor, which Holdfast's daemon does not use.
 pub struct Monitor(BufReader<UnixStream>);
 
 impl Monitor {
     pub fn connect(folder: &Path) -> Result<Self, BenchError> {
-        // The whole path may be too long for a socket.
+        // Reach the socket through the opened folder, because the full path may be too long for a socket address.
         let opened = File::open(folder).map_err(BenchError::io(folder))?;
         let path = format!("/proc/self/fd/{}/host.sock", opened.as_raw_fd());
         let socket = wait_for("QEMU listens", || UnixStream::connect(&path).ok())?;

@@ -11,7 +11,7 @@ use std::path::Path;
 
 /// Time that the link needs to empty its full queue.
 const QUEUE_MS: u32 = 10;
-/// Time that the link needs for the memory of both guests. The two loads must end within it.
+/// Time that the link needs to carry the memory of both guests. Both write workloads must end within this time.
 const MEMORY_SECONDS: u32 = 7;
 const LOADS: [&str; 2] = ["--rw=randwrite --bs=4k --iodepth=1", "--rw=write --bs=128k --iodepth=8"];
 
@@ -35,6 +35,7 @@ pub fn measure(mbit: u32, binary: &Path, folder: &Path) -> Result<Vec<(Value, St
     let mib = mbit * MEMORY_SECONDS / 16;
     let mut guests = Guests::boot(binary, folder, &["a", "b"], mib)?;
     guests.cluster.create_volume(VOLUME, 64)?;
+
     let write = |guests: &Guests| {
         let url = || std::iter::once(guests.cluster.nbd(guests.host));
         let [small, large] = LOADS.map(|job| {
@@ -42,17 +43,21 @@ pub fn measure(mbit: u32, binary: &Path, folder: &Path) -> Result<Vec<(Value, St
         });
         Ok::<_, BenchError>((small?, large?))
     };
+
     // The first writes allocate the volume.
     write(&guests)?;
+
     let mut rows = Vec::new();
     for (name, limit) in [("no limit", 100_000), ("half the link", mbit / 2)] {
         guests.cluster.json(1, &["cluster", "set", "--migration-rate", &format!("{limit}M")])?;
         let alone = write(&guests)?;
         let (seconds, (small, large)) = guests.migrate(write)?;
+
         let share = f64::from(2 * mib) * f64::from(8 << 20) / 1e6 / seconds / f64::from(mbit);
         let of_small = small.iops / alone.0.iops;
         let of_large = large.iops / alone.1.iops;
         let p99 = small.p99_us;
+
         rows.push((
             json!({
                 "name": name, "link_share": share, "write_1_ratio": of_small, "seq_write_8_ratio": of_large,

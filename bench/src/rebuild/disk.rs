@@ -83,7 +83,7 @@ struct Server {
 }
 
 impl Server {
-    /// Calls `reply` when a transfer of `bytes` is complete. Its argument is false if the disk is broken.
+    /// Calls `reply` when a transfer of `bytes` is complete. The argument of `reply` is false if the disk is broken.
     fn transfer(&self, bytes: usize, reply: impl FnOnce(bool) + Send + 'static) {
         let now = Instant::now();
         let mut state = self.state.lock();

@@ -1,8 +1,8 @@
-//! `./x bench rebuild`: measures how fast real daemons rebuild a lost disk, and what a client feels of it.
+//! `./x bench rebuild`: measures how fast real daemons rebuild a lost disk, and how much that delays a client.
 //!
 //! Each host has one throttled disk, so that the processor is not the limit. All disks hold the same amount of data, with
 //! four hosts and with eight. A rebuild lasts from the first request that the broken disk refuses until the last transfer
-//! of data. The cluster of eight then loses a second disk, under a client.
+//! of data. The cluster of eight hosts then loses a second disk while a client reads and writes.
 
 mod disk;
 
@@ -92,7 +92,8 @@ impl Rig {
         }
     }
 
-    /// Breaks a host's disk, and lets the host notice it. Returns the time at which it did, and the number of lost copies.
+    /// Breaks a host's disk, and lets the host notice the failure. Returns the time at which the host noticed it, and the
+    /// number of lost copies.
     fn break_disk(&mut self, host: usize) -> Result<(Instant, u64), BenchError> {
         let volume = self.cluster.json(1, &["volume", "show", VOLUME])?;
         let is_hit = |segment: &&Value| {
@@ -114,7 +115,7 @@ impl Rig {
         self.disks.iter().map(|disk| disk.state().bytes).sum()
     }
 
-    /// Returns the share that `bytes` are of what the working disks can transfer in `time`.
+    /// Returns `bytes` as a fraction of the amount that the working disks can transfer in `time`.
     fn share(&self, bytes: u64, time: Duration) -> f64 {
         let working = self.disks.iter().filter(|disk| !disk.state().is_broken).count() as u64;
         bytes as f64 / (working * self.options.disk_speed * MIB) as f64 / time.as_secs_f64()
@@ -138,6 +139,7 @@ impl Rig {
     fn load(&self, seconds: u64) -> Result<Value, BenchError> {
         let mut client = self.client()?;
         let random = RandomState::new();
+
         let began = Instant::now();
         let before = self.transferred();
         let mut times = [Vec::new(), Vec::new()];
@@ -145,6 +147,7 @@ impl Rig {
         for n in (0..).take_while(|n: &usize| *n < 2 || goes_on()) {
             let at = random.hash_one(n) % client.size() / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
             let offset = at / SEGMENT_BYTES * SEGMENT_BYTES + at % (self.options.copy_mib * MIB);
+
             let sent = Instant::now();
             let done = match n % 2 {
                 0 => client.read(offset, BLOCK_BYTES).map(drop),
@@ -153,6 +156,7 @@ impl Rig {
             done.map_err(BenchError::io(VOLUME))?;
             times[n % 2].push(sent.elapsed());
         }
+
         times.iter_mut().for_each(|list| list.sort_unstable());
         let ms =
             |kind: usize, percent: usize| times[kind][times[kind].len() * percent / 100].as_secs_f64() * 1e3;
@@ -166,7 +170,8 @@ impl Rig {
         }))
     }
 
-    /// Returns the client's figures during a rebuild. They begin after the takeovers, which are no part of it.
+    /// Measures the client's latencies during a rebuild. The measurement begins after the takeovers, because they are not
+    /// part of the rebuild.
     fn load_during_rebuild(&mut self) -> Result<Value, BenchError> {
         self.break_disk(self.disks.len() - 1)?;
         self.cluster.wait("the rebuild begins", |cluster| {
@@ -191,6 +196,7 @@ pub fn measure(options: Options, binary: &Path, folder: &Path, as_json: bool) ->
     let eight = rig.rebuild_idle()?;
     let alone = rig.load(options.client_seconds)?;
     let beside = rig.load_during_rebuild()?;
+
     let idle: &[_] = &[
         ("lost_mib", "lost data, MiB"),
         ("seconds", "seconds"),
@@ -206,6 +212,7 @@ pub fn measure(options: Options, binary: &Path, folder: &Path, as_json: bool) ->
         ("write_p99_ms", "write, 99th percentile, ms"),
         ("disk_share", "used share of the disks' speed"),
     ];
+
     let mut report = json!({});
     let mut tables = Vec::new();
     for (name, rows, [(first, a), (second, b)]) in [
@@ -215,6 +222,7 @@ pub fn measure(options: Options, binary: &Path, folder: &Path, as_json: bool) ->
         let mut table = comfy_table::Table::new();
         table.load_preset(comfy_table::presets::NOTHING);
         table.set_header([name, first, second, "ratio"].map(|title| title.replace('_', " ")));
+
         for &(key, label) in rows {
             let [a, b] = [&a, &b].map(|side| side[key].as_f64().unwrap_or(f64::NAN));
             report[name][key] = json!({ first: a, second: b, "ratio": b / a });
@@ -222,5 +230,6 @@ pub fn measure(options: Options, binary: &Path, folder: &Path, as_json: bool) ->
         }
         tables.push(table.to_string());
     }
+
     Ok(if as_json { format!("{report:#}") } else { tables.join("\n\n") })
 }

@@ -53,29 +53,35 @@ impl Client {
         self.in_flight == 0 && self.handshake_left == 0
     }
 
-    /// Returns the requests that fill the queue, if the volume is one of `volumes`. A sequential row makes one pass.
+    /// Returns the requests that fill the queue, or `None` if this client's volume is not one of `volumes`. A sequential
+    /// row passes over the volume only once.
     pub fn requests(&mut self, volumes: Volumes, row: Row) -> Option<Bytes> {
         if self.handshake_left > 0 || volumes != self.volumes {
             return None;
         }
+
         let len = u64::from(row.kib) << 10;
         let region = volumes.region_bytes();
         let span = region * volumes.segments;
         let payload = if row.write { len as usize } else { 0 };
         let mut bytes = Vec::with_capacity((row.depth - self.in_flight) * (REQUEST_BYTES + payload));
+
         while self.in_flight < row.depth && (row.random || self.filled < span) {
             let at =
                 if row.random { self.hasher.hash_one(self.sent) % (span / len) * len } else { self.filled };
             self.filled += if row.random { 0 } else { len };
+
             bytes.put_u32(REQUEST_MAGIC);
             bytes.put_u32(row.write.into());
             bytes.put_u64(self.sent);
             bytes.put_u64(at / region * SEGMENT_BYTES + at % region);
             bytes.put_u32(len as u32);
             bytes.put_bytes(DATA_BYTE, payload);
+
             self.sent += 1;
             self.in_flight += 1;
         }
+
         (!bytes.is_empty()).then(|| bytes.into())
     }
 
@@ -83,10 +89,12 @@ impl Client {
     pub fn receive(&mut self, bytes: &[u8], row: Row) -> Result<u64, BenchError> {
         let (handshake, mut bytes) = bytes.split_at(self.handshake_left.min(bytes.len()));
         self.handshake_left -= handshake.len();
+
         let reply_bytes = REPLY_BYTES + if row.write { 0 } else { (row.kib as usize) << 10 };
         let mut replies = 0;
         while !bytes.is_empty() {
             let (part, rest) = bytes.split_at((reply_bytes - self.received).min(bytes.len()));
+
             let is_success = SUCCESS.iter().skip(self.received).zip(part).all(|(a, b)| a == b);
             self.received += part.len();
             let is_wrong_data = self.received > REPLY_BYTES && part.last() != Some(&DATA_BYTE);
@@ -96,6 +104,7 @@ impl Client {
                     start: part[..part.len().min(REPLY_BYTES)].to_vec(),
                 });
             }
+
             if self.received == reply_bytes {
                 self.received = 0;
                 self.in_flight -= 1;

@@ -15,7 +15,7 @@ const DISK_OVERHEAD_MIB: u64 = 112;
 /// Duration of the load that moves each segment's ownership to the host of its client.
 const WARM_UP: Duration = Duration::from_secs(3);
 
-/// Compares `new` with `old`, or else with one shard of `new`.
+/// Compares the program `new` with `old`. Without `old`, the baseline is `new` running with one shard.
 pub fn measure(
     plan: Plan,
     old: Option<&Path>,
@@ -30,7 +30,7 @@ pub fn measure(
         let cluster = Cluster::start_empty(binary, folder, network, hosts, Disks::Small(plan.disks), shards)?;
         Daemons::prepare(cluster, plan)
     };
-    // An old program may not know the setting.
+    // An old program may not know the setting `shards`.
     let baseline = start(old.unwrap_or(new), NETWORKS[0], old.is_none().then_some(1))?;
     let mut sides = [baseline, start(new, NETWORKS[1], Some(plan.shards))?];
     sides.iter_mut().try_for_each(|side| side.cluster.wait_for_writeback())?;
@@ -98,7 +98,8 @@ impl Subject for Daemons {
         let before = self.times()?;
         let used = self.cluster.cpu();
         let measured = self.fio(volumes, row.write, &job)?;
-        // The stores of many disks can postpone the writeback of a whole round, which is part of its cost.
+        // With many disks, the stores can postpone the writeback of a whole round. That writeback belongs to the round's
+        // cost.
         if row.write {
             self.cluster.wait_for_writeback()?;
         }

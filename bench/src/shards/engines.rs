@@ -33,7 +33,7 @@ const IDLE_WAIT: Duration = Duration::from_millis(1);
 /// Time limit for filling the volumes, and for the last replies of a round.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Compares the planned number of shards with one.
+/// Compares a host that has the planned number of shards with a host that has one shard.
 pub fn measure(plan: Plan) -> Result<Vec<Comparison>, BenchError> {
     plan.compare("in process", [Host::start(Plan { shards: 1, ..plan })?, Host::start(plan)?])
 }
@@ -79,8 +79,10 @@ impl Host {
             .zip(mail)
             .map(|(id, mail)| Shard::new(id, boot, mail, &mailboxes))
             .collect();
+
         let dispatcher = Dispatcher::new(HOST, plan.shards);
         let mut control = Control { map: ClusterMap::default(), dispatcher, mailboxes };
+
         let cluster = ClusterId(1);
         let host = HOST;
         let boot_nonce = 1;
@@ -89,22 +91,26 @@ impl Host {
         control.commit(Command::Bootstrap { cluster, name: "bench".into(), first })?;
         control.commit(Command::Host(HostCommand::Started { host, boot_nonce, address }))?;
         control.dispatch(Input::Started(control.map.hosts[&host].incarnation));
+
         for disk in (1..=plan.disks.into()).map(DiskId) {
             let size = DISK_BYTES;
             let path = format!("/dev/null{}", disk.0);
             let pool = POOL.into();
+
             control.commit(Command::Disk(DiskCommand::Add { disk, host, size, path, pool, boot_nonce }))?;
             let incarnation = control.map.disks[&disk].incarnation;
             let open = DiskOpen::Format(DiskIdentity { cluster, host, disk, incarnation, boot_nonce });
             let shard = control.dispatcher.assign_disk(disk);
             control.post(shard, Input::DiskAttached { disk, size, open });
         }
+
         let all =
             plan.volumes().into_iter().flat_map(|volumes| volumes.names().map(move |name| (volumes, name)));
         for ((volumes, name), connection) in all.zip((1..).map(ConnectionId)) {
             let shard = create_and_connect(&mut control, volumes, name, connection)?;
             shards[shard.index()].clients.insert(connection, Client::new(volumes));
         }
+
         let mut host = Self { control: Mutex::new(control), shards };
         for volumes in plan.volumes() {
             host.round(volumes, FILL, Duration::ZERO)?;
@@ -113,7 +119,7 @@ impl Host {
     }
 }
 
-/// Creates a volume and logs in on its shard, which is returned.
+/// Creates a volume, and logs a client in on the volume's shard. Returns that shard.
 fn create_and_connect(
     control: &mut Control,
     volumes: Volumes,
@@ -130,6 +136,7 @@ fn create_and_connect(
         pool,
         created,
     }))?;
+
     let volume = control.map.volumes.values().find(|volume| volume.name == name).expect("it was created").id;
     let disks: BTreeSet<_> =
         control.map.segments_of(volume).flat_map(|info| &info.members).map(|copy| copy.disk).collect();
@@ -138,10 +145,12 @@ fn create_and_connect(
     if found != wanted {
         return Err(BenchError::Placement { volume: name, found, wanted });
     }
+
     let shard = control.dispatcher.layout().of_volume(volume).expect("the map was dispatched");
     let kind = FrontEndKind::Nbd;
     let client = ClientKind::Initiator;
     let opening = ConnectionInfo { kind, client, portal: String::new(), entropy: [0; 32] };
+
     control.post(shard, Input::SessionOpened { connection, opening });
     control.post(shard, Input::SessionBytes { connection, bytes: Client::login(&name) });
     Ok(shard)
@@ -169,14 +178,14 @@ impl Subject for Host {
 struct Load<'a> {
     volumes: Volumes,
     row: Row,
-    /// The end of a random row's requests.
+    /// The time at which a random workload stops sending requests.
     end: Instant,
-    /// Number of shards whose clients have not finished. The others must still serve them.
+    /// Number of shards whose clients have not finished. Shards that have finished must keep serving those clients.
     busy: AtomicUsize,
     control: &'a Mutex<Control>,
 }
 
-/// The alignment keeps two shards out of one cache line.
+/// The state of one shard's thread. It is aligned so that two shards never share a cache line.
 #[repr(align(128))]
 struct Shard {
     engine: Engine,
@@ -222,24 +231,29 @@ impl Shard {
                     seconds: TIMEOUT.as_secs(),
                 });
             }
+
             if clock < load.end || !load.row.random {
                 self.send_requests(load);
             }
+
             if is_busy && self.clients.values().all(Client::is_idle) && clock >= load.end {
                 is_busy = false;
                 // A failed shard has set the count to zero.
                 let _ = load.busy.fetch_update(Relaxed, Relaxed, |busy| busy.checked_sub(1));
             }
+
             self.take_mail();
             let now = self.now();
             self.inputs.extend(self.is_timer_due(now).then_some(Input::Timer));
             self.inputs.drain(..).for_each(|input| self.engine.handle(now, input, &mut outputs));
             self.engine.pump(now, &mut outputs);
+
             outputs.drain(..).try_for_each(|output| self.execute(output, load))?;
             for (mailbox, batch) in self.outbox.iter_mut().filter(|(_, batch)| !batch.is_empty()) {
                 mailbox.send(Mail::Messages(std::mem::take(batch))).expect("the host keeps its shards");
             }
         }
+
         Ok((std::mem::take(&mut self.replies), thread_time(Path::new("/proc/thread-self"))?))
     }
 
@@ -261,7 +275,7 @@ impl Shard {
         }
     }
 
-    /// Adds the mail to the next burst, and waits for it if there is nothing else to do.
+    /// Adds the messages in the mailbox to the next burst. Waits briefly for a message if the shard is idle.
     fn take_mail(&mut self) {
         let is_idle = self.inputs.is_empty() && !self.is_timer_due(self.now());
         let first = if is_idle { self.mail.recv_timeout(IDLE_WAIT).ok() } else { None };

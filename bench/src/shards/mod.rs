@@ -1,6 +1,7 @@
 //! `--shards`: measures how a host's work divides among its data threads.
 //!
-//! The busiest thread limits a host that has enough cores. Its CPU time per request can be measured on few cores too.
+//! On a host with enough cores, the busiest thread limits the throughput. That thread's CPU time per request can also be
+//! measured on a machine with few cores.
 
 mod client;
 pub mod daemons;

@@ -12,7 +12,7 @@ pub const DISK_BYTES: u64 = 16 << 30;
 
 /// A disk whose operations complete at once.
 pub struct NullDisk {
-    /// The journal and the extents. A running store reads only client data from them.
+    /// The ranges whose content is not kept: the journal and the extents. A running store reads only client data there.
     discarded: [Range<u64>; 2],
     blocks: HashMap<u64, Vec<u8>>,
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// Time after which a request or a step counts as failed.
 pub const TIMEOUT: Duration = Duration::from_secs(600);
-/// Pause between two writes to the same place. More frequent ones would draw the segment to the client's host.
+/// Pause between two writes to the same place. More frequent writes would move the segment to the client's host.
 const PAUSE: Duration = Duration::from_millis(100);
 pub const BLOCK: [u8; 4096] = [0xa5; 4096];
 

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 /// The limit for the large volume's figure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
-    /// A client waits at most three times as long, or a second more.
+    /// A client of the large volume waits at most three times as long as one of the small volume, or a second more.
     Wait,
-    /// A check takes at most ten times as long.
+    /// A check of the large volume takes at most ten times as long as one of the small volume.
     Check,
     /// The figure is only reported.
     None,

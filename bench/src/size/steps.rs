@@ -140,7 +140,7 @@ impl Run {
             run.write("twin", &BLOCK)
         })?;
 
-        // The next step must not pay for freeing the clone's copies.
+        // Remove the clone here, so that freeing its copies does not slow down the next step.
         self.remove("twin")?;
         self.cluster.wait_for_writeback()
     }
@@ -214,7 +214,8 @@ impl Run {
         })
     }
 
-    /// Records the duration of `work`, and watches the neighbour until the cluster has finished what follows from it.
+    /// Records the duration of `work`. Also records the longest write to another volume, until the cluster is healthy
+    /// again.
     fn time(
         &mut self,
         name: &'static str,
@@ -239,7 +240,7 @@ impl Run {
         Ok(())
     }
 
-    /// Works like [`Self::watch_neighbour`], with a client of the volume itself too.
+    /// Records the longest write to the volume itself during `work`, in addition to [`Self::watch_neighbour`].
     fn watch_clients(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<(), BenchError>,

@@ -27,7 +27,7 @@ pub enum Action {
     Grow(Vec<(u8, u64)>),
     /// Asks the guest agent for a sign of life. It times out if the guest has no agent yet.
     PingAgent,
-    /// Reports that this daemon has found the guest ready.
+    /// Reports that this daemon has found the guest ready for the VMs that start after it.
     ReportReady(ProcessIncarnation),
     /// Reports that the guest still runs, although its VM waits for a start elsewhere.
     ReportSurvived,
@@ -35,7 +35,7 @@ pub enum Action {
     ReportDetached(VmDevice),
     /// Reports that a migration target has received all of the guest's memory.
     ReportLoaded,
-    /// Reports that the guest makes no progress, or that it does again.
+    /// Reports that the guest has stalled, or with `None` that it makes progress again.
     ReportStall(Option<VmStall>),
     /// Reports that the process has exited or never started, with the reason.
     ReportExit(VmExitKind, String),
@@ -44,7 +44,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// Returns true if the action does not wait for another one on the same process.
+    /// Returns true if the action may begin while a non-urgent action on the same process is in progress.
     pub(crate) fn is_urgent(&self) -> bool {
         matches!(self, Action::Stop | Action::Pause)
     }
@@ -87,7 +87,7 @@ impl Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Done,
-    /// The action took its time without an answer, and may be repeated at once.
+    /// The action got no answer within its timeout, and may be repeated at once.
     TimedOut,
     /// The action failed for this reason.
     Failed(String),

@@ -52,11 +52,11 @@ struct History {
     /// The actions in progress: at most one that is urgent, and one that is not.
     running: Vec<Action>,
     delays: Vec<Delay>,
-    /// The exit to report if the process does not exist, once it has been started or seen.
+    /// The exit to report if the process disappears. It is `None` until the process has been started or seen.
     exit: Option<(VmExitKind, String)>,
     /// The disk sizes that the guest was last told.
     sizes: Vec<(u8, u64)>,
-    /// True if the guest was told to pause because this host is still cut off.
+    /// True if the guest was told to pause because this host is cut off, and the host is still cut off.
     is_held: bool,
     /// The start of the current pause. It is zero if the pause began before this agent did.
     paused_since: Option<Time>,
@@ -108,21 +108,25 @@ impl Agent {
         contact: &Contact,
     ) -> Vec<Step> {
         let assigned = assigned_processes(map, self.host);
+
         // The guests of a daemon that stops in good order run on under their leases.
         let is_stopped = map.hosts.get(&self.host).is_some_and(|host| host.state == HostState::Stopped);
         let at_risk =
             assigned.values().filter(|(_, vm)| !is_stopped && may_run_elsewhere(map, self.host, contact, vm));
         self.isolation.update(now, at_risk.map(|(_, vm)| vm.id));
+
         let existing: BTreeMap<ProcessId, &LocalProcess> =
             processes.iter().map(|p| (ProcessId(p.launch.process), p)).collect();
         let all: BTreeSet<ProcessId> = existing.keys().chain(assigned.keys()).copied().collect();
         self.histories.retain(|id, history| all.contains(id) || !history.running.is_empty());
+
         let graph = StartGraph::new(map);
         let is_first = !core::mem::replace(&mut self.has_planned, true);
         let mut steps = Vec::new();
         for id in all {
             let process = existing.get(&id).copied();
             let (role, vm) = assigned.get(&id).copied().unzip();
+
             let case = Case {
                 role,
                 life: process.map(|process| &process.life),
@@ -131,12 +135,15 @@ impl Agent {
                     .is_some_and(|vm| self.isolation.is_cut_off(now, vm.id, map.takeover_time_of(self.host))),
                 is_unresponsive: process.is_some_and(|process| process.is_unresponsive),
             };
+
             let history = self.histories.entry(id).or_default();
-            // The start may date from before a power cut. Only the leader knows whether the predecessors are still ready.
+            // The order to start this VM may date from before a power cut. Return it to the leader, which alone knows
+            // whether the VM's predecessors are still ready.
             if is_first && process.is_none() && vm.is_some_and(|vm| graph.predecessors(vm).next().is_some()) {
                 history.exit = Some((VmExitKind::Stopped, START_RETURNED.into()));
             }
             history.observe(now, &case);
+
             let mut actions = Vec::from_iter(history.lifecycle_action(&case));
             if let (Some(vm), Some(process)) = (vm, process) {
                 actions.extend(history.stall_report(now, vm, &case, process));
@@ -148,11 +155,13 @@ impl Agent {
                     actions.extend(device_actions(map, vm, (&process.launch, &wanted), &history.sizes));
                 }
             }
+
             if let Some(action) = actions.into_iter().find(|action| history.may_begin(now, action)) {
                 let is_repeat = history.begin(&action);
                 steps.push(Step { process: id, vm: vm.map(|vm| vm.id), action, is_repeat });
             }
         }
+
         steps
     }
 
@@ -169,7 +178,7 @@ impl Agent {
             (Action::Grow(sizes), Outcome::Done) => return history.sizes = sizes.clone(),
             (Action::PingAgent, Outcome::Done) => return history.signs.answered = Some(now),
             (Action::PingAgent, _) => FIRST_DELAY,
-            // A guest without a working agent corrects its clock by itself, or never.
+            // Do not retry after a failure. A guest without a working agent has to correct its clock by itself.
             (Action::SetClock, Outcome::Done | Outcome::Failed(_)) => return history.needs_clock = false,
             (_, Outcome::Failed(_)) => {
                 earlier.map_or(FIRST_DELAY, |delay| MAX_DELAY.min(Duration(2 * delay.length.0)))
@@ -180,8 +189,8 @@ impl Agent {
         history.delays.push(Delay { action: action.clone(), length, until: now + length });
     }
 
-    /// Returns true if the guest was paused because this host is cut off. QEMU confirms a pause only when the guest's
-    /// disk requests have completed, which they cannot.
+    /// Returns true if the guest was told to pause because this host is cut off. QEMU's state does not show this: QEMU
+    /// confirms a pause only after the guest's disk requests complete, and they hang on an isolated host.
     pub fn holds_paused(&self, process: ProcessId) -> bool {
         self.histories.get(&process).is_some_and(|history| history.is_held)
     }
@@ -193,7 +202,7 @@ impl History {
         let is_held = self.is_held;
         self.delays
             .retain(|delay| now < delay.until + MAX_DELAY && (is_held || delay.action != Action::Pause));
-        // An adopted process counts as starting until QEMU has told its state.
+        // A process from an earlier daemon counts as starting until QEMU has reported its state.
         let Some(life) = case.life.filter(|life| **life != Lifecycle::Starting) else { return };
         let is_adopted = self.exit.is_none();
         self.exit.get_or_insert_with(lost);

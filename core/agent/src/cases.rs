@@ -62,13 +62,14 @@ impl Case<'_> {
             (Some(Active | Sending | Outgoing), Some(Lifecycle::Running), _) if self.is_cut_off => {
                 Action::Pause
             }
-            // The exit of the target returns the guest to the source.
+            // Stop a hung migration target. Its exit makes the guest fall back to the source.
             (Some(Incoming | Loading), Some(_), _) if self.is_unresponsive => Action::Stop,
             _ if self.is_cut_off || self.is_unresponsive => return None,
 
             (Some(Active), Some(Paused(ByUs | PauseReason::Outgoing)), _) => Action::Resume,
             (Some(Active), Some(Paused(IoError)), _) => Action::RetryDisk,
-            // A guest arrives in the state in which it left.
+            // A migrated guest arrives in the state that it had on the source, so each of these pauses means that it is
+            // loaded.
             (
                 Some(Loading),
                 Some(Paused(ByUs | PauseReason::Outgoing | IoError | PauseReason::Asleep)),

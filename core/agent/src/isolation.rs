@@ -1,8 +1,8 @@
 //! Finds the guests that an isolated host must pause before other hosts can restart them.
 //!
-//! The storage already rejects the I/O of a VM's old process. Without the pause, however, the old and the restarted
-//! guest would both be visible on the network. The end of its lease would freeze the old one too, but only QEMU's own
-//! pause stops the guest's timers.
+//! The storage already rejects the I/O of a VM's old process. Without the pause, however, the old and the restarted guest
+//! would both be visible on the network. The watchdog would also freeze the old guest when its lease ends, but only QEMU's
+//! own pause stops the guest's timers.
 
 use crate::PLAN_INTERVAL;
 use alloc::collections::BTreeMap;

@@ -11,7 +11,7 @@ pub struct HostFeatures {
     pub kvm: bool,
     /// True if the host's kernel has vhost-net.
     pub vhost: bool,
-    /// True if a process cannot reach the host's loopback. Otherwise its built-in network reaches nothing.
+    /// True if the host keeps VM processes from reaching its loopback. If false, QEMU's built-in network is isolated.
     pub guards_loopback: bool,
     /// Path of the UEFI firmware.
     pub uefi_code: &'static str,
@@ -43,8 +43,10 @@ pub(crate) fn medium(map: &ClusterMap, vm: &Vm, drive: usize) -> Medium {
 pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId) -> Launch {
     let incoming = vm.run.is_none_or(|run| run.process != process);
     let process = process.0;
-    // The export has the ID of the volume, because its name may change while the process runs.
+
+    // Name the export by the volume's ID, because the volume may be renamed while the process runs.
     let export = |volume: VolumeId| format!("={}@{}.{process}", volume.0, vm.name);
+
     // Omit devices that are being detached, unless this process is a migration target. The migrating guest
     // still has them.
     let stays = |detaching: bool| !detaching || incoming;
@@ -57,10 +59,12 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
         physical_block_size: Some(vm.spec.settings.physical_block_size),
         reports_errors: map.may_have_unreadable_blocks(disk.volume),
     };
+
     let interface = |interface: &Growing<Interface>| {
         launch_interface(map, host, ProcessId(process), interface.slot, interface)
             .with_queues_for(vm.spec.settings.cpus)
     };
+
     let spec = &*vm.spec;
     let launch = Launch {
         name: vm.name.clone(),
@@ -91,6 +95,7 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
         vhost: host.vhost,
         cpu: vm.cpu.model.clone().map(|model| (model, vm.cpu.flags.iter().cloned().collect())),
     };
+
     Launch { boot: boot_order(&spec.settings.boot, &launch), ..launch }
 }
 

@@ -1,4 +1,4 @@
-//! Leases, which keep a guest from running beside its successor (docs/decisions/0073).
+//! Leases, which keep a guest from running on after its VM was restarted elsewhere (docs/decisions/0073).
 //!
 //! The daemon renews each process's lease while no other host can be about to restart its VM. The watchdog, a process
 //! that outlives the daemon, freezes a guest whose lease has ended. Only the leader's newest map begins a lease.
@@ -13,7 +13,8 @@ use holdfast_types::{Duration, HostId, ProcessId, Time};
 
 /// Interval between calls of [`Leases::renew`].
 pub const RENEW_INTERVAL: Duration = Duration::from_millis(500);
-/// Time by which a lease ends before a successor may start. It covers an old heartbeat and a late watchdog.
+/// Time between the end of a lease and the earliest restart of the VM elsewhere. It allows for an old heartbeat and a late
+/// watchdog.
 const MARGIN: Duration = Duration(HEARTBEAT_TIMEOUT.0 + Duration::from_secs(1).0);
 
 /// Returns the length of a finite lease.
@@ -45,7 +46,8 @@ impl Leases {
         self.ends.keys().copied()
     }
 
-    /// Renews the leases that are safe. Returns true if a process needs [`Leases::grant`].
+    /// Renews the lease of each VM that no other host can be about to restart. Returns true if a process needs
+    /// [`Leases::grant`].
     pub fn renew(&mut self, now: Time, map: &ClusterMap, contact: &Contact) -> bool {
         let assigned = assigned_processes(map, self.host);
         self.ends.retain(|_, end| now < *end);
@@ -75,8 +77,11 @@ impl Leases {
         self.ends.values_mut().for_each(|end| *end = (*end).max(self.extended_until));
     }
 
-    /// Returns the report that the former leases have ended, if the map waits for it. The watchdog must have the result
-    /// of a renewal with this map. It keeps an earlier daemon's lease for each process that has none here.
+    /// Returns the command that confirms that the former leases have ended, if the map waits for that. The watchdog must
+    /// already have the result of a renewal with this map.
+    ///
+    /// Returns `None` while a process has no lease from this daemon, because the watchdog then keeps the earlier daemon's
+    /// lease.
     pub fn confirmation(&self, map: &ClusterMap) -> Option<Command> {
         map.hosts
             .get(&self.host)
@@ -102,7 +107,7 @@ impl Deadline {
     /// The deadline of a process that has not had a lease.
     pub const PASSED: Self = Self(Time(0));
 
-    /// Takes the result of [`Leases::end`].
+    /// Sets the deadline to the result of [`Leases::end`]. `None` keeps the current deadline.
     pub fn update(&mut self, end: Option<Time>) {
         self.0 = end.unwrap_or(self.0);
     }

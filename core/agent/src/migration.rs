@@ -53,8 +53,8 @@ impl OutgoingMigration {
 
     /// Returns the bits per second at which the memory of the running guest may be sent, or `None` for no limit.
     ///
-    /// The migrations from one host share its limit equally, and so do those to one host. By default, that limit is half
-    /// of the speed of its link. `links` has these speeds for the source and the target, if they are known.
+    /// All migrations from one host share that host's limit equally, and so do all migrations to one host. By default, the
+    /// limit is half of the host's link speed. `links` has the speeds of the source and the target, if they are known.
     pub fn rate(&self, map: &ClusterMap, links: [Option<NonZeroU64>; 2]) -> Option<NonZeroU64> {
         let ends = |vm: &Vm| Some([vm.run.filter(|run| !run.loading_memory)?.host, vm.migration?.host]);
         let own = ends(map.vms.get(&self.vm)?)?;
@@ -67,7 +67,8 @@ impl OutgoingMigration {
         (0..own.len()).filter_map(share).min()
     }
 
-    /// Returns an adapter of the source that has other queues on the target, which could therefore not load the guest.
+    /// Returns an adapter whose number of queues on the source differs from that on the target. The target could not load
+    /// a guest with such an adapter.
     pub fn outdated_adapter<'a>(
         &self,
         map: &ClusterMap,
@@ -83,8 +84,8 @@ impl OutgoingMigration {
         Command::Vm(VmCommand::Switch { vm: self.vm, process: self.target.process })
     }
 
-    /// Returns the fence for each disk, given a map that includes the handover. Returns `None` if the target does not
-    /// own the disks in it. The rest of the memory must then not be sent.
+    /// Returns the fence for each disk, given a map that includes the handover. Returns `None` if the target does not own
+    /// the disks in that map. The rest of the memory must then not be sent.
     pub fn fences(&self, map: &ClusterMap) -> Option<Vec<(VolumeId, FenceTarget)>> {
         let vm = map.vms.get(&self.vm).filter(|vm| self.is_with_target(vm))?;
         let fence = |volume| {

@@ -26,7 +26,7 @@ impl Host {
     fn new() -> Self {
         let mut map = cluster(3, 3, 1);
         vms(&mut map, &["a"], 400);
-        // The VM's disk has one copy. Run it where that copy is not, so that it may be restarted elsewhere.
+        // The VM's disk has one copy. Run the VM on a host without that copy, so that it may be restarted elsewhere.
         let volume = map.vms[&VM].spec.disks[0].volume;
         assert!(map.segments_of(volume).all(|segment| segment.members[0].host != HOST));
         must_apply(&mut map, Command::Vm(VmCommand::Start { vm: VM, expect: None, host: HOST, now: CLOCK }));
@@ -71,7 +71,7 @@ impl Host {
         seconds.filter_map(execute).collect()
     }
 
-    /// Creates a second VM, and puts the two into an order.
+    /// Creates a second VM, and makes `second` start after `first`.
     fn add_order(&mut self, first: VmId, second: VmId) {
         vms(&mut self.map, &["b"], 400);
         let history = self.map.vms[&first].history;

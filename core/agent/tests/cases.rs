@@ -18,6 +18,7 @@ fn the_action_for_every_case_matches_the_snapshot() {
     let mut lives = vec![Lifecycle::Starting, Lifecycle::Running];
     lives.extend(pauses.map(Lifecycle::Paused));
     lives.extend([Lifecycle::Stopping(ExitReason::Stopped), Lifecycle::Ended(ExitReason::GuestPanicked)]);
+
     let columns = [
         (Running, false, false),
         (ShutDown, false, false),
@@ -25,9 +26,11 @@ fn the_action_for_every_case_matches_the_snapshot() {
         (Running, true, false),
         (Running, false, true),
     ];
+
     let line = |life: &str, cells: [String; 5]| {
         format!("  {life:<22}{}", cells.map(|cell| format!("{cell:<21}")).concat()).trim_end().to_owned()
     };
+
     let mut table = String::new();
     for role in roles.map(Some).into_iter().chain([None]) {
         let heading = ["to run", "to shut down", "to stop", "cut off", "unresponsive"].map(String::from);
@@ -38,6 +41,7 @@ fn the_action_for_every_case_matches_the_snapshot() {
             line("", heading)
         )
         .expect("a string grows");
+
         for life in [None].into_iter().chain(lives.iter().map(Some)) {
             let cells = columns.map(|(wanted, is_cut_off, is_unresponsive)| {
                 let action = Case { role, life, wanted, is_cut_off, is_unresponsive }.action();
@@ -48,6 +52,7 @@ fn the_action_for_every_case_matches_the_snapshot() {
                 .expect("a string grows");
         }
     }
+
     insta::assert_snapshot!(table);
 }
 

@@ -25,7 +25,7 @@ pub enum ErrorKind {
     NoBackup,
     /// The repository's storage failed, is full or is unreachable.
     Storage,
-    /// A listing has used up its time. This host keeps what it has downloaded, so a repeat gets further.
+    /// A listing has timed out. This host keeps what it has downloaded, so a retry gets further.
     Unfinished,
     /// The repository's content is missing or wrong.
     Damaged,

@@ -80,20 +80,21 @@ impl Disk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reading {
     Nothing,
-    /// A slice out of `count`. A pack's ID decides its slice, so `count` consecutive numbers cover all packs.
+    /// Slice `number` out of `count`. A pack's ID decides its slice, so `count` consecutive numbers cover all packs.
     Slice {
         number: u64,
         count: u64,
         /// The first four bytes of the lowest ID to read. Earlier checks have read the packs before it.
         from: u32,
-        /// Limit for the packs. The first one is read even if it is larger, so that every check advances.
+        /// Limit on the total size of the packs to read. The first pack is read even if it is larger, so that every check
+        /// advances.
         bytes_max: Option<u64>,
     },
     Everything,
 }
 
 impl Reading {
-    /// Returns true if it is the turn of the file whose ID begins with these four bytes.
+    /// Returns true if this check reads the file whose ID begins with the four bytes `start`.
     pub fn is_due(self, start: u32) -> bool {
         match self {
             Self::Nothing => false,
@@ -104,8 +105,8 @@ impl Reading {
         }
     }
 
-    /// Chooses among packs, which come in ascending order with the first four bytes of their IDs and their sizes.
-    /// Returns the chosen ones, and [`Findings::unread_from`].
+    /// Chooses the packs to read. `packs` must ascend, and gives the first four bytes of each ID and each size. Returns
+    /// the chosen packs, and the value for [`Findings::unread_from`].
     pub fn choose<T>(self, packs: impl Iterator<Item = (u32, u64, T)>) -> (Vec<T>, Option<u32>) {
         let (from, bytes_max) = match self {
             Self::Slice { from, bytes_max, .. } => (from, bytes_max),
@@ -135,8 +136,8 @@ pub struct Findings {
     pub backups: Vec<String>,
     /// The IDs of all packs that are known to have wrong content.
     pub bad_packs: BTreeSet<String>,
-    /// The place at which the limit has ended the reading of a slice. `None` if the slice is finished.
+    /// The first four bytes of the ID of the first pack that the size limit left unread. `None` if the slice is finished.
     pub unread_from: Option<u32>,
-    /// The size of the packs that the reading has chosen.
+    /// Total size of the packs that the check has chosen to read.
     pub read_bytes: u64,
 }

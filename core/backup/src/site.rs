@@ -1,11 +1,11 @@
-//! The descriptions of whole clusters in a repository, and the choice of those that stay (docs/decisions/0116).
+//! The descriptions of whole clusters in a repository, and the choice of which to keep (docs/decisions/0116).
 
 use crate::{Backup, Error, Manifest};
 use alloc::{collections::BTreeMap, string::String, vec, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 const HOUR_SECONDS: u64 = 3600;
-/// For each length of a period, the number of periods whose last description stays.
+/// Pairs of a period's length in seconds and a count. The last description of that many recent periods is kept.
 const KEPT_PERIODS: [(u64, usize); 3] =
     [(HOUR_SECONDS, 24), (24 * HOUR_SECONDS, 60), (30 * 24 * HOUR_SECONDS, 36)];
 const KEPT_LATEST: usize = 10;
@@ -19,7 +19,7 @@ pub struct StoredSite {
     pub version: u64,
     /// The time of the content, in seconds since 1970.
     pub created: u64,
-    /// The number of the cluster's last adoption in this repository. The latest adoption has the highest.
+    /// The number of the cluster's last adoption in this repository. Later adoptions have higher numbers.
     pub adoption: u64,
     /// The adopted clusters by their IDs, each with the time from which its backups are rejected.
     pub predecessors: BTreeMap<String, u64>,
@@ -27,12 +27,12 @@ pub struct StoredSite {
 }
 
 impl StoredSite {
-    /// Returns true if this cluster has taken the repository from the one with this ID and number of adoption.
+    /// Returns true if this cluster has taken the repository over from `cluster`, whose adoption number is `adoption`.
     pub fn has_replaced(&self, cluster: &str, adoption: u64) -> bool {
         self.predecessors.contains_key(cluster) && self.adoption > adoption
     }
 
-    /// Returns true if the backup is a predecessor's, from after the time to which the site was restored.
+    /// Returns true if a predecessor made the backup after the point in time to which the site was restored.
     pub fn has_rejected(&self, backup: &Backup) -> bool {
         self.predecessors.get(cluster_of(&backup.owner)).is_some_and(|from| backup.created >= *from)
     }
@@ -57,7 +57,7 @@ pub struct LatestBackup {
 pub struct Inventory {
     /// The latest readable description of each cluster.
     pub sites: Vec<StoredSite>,
-    /// The highest [`StoredSite::adoption`] of any time.
+    /// The highest [`StoredSite::adoption`] that the repository has ever had.
     pub last_adoption: u64,
     /// The latest backup of each owner. If a site has rejected it, the latest one before the rejection is here too.
     pub backups: Vec<LatestBackup>,
@@ -65,8 +65,10 @@ pub struct Inventory {
     pub unreadable: Vec<String>,
 }
 
-/// Returns, for the times of one cluster's descriptions from the newest to the oldest, whether each stays. The older
-/// ones serve a restore to the time before a break-in. Only counts decide, so a wrong clock displaces few.
+/// Returns whether to keep each of a cluster's descriptions, given their times from the newest to the oldest.
+///
+/// Old descriptions allow a restore to the time before a break-in. The rules count periods and ignore age, so a wrong
+/// clock displaces only a few descriptions.
 pub fn kept_sites(times: &[u64]) -> Vec<bool> {
     let mut kept = vec![false; times.len()];
     kept.iter_mut().take(KEPT_LATEST).for_each(|kept| *kept = true);

@@ -14,7 +14,7 @@ use crate::error::{Error, ErrorKind, Result};
 const SSH_PORT: u16 = 22;
 /// Default size of the unit of deduplication. Data on a disk does not shift, so fixed sizes suffice.
 pub const DEFAULT_CHUNK_BYTES: u64 = 1 << 20;
-/// Smallest chunk. The index of smaller ones would not fit into memory.
+/// Minimum size of a chunk. With smaller chunks, the repository's index would not fit into memory.
 const CHUNK_BYTES_MIN: u64 = 64 << 10;
 /// Lowest bandwidth limit, at which a pack is still sent before its request times out.
 const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
@@ -45,15 +45,17 @@ pub struct Options {
     pub bytes_per_second: Option<u64>,
     /// Unit of deduplication. It applies only when a repository is created.
     pub chunk_bytes: Option<u64>,
-    /// Time from the opening after which a listing that fills the cache ends with [`ErrorKind::Unfinished`].
+    /// Timeout, counted from opening the repository, for a listing that fills the cache. The listing then ends with
+    /// [`ErrorKind::Unfinished`].
     pub listing_seconds: Option<u64>,
-    /// The ID of the cluster that uses the repository, and the number of its adoption. A replaced one changes nothing.
+    /// The ID of the cluster that uses the repository, and the number of its adoption. A cluster that another has replaced
+    /// may not change the repository.
     pub user: Option<(String, u64)>,
     /// The key that an earlier job has unlocked.
     pub unlocked: Option<UnlockedKey>,
 }
 
-/// A repository's master key. It saves a job the derivation from the password, which is slow on purpose.
+/// A repository's master key. A job that has it need not derive it from the password, which is slow on purpose.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnlockedKey {
     /// The hash of the key file and the password that gave this key. A change of either demands a new derivation.

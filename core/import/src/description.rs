@@ -6,7 +6,7 @@ use holdfast_settings::{BootDevice, DiskBus, InterfaceModel, mac_text};
 
 /// Maximum number of devices of a VM. It bounds memory; the cluster allows fewer.
 pub(crate) const MAX_DEVICES: usize = 256;
-/// Maximum length of a list for the operator.
+/// Maximum number of entries in a list that is shown to the operator.
 const MAX_LISTED: usize = 64;
 
 /// The format of a descriptor.
@@ -130,12 +130,12 @@ pub(crate) enum Link {
         vlan: Option<u16>,
         trunk: Option<String>,
     },
-    /// Only the operator can tell.
+    /// The source gives no hint, so the operator must choose the network.
     Unknown,
 }
 
 impl Description {
-    /// Makes all text safe to show, and refuses what no format may state.
+    /// Makes all text safe to show, and refuses a description that is invalid in every format.
     pub(crate) fn checked(mut self, name: &str) -> Result<Self, Refusal> {
         if self.memory == 0 {
             return Err(Refusal::malformed("it does not say how much memory it has"));
@@ -156,7 +156,7 @@ impl Description {
     }
 }
 
-/// Removes repetitions from a list of left-out things, and counts those that exceed the limit.
+/// Removes repetitions from a list of left-out things, and replaces the entries beyond the limit by their number.
 pub(crate) fn shorten(list: &mut Vec<String>) {
     list.dedup();
     if list.len() > MAX_LISTED {

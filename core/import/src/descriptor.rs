@@ -3,7 +3,7 @@
 use crate::{Description, Refusal, libvirt, ovf, printable, text, vmx, xml};
 use alloc::{collections::BTreeMap, string::String, vec, vec::Vec};
 
-/// A VM in a descriptor. Its refusal does not affect the other VMs of a collection.
+/// A VM in a descriptor. If this VM is refused, the other VMs of a collection can still be imported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     /// The name in the source, which may be empty.

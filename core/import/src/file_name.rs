@@ -1,11 +1,11 @@
-//! The only way in which a descriptor can name a file.
+//! File names in descriptors, which are confined to the source's folder.
 
 use crate::Refusal;
 use crate::text::is_unprintable;
 use alloc::{format, string::String};
 use core::fmt;
 
-/// The limit of Linux file systems.
+/// Maximum length of a file name on Linux file systems.
 const MAX_BYTES: usize = 255;
 
 /// The name of a file directly in the source's folder. The file may still be a symbolic link.
@@ -28,7 +28,7 @@ impl FileName {
         Ok(Self(name.into()))
     }
 
-    /// Accepts also an absolute path in `folder`, which is the real path of the source's folder, or empty.
+    /// Accepts a plain name, or an absolute path in `folder`. `folder` is the real path of the source's folder, or empty.
     ///
     /// The whole path must match: ESXi gives a disk on a second datastore the same folder and name as the first disk.
     pub fn in_folder(text: &str, folder: &str) -> Result<Self, Refusal> {

@@ -26,11 +26,13 @@ fn describe(domain: Node<'_>) -> Result<Description, Refusal> {
             "import only the types kvm and qemu",
         ));
     }
+
     let os = child(domain, "os");
     let architecture = os.and_then(|os| attribute(os, "type", "arch"));
     if let Some(other) = architecture.filter(|name| !["x86_64", "i686"].contains(name)) {
         return Err(Refusal::not_x86(other));
     }
+
     let devices = child(domain, "devices").ok_or_else(|| Refusal::malformed("it has no devices"))?;
     if children(domain, "devices").count() > 1 {
         return Err(Refusal::malformed("it has several lists of devices"));
@@ -38,17 +40,20 @@ fn describe(domain: Node<'_>) -> Result<Description, Refusal> {
     if domain.descendants().count() > MAX_NODES || children(devices, "disk").count() > MAX_DEVICES {
         return Err(Refusal::too_many_devices());
     }
+
     let (disks, drives): (Vec<_>, Vec<_>) = children(devices, "disk").partition(is_hard_disk);
     let media = drives.into_iter().filter(|drive| child(*drive, "source").is_some());
     let mut left_out = Vec::from_iter(
         media.map(|it| format!("{}, which is a {}", label(it), it.attribute("device").unwrap_or_default())),
     );
     left_out.extend(left_out::list(domain));
+
     let guest = guest(domain);
     let usual = if guest == Guest::Other { "utc" } else { "localtime" };
     if let Some(offset) = attribute(domain, "clock", "offset").filter(|offset| *offset != usual) {
         left_out.push(format!("its clock offset {offset}; Windows gets local time, and other guests UTC"));
     }
+
     let loader = os.and_then(|os| child(os, "loader"));
     Ok(Description {
         format: Format::Libvirt,
@@ -85,7 +90,8 @@ fn guest(domain: Node<'_>) -> Guest {
     }
 }
 
-/// Returns whether Secure Boot is enforced, if the XML shows it. A capable firmware enforces nothing without keys.
+/// Returns whether Secure Boot is enforced, or `None` if the XML does not show it. Firmware that supports Secure Boot
+/// enforces nothing unless it has keys.
 fn secure_boot(os: Node<'_>) -> Option<bool> {
     let feature = |name| {
         let found = entries(os, "firmware", "feature").find(|it| it.attribute("name") == Some(name));
@@ -168,6 +174,7 @@ fn disk<'a>(devices: Node<'a>, disk: Node<'a>) -> Result<Disk, Refusal> {
     };
     let has = |element: &str| disk.descendants().any(|node| node.has_tag_name(element));
     let path = |of| attribute(of, "source", "file").or(attribute(of, "source", "dev"));
+
     if has("encryption") {
         return Err(refusal("is encrypted by QEMU", "decrypt it with `qemu-img convert`"));
     }
@@ -180,15 +187,18 @@ fn disk<'a>(devices: Node<'a>, disk: Node<'a>) -> Result<Disk, Refusal> {
     if let Some(base) = child(disk, "backingStore").and_then(path) {
         return Err(refusal(&format!("depends on another file: {base}"), "join them with `virsh blockpull`"));
     }
+
     let path = path(disk)
         .filter(|path| !path.contains(is_unprintable))
         .ok_or_else(|| refusal("is neither a file nor a device of this host", "copy it to a file"))?;
+
     let implied = if name.starts_with("vd") { "virtio" } else { "an unknown bus" };
     let bus = attribute(disk, "target", "bus").unwrap_or(implied);
     let index = attribute(disk, "address", "controller").unwrap_or("0");
     let controller = children(devices, "controller").find(|it| {
         bus == "scsi" && it.attribute("type") == Some(bus) && it.attribute("index").unwrap_or("0") == index
     });
+
     let rank = |text: &str| {
         text.parse().map_err(|_| Refusal::malformed(format!("{name} has the invalid boot order {text:?}")))
     };

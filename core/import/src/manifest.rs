@@ -24,7 +24,7 @@ pub struct Checksum {
 pub struct Manifest(BTreeMap<FileName, Checksum>);
 
 impl Manifest {
-    /// Refuses any line that it does not understand, because its file would go unchecked.
+    /// Parses a manifest. Refuses any unknown line, because the file that the line names would go unchecked.
     pub fn parse(bytes: &[u8]) -> Result<Self, Refusal> {
         let text = text::decode(bytes)?;
         let mut files = BTreeMap::new();

@@ -22,7 +22,7 @@ struct Package<'a> {
     disks: BTreeMap<&'a str, Node<'a>>,
     /// The default values of the properties.
     properties: BTreeMap<&'a str, &'a str>,
-    /// The default among the sizes in which an appliance can be deployed.
+    /// The ID of the default deployment option. An appliance may offer several, such as small and large.
     configuration: Option<&'a str>,
 }
 
@@ -35,6 +35,7 @@ pub(crate) fn read(envelope: Node<'_>) -> Result<Vec<Found>, Refusal> {
             format!("export between 1 and {MAX_SYSTEMS}, as OVF 1.0 or later"),
         ));
     }
+
     let options = || entries(envelope, "DeploymentOptionSection", "Configuration");
     let default = options().find(|it| own(*it, "default").is_some_and(vmware::is_true)).or(options().next());
     let package = Package {
@@ -50,12 +51,14 @@ pub(crate) fn read(envelope: Node<'_>) -> Result<Vec<Found>, Refusal> {
         properties: all("Property").filter_map(|it| own(it, "key").zip(own(it, "value"))).collect(),
         configuration: default.and_then(|it| own(it, "id")),
     };
-    let mut common = package.unused_files(&systems);
+
+    let mut left_out_of_all = package.unused_files(&systems);
     let chosen = package.configuration.filter(|_| options().count() > 1);
-    common.extend(chosen.map(|id| printable(&format!("its deployment options other than {id}"))));
+    left_out_of_all.extend(chosen.map(|id| printable(&format!("its deployment options other than {id}"))));
+
     let found = |system: &Node<'_>| {
         let description = system::read(&package, *system).map(|mut vm| {
-            vm.left_out.splice(..0, common.iter().cloned());
+            vm.left_out.splice(..0, left_out_of_all.iter().cloned());
             vm.left_out.extend(start_order(*system).filter(|_| systems.len() > 1));
             vm
         });
@@ -113,7 +116,7 @@ fn bytes(quantity: &str, unit: &str) -> Result<u64, Refusal> {
 }
 
 impl<'a> Package<'a> {
-    /// Returns the devices of a VM in the default configuration, without the limits of ranges.
+    /// Returns the devices of a VM in the default configuration. Skips items that only state a minimum or a maximum.
     fn items(&self, system: Node<'a>) -> impl Iterator<Item = Node<'a>> {
         let applies = |names: &str| {
             names.is_empty()
@@ -159,11 +162,13 @@ impl<'a> Package<'a> {
         if children(item, "HostResource").count() > 1 {
             return Err(Refusal::malformed(format!("{label} names several disks")));
         }
+
         let disk = match reference(resource) {
             Some(("disk", id)) => Some(*self.disks.get(id).ok_or_else(missing)?),
             Some(("file", _)) => None,
             _ => return Err(missing()),
         };
+
         let stated = |name| own(disk?, name).filter(|value| !value.is_empty());
         if disk.is_some_and(|disk| disk.has_tag_name("SharedDisk")) {
             return Err(Refusal::shared(label));
@@ -174,9 +179,11 @@ impl<'a> Package<'a> {
                 "export the virtual machine with whole disks, not with delta disks",
             ));
         }
+
         let property = |text: &str| self.properties.get(text.strip_prefix("${")?.strip_suffix('}')?).copied();
         let unit = stated("capacityAllocationUnits").unwrap_or("byte");
         let capacity = stated("capacity").map(|it| bytes(property(it).unwrap_or(it), unit)).transpose()?;
+
         let Some(id) = self.file_id(item) else {
             let is_blank = stated("populatedSize").is_none_or(|size| size == "0");
             return capacity
@@ -184,6 +191,7 @@ impl<'a> Package<'a> {
                 .map(|capacity| DiskSource::Blank { capacity })
                 .ok_or_else(missing);
         };
+
         let file = *self.files.get(id).ok_or_else(missing)?;
         let length = |name| own(file, name).map(|text| number(text, "bytes")).transpose();
         let format = stated("format").unwrap_or_default().to_ascii_lowercase();

@@ -7,9 +7,9 @@ use crate::{Choice, Description, Disk, DiskSource, Interface, Refusal};
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use holdfast_settings::{DiskBus, HOST_CPU, InterfaceModel, QEMU_BLOCK_SIZE, USER_NETWORK, VmSettingsPatch};
 
-/// Maximum length of a proposed name. The cluster must allow as much.
+/// Maximum length of a proposed name. It must not exceed the cluster's limit for names.
 pub const MAX_NAME_CHARS: usize = 63;
-/// Maximum length of a note. The cluster must allow as much.
+/// Maximum length of a note. It must not exceed the cluster's limit for notes.
 pub const MAX_NOTE_BYTES: usize = 1000;
 const MIB: u64 = 1 << 20;
 
@@ -78,7 +78,7 @@ pub struct Differences {
     pub changed: Vec<String>,
     /// Changes to make in the guest while it still runs on its old hardware.
     pub preparations: Vec<String>,
-    /// The frames that the ports drop, with the command that allows them.
+    /// Sentences about the frames that the VM's network ports drop, with the commands that allow them.
     pub filtered: Vec<String>,
     /// The label of the disk that boots, if that is not the first disk.
     pub boot_disk: Option<String>,
@@ -93,12 +93,14 @@ pub fn plan(vm: &Description, choices: &Choices, networks: &[Network]) -> Result
         )
         .needing(Choice::Name)
     })?;
+
     if let Some(extra) =
         choices.networks_in_order.get(vm.interfaces.len()).filter(|_| !vm.interfaces.is_empty())
     {
         let what = format!("it has no interface for the network {extra}");
         return Err(Refusal::new(what, "name one network for each interface").needing(Choice::Networks));
     }
+
     let interface = |(position, old): (usize, &Interface)| {
         Ok(PlannedInterface {
             network: choices.network_for(position, old, networks)?,
@@ -111,6 +113,7 @@ pub fn plan(vm: &Description, choices: &Choices, networks: &[Network]) -> Result
             down: old.down,
         })
     };
+
     let settings = settings(vm, &choices.settings);
     let uefi = settings.uefi == Some(true);
     let mut plan = Plan {
@@ -122,6 +125,7 @@ pub fn plan(vm: &Description, choices: &Choices, networks: &[Network]) -> Result
         settings,
         differences: Differences::default(),
     };
+
     plan.differences = advice::differences(vm, &plan);
     if vm.interfaces.is_empty() && choices.networks.len() + choices.networks_in_order.len() > 0 {
         let unused = "the chosen networks, because it has no interface; `holdfast vm interface add` adds one";
@@ -151,6 +155,7 @@ impl Choices {
         if let Some(chosen) = by_mac.or(self.networks.get(old)).or(self.networks_in_order.get(position)) {
             return Ok(chosen.clone());
         }
+
         let mut hint = format!("choose one from `holdfast network ls` with `networks` \"{old}=NETWORK\"");
         let found = match &interface.link {
             Link::Nat => return Ok(USER_NETWORK.into()),
@@ -169,13 +174,15 @@ impl Choices {
                 networks.iter().find(|it| (&it.bridge, &it.vlan, &it.trunk) == (bridge, vlan, trunk))
             }
         };
+
         let refusal =
             || Refusal::new(format!("no network corresponds to \"{old}\""), hint).needing(Choice::Networks);
         found.map(|network| network.name.clone()).ok_or_else(refusal)
     }
 }
 
-/// States the firmware and the TPM even if they are off, because a new Windows VM would get them by default.
+/// Returns the new VM's settings. Sets the firmware and the TPM even if they are off, because a new Windows VM would
+/// otherwise get UEFI and a TPM by default.
 fn settings(vm: &Description, chosen: &VmSettingsPatch) -> VmSettingsPatch {
     let cpus = chosen.cpus.unwrap_or(vm.cpus);
     let uefi = chosen.uefi.unwrap_or(vm.uefi);
@@ -201,8 +208,8 @@ fn boot_disk(vm: &Description) -> Option<&Disk> {
     vm.disks.iter().min_by_key(|disk| (disk.boot_order.is_none(), disk.boot_order))
 }
 
-/// Moves all disks off the boot disk's bus if the firmware cannot read it. They thus keep their order, and the boot
-/// loader still finds a second disk.
+/// Plans the disks. If the firmware cannot boot from the boot disk's bus, all disks on that bus move to another. They thus
+/// keep their order, and the boot loader still finds a second disk.
 fn disks(vm: &Description, chosen: Option<DiskBus>, uefi: bool) -> Vec<PlannedDisk> {
     let boot_bus = boot_disk(vm).map(|disk| &disk.bus);
     let planned = |disk: &Disk| {

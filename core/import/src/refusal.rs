@@ -10,7 +10,7 @@ pub struct Refusal {
     pub what: String,
     /// The operator's next step.
     pub hint: String,
-    /// The choice that ends the refusal. `None` means that the source must change.
+    /// The choice with which the operator can resolve the refusal. `None` means that the source must change.
     pub choice: Option<Choice>,
 }
 

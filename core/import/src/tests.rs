@@ -32,7 +32,7 @@ fn interfaces(plan: &Plan) -> Vec<String> {
     plan.interfaces.iter().map(|it| format!("{} {} {}", it.network, it.model.name(), mac(it))).collect()
 }
 
-/// Returns UEFI, Secure Boot, TPM and Windows, which must all be stated.
+/// Returns the settings for UEFI, Secure Boot, TPM and Windows. The plan must set all four.
 fn switches(Plan { settings, .. }: &Plan) -> [bool; 4] {
     [settings.uefi, settings.secure_boot, settings.tpm, settings.windows].map(Option::unwrap)
 }
@@ -62,6 +62,7 @@ fn a_vm_from_esxi_keeps_its_hardware_and_the_rest_is_reported() {
     );
     assert_eq!(interfaces(&vm), ["dmz vmxnet3 00:50:56:80:00:01", "lan pcnet 00:50:56:00:00:02"]);
     assert!(!vm.interfaces[0].down && vm.interfaces[1].down);
+
     assert_says(&vm.differences.left_out, &["former.vmdk", "setup.iso", "pcipassthru0", "UEFI variables"]);
     assert_says(
         &vm.differences.changed,
@@ -113,6 +114,7 @@ fn each_vm_of_a_collection_gets_its_own_disks() {
     assert_eq!((file.is_gzip, file.chunk_size), (true, Some(400)));
     assert_eq!(db.disks[1].source, DiskSource::Blank { capacity: 4096 });
     assert_eq!(interfaces(&db), ["lan e1000 new"]);
+
     assert_says(
         &db.differences.left_out,
         &["spare.vmdk", "setup.iso", "Sound", "start order", "properties", "small"],
@@ -155,6 +157,7 @@ fn a_doubtful_source_is_refused_with_its_reason() {
     let vmx_with = |line: &str| format!("{VMX}{line}");
     let vdb_with = |element: &str| XML.replace("bus='virtio'/>", &format!("bus='virtio'/>{element}"));
     let attributes = |start: &str| String::from_iter((0..600).map(|number| format!(" {start}{number}='a'")));
+
     for (text, why) in [
         (VMX.replace("ds1", "ds2"), "outside the folder"),
         (VMX.replace("fast", "..|2Ffast"), "outside the folder"),

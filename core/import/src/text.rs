@@ -51,7 +51,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Refusal> {
     Ok(declared_encoding(bytes)?.decode(bytes).0)
 }
 
-/// Parses a number. `what` completes "is not a number of".
+/// Parses a number. The error message ends with "is not a number of" and `what`.
 pub(crate) fn number<T: FromStr>(text: &str, what: &str) -> Result<T, Refusal> {
     text.trim().parse().map_err(|_| Refusal::malformed(format!("{text:?} is not a number of {what}")))
 }
@@ -71,7 +71,7 @@ fn hex_byte(digits: &[u8]) -> Option<u8> {
     Some(byte[0])
 }
 
-/// Replaces each `mark` that two hexadecimal digits follow by their byte.
+/// Decodes escapes: replaces `mark` and the two hexadecimal digits after it by the byte that the digits denote.
 pub(crate) fn unescape(text: &str, mark: u8, encoding: &'static Encoding) -> String {
     let mut result = String::new();
     let mut escaped = Vec::new();

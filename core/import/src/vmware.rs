@@ -24,7 +24,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// Gives `vm` its disks in the order of their addresses, and says so if the boot disk is a guess.
+/// Gives `vm` its disks in the order of their addresses. Adds a note for the operator if the boot disk is a guess.
 pub(crate) fn attach(vm: &mut Description, mut disks: Vec<(Address, Disk)>) {
     disks.sort_by_key(|(at, _)| {
         (CONTROLLERS.iter().position(|kind| *kind == at.kind), at.controller, at.unit)
@@ -78,7 +78,7 @@ pub(crate) fn is_true(value: &str) -> bool {
     ["true", "yes", "1"].iter().any(|on| value.eq_ignore_ascii_case(on))
 }
 
-/// Returns true for UEFI. A guess would leave a guest that does not boot.
+/// Returns true for UEFI. Refuses an unknown firmware, because a wrong guess would leave a guest that does not boot.
 pub(crate) fn is_uefi(firmware: Option<&str>) -> Result<bool, Refusal> {
     match &*firmware.unwrap_or("bios").to_ascii_lowercase() {
         "bios" => Ok(false),

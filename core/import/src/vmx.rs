@@ -28,7 +28,7 @@ pub(crate) fn read(text: &str, encoding: &'static Encoding, folder: &str) -> Res
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        // The line is not quoted, because it may hold a password.
+        // The error does not quote the line, because it may hold a password.
         let (key, value) = setting(line)
             .ok_or_else(|| Refusal::malformed(format!("line {number} is damaged or incomplete")))?;
         let value = unescape(value, b'|', encoding);
@@ -78,6 +78,7 @@ impl Vmx {
 
     fn describe(&self, folder: &str) -> Result<Description, Refusal> {
         self.check_state()?;
+
         let guest = Guest::named(self.get("guestos").unwrap_or_default());
         let version = self.get("virtualhw.version").and_then(|text| text.parse().ok()).unwrap_or(0);
         let smbios = self.get("acpi.smbiosversion2.7").map(vmware::is_true);
@@ -87,6 +88,7 @@ impl Vmx {
             "cdrom" => Some(BootDevice::Cdrom),
             other => other.starts_with("ethernet").then_some(BootDevice::Network),
         };
+
         let mut vm = Description {
             format: Format::Vmx,
             annotation: self.get("annotation").unwrap_or_default().into(),
@@ -105,8 +107,10 @@ impl Vmx {
             is_from_vmware: true,
             ..Description::default()
         };
+
         self.add_devices(&mut vm, folder)?;
         vmware::note_features(&mut vm, |key| self.is_on(key));
+
         if self.get("cleanshutdown").is_some_and(|value| !vmware::is_true(value)) {
             vm.changed.push(
                 "VMware recorded no clean power-off. Files that were copied while it ran are damaged.".into(),
@@ -143,6 +147,7 @@ impl Vmx {
         if devices.len() > MAX_DEVICES {
             return Err(Refusal::too_many_devices());
         }
+
         let mut disks = Vec::new();
         let mut interfaces = Vec::new();
         for device in devices {
@@ -160,6 +165,7 @@ impl Vmx {
                 vm.left_out.extend(self.other_device(device));
             }
         }
+
         interfaces.sort_by_key(|(number, _)| *number);
         vm.interfaces = interfaces.into_iter().map(|(_, interface)| interface).collect();
         vmware::attach(vm, disks);
@@ -181,12 +187,14 @@ impl Vmx {
             vm.left_out.extend(image.map(|file| format!("the CD-ROM {file} in {device}")));
             return Ok(None);
         }
+
         if !["disk", "plaindisk"].contains(&&*kind) && !kind.ends_with("-harddisk") {
             return Err(Refusal::new(
                 format!("{device} is a raw device of the host ({kind})"),
                 "convert it to a virtual disk in VMware, or remove it",
             ));
         }
+
         let controller = format!("{}{}", at.kind, at.controller);
         if [self.of(device, "sharing"), self.of(&controller, "sharedbus")]
             .into_iter()
@@ -195,14 +203,17 @@ impl Vmx {
         {
             return Err(Refusal::shared(device));
         }
+
         if let Some(log) = self.of(device, "redo") {
             return Err(Refusal::new(
                 format!("{device} has changes in the redo log {log}"),
                 "power it off in VMware, and commit or discard the changes",
             ));
         }
+
         vmware::note_mode(vm, at, self.of(device, "mode").unwrap_or_default());
         let file = file.ok_or_else(|| Refusal::malformed(format!("{device} names no file")))?;
+
         let model = if at.kind == "scsi" { self.of(&controller, "virtualdev") } else { None };
         let mut ranks = (1..).zip(self.get("bios.hddorder").unwrap_or_default().split(',').take(MAX_DEVICES));
         Ok(Some(Disk {
@@ -218,7 +229,7 @@ impl Vmx {
 
     fn interface(&self, device: &str) -> Result<Interface, Refusal> {
         let get = |key| self.of(device, key);
-        // The address that does not apply often stays in the file.
+        // A file often has both a static and a generated address. `addresstype` tells which one applies.
         let mac = match get("addresstype") {
             Some(kind) if !kind.eq_ignore_ascii_case("static") => get("generatedaddress").or(get("address")),
             _ => get("address").or(get("generatedaddress")),

@@ -6,9 +6,9 @@ use roxmltree::{Document, ParsingOptions};
 
 /// Maximum number of elements and texts in a document. It bounds memory.
 const MAX_NODES: u32 = 200_000;
-/// Maximum number of attributes of one element. The parser's effort grows with its square.
+/// Maximum number of attributes of one element. The parser's effort grows with the square of that number.
 const MAX_ATTRIBUTES: usize = 512;
-/// Maximum number of different namespace prefixes, for the same reason.
+/// Maximum number of different namespace prefixes. The parser's effort grows with the square of that number.
 const MAX_PREFIXES: usize = 64;
 
 pub(crate) type Node<'a> = roxmltree::Node<'a, 'a>;

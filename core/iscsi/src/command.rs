@@ -195,7 +195,7 @@ impl Tasks {
         removed
     }
 
-    /// Abandons a request. Returns false if it is no block request, or was abandoned before.
+    /// Abandons a request. Returns false if it is not a block request, or was already abandoned.
     fn abandon(&mut self, tag: u64) -> bool {
         let abandons =
             self.requests.get_mut(&tag).is_some_and(|request| core::mem::take(&mut request.abandonable));
@@ -223,7 +223,7 @@ fn writes(request: &Work) -> bool {
 
 /// Returns the number of bytes that a request counts against the in-flight limit.
 fn cost(request: &Work) -> usize {
-    // The response to PERSISTENT RESERVE IN has a length of 16 bits.
+    // Charge a reservation request for the longest response to PERSISTENT RESERVE IN, whose length field has 16 bits.
     let Work::Block(request) = request else { return usize::from(u16::MAX) };
     let bytes = match request {
         BlockRequest::Read { len, .. } => *len as usize,
@@ -247,6 +247,7 @@ impl FullFeature {
         if self.tasks.len() >= QUEUE_DEPTH as usize + IMMEDIATE_COMMANDS {
             return self.reject(&pdu.header, RejectReason::TooManyImmediate, out);
         }
+
         let flags = pdu.header.flags();
         let about = CommandInfo {
             lun: pdu.header.lun(),
@@ -259,6 +260,7 @@ impl FullFeature {
         if let Err(sense) = self.unsolicited_data_is_agreed(&pdu, about) {
             return self.respond(tag, about, Response::check(sense), out);
         }
+
         let mut bytes = [0; 16];
         bytes.copy_from_slice(&pdu.header.0[32..48]);
         let unit = self.target.as_mut().and_then(|target| FullFeature::unit(target, exports));
@@ -266,6 +268,7 @@ impl FullFeature {
             Some((unit, attentions)) => execute(&Cdb(bytes), Lun::from_bytes(about.lun), unit, attentions),
             None => Step::check(Sense::illegal(SenseCode::LOGICAL_UNIT_NOT_SUPPORTED)),
         };
+
         let final_data = flags & FINAL != 0;
         match step {
             Step::NeedData { bytes, task } => match task.check_transfer_length(about.expected) {
@@ -277,6 +280,7 @@ impl FullFeature {
             },
             step => self.step(tag, about, 0, step, exports, out),
         }
+
         self.start_queued(exports, out);
     }
 
@@ -369,7 +373,7 @@ impl FullFeature {
         self.send_request(None, Work::Reservations(ReservationRequest::Change(change)), 0, out);
     }
 
-    /// Returns the request's tag, or `None` in a discovery session.
+    /// Sends a request to the volume. Returns the request's tag, or `None` in a discovery session.
     fn send_request(
         &mut self,
         task_tag: Option<u32>,
@@ -399,17 +403,20 @@ impl FullFeature {
                 self.tasks.waiting.pop_front();
                 continue;
             };
-            let more = match &task.state {
+
+            let extra_bytes = match &task.state {
                 State::Ready { request, .. } => cost(request).saturating_sub(task.reserved),
                 State::Receiving(receiving) => receiving.missing() as usize,
                 State::Running { .. } => 0,
             };
-            if !self.tasks.admits(more) {
+            if !self.tasks.admits(extra_bytes) {
                 self.tasks.table.insert(tag, task);
                 return;
             }
+
             self.tasks.waiting.pop_front();
-            self.tasks.reserve(&mut task, more);
+            self.tasks.reserve(&mut task, extra_bytes);
+
             let solicits = match &mut task.state {
                 State::Receiving(receiving) => {
                     receiving.solicit();
@@ -419,6 +426,7 @@ impl FullFeature {
                 State::Ready { .. } | State::Running { .. } => false,
             };
             self.tasks.table.insert(tag, task);
+
             if solicits {
                 self.continue_receiving(tag, exports, out);
             } else {

@@ -40,6 +40,7 @@ impl FullFeature {
         out: &mut Vec<SessionOutput>,
     ) {
         self.open_window();
+
         let (flag, residual) = residual(about, &response);
         let sent = if about.reads { response.data_bytes().min(about.expected as usize) } else { 0 };
         let mut header;
@@ -47,6 +48,7 @@ impl FullFeature {
         if sent > 0 && response.status == Status::Good {
             return self.data_in(tag, about, response, (sent, flag, residual), out);
         }
+
         header = Header::new(response::SCSI_RESPONSE);
         header.0[1] |= flag;
         header.0[3] = response.status as u8;
@@ -54,12 +56,14 @@ impl FullFeature {
         self.sequence.stamp(&mut header);
         header.set_u32(36, about.r2ts);
         header.set_u32(44, residual);
+
         if let Some(sense) = response.sense {
             let sense = sense.fixed();
             let mut segment = (sense.len() as u16).to_be_bytes().to_vec();
             segment.extend(sense);
             data.push(Bytes::from(segment));
         }
+
         self.send(header, data, out);
     }
 
@@ -74,18 +78,21 @@ impl FullFeature {
     ) {
         let mut pieces = Pieces { rest: response.data.into_iter(), current: Bytes::new() };
         let mut offset = 0;
-        let mut sn = 0u32;
+        let mut data_sn = 0u32;
         let burst = self.params.max_burst as usize;
+
         while offset < total {
             // A Data-In sequence ends after `MaxBurstLength` bytes.
             let room = burst - offset % burst;
             let len = (total - offset).min(self.params.max_send_bytes as usize).min(room);
             let last = offset + len == total;
+
             let mut header = Header::new(response::DATA_IN);
             header.0[1] = if last || len == room { FINAL } else { 0 };
             header.set(8, &about.lun);
             header.set_u32(16, tag);
             header.set_u32(20, NO_TAG);
+
             if last {
                 header.0[1] |= STATUS | flag;
                 header.0[3] = response.status as u8;
@@ -94,11 +101,13 @@ impl FullFeature {
             } else {
                 self.sequence.stamp_without_status(&mut header);
             }
-            header.set_u32(36, sn);
+
+            header.set_u32(36, data_sn);
             header.set_u32(40, offset as u32);
+
             self.send(header, pieces.take(len), out);
             offset += len;
-            sn = sn.wrapping_add(1);
+            data_sn = data_sn.wrapping_add(1);
         }
     }
 }

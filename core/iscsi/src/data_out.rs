@@ -91,42 +91,49 @@ impl Receiving {
     /// Validates a Data-Out PDU and stores its data. Returns the number of bytes that the caller must add to
     /// the session's in-flight total.
     fn data_out(&mut self, pdu: Pdu, most_unsolicited: u32) -> Result<usize, Sense> {
-        let sn = pdu.header.u32(36);
+        let data_sn = pdu.header.u32(36);
         let offset = pdu.header.u32(40);
         let len = pdu.header.data_bytes() as u32;
         let last = pdu.header.is_final();
         if offset != self.received {
             return Err(OUT_OF_ORDER);
         }
+
         let end = self.received + len;
         if pdu.header.transfer_tag() == NO_TAG {
             match &mut self.unsolicited {
-                Some(next) if *next == sn => *next += 1,
+                Some(next) if *next == data_sn => *next += 1,
                 Some(_) => return Err(OUT_OF_ORDER),
                 None => {
                     return Err(Sense::new(SenseKey::AbortedCommand, SenseCode::UNEXPECTED_UNSOLICITED_DATA));
                 }
             }
+
             if end > most_unsolicited {
                 return Err(WRONG_AMOUNT);
             }
+
             if last {
                 self.unsolicited = None;
             }
             return Ok(self.store(pdu.data));
         }
+
         let Some(burst) = self.bursts.front_mut() else { return Err(OUT_OF_ORDER) };
-        if burst.transfer_tag != pdu.header.transfer_tag() || burst.next_sn != sn {
+        if burst.transfer_tag != pdu.header.transfer_tag() || burst.next_sn != data_sn {
             return Err(OUT_OF_ORDER);
         }
         burst.next_sn += 1;
+
         //= RFC 7143 11.7.1
         if end > burst.end || last != (end == burst.end) {
             return Err(WRONG_AMOUNT);
         }
+
         if last {
             self.bursts.pop_front();
         }
+
         // Return 0 bytes to reserve: memory for solicited data was reserved before the R2Ts were sent.
         self.store(pdu.data);
         Ok(0)

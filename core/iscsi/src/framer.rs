@@ -42,12 +42,14 @@ impl Framer {
         if self.buffered < BHS_BYTES {
             return Ok(None);
         }
+
         let mut header = Header([0; BHS_BYTES]);
         self.peek(&mut header.0);
         let ahs = header.ahs_bytes();
         let data = header.data_bytes();
         let header_digest = if digests.header { DIGEST_BYTES } else { 0 };
         let whole_header = BHS_BYTES + ahs + header_digest;
+
         if self.buffered < whole_header {
             return Ok(None);
         }
@@ -57,15 +59,18 @@ impl Framer {
         if data > max_data {
             return Err(FrameError::TooLong);
         }
+
         let padding = data.next_multiple_of(4) - data;
         let data_digest_bytes = if digests.data && data > 0 { DIGEST_BYTES } else { 0 };
         if self.buffered < whole_header + data + padding + data_digest_bytes {
             return Ok(None);
         }
+
         self.take(whole_header);
         let pieces = self.take(data);
         let pad = self.take(padding);
         let given = self.take(data_digest_bytes).concat();
+
         let data_damaged = !given.is_empty() && {
             let mut padded = pieces.clone();
             padded.extend(pad);

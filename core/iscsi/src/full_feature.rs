@@ -82,6 +82,7 @@ impl FullFeature {
             nexus: established.login.nexus,
             reservations: Arc::default(),
         });
+
         Self {
             params: established.params,
             kind: established.kind,
@@ -114,10 +115,12 @@ impl FullFeature {
     ) -> Option<CloseReason> {
         self.last_received = now;
         self.ping_outstanding = false;
+
         let opcode = pdu.header.opcode();
         if pdu.data_damaged {
             return self.on_data_digest_error(&pdu, exports, out);
         }
+
         let numbered = matches!(
             opcode,
             request::NOP_OUT
@@ -134,6 +137,7 @@ impl FullFeature {
                 Arrival::Gap => return Some(CloseReason::Protocol("a command is missing")),
             }
         }
+
         match opcode {
             request::NOP_OUT => self.nop_out(pdu, out),
             _ if self.closing.is_some() => {}
@@ -199,16 +203,19 @@ impl FullFeature {
         if reason > REMOVE_FOR_RECOVERY {
             return self.reject(&pdu.header, RejectReason::InvalidField, out);
         }
+
         let mut header = Header::new(response::LOGOUT);
         header.set(16, &pdu.header.0[16..20]);
         if reason == REMOVE_FOR_RECOVERY {
             header.0[2] = RECOVERY_NOT_SUPPORTED;
             return self.send_response(header, out);
         }
+
         // The end of the session ends its commands, and nothing may follow the response.
         self.tasks.drain();
         self.pending_management.clear();
         self.closing = Some(CloseReason::Logout);
+
         if self
             .target
             .as_ref()
@@ -216,7 +223,9 @@ impl FullFeature {
         {
             return self.send_response(header, out);
         }
-        // Another initiator may reserve the volume as soon as this one has its response.
+
+        // This session holds RESERVE (6). Release it before responding, because another initiator may try to reserve the
+        // volume as soon as the logout is confirmed.
         self.tasks.report_aborts(out);
         self.submit_change(ReservationChange::NexusLoss, out);
         let release = self.tasks.last_request();

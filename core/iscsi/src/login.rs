@@ -154,6 +154,7 @@ impl Login {
         let result = self.decide(pdu, exports);
         let sequence = self.sequence.get_or_insert_with(|| Sequence::new(pdu.header.command_sn()));
         sequence.stamp(&mut header);
+
         match result {
             Err(refusal) => {
                 header.0[1] = 0;
@@ -203,6 +204,7 @@ impl Login {
         let more = flags & CONTINUE != 0;
         let stage = (flags >> 2) & 3;
         let next = flags & 3;
+
         self.requests += 1;
         if self.requests > MAX_REQUESTS || (transit && more) {
             return Err(Refusal::InitiatorError);
@@ -217,6 +219,7 @@ impl Login {
         if self.needs_chap && exports.chap.is_none() {
             return Err(Refusal::AuthorizationFailure);
         }
+
         if self.text.len() + pdu.header.data_bytes() > MAX_TEXT_BYTES {
             return Err(Refusal::InitiatorError);
         }
@@ -224,19 +227,21 @@ impl Login {
         if more {
             return Ok(Decision { text: Vec::new(), transit: None });
         }
+
         let pairs = pairs(&core::mem::take(&mut self.text)).ok_or(Refusal::InitiatorError)?;
         let mut text = Vec::new();
         if self.initial_request.is_none() {
             // Adopt the stage of the first request. A login may begin with either the security or the
             // operational stage.
             self.stage = stage;
-            let leading = parse_initial_request(pdu, &pairs, exports)?;
-            if leading.kind == SessionKind::Normal {
+            let initial = parse_initial_request(pdu, &pairs, exports)?;
+            if initial.kind == SessionKind::Normal {
                 //= RFC 7143 13.9
                 push_pair(&mut text, "TargetPortalGroupTag", &format!("{PORTAL_GROUP}"));
             }
-            self.initial_request = Some(leading);
+            self.initial_request = Some(initial);
         }
+
         if stage != self.stage {
             return Err(Refusal::InitiatorError);
         }
@@ -246,9 +251,11 @@ impl Login {
             OPERATIONAL => return Err(Refusal::AuthenticationFailed),
             _ => return Err(Refusal::InitiatorError),
         }
+
         if text.len() > LOGIN_RECEIVE_BYTES as usize {
             return Err(Refusal::InitiatorError);
         }
+
         let transit = match (transit, next) {
             (false, _) => None,
             (true, OPERATIONAL | FULL_FEATURE) if next > stage => self.authenticated(exports).then_some(next),
@@ -273,12 +280,14 @@ impl Login {
         text: &mut Vec<u8>,
     ) -> Result<(), Refusal> {
         let get = |key: &str| pairs.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
+
         //= RFC 7143 12.1.3
         // Refuse mutual CHAP, which the initiator requests by sending `CHAP_I` or `CHAP_C`. This target has
         // no secret to authenticate itself with.
         if get("CHAP_C").is_some() || get("CHAP_I").is_some() {
             return Err(Refusal::AuthenticationFailed);
         }
+
         if let Some(offer) = get("AuthMethod") {
             let ours = if exports.chap.is_some() { "CHAP" } else { "None" };
             if !matches!(self.auth, Auth::Open) || !offer.split(',').any(|method| method == ours) {
@@ -287,6 +296,7 @@ impl Login {
             push_pair(text, "AuthMethod", ours);
             self.auth = if exports.chap.is_some() { Auth::Chosen } else { Auth::NotNeeded };
         }
+
         if let Some(algorithms) = get("CHAP_A") {
             if !matches!(self.auth, Auth::Chosen) || !algorithms.split(',').any(|a| a == MD5_ALGORITHM) {
                 return Err(Refusal::AuthenticationFailed);
@@ -297,6 +307,7 @@ impl Login {
             push_pair(text, "CHAP_C", &challenge.text());
             self.auth = Auth::Challenged(challenge);
         }
+
         if let Some(answer) = get("CHAP_R") {
             let proven = match (&self.auth, &exports.chap, get("CHAP_N")) {
                 (Auth::Challenged(challenge), Some(secret), Some(name)) => {
@@ -309,6 +320,7 @@ impl Login {
             }
             self.auth = Auth::Proven;
         }
+
         let security = ["AuthMethod", "CHAP_A", "CHAP_N", "CHAP_R"];
         self.operational_pairs(pairs.iter().filter(|(k, _)| !security.contains(&k.as_str())), text, false)
     }
@@ -395,15 +407,18 @@ fn parse_initial_request(
     exports: &Exports,
 ) -> Result<InitialRequest, Refusal> {
     let get = |key: &str| pairs.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
+
     // Refuse a non-zero session handle (TSIH), which refers to an existing session. Adding or resuming a
     // connection is not supported.
     if pdu.header.u16(14) != 0 {
         return Err(Refusal::SessionDoesNotExist);
     }
+
     let initiator = get("InitiatorName").filter(|name| !name.is_empty()).ok_or(Refusal::MissingParameter)?;
     if initiator.len() > 223 {
         return Err(Refusal::InitiatorError);
     }
+
     let kind = match get("SessionType") {
         None | Some("Normal") => SessionKind::Normal,
         Some("Discovery") => SessionKind::Discovery,
@@ -416,6 +431,7 @@ fn parse_initial_request(
             Some(find_target(name, exports).ok_or(Refusal::NotFound)?)
         }
     };
+
     let mut isid = [0; 6];
     isid.copy_from_slice(&pdu.header.0[8..14]);
     Ok(InitialRequest { initiator: initiator.to_string(), isid, kind, target })

@@ -91,6 +91,7 @@ impl Params {
         if offer == "NotUnderstood" || offer == "Reject" || offer == "Irrelevant" {
             return KeyResponse::Silent;
         }
+
         match key {
             "HeaderDigest" => decide_digest(offer, &mut self.digests.header),
             "DataDigest" => decide_digest(offer, &mut self.digests.data),

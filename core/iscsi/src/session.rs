@@ -92,6 +92,7 @@ impl Session {
         if matches!(self.phase, Phase::Closed) {
             return;
         }
+
         self.framer.push(bytes);
         loop {
             let (digests, max_data) = match &self.phase {
@@ -100,6 +101,7 @@ impl Session {
                 Phase::FullFeature(full) => (full.params.digests, full.max_receive_bytes as usize),
                 Phase::Closed => return,
             };
+
             match self.framer.next(digests, max_data) {
                 Ok(None) => return,
                 Ok(Some(pdu)) => self.pdu(now, pdu, exports, out),
@@ -149,7 +151,7 @@ impl Session {
         }
     }
 
-    /// Sets the reservations by which new commands are judged. Applies the unit attentions and aborts of all changes
+    /// Sets the reservations against which new commands are checked. Applies the unit attentions and aborts of all changes
     /// since the last call.
     pub fn reservations_changed(
         &mut self,

@@ -121,6 +121,7 @@ impl FullFeature {
         if of_a_unit && Lun::from_bytes(header.lun()) != Lun::Zero {
             return (Outcome::NoSuchUnit, 0..=0);
         }
+
         let outcome = match function {
             //= RFC 7143 11.5.5
             ABORT_TASK => {

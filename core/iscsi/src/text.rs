@@ -26,19 +26,22 @@ impl FullFeature {
             self.text_in = Vec::new();
             return self.reject(&pdu.header, RejectReason::InvalidField, out);
         }
+
         if pdu.header.transfer_tag() == NO_TAG {
             // A new exchange discards any unfinished one.
             self.text_in = Vec::new();
             self.text_out = Bytes::new();
         }
-        let goes_on = pdu.header.data_bytes() == 0 && !self.text_out.is_empty();
-        if !goes_on {
+
+        let continues_response = pdu.header.data_bytes() == 0 && !self.text_out.is_empty();
+        if !continues_response {
             self.text_in.extend(pdu.text());
         }
         if more {
             return self.send_text(pdu, true, out);
         }
-        if !goes_on {
+
+        if !continues_response {
             // Refuse a repeated `SendTargets`. Each one lists all volumes, so the response could take gigabytes.
             let asks_once = |pairs: &Vec<(String, String)>| {
                 pairs.iter().filter(|(key, _)| key == "SendTargets").count() <= 1
@@ -46,12 +49,14 @@ impl FullFeature {
             let Some(pairs) = pairs(&core::mem::take(&mut self.text_in)).filter(asks_once) else {
                 return self.reject(&pdu.header, RejectReason::InvalidField, out);
             };
+
             let mut answer = Vec::new();
             for (key, value) in pairs {
                 self.answer(&key, &value, portal, exports, &mut answer);
             }
             self.text_out = Bytes::from(answer);
         }
+
         self.send_text(pdu, false, out);
     }
 

@@ -70,12 +70,14 @@ fn qemu_writes_patterns_and_reads_them_back() {
         "read -P 0x33 7680k 512k",
         "read -P 0 60M 4M",
     ];
+
     let mut arguments = vec!["-f", "raw"];
     for command in &commands {
         arguments.extend(["-c", command]);
     }
     let url = server.url();
     arguments.push(&url);
+
     let text = run("qemu-utils and qemu-block-extra", "qemu-io", &arguments);
     assert!(!text.contains("Pattern verification failed"), "{text}");
 }
@@ -87,6 +89,8 @@ fn qemu_img_copies_an_image_in_and_out_unchanged() {
     std::fs::create_dir_all(&directory).expect("a temporary directory");
     let image = directory.join("in.raw");
     let copy = directory.join("out.raw");
+
+    // Fill the image with pseudo-random bytes, except for every third block of 64 KiB.
     let mut state = 1u32;
     let content: Vec<u8> = (0..16 * MIB)
         .map(|at| {
@@ -95,12 +99,14 @@ fn qemu_img_copies_an_image_in_and_out_unchanged() {
         })
         .collect();
     std::fs::write(&image, &content).expect("room for an image");
+
     let url = server.url();
     let package = "qemu-utils and qemu-block-extra";
     let from = image.display().to_string();
     let to = copy.display().to_string();
     run(package, "qemu-img", &["convert", "-n", "-f", "raw", "-O", "raw", &from, &url]);
     run(package, "qemu-img", &["convert", "-f", "raw", "-O", "raw", &url, &to]);
+
     let same = std::fs::read(&copy).expect("the copy") == content;
     std::fs::remove_dir_all(&directory).expect("it is ours");
     assert!(same, "the copy differs");
@@ -130,7 +136,7 @@ fn with_chap_only_the_secret_opens_the_volume() {
     assert!(!inquire("").0);
 }
 
-/// Runs the tests that need no cluster to find a fault in the rules, and that do not sleep.
+/// Runs those reservation tests of libiscsi that do not sleep, and that need no cluster to find a fault in the rules.
 #[test]
 fn the_reservation_tests_of_libiscsi_pass_over_two_sessions() {
     let url = Server::start(16 * MIB, None).url();

@@ -123,8 +123,8 @@ struct Peer {
 }
 
 impl Peer {
-    /// Returns true if the peer's report that it is deaf to `me` may be the network's fault. Otherwise the
-    /// heartbeats have reached its host, and one of the two daemons is late.
+    /// Returns true if the network may be the reason why the peer reports that it is deaf to `me`. Otherwise the
+    /// heartbeats have reached the peer's host, and one of the two daemons is merely slow.
     fn blames_network(&self, me: HostId) -> bool {
         !self.is_acknowledged || self.poor.contains(&me)
     }
@@ -248,15 +248,18 @@ impl Paths {
         let slept = now.since(self.ticked) >= self.config.doubt_after;
         self.ticked = self.ticked.max(now);
         let config = self.config;
-        let mut news = Vec::new();
+
+        let mut events = Vec::new();
         for (host, peer) in &mut self.peers {
             if peer.packets.evaluate(now) {
                 let lossy = peer.packets.lossy().map(|packets| PathEvent::Lossy(*host, packets));
-                news.push(lossy.unwrap_or(PathEvent::Clean(*host)));
+                events.push(lossy.unwrap_or(PathEvent::Clean(*host)));
             }
         }
+
         let lossy = self.lossy().into_iter().map(|(host, _)| host);
         let bypassed: Vec<HostId> = lossy.filter(|host| self.has_clean_relay(now, *host)).collect();
+
         for (host, peer) in &mut self.peers {
             peer.bypassed = bypassed.contains(host);
             if slept {
@@ -264,14 +267,15 @@ impl Paths {
                 peer.direct_since = None;
                 continue;
             }
+
             let fault = fault_of(&config, self.me, peer, now);
             let path = path_of(&config, peer, fault, now);
             let was = core::mem::replace(&mut peer.path, path);
             if path != was {
-                news.push(PathEvent::Changed(PathChange { host: *host, was, path, fault }));
+                events.push(PathEvent::Changed(PathChange { host: *host, was, path, fault }));
             }
         }
-        news
+        events
     }
 
     /// Returns true if a third host has direct, loss-free paths to both this host and `to`.
@@ -437,7 +441,7 @@ mod tests {
         p.set_acknowledged(B, true);
         assert_eq!(run(&mut p, 1100..=1900, |_| vec![]), (vec![], vec![]));
         assert_eq!(run(&mut p, 2000..=3000, |_| vec![(PeerPath::Direct, true)]), (vec![], vec![]));
-        // The peer may still know better: it sees the loss of its own packets.
+        // The peer's report of a fault must still count, because only the peer sees the loss of its own packets.
         p.record_heartbeat(ms(3100), B, PeerPath::Direct, true, vec![A]);
         assert!(p.should_relay_heartbeat(ms(3100), B));
         assert_eq!(changed(p.tick(ms(3100))).next().and_then(|change| change.path), Some(PeerPath::Relayed));

@@ -161,10 +161,12 @@ impl Transmission {
         if header.flags & !(allowed | command_flag::FUA) != 0 {
             return Err(NbdError::Invalid);
         }
+
         let size = self.agreed.export(exports).ok_or(NbdError::Shutdown)?.size;
         if header.kind == request::FLUSH {
             return Ok(());
         }
+
         let len = u64::from(header.len);
         let sector = SECTOR_BYTES as u64;
         if len == 0 || !len.is_multiple_of(sector) || !header.offset.is_multiple_of(sector) {
@@ -174,6 +176,7 @@ impl Transmission {
             let whole = header.flags & command_flag::DF != 0;
             return Err(if whole { NbdError::Overflow } else { NbdError::Invalid });
         }
+
         match header.offset.checked_add(len) {
             Some(end) if end <= size => Ok(()),
             _ => Err(out_of_range(header.kind)),

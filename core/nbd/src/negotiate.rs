@@ -69,8 +69,8 @@ struct ResolvedExport<'a> {
 
 /// Resolves an export name. An empty name selects the only volume, if there is exactly one.
 ///
-/// A VM's process identifies itself with `VOLUME@VM.PROCESS`. This form matches only if `for_vms` is true.
-/// `VOLUME@SNAPSHOT` differs from it, because names have no dot.
+/// A VM's process identifies itself with `VOLUME@VM.PROCESS`. This form matches only if `for_vms` is true. It cannot be
+/// confused with `VOLUME@SNAPSHOT`, because names have no dot.
 ///
 /// `NAME=ID` matches only the volume or snapshot with that ID, and never a later one with the same name.
 /// A VM's process omits `NAME`, so that it finds its disks again after they were renamed.
@@ -219,12 +219,14 @@ impl Negotiation {
             out.push(option_reply(number, answer::ERR_UNKNOWN, &[]));
             return Step::Stay;
         };
+
         let mut tell = |kind: u16, content: &dyn Fn(&mut Vec<u8>)| {
             let mut data = Vec::with_capacity(16);
             data.put_u16(kind);
             content(&mut data);
             out.push(option_reply(number, answer::INFO, &data));
         };
+
         let structured = self.structured;
         tell(info::EXPORT, &|data| {
             data.put_u64(found.export.size);
@@ -233,6 +235,7 @@ impl Negotiation {
                 self.is_read_only || found.export.is_read_only(),
             ));
         });
+
         // Send the block size limits even if the client did not ask for them, because requests that violate
         // them are refused.
         tell(info::BLOCK_SIZE, &|data| {
@@ -240,12 +243,14 @@ impl Negotiation {
             data.put_u32(wire::PREFERRED_BLOCK_BYTES);
             data.put_u32(wire::MAX_PAYLOAD_BYTES);
         });
+
         if wanted.contains(&info::NAME) {
             tell(info::NAME, &|data| data.put_slice(found.name.as_bytes()));
         }
         if wanted.contains(&info::DESCRIPTION) {
             tell(info::DESCRIPTION, &|data| data.put_slice(b"Holdfast volume"));
         }
+
         out.push(option_reply(number, answer::ACK, &[]));
         if number == option::GO { Step::Transmit(self.agreement(&found)) } else { Step::Stay }
     }
@@ -266,16 +271,19 @@ impl Negotiation {
                 return answer::ERR_INVALID;
             }
         }
+
         let Some((name, queries)) = meta_request(&mut fields) else { return answer::ERR_INVALID };
         let Some(ResolvedExport { name, .. }) = find(exports, &name, self.for_vms) else {
             return answer::ERR_UNKNOWN;
         };
+
         let whole = wire::ALLOCATION_CONTEXT.as_bytes();
         let found = match choose {
             true => queries.iter().any(|query| query == whole),
             // A list request may also query all contexts or a whole namespace.
             false => queries.is_empty() || queries.iter().any(|query| query == whole || query == "base:"),
         };
+
         if found {
             let id = if choose { wire::ALLOCATION_ID } else { 0 };
             let mut data = Vec::with_capacity(4 + whole.len());
@@ -283,6 +291,7 @@ impl Negotiation {
             data.put_slice(whole);
             out.push(option_reply(number, answer::META_CONTEXT, &data));
         }
+
         if choose && found {
             self.allocation_of = Some(name.into());
         }

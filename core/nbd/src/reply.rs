@@ -65,28 +65,30 @@ pub(crate) fn block_status(
     one: bool,
     runs: &[holdfast_types::StatusRange],
 ) -> Option<SessionOutput> {
-    let mut told: Vec<(u32, bool)> = Vec::new();
+    let mut ranges: Vec<(u32, bool)> = Vec::new();
     let mut left = u64::from(len);
     for run in runs {
         let part = run.len.min(left) as u32;
         left -= u64::from(part);
-        let full = told.len() == STATUS_RUNS_MAX;
-        match told.last_mut() {
+        let full = ranges.len() == STATUS_RUNS_MAX;
+        match ranges.last_mut() {
             _ if part == 0 => {}
             // Merge with the previous range. The sum cannot overflow, because all parts together are at most
             // `len`.
             Some((last, allocated)) if *allocated == run.allocated => *last += part,
             Some(_) if one || full => break,
-            _ => told.push((part, run.allocated)),
+            _ => ranges.push((part, run.allocated)),
         }
     }
-    if told.is_empty() {
+
+    if ranges.is_empty() {
         return None;
     }
-    let payload = 4 + told.len() * 8;
+
+    let payload = 4 + ranges.len() * 8;
     let mut out = chunk_header(chunk::BLOCK_STATUS, cookie, payload, payload);
     out.put_u32(wire::ALLOCATION_ID);
-    for (len, allocated) in told {
+    for (len, allocated) in ranges {
         out.put_u32(len);
         out.put_u32(if allocated { 0 } else { wire::STATE_HOLE_ZERO });
     }

@@ -234,12 +234,14 @@ impl Session {
         if self.held.is_some() {
             return false;
         }
+
         let Some(header) = self.input.peek::<{ wire::OPTION_HEADER_LEN }>() else { return false };
         let mut header = header.as_slice();
         if header.get_u64() != wire::OPTION_MAGIC {
             self.close(CloseReason::Protocol("expected an option"), out);
             return false;
         }
+
         let number = header.get_u32();
         let len = header.get_u32() as usize;
         if len > wire::MAX_OPTION_BYTES {
@@ -249,6 +251,7 @@ impl Session {
         if self.input.len() < wire::OPTION_HEADER_LEN + len {
             return false;
         }
+
         self.input.skip(wire::OPTION_HEADER_LEN);
         let data = self.input.take_whole(len);
         if needed_lookup(number, &data, exports, self.for_vms).is_some() {
@@ -256,6 +259,7 @@ impl Session {
             out.push(SessionOutput::RefreshExports);
             return false;
         }
+
         self.option(number, data, exports, out);
         true
     }

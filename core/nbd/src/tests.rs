@@ -471,10 +471,12 @@ fn commands_that_are_not_offered_or_not_in_range_are_refused() {
         let payload = if bytes[7] == 1 { vec![0; 512] } else { vec![] };
         assert_eq!(client.send(&[bytes, payload].concat()), simple(error, 1));
     }
+
     assert_eq!(client.send(&command(0, 0, 1, SIZE, 512)), simple_or_error(1, 22));
     assert_eq!(client.send(&command(0, 0, 1, 0, 64 << 20)), simple_or_error(1, 22));
     assert_eq!(client.send(&command(4, 0, 1, 0, 64 << 20)), simple_or_error(1, 75));
     assert!(client.submitted.is_empty());
+
     let mut plain = Client::on_demo(false);
     assert_eq!(plain.send(&command(0, 7, 1, 0, 4096)), simple(22, 1), "status was not agreed on");
     assert_eq!(plain.send(&command(4, 0, 1, 0, 4096)), simple(22, 1), "nor was DF");

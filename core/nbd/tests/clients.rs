@@ -42,6 +42,7 @@ impl Memory {
                 let start = offset as usize;
                 let end = (offset + len) as usize;
                 self.bytes[start..end].fill(0);
+
                 let first = start.div_ceil(BLOCK);
                 let last = end / BLOCK;
                 if first < last {
@@ -68,6 +69,7 @@ fn serve(mut stream: TcpStream, memory: &Mutex<Memory>, exports: &Exports) -> st
     let mut session = Session::new(Time(0), SessionId(1), SessionConfig::default());
     let mut out = Vec::new();
     session.start(&mut out);
+
     let mut buffer = vec![0; 256 << 10];
     loop {
         while !out.is_empty() {
@@ -90,6 +92,7 @@ fn serve(mut stream: TcpStream, memory: &Mutex<Memory>, exports: &Exports) -> st
             }
             out = next;
         }
+
         let count = stream.read(&mut buffer)?;
         if count == 0 {
             return Ok(());
@@ -195,8 +198,10 @@ fn qemu_io_patterns_are_read_back_and_discards_show_in_the_map() {
         "-c",
         "flush",
     ];
+
     let printed = run("qemu-utils", "qemu-io", &[&["-f", "raw", url.as_str()], &script[..]].concat());
     assert!(!printed.contains("verification failed"), "{printed}");
+
     let map = run("qemu-utils", "qemu-img", &["map", "--output=json", "-f", "raw", &url]);
     assert!(map.contains("\"start\": 1179648, \"length\": 131072"), "{map}");
 }
@@ -223,6 +228,7 @@ fn nbdinfo_sees_what_is_offered() {
     ] {
         assert!(json.contains(want), "{want} is not in {json}");
     }
+
     let (server, _) = url.rsplit_once('/').expect("a URL has a slash");
     assert!(run("libnbd-bin", "nbdinfo", &["--list", server]).contains("demo"));
     assert!(run("libnbd-bin", "nbdinfo", &["--map", &url]).contains("hole,zero"));

@@ -69,15 +69,18 @@ pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     if control == SAVED {
         return Err(Sense::illegal(SenseCode::SAVING_NOT_SUPPORTED));
     }
+
     let codes: Vec<u8> = match (code, subpage) {
         (ALL_PAGES, 0 | ALL_SUBPAGES) => PAGES.to_vec(),
         (code, 0 | ALL_SUBPAGES) if PAGES.contains(&code) => vec![code],
         (code, _) if code == ALL_PAGES || PAGES.contains(&code) => return Err(Sense::cdb_field(3, None)),
         _ => return Err(Sense::cdb_field(2, Some(5))),
     };
+
     let long = !six && cdb.bits(1, 0x10);
     let block_descriptor = if cdb.bits(1, 0x08) { Vec::new() } else { descriptor(cx.unit.blocks(), long) };
     let pages: Vec<u8> = codes.into_iter().flat_map(|code| page(code, control)).collect();
+
     let following = block_descriptor.len() + pages.len();
     let flags = DPOFUA | if cx.unit.export.is_read_only() { WRITE_PROTECT } else { 0 };
     let mut data = if six {
@@ -88,6 +91,7 @@ pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     };
     data.extend(block_descriptor);
     data.extend(pages);
+
     let allocation = if six { usize::from(cdb.byte(4)) } else { usize::from(cdb.u16(7)) };
     Ok(Step::data(data, allocation))
 }

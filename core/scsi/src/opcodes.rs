@@ -31,7 +31,7 @@ impl Command {
     pub(crate) fn access(&self, cdb: &Cdb) -> Access {
         const START_STOP_UNIT: u8 = 0x1b;
         const PREVENT_ALLOW: u8 = 0x1e;
-        // Everybody may start the unit, and allow the removal of its medium.
+        // Any initiator may start the unit or allow the removal of its medium, even without the reservation.
         match self.opcode {
             START_STOP_UNIT if cdb.byte(4) & 0xf1 == 0x01 => Free,
             PREVENT_ALLOW if !cdb.bits(4, 0x03) => Free,

@@ -149,7 +149,8 @@ impl Write {
     }
 }
 
-/// Handles PRE-FETCH (10) and (16). A gateway has no cache, and GOOD says that the blocks did not fit into one.
+/// Handles PRE-FETCH (10) and (16). A gateway has no cache, so it answers GOOD, which for this command means that the
+/// blocks did not fit into the cache.
 pub(crate) fn pre_fetch(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     extent(cdb, cx)?;
     Ok(Step::good())

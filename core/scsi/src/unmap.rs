@@ -58,16 +58,19 @@ fn parse(list: &[u8], capacity: u64) -> Result<VecDeque<Extent>, Sense> {
     if descriptors > MAX_UNMAP_DESCRIPTORS as usize {
         return Err(Sense::parameter_field(2));
     }
+
     let mut ranges: VecDeque<Extent> = VecDeque::new();
     let mut blocks_total = 0u64;
     for (index, entry) in list[HEADER_BYTES..].chunks_exact(DESCRIPTOR_BYTES).take(descriptors).enumerate() {
         let lba = entry[..8].iter().fold(0u64, |n, byte| (n << 8) | u64::from(*byte));
         let blocks = entry[8..12].iter().fold(0u64, |n, byte| (n << 8) | u64::from(*byte));
         let extent = Extent::checked(capacity, lba, blocks)?;
+
         blocks_total += blocks;
         if blocks_total > u64::from(MAX_UNMAP_BLOCKS) {
             return Err(Sense::parameter_field((HEADER_BYTES + index * DESCRIPTOR_BYTES + 8) as u16));
         }
+
         match ranges.back_mut() {
             // Merge adjacent ranges, because each range costs one write to the volume.
             Some(last) if last.lba + last.blocks == lba => last.blocks += blocks,

@@ -119,15 +119,19 @@ impl Verify {
                             // early.
                             want = pieces.next()?;
                         }
+
                         let len = have.len().min(want.len());
                         if let Some(at) = differing(&have[..len], &want[..len]) {
                             return Some(compared + at);
                         }
+
                         have = &have[len..];
                         want.advance(len);
                         compared += len as u64;
                     }
                 }
+
+                // Keep the expected data that was not compared for the next call.
                 expected.push(want);
                 expected.extend(pieces);
                 None

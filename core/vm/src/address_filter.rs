@@ -6,7 +6,7 @@ use alloc::collections::BTreeSet;
 use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The loopback, link-local, multicast and broadcast ranges. They lead to the host or its neighbours everywhere.
+/// The loopback, link-local, multicast and broadcast ranges. In any network, they lead to the host or its neighbours.
 const ALWAYS_DENIED: [Cidr; 7] = [
     Cidr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8),
     Cidr::new(IpAddr::V4(Ipv4Addr::new(169, 254, 0, 0)), 16),
@@ -25,7 +25,7 @@ pub struct Cidr {
 }
 
 impl Cidr {
-    /// Shortens a prefix that is longer than the address.
+    /// Creates the subnet. A prefix that is longer than the address is cut to the address's length.
     pub const fn new(address: IpAddr, prefix: u8) -> Self {
         let bits = if address.is_ipv4() { 32 } else { 128 };
         Self { address, prefix: if prefix < bits { prefix } else { bits } }
@@ -65,8 +65,8 @@ pub struct AddressFilter {
 }
 
 impl AddressFilter {
-    /// Creates the filter for the addresses of all `hosts`. The name servers in the text `resolv_conf` are
-    /// exceptions, unless they are hosts: an exception opens all ports.
+    /// Creates the filter for the addresses of all `hosts`. The name servers in the text `resolv_conf` stay reachable. A
+    /// name server that is a host of the cluster does not, because an exception opens all ports.
     pub fn new(hosts: &[Cidr], resolv_conf: &str) -> Self {
         let server =
             |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse::<IpAddr>().ok();

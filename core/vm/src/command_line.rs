@@ -37,7 +37,8 @@ pub const AGENT: &str = "agent.sock";
 /// The NBD socket on which the daemon serves this process's disks, and no others.
 pub const DISKS: &str = "disks.sock";
 
-/// The flag that no named CPU model gets. It only speeds up 16-bit programs, and hosts that are VMs themselves may lack it.
+/// A CPU flag that is turned off in every named CPU model. It only speeds up 16-bit programs, and hosts that are VMs
+/// themselves may lack it.
 pub const UNUSED_CPU_FLAG: &str = "vme";
 
 /// QEMU's open and reconnect timeout for disks, in effect infinite. During a storage outage the guest waits
@@ -78,6 +79,7 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
     line.board(launch);
     line.sockets();
     line.fixed_devices();
+
     if launch.tpm.is_some() {
         // QEMU's standard input is the control channel of the emulator.
         line.add("-chardev", "socket,id=tpm,fd=0");
@@ -85,25 +87,32 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
         line.device("tpm-crb,id=tpm,tpmdev=tpm");
     }
     line.device(format!("vmgenid,id=vmgenid,guid={}", uuid_text(launch.generation_id)));
-    // The thread's busy polling saves microseconds. An emulated guest does not notice that, but it misses the CPU time.
+
+    // Busy polling by the disk thread saves microseconds. An emulated guest would not notice that gain, but would lose the
+    // CPU time.
     let polling = if launch.kvm { "" } else { ",poll-max-ns=0" };
     line.add("-object", format!("iothread,id={DISK_THREAD}{polling}"));
+
     for port in 0..DISK_PORTS {
         line.port("disk", port, port);
     }
     for port in 0..INTERFACE_PORTS {
         line.port("net", port, DISK_PORTS + port);
     }
+
     for (drive, medium) in launch.cdroms.iter().enumerate() {
         line.cdrom(drive, medium, boot_index(launch, Boot::Cdrom(drive)));
     }
+
     line.shared_controllers(&launch.disks);
     for (position, disk) in launch.disks.iter().enumerate() {
         line.disk(disk, boot_index(launch, Boot::Disk(position)));
     }
+
     for (position, interface) in launch.interfaces.iter().enumerate() {
         line.interface(launch, interface, boot_index(launch, Boot::Interface(position)));
     }
+
     if launch.incoming {
         line.flag("-S");
         line.add("-incoming", "defer");
@@ -141,7 +150,7 @@ pub fn cdrom_node(drive: usize, export: &str) -> Value {
     nbd_node(&cdrom_node_name(drive), export, true)
 }
 
-/// Returns the additional SATA controller and its port for a slot, or `None` if the board's controller has it.
+/// Returns the additional SATA controller and its port for a slot, or `None` if the slot is on the board's controller.
 fn additional_sata_port(slot: u8) -> Option<(u8, u8)> {
     slot.checked_sub(BOARD_SATA_DISKS).map(|port| (port / SATA_PORTS, port % SATA_PORTS))
 }
@@ -194,6 +203,7 @@ pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
         (DiskBus::VirtioScsi | DiskBus::Pvscsi, _) => ("scsi-hd", format!("scsi{slot}.0")),
         (DiskBus::LsiSas, _) => ("scsi-hd", format!("sas{}.0", slot / SAS_PORTS)),
     };
+
     let mut device = json!({
         "driver": driver,
         "id": disk_id(disk),
@@ -203,6 +213,7 @@ pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
         "werror": if disk.reports_errors { "enospc" } else { "stop" },
         "rerror": if disk.reports_errors { "report" } else { "stop" },
     });
+
     if let Some(bytes) = disk.physical_block_size {
         device["physical_block_size"] = bytes.into();
     }
@@ -340,12 +351,14 @@ impl Arguments {
         self.flag("-nodefaults");
         self.flag("-no-user-config");
         self.add("-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny");
+
         let machine = launch.machine.as_deref().unwrap_or("q35");
         // Keep the guest's memory out of core dumps. It holds secrets, and dumping it delays the restart.
         let mut machine = format!("{},vmport=off,dump-guest-core=off", escape_commas(machine));
         if launch.windows {
             machine.push_str(",hpet=off");
         }
+
         if let Firmware::Uefi { code, secure_boot, .. } = &launch.firmware {
             let code = escape_commas(code);
             self.add("-blockdev", format!("driver=file,node-name=firmware,read-only=on,filename={code}"));
@@ -359,10 +372,12 @@ impl Arguments {
             }
         }
         self.add("-machine", machine);
+
         self.add("-accel", if launch.kvm { "kvm" } else { "tcg,thread=multi" });
         self.add("-cpu", cpu(launch));
         let sockets = launch.cpus.checked_div(launch.cores_per_socket).unwrap_or(1);
         self.add("-smp", format!("{},sockets={sockets}", launch.cpus));
+
         // Without KVM, add 8 KiB so that the memory size is not a multiple of 256 KiB. At those sizes, QEMU
         // before 9.0 loses writes by emulated CPUs during migration (see QEMU commit 03bfc2188f06).
         self.add(
@@ -372,11 +387,13 @@ impl Arguments {
                 false => format!("{}K", u64::from(launch.memory_mib) * 1024 + 8),
             },
         );
+
         self.add("-rtc", format!("base={},driftfix=slew", if launch.windows { "localtime" } else { "utc" }));
         self.add("-boot", "menu=off,strict=on");
         // Make QEMU pause instead of exiting when the guest powers off or panics. A daemon that was not
         // connected at the time can then still learn why the guest stopped.
         self.add("-action", "shutdown=pause,panic=pause");
+
         self.add("-fw_cfg", format!("name=opt/io.holdfast/name,string={name}"));
         self.add("-fw_cfg", format!("name=opt/io.holdfast/generation,string={}", launch.generation));
     }
@@ -441,7 +458,7 @@ impl Arguments {
         }
     }
 
-    /// Adds a CD-ROM drive. Its read errors go to the guest, which an ejected medium must not pause.
+    /// Adds a CD-ROM drive. Its read errors are reported to the guest, because an ejected medium must not pause the guest.
     fn cdrom(&mut self, drive: usize, medium: &Medium, boot_index: Option<usize>) {
         let bus = format!("ide.{}", usize::from(BOARD_SATA_DISKS) + drive);
         let node = cdrom_node_name(drive);

@@ -31,25 +31,32 @@ pub(crate) fn disk(label: &[u8; 11], files: &[(&str, &[u8])]) -> Option<Vec<u8>>
     if clusters > CLUSTERS_MAX {
         return None;
     }
+
     let mut disk = boot_sector(label, HEADER_BLOCKS + clusters);
     let mut table = vec![0; BLOCK];
     // The first two entries belong to no cluster.
     set(&mut table, 0, 0xff8);
     set(&mut table, 1, END_OF_CHAIN);
+
     let mut folder = entry(label, 0x08, 0, 0).to_vec();
     let mut data = Vec::new();
+
     for (number, (name, content)) in (1..).zip(files) {
         let first = FIRST_CLUSTER + data.len() / BLOCK;
         let short = format!("{:.6}~{number}   ", name.to_ascii_uppercase());
         folder.extend(long_name(name, short.as_bytes()));
         folder.extend(entry(short.as_bytes(), 0, if content.is_empty() { 0 } else { first }, content.len()));
+
         data.extend_from_slice(content);
         data.resize(data.len().next_multiple_of(BLOCK), 0);
+
+        // Each entry of the table names the next cluster of the file.
         let last = FIRST_CLUSTER + data.len() / BLOCK;
         for cluster in first..last {
             set(&mut table, cluster, if cluster + 1 == last { END_OF_CHAIN } else { cluster + 1 });
         }
     }
+
     folder.resize(BLOCK, 0);
     for part in [&table, &table, &folder, &data] {
         disk.extend_from_slice(part);

@@ -54,14 +54,16 @@ impl ForeignFile {
         if let Some((name, _)) = ARCHIVES.iter().find(|(_, magic)| head.starts_with(magic)) {
             return Some(Self::Archive(name));
         }
+
         let head = head.get(..Self::HEAD_BYTES).unwrap_or(head);
-        // The low bytes of UTF-16 text are enough.
+        // Reduce UTF-16 text to the low byte of each character. All markers below are ASCII.
         let narrow: Vec<u8> = match head {
             [0xff, 0xfe, rest @ ..] | [0xfe, 0xff, _, rest @ ..] => rest.iter().step_by(2).copied().collect(),
             _ => head.to_vec(),
         };
         let text = String::from_utf8_lossy(narrow.split(|byte| *byte == 0).next()?).to_ascii_lowercase();
         let begins_a_line = |start: &str| text.lines().any(|line| line.trim_start().starts_with(start));
+
         if head.get(TAR_MAGIC_AT..).is_some_and(|rest| rest.starts_with(b"ustar")) || has_tar_numbers(head) {
             Some(if text.ends_with(".ovf") { Self::Ova } else { Self::Archive("tar") })
         } else if head.starts_with(b"\xbe\xba\xfe\xca\0\0\0\0") {

@@ -86,7 +86,7 @@ pub struct LaunchDisk {
     /// The physical block size in bytes. `None` leaves QEMU's 512.
     #[serde(default)]
     pub physical_block_size: Option<u16>,
-    /// True if some blocks may be unreadable for good. The guest then gets I/O errors, because a pause would never end.
+    /// True if some blocks may be permanently unreadable. The guest then gets I/O errors, because a pause would never end.
     #[serde(default)]
     pub reports_errors: bool,
 }
@@ -116,7 +116,7 @@ pub struct LaunchInterface {
     pub settings: PortSettings,
     /// True if the network or the settings may not be in effect yet.
     pub is_pending: bool,
-    /// True if the adapter must be unplugged, even if it is wanted again. QEMU cannot take a request for that back.
+    /// True if the adapter must be unplugged, even if it is wanted again. QEMU cannot cancel a request to unplug.
     pub is_unplugging: bool,
 }
 

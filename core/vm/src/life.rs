@@ -122,7 +122,7 @@ pub enum ProcessInput<'a> {
     StopAsked { is_unresponsive: bool },
     /// The emulator of the guest's TPM has exited, and QEMU cannot connect to another.
     TpmEnded,
-    /// QEMU has a TPM, is not frozen, and has not answered for longer than it can wait for a migration's target.
+    /// QEMU has a TPM and is not frozen, but has been silent for longer than waiting for a migration's target can explain.
     SilentWithTpm,
     /// The process has exited.
     Gone {
@@ -152,7 +152,8 @@ impl Lifecycle {
             (_, ProcessInput::TpmEnded) => {
                 Self::Stopping(ExitReason::Crashed { how: "the emulator of its TPM ended".into() })
             }
-            // QEMU reports this state after its last disk request. Nothing interrupts its wait for the TPM.
+            // QEMU reports this state after its last disk request, so it can only be waiting for the TPM. Nothing
+            // interrupts that wait.
             (Self::Paused(PauseReason::Outgoing), ProcessInput::SilentWithTpm) => {
                 Self::Stopping(ExitReason::Crashed {
                     how: "its TPM did not answer during a migration".into(),

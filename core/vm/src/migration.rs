@@ -20,7 +20,7 @@ pub enum MigrationSide {
 /// meet it, QEMU progressively throttles the guest's CPUs.
 const DOWNTIME_MS: u64 = 100;
 const MAX_DOWNTIME_MS: u64 = 2000;
-/// Time after which a migration that repeats memory is given up, in minutes.
+/// Time in minutes after which a migration is aborted if it is still resending modified memory.
 pub const CONVERGE_MINUTES: u64 = 7;
 /// The largest share of the guest's CPU time that QEMU may take away, in percent.
 const MAX_THROTTLE: u64 = 80;
@@ -39,14 +39,14 @@ pub fn capabilities(end: MigrationSide) -> Value {
     json!({ "capabilities": common.iter().chain(own).map(one).collect::<Vec<_>>() })
 }
 
-/// Returns the arguments of `migrate-set-parameters` for the source. The default downtime is that of a new migration.
+/// Returns the arguments of `migrate-set-parameters` for the source. `None` selects a new migration's downtime limit.
 pub fn parameters(downtime_ms: Option<u64>) -> Value {
     let downtime_ms = downtime_ms.unwrap_or(DOWNTIME_MS);
     json!({ "max-bandwidth": BANDWIDTH, "downtime-limit": downtime_ms, "max-cpu-throttle": MAX_THROTTLE })
 }
 
-/// Returns the pause that the guest may get, `seconds` after all its memory was sent once. The limit doubles every
-/// minute. `None` means that the migration must be given up.
+/// Returns the longest allowed pause of the guest, `seconds` after all its memory was sent once. The limit doubles every
+/// minute. `None` means that the migration must be aborted.
 pub fn downtime_limit_ms(seconds: u64) -> Option<u64> {
     let minutes = seconds / 60;
     (minutes < CONVERGE_MINUTES).then(|| (DOWNTIME_MS << minutes).min(MAX_DOWNTIME_MS))

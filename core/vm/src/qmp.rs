@@ -153,15 +153,18 @@ impl Qmp {
             out.push(QmpOutput::Event(Event::new(name, message["data"].clone())));
             return Ok(());
         }
+
         if let Phase::AwaitingGreeting = self.phase {
             let version = version(&message).ok_or_else(|| QmpProtocolError::Unexpected(excerpt(line)))?;
             self.negotiate(version, &message["QMP"]["capabilities"], out);
             return Ok(());
         }
+
         // Treat a missing or unknown ID as a protocol error. QEMU omits the ID if it could not parse the
         // command.
         let id = message["id"].as_u64().filter(|id| (1..=self.last).contains(id));
         let id = id.map(CommandId).ok_or_else(|| QmpProtocolError::Unexpected(excerpt(line)))?;
+
         let result = if message.get("return").is_some() {
             Ok(message["return"].take())
         } else if let Some(error) = message.get("error") {
@@ -170,6 +173,7 @@ impl Qmp {
         } else {
             return Err(QmpProtocolError::Unexpected(excerpt(line)));
         };
+
         match self.phase {
             Phase::Negotiating(agreement, version) if id == agreement => {
                 result.map_err(|refused| QmpProtocolError::Unexpected(refused.description))?;

@@ -1,7 +1,8 @@
 //! Turns Secure Boot on or off in a file of UEFI variables (docs/decisions/0126).
 //!
-//! The firmware checks signatures only if its variables have a platform key, so the choice of its build is not enough.
-//! The file has EDK II's layout (`VariableFormat.h` of MdeModulePkg). A guest can write anything into it.
+//! The firmware checks signatures only if its variables have a platform key, so choosing a Secure Boot build of the
+//! firmware is not enough. The file has EDK II's layout (`VariableFormat.h` of MdeModulePkg). A guest can write anything
+//! into it.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -39,7 +40,7 @@ const NAME_LENGTH_AT: usize = 36;
 const VALUE_LENGTH_AT: usize = 40;
 const VENDOR_AT: usize = 44;
 const NAME_AT: usize = 60;
-/// States of a record. One that is being replaced counts until its successor is complete.
+/// States of a record. A record that is being replaced stays valid until its successor is complete.
 const ERASED: u8 = 0xff;
 const COMPLETE: u8 = 0x3f;
 const BEING_REPLACED: u8 = 0x3e;
@@ -59,7 +60,7 @@ pub enum SecureBootError {
     Full,
 }
 
-/// Makes the firmware check signatures, or not. Enrols Microsoft's certificates if there is no platform key yet.
+/// Turns the firmware's signature checks on or off. Enrols Microsoft's certificates if there is no platform key yet.
 ///
 /// Keeps all other variables. It also keeps existing keys, because the guest updates them and seals secrets to them.
 pub fn set_secure_boot(file: &mut [u8], is_on: bool) -> Result<(), SecureBootError> {
@@ -130,7 +131,7 @@ impl Record {
     }
 }
 
-/// Returns the place of the records, and those that are not deleted.
+/// Returns the byte range of the file's record area, and the records that are not deleted.
 fn read(file: &[u8]) -> Option<(Range<usize>, Vec<Record>)> {
     let header = file.get(STORE_AT..)?.strip_prefix(&AUTHENTICATED_STORE)?;
     let area = STORE_AT + STORE_HEADER_BYTES..STORE_AT + length_at(header, 0)?;
@@ -139,7 +140,7 @@ fn read(file: &[u8]) -> Option<(Range<usize>, Vec<Record>)> {
     while rest.starts_with(&RECORD_MAGIC) {
         let state = *rest.get(STATE_AT)?;
         let mut end = NAME_AT;
-        // The lengths in a header that a power cut has interrupted do not count.
+        // Ignore the lengths in a header whose state was never set, because a power cut has interrupted its write.
         if state != ERASED {
             let value_at = NAME_AT + length_at(rest, NAME_LENGTH_AT)?;
             end = value_at + length_at(rest, VALUE_LENGTH_AT)?;

@@ -160,7 +160,8 @@ impl Seed {
             let name = format!("eth{number}");
             let mut config = interface.config(&name)?;
             if number > 0 && interface.address == SeedAddress::Dhcp {
-                // The boot must not wait for a further network that has no DHCP, and the first keeps the default route.
+                // The boot must not wait for an additional interface whose network lacks DHCP. The higher route metric
+                // leaves the default route to the first interface.
                 config["optional"] = json!(true);
                 config["dhcp4-overrides"] = json!({ "route-metric": 100 * (number + 1) });
             }

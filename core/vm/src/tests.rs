@@ -40,6 +40,7 @@ fn large() -> Launch {
     };
     let tap = LaunchNetwork::Tap { name: tap_name(7, 3), bridge: "br0".into(), vlans: Default::default() };
     let mac = [0x52, 0x54, 0, 0xab, 0xcd, 0xef];
+
     Launch {
         name: "a,b=c".into(),
         cpus: 4,
@@ -220,6 +221,7 @@ fn every_state_transition_matches_the_snapshot() {
         error(false),
         Event::Migration { status: "completed".into() },
     ];
+
     let states =
         [Prelaunch, Running, Paused, IoError, Incoming, Outgoing, Asleep, Shutdown, Panicked, Broken, Other];
     let mut facts: Vec<ProcessInput<'_>> = states.into_iter().map(ProcessInput::Status).collect();
@@ -230,6 +232,7 @@ fn every_state_transition_matches_the_snapshot() {
         ProcessInput::Gone { how: "signal 9" },
         ProcessInput::GoneWithHost,
     ]);
+
     let mut table = String::new();
     for life in lives() {
         table += &format!("{life:?}\n");
@@ -239,6 +242,7 @@ fn every_state_transition_matches_the_snapshot() {
             table += &format!("    {:<74} {after}\n", format!("{fact:?}"));
         }
     }
+
     insta::assert_snapshot!(table);
 }
 

@@ -28,6 +28,7 @@ fn the_fat_tools_accept_a_seed() {
             user_data: Some(own.clone()),
             network: vec![],
         };
+
         let disk = seed.image().expect("a disk");
         assert_eq!(disk.len(), 4096 * (4 + 1 + bytes.div_ceil(4096)), "{bytes} bytes");
         std::fs::write(image, disk).expect("space");

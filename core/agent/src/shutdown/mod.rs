@@ -19,11 +19,12 @@ use holdfast_vm::Lifecycle;
 
 /// Interval between two requests to a guest. A guest that is still booting ignores them.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(3);
-/// Time for which a guest may still follow the request of a cancelled shutdown.
+/// Time for which a guest's exit is still attributed to a shutdown that was cancelled after the guest was asked.
 const LATE_EXIT: Duration = Duration::from_secs(3600);
-/// Age up to which a report shows that its host is back.
+/// Maximum age of a report that still proves that its host is back.
 const FRESH: Duration = Duration::from_secs(5);
-/// The longest wait for a tie-breaker. No VM needs it, and nothing starts it again if it has kept its power.
+/// The longest wait for a tie-breaker host. No VM needs that host, and nothing restarts its daemon if the host never lost
+/// power.
 const TIE_BREAKER_SECONDS: u64 = 60;
 
 /// The facts from which a host decides.
@@ -42,13 +43,13 @@ pub struct Facts<'a> {
     pub clients: BTreeSet<VolumeId>,
 }
 
-/// The work of one round. Save [`Participant::memory`] before it, and exchange the reports after it.
+/// The actions of one round. Save [`Participant::memory`] before executing them, and exchange the reports afterwards.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Round {
     /// The processes whose guests are asked to shut down.
     pub ask: Vec<ProcessId>,
     pub force: Vec<ProcessId>,
-    /// A command that later rounds repeat until the map shows it.
+    /// A command to propose. Later rounds repeat it until the map shows its effect.
     pub propose: Option<ShutdownCommand>,
 }
 
@@ -69,7 +70,7 @@ pub struct Participant {
     memory: ShutdownMemory,
     /// The order, and its deadline.
     order: Option<(ShutdownOrder, Time)>,
-    /// True after the first round of the order.
+    /// True once a round has run with the current order, so that the other hosts could learn of the order.
     has_told_others: bool,
     /// The last report of each host, this one included, and its time.
     reports: BTreeMap<HostId, (ShutdownReport, Time)>,
@@ -78,7 +79,8 @@ pub struct Participant {
     asked: BTreeMap<ProcessId, Time>,
     last_round: Time,
     has_majority: bool,
-    /// The times for which this daemon has awaited the hosts. Only the time with a majority ends the wait.
+    /// The time for which this daemon has awaited the other hosts without a majority. `waited` is the time with a
+    /// majority, and only that ends the wait.
     waited_alone: Duration,
     waited: Duration,
 }
@@ -89,7 +91,7 @@ impl Participant {
         Self { host, memory, asked, last_round: now, ..Self::default() }
     }
 
-    /// Takes an operator's order, and gives it its number.
+    /// Accepts an operator's order to shut down, and assigns the order's number.
     pub fn request(&mut self, now: Time, map: &ClusterMap, order: ShutdownOrder) {
         self.drop_if_over(map);
         let number = self.order.map_or(map.shutdown.number + 1, |(known, _)| known.number);
@@ -105,7 +107,7 @@ impl Participant {
         self.reports.insert(from, (report, now));
     }
 
-    /// Merges two orders. The earlier deadline counts.
+    /// Merges `new` into the current order, or makes it the current order. The earlier deadline applies.
     fn adopt(&mut self, new: ShutdownOrder, deadline: Time) {
         if self.order.is_none() {
             self.reports.clear();
@@ -133,6 +135,7 @@ impl Participant {
         let step = now.since(core::mem::replace(&mut self.last_round, now));
         self.has_majority = facts.has_majority;
         self.drop_if_over(facts.map);
+
         let forced = self.reports.remove(&self.host).map(|(own, _)| own.forced).unwrap_or_default();
         let mut own = ShutdownReport {
             is_ready: facts.is_ready,
@@ -140,6 +143,7 @@ impl Participant {
             clients: facts.clients.clone(),
             ..Default::default()
         };
+
         let mut round = Round::default();
         match self.order(now) {
             Some((order, left)) => {
@@ -153,6 +157,7 @@ impl Participant {
             None => self.forget(facts),
         }
         self.reports.insert(self.host, (own, now));
+
         match self.activity(facts.map) {
             Activity::AwaitingHosts => round.propose = self.await_hosts(facts, step),
             _ => (self.waited, self.waited_alone) = Default::default(),
@@ -223,6 +228,7 @@ impl Participant {
         let is_free =
             all_know && !(order.waits_for_clients && has_clients) || elapsed >= table.end_of_guests();
         let is_done = self.running.is_empty() && is_free;
+
         let is_recorded = facts.map.shutdown.number >= order.number;
         round.propose = match is_recorded {
             _ if order.is_unconfirmed => None,
@@ -230,11 +236,12 @@ impl Participant {
             true => (is_done || elapsed >= table.end_of_guests() && !self.hears_guests(facts))
                 .then_some(ShutdownCommand::Halt { number: facts.map.shutdown.number }),
         };
+
         // With a majority, the log decides between the halt and a cancellation.
         let is_final = is_recorded && facts.map.shutdown.phase == ShutdownPhase::Halted;
         if is_done && (is_final || !facts.has_majority) || elapsed >= table.latest_halt() {
             self.memory.halted_for = Some(order);
-            // The other side of a migration may be left.
+            // Force all live processes, because one side of a migration may still exist on this host.
             round.force = facts
                 .processes
                 .iter()
@@ -289,9 +296,10 @@ impl Participant {
         self.order.map(|(order, deadline)| (order, deadline.since(now)))
     }
 
-    /// Returns the message for the other hosts. `None` until a round has filled it.
+    /// Returns this host's report for the other hosts, or `None` until a round has produced one.
     pub fn report(&self, now: Time) -> Option<ShutdownReport> {
-        // A daemon that is about to exit must not stop one that an operator has started again.
+        // A halting daemon leaves the order out of its report. Otherwise it could stop a daemon that an operator has
+        // started again.
         let is_halting = self.order.and(self.memory.halted_for).is_some();
         let (own, _) = self.reports.get(&self.host)?;
         Some(ShutdownReport { order: self.order(now).filter(|_| !is_halting), is_halting, ..own.clone() })
@@ -319,7 +327,7 @@ impl Participant {
         let is_back = |(report, at): &(ShutdownReport, Time)| {
             report.is_ready && !report.is_halting && self.last_round.since(*at) < FRESH
         };
-        // No daemon gets ready without a majority, so only the silent ones are of interest then.
+        // Without a majority no daemon becomes ready, so only hosts that have sent no report count as missing then.
         let is_missing = |host: &HostId| match self.reports.get(host) {
             Some(report) => self.has_majority && !(is_back(report) && map.is_responsive(*host)),
             None => true,
@@ -338,7 +346,7 @@ impl Participant {
         Duration(Duration::from_secs(seconds).0.saturating_sub(waited.0))
     }
 
-    /// Replaces the report of an exit that a shutdown has caused.
+    /// If a cluster shutdown caused the exit that `action` reports, changes the report to say so.
     pub fn explain(&self, process: ProcessId, action: &mut Action) {
         let (kind, reason) = match action {
             Action::ReportExit(VmExitKind::ShutDown, _) if self.memory.covered.contains(&process) => {

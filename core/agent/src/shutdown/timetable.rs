@@ -5,21 +5,23 @@ use alloc::vec::Vec;
 use holdfast_cluster::{ClusterMap, StartGraph, Vm};
 use holdfast_types::{Duration, VmId};
 
-/// Time that is kept from the guests. One half is for ending their processes, and one for stopping the daemons.
+/// Time at the end of a shutdown that the guests do not get. One half is for terminating their processes, and the other
+/// for stopping the daemons.
 const RESERVE: Duration = Duration::from_secs(25);
 
-/// The latest times of a VM, counted from the request.
+/// The deadlines for asking a VM to shut down and for forcing it off, counted from the operator's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Turn {
     pub ask: Duration,
     pub force: Duration,
 }
 
-/// The times of a shutdown. Each stage gets an equal share, and the time that the stages before it have left over.
+/// The schedule of a shutdown. Each stage gets an equal share of the time, plus what earlier stages have not used.
 #[derive(Debug)]
 pub struct Timetable<'a> {
     graph: StartGraph<'a>,
-    /// The stages of the VMs that run or ran. A VM that was switched off links no others, as at a start.
+    /// The stage of each VM that runs or should run. As at a start, a VM that is switched off imposes no order between its
+    /// predecessors and its followers.
     stages: BTreeMap<VmId, u64>,
     count: u64,
     length: Duration,
@@ -59,7 +61,7 @@ impl<'a> Timetable<'a> {
         self.length - self.reserve()
     }
 
-    /// Returns the time at which a daemon stops, whatever is left to do.
+    /// Returns the time at which a daemon stops even if the shutdown is not finished.
     pub(super) fn latest_halt(&self) -> Duration {
         self.length - Duration(self.reserve().0 / 2)
     }

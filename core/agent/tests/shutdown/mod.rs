@@ -91,12 +91,14 @@ impl Site {
         let now = at(self.second);
         let map = self.map.clone();
         let has_majority = self.has_majority();
+
         let here =
             || map.vms.values().filter_map(|vm| Some((vm, vm.run.filter(|run| run.host == host)?.process)));
         let life = |process| self.exits.get(&process).cloned().map_or(Lifecycle::Running, Lifecycle::Ended);
         let processes = Some(here().map(|(_, process)| (process, life(process))).collect());
         let heard = self.daemons.keys().copied().collect();
         let clients = self.clients.clone();
+
         let mut daemon = self.daemons.remove(&host).unwrap();
         let round = daemon.plan(
             now,
@@ -111,6 +113,7 @@ impl Site {
             },
         );
         self.files.insert(host, daemon.memory().clone());
+
         for (vm, process) in here() {
             let is_forced = round.force.contains(&process);
             if let Some(exit) = self.exits.get(&process).filter(|_| has_majority) {
@@ -135,15 +138,18 @@ impl Site {
                 self.ends.insert(vm.name.clone(), self.second);
             }
         }
+
         round
             .propose
             .into_iter()
             .filter(|_| has_majority)
             .for_each(|it| must_apply(&mut self.map, Command::Shutdown(it)));
+
         for (id, other) in &mut self.daemons {
             daemon.report(now).into_iter().for_each(|report| other.receive(now, &map, host, report));
             other.report(now).into_iter().for_each(|report| daemon.receive(now, &map, *id, report));
         }
+
         if daemon.activity(&map) != Activity::Halting {
             self.daemons.insert(host, daemon);
         }
@@ -217,6 +223,7 @@ fn only_the_time_with_a_majority_ends_the_wait_for_a_host() {
         site.request(1, 300);
         site.assert_halts_within(15);
         let segments = site.map.segments.clone();
+
         site.boot(&[1]);
         site.run(2 * WAIT);
         assert_eq!(
@@ -224,9 +231,11 @@ fn only_the_time_with_a_majority_ends_the_wait_for_a_host() {
             Duration::ZERO,
             "the lone host raises alarms"
         );
+
         site.boot(&[2]);
         site.run(WAIT - 5);
         assert_eq!((site.hosts(), &site.map.segments), (vec![None; 4], &segments));
+
         if returns {
             site.assert_returns(&[3]);
         } else {

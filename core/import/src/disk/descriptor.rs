@@ -60,6 +60,7 @@ impl Descriptor {
         } else if !lower.contains("createtype") && !lower.contains("# disk descriptorfile") {
             return Err(DiskError::NotVmdk);
         }
+
         let mut values = BTreeMap::new();
         let mut extents = Vec::new();
         let mut refusal = None;
@@ -73,12 +74,14 @@ impl Descriptor {
                 let (key, value) = pair.ok_or(DiskError::Line(number))?;
                 let key = key.trim().to_ascii_lowercase();
                 let value = value.trim().trim_matches('"');
+
                 let may_repeat = key.starts_with("ddb.");
                 if values.insert(key, value).is_some_and(|earlier| earlier != value) && !may_repeat {
                     return Err(DiskError::Line(number));
                 }
             }
         }
+
         let value = |key: &str| values.get(key).copied().unwrap_or_default();
         let id = |key: &str| u32::from_str_radix(value(key), 16).map_err(|_| DiskError::Damaged("CID"));
         let parent = match (value("parentfilenamehint"), id("parentcid")?) {
@@ -86,6 +89,7 @@ impl Descriptor {
             ("", _) => return Err(DiskError::Damaged("parentFileNameHint")),
             (file, cid) => Some(Parent { file: file.trim_start_matches("./").into(), cid }),
         };
+
         let form = value("createtype").to_ascii_lowercase();
         if form.contains("device") || form == "vmfsraw" {
             refusal = Some(RAW_MAPPING);
@@ -94,10 +98,12 @@ impl Descriptor {
         } else if !["", "512"].contains(&value("ddb.logicalsectorsize")) {
             refusal = Some(DiskError::Unsupported("a disk whose sectors do not have 512 bytes"));
         }
-        // The disk database follows the extents.
+
+        // VMware writes the disk database (`ddb`) after the extents, so its presence shows that no extent was cut off.
         let has_one_extent = form.starts_with("monolithic") || form.starts_with("vmfs");
         let is_complete =
             lower.contains("\n#ddb") || lower.contains("\nddb.") || has_one_extent && text.ends_with('\n');
+
         let descriptor = Self { cid: id("cid")?, parent, extents, refusal, is_complete };
         match descriptor.size() {
             0 => Err(DiskError::EndMissing("list of extents")),
@@ -131,6 +137,7 @@ fn parse_extent(line: &str) -> Option<(Extent, Option<DiskError>)> {
         None => (line, ("", "")),
     };
     let [access, sectors, form] = Vec::from_iter(start.split_whitespace())[..] else { return None };
+
     let bytes = |text: &str| text.parse::<u64>().ok()?.checked_mul(SECTOR).filter(|it| *it <= MAX_DISK_BYTES);
     let offset = offset.split_whitespace().next().map_or(Some(0), bytes)?;
     let kind = match form {
@@ -140,6 +147,7 @@ fn parse_extent(line: &str) -> Option<(Extent, Option<DiskError>)> {
         _ if offset != 0 => return None,
         _ => ExtentKind::Sparse,
     };
+
     let refusal = match form {
         _ if file.starts_with("vsan:") => Some(DiskError::Unsupported("a vSAN object")),
         _ if file.starts_with("vvol:") => Some(DiskError::Unsupported("a virtual volume (vVol)")),
@@ -149,5 +157,6 @@ fn parse_extent(line: &str) -> Option<(Extent, Option<DiskError>)> {
         "VMFSRDM" | "VMFSRAW" => Some(RAW_MAPPING),
         _ => Some(DiskError::Unsupported("a disk with an unknown type of extent")),
     };
+
     Some((Extent { bytes: bytes(sectors)?, file: file.trim_start_matches("./").into(), kind }, refusal))
 }

@@ -1,4 +1,4 @@
-//! The reasons to refuse a disk, each with its way out.
+//! The reasons to refuse a disk, each with a hint on what the operator can do.
 
 use alloc::string::String;
 

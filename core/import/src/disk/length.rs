@@ -1,4 +1,4 @@
-//! Finds out whether an image has lost its end. QEMU reads zeros there, and takes a lost table for an empty one.
+//! Detects truncated images. QEMU does not: it reads zeros after the end, and treats a lost table as an empty one.
 //!
 //! Sources: QEMU's "Qcow2 Image File Format", Microsoft's MS-VHDX and "Virtual Hard Disk Image Format Specification",
 //! ECMA-119, and chapter 5 of the UEFI specification.
@@ -15,7 +15,7 @@ const VHDX_REGIONS_AT: u64 = 192 << 10;
 const VHD_DIFFERENCING: u64 = 4;
 const ISO_VOLUME_AT: usize = 32 << 10;
 const MBR_PROTECTIVE: u8 = 0xee;
-/// Size of the start of a raw disk that has its partitions, and of the region table of a VHDX.
+/// Number of bytes at the start of a raw disk that hold its partition table. A VHDX's region table has the same size.
 const TABLE_BYTES: u64 = 64 << 10;
 
 /// Checks a file that `qemu-img` has opened in this `format`. `read` returns the bytes at an offset.
@@ -30,7 +30,8 @@ pub fn check_length<E: From<DiskError>>(
     };
     let needed = match format {
         "qcow2" => qcow2_end(read)?,
-        // QEMU compares the blocks with the file's length in whole sectors, but not the table that lists them.
+        // QEMU itself checks that the data blocks lie within the file, in whole sectors. It does not check the table that
+        // lists them.
         "vhdx" => {
             let table = read(VHDX_REGIONS_AT, TABLE_BYTES)?;
             let regions = table[16..].chunks(32).take(little(&table, 8, 4) as usize);
@@ -57,9 +58,11 @@ fn qcow2_end<E: From<DiskError>>(read: impl Fn(u64, u64) -> Result<Vec<u8>, E>) 
     if !(9..=21).contains(&bits) || l1_bytes > QCOW2_MAX_L1_BYTES {
         return Err(DiskError::Damaged("header").into());
     }
+
     let has_subclusters = big(&header, 4, 4) > 2 && big(&header, 72, 8) & QCOW2_SUBCLUSTERS != 0;
     let cluster = 1_u64 << bits;
     let width = if has_subclusters { 16 } else { 8 };
+
     let mut end = 0;
     let mut seen = alloc::collections::BTreeSet::new();
     for (index, table) in (0_u64..).zip(read(big(&header, 40, 8), l1_bytes)?.chunks(8)) {
@@ -67,15 +70,18 @@ fn qcow2_end<E: From<DiskError>>(read: impl Fn(u64, u64) -> Result<Vec<u8>, E>) 
         if table == 0 || !seen.insert(table) {
             continue;
         }
+
         for (number, bytes) in (index * (cluster / width)..).zip(read(table, cluster)?.chunks(width as usize))
         {
             let entry = big(bytes, 0, 8);
             if entry & QCOW2_COMPRESSED != 0 {
+                // The entry of a compressed cluster holds its offset, and above that the number of additional sectors.
                 let offset_bits = 62 - (bits - 8);
                 let at = entry % (1 << offset_bits);
                 let more_sectors = (entry % QCOW2_COMPRESSED) >> offset_bits;
                 end = end.max((at / SECTOR + 1 + more_sectors) * SECTOR);
             } else if entry & QCOW2_ZERO == 0 && entry & QCOW2_OFFSET != 0 {
+                // A cluster has 32 subclusters. Count them up to the last one that is allocated.
                 let parts = if has_subclusters { 64 - big(bytes, 12, 4).leading_zeros() } else { 32 };
                 let used = (cluster / 32 * u64::from(parts)).min(size.saturating_sub(number * cluster));
                 end = end.max(if used == 0 { 0 } else { (entry & QCOW2_OFFSET) + used });

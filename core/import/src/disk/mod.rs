@@ -16,7 +16,7 @@ pub use sparse::{Piece, SparseHeader, Stored, compressed_data, compressed_length
 /// The unit of all positions in a VMDK.
 pub const SECTOR: u64 = 512;
 
-/// Fails unless a file of `length` bytes has the `needed` ones.
+/// Fails if a file of `length` bytes is shorter than `needed`.
 pub fn need(needed: u64, length: u64) -> Result<(), DiskError> {
     if length < needed { Err(DiskError::Truncated { length, needed }) } else { Ok(()) }
 }

@@ -1,4 +1,5 @@
-//! Tells from VMware's file names what the content cannot tell, because a guest controls every byte of a flat file.
+//! Recognises the kinds of VMware's disk files by their names. The content cannot be trusted for this, because a guest
+//! controls every byte of a flat file.
 
 use alloc::string::String;
 

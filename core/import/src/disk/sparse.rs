@@ -65,6 +65,7 @@ impl SparseHeader {
     /// Parses the first sector of a file.
     pub fn parse(head: &[u8]) -> Result<Self, DiskError> {
         need(SECTOR, head.len() as u64)?;
+
         let sectors = |at, width| little(head, at, width).saturating_mul(SECTOR);
         let version = little(head, 4, 4);
         let flags = little(head, 8, 4);
@@ -77,6 +78,7 @@ impl SparseHeader {
                 (flags & COMPRESSED_WITH_MARKERS, little(head, 77, 2)),
                 (0, 0) | (COMPRESSED_WITH_MARKERS, 1)
             );
+
         let header = if is_hosted {
             Self {
                 capacity: sectors(12, 8),
@@ -107,6 +109,7 @@ impl SparseHeader {
         } else {
             return Err(DiskError::Damaged("header"));
         };
+
         let is_valid = header.grain.is_power_of_two()
             && header.grain <= MAX_GRAIN_BYTES
             && header.directory != 0
@@ -129,7 +132,7 @@ impl SparseHeader {
         }
     }
 
-    /// Fails unless a file of `length` bytes can be the extent of `bytes` that the descriptor `by` lists.
+    /// Checks that a file of `length` bytes can hold an extent of size `bytes`. `by` names the descriptor that lists it.
     pub fn check(&self, length: u64, bytes: u64, by: &str) -> Result<(), DiskError> {
         if self.is_open && !self.is_compressed {
             return Err(DiskError::InUse);
@@ -179,19 +182,20 @@ impl SparseHeader {
         }
     }
 
-    /// Returns true if the table `next` follows directly after those that begin with `first` and cover `range`.
+    /// Returns true if the table `next` lies directly after the tables that cover `range`, the first of which is `first`.
     pub fn is_next_table(&self, first: u32, range: &Range<u64>, next: u32) -> bool {
         matches!(self.entries(first, range), Ok(Some(place)) if place.end == u64::from(next) * SECTOR)
     }
 
-    /// Returns the place of the entries for `range`, or `None` if it has only zeros. Its tables must follow each other.
+    /// Returns the file range of the table entries for `range`, or `None` if `range` has only zeros. The tables for
+    /// `range` must be consecutive in the file.
     pub fn entries(&self, first: u32, range: &Range<u64>) -> Result<Option<Range<u64>>, DiskError> {
         let base = range.start - range.start % self.table_span();
         let entry = |at: u64| (at - base) / self.grain * ENTRY_BYTES;
         Ok(self.position(first)?.map(|at| at + entry(range.start)..at + entry(range.end - 1) + ENTRY_BYTES))
     }
 
-    /// Turns the entries for the range at `start` into pieces of whole grains. It joins neighbours.
+    /// Turns the table entries for the range at `start` into pieces of whole grains, and merges adjacent pieces.
     pub fn pieces(&self, start: u64, entries: &[u8]) -> Result<Vec<Piece>, DiskError> {
         let mut pieces: Vec<Piece> = Vec::new();
         // Most tables of a thin disk are empty.
@@ -225,7 +229,7 @@ pub fn compressed_length(grain: &[u8]) -> u64 {
     GRAIN_MARKER_BYTES + little(grain, 8, 4)
 }
 
-/// Returns the zlib stream of a compressed grain, unless the grain belongs elsewhere than at `start`.
+/// Returns the zlib stream of a compressed grain, or `None` if the grain's marker names another position than `start`.
 pub fn compressed_data(grain: &[u8], start: u64) -> Option<&[u8]> {
     let data = grain.get(GRAIN_MARKER_BYTES as usize..compressed_length(grain) as usize);
     data.filter(|_| little(grain, 0, 8) == start / SECTOR)

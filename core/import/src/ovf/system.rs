@@ -27,6 +27,7 @@ const LOGICAL_DISK: &str = "31";
 pub(super) fn read<'a>(package: &Package<'a>, system: Node<'a>) -> Result<Description, Refusal> {
     let hardware =
         child(system, "VirtualHardwareSection").ok_or_else(|| Refusal::malformed("it has no hardware"))?;
+
     let family = child(hardware, "System").and_then(|it| field(it, "VirtualSystemType")).unwrap_or_default();
     let version = family.split([' ', ',']).filter_map(|it| it.strip_prefix("vmx-")?.parse().ok()).max();
     let is_on = |key: &str| config(hardware, key).is_some_and(is_true);
@@ -39,6 +40,7 @@ pub(super) fn read<'a>(package: &Package<'a>, system: Node<'a>) -> Result<Descri
         "net" | "ethernet" => Some(BootDevice::Network),
         _ => None,
     };
+
     let mut vm = Description {
         annotation: child(system, "AnnotationSection")
             .and_then(|it| field(it, "Annotation"))
@@ -53,10 +55,12 @@ pub(super) fn read<'a>(package: &Package<'a>, system: Node<'a>) -> Result<Descri
         is_from_vmware: version.is_some(),
         ..Description::default()
     };
+
     add_devices(&mut vm, package, system)?;
     if let Some(machine) = child(system, "Machine") {
         add_virtualbox(&mut vm, machine)?;
     }
+
     vmware::note_features(&mut vm, is_on);
     if system.ancestors().any(|it| entries(it, "ProductSection", "Property").next().is_some()) {
         vm.left_out
@@ -85,6 +89,7 @@ fn add_devices<'a>(vm: &mut Description, package: &Package<'a>, system: Node<'a>
     if items.len() > MAX_DEVICES {
         return Err(Refusal::too_many_devices());
     }
+
     let mut disks = Vec::new();
     let mut interfaces = Vec::new();
     for &item in &items {
@@ -119,6 +124,7 @@ fn add_devices<'a>(vm: &mut Description, package: &Package<'a>, system: Node<'a>
             _ => vm.left_out.push(other_device(item, package.file_name(item))),
         }
     }
+
     interfaces.sort_by_key(|(place, _)| *place);
     vm.interfaces = interfaces.into_iter().map(|(_, interface)| interface).collect();
     vmware::attach(vm, disks);
@@ -153,23 +159,27 @@ fn disk<'a>(
         _ if subtype.contains("nvme") => "nvme",
         _ => "scsi",
     };
-    let at = Address {
+
+    let address = Address {
         kind,
         controller: parent.map_or(0, |it| place(it, "Address")),
         unit: place(item, "AddressOnParent"),
     };
-    let label = at.to_string();
+    let label = address.to_string();
+
     let modes = [config(item, "backing.sharing"), parent.and_then(|it| config(it, "sharedBus"))];
     if modes.into_iter().flatten().any(vmware::is_sharing) {
         return Err(Refusal::shared(&label));
     }
-    vmware::note_mode(vm, at, config(item, "backing.diskMode").unwrap_or_default());
+
+    vmware::note_mode(vm, address, config(item, "backing.diskMode").unwrap_or_default());
     let source = package.source(item, &label)?;
     if let DiskSource::Blank { .. } = source {
-        vm.changed.push(format!("The disk {at} has no file in the package, so it begins empty."));
+        vm.changed.push(format!("The disk {address} has no file in the package, so it begins empty."));
     }
+
     let bus = Model::controller(if kind == "scsi" && !subtype.is_empty() { &subtype } else { kind });
-    Ok((at, Disk { label, source, bus, read_only: false, boot_order: None }))
+    Ok((address, Disk { label, source, bus, read_only: false, boot_order: None }))
 }
 
 fn interface(item: Node<'_>) -> Result<Interface, Refusal> {

@@ -28,7 +28,7 @@ fn applicable<const N: usize>(all: [(bool, &str); N]) -> impl Iterator<Item = St
 }
 
 fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
-    let mut all = vm.changed.clone();
+    let mut changes = vm.changed.clone();
     for (old, new) in vm.disks.iter().zip(&plan.disks) {
         let (from, why) = match &old.bus {
             Model::Available(bus) if *bus == new.bus => continue,
@@ -36,14 +36,20 @@ fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
             Model::Available(bus) => (bus.name(), ", from which UEFI cannot boot here"),
             Model::Other(name) => (&**name, ", which Holdfast lacks"),
         };
-        all.push(format!("The disk {} gets the bus {} instead of {from}{why}.", old.label, new.bus.name()));
+        changes.push(format!(
+            "The disk {} gets the bus {} instead of {from}{why}.",
+            old.label,
+            new.bus.name()
+        ));
     }
+
     for (number, (old, new)) in (1..).zip(vm.interfaces.iter().zip(&plan.interfaces)) {
-        let mut say = |what: &str| all.push(format!("Interface {number} on \"{}\" {what}.", old.network));
+        let mut say = |what: &str| changes.push(format!("Interface {number} on \"{}\" {what}.", old.network));
         let from = match &old.model {
             Model::Available(model) => model.name(),
             Model::Other(name) => name,
         };
+
         if old.model != Model::Available(new.model) {
             say(&format!("gets the model {} instead of {from}", new.model.name()));
         }
@@ -54,15 +60,16 @@ fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
             say("was not connected, so its link is down");
         }
     }
+
     let keeps_sockets =
         [Some(0), Some(vm.cpus), plan.settings.cores_per_socket].contains(&Some(vm.cores_per_socket));
-    all.extend(applicable([
+    changes.extend(applicable([
         (plan.uuid.is_none(), "It gets a new UUID."),
         (!keeps_sockets, "Its CPUs are divided among sockets in another way."),
         (vm.tpm && plan.settings.tpm == Some(true), "It gets a new, empty TPM."),
         (vm.disks.is_empty(), "It has no disk, because the source attaches none."),
     ]));
-    all
+    changes
 }
 
 fn preparations(vm: &Description, plan: &Plan) -> Vec<String> {
@@ -73,11 +80,13 @@ fn preparations(vm: &Description, plan: &Plan) -> Vec<String> {
     );
     let buses = DiskBus::ALL.into_iter().filter(|bus| new_buses.contains(bus));
     let mut all = Vec::from_iter(buses.map(|bus| driver_advice(bus, windows, vm.guest)));
+
     let has_network = !plan.interfaces.is_empty();
     let has_all_macs = plan.interfaces.iter().all(|it| it.mac.is_some());
     let needs_tools = windows
         && (plan.disks.iter().any(|it| it.bus == DiskBus::Pvscsi)
             || plan.interfaces.iter().any(|it| it.model == InterfaceModel::Vmxnet3));
+
     all.extend(applicable([
         (
             vm.guest == Guest::OldWindows && !new_buses.contains(&DiskBus::Sata),
@@ -136,6 +145,7 @@ fn driver_advice(bus: DiskBus, windows: bool, guest: Guest) -> String {
         DiskBus::Pvscsi => "vmw_pvscsi",
         DiskBus::LsiSas => "mptsas",
     };
+
     let advice = match (bus, guest) {
         _ if !windows => &*format!(
             "add the driver {module} to its initramfs (`dracut --force --no-hostonly`, or `MODULES=most`)"
@@ -150,15 +160,16 @@ fn driver_advice(bus: DiskBus, windows: bool, guest: Guest) -> String {
             "Windows boots from it only if it has used such a controller before; installing the driver is not enough"
         }
     };
+
     format!("Disks move to the bus {}: {advice}.", bus.name())
 }
 
-/// The built-in network has no port, and thus no such filter.
+/// Describes the frames that the VM's network ports drop. The built-in network has no port, and thus no filter.
 fn filtered(plan: &Plan) -> Vec<String> {
     if plan.interfaces.iter().all(|it| it.network == USER_NETWORK) {
         return Vec::new();
     }
-    // The advice names no VM, so that a report of many can give it once.
+    // The advice names no VM, so that a report on many VMs needs to print it only once.
     let advice = |allowance: Allowance| {
         let frames = match allowance {
             Allowance::MacSpoofing => "Frames from other MAC addresses (VRRP, CARP, bridges, nested guests)",

@@ -42,6 +42,7 @@ fn while_a_write_waits_everything_else_is_answered() {
     let mut client = Client::logged_in("");
     client.command(1, &write(0, 1), W, 512, &[7; 512]);
     let (tag, _) = client.submitted.pop_front().expect("the write is at the volume");
+
     client.after(Duration::from_secs(3600));
     assert_eq!(client.closed, None, "a session whose commands wait is never closed");
     assert_eq!(
@@ -49,18 +50,22 @@ fn while_a_write_waits_everything_else_is_answered() {
         response::NOP_IN,
         "it only asks whether the initiator is there"
     );
+
     client.numbered(request::NOP_OUT, 2, |h| h.0[0] |= 0x40, b"ping");
     let pong = client.next_pdu();
     assert_eq!((pong.header.opcode(), pong.text()), (response::NOP_IN, b"ping".to_vec()));
+
     for _ in 0..2 {
         ask_to_manage(&mut client, ABORT_TASK, 1);
         assert_eq!(client.given_up, [tag], "the volume is told");
         assert!(client.heard.is_empty(), "it is not aborted while it may take effect");
     }
+
     client.complete(tag, Ok(BlockReply::Done));
     assert_eq!((managed(&mut client), managed(&mut client)), (0, 0));
     assert!(client.heard.is_empty(), "a command that was given up is not answered");
     assert_eq!(manage(&mut client, ABORT_TASK, 1), 1, "it does not exist any more");
+
     client.numbered(request::LOGOUT, 3, |_| {}, &[]);
     assert_eq!(client.next_pdu().header.opcode(), response::LOGOUT);
     assert_eq!(client.closed, Some(CloseReason::Logout));
@@ -103,13 +108,16 @@ fn a_reset_aborts_every_command_and_is_reported_once() {
     client.command(2, &read(0, 1), R, 512, &[]);
     client.command(3, &write(0, 8), W, 4096, &[]);
     assert_eq!(client.next_pdu().header.opcode(), response::R2T);
+
     ask_to_manage(&mut client, LUN_RESET, NO_TAG);
     client.finish_change(holdfast_types::ReservationChange::Reset { cold: false });
     let before: Vec<u64> = client.submitted.drain(..).map(|(tag, _)| tag).collect();
     assert_eq!(client.given_up, before);
+
     client.command(4, &[0; 6], 0, 0, &[]);
     assert_eq!(sense(&client.next_pdu()), (6, 0x29, 3), "other commands are answered meanwhile");
     client.command(5, &write(16, 1), W, 512, &[9; 512]);
+
     for tag in &before {
         assert!(
             client.heard.is_empty(),
@@ -119,12 +127,14 @@ fn a_reset_aborts_every_command_and_is_reported_once() {
     }
     assert_eq!(before.len(), 2);
     assert_eq!(managed(&mut client), 0, "what came after the reset does not hold its answer up");
+
     ask_to_manage(&mut client, ABORT_TASK, 5);
     let (after, _) = client.submitted.pop_front().expect("the write is at the volume");
     client.complete(after, Ok(BlockReply::Done));
     assert_eq!(managed(&mut client), 0);
     assert!(client.heard.is_empty());
     assert_eq!(client.session.held_bytes(), 0);
+
     client.command(6, &[0; 6], 0, 0, &[]);
     assert_eq!(client.next_pdu().header.0[3], 0);
 }
@@ -138,22 +148,27 @@ fn immediate_unsolicited_and_solicited_data_come_together_in_order() {
         header.set_u32(20, 4096);
         header.set(32, &write(0, 8));
     };
+
     client.numbered(request::SCSI_COMMAND, 1, edit, &[1; 512]);
     client.data_out(1, NO_TAG, (0, 512, true), &[2; 512]);
+
     let first = client.next_pdu();
     let second = client.next_pdu();
     assert_eq!((first.header.u32(40), first.header.u32(44), first.header.u32(36)), (1024, 1024, 0));
     assert_eq!((second.header.u32(40), second.header.u32(44), second.header.u32(36)), (2048, 1024, 1));
+
     client.data_out(1, first.header.transfer_tag(), (0, 1024, false), &[3; 500]);
     client.data_out(1, first.header.transfer_tag(), (1, 1524, true), &[3; 524]);
     let third = client.next_pdu();
     client.data_out(1, second.header.transfer_tag(), (0, 2048, true), &[4; 1024]);
     client.data_out(1, third.header.transfer_tag(), (0, 3072, true), &[5; 1024]);
+
     let Some((tag, BlockRequest::Write { offset: 0, data })) = client.submitted.pop_front() else {
         panic!("the write is at the volume")
     };
     let expected = [vec![1; 512], vec![2; 512], vec![3; 1024], vec![4; 1024], vec![5; 1024]].concat();
     assert_eq!(data.concat(), expected);
+
     client.complete(tag, Ok(BlockReply::Done));
     let done = client.next_pdu();
     assert_eq!(

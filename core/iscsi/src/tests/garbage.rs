@@ -52,13 +52,18 @@ proptest! {
             if bytes[0] & 0x20 != 0 {
                 header.set_u32(20, u32::from(bytes[20]));
             }
+
             header.set_u32(24, client.command_sn);
             header.set(8, &[0; 8]);
+
+            // Only a numbered request that is not immediate advances the command sequence number.
             if header.0[0] & 0x40 == 0 && !matches!(opcode, 5 | 3 | 0x10) && opcode < 7 {
                 client.command_sn = client.command_sn.wrapping_add(1);
             }
+
             let bytes = encode(header, vec![Bytes::from(data)], Digests::default()).concat();
             feed(&mut client, &bytes);
+
             if client.submitted.len() > 3 {
                 let (tag, _) = client.submitted.pop_front().expect("there are some");
                 let mut out = Vec::new();
@@ -82,6 +87,7 @@ fn conversation(cuts: &[usize]) -> Vec<u8> {
     login.0[1] = NORMAL;
     let text = Bytes::from([INITIATOR, TARGET].concat());
     let mut input = encode(login, vec![text], Digests::default()).concat();
+
     for n in 0..3u32 {
         let mut command = Header::new(request::SCSI_COMMAND);
         command.0[1] = FINAL | W;
@@ -91,6 +97,7 @@ fn conversation(cuts: &[usize]) -> Vec<u8> {
         command.set(32, &write(0, 2));
         input.extend(encode(command, vec![Bytes::from(vec![5; 512])], Digests::default()).concat());
     }
+
     let mut client = Client::connect(exports());
     let mut said = Vec::new();
     let mut rest = &input[..];
@@ -98,6 +105,7 @@ fn conversation(cuts: &[usize]) -> Vec<u8> {
     while !rest.is_empty() {
         let len = cuts[turn % cuts.len()].min(rest.len());
         turn += 1;
+
         let mut out = Vec::new();
         client.session.received(client.now, Bytes::copy_from_slice(&rest[..len]), &client.exports, &mut out);
         for output in out {
@@ -105,6 +113,7 @@ fn conversation(cuts: &[usize]) -> Vec<u8> {
                 said.extend_from_slice(&bytes);
             }
         }
+
         rest = &rest[len..];
     }
     said

@@ -47,6 +47,7 @@ fn the_login_matrix_matches_its_snapshot() {
         ("not a pair", NORMAL, format!("{base}nonsense\0")),
         ("backwards", FINAL | (1 << 2), base),
     ];
+
     let lines: Vec<String> =
         cases.iter().map(|(name, flags, text)| format!("{name}\n    {}", outcome(*flags, text))).collect();
     insta::assert_snapshot!(lines.join("\n"));
@@ -69,6 +70,7 @@ fn a_target_that_is_not_known_yet_is_refused_only_by_a_newer_map() {
         let mut client = Client::connect(exports());
         client.knows_newest = false;
         client.login(NORMAL, &text);
+
         client.lookup_finished(false);
         assert_eq!(
             (client.lookups, client.heard.len(), client.closed),
@@ -76,6 +78,7 @@ fn a_target_that_is_not_known_yet_is_refused_only_by_a_newer_map() {
             "it is looked for again"
         );
         assert_eq!(client.session.next_timer(), None, "the login waits for as long as that takes");
+
         client.after(Duration::from_secs(60));
         if is_there {
             client
@@ -83,6 +86,7 @@ fn a_target_that_is_not_known_yet_is_refused_only_by_a_newer_map() {
                 .volumes
                 .insert("new".into(), Export { volume: VolumeId(8), size: 1 << 20, unique_id: 8 });
         }
+
         client.lookup_finished(true);
         assert_eq!(client.next_pdu().header.u16(36), if is_there { 0 } else { 0x0203 });
         assert_eq!(client.login.is_some(), is_there);

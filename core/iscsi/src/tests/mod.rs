@@ -111,6 +111,7 @@ impl Client {
                 SessionOutput::Close(reason) => self.closed = Some(reason),
             }
         }
+
         let mut framer = crate::framer::Framer::default();
         framer.push(Bytes::from(core::mem::take(&mut self.bytes)));
         while let Some(pdu) = framer.next(self.digests, 1 << 24).expect("the target's digests match") {

@@ -70,6 +70,7 @@ impl Memory {
             BlockRequest::Zero { offset, len } => {
                 let range = self.range(offset, len)?;
                 self.bytes[range.clone()].fill(0);
+
                 let whole = range.start.div_ceil(BLOCK_BYTES)..range.end / BLOCK_BYTES;
                 if whole.start < whole.end {
                     self.allocated[whole].fill(false);
@@ -87,6 +88,7 @@ impl Memory {
             BlockRequest::Flush => Ok(BlockReply::Done),
             BlockRequest::Status { offset, len } => {
                 let range = self.range(offset, len)?;
+
                 let mut runs: Vec<StatusRange> = Vec::new();
                 for at in range.step_by(512) {
                     let allocated = self.allocated[at / BLOCK_BYTES];
@@ -140,6 +142,7 @@ fn serve(mut socket: TcpStream, id: u64, exports: &Exports, memory: &Mutex<Memor
     let config =
         SessionConfig { portal: address.to_string(), needs_chap: false, entropy: [id as u8 + 1; 32] };
     let mut session = Session::new(now(), SessionId(id), config);
+
     let mut buffer = vec![0; 64 << 10];
     let mut nexus = String::new();
     let mut resets_seen = 0;
@@ -148,6 +151,7 @@ fn serve(mut socket: TcpStream, id: u64, exports: &Exports, memory: &Mutex<Memor
             Ok(0) | Err(_) => break,
             Ok(len) => len,
         };
+
         let mut out = Vec::new();
         let mut volume = memory.lock().expect("no panic holds it");
         session.reservations_changed(&volume.reservations, exports, &mut out);
@@ -155,6 +159,7 @@ fn serve(mut socket: TcpStream, id: u64, exports: &Exports, memory: &Mutex<Memor
             session.unit_reset(*cold, &mut out);
         }
         resets_seen = volume.resets.len();
+
         session.received(now(), Bytes::copy_from_slice(&buffer[..len]), exports, &mut out);
         let mut bytes = Vec::new();
         let mut closing = false;
@@ -179,10 +184,12 @@ fn serve(mut socket: TcpStream, id: u64, exports: &Exports, memory: &Mutex<Memor
             }
         }
         drop(volume);
+
         if socket.write_all(&bytes).is_err() || closing {
             break;
         }
     }
+
     let lost = ReservationRequest::Change(ReservationChange::NexusLoss);
     memory.lock().expect("no panic holds it").change(id, &nexus, lost).expect("it is never refused");
 }

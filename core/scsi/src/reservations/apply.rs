@@ -43,6 +43,7 @@ impl Reservations {
 
     fn change(&mut self, nexus: &str, change: Change) -> Result<(), Error> {
         self.check_sender(nexus, change)?;
+
         match change {
             Change::Register { new_key, all_ports, persist, .. } => {
                 self.register(nexus, Registration { key: new_key, all_ports }, persist)?;
@@ -70,6 +71,7 @@ impl Reservations {
             Change::Reset { .. } if self.reserve6_holder().is_some() => self.reservation = None,
             Change::Release6 | Change::NexusLoss | Change::Reset { .. } => {}
         }
+
         //= SPC-4 6.15.2
         if matches!(
             change,
@@ -152,12 +154,14 @@ impl Reservations {
         let is_victim =
             |nexus: &&String| if everybody_else { *nexus != sender } else { self.key_of(nexus) == victim };
         let victims: Vec<String> = self.registrations.keys().filter(is_victim).cloned().collect();
+
         if !takes_over && everybody_else {
             return Err(Error::NoVictim);
         }
         if !takes_over && victims.is_empty() {
             return Err(Error::Conflict);
         }
+
         for nexus in &victims {
             if abort {
                 self.notices.post(nexus, Notice::Aborted);
@@ -169,12 +173,14 @@ impl Reservations {
                 self.registrations.remove(nexus);
             }
         }
+
         if takes_over {
             if kind != self.kind() {
                 self.notify_others(sender, Notice::Released);
             }
             self.reserve(sender, kind.ok_or(Error::InvalidType)?);
         }
+
         self.release_without_holder(sender);
         Ok(())
     }

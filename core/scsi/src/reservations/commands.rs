@@ -30,7 +30,8 @@ pub struct ReserveOut {
     cdb: Cdb,
 }
 
-/// Handles PERSISTENT RESERVE OUT. The start of a list that is too long is read, because its flags select the error.
+/// Handles PERSISTENT RESERVE OUT. Even if the parameter list is too long, its start is read, because the flags there
+/// decide which error is reported.
 pub(crate) fn reserve_out(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     if cdb.u32(5) < LIST_BYTES {
         return Err(WRONG_LIST_LENGTH);
@@ -44,12 +45,14 @@ impl ReserveOut {
         let list: [u8; LIST_BYTES as usize] = data.concat().try_into().map_err(|_| WRONG_LIST_LENGTH)?;
         let [key, action_key] = [0, 8].map(|at| ReservationKey((&list[at..]).get_u64()));
         let flags = list[20];
+
         if flags & SPEC_I_PT != 0 {
             return Err(Sense::parameter_field(20));
         }
         if self.cdb.u32(5) != LIST_BYTES {
             return Err(WRONG_LIST_LENGTH);
         }
+
         // The upper half of this byte is the scope, which must be zero.
         let kind = ReservationType::ALL.into_iter().find(|kind| *kind as u8 == self.cdb.byte(2));
         Ok(submit(match self.cdb.service_action() {

@@ -1,5 +1,5 @@
-//! The table of the commands that are allowed while another nexus holds a reservation. Commands with equal rows
-//! in the standards share an [`Access`], and `opcodes.rs` gives each command its own.
+//! The table of the commands that are allowed while another nexus holds a reservation. Commands with equal rows in the
+//! standards share an [`Access`], and `opcodes.rs` assigns one to each command.
 //!
 //! Source: SPC-4 5.13.1, SBC-3 4.17, SPC-2 5.5.1.
 
@@ -30,7 +30,7 @@ impl Access {
     }
 }
 
-/// The reservation that a nexus faces.
+/// A column of the table of conflicts: the kind of reservation that restricts a nexus.
 enum Column {
     /// No reservation, or one that the nexus holds or shares as a registrant.
     Admitted,

@@ -30,7 +30,7 @@ pub struct Reservations {
     generation: u32,
     registrations: BTreeMap<String, Registration>,
     reservation: Option<Reservation>,
-    /// The APTPL bit of the last registration. It is only reported.
+    /// The APTPL bit of the last registration. It is reported to initiators, but has no other effect.
     persist: bool,
     notices: Notices,
 }

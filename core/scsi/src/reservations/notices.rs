@@ -1,14 +1,15 @@
 //! The unit attentions and aborts that a change causes for other nexuses. Their sessions may be on any host, and
 //! may miss versions of the state. The state therefore records the last version that caused each notice.
 //!
-//! Memory is bounded by forgetting the nexus with the oldest notices. A forgotten abort counts for every nexus.
+//! To bound memory, the nexus with the oldest notices is forgotten. If that nexus had an abort, the abort then applies to
+//! every nexus, so that no session misses it.
 
 use super::{MAX_REGISTRATIONS, Reservations};
 use crate::{Attentions, SenseCode};
 use alloc::{collections::BTreeMap, string::String};
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of nexuses with notices. All notices of the latest change fit.
+/// Maximum number of nexuses with notices. It is large enough for all notices of one change.
 const MAX_NOTIFIED: usize = MAX_REGISTRATIONS;
 
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +64,8 @@ impl Reservations {
         self.notices.last(nexus, Notice::Aborted).max(self.notices.forgotten_abort) > version
     }
 
-    /// Returns true if a change after `version` has aborted one of an initiator's ports, and none of them has a key.
+    /// Returns true if a change after `version` has aborted the commands of one of an initiator's ports, and none of the
+    /// initiator's ports has a key.
     pub fn fenced_since(&self, is_own_port: impl Fn(&str) -> bool, version: u64) -> bool {
         self.notices.last.keys().any(|nexus| is_own_port(nexus) && self.aborted_since(nexus, version))
             && !self.registrations.keys().any(|nexus| is_own_port(nexus))

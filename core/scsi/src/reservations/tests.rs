@@ -107,6 +107,7 @@ fn each_service_action_has_the_effects_that_the_standard_gives_it() {
         (7, "b", (PREEMPT, 1, 2, 1), "b2* c3* type 7 A:05 a:05 fence"),
         (7, "b", (PREEMPT, 1, 2, 0), "b2* type 1 A:05 a:05 c:05 fence"),
     ];
+
     for &(kind, nexus, out, expected) in cases {
         let mut unit = Unit::reserved(kind);
         assert_eq!(unit.out(nexus, out), "good", "{nexus} sends {out:?} under type {kind}");
@@ -131,15 +132,18 @@ fn a_refused_command_changes_nothing() {
         ("a", (RELEASE, 1, 1, 0), "IllegalRequest 26/04"),
         ("a", (7, 5, 1, 2), "IllegalRequest 24/00 at CDB byte 1 bit 4"),
     ];
+
     let mut unit = Unit::reserved(5);
     for &(nexus, out, expected) in cases {
         assert_eq!(unit.out(nexus, out), expected, "{nexus} sends {out:?}");
     }
+
     let mut register = |length, list: &[u8]| unit.send("d", &[0x5f, IGNORE, 0, 0, 0, 0, 0, 0, length], list);
     for (length, sent) in [(23, 23), (24, 23), (25, 24)] {
         assert_eq!(register(length, &vec![1; sent]), "IllegalRequest 1a/00");
     }
     assert_eq!(register(60, &[8; 24]), "IllegalRequest 26/00 at list byte 20");
+
     assert_eq!(unit.state, Unit::reserved(5).state);
 }
 
@@ -149,6 +153,7 @@ fn each_type_refuses_exactly_the_commands_of_the_standards_tables() {
         &[0x0a, 0x15, 0x1b, 0x2a, 0x2e, 0x35, 0x41, 0x42, 0x55, 0x89, 0x8a, 0x8e, 0x91, 0x93, 0xaa, 0xae];
     const READS: &[u8] =
         &[0x08, 0x1a, 0x28, 0x2f, 0x34, 0x37, 0x5a, 0x88, 0x8f, 0x90, 0x9e, 0xa8, 0xaf, 0xb7];
+
     let none = &[][..];
     let all = &[WRITES, READS].concat()[..];
     let types = [
@@ -159,6 +164,7 @@ fn each_type_refuses_exactly_the_commands_of_the_standards_tables() {
         (7, none, WRITES),
         (8, none, all),
     ];
+
     for (kind, registrant, stranger) in types {
         let mut unit = Unit::reserved(kind);
         for (nexus, refused) in [("a", none), ("A", registrant), ("d", stranger)] {
@@ -168,6 +174,7 @@ fn each_type_refuses_exactly_the_commands_of_the_standards_tables() {
                 assert_eq!(conflicts, refused.contains(&opcode), "{opcode:#x} of {nexus} under type {kind}");
             }
         }
+
         assert_eq!(unit.send("d", &[0x1b, 0, 0, 0, 1], &[]), "good");
         assert_eq!(unit.send("d", &[0x1e, 0, 0, 0, 1], &[]), CONFLICT);
     }
@@ -181,21 +188,25 @@ fn reserve_6_and_persistent_reservations_exclude_each_other() {
     {
         let mut unit = Unit::reserved(kind);
         assert_eq!([0x16, 0x17].map(|opcode| unit.send(nexus, &[opcode], &[])), [expected; 2]);
+
         unit.state.apply(10, "a", Reset { cold: true }).unwrap();
         unit.state.apply(11, "a", NexusLoss).unwrap();
         assert_eq!(unit.state.reservation, Unit::reserved(kind).state.reservation);
     }
+
     let ends = [("a", Release6), ("a", NexusLoss), ("b", Reset { cold: false }), ("", ForceClear)];
     for (nexus, end) in ends {
         let mut unit = Unit::default();
         assert_eq!(unit.send("a", &[0x16], &[]), "good");
         assert!(unit.outcome.needs_fence);
+
         unit.state.apply(10, "b", NexusLoss).unwrap();
         assert_eq!(
             [0x17, 0x16, 0].map(|opcode| unit.send("b", &[opcode], &[])),
             ["good", CONFLICT, CONFLICT]
         );
         assert_eq!([unit.out("a", (IGNORE, 0, 0, 1)), unit.send("a", &[0x5e], &[])], [CONFLICT; 2]);
+
         unit.state.apply(20, nexus, end).unwrap();
         assert!(unit.state.is_empty(), "{end:?}");
     }
@@ -208,6 +219,7 @@ fn the_reports_have_the_standards_layout() {
     let with_both_flags = [0, 0xab, 5 << 24].map(u64::to_be_bytes).concat();
     unit.send(nexus, &[0x5f, REGISTER, 0, 0, 0, 0, 0, 0, 24], &with_both_flags);
     unit.out(nexus, (RESERVE, 6, 0xab, 0));
+
     let name = "612c692c3078 303030303030303030303031 0000";
     for (action, allocation, expected) in [
         (0, 255, "00000001 00000008 00000000000000ab"),

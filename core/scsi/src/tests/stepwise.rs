@@ -105,18 +105,22 @@ fn a_verify_finds_the_first_byte_that_differs() {
         }
         _ => Ok(BlockReply::Done),
     };
+
     let compare = cdb(10, &[(0, &[0x2f, 0x02]), (7, &[0x18, 0])]);
     let (requests, response) = run(&compare, &vec![5; 3 << 20], answer);
     assert_eq!(requests.len(), 3);
     assert_eq!(describe_response(&response), "Miscompare 1d/00 information 2097229");
     assert_eq!(describe_response(&run(&compare, &stored, answer).1), "good");
+
     let repeated = cdb(10, &[(0, &[0x2f, 0x06]), (7, &[0x18, 0])]);
     assert_eq!(
         describe_response(&run(&repeated, &[5; 512], answer).1),
         "Miscompare 1d/00 information 2097229"
     );
+
     let readable = cdb(10, &[(0, &[0x2f]), (7, &[0x18, 0])]);
     assert_eq!(describe_response(&run(&readable, &[], answer).1), "good");
+
     let write_and_verify = cdb(10, &[(0, &[0x2e, 0x02]), (7, &[0x18, 0])]);
     let (requests, response) = run(&write_and_verify, &vec![5; 3 << 20], answer);
     assert_eq!((requests.len(), response.sense.map(|s| s.key)), (4, Some(SenseKey::Miscompare)));

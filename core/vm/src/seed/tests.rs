@@ -64,6 +64,7 @@ fn an_invalid_seed_is_refused_with_advice() {
     let network = |interface| Seed { network: vec![interface], ..seed() };
     let here = Ipv4Addr::new(10, 0, 0, 5);
     let there = Ipv4Addr::new(10, 0, 1, 1);
+
     let mut seeds = vec![
         Seed { instance_id: "../x".into(), ..seed() },
         Seed { user_data: Some("x".repeat(11 << 20)), ..seed() },
@@ -71,11 +72,14 @@ fn an_invalid_seed_is_refused_with_advice() {
         network(fixed(here, 24, Some(there.into()))),
         network(fixed(here, 0, Some(Ipv6Addr::LOCALHOST.into()))),
     ];
+
     let hostnames = ["", "web\nusers: []", "web_1", "-web", "web.", "wéb"];
     seeds.extend(hostnames.map(|name| Seed { hostname: name.into(), ..seed() }));
+
     seeds.extend(["", "Ada", "1st", "a:b"].map(|name| user(SeedUser { name: name.into(), ..ada() })));
     let hashes = ["secret", "$ecret", "$6$salt$ha:sh", "$6$salt$ha\nsh"];
     seeds.extend(hashes.map(|hash| user(SeedUser { password_hash: Some(hash.into()), ..ada() })));
+
     let keys = [
         "",
         "-----BEGIN OPENSSH PRIVATE KEY-----",
@@ -84,6 +88,7 @@ fn an_invalid_seed_is_refused_with_advice() {
         "ssh-rsa AAAAB3 \u{2028}",
     ];
     seeds.extend(keys.map(|key| user(SeedUser { ssh_keys: vec![KEY.into(), key.into()], ..ada() })));
+
     let said: Vec<String> = seeds.iter().map(|seed| seed.image().unwrap_err().to_string()).collect();
     insta::assert_snapshot!(said.join("\n"));
 }
