@@ -62,7 +62,9 @@ impl Cluster {
 
         change(Command::Bootstrap { cluster: ClusterId(1), name: "scale".into(), first: host(1) });
         change(Command::RaiseFormat { to: holdfast_cluster::Format::KNOWN });
-        (2..=hosts).for_each(|n| change(Command::Host(HostCommand::Add(host(n)))));
+        for n in 2..=hosts {
+            change(Command::Host(HostCommand::Add(host(n))));
+        }
 
         let network = Network { name: NETWORK.into(), bridge: BRIDGE.into(), ..Network::default() };
         change(Command::Network(NetworkCommand::Create(network.into())));

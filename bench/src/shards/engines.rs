@@ -244,7 +244,9 @@ impl Shard {
 
             self.take_mail();
             let now = self.now();
-            self.inputs.extend(self.is_timer_due(now).then_some(Input::Timer));
+            if self.is_timer_due(now) {
+                self.inputs.push(Input::Timer);
+            }
             self.inputs.drain(..).for_each(|input| self.engine.handle(now, input, &mut outputs));
             self.engine.pump(now, &mut outputs);
 

@@ -149,8 +149,9 @@ impl Agent {
                 actions.extend(history.stall_report(now, vm, &case, process));
                 if runs_undisturbed(&case) {
                     actions.extend(history.signs.action(now, map, &graph, vm));
-                    actions
-                        .extend((history.needs_clock && !process.launch.windows).then_some(Action::SetClock));
+                    if history.needs_clock && !process.launch.windows {
+                        actions.push(Action::SetClock);
+                    }
                     let wanted = launch(map, &self.features, vm, id);
                     actions.extend(device_actions(map, vm, (&process.launch, &wanted), &history.sizes));
                 }

@@ -55,6 +55,8 @@ fn describe(domain: Node<'_>) -> Result<Description, Refusal> {
     }
 
     let loader = os.and_then(|os| child(os, "loader"));
+    let has_uefi_loader =
+        loader.is_some_and(|it| it.attribute("type") == Some("pflash") || left_out::is_ovmf(it));
     Ok(Description {
         format: Format::Libvirt,
         disks: disks.into_iter().map(|it| disk(devices, it)).collect::<Result<_, _>>()?,
@@ -67,8 +69,7 @@ fn describe(domain: Node<'_>) -> Result<Description, Refusal> {
         cores_per_socket: cores_per_socket(domain).unwrap_or(0),
         has_host_cpu: matches!(attribute(domain, "cpu", "mode"), Some("host-passthrough" | "maximum")),
         memory: memory(domain).unwrap_or(0),
-        uefi: attribute(domain, "os", "firmware") == Some("efi")
-            || loader.is_some_and(|it| it.attribute("type") == Some("pflash") || left_out::is_ovmf(it)),
+        uefi: attribute(domain, "os", "firmware") == Some("efi") || has_uefi_loader,
         secure_boot: os.and_then(secure_boot) == Some(true),
         tpm: child(devices, "tpm").is_some(),
         boot: os.map(boot).filter(|order| !order.is_empty()).unwrap_or_else(|| boot_by_device(devices)),

@@ -196,11 +196,8 @@ impl Vmx {
         }
 
         let controller = format!("{}{}", at.kind, at.controller);
-        if [self.of(device, "sharing"), self.of(&controller, "sharedbus")]
-            .into_iter()
-            .flatten()
-            .any(vmware::is_sharing)
-        {
+        let modes = [self.of(device, "sharing"), self.of(&controller, "sharedbus")];
+        if modes.into_iter().flatten().any(vmware::is_sharing) {
             return Err(Refusal::shared(device));
         }
 

@@ -199,7 +199,9 @@ impl Tasks {
     fn abandon(&mut self, tag: u64) -> bool {
         let abandons =
             self.requests.get_mut(&tag).is_some_and(|request| core::mem::take(&mut request.abandonable));
-        self.aborted.extend(abandons.then_some(tag));
+        if abandons {
+            self.aborted.push(tag);
+        }
         abandons
     }
 

@@ -43,13 +43,11 @@ impl FullFeature {
 
         let (flag, residual) = residual(about, &response);
         let sent = if about.reads { response.data_bytes().min(about.expected as usize) } else { 0 };
-        let mut header;
-        let mut data = Vec::new();
         if sent > 0 && response.status == Status::Good {
             return self.data_in(tag, about, response, (sent, flag, residual), out);
         }
 
-        header = Header::new(response::SCSI_RESPONSE);
+        let mut header = Header::new(response::SCSI_RESPONSE);
         header.0[1] |= flag;
         header.0[3] = response.status as u8;
         header.set_u32(16, tag);
@@ -57,6 +55,7 @@ impl FullFeature {
         header.set_u32(36, about.r2ts);
         header.set_u32(44, residual);
 
+        let mut data = Vec::new();
         if let Some(sense) = response.sense {
             let sense = sense.fixed();
             let mut segment = (sense.len() as u16).to_be_bytes().to_vec();

@@ -216,11 +216,11 @@ impl FullFeature {
         self.pending_management.clear();
         self.closing = Some(CloseReason::Logout);
 
-        if self
+        let holds_reserve6 = self
             .target
             .as_ref()
-            .is_none_or(|target| target.reservations.reserve6_holder() != Some(&target.nexus))
-        {
+            .is_some_and(|target| target.reservations.reserve6_holder() == Some(&target.nexus));
+        if !holds_reserve6 {
             return self.send_response(header, out);
         }
 

@@ -225,21 +225,26 @@ impl Participant {
         let all_know =
             facts.heard.iter().all(|host| *host == self.host || self.report_of_participant(*host).is_some());
         let has_clients = !facts.clients.is_empty() || self.reports().any(|(_, it)| !it.clients.is_empty());
-        let is_free =
-            all_know && !(order.waits_for_clients && has_clients) || elapsed >= table.end_of_guests();
-        let is_done = self.running.is_empty() && is_free;
+        let waits_for_clients = order.waits_for_clients && has_clients;
+        let is_guest_time_over = elapsed >= table.end_of_guests();
+        let is_wait_over = (all_know && !waits_for_clients) || is_guest_time_over;
+        let is_done = self.running.is_empty() && is_wait_over;
 
         let is_recorded = facts.map.shutdown.number >= order.number;
-        round.propose = match is_recorded {
-            _ if order.is_unconfirmed => None,
-            false => Some(ShutdownCommand::Begin { order, now: facts.clock }),
-            true => (is_done || elapsed >= table.end_of_guests() && !self.hears_guests(facts))
-                .then_some(ShutdownCommand::Halt { number: facts.map.shutdown.number }),
+        round.propose = if order.is_unconfirmed {
+            None
+        } else if !is_recorded {
+            Some(ShutdownCommand::Begin { order, now: facts.clock })
+        } else if is_done || (is_guest_time_over && !self.hears_guests(facts)) {
+            Some(ShutdownCommand::Halt { number: facts.map.shutdown.number })
+        } else {
+            None
         };
 
         // With a majority, the log decides between the halt and a cancellation.
         let is_final = is_recorded && facts.map.shutdown.phase == ShutdownPhase::Halted;
-        if is_done && (is_final || !facts.has_majority) || elapsed >= table.latest_halt() {
+        let may_halt = is_done && (is_final || !facts.has_majority);
+        if may_halt || elapsed >= table.latest_halt() {
             self.memory.halted_for = Some(order);
             // Force all live processes, because one side of a migration may still exist on this host.
             round.force = facts

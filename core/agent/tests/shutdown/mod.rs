@@ -139,15 +139,17 @@ impl Site {
             }
         }
 
-        round
-            .propose
-            .into_iter()
-            .filter(|_| has_majority)
-            .for_each(|it| must_apply(&mut self.map, Command::Shutdown(it)));
+        if has_majority && let Some(command) = round.propose {
+            must_apply(&mut self.map, Command::Shutdown(command));
+        }
 
         for (id, other) in &mut self.daemons {
-            daemon.report(now).into_iter().for_each(|report| other.receive(now, &map, host, report));
-            other.report(now).into_iter().for_each(|report| daemon.receive(now, &map, *id, report));
+            if let Some(report) = daemon.report(now) {
+                other.receive(now, &map, host, report);
+            }
+            if let Some(report) = other.report(now) {
+                daemon.receive(now, &map, *id, report);
+            }
         }
 
         if daemon.activity(&map) != Activity::Halting {

@@ -101,8 +101,8 @@ impl Descriptor {
 
         // VMware writes the disk database (`ddb`) after the extents, so its presence shows that no extent was cut off.
         let has_one_extent = form.starts_with("monolithic") || form.starts_with("vmfs");
-        let is_complete =
-            lower.contains("\n#ddb") || lower.contains("\nddb.") || has_one_extent && text.ends_with('\n');
+        let has_database = lower.contains("\n#ddb") || lower.contains("\nddb.");
+        let is_complete = has_database || (has_one_extent && text.ends_with('\n'));
 
         let descriptor = Self { cid: id("cid")?, parent, extents, refusal, is_complete };
         match descriptor.size() {

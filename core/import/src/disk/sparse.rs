@@ -69,15 +69,17 @@ impl SparseHeader {
         let sectors = |at, width| little(head, at, width).saturating_mul(SECTOR);
         let version = little(head, 4, 4);
         let flags = little(head, 8, 4);
+        let passes_newline_test = flags & HAS_NEWLINE_TEST == 0 || head[73..].starts_with(b"\n \r\n");
+        let has_known_compression = matches!(
+            (flags & COMPRESSED_WITH_MARKERS, little(head, 77, 2)),
+            (0, 0) | (COMPRESSED_WITH_MARKERS, 1)
+        );
         let is_hosted = head.starts_with(HOSTED_MAGIC)
             && (1..=3).contains(&version)
             && little(head, 44, 4) == HOSTED_TABLE_ENTRIES
             && sectors(36, 8) <= Descriptor::MAX_BYTES
-            && (flags & HAS_NEWLINE_TEST == 0 || head[73..].starts_with(b"\n \r\n"))
-            && matches!(
-                (flags & COMPRESSED_WITH_MARKERS, little(head, 77, 2)),
-                (0, 0) | (COMPRESSED_WITH_MARKERS, 1)
-            );
+            && passes_newline_test
+            && has_known_compression;
 
         let header = if is_hosted {
             Self {
