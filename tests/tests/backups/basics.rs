@@ -32,7 +32,7 @@ fn backups(cluster: &Cluster) -> Vec<Value> {
 
 #[test]
 fn a_daemon_keeps_its_backup_worker_through_an_upgrade_and_names_a_missing_one() {
-    // A hard link needs the file system of the build.
+    // A hard link works only within one file system, so use that of the build directory.
     let installed = tempfile::tempdir_in(target_dir()).expect("a folder");
     let [program, worker] = ["holdfast", "holdfast-backup-worker"].map(|name| {
         std::fs::hard_link(binary().with_file_name(name), installed.path().join(name)).expect("a link");
@@ -60,12 +60,14 @@ fn only_changes_are_read_and_a_backup_outlives_its_cluster() {
     let (mut cluster, folder, password) = start(Options::new(3));
     cluster.fill(VOLUME, 0..8192, 1);
     assert_eq!(cluster.json(1, &["backup", "create", VOLUME])["read_bytes"], 32 * MIB);
+
     cluster.fill(VOLUME, 5000..5010, 2);
     cluster.open(1, VOLUME).trim(0, 4096).expect("a discard");
     cluster.kill_all();
     (1..=3).for_each(|host| cluster.spawn(host));
     (1..=3).for_each(|host| cluster.wait_responsive(host));
     cluster.wait_healthy();
+
     assert_eq!(
         cluster.json(2, &["backup", "create", VOLUME])["read_bytes"],
         8 * MIB,
@@ -73,6 +75,7 @@ fn only_changes_are_read_and_a_backup_outlives_its_cluster() {
     );
     assert_eq!(cluster.snapshots(VOLUME).len(), 1, "only the last backup keeps its snapshot");
     assert_eq!(cluster.json(3, &["backup", "verify"])[0]["compared"], true);
+
     let first = backups(&cluster)[0]["id"].as_str().expect("an ID")[..8].to_owned();
     cluster.run(1, &format!("backup restore {first} --as old"));
     cluster.assert_content(2, "old", &[(0..8192, 1), (8192..9000, 0)]);
@@ -84,16 +87,21 @@ fn only_changes_are_read_and_a_backup_outlives_its_cluster() {
     assert!(shown.iter().all(|text| !text.contains(&secret)));
     cluster.kill_all();
 
+    // Restic and the shell alone can restore the disk, without Holdfast.
     let content = [(0..1, 0), (1..5000, 1), (5000..5010, 2), (5010..8192, 1), (8192..32768, 0)];
     let script = "cd \"$3\"; restic --no-cache -q -r \"$1\" -p \"$2\" restore latest --tag holdfast --path /demo --target .
         for gib in demo/disk-01/*; do cat \"$gib\"/*; done > disk.raw";
     let [from, with, to] =
         [&folder, &password, cluster.folder()].map(|path| path.to_string_lossy().into_owned());
     succeed("bash", &["-ec", script, "restore", &from, &with, &to]);
-    let wanted: Vec<Vec<u8>> =
-        content.iter().map(|(b, version)| pattern::run(b.start, b.end - b.start, *version)).collect();
+
+    let wanted: Vec<Vec<u8>> = content
+        .iter()
+        .map(|(blocks, version)| pattern::run(blocks.start, blocks.end - blocks.start, *version))
+        .collect();
     assert!(std::fs::read(cluster.folder().join("disk.raw")).expect("the disk") == wanted.concat());
 
+    // A new cluster can restore it too, with the folder and the password.
     let other = Cluster::start(1);
     other.wait_for_snapshots();
     assert!(other.refused(1, &["backup", "target", "add", &from]).contains("--password-file"));
@@ -108,6 +116,7 @@ fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
     let (mut cluster, folder, _) = start(Options::new(3));
     let blocks = 0..24576;
     cluster.fill(VOLUME, blocks.clone(), 1);
+
     let begin = |cluster: &Cluster| {
         let task = wait_for("a backup starts", LIMIT, || {
             cluster.post(2, "/v1/backup-targets/default/backups", &json!({ "name": VOLUME }))
@@ -154,6 +163,7 @@ fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
     cluster.stop_worker(2, || true);
     assert!(cluster.refused(1, &["volume", "rm", "copy", "--yes"]).contains("being restored"));
     cluster.signal_vms(2, Signal::Kill);
+
     cluster.run(1, &format!("task wait {}", task.expect("the restore starts")["id"]));
     cluster.assert_content(3, "copy", &[(0..1, 2), (1..blocks.end, 1)]);
 }
@@ -208,16 +218,21 @@ fn ids(cluster: &Cluster) -> Vec<String> {
 fn damage_pauses_retention_until_the_next_backup_has_healed_it() {
     let (mut cluster, folder, _) = start(Options::new(1));
     cluster.fill(VOLUME, 0..16, 1);
+
     let good = run_schedule(&cluster, VOLUME, 2);
     let old_packs = files(&folder.join("data"));
+
     cluster.fill(VOLUME, 8192..10240, 2);
     let bad = run_schedule(&cluster, VOLUME, 2);
+
+    // Flip a bit in the largest pack that only the second backup uses.
     let size = |file: &PathBuf| file.metadata().map_or(0, |about| about.len());
     let new_packs = files(&folder.join("data")).into_iter().filter(|pack| !old_packs.contains(pack));
     let pack = new_packs.max_by_key(size).expect("a pack");
     let mut bytes = std::fs::read(&pack).expect("the pack");
     bytes[100] ^= 1;
     std::fs::write(&pack, bytes).expect("the pack");
+
     let found = cluster.refused(1, &["backup", "verify"]);
     let name = pack.strip_prefix(&folder).expect("a path").to_string_lossy();
     assert!(found.contains(&*name) && found.contains(&bad) && !found.contains(&good), "{found}");
@@ -258,7 +273,8 @@ fn a_vanished_backup_pauses_retention() {
     );
     assert!(cluster.run(1, "backup verify --all --accept-loss --yes").contains("is intact"));
 
-    // An older backup is missed too. A backup that restic has given a tag, and thus a new ID, is not.
+    // The loss of an older backup is noticed too. A backup that restic has tagged gets a new ID, but does not count as
+    // lost.
     for line in [format!("tag --add keep {third}"), format!("forget {first}")] {
         let line = format!("--no-cache -r {} -p {} {line}", folder.display(), password.display());
         holdfast_tests::succeed("restic", &line.split(' ').collect::<Vec<_>>());
@@ -293,6 +309,7 @@ fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin
     let (mut cluster, folder, password) = start(Options { clocks: true, ..Options::new(1) });
     cluster.run(1, "volume create gone --size 1M");
     cluster.run(1, "volume rm gone --yes");
+
     cluster.fill(VOLUME, 0..16, 1);
     cluster.set_clock(1, "+30d");
     let ahead =
@@ -300,6 +317,7 @@ fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin
     cluster.run(1, "backup policy add demo-default --volumes demo --every 5s --keep 1");
     let last = || cluster.json(1, &["backup", "status"])[0]["last_ms"].as_u64().expect("a time");
     until("the schedule runs in the future", LIMIT, || last() >= ahead + 6000);
+
     cluster.set_clock(1, "+0");
     cluster.fill(VOLUME, 0..16, 2);
     let mut seen = std::collections::BTreeSet::new();
@@ -307,6 +325,7 @@ fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin
         seen.extend(Some(last()).filter(|last| *last < ahead));
         seen.len() >= 2 && backups(&cluster).len() == 2
     });
+
     cluster.run(1, "backup policy rm demo-default --yes");
     wait_idle(&cluster);
     cluster.run(1, "bin restore gone");
@@ -318,6 +337,7 @@ fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin
     other.run(1, &format!("backup target add {} --password-file {}", folder.display(), password.display()));
     other.run(1, "backup restore demo --as found");
     other.assert_content(1, "found", &[(0..16, 2)]);
+
     other.fill(VOLUME, 0..16, 3);
     other.run(1, &format!("backup target add {} --name new", other.folder().join("new").display()));
     other.run(1, "backup create demo --target new");

@@ -32,9 +32,11 @@ fn a_backup_over_nbd_is_private_and_read_only_and_damage_is_an_error() {
     let folder = cluster.folder().to_owned();
     cluster.fill(VOLUME, 0..1500, 1);
     cluster.run(1, "backup create demo");
+
     let _server = ChildGuard::spawn_quiet(&mut backup_command(&cluster, &["nbd", VOLUME, "--socket", "s"]));
     until("the socket exists", LIMIT, || folder.join("s").exists());
     assert_eq!(folder.join("s").metadata().expect("the socket").mode() & 0o777, 0o600);
+
     let copy = || shell(&folder, "nbdcopy -C 1 'nbd+unix:///disk-01?socket=s' disk");
     copy().expect("a copy");
     let mut wanted = pattern::run(0, 1500, 1);
@@ -88,6 +90,7 @@ fn the_files_of_a_hostile_guest_are_copied_without_harm() {
         let how = "apt-get install guestfish, which brings the services of mdadm and lvm2";
         return holdfast_tests::record::record_skipped("files from a backup", how);
     }
+
     // The appliance's user may be unable to enter the build directory.
     let kernel = tempfile::tempdir_in("/tmp").expect("a folder");
     let copy = format!(
@@ -95,6 +98,7 @@ fn the_files_of_a_hostile_guest_are_copied_without_harm() {
         target_dir().display()
     );
     let modules = shell(kernel.path(), &copy).expect("tests/fixtures/guest/make.sh has run");
+
     let cluster = start(vec![
         ("SUPERMIN_KERNEL".into(), kernel.path().join("vmlinuz").display().to_string()),
         ("SUPERMIN_MODULES".into(), modules.trim().into()),
@@ -108,10 +112,12 @@ fn the_files_of_a_hostile_guest_are_copied_without_harm() {
     let all = |list: &str, field: &str| -> Vec<&str> {
         report[list].as_array().expect("a list").iter().filter_map(|it| it[field].as_str()).collect()
     };
+
     assert!(!done.status.success(), "{report}");
     assert_eq!(all("unreadable", "path"), ["/data/scratch", "/data/windows/deduplicated"], "{report}");
     assert_eq!(all("origins", "disk"), ["db", VOLUME]);
     assert_eq!((all("skipped", "path").len(), all("shortened", "name").len()), (3, 2), "{report}");
+
     // The copy would not end within the test's time if the holes were read.
     let look = "cmp guest/data/setuid to/data/sub/in; cd to; cat data/windows/я*.doc; stat -c %u:%g data data/setuid
         stat -c %s data/it*; head -c 6 data/it*; tail -c +$((2 ** 30 + 1)) data/it* | head -c 7; stat -c %a .";
@@ -120,14 +126,17 @@ fn the_files_of_a_hostile_guest_are_copied_without_harm() {
         Vec::from_iter(found.lines()),
         ["text", "text", "71:72", "71:72", "1099511627776", "start", "middle", "700"]
     );
+
     let look = "cd to/data; find . -perm /6022 ! -type l; find * ! -name '*.doc' | LC_ALL=C sort";
     assert_eq!(
         Vec::from_iter(shell(cluster.folder(), look).expect("a listing").lines()),
         [r#"\x1b[2J"\x0a!id"#, "it's sparse", "scratch", "setuid", "sub", "sub/in", "windows"]
     );
+
     assert!(
         String::from_utf8_lossy(&command.output().expect("it runs").stderr).contains("never overwritten")
     );
+
     let search = format!(
         "grep -qsz '^SUPERMIN_KERNEL={}' $(pgrep 'guestfish|qemu' | sed 's|.*|/proc/&/environ|') /dev/null",
         kernel.path().display()

@@ -96,7 +96,7 @@ impl<'a> History<'a> {
         }
     }
 
-    /// Writes one of few versions, so that backups and volumes share chunks.
+    /// Writes one of only a few versions, so that backups and volumes share chunks.
     fn write(&mut self, volume: usize) {
         let slot = self.below(BLOCKS.len());
         let version = 1 + self.below(3) as u64;
@@ -339,7 +339,7 @@ fn files_in(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn every_backup_without_a_warning_restores_to_its_snapshot() {
-    /// Number of histories on one daemon. A new one keeps the map and the log small.
+    /// Number of histories that one daemon runs. Starting a new daemon keeps the map and the log small.
     const BATCH: usize = 20;
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
     let first: u64 = number("HOLDFAST_BACKUP_SEED", 1);

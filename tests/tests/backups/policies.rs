@@ -11,6 +11,7 @@ fn each_target_has_its_own_policy_and_its_own_base() {
     cluster.fill(VOLUME, 0..2048, 1);
     cluster.run(1, &format!("backup target add {} --name nas", cluster.folder().join("nas").display()));
     crate::histories::add_cheap_target(&cluster, "far", &cluster.folder().join("far"));
+
     for name in ["nas", "far"] {
         cluster.run(
             1,
@@ -21,6 +22,7 @@ fn each_target_has_its_own_policy_and_its_own_base() {
         let all = cluster.json(1, &["backup", "status"]);
         (0..2).all(|row| all[row]["last_ms"].is_u64() && all[row]["attempt"].is_object())
     });
+
     cluster.fill(VOLUME, 0..1, 2);
     for name in ["nas", "far"] {
         assert_eq!(cluster.json(1, &["backup", "create", VOLUME, "--target", name])["read_bytes"], 4 << 20);
@@ -33,11 +35,14 @@ fn each_target_has_its_own_policy_and_its_own_base() {
     assert!(cluster.refused(1, &["backup", "target", "rm", "far", "--yes"]).contains("policy far"));
     assert!(cluster.refused(1, &["backup", "policy", "rm", "far"]).contains("no longer back up volume demo"));
     cluster.run(1, "backup policy rm far --yes");
+
     a_shorter_retention_says_what_it_deletes(&cluster);
     the_alarm_stays_until_the_password_is_confirmed(&cluster);
+
     assert!(cluster.refused(1, &["backup", "target", "rm", "far"]).contains("forget the password"));
     cluster.run(1, "backup target rm far --yes");
     assert_eq!(cluster.snapshots(VOLUME).len(), 1);
+
     a_deleted_vm_loses_nothing_in_silence(&cluster);
     an_excluded_disk_returns_without_its_pool(&cluster);
     the_policies_of_deleted_vms_go_with_their_target(&cluster);
@@ -46,7 +51,7 @@ fn each_target_has_its_own_policy_and_its_own_base() {
 fn the_policies_of_deleted_vms_go_with_their_target(cluster: &Cluster) {
     let run = |command: &str| cluster.run(1, command);
     let refused = |command: &str| cluster.refused(1, &Vec::from_iter(command.split(' ')));
-    // A scheduled backup may be running.
+    // Retry, because a command may be refused while a scheduled backup is running.
     let insist = |command: &str| {
         until(command, LIMIT, || cluster.try_cli(1, &Vec::from_iter(command.split(' '))).is_ok());
     };
@@ -74,20 +79,23 @@ fn a_shorter_retention_says_what_it_deletes(cluster: &Cluster) {
         until("the next run is planned", LIMIT, || next().is_some_and(|due| due % 86_400_000 == 0));
         until("no task runs", LIMIT, || !cluster.run(1, "--json task ls").contains("\"running\""));
     };
+
     run_once();
     policy("rm", "--yes");
     run_once();
+
     let said = cluster.refused(1, &["backup", "policy", "set", "demo-far", "--keep", "1"]);
     assert!(said.contains("delete 1 existing backup in target far: 1 of volume demo"), "{said}");
     assert!(policy("set", "--keep 1 --dry-run").contains("1 instead of 5 latest"));
     assert!(cluster.run(1, "backup policy ls").contains("keeping 5 latest"));
+
     policy("set", "--keep 1 --yes");
     let before = stored();
     cluster.run(1, "backup prune --target far");
     assert_eq!(stored(), before - 1);
     policy("rm", "--yes");
 
-    // The first backup of a new policy displaces the one that is left.
+    // The first backup of a new policy would displace the only remaining backup.
     let preview = || add("--keep 1 --dry-run");
     assert!(preview().contains("delete 1 existing backup"));
     let [far, away] = ["far", "away"].map(|name| cluster.folder().join(name));
@@ -99,6 +107,7 @@ fn a_shorter_retention_says_what_it_deletes(cluster: &Cluster) {
 fn a_deleted_vm_loses_nothing_in_silence(cluster: &Cluster) {
     let run = |command: &str| cluster.run(1, command);
     let refused = |command: &str| cluster.refused(1, &Vec::from_iter(command.split(' ')));
+
     run("backup policy rm nas --yes");
     run("backup target rm nas --yes");
     crate::histories::add_cheap_target(cluster, "vms", &cluster.folder().join("vms"));
@@ -106,11 +115,13 @@ fn a_deleted_vm_loses_nothing_in_silence(cluster: &Cluster) {
     for name in ["db", "web"] {
         run(&format!("vm create tiny {name} --memory 128M"));
     }
+
     run("backup policy add gold --vms db --every 300d --keep 5");
     wait_for_backups(cluster, "db", 1);
     run("backup policy rm gold --yes");
     run("backup policy add gold --vms db,web --every 300d --keep 5");
     wait_for_backups(cluster, "db", 2);
+
     run("vm rm db --yes");
     assert!(refused("backup policy set gold --keep 1").contains("2 of db"));
     run("backup policy set gold --keep 1 --yes");

@@ -26,6 +26,7 @@ fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
     cluster.add_changed_image("agent", holdfast_tests::vms::WITH_AGENT);
     cluster.run(1, "vm create agent web --memory 192M");
     add_cheap_target(&cluster, "default", &cluster.folder().join("repo"));
+
     cluster.run(1, "backup policy add nightly --all --every 300d --keep 2");
     assert!(cluster.run(1, "backup policy set nightly --rehearse weekly").contains("rehearses every 7d"));
     until("the backup is stored", LIMIT, || cluster.json(1, &["backup", "status"])[0]["last_ms"].is_u64());
@@ -41,7 +42,7 @@ fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
     until("the alarm is raised", LIMIT, || cluster.run(1, "--json alarm ls").contains("rehearsal-failed"));
     wait_until_the_copy_is_gone(&cluster);
 
-    // The guest outlives its daemon, and the next one must end it.
+    // The guest of the rehearsal outlives its daemon, and the next daemon must end that guest.
     let task = cluster.post(1, "/v1/backups/web/rehearsals/default", &json!({})).expect("a task");
     let copy = format!("web-rehearsal-{}", task["id"]);
     until("the copy runs", LIMIT, || {
@@ -50,11 +51,13 @@ fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
     for command in [vec!["backup", "create", &copy], vec!["vm", "snapshot", "create", &copy]] {
         assert!(cluster.refused(1, &command).contains("temporary copy"), "{command:?}");
     }
+
     cluster.kill(1);
     cluster.start_host(1);
     wait_until_the_copy_is_gone(&cluster);
     let after = rehearsals(&cluster);
     assert!(after["passed"] == passed && after["postponed"].is_string(), "{after}");
+
     cluster.run(1, &format!("backup screen web {}/web.png", cluster.folder().display()));
     assert!(std::fs::read(cluster.folder().join("web.png")).expect("a picture").starts_with(b"\x89PNG"));
 }

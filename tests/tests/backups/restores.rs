@@ -12,6 +12,7 @@ fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
     let folder = cluster.folder().to_string_lossy().into_owned();
     let shell = |script: &str| succeed("bash", &["-ec", &format!("cd {folder}; {script}")]);
     cluster.run(1, &format!("backup target add {folder}/repo"));
+
     // The data must not compress, so that the largest pack is the one that has it.
     shell("head -c 2M /dev/urandom > data");
     let data = std::fs::read(cluster.folder().join("data")).expect("the data");
@@ -37,13 +38,16 @@ fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
     let task = cluster
         .post(1, &format!("/v1/backup-targets/default/backups/{id}/restore"), &request)
         .expect("a task");
+
     cluster.stop_worker(1, || true);
     assert!(cluster.refused(1, &["backup", "rm", id, "--yes"]).contains("is restoring this backup"));
     cluster.cut_power(1);
     shell("mv repo away");
+
     cluster.start_host(1);
     until("the restore waits", LIMIT, || cluster.log_tail(1).contains("a restore is interrupted"));
     shell("mv away repo");
+
     let done = cluster.json(1, &["task", "wait", &task["id"].to_string()]);
     assert_eq!(done["result"]["lost"], json!([{ "volume": VOLUME, "offset": 32 << 20, "length": 1 << 20 }]));
     assert!(snapshots.contains(done["result"]["snapshot"].as_str().expect("the first snapshot")));
@@ -58,16 +62,19 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
     cluster.add_idle_image();
     let run = |command: &str| cluster.run(1, command);
     run(&format!("backup target add {}/repo", cluster.folder().display()));
+
     run("vm create tiny db --memory 128M");
     for (disk, value) in [("db-3", 3), ("pgdata", 4)] {
         run(&format!("vm disk add db --size 8M --volume {disk}"));
         cluster.fill(disk, 0..1, value);
     }
+
     let whole = cluster.json(1, &["backup", "create", "db"]);
     run("backup policy add p --vms db --exclude-disks pgdata --every 300d --keep 1");
     let scheduled = || cluster.json(1, &["backup", "ls"])[1]["id"].clone();
     until("the policy has run", LIMIT, || scheduled().is_string());
     let old = scheduled();
+
     run("vm rm db --now --yes");
     run("volume create pgdata --size 8M");
     let in_place = ["backup", "restore", "db", "--disk", "pgdata", "--in-place", "--force"];
@@ -91,6 +98,7 @@ fn a_restore_names_all_that_is_missing_joins_no_networks_and_keeps_the_slots() {
     cluster.add_idle_image();
     let run = |command: &str| cluster.run(1, command);
     let refused = |command: &str| cluster.refused(1, &Vec::from_iter(command.split(' ')));
+
     let networks =
         ["network add office --bridge absent0 --vlan 21", "network add dmz --bridge absent1 --trunk 7,10-19"];
     for command in networks {
@@ -99,14 +107,17 @@ fn a_restore_names_all_that_is_missing_joins_no_networks_and_keeps_the_slots() {
     std::fs::write(cluster.folder().join("rescue"), [1; 4096]).expect("an image");
     run(&format!("image add rescue {}/rescue", cluster.folder().display()));
     run(&format!("backup target add {}/repo", cluster.folder().display()));
+
     run("vm create tiny fw --memory 128M --network office --network dmz");
     run("vm set fw --cdrom rescue");
     for disk in ["cache", "logs"] {
         run(&format!("vm disk add fw --size 8M --volume {disk}"));
         cluster.fill(disk, 0..1, 1);
     }
+
     run("backup policy add p --vms fw --exclude-disks cache --every 300d --keep 2");
     until("the policy has run", LIMIT, || cluster.json(1, &["backup", "status"])[0]["attempt"].is_object());
+
     let before = cluster.json(1, &["vm", "show", "fw"]);
     for command in ["vm rm fw --now", "network rm office", "network rm dmz", "image rm rescue"] {
         run(&format!("{command} --yes"));
@@ -117,8 +128,10 @@ fn a_restore_names_all_that_is_missing_joins_no_networks_and_keeps_the_slots() {
     run(networks[0]);
     assert!(refused("backup restore fw --network office").contains("would join"));
     assert!(refused("backup restore fw --network dnz=user").contains("no network dnz"));
+
     let said = run("backup restore fw --network dmz=user");
     assert!(said.contains("CD-ROM rescue") && said.contains("file systems: cache."), "{said}");
+
     let after = cluster.json(1, &["vm", "show", "fw"]);
     assert_eq!([0, 1].map(|at| &after["interfaces"][at]["network"]), ["office", "user"]);
     assert_eq!(after["disks"], before["disks"]);
@@ -170,6 +183,7 @@ fn each_import_of_a_source_has_its_own_backups_and_gets_its_hardware_back() {
     holdfast_tests::esxi::write_vm(&source, "web", 1, 1);
     crate::histories::add_cheap_target(&cluster, "default", &cluster.folder().join("repo"));
     run("backup policy add p --all --every 300d --keep 1");
+
     let import = || {
         run(&format!("vm import {} --yes", source.display()));
         until("the policy has run", LIMIT, || {
@@ -178,12 +192,14 @@ fn each_import_of_a_source_has_its_own_backups_and_gets_its_hardware_back() {
         });
         cluster.vm("web")["uuid"].clone()
     };
+
     let uuid = import();
     run("vm rename web pilot");
     run("vm rm pilot --yes");
     assert_eq!(import(), uuid);
     let all = cluster.json(1, &["backup", "ls"]);
     assert_eq!([0, 1].map(|at| &all[at]["name"]), ["pilot", "web"]);
+
     assert!(refused("backup restore pilot --in-place --as web").contains("another virtual machine"));
     run("backup restore pilot --as copy");
     assert_ne!(cluster.vm("copy")["uuid"], uuid);

@@ -39,9 +39,11 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
     old.add_image();
     add_cheap_target(&old, "nas", &old.folder().join("repo"));
     let run = |command: &str| old.run(1, command);
+
     run("network add office --bridge absent0 --vlan 21");
     run("network add dmz --bridge absent1");
     run("alarm target add ops --chat http://127.0.0.1:9/hooks/top-secret");
+
     run("vm create tiny fw --memory 128M --network office --network dmz");
     run("vm disk add fw --size 8M --volume cache");
     run("vm run tiny web --memory 128M --priority 200");
@@ -52,16 +54,19 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
         old.fill(&format!("app{app}"), 0..2, app);
     }
     old.fill(VOLUME, 0..2, 7);
+
     run("volume snapshot-schedule set demo --every 300d --keep 2");
     run(
         "backup policy add p --all --except scratch --volumes demo --exclude-disks cache --every 300d --keep 1",
     );
     wait_for_backups(&old);
+
     run("vm rm retired --yes");
     run("vm set fw --memory 160M --tag edge");
     run("vm set web --after fw");
     run("rule add licence --vms web --only-on 1 --strict");
     run("backup describe");
+
     assert!(old.refused(1, &["backup", "adopt", "--yes"]).contains("its own backups"));
     let firewall = old.vm("fw");
     old.cut_power(1);
@@ -133,9 +138,11 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert!(all.len() as u64 == vms && all.iter().all(|vm| vm["state"] == "stopped"), "{all:?}");
     (1..=vms - 2).for_each(|app| new.assert_content(1, &format!("app{app}"), &[(0..2, app)]));
     new.assert_content(1, VOLUME, &[(0..2, 7)]);
+
     assert_eq!(new.vm("fw")["memory"], 160 << 20, "the setting is newer than the backup");
     assert_eq!(new.vm("fw")["tags"], json!(["edge"]));
     assert_eq!(new.vm("web")["start_order"]["after"], json!(["fw"]));
+
     let rule = new.json(1, &["rule", "show", "licence"]);
     assert_eq!(json!([rule["vms"], rule["hosts"], rule["strict"]]), json!([["web"], ["host-1"], true]));
     let interfaces = new.vm("fw")["interfaces"].clone();
@@ -150,6 +157,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert_eq!(new.json(1, &["vm", "stop", "web"])["state"], "stopped");
     assert_eq!(list(&new, "vm ls").len() as u64, vms - 1, "a repeated restore leaves a deleted VM alone");
     assert!(!new.run(1, "network ls").contains("dmz"), "a repeated restore keeps its options");
+
     assert!(new.refused(1, &["backup", "create", "fw"]).contains("backup adopt"));
     let backup = backups_before[0]["id"].as_str().expect("an ID");
     assert!(new.refused(1, &["backup", "rm", backup, "--yes"]).contains("still belongs"));
@@ -160,6 +168,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert!(list(&new, "backup policy ls").is_empty());
     new.run(1, "backup adopt --yes");
     assert_eq!(list(&new, "backup policy ls")[0]["exclude_disks"], json!(["cache"]));
+
     wait_for_backups(&new);
     let mut kept = list(&new, "backup ls");
     kept.retain(|backup| backups_before.iter().any(|old| old["id"] == backup["id"]));

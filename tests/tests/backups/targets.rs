@@ -28,6 +28,7 @@ fn a_full_or_read_only_target_restores_and_pruning_frees_it() {
     let share = Mount(cluster.folder().join("share"));
     shell(&cluster, "mkdir share; mount -t tmpfs -o size=24M none share");
     cluster.run(1, &format!("backup target add {} --chunk-size 64K --bandwidth 50M", share.0.display()));
+
     cluster.fill(VOLUME, 0..2048, 1);
     let old = cluster.json(1, &["backup", "create", VOLUME]);
     cluster.open(1, VOLUME).trim(64 << 10, 8 << 20).expect("a discard");
@@ -42,6 +43,7 @@ fn a_full_or_read_only_target_restores_and_pruning_frees_it() {
     until("an alarm tells of it", LIMIT, || {
         cluster.run(1, "--json alarm ls").contains("backup-prune-failed")
     });
+
     shell(&cluster, "mount -o remount,rw share");
     cluster.run(1, "backup restore demo --as full");
     cluster.run(1, &format!("backup rm {} --yes", old["backup"]["id"].as_str().expect("an ID")));
@@ -55,6 +57,7 @@ fn a_full_or_read_only_target_restores_and_pruning_frees_it() {
 fn the_secrets_of_the_cluster_destroy_no_backup_on_an_append_only_server() {
     let cluster = Cluster::start(1);
     cluster.wait_for_snapshots();
+
     let address = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port");
     shell(&cluster, "mkdir vault; echo secret >secret; echo wrong >wrong");
     let at = cluster.folder().display();
@@ -63,10 +66,12 @@ fn the_secrets_of_the_cluster_destroy_no_backup_on_an_append_only_server() {
     );
     let _server = ChildGuard(Command::new("rclone").args(serve.split(' ')).spawn().expect("rclone"));
     until("the server listens", LIMIT, || TcpStream::connect(address).is_ok());
+
     let login = format!("--rest-user a --rest-password-file {at}/secret --password-file {at}/secret");
     cluster.run(1, &format!("backup target add rest:http://{address} --append-only --create {login}"));
     let refused = |line: String| cluster.refused(1, &line.split(' ').collect::<Vec<_>>());
     assert!(refused(format!("backup target set default --rest-password-file {at}/wrong")).contains("401"));
+
     let [old, new] = [1, 2].map(|version| {
         cluster.fill(VOLUME, 0..16, version);
         cluster.json(1, &["backup", "create", VOLUME])["backup"]["id"].as_str().expect("an ID").to_owned()
@@ -78,6 +83,7 @@ fn the_secrets_of_the_cluster_destroy_no_backup_on_an_append_only_server() {
     assert!(refused(format!("backup rm {old} --yes")).contains("403"));
     refused("backup prune --now".into());
     cluster.run(1, "backup target set default --append-only true");
+
     // The forged snapshots would displace the real ones under `--keep-last`.
     let attack = format!(
         "for file in $(find vault -type f -printf '%P\\n' | sed 's,^data/../,data/,'); do
@@ -91,6 +97,7 @@ fn the_secrets_of_the_cluster_destroy_no_backup_on_an_append_only_server() {
         done"
     );
     shell(&cluster, &attack);
+
     let restic = "restic --no-cache -r vault -p secret";
     shell(&cluster, &format!("{restic} forget --tag holdfast --keep-within 30d; sha256sum -c sums"));
 
@@ -108,7 +115,8 @@ fn the_secrets_of_the_cluster_destroy_no_backup_on_an_append_only_server() {
     }
 }
 
-/// Busy guests starve a worker with a low priority. Its request then times out, and blames the target.
+/// Busy guests would starve a worker with a low priority. Its request would then time out, and the error would blame the
+/// target.
 #[test]
 fn the_worker_of_a_request_has_the_priority_of_the_guests() {
     let cluster = Cluster::start(1);
@@ -122,7 +130,8 @@ fn the_worker_of_a_request_has_the_priority_of_the_guests() {
     let _request = ChildGuard::spawn_quiet(&mut request);
     let _unanswered = wait_for("the worker asks the server", LIMIT, || server.accept().ok());
 
-    // Workers run in the folder of the VMs. Without root's rights, they cannot rise above this test.
+    // `vm_pids` finds the worker, because it runs in the VMs' folder. Without root's rights, a worker cannot get a higher
+    // priority than this test has.
     let niceness =
         |pid: &str| succeed("ps", &["-o", "ni=", "-p", pid]).trim().parse::<i32>().expect("a number");
     let workers = cluster.vm_pids(1);

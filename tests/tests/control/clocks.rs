@@ -54,7 +54,8 @@ fn a_certificate_that_is_not_valid_yet_is_renewed() {
     wait_joined(&cluster, 3);
 }
 
-/// The hosts were off for a year and boot with dead batteries. Their certificates expire when NTP sets the clocks.
+/// The hosts were off for a year, and boot with old times because their clock batteries are dead. Their certificates
+/// expire when NTP sets the clocks.
 #[test]
 fn certificates_that_expire_when_the_clocks_are_corrected_are_renewed_without_a_restart() {
     let mut cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });

@@ -24,16 +24,19 @@ fn follow(section: &str, cluster: &Cluster, host: usize) {
 fn a_host_restored_as_the_manual_says_returns_with_its_disk() {
     let disks = tempfile::TempDir::new_in(clusters_dir()).expect("a folder");
     let mut cluster = Cluster::with(Options { disk_dirs: vec![disks.path().into(); 3], ..Options::new(3) });
+
     // The volume has three segments, so each disk holds the only copy of one.
     cluster.cli(1, &["volume", "create", "single", "--size", "3G", "--copies", "1"]);
     let blocks = [0, 1 << 18, 2 << 18];
     let host = 2;
     until("the first start is complete", LIMIT, || !cluster.dir(host).join("bootstrap.json").exists());
     follow("Back up a host", &cluster, host);
+
     let connect = |c: &Cluster, volume| Client::connect(c.address(host), volume, LIMIT).expect("it opens");
     let mut client = connect(&cluster, "single");
     blocks.iter().for_each(|b| client.write(b * BLOCK as u64, &content(*b, 1)).expect("a write"));
     connect(&cluster, VOLUME).write(0, &content(0, 1)).expect("a write");
+
     let disk = |c: &Cluster| c.json(1, &["disk", "show", &c.disk(host).to_string_lossy()]);
     let before = disk(&cluster);
     assert_eq!(before["copies"], 2);
@@ -45,10 +48,12 @@ fn a_host_restored_as_the_manual_says_returns_with_its_disk() {
     until("the host has opened its disk", LIMIT, || {
         cluster.events("disk-opened").iter().any(|event| event["host"] == host)
     });
+
     let after = disk(&cluster);
     if (&after["id"], &after["incarnation"]) != (&before["id"], &before["incarnation"]) {
         fail_run(format!("the restored host's disk was emptied: {before} became {after}"));
     }
+
     cluster.wait_healthy();
     let mut client = connect(&cluster, "single");
     for block in blocks {

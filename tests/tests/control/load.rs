@@ -47,6 +47,7 @@ fn a_host_stays_alive_and_answers_while_guests_start_and_stop_on_a_hung_data_dir
     for name in ["stops", "starts"] {
         cluster.run_vm(name, &["--no-ha"]);
     }
+
     let victim = cluster.wait_vm_runs("stops", None);
     let witness = victim % 3 + 1;
     if cluster.wait_vm_runs("starts", None) != victim {
@@ -54,9 +55,11 @@ fn a_host_stays_alive_and_answers_while_guests_start_and_stop_on_a_hung_data_dir
     }
     cluster.cli(witness, &["vm", "stop", "starts"]);
     until("the VM has stopped", LIMIT, || cluster.vm("starts")["state"] == "stopped");
+
     let waits = cpu_waits(&cluster);
     flushes.hang(cluster.pid(victim));
     cluster.signal_vms(victim, Signal::Kill);
+
     // The command waits for the VM, which cannot start yet.
     let mut start = Command::new(binary());
     start.args(["vm", "start", "starts", "--dir"]).arg(cluster.dir(witness));
@@ -68,18 +71,21 @@ fn a_host_stays_alive_and_answers_while_guests_start_and_stop_on_a_hung_data_dir
         }
         cluster.json(witness, &["vm", "show", "starts"])["host"] == victim
     });
+
     let directories = || std::fs::read_dir(cluster.dir(victim).join("vms")).expect("it exists").flatten();
     let generation = cluster.json(witness, &["vm", "show", "starts"])["generation"].to_string();
     until("the start has begun", LIMIT, || directories().any(|entry| *entry.file_name() == *generation));
+
     sleep(FAULT_LASTS);
     until("the host answers", LIMIT, || cluster.try_json(victim, &["status"]).is_some());
     cluster.assert_not_declared_dead(witness, victim, &waits);
+
     flushes.restore(cluster.pid(victim));
     assert_eq!(cluster.wait_vm_runs("starts", None), victim);
     assert_eq!(cluster.wait_vm_runs("stops", None), victim);
 }
 
-/// A full pipe stands for a journal that has stopped reading.
+/// A full pipe simulates a system journal that has stopped reading the daemon's log.
 #[test]
 fn a_host_stays_alive_while_nobody_reads_its_log() {
     let mut cluster = Cluster::start(3);
@@ -102,7 +108,7 @@ fn a_host_stays_alive_while_nobody_reads_its_log() {
     cluster.assert_not_declared_dead(2, 1, &waits);
 }
 
-/// Relays cost handshakes. On a busy cluster they would delay more heartbeats, and cause more relays.
+/// Each relay costs handshakes. On a busy cluster, these would delay more heartbeats, and so cause more relays.
 #[test]
 fn no_traffic_is_relayed_to_a_daemon_that_is_only_late() {
     let mut cluster = Cluster::start(3);
@@ -113,7 +119,7 @@ fn no_traffic_is_relayed_to_a_daemon_that_is_only_late() {
         sleep(Duration::from_millis(600));
         cluster.signal(3, Signal::Cont);
         sleep(Duration::from_millis(300));
-        // A busy host lengthens the pause, until a relay is the right answer.
+        // On a busy machine, the pause can become so long that relaying is correct.
         assert_in_time(relays(&cluster) == 0.0, "traffic was relayed");
     }
 }

@@ -11,10 +11,12 @@ fn each_network_fault_is_one_alarm_that_names_its_host_and_device() {
     isolated(|| {
         let cluster = three_hosts();
         let _switches = cluster.add_guest_networks();
+
         let began = Instant::now();
         on_host(1, "ip link set ovs-netdev up");
         drop_from("eth2-2", "vlan id 31");
         on_switch("ip link set eth1-3 mtu 1400");
+
         cluster.wait_named(began, 1, "switch-port-raised", "device ovs-netdev");
         cluster.wait_named(
             began,

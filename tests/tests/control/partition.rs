@@ -15,8 +15,9 @@ use std::time::{Duration, Instant};
 /// Goal for the longest stall of a write that has to be rerouted. It equals the goal for an owner failure in
 /// `failover.rs`.
 const GOAL: Duration = Duration::from_secs(3);
-/// Goal for a blocked data port, which heartbeats do not reveal. A connection takes 2 s to break, and a direct attempt 1 s
-/// to fail. The connection for the replies may do so only after that for the requests.
+/// Goal for the longest stall when a data port is blocked, which heartbeats do not reveal. A connection takes 2 s to
+/// break, and a direct attempt takes 1 s to fail. The connection for the replies may break only after the connection for
+/// the requests.
 const BLOCKED_PORT_GOAL: Duration = Duration::from_secs(7);
 /// Goal for the highest latency among the `SMOOTH_WRITES` requests that are measured after a lossy path is
 /// bypassed. A lost packet delays a request by at least 200 ms, so a lower latency shows that none was lost.
@@ -74,6 +75,7 @@ fn check_relay(cut: Cut) {
     let other = owner % 3 + 1;
     let writers = writers(&cluster, &[1, 2, 3]);
     Writer::wait_each(&writers, 200);
+
     let waits = CpuWaits::record((1..=3).map(|n| cluster.pid(n)).collect());
     let moment = Instant::now();
     cluster.namespaces().cut(other, &[owner], cut);
@@ -83,21 +85,24 @@ fn check_relay(cut: Cut) {
         });
     }
     Writer::wait_each(&writers, 200);
+
     // The fault must last longer than the hosts need to declare each other dead.
     Writer::calmly(&writers, || Writer::wait_each(&writers, 200));
     let third = 6 - owner - other;
     assert!(cluster.metric(third, "holdfast_relays") > 0.0, "host {third} carries nothing");
+
     let low = owner.min(other);
     let high = owner.max(other);
     let line = format!("host-{low} and host-{high} cannot reach each other directly");
-    // Once the network checks have found the cause, their problem takes the place of that line.
-    let names_cause = |p: &Value| matches!(cut, Cut::Large) && p["code"] == "mtu-mismatch";
+    // Once the network checks have found the cause, `status` reports that cause instead of `line`.
+    let names_cause = |problem: &Value| matches!(cut, Cut::Large) && problem["code"] == "mtu-mismatch";
     let says = |p: &Value| names_cause(p) || p["summary"].as_str().is_some_and(|p| p.starts_with(&line));
     Writer::calmly(&writers, || {
         until("the third host's status tells of the two", LIMIT, || {
             cluster.json(third, &["status"])["problems"].as_array().is_some_and(|p| p.iter().any(says))
         });
     });
+
     wait_in_sync(&cluster);
     assert_neither_was_declared_dead(&cluster, [owner, other], waits);
 
@@ -110,6 +115,7 @@ fn check_relay(cut: Cut) {
         }
     });
     Writer::wait_each(&writers, 200);
+
     let reports = stop(writers);
     for (n, report) in &reports {
         let stall = report.longest_wait_since(moment);
@@ -174,10 +180,12 @@ fn a_lossy_path_is_bypassed_if_another_is_clean() {
         let third = 6 - owner - other;
         let writers = writers(&cluster, &[other]);
         Writer::wait_each(&writers, 200);
+
         let waits = CpuWaits::record((1..=3).map(|n| cluster.pid(n)).collect());
         let moment = Instant::now();
         cluster.namespaces().cut(owner, &[other], Cut::Loss);
         cluster.namespaces().cut(other, &[owner], Cut::Loss);
+
         let relay = |n: f64| {
             for at in [owner, other] {
                 until(&format!("host {at} relays to {n} hosts"), LIMIT, || {
@@ -187,10 +195,12 @@ fn a_lossy_path_is_bypassed_if_another_is_clean() {
         };
         relay(1.0);
         println!("loss between hosts {owner} and {other}: gone around after {:.3?}", moment.elapsed());
+
         Writer::wait_each(&writers, 200);
         let around = Instant::now();
         Writer::wait_each(&writers, SMOOTH_WRITES);
         let until_then = Instant::now();
+
         until("the third host's status tells of both directions", LIMIT, || {
             count_lossy_paths(&cluster, third, "is relayed through another host") == 2
         });
@@ -217,6 +227,7 @@ fn a_lossy_path_is_bypassed_if_another_is_clean() {
         relay(0.0);
         Writer::wait_each(&writers, 200);
         cluster.wait_healthy();
+
         let reports = stop(writers);
         for (n, report) in &reports {
             let smooth = report.longest_wait_between(around, until_then);
@@ -243,6 +254,7 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_continue() {
         let others: Vec<usize> = (1..=3).filter(|n| *n != owner).collect();
         let writers = writers(&cluster, &[owner]);
         Writer::wait_each(&writers, 200);
+
         let moment = Instant::now();
         cluster.namespaces().cut(owner, &others, Cut::All);
         for (_, writer) in writers.iter().filter(|(n, _)| *n != owner) {
@@ -251,11 +263,13 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_continue() {
         until("control knows that the owner is away", LIMIT, || {
             cluster.json(others[0], &["status"])["hosts"][owner - 1]["state"] == "down"
         });
+
         // The isolated host must reply promptly with its local view and must not report itself healthy.
         until("the one that is alone notices", LIMIT, || {
             let status = cluster.json(owner, &["status"]);
             status["control_quorum"] == false && status["unreachable_hosts"] == serde_json::json!(others)
         });
+
         let asked = Instant::now();
         let status = cluster.json(owner, &["status"]);
         let hosts = cluster.json(owner, &["host", "ls"]);
@@ -269,6 +283,7 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_continue() {
         cluster.namespaces().heal(owner);
         Writer::wait_each(&writers, 200);
         cluster.wait_healthy();
+
         let reports = stop(writers);
         for (n, report) in &reports {
             // Subtract the outage for writers on the isolated host, because they must wait until it
@@ -294,10 +309,12 @@ fn a_leader_that_receives_no_heartbeats_hands_over_leadership_and_declares_nobod
         let others: Vec<usize> = (1..=3).filter(|n| *n != deaf).collect();
         let writers = writers_through(&cluster, others[0]);
         Writer::wait_each(&writers, 200);
+
         let decisions = || cluster.events("directed").iter().filter(|event| event["host"] == deaf).count();
         let before = decisions();
         let moment = Instant::now();
         cluster.namespaces().cut(deaf, &others, Cut::IncomingControl);
+
         let is_led_by_another = || {
             let hosts = cluster.json(others[0], &["host", "ls"]);
             others.iter().any(|n| hosts[n - 1]["leader"] == true)
@@ -311,12 +328,14 @@ fn a_leader_that_receives_no_heartbeats_hands_over_leadership_and_declares_nobod
             moment.elapsed(),
             2 * GOAL,
         );
+
         cluster.wait_event("leadership-transferred", "receives no heartbeats", "firewall");
         cluster.wait_down(others[0], deaf);
         cluster.cli(others[1], &["volume", "create", "meanwhile", "--size", "64M", "--copies", "2"]);
         Writer::wait_each(&writers, 200);
         assert_in_time(is_led_by_another(), "the new leader has kept the lead");
         assert_eq!(decisions(), before, "the deaf host judged the others");
+
         cluster.namespaces().heal(deaf);
         cluster.wait_healthy();
         assert_intact(&cluster, &stop(writers));

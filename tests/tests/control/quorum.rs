@@ -37,8 +37,10 @@ fn two_of_three_stop(
     let portal = format!("{}:3260", cluster.address(third));
     let mut session = Session::login_as(&portal, &format!("iqn.2026-11.io.holdfast:{VOLUME}"), 1)
         .expect("the login succeeds");
+
     nbd.write(0, &content(0, 1)).expect("a write before");
     iscsi.run("write -P 0x61 64k 4k", LIMIT).expect("a write before");
+
     let pid = cluster.pid(third);
     gone.iter().for_each(|n| stop(cluster, *n));
 
@@ -49,6 +51,7 @@ fn two_of_three_stop(
     let early = iscsi.end(LONG_WAIT);
     assert!(early.is_err_and(|said| said.contains("says nothing")), "a write was answered without a quorum");
     assert!(cluster.is_running(third) && cluster.pid(third) == pid, "the third host's process ended");
+
     // A session with a pending command still gets responses to other requests.
     let waits = session.wait_response(Duration::ZERO);
     assert!(waits.is_err_and(|e| e.contains("no answer")), "a write was answered without a quorum");
@@ -57,6 +60,7 @@ fn two_of_three_stop(
     assert!(answer.is_err_and(|e| e.contains("no answer")), "a write that may take effect counts as aborted");
     session.nop(LIMIT).expect("a NOP is answered while an abort waits");
     session.logout(LIMIT).expect("a logout is answered while a command waits");
+
     // The ports stay open, and requests that need no quorum succeed: login, discovery, INQUIRY and logout.
     let listed = succeed("iscsi-ls", &[&format!("iscsi://{}:3260", cluster.address(third))]);
     assert!(listed.contains(VOLUME), "{listed}");
@@ -153,10 +157,12 @@ fn wait_unreachable(cluster: &Cluster, hosts: &[usize]) {
 fn status_without_a_majority_reports_silent_hosts_and_the_map_age() {
     let mut cluster = Cluster::start(3);
     wait_unreachable(&cluster, &[]);
+
     cluster.kill(2);
     cluster.signal(3, Signal::Stop);
     until("the control quorum is lost", LIMIT, || cluster.json(1, &["status"])["control_quorum"] == false);
     wait_unreachable(&cluster, &[2, 3]);
+
     let status = cluster.json(1, &["status"]);
     assert_eq!(status["health"], "stalled", "one copy of three serves no write: {status:#}");
     assert_eq!(status["segments"]["healthy"], 0, "{status:#}");
@@ -167,6 +173,7 @@ fn status_without_a_majority_reports_silent_hosts_and_the_map_age() {
         .map(|n| n["state"].as_str().unwrap_or(""))
         .collect();
     assert_eq!(states, ["up", "down", "down"]);
+
     let age = status["map_age_ms"].as_u64().expect("a majority was heard once");
     let text = cluster.cli(1, &["status"]);
     assert!(
@@ -176,12 +183,14 @@ fn status_without_a_majority_reports_silent_hosts_and_the_map_age() {
     assert!(text.contains("host-2 ") && text.contains("does not answer"), "{text}");
     let later = cluster.json(1, &["status"])["map_age_ms"].as_u64().expect("still");
     assert!(later > age, "it grows older: {age}, {later}");
+
     // A daemon that starts without a majority reports no map age.
     cluster.kill(1);
     cluster.spawn(1);
     until("it answers", LIMIT, || cluster.try_json(1, &["status"]).is_some());
     let status = cluster.json(1, &["status"]);
     assert_eq!((&status["control_quorum"], &status["map_age_ms"]), (&false.into(), &serde_json::Value::Null));
+
     cluster.signal(3, Signal::Cont);
     cluster.start_host(2);
     cluster.wait_healthy();
@@ -195,23 +204,28 @@ fn five_hosts_lose_the_control_quorum_and_a_segment_with_its_own_quorum_never_st
     let mut cluster = Cluster::with(options);
     let (copies, _) = cluster.copies();
     let owner = cluster.owner(0);
+
     // Kill both hosts without a copy, and one replica. The control plane loses its quorum, but two of three
     // copies survive.
     let replica = copies.iter().copied().find(|n| *n != owner).expect("three copies");
     let gone: Vec<usize> = (1..=5).filter(|n| !copies.contains(n)).chain([replica]).collect();
     assert_eq!(gone.len(), 3);
+
     let writer = Writer::start(WritePlan::through(&cluster, owner));
     writer.wait_more(500, LIMIT);
+
     let moment = std::time::Instant::now();
     gone.iter().for_each(|n| cluster.kill(*n));
     until("the control quorum is lost", LIMIT, || {
         cluster.json(owner, &["status"])["control_quorum"] == false
     });
+
     // Keep writing until the owner has tried to remove the dead copy from the in-sync set S. Without a
     // quorum, the control plane cannot commit the removal. I/O must continue anyway.
     while moment.elapsed() < PAST_REMOVAL_TIMEOUT {
         writer.wait_more(200, LIMIT);
     }
+
     let status = cluster.json(owner, &["status"]);
     let report = writer.stop();
     let stall = report.longest_wait_since(moment);
@@ -219,6 +233,7 @@ fn five_hosts_lose_the_control_quorum_and_a_segment_with_its_own_quorum_never_st
     record_measurement("longest stall while the control quorum is lost", stall, GOAL);
     report.assert_intact(&cluster, &[owner]);
     assert_in_time(numbers(&status["unreachable_hosts"]) == sorted(&gone), format!("{status:#}"));
+
     // Restarting the hosts restores the majority, and the cluster recovers.
     gone.iter().for_each(|n| cluster.spawn(*n));
     gone.iter().for_each(|n| cluster.wait_responsive(*n));

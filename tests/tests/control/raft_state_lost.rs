@@ -40,6 +40,7 @@ fn a_host_whose_control_database_is_damaged_or_gone_is_readmitted_with_its_copie
     let mut cluster = Cluster::start(3);
     let writer = Writer::start(WritePlan::through(&cluster, 1));
     writer.wait_more(500, LIMIT);
+
     for (turn, host) in [2, 3, 2].into_iter().enumerate() {
         cluster.kill(host);
         damage_both(&cluster, host, turn);
@@ -48,12 +49,14 @@ fn a_host_whose_control_database_is_damaged_or_gone_is_readmitted_with_its_copie
         cluster.wait_healthy();
         writer.wait_more(500, LIMIT);
     }
+
     cluster.wait_event("control-state-lost", "its disks and their copies are untouched", "saved as");
     cluster.wait_event("control-state-lost", "is inactive until", "missing or empty");
     let kept = cluster.dir(2).join("control").join("control.redb.damaged-1");
     assert!(kept.exists(), "what was damaged is evidence");
     // The hosts kept their disks; none was reinitialised.
     assert!(cluster.events("disk-regressed").is_empty());
+
     // Both readmitted hosts are voters: either forms a majority with host 1.
     for away in [2, 3] {
         cluster.kill(away);
@@ -61,6 +64,7 @@ fn a_host_whose_control_database_is_damaged_or_gone_is_readmitted_with_its_copie
         cluster.start_host(away);
         cluster.wait_healthy();
     }
+
     let report = writer.stop();
     println!("longest stall of a write meanwhile: {:.3?}", report.longest_wait());
     report.assert_intact(&cluster, &[1, 2, 3]);
@@ -74,6 +78,7 @@ fn a_two_host_cluster_recovers_manually_when_one_host_lost_its_raft_state() {
     let mut cluster = Cluster::start(2);
     let writer = Writer::start(WritePlan::through_any(&cluster, &[1]));
     writer.wait_more(500, LIMIT);
+
     cluster.kill(2);
     damage_both(&cluster, 2, 0);
     cluster.start_host(2);
@@ -81,16 +86,19 @@ fn a_two_host_cluster_recovers_manually_when_one_host_lost_its_raft_state() {
         let status = cluster.try_json(2, &["status"]).unwrap_or_default();
         status["problems"].to_string().contains("holdfast recover")
     });
+
     cluster.kill(2);
     assert!(cluster.cli(2, &["recover"]).contains("survivor is 0.0"));
     cluster.kill(1);
     assert!(cluster.refused(1, &["recover", "--survivor", "2=1.1"]).contains("a majority"));
     let dry = cluster.json(1, &["recover", "--survivor", "2=0.0", "--dry-run"]);
     assert_eq!(dry["losses"], serde_json::json!([]), "{dry}");
+
     let said = cluster.cli(1, &["recover", "--survivor", "2=0.0"]);
     let ticket = said.split_once("--follow ").expect("what the other one is told").1.lines().next();
     let ticket = ticket.expect("a ticket").to_owned();
     cluster.cli(2, &["recover", "--follow", &ticket]);
+
     cluster.start_host(1);
     cluster.start_host(2);
     cluster.wait_healthy();
@@ -108,20 +116,24 @@ fn an_older_copy_of_a_control_database_catches_up_and_is_named_by_the_leader() {
     let mut cluster = Cluster::start(3);
     let host = cluster.leader() % 3 + 1;
     let older = FILES.map(|file| cluster.folder().join(file));
+
     cluster.kill(host);
     copy(&files(&cluster, host), &older);
     cluster.start_host(host);
     cluster.wait_healthy();
-    let create = |c: &Cluster, name: &str| {
-        c.cli(c.leader(), &["volume", "create", name, "--size", "64M", "--copies", "1"]);
+
+    let create = |cluster: &Cluster, name: &str| {
+        cluster.cli(cluster.leader(), &["volume", "create", name, "--size", "64M", "--copies", "1"]);
     };
     (0..5).for_each(|n| create(&cluster, &format!("between-{n}")));
     cluster.wait_healthy();
+
     let leader = cluster.leader();
     cluster.kill(host);
     copy(&older, &files(&cluster, host));
     cluster.start_host(host);
     cluster.wait_healthy();
+
     create(&cluster, "after");
     until("it knows what there is", LIMIT, || {
         let volumes = cluster.try_json(host, &["volume", "ls"]).unwrap_or_default();
@@ -130,6 +142,7 @@ fn an_older_copy_of_a_control_database_catches_up_and_is_named_by_the_leader() {
     assert_in_time(cluster.leader() == leader, "there was no election");
     let what = format!("host-{host} has lost control plane changes");
     cluster.wait_event("control-reverted", &what, "its disk lost");
+
     // The restored host still counts towards the majority.
     let third = (1..=3).find(|n| *n != host && *n != cluster.leader()).expect("three hosts");
     cluster.kill(third);
@@ -143,15 +156,18 @@ fn restore_leader(stop: impl Fn(&mut Cluster, usize)) {
     let leader = cluster.leader();
     let older = FILES.map(|file| cluster.folder().join(file));
     let read = |paths: &[PathBuf; 2]| paths.each_ref().map(|path| std::fs::read(path).expect("a database"));
+
     until("a copy during which nothing was written", LIMIT, || {
         copy(&files(&cluster, leader), &older);
         read(&files(&cluster, leader)) == read(&older)
     });
+
     for n in 0..5 {
         cluster.cli(leader, &["volume", "create", &format!("v{n}"), "--size", "64M"]);
     }
     let volumes = |c: &Cluster, host| c.json(host, &["volume", "ls"]).as_array().cloned().unwrap_or_default();
     until("every host has the volumes", LIMIT, || (1..=3).all(|host| volumes(&cluster, host).len() == 6));
+
     stop(&mut cluster, leader);
     copy(&older, &files(&cluster, leader));
     cluster.start_host(leader);
@@ -160,6 +176,7 @@ fn restore_leader(stop: impl Fn(&mut Cluster, usize)) {
             cluster.start_host(host);
         }
     }
+
     for host in 1..=3 {
         until("the host has caught up", LIMIT, || {
             // Ignore the result: the command fails while there is no leader, and also once the volume exists.
@@ -244,6 +261,7 @@ fn a_bad_sector_in_one_database_file_stops_the_host_neither_at_its_start_nor_lat
     let named = ("HOLDFAST_BAD_FILE".to_owned(), link.to_string_lossy().into_owned());
     let environment = vec![build_library("bad_sector", folder.path()), named];
     let mut cluster = Cluster::with(Options { environment, ..Options::new(1) });
+
     for (turn, (file, restarts)) in [(0, true), (1, true), (0, false), (1, false)].into_iter().enumerate() {
         if restarts {
             cluster.kill(1);
@@ -258,6 +276,7 @@ fn a_bad_sector_in_one_database_file_stops_the_host_neither_at_its_start_nor_lat
         });
         std::fs::remove_file(&link).expect("the link exists");
     }
+
     cluster.kill(1);
     cluster.start_host(1);
     cluster.wait_healthy();

@@ -10,6 +10,7 @@ fn a_host_is_renamed_by_command_and_a_name_in_its_configuration_is_refused() {
     cluster.run(2, "host rename 1 alpha");
     cluster.run(1, "host rename alpha first");
     assert_eq!(cluster.json(1, &["host", "show", "first"])["id"], 1);
+
     for (host, name, reason) in
         [("2", "first", "already"), ("2", "1", "an ID"), ("alpha", "x", "does not exist")]
     {
@@ -25,6 +26,7 @@ fn a_host_is_renamed_by_command_and_a_name_in_its_configuration_is_refused() {
     cluster.spawn(1);
     assert!(!cluster.wait_exit(1).success());
     assert!(cluster.log_tail(1).contains("holdfast host rename"), "{}", cluster.log_tail(1));
+
     std::fs::write(&file, text).expect("the file can be written");
     cluster.start_host(1);
     cluster.wait_healthy();

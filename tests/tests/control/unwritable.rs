@@ -74,14 +74,17 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
     let mut cluster = Cluster::with(powered.options());
     let leader = cluster.leader();
     let mut folders = Vec::new();
+
     for (round, victim) in [leader, leader % 3 + 1].into_iter().enumerate() {
         cluster.kill(victim);
         let folder = SmallFolder::over(cluster.dir(victim));
         cluster.start_host(victim);
         cluster.wait_healthy();
+
         let writers = writers(&cluster, round as u64);
         Writer::wait_each(&writers, 100);
         let pid = cluster.pid(victim);
+
         let moment = Instant::now();
         let filled = SystemTime::now();
         folder.fill();
@@ -95,6 +98,7 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
             }
             reports_problem(&cluster, asked)
         });
+
         Writer::calmly(&writers, || {
             until("it says so itself", LIMIT, || reports_problem(&cluster, victim));
             cluster.wait_diagnosed_since(
@@ -103,14 +107,16 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
                 &[&format!("host-{victim} {PROBLEM_TEXT}"), "No space left"],
             );
         });
+
         Writer::wait_each(&writers, 500);
         until("a change is made without it", LIMIT, || {
             cluster.try_cli(asked, &["volume", "create", "without", "--size", "64M"]).is_ok()
                 || cluster.json(asked, &["volume", "ls"]).to_string().contains("without")
         });
-        // A login needs the newest map, which this host can now only fetch.
+        // A login needs the newest map. This host cannot store the map now, so it must fetch it from another host.
         let mut late = Initiator::connect(Protocol::Iscsi, cluster.address(victim), LIMIT).expect("a login");
         late.write(0, &[1; 4096]).expect("a write of a new session");
+
         folder.free();
         Writer::calmly(&writers, || {
             until("it is written again", LIMIT, || {
@@ -123,12 +129,14 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
             cluster.json(victim, &["volume", "ls"]).to_string().contains("without")
         });
         cluster.cli(asked, &["volume", "rm", "without", "--yes"]);
+
         cluster.wait_healthy();
         assert!(cluster.is_running(victim) && cluster.pid(victim) == pid, "the daemon went on");
         let stall = stop_and_verify(&cluster, writers, moment);
         record_measurement("longest wait when a data folder is full", stall, GOAL);
         folders.push(folder);
     }
+
     cluster.assert_copies_equal();
     cluster.kill_all();
     // Dropping `folders` unmounts the small file systems. This must happen before the cluster's directory is
@@ -147,17 +155,20 @@ fn the_vms_of_a_host_with_a_hung_disk_continue_on_remote_copies() {
     cluster.make_owner(victim);
     let writers = writers(&cluster, 0);
     Writer::wait_each(&writers, 500);
+
     let pid = cluster.pid(victim);
     let moment = Instant::now();
     flushes.hang(pid);
     let hung = powered.hang(victim);
     Writer::wait_each(&writers, 500);
+
     let asked = victim % 3 + 1;
     until("everybody is told", LIMIT, || {
         reports_problem(&cluster, asked) && reports_problem(&cluster, victim)
     });
     cluster.wait_behind(victim);
     assert_ne!(cluster.owner(0), victim);
+
     flushes.restore(pid);
     drop(hung);
     until("it is written again", LIMIT, || {
@@ -165,6 +176,7 @@ fn the_vms_of_a_host_with_a_hung_disk_continue_on_remote_copies() {
     });
     cluster.wait_healthy();
     Writer::wait_each(&writers, 300);
+
     assert!(cluster.is_running(victim) && cluster.pid(victim) == pid, "the daemon went on");
     let stall = stop_and_verify(&cluster, writers, moment);
     record_measurement(

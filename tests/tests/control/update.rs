@@ -14,7 +14,7 @@ fn an_update_outlives_its_leader_and_waits_rather_than_cut_off_a_volume() {
     assert!(!cluster.run(other, "cluster update --dry-run").contains("--allow-downtime"));
     assert_eq!(status(&cluster)["number"], 0);
 
-    // The command asks the leader, so it loses its daemon too.
+    // The command talks to the leader's daemon, so it loses its connection when the leader restarts.
     let dir = cluster.dir(leader).display().to_string();
     let command = std::thread::spawn(move || {
         let hosts = format!("--host={leader}");
@@ -24,9 +24,11 @@ fn an_update_outlives_its_leader_and_waits_rather_than_cut_off_a_volume() {
     until("the leader is told to reboot", LIMIT, || status(&cluster)["hosts"][0]["summary"] == "reboots");
     assert!(cluster.refused(other, &["cluster", "update"]).contains("another update"));
     assert!(cluster.run(other, "status").contains("update    1 of 1: "));
+
     cluster.kill(leader);
     cluster.wait_down(other, leader);
     assert_eq!(status(&cluster)["state"], "running");
+
     cluster.start_host(leader);
     until("the update ends", LIMIT, || status(&cluster)["state"] == "done");
     let said = command.join().unwrap().unwrap();
@@ -37,6 +39,7 @@ fn an_update_outlives_its_leader_and_waits_rather_than_cut_off_a_volume() {
     let hosts = plan["hosts"].as_array().unwrap();
     assert!(hosts.iter().all(|host| host["state"] == "pending"), "a maintenance has not ended: {plan}");
     let needed = hosts.iter().find(|host| host["downtime"].to_string().contains("(single)")).unwrap();
+
     let words = ["cluster", "update", "--reboot=always", "--host", needed["name"].as_str().unwrap()];
     std::thread::scope(|scope| {
         let command = scope.spawn(|| cluster.refused(other, &words));

@@ -12,6 +12,7 @@ fn the_advice_before_a_stop_names_only_volumes_that_would_wait_and_a_majority_at
     cluster.cli(1, &["volume", "create", "single", "--size", "1G", "--copies", "1"]);
     let single = &cluster.json(1, &["volume", "show", "single"])["segments"][0]["copies"][0]["host"];
     let single = single.as_u64().expect("the copy has a host") as usize;
+
     let advice = |cluster: &Cluster, host: usize| {
         let mut said = Err(String::new());
         // The command is refused until the hosts have agreed on a format, and during an election.
@@ -21,9 +22,11 @@ fn the_advice_before_a_stop_names_only_volumes_that_would_wait_and_a_majority_at
         });
         said.unwrap_or_default()
     };
+
     let (pair, _) = cluster.copies();
     let (first, second) = if pair[0] == single { (pair[1], pair[0]) } else { (pair[0], pair[1]) };
     cluster.wait_healthy();
+
     let said = advice(&cluster, single);
     assert!(said.contains("only copy on this host, and wait while it is stopped: single."), "{said}");
     let said = advice(&cluster, first);
@@ -34,6 +37,7 @@ fn the_advice_before_a_stop_names_only_volumes_that_would_wait_and_a_majority_at
     cluster.wait_exit(first);
     let mut client = Client::connect(cluster.address(second), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &content(0, 1)).expect("the other copy continues");
+
     let said = advice(&cluster, second);
     assert!(said.contains("Do not stop it yet") && said.contains(&format!("in sync: {VOLUME}.")), "{said}");
     assert!(said.contains("no majority while this host is stopped"), "{said}");

@@ -21,6 +21,7 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
     let web = WebServer::start(cluster.address(1));
     let said = cluster.refused(1, &["alarm", "target", "test"]);
     assert!(said.contains("there are no notification targets"), "{said}");
+
     let server = mail.url();
     let hook = web.url();
     cluster.cli(
@@ -38,6 +39,7 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
             "night@example.org",
         ],
     );
+
     let secret = cluster.folder().join("secret");
     std::fs::write(&secret, "a secret\n").expect("written");
     cluster.cli(
@@ -54,6 +56,7 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
         ],
     );
     cluster.cli(2, &["alarm", "target", "add", "prometheus", "--alertmanager", &hook]);
+
     cluster.cli(3, &["alarm", "target", "test"]);
     assert_eq!(mail.subjects().len(), 1);
     assert!(mail.subjects()[0].contains("This is a test"), "{:?}", mail.subjects());
@@ -65,10 +68,11 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
     cluster.kill(victim);
     until("the page of the console would name it", LIMIT, || {
         let problems = cluster.json(other, &["status"])["problems"].clone();
-        problems
-            .as_array()
-            .is_some_and(|all| all.iter().any(|p| p["code"] == "host-down" && p["severity"] == "critical"))
+        problems.as_array().is_some_and(|all| {
+            all.iter().any(|problem| problem["code"] == "host-down" && problem["severity"] == "critical")
+        })
     });
+
     until("somebody is told", NOTIFY_TIMEOUT, || mail.messages().len() > 1);
     let letter = mail.messages().pop().expect("it came");
     assert!(
@@ -77,12 +81,14 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
             && letter.contains("what to do"),
         "{letter}"
     );
+
     // Poll for the alarm's delivery time (`notified_ms`), which is recorded shortly after the mail arrives.
     let down = wait_for("it is listed as told", LIMIT, || {
         let alarms = cluster.json(other, &["alarm", "ls"]);
         let mut all = alarms.as_array()?.iter();
         all.find(|alarm| alarm["code"] == "host-down" && alarm["notified_ms"].as_u64() > Some(0)).cloned()
     });
+
     let id = down["id"].to_string();
     assert!(cluster.cli(other, &["alarm", "ack", &id]).contains("is acknowledged"));
     assert!(cluster.cli(other, &["alarm", "show", &id]).contains("acknowledged by local-admin"));
@@ -108,6 +114,7 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
         subjects.len() == 3 && subjects[2].contains("resolved: host"),
         format!("one message for each: {subjects:?}"),
     );
+
     // A webhook receives three messages: the test, the alarm and its resolution.
     let about = |path: &str| -> Vec<String> {
         let posts = web.posts().into_iter().filter(|post| post.path == path);
@@ -122,11 +129,12 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
     };
     until("the pager heard the same", LIMIT, || about("/pager") == ["test", "raised", "ended"]);
     until("so did the Alertmanager", LIMIT, || alerts(true) == 1);
+
     let ended = cluster.json(victim, &["alarm", "ls", "--all"]);
     assert!(
-        ended
-            .as_array()
-            .is_some_and(|all| all.iter().any(|a| a["id"] == down["id"] && a["ended_ms"].is_u64())),
+        ended.as_array().is_some_and(|all| all
+            .iter()
+            .any(|alarm| alarm["id"] == down["id"] && alarm["ended_ms"].is_u64())),
         "{ended}"
     );
 }

@@ -32,11 +32,13 @@ impl Script<'_> {
             &url,
         ];
         arguments.extend(more);
+
         let output = output_of("curl", &arguments);
         assert_in_time(output.status.code() != Some(CURL_TIMED_OUT), format!("no answer to {method} {path}"));
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let (body, last) = text.rsplit_once('\n').expect("curl says the status");
         let (status, version) = last.split_once(' ').expect("and the version");
+
         assert_in_time(!["503", "504"].contains(&status), format!("the control plane was late: {body}"));
         // Accept status `000` (no response), because a host that has just started may not be listening yet.
         assert!(version == "2" || status == "000", "HTTP/2 is spoken, not {version}");
@@ -53,12 +55,14 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     };
     let viewer = script("graphs", "viewer");
     let admin = script("deploy", "admin");
+
     until("every host takes them", LIMIT, || {
         (1..=3).all(|host| {
             viewer.request(host, "GET", "/v1/hosts", &[]).0 == 200
                 && admin.request(host, "GET", "/v1/hosts", &[]).0 == 200
         })
     });
+
     let body = r#"{"name":"db","size":1073741824}"#;
     let (status, refused) = viewer.request(1, "POST", "/v1/volumes", &["-d", body]);
     assert_eq!((status, &refused["kind"]), (403, &json!("forbidden")), "{refused}");
@@ -77,8 +81,8 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     let again = admin.request(2, "POST", "/v1/volumes", &["-d", body, "-H", key]);
     assert_eq!((first.0, &first), (200, &again));
     let events = cluster.events("volume-created");
-    let by = events.iter().filter(|event| event["actor"] == "deploy").count();
-    assert_eq!(by, 1, "{events:?}");
+    let by_script = events.iter().filter(|event| event["actor"] == "deploy").count();
+    assert_eq!(by_script, 1, "{events:?}");
 
     // A conditional update succeeds only with the current revision.
     let seen = format!("If-Match: \"{}\"", first.1["revision"].as_str().expect("it has one"));
@@ -105,6 +109,7 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
 
     let (_, list) = viewer.request(3, "GET", "/v1/volumes?sort=-size&limit=1&pool=default", &[]);
     assert_eq!((&list["items"][0]["name"], &list["total"]), (&json!("db"), &json!(2)), "{list}");
+
     let (_, events) = viewer.request(3, "GET", "/v1/events?last=1000", &[]);
     let of_hosts: std::collections::BTreeSet<u64> =
         events["items"].as_array().expect("a list").iter().filter_map(|e| e["host"].as_u64()).collect();

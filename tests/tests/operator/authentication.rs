@@ -101,6 +101,7 @@ fn a_peer_with_the_ca_key_but_no_member_key_is_refused_and_reported() {
     let cluster = Cluster::start(3);
     let folder = tempfile::tempdir().expect("a folder");
     let authority = authority(&cluster);
+
     let as_host = |host, purpose, key: &HostKey| {
         let pem = authority.issue(HostId(host), key.public()).expect("a certificate");
         let path = PeerPath::Direct;
@@ -113,14 +114,17 @@ fn a_peer_with_the_ca_key_but_no_member_key_is_refused_and_reported() {
         let said = said.windows(ANSWER_BYTES).filter_map(|w| w.try_into().ok());
         said.filter_map(HelloResponse::decode).next().expect("an answer")
     };
+
     // Control case: the connection succeeds with a member's real key, which normally never leaves its host.
-    let of_two = HostKey::load(&cluster.dir(2).join("identity").join("host.key")).expect("its key");
-    assert_eq!(as_host(2, Purpose::Control, &of_two), HelloResponse::Welcome);
-    let drawn = HostKey::generate().expect("a key");
+    let member_key = HostKey::load(&cluster.dir(2).join("identity").join("host.key")).expect("its key");
+    assert_eq!(as_host(2, Purpose::Control, &member_key), HelloResponse::Welcome);
+
+    let foreign_key = HostKey::generate().expect("a key");
     for purpose in Purpose::ALL {
-        assert_eq!(as_host(2, purpose, &drawn), HelloResponse::NotAMember, "{purpose}");
-        assert_eq!(as_host(9, purpose, &drawn), HelloResponse::NotAMember, "{purpose}");
+        assert_eq!(as_host(2, purpose, &foreign_key), HelloResponse::NotAMember, "{purpose}");
+        assert_eq!(as_host(9, purpose, &foreign_key), HelloResponse::NotAMember, "{purpose}");
     }
+
     let each = Purpose::ALL.len() as f64;
     assert_eq!((refused(&cluster, "other-key"), refused(&cluster, "not-a-member")), (each, each));
     cluster.wait_event(
@@ -185,15 +189,18 @@ fn listens_everywhere() {
         format!("{}\n[listen]\niscsi = \"0.0.0.0\"\nnbd = \"{}\"\n", &text[..listen], cluster.address(1));
     std::fs::write(&config, everywhere).expect("written");
     cluster.start_host(1);
+
     let size = |account: &str| {
         let url = format!("iscsi://{account}{}:3260/{IQN}:{VOLUME}/0", cluster.address(1));
         let output = output_of("iscsi-readcapacity16", &[&url]);
         let said = [output.stdout, output.stderr].concat();
         (output.status.success(), String::from_utf8_lossy(&said).into_owned())
     };
+
     let (passed, said) = size("");
     assert!(!passed && said.to_lowercase().contains("authorization failure"), "{said}");
     cluster.wait_event("connection-refused", "no secret is set", "holdfast chap set");
+
     let secret = cluster.folder().join("secret");
     std::fs::write(&secret, "correct-horse-1").expect("written");
     cluster.cli(1, &["chap", "set", "--user", "vmhost", "--secret-file", &secret.to_string_lossy()]);
@@ -202,8 +209,10 @@ fn listens_everywhere() {
         assert!(!passed, "{wrong} was let in: {said}");
     }
     cluster.wait_event("connection-refused", "did not prove", "secret");
+
     let (passed, said) = size("vmhost%correct-horse-1@");
     assert!(passed, "{said}");
+
     let all = cluster.json(1, &["events", "--last", "1000"]).to_string();
     assert!(!all.contains("horse"), "a secret stands in the event log");
 }

@@ -23,6 +23,7 @@ fn bad_input_to_a_running_cluster_is_refused_in_one_line() {
     let cluster = Cluster::start(1);
     let dir = cluster.dir(1).to_string_lossy().into_owned();
     let name_300 = "n".repeat(300);
+
     let cases: &[&[&str]] = &[
         &["volume", "show", "nothing"],
         &["volume", "check", "nothing"],
@@ -61,12 +62,14 @@ fn bad_input_to_a_running_cluster_is_refused_in_one_line() {
         &["volume", "nonsense"],
         &["volume", "create"],
     ];
+
     for case in cases {
         let said = refused(&[case, &["--dir", &dir][..]].concat());
         println!("{case:.60?}: {}", said.trim_end());
         let next = said.split_once("; ").map_or("", |(_, next)| next.trim());
         assert!(!next.is_empty(), "{case:.60?}: what is to be done about it? {said}");
     }
+
     let vast = refused(&["volume", "create", "vast", "--size", "1PiB", "--dir", &dir]);
     assert!(["1 PiB", "pool 'default'", "10 GiB"].iter().all(|w| vast.contains(w)), "{vast}");
 }
@@ -94,6 +97,7 @@ fn a_join_token_works_once_and_a_wrong_one_never() {
     let mut cluster = Cluster::start(1);
     let token =
         cluster.json(1, &["join-token", "create"])["token"].as_str().expect("a token is text").to_owned();
+
     let new = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
     let first = new("first");
     let second = new("second");
@@ -105,18 +109,21 @@ fn a_join_token_works_once_and_a_wrong_one_never() {
         ["join", token, "--dir", dir, "--addr", &address(n), "--disk", &disk(dir)].map(str::to_owned)
     };
     let bin = binary().to_string_lossy().into_owned();
+
     // Pass the token on stdin, because arguments are visible to every user of the host.
     let file = new("token");
     std::fs::write(&file, format!("{token}\n")).expect("written");
     let input = std::fs::File::open(&file).expect("it was written");
     let joined = std::process::Command::new(&bin).args(join("-", &first, 11)).stdin(input).output();
     assert!(joined.expect("it runs").status.success());
+
     let bad_tokens = [token.as_str(), "hf1nonsense", "", &token[..token.len() - 4], &format!("{token}00")]
         .map(str::to_owned);
     for (i, bad) in bad_tokens.iter().enumerate() {
         let args = join(bad, if i % 2 == 0 { &second } else { &third }, 12);
         println!("{}", refused(&args.iter().map(String::as_str).collect::<Vec<_>>()).trim_end());
     }
+
     cluster.kill(1);
     let args = join(&token, &third, 13);
     refused(&args.iter().map(String::as_str).collect::<Vec<_>>());
@@ -171,7 +178,7 @@ fn every_command_answers_as_json_and_every_host_answers_for_the_cluster() {
 
 #[test]
 fn remote_access_over_tls_requires_the_clusters_own_token() {
-    // A valid token of a different cluster.
+    // Use a token that is valid, but belongs to a different cluster.
     let folder = tempfile::tempdir().expect("a folder");
     let foreign = folder.path().join("admin.token");
     std::fs::copy(Cluster::start(1).dir(1).join("admin.token"), &foreign).expect("a copy");
@@ -205,31 +212,37 @@ fn rotation_invalidates_old_admin_and_join_tokens() {
     let mut cluster = Cluster::start(3);
     let token = |cluster: &Cluster, n| std::fs::read_to_string(cluster.dir(n).join("admin.token"));
     let token = |cluster: &Cluster, n| token(cluster, n).expect("its token");
+
     let kept = cluster.folder().join("kept");
     let old = token(&cluster, 3);
     std::fs::write(&kept, &old).expect("a copy");
     let made = cluster.json(1, &["join-token", "create"]);
     let kept = kept.to_string_lossy();
     json(&["status", "--connect", cluster.address(1), "--token-file", &kept]);
+
     cluster.kill(3);
     assert!(cluster.cli(2, &["admin-token", "rotate"]).contains("Replace your copies"));
     until("both have the new one", LIMIT, || {
         token(&cluster, 1) != old && token(&cluster, 1) == token(&cluster, 2)
     });
+
     let new = cluster.dir(1).join("admin.token");
     for n in [1, 2] {
         let said = refused(&["status", "--connect", cluster.address(n), "--token-file", &kept]);
         assert!(said.contains("the token is unknown"), "{said}");
         json(&["status", "--connect", cluster.address(n), "--token-file", &new.to_string_lossy()]);
     }
+
     let join_token = made["token"].as_str().expect("a token is text");
     let dir = cluster.folder().join("late").to_string_lossy().into_owned();
     let disk = format!("{dir}/disk:1G");
     let said = refused(&["join", join_token, "--dir", &dir, "--addr", "127.200.0.98", "--disk", &disk]);
     assert!(said.contains("holdfast join-token create"), "{said}");
+
     // A host that was down receives the new token when it restarts.
     cluster.start_host(3);
     until("the third has it, too", LIMIT, || token(&cluster, 3) == token(&cluster, 2));
+
     assert_eq!(cluster.events("admin-token-rotated").len(), 1);
     let secret = token(&cluster, 1).trim().split('.').nth(1).expect("a secret").to_owned();
     let all = cluster.json(2, &["events", "--last", "1000"]).to_string();

@@ -36,7 +36,8 @@ pub(crate) fn assert_same_origin(browser: &Browser, cluster: &Cluster, host: usi
     assert_eq!(browser.errors().iter().find(|said| said.contains("exception")), None);
 }
 
-/// Checks both clients while the third of three hosts is down: nothing can be rebuilt, and a volume gets three copies.
+/// Checks the command line and the console while the third of three hosts is down. No copy can be rebuilt, and a new
+/// volume still gets three copies.
 fn assert_missing_host_changes_no_rule(cluster: &Cluster, browser: &mut Browser) {
     assert!(!browser.text().contains("host lost"), "no alarm advises giving up the host");
     until("the control plane knows that the host is down", LIMIT, || {
@@ -68,6 +69,7 @@ fn the_console_shows_what_happens_without_a_reload() {
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
     browser.wait_text(&["All is well", "host-1", "host-2", "host-3", "Any one host may fail"]);
+
     browser.evaluate("window.isFirstPage = true; document.querySelector('nav a[href=\"/volumes\"]').click()");
     browser.wait_text(&["New volume", VOLUME]);
     cluster.cli(2, &["volume", "create", "archive", "--size", "1G"]);
@@ -82,6 +84,7 @@ fn the_console_shows_what_happens_without_a_reload() {
         "Its segments and VMs fail over",
     ]);
     browser.wait_text(&["measured on 2 of 3 hosts", "Too few hosts would be left"]);
+
     assert_missing_host_changes_no_rule(&cluster, &mut browser);
     browser.evaluate("document.querySelector('nav a[href=\"/\"]').click()");
     cluster.start_host(3);
@@ -93,10 +96,12 @@ fn the_console_shows_what_happens_without_a_reload() {
     browser.wait_text(&["Status unknown", "host-1 has not answered"]);
     let figures = "document.querySelectorAll('.figures meter, .figures .ok').length";
     assert_eq!(browser.evaluate(figures), 0, "old figures are withdrawn");
-    // A page that was never open before works without the host.
+
+    // Even a page that was not opened before works while the host is down.
     browser.evaluate("document.querySelector('nav a[href=\"/hosts\"]').click()");
     browser.wait_text(&["Version", "Add host"]);
     browser.evaluate("document.querySelector('nav a[href=\"/\"]').click()");
+
     cluster.start_host(1);
     browser.wait_text(&["All is well"]);
     assert_eq!(browser.evaluate("window.isFirstPage"), true, "it was never loaded anew");
@@ -111,11 +116,13 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     let link = link(&cluster, 1, "viewer");
     browser.open(&link);
     browser.wait_text(&["All is well", "viewer"]);
+
     browser.evaluate("document.querySelector('nav a[href=\"/volumes\"]').click()");
     browser.wait_text(&[VOLUME]);
     // No role has buttons until the actions have loaded.
     browser.evaluate("import(new URL('actions/index.js', document.querySelector('script[src]').src)).then(() => new Promise(requestAnimationFrame))");
     assert!(!browser.text().contains("New volume"), "a viewer sees no button that it may not use");
+
     let write = "fetch('/v1/volumes', {method: 'POST', body: '{\"name\": \"mine\", \"size\": 4096}'}).then((answer) => answer.status)";
     assert_eq!(browser.evaluate(write), 403);
     assert_same_origin(&browser, &cluster, 1);
@@ -132,6 +139,7 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     let thaw = ["-X", "POST", "-H", &ours, "-H"];
     assert_eq!(status(&cluster, 2, "/v1/volumes", &["-H", &ours]), "200");
     assert_eq!(status(&cluster, 2, "/v1/volumes", &["-H", &forged]), "401");
+
     assert_eq!(
         status(&cluster, 2, "/v1/login-links", &[&thaw[..], &["Origin: https://elsewhere.example"]].concat()),
         "403"
@@ -142,8 +150,10 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     );
     // With the correct origin, the request is rejected because of the viewer role.
     assert_eq!(status(&cluster, 2, "/v1/vms?dry_run=true", &[&thaw[..], &[&origin]].concat()), "403");
+
     cluster.wait_event("browser-refused", "invalid console session", "");
     cluster.wait_event("browser-refused", "a page from another site", "");
+
     browser.open(&format!("https://{}:7402/", cluster.address(1)));
     browser.wait_text(&["All is well", "viewer"]);
     cluster.cli(1, &["admin-token", "rotate"]);
@@ -160,6 +170,7 @@ fn the_console_finds_vms_and_starts_the_selected_ones_with_one_request() {
     for (name, tag) in [("db", "prod"), ("mail", "production"), ("web", "prod")] {
         cluster.run(1, &format!("vm create {name} --disk 1M --memory 128M --network nowhere --tags {tag}"));
     }
+
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "operator"));
     browser.wait_text(&["3 VMs unscheduled"]);
@@ -174,10 +185,12 @@ fn the_console_finds_vms_and_starts_the_selected_ones_with_one_request() {
         let names = "[...document.querySelectorAll('td.tick + td')].map((cell) => cell.innerText).join()";
         until(&format!("{words} finds {found}"), LIMIT, || browser.evaluate(names) == found);
     }
+
     browser.evaluate("document.querySelector('th input').click()");
     click(&mut browser, ".selection", "Start 2…");
     click(&mut browser, "dialog[open]", "Start");
     browser.wait_text(&["pending"]);
+
     assert_eq!(
         ["db", "mail", "web"].map(|name| cluster.vm(name)["state"] == "stopped"),
         [false, true, false]
@@ -224,9 +237,11 @@ fn the_console_undoes_writes_and_a_deletion() {
     let cluster = Cluster::start(1);
     cluster.wait_for_snapshots();
     cluster.fill(VOLUME, 0..8, 1);
+
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
     browser.wait_text(&["All is well", "1 host up", "1 volume healthy"]);
+
     browser.open(&format!("https://{}:7402/volumes/{VOLUME}", cluster.address(1)));
     click(&mut browser, "main", "Take snapshot…");
     browser.wait_text(&["defaults to the current time"]);
@@ -250,10 +265,12 @@ fn the_console_undoes_writes_and_a_deletion() {
     browser.wait_text(&["restore it for 7 days"]);
     click(&mut browser, "dialog[open]", "Delete");
     browser.wait_text(&["is in the bin"]);
+
     browser.open(&format!("https://{}:7402/bin", cluster.address(1)));
     click(&mut browser, "main", "Restore…");
     click(&mut browser, "dialog[open]", "Restore");
     browser.wait_text(&["is restored", "The bin is empty"]);
+
     cluster.assert_content(1, VOLUME, &[(0..8, 1)]);
     assert_eq!(cluster.snapshots(VOLUME).len(), 2);
     assert_same_origin(&browser, &cluster, 1);
@@ -265,6 +282,7 @@ fn the_console_installs_and_removes_a_certificate() {
     let cluster = Cluster::start(1);
     let company = Company::new(&cluster);
     company.issue("good", EC, "-1d");
+
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
     browser.wait_text(&["All is well"]);
@@ -272,6 +290,7 @@ fn the_console_installs_and_removes_a_certificate() {
     click(&mut browser, "main", "Install certificate…");
     browser.wait_text(&["Private key"]);
     browser.evaluate(&format!("document.querySelector('dialog [name=name]').value = '{NAME}'"));
+
     for (key, outcome) in [("root.key", "the key belongs to no"), ("good.key", "https://hf.example.org:7402")]
     {
         for (field, file) in [("chain", "good.pem"), ("key", key)] {
@@ -284,6 +303,7 @@ fn the_console_installs_and_removes_a_certificate() {
         click(&mut browser, "dialog[open]", "Install");
         browser.wait_text(&[outcome]);
     }
+
     click(&mut browser, "main", "Remove…");
     click(&mut browser, "dialog[open]", "Remove");
     browser.wait_text(&["the cluster's own certificates"]);
@@ -309,9 +329,11 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
     std::fs::write(&image, vec![1; 1 << 20]).expect("the folder can be written");
     cluster.run(1, &format!("image add base {}", image.display()));
     cluster.run(1, "vm create base web --memory 256M");
+
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
     browser.wait_text(&["1 host up"]);
+
     let submit = |browser: &mut Browser, script: &str, verb: &str| {
         let is_open = "!!document.querySelector('dialog[open] [name]')";
         until("the dialog opens", LIMIT, || browser.evaluate(is_open) == true);
@@ -332,6 +354,7 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
         let text = browser.text();
         text.contains("Setup 1.iso") && text.matches("ready").count() == 2
     });
+
     browser.evaluate("document.querySelector('nav a[href=\"/vms\"]').click()");
     click(&mut browser, "main", "New VM…");
     browser.wait_text(&["Install from an ISO", "Start from an image"]);
@@ -342,6 +365,7 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
         field('second_cdrom').value = 'setup-1'; field('freeze').click();
         field('tags').value = 'a, b'; field('stopped').click()";
     submit(&mut browser, fill, "Create");
+
     let vm = cluster.json(1, &["vm", "show", "erp"]);
     assert_eq!(
         serde_json::json!([vm["image"], vm["cdroms"], vm["windows"], vm["tags"]]),
@@ -351,6 +375,7 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
         serde_json::json!([vm["uefi"], vm["secure_boot"], vm["tpm"], vm["freeze"], vm["disks"][0]["bus"]]),
         serde_json::json!([true, true, true, false, "sata"])
     );
+
     browser.wait_text(&["Secure Boot", "TPM", "Freeze for backups"]);
     browser.open(&format!("https://{}:7402/images/setup-1", cluster.address(1)));
     browser.wait_text(&["Setup 1.iso", "erp"]);
@@ -363,6 +388,7 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
          field('cdrom').value = 'base'; field('boot').value = 'cdrom,disk'",
         "Change",
     );
+
     for (device, script) in
         [("disk web", "field('bus').value = 'sata'"), ("interface", "field('model').value = 'e1000e'")]
     {
@@ -372,6 +398,7 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
         });
         submit(&mut browser, script, "Change");
     }
+
     let vm = cluster.json(1, &["vm", "show", "web"]);
     let hardware = serde_json::json!([
         vm["uefi"],
@@ -385,6 +412,7 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
     click(&mut browser, "header.page", "Tags and note…");
     submit(&mut browser, "field('tags').value = 'prod, shop'; field('note').value = 'Ask Ada'", "Save");
     browser.wait_text(&["prod, shop", "Ask Ada"]);
+
     click(&mut browser, "header.page", "Rename…");
     submit(&mut browser, "field('name').value = 'www'", "Rename");
     browser.wait_text(&["Ask Ada", "www"]);
@@ -412,11 +440,13 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
         );
     }
     cluster.run(1, "backup target password nas --stored");
+
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
     browser.wait_text(&["password of backup target offsite"]);
     browser.open(&format!("https://{}:7402/backups?tab=targets", cluster.address(1)));
     browser.wait_text(&["password not stored yet"]);
+
     for button in ["Later", "Confirm"] {
         click(&mut browser, "main", "Store password…");
         browser.wait_text(&[&password]);
@@ -431,6 +461,7 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
     browser.wait_text(&["keeping 12 monthly"]);
     click(&mut browser, "main", "Change policy offsite…");
     browser.wait_text(&["Keep monthly"]);
+
     let field = |name: &str| format!("document.querySelector('dialog [name={name}]')");
     let fill = |name: &str, value: &str| {
         format!(
@@ -438,12 +469,14 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
             field(name)
         )
     };
+
     let values = format!("[{}.value, {}.value].join()", field("keep"), field("keep_monthly"));
     until("the form has the values of offsite", LIMIT, || browser.evaluate(&values) == ",12");
     browser.evaluate(&fill("keep_monthly", "6"));
     click(&mut browser, "dialog[open]", "Save");
     browser.wait_text(&["6 instead of 12 monthly"]);
     assert!(cluster.run(1, "backup policy ls").contains("keeping 12 monthly"));
+
     assert_eq!(browser.evaluate("document.querySelector('dialog button.danger').disabled"), true);
     let name = browser.evaluate(
         "document.querySelector('#typed').focus(), document.querySelector('[for=typed] b').innerText",
@@ -458,6 +491,7 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
     browser.evaluate(&fill("keep", "2"));
     click(&mut browser, "dialog[open]", "Save");
     browser.wait_text(&["Change policy extra"]);
+
     assert!(!cluster.run(1, "backup policy ls").contains("all VMs"));
     assert_same_origin(&browser, &cluster, 1);
 }
@@ -479,19 +513,23 @@ fn the_console_imports_the_chosen_vms_with_their_new_names_and_networks() {
     for (number, name) in (1..).zip(["SRV-ERP", "Busy", "Spare"]) {
         holdfast_tests::esxi::write_vm(&share.join(name), name, number, 1);
     }
+
     let vmx = share.join("SRV-ERP/vm.vmx");
     let adapter = "ethernet0.present = \"TRUE\"\nethernet0.networkName = \"VM Network\"\n";
     std::fs::write(&vmx, std::fs::read_to_string(&vmx).unwrap() + adapter).unwrap();
     std::fs::write(share.join("Busy/vm.vmx.lck"), "").unwrap();
+
     cluster.kill(1);
     cluster.readdress(1, cluster.address(1).into(), &format!("[paths]\nallowed = [{share:?}]\n"));
     cluster.start_host(1);
     cluster.wait_healthy();
+
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
     browser.wait_text(&["host-1"]);
     browser.evaluate("document.querySelector('nav a[href=\"/vms\"]').click()");
     click(&mut browser, "main", "Import…");
+
     for (source, answer) in
         [("/etc", "a request over the network"), (&share.to_string_lossy(), "Import 1 VM")]
     {
@@ -500,12 +538,14 @@ fn the_console_imports_the_chosen_vms_with_their_new_names_and_networks() {
         browser.wait_text(&[answer]);
     }
     browser.wait_text(&["1 ready, 2 refused", "is running", "no network corresponds"]);
+
     enter(&mut browser, "main select", "user");
     enter(&mut browser, "[aria-label='Name for SRV-ERP']", "erp");
     browser.evaluate("document.querySelector('[title^=Spare] input').click()");
     browser.wait_text(&["Check your changes", "Import 0 VMs"]);
     click(&mut browser, "main", "Check again");
     browser.wait_text(&["2 ready, 1 refused", "in about"]);
+
     click(&mut browser, "main", "Import 1 VM");
     browser.wait_text(&["1 imported. Nothing was started"]);
     let vms = cluster.json(1, &["vm", "ls"]);
@@ -513,9 +553,11 @@ fn the_console_imports_the_chosen_vms_with_their_new_names_and_networks() {
         vms[0]["name"] == "erp" && vms[0]["interfaces"][0]["network"] == "user" && vms[1].is_null(),
         "{vms}"
     );
+
     let page = browser.evaluate("location.href");
     browser.open(page.as_str().expect("it is a URL"));
     browser.wait_text(&["1 imported", "SRV-ERP", "New import…"]);
+
     // A failed request leaves the table in place.
     cluster.kill(1);
     browser.wait_text(&["the host does not answer", "1 imported", "SRV-ERP"]);

@@ -60,7 +60,8 @@ fn add_carol(admin: &mut Browser) {
     admin.wait_text(&["operator on tag office", "Reset login…"]);
 }
 
-/// Visits each page that the console offers, starting on that of the VM. None may show the other VM, or be refused.
+/// Visits each page that the console offers, starting on the VM's page. No page may show the other VM, and no request may
+/// be refused.
 fn assert_sees_only_the_office(carol: &mut Browser) {
     carol.wait_text(&["No snapshots", "Not backed up", "Take snapshot…"]);
     assert_eq!(text_of(carol, "header.page button"), "Start");
@@ -68,6 +69,7 @@ fn assert_sees_only_the_office(carol: &mut Browser) {
         text_of(carol, "nav > a:not(.brand) > span"),
         "VMs,Volumes,Backups,Bin,Alarms,Tasks,Events,Settings"
     );
+
     for (path, words) in [
         ("/", &["Uptime", "desk"][..]),
         ("/volumes", &["Used by", "desk"]),
@@ -86,6 +88,7 @@ fn assert_sees_only_the_office(carol: &mut Browser) {
         assert!(!carol.text().contains("payroll"), "{path}");
         assert_eq!(text_of(carol, "[role=alert], .wrong"), "", "{path}");
     }
+
     assert_eq!(carol.errors().iter().find(|said| said.contains("403") || said.contains("404")), None);
 }
 
@@ -96,11 +99,13 @@ fn a_colleague_logs_in_with_a_code_sees_only_her_vms_and_is_thrown_out() {
     for (name, tag) in [("desk", "office"), ("payroll", "finance")] {
         cluster.run(1, &format!("vm create {name} --disk 1M --memory 128M --tags {tag}"));
     }
+
     let url = |path: &str| format!("https://{}:7402{path}", cluster.address(1));
     let mut admin = Browser::start();
     let mut carol = Browser::start();
     carol.open(&url("/"));
     carol.wait_text(&["No user can log in yet"]);
+
     admin.open(&link(&cluster, 1, "admin"));
     admin.wait_text(&["host-1"]);
     admin.open(&url("/settings?tab=users"));
@@ -125,8 +130,10 @@ fn a_colleague_logs_in_with_a_code_sees_only_her_vms_and_is_thrown_out() {
     send_password(&mut carol);
     send_code(&mut carol, &code);
     until("the used code is refused", LIMIT, || !text_of(&mut carol, ".login .wrong").is_empty());
+
     let code = one_time_code(&mut carol, &secret, 1);
     send_code(&mut carol, &code);
+
     click(&mut carol, "nav", "Log out");
     send_password(&mut carol);
     send_code(&mut carol, recovery_codes.lines().next().expect("there are codes"));
@@ -137,6 +144,7 @@ fn a_colleague_logs_in_with_a_code_sees_only_her_vms_and_is_thrown_out() {
     click(&mut admin, "dialog[open]", "Remove");
     carol.wait_text(&["Your session has ended"]);
     assert!(!carol.text().contains("desk"));
+
     assert_same_origin(&carol, &cluster, 1);
     assert_same_origin(&admin, &cluster, 1);
 }

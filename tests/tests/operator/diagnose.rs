@@ -14,7 +14,7 @@ use holdfast_tests::{until, wait_for};
 use serde_json::Value;
 use std::process::Command;
 
-/// Starts three hosts and cuts the power of the third. Returns when the first has raised its alarm.
+/// Starts three hosts and cuts the power of host 3. Returns when host 1 has raised the alarm.
 fn cluster_without_host_3() -> (Cluster, String) {
     let mut cluster = Cluster::start(3);
     let name =
@@ -32,11 +32,13 @@ fn a_diagnosis_reads_the_hosts_that_answer_and_names_the_others() {
         .arg(cluster.dir(1))
         .output()
         .expect("it runs");
+
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(errors.contains("host-3 sent no logs: it does not answer"), "{errors}");
     let report: Value = serde_json::from_slice(&output.stdout).expect("the report is JSON");
-    // This machine's own logs are in the bundles too, so the verdict may be any.
+    // The bundles also contain this machine's own logs, so any verdict is possible.
     assert_eq!(output.status.code(), Some(i32::from(report["summary"]["verdict"] != "cause-found")));
+
     let list = |name: &str| report[name].as_array().expect("a list").iter();
     let silent = list("notices").filter(|notice| notice["kind"] == "SilentHost");
     assert_eq!(Vec::from_iter(silent.map(|notice| &notice["path"])), [&dead]);
@@ -69,9 +71,11 @@ fn an_orderly_restart_is_no_fault_but_a_suspended_daemon_and_a_killed_one_are() 
     let console = |cluster: &Cluster| cluster.request(1, "GET", "/v1/diagnosis");
     let has_only_load =
         |why: &Value| !why.is_null() && faults_of(why).iter().all(|fault| is_from_load(fault));
+
     cluster.stop_host(3);
     let stopped = cluster.json(1, &["why"]);
     assert_in_time(stopped["at_ms"].is_null() || has_only_load(&stopped), stopped);
+
     cluster.start_host(3);
     cluster.wait_healthy();
     let healthy = wait_for("a diagnosis", LIMIT, || console(&cluster));
@@ -93,6 +97,7 @@ fn an_orderly_restart_is_no_fault_but_a_suspended_daemon_and_a_killed_one_are() 
     cluster.start_host(3);
     let killed = ["Host host-3 lost its daemon", "killed or crashed"];
     cluster.wait_diagnosed(1, &killed);
+
     let report = wait_for("the console's diagnosis", LIMIT, || {
         console(&cluster).filter(|report| leads_with(&faults_of(&report["conclusion"]), &killed))
     });

@@ -50,6 +50,7 @@ fn bad_input_is_one_line_and_exit_code_2() {
     let foreign = foreign.to_string_lossy();
     let empty = folder.path().join("empty");
     let empty = empty.to_string_lossy();
+
     let cases: &[&[&str]] = &[
         &["nonsense"],
         &["up", "--hosts", "0"],
@@ -85,6 +86,7 @@ fn bad_input_is_one_line_and_exit_code_2() {
         &["package", "surplus"],
         &["intrude", "--dir", &empty],
     ];
+
     for case in cases {
         let output = x(case);
         let said = String::from_utf8_lossy(&output.stderr);
@@ -92,6 +94,7 @@ fn bad_input_is_one_line_and_exit_code_2() {
         assert_eq!(said.trim_end().lines().count(), 1, "{case:?}: {said}");
         assert!(said.starts_with("x: "), "{case:?}: {said}");
     }
+
     let too_large = x(&["up", "--size", "900T", "--dir", &empty]);
     let said = String::from_utf8_lossy(&too_large.stderr);
     let wanted = format!("{:.1} GiB", 3.0 * 900.0 * 1024.0);
@@ -99,6 +102,7 @@ fn bad_input_is_one_line_and_exit_code_2() {
         said.contains(&wanted) && said.matches("GiB").count() >= 2,
         "what is needed and what is there: {said}"
     );
+
     assert!(std::path::Path::new(&*foreign).join("file").exists(), "./x clean removed what is not its own");
     assert!(!std::path::Path::new(&*empty).exists(), "a refused ./x up left a folder behind");
 }
@@ -146,6 +150,7 @@ fn first_minutes() {
     let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
     let dir = folder.path().join("cluster").to_string_lossy().into_owned();
     let cleaned = CleanupGuard(dir.clone());
+
     let said = works(&["up", "--detach", "--size", "1G", "--dir", &dir]);
     for host in 1..=3 {
         let iscsi = format!("iscsi://127.0.0.{host}:3260/iqn.2026-11.io.holdfast:demo/0");
@@ -154,27 +159,33 @@ fn first_minutes() {
             "{said}"
         );
     }
+
     run_printed_commands(&said, folder.path());
     let home = run_a_machine(&said, folder.path(), &dir);
+
     works(&["kill", &home, "--dir", &dir]);
     let other = wait_vm_running(&dir, Some(&home));
     let living = if home == "1" { "127.0.0.2" } else { "127.0.0.1" };
     run_printed_commands(&said.replace(&format!("127.0.0.{home}"), living), folder.path());
     works(&["start", &home, "--dir", &dir]);
+
     let generation = machine(&dir)["generation"].clone();
     works(&["kill", &other, "--daemon", "--dir", &dir]);
     assert_eq!(wait_vm_running(&dir, None), other);
     assert_eq!(machine(&dir)["generation"], generation, "the machine has gone on without its daemon");
+
     let status = works(&["status", "--dir", &dir]);
     assert!(!status.contains("not running"), "{status}");
     works(&["up", "--detach", "--dir", &dir]);
     works(&["down", "--dir", &dir]);
     assert!(!x(&["status", "--dir", &dir]).status.success(), "a stopped cluster has a status");
+
     up_on_a_terminal(&dir, folder.path());
     let kept = "qemu-io -f raw -c 'read -P 0x5a 1M 64k' nbd://127.0.0.3:10809/demo";
     shell(kept, folder.path());
     // The VM restarts automatically after the whole cluster was down.
     wait_vm_running(&dir, None);
+
     drop(cleaned);
     assert!(!std::path::Path::new(&dir).exists(), "./x clean left something in {dir}");
 }
@@ -193,22 +204,26 @@ fn the_commands_of_the_readme_work_as_printed() {
         let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
         let dir = folder.path().join("cluster").to_string_lossy().into_owned();
         let _cleaned = CleanupGuard(dir.clone());
+
         for name in ["x", "holdfast", "examples"] {
             let original = std::path::Path::new(X).with_file_name(name);
             std::os::unix::fs::symlink(original, folder.path().join(name)).expect("a link");
         }
+
         // The demo must not report the machine's own jobs.
         let crontab = folder.path().join("crontab");
         std::fs::write(&crontab, "* * * * * root /tmp/the-visitors-job\n").expect("a file");
         succeed("mount", &["--bind", &crontab.to_string_lossy(), "/etc/crontab"]);
+
         // The result must not depend on this host's logs.
         let logs = folder.path().join("logs");
         std::fs::create_dir(&logs).expect("a folder");
         std::fs::write(logs.join("syslog"), "Jan  2 03:04:05 kvm1 cron[7]: (CRON) INFO (pidfile fd = 3)\n")
             .expect("a log");
         succeed("mount", &["--bind", &logs.to_string_lossy(), "/var/log"]);
+
         let run = |line: &str| {
-            // Ctrl-] leaves a VM's console, and the other commands do not read it.
+            // Send Ctrl-] to leave a VM's console. The other commands ignore this input.
             let script = format!("printf '\\035' | {}", line.replace("./x up", "./x up --size 1G"));
             let mut command = from_shell("sh");
             command.args(["-c", &script]).current_dir(folder.path()).env("HOLDFAST_DEMO_DIR", &dir);
@@ -219,6 +234,7 @@ fn the_commands_of_the_readme_work_as_printed() {
             assert_eq!(output.status.code(), Some(line.contains(" /var/log ").into()), "{line}\n{said}");
             said
         };
+
         let mut commands = [
             commands_in(include_str!("../../../README.md"), "Try it"),
             commands_in(include_str!("../../../docs/manual/diagnose.md"), "See an example"),
@@ -227,6 +243,7 @@ fn the_commands_of_the_readme_work_as_printed() {
         // The sample report has indented rows too.
         commands.retain(|line| !line.starts_with(' '));
         assert_eq!(commands.len(), 11, "{commands:?}");
+
         for line in commands {
             if line.starts_with("./x down") {
                 run("./x kill 1");
@@ -249,6 +266,7 @@ fn the_commands_of_the_readme_work_as_printed() {
                 assert!(said.contains("cron runs /tmp/.miner") && said.contains("by tee < "), "{said}");
             }
         }
+
         assert!(folder.path().join("host1.tar.gz").exists());
     });
 }
@@ -259,12 +277,14 @@ fn the_demo_needs_its_backup_worker_only_at_the_first_backup_and_guards_no_machi
         let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
         let dir = folder.path().join("cluster").to_string_lossy().into_owned();
         let _cleaned = CleanupGuard(dir.clone());
+
         // `./x` builds nothing for HOLDFAST_BIN, so this test takes the place of the worker's build.
         let programs = tempfile::tempdir_in(target_dir()).expect("a folder");
         let build = |name| {
             std::fs::hard_link(binary().with_file_name(name), programs.path().join(name)).expect("a link")
         };
         ["holdfast", "holdfast-guard"].into_iter().for_each(build);
+
         let run = |line: &str| {
             let mut command = from_shell(X);
             command.args(line.split(' ')).env("HOLDFAST_DEMO_DIR", &dir);
@@ -272,6 +292,7 @@ fn the_demo_needs_its_backup_worker_only_at_the_first_backup_and_guards_no_machi
                 command.env("HOLDFAST_BIN", programs.path().join("holdfast")).output().expect("./x runs");
             (output.status.success(), mark_if_late(String::from_utf8_lossy(&output.stderr).into_owned()))
         };
+
         let (is_done, said) = run("holdfast --json guard check");
         assert!(!is_done && said.contains("the demo has no guard"), "{said}");
 
@@ -280,6 +301,7 @@ fn the_demo_needs_its_backup_worker_only_at_the_first_backup_and_guards_no_machi
         let add = format!("holdfast backup target add {}/backups", folder.path().display());
         let (is_done, said) = run(&add);
         assert!(!is_done && said.contains("the demo cannot build its backup worker"), "{said}");
+
         build("holdfast-backup-worker");
         let (is_done, said) = run(&add);
         assert!(is_done, "{said}");
@@ -292,12 +314,14 @@ fn the_demo_stays_with_its_owner_and_gives_the_machines_network_back() {
         let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
         let dir = folder.path().join("cluster").to_string_lossy().into_owned();
         let _cleaned = CleanupGuard(dir.clone());
+
         shell(
             "ip link add card type veth peer name switch && ip link set card up && ip link set switch up",
             folder.path(),
         );
         let network = || succeed("sh", &["-c", "ip -o link | cut -d: -f2; bridge link; nft list tables"]);
         let before = network();
+
         works(&["up", "--detach", "--hosts", "1", "--size", "1G", "--dir", &dir]);
         let host = format!("{dir}/host1");
         json(&["network", "add", "lan", "--uplink", "card", "--dir", &host]);
@@ -321,6 +345,7 @@ fn the_demo_stays_with_its_owner_and_gives_the_machines_network_back() {
         succeed("chown", &["nobody", &format!("{dir}/.holdfast-demo")]);
         let said = String::from_utf8_lossy(&x(&["up", "--dir", &dir]).stderr).into_owned();
         assert!(said.contains("belongs to nobody"), "{said}");
+
         works(&["down", "--dir", &dir]);
         assert_eq!(network(), before);
     });

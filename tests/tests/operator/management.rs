@@ -108,6 +108,7 @@ fn the_console_has_its_own_network_and_storage_does_not_need_it() {
         cluster.start_host(2);
         cluster.fill(VOLUME, 0..8, 1);
         cluster.assert_content(2, VOLUME, &[(0..8, 1)]);
+
         let add_address = |cluster: &Cluster, host, ip: &str| {
             cluster.namespaces().ip(host, &["address", "add", &format!("{ip}/24"), "dev", "office"]);
             cluster.namespaces().ip(host, &["link", "set", "office", "up"]);
@@ -115,6 +116,7 @@ fn the_console_has_its_own_network_and_storage_does_not_need_it() {
         cluster.namespaces().plug(&[1, 2, 3], "office");
         (1..=3).for_each(|host| add_address(&cluster, host, &format!("192.0.2.{host}")));
         namespaces::enter(cluster.address(1));
+
         let answers = |ip| status(&url(ip, "/v1/me"), &["-k"]) == "401";
         until("the hosts listen", LIMIT, || answers("192.0.2.2") && answers("192.0.2.3"));
         assert!(login_link(&cluster, 2, "url").starts_with("https://192.0.2.2:7402/"));
@@ -122,6 +124,7 @@ fn the_console_has_its_own_network_and_storage_does_not_need_it() {
         for path in ["/", "/login", "/v1/me", "/v1/join/../me"] {
             assert_eq!(status(&url(&namespaces::address(2), path), &["-k", "--path-as-is"]), "403", "{path}");
         }
+
         let token = token_file(&cluster);
         let remote = |cluster: &Cluster, host_id: &str, words: &[&str]| {
             cluster.try_cli(1, &[words, &["--connect", host_id, "--token-file", &token]].concat())
@@ -135,6 +138,7 @@ fn the_console_has_its_own_network_and_storage_does_not_need_it() {
         let company = Company::new(&cluster);
         company.issue("good", EC, "-1d");
         company.install(&cluster, "good");
+
         cluster.kill(2);
         company.shell("sed -i s/192.0.2.2/192.0.2.22/ host2/holdfast.toml");
         add_address(&cluster, 2, "192.0.2.22");
@@ -191,16 +195,19 @@ fn a_daemon_waits_for_its_address_and_meanwhile_talks_to_nobody() {
             cluster.json(1, &["host", "show", "3"])["incarnation"].as_u64().expect("a number")
         };
         let before = incarnation(&cluster);
+
         cluster.kill(3);
         // With the other address, a copy of this host could take the place of the real one.
         cluster.namespaces().ip(3, &["address", "delete", &address, "dev", "net"]);
         cluster.namespaces().ip(3, &["address", "add", &other, "dev", "net"]);
         succeed("ip", &["netns", "exec", &namespaces::name(3), "sysctl", "net.ipv4.ip_nonlocal_bind=1"]);
+
         cluster.spawn(3);
         until("the daemon names the address", LIMIT, || cluster.log_tail(3).contains("this host lacks"));
         cluster.wait_down(1, 3);
         cluster.wait_alarm(1, "host-down", "");
         assert_eq!(incarnation(&cluster), before, "the daemon has registered");
+
         cluster.namespaces().ip(3, &["address", "delete", &other, "dev", "net"]);
         cluster.namespaces().ip(3, &["address", "add", &address, "dev", "net"]);
         cluster.wait_responsive(3);
@@ -222,6 +229,7 @@ fn every_host_serves_the_certificate_and_its_renewal() {
         ),
         "{said}"
     );
+
     // Joining hosts and the command line still find the pinned authority.
     cluster.add_host("1G", None);
     (1..=3).for_each(|host| company.wait_served(cluster.address(host), "first"));
@@ -238,13 +246,15 @@ fn every_host_serves_the_certificate_and_its_renewal() {
     company.issue("renewed", "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-384", "-1d");
     company.install(&cluster, "renewed");
     (1..=3).for_each(|host| company.wait_served(cluster.address(host), "renewed"));
-    // An operator needs the console most when there is no quorum. A host flushes its commit position only with the
-    // next change, so make one.
+
+    // An operator needs the console most when there is no quorum. A host flushes its commit position only with the next
+    // change, so make another change first.
     cluster.cli(2, &["join-token", "create"]);
     cluster.cli(2, &["certificate", "show"]);
     cluster.kill_all();
     cluster.start_host(2);
     company.wait_served(cluster.address(2), "renewed");
+
     [1, 3].into_iter().for_each(|host| cluster.start_host(host));
     cluster.wait_healthy();
 
@@ -265,6 +275,7 @@ fn bad_files_are_refused_and_the_key_is_never_shown() {
     let environment = vec![("HOLDFAST_LOG".into(), "debug".into())];
     let cluster = Cluster::with(Options { environment, ..Options::new(1) });
     let company = Company::new(&cluster);
+
     for (file, key, start) in
         [("good", EC, "-1d"), ("old", EC, "-400d"), ("early", EC, "+9d"), ("weak", "genrsa 1024", "-1d")]
     {
@@ -280,6 +291,7 @@ fn bad_files_are_refused_and_the_key_is_never_shown() {
          cat good.pem weak.crt >extra.pem
          cat middle.crt good.key good.crt middle.crt | sed 's/$/\\r/' >mixed.pem",
     );
+
     let mut shown = String::new();
     for (input, reason) in [
         (["192.0.2.1", "good.pem", "good.key"], "not a DNS name"),
@@ -303,6 +315,7 @@ fn bad_files_are_refused_and_the_key_is_never_shown() {
         assert!(said.contains(reason) && said.contains("exit status: 2"), "{said}");
         shown += &said;
     }
+
     let mixed = ["HF.Example.org.", "mixed.pem", "mixed.pem"];
     shown += &company.set(&cluster, mixed, &["--dry-run", "--json"]).unwrap();
     assert!(cluster.json(1, &["certificate", "show"])["certificate"].is_null());
@@ -312,6 +325,7 @@ fn bad_files_are_refused_and_the_key_is_never_shown() {
     until("the event is logged", LIMIT, || cluster.events("certificate-installed").len() == 1);
     // A support bundle takes the log and the events of a host.
     shown += &company.shell(&format!("cat host1/events/* '{}'", cluster.log(1).display()));
+
     let as_pem = company.shell("grep -A1 'BEGIN EC PRIVATE' good.key | tail -1");
     let as_bytes = company.shell("openssl ec -in good.key -outform der | od -An -tu1 -j8 -N12");
     assert!(!shown.contains(as_pem.trim()));

@@ -23,13 +23,15 @@ fn every_metric_has_a_help_text_and_its_unit_and_those_of_the_manual_exist() {
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &[7; 4096]).expect("a write");
     let page = cluster.metrics_page(1);
+
     let types = families(&page, "TYPE");
     let helps = families(&page, "HELP");
     let units = families(&page, "UNIT");
     assert!(types.len() > 10, "{page}");
     assert_eq!(types, helps);
-    let named = |name: &&String| name.ends_with("_seconds") || name.ends_with("_bytes");
-    assert_eq!(types.iter().filter(named).collect::<Vec<_>>(), units.iter().collect::<Vec<_>>());
+    let has_unit = |name: &&String| name.ends_with("_seconds") || name.ends_with("_bytes");
+    assert_eq!(types.iter().filter(has_unit).collect::<Vec<_>>(), units.iter().collect::<Vec<_>>());
+
     let documented: BTreeSet<&str> = MANUAL
         .split('`')
         .filter(|word| {
@@ -41,6 +43,7 @@ fn every_metric_has_a_help_text_and_its_unit_and_those_of_the_manual_exist() {
         let values = page.lines().filter(|l| !l.starts_with('#') && l.split(['{', ' ']).next() == Some(name));
         assert!(values.count() > 0, "{name} is in the manual and not on the page:\n{page}");
     }
+
     assert_eq!(
         cluster.metric(1, "holdfast_writes_total"),
         2.0,
@@ -67,20 +70,23 @@ fn a_deleted_volume_leaves_nothing_behind_in_its_daemon() {
 fn every_line_of_the_log_is_json_when_asked_for() {
     let mut cluster = Cluster::start(1);
     cluster.kill(1);
+
     let log = cluster.folder().join("log.json");
-    let to = File::create(&log).expect("a file");
+    let output = File::create(&log).expect("a file");
     let mut daemon = Command::new(binary())
         .args(["host", "run", "--log-format", "json", "--dir"])
         .arg(cluster.dir(1))
         .env("HOLDFAST_LOG", "debug")
         .stdin(Stdio::null())
-        .stdout(to.try_clone().expect("a descriptor is left"))
-        .stderr(to)
+        .stdout(output.try_clone().expect("a descriptor is left"))
+        .stderr(output)
         .spawn()
         .expect("the daemon starts");
+
     until("it answers", LIMIT, || cluster.try_json(1, &["status"]).is_some());
     succeed("kill", &["-s", "TERM", &daemon.id().to_string()]);
     assert!(daemon.wait().expect("it ends").success());
+
     let text = std::fs::read_to_string(&log).expect("the log");
     assert!(text.lines().count() > 3, "{text}");
     for line in text.lines() {

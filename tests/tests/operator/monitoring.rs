@@ -43,12 +43,14 @@ fn prometheus_has_the_alarms_and_all_that_the_dashboard_shows() {
     let folder = cluster.folder().join("prometheus");
     let at = format!("{}:9090", cluster.address(1));
     std::fs::create_dir(&folder).expect("made");
+
     let targets: Vec<String> = (1..=3).map(|host| format!("{}:7403", cluster.address(host))).collect();
     let config = std::fs::read_to_string(Path::new(FOLDER).join("prometheus.yml")).expect("it is there");
     let config = config.replace("192.0.2.1:7403, 192.0.2.2:7403, 192.0.2.3:7403", &targets.join(", "));
     let config = format!("global: {{scrape_interval: 1s, evaluation_interval: 1s}}\n{config}");
     std::fs::write(folder.join("prometheus.yml"), config).expect("written");
     std::fs::copy(format!("{FOLDER}/alerts.yml"), folder.join("alerts.yml")).expect("copied");
+
     let mut program = Command::new("prometheus");
     program.arg(format!("--config.file={}/prometheus.yml", folder.display()));
     program
@@ -63,6 +65,7 @@ fn prometheus_has_the_alarms_and_all_that_the_dashboard_shows() {
     let mut all = Vec::new();
     expressions(&serde_json::from_str(&text).expect("JSON"), &mut all);
     assert!(all.len() > 15, "{all:?}");
+
     for expression in all {
         let plain = expression.replace("$__rate_interval", "1m").replace("$host", ".*");
         assert!(query(&at, &plain).is_some(), "Prometheus does not take {plain}");
@@ -73,6 +76,7 @@ fn prometheus_has_the_alarms_and_all_that_the_dashboard_shows() {
             });
         }
     }
+
     cluster.cli(1, &["ha", "disarm", "--for", "1h"]);
     let alarm = "holdfast_alarm{code=\"ha-disarmed\",severity=\"info\",object=\"cluster\"}";
     until("it has the alarm from every host", LIMIT, || {

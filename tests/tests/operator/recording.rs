@@ -23,6 +23,7 @@ fn a_copy_of_a_dead_hosts_recording_is_shown_without_a_daemon() {
     let mut cluster = Cluster::start(1);
     let ring = cluster.dir(1).join("recorder.ring");
     let copy = cluster.folder().join("copy.ring");
+
     let mut last = None;
     until("two seconds are recorded", LIMIT, || {
         last = vitals(&ring).into_iter().skip(1).next_back();
@@ -36,6 +37,7 @@ fn a_copy_of_a_dead_hosts_recording_is_shown_without_a_daemon() {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").expect("Linux has a boot ID");
     let boot = u32::from_str_radix(&boot[..8], 16).expect("it is hexadecimal");
     assert!(records.iter().all(|record| record["data"]["Vitals"]["boot"] == boot), "{records:?}");
+
     let text = recording(&copy, &[]).expect("the file can be read");
     assert_eq!(text.lines().filter(|line| line.contains("  Vitals(")).count(), records.len(), "{text}");
 

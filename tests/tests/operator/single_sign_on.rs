@@ -15,7 +15,8 @@ use std::process::Command;
 const SECRET: &str = "sesame+%41:=\"&";
 const SESSION: &str = "__Host-holdfast";
 
-/// Two hosts and a provider. The provider has the address of the second host, which is another site than the console.
+/// Two hosts and a provider. The provider uses the second host's address, so browsers treat it and the console as
+/// different sites.
 struct Site {
     cluster: Cluster,
     company: Company,
@@ -78,7 +79,7 @@ impl Site {
             .expect("JSON")
     }
 
-    /// Starts a login at the first host, submits the provider's forms, and returns the URL of the way back.
+    /// Starts a login at the first host and submits the provider's forms. Returns the URL that leads back to the console.
     fn way_back(&self, jar: &str) -> String {
         let mut forms = ["prompt=login&login=id-7&password=any", "prompt=consent"].into_iter();
         let mut url = self.url("corp");
@@ -105,6 +106,7 @@ fn a_person_of_a_provider_has_only_the_roles_of_their_groups() {
     let cluster = &site.cluster;
     let _provider = site.start_provider("RS256");
     site.add_with_grant();
+
     let mut browser = Browser::start();
     browser.open(&format!("{}/volumes", site.console));
     browser.wait_text(&["Log in with corp"]);
@@ -115,16 +117,18 @@ fn a_person_of_a_provider_has_only_the_roles_of_their_groups() {
     browser.evaluate("document.forms[0].submit()");
     browser.wait_text(&["corp:alice", "Volumes"]);
     assert_eq!(browser.evaluate("location.pathname"), "/volumes");
+
     let cookie = format!("{SESSION}={}", browser.cookie(SESSION).expect("a session"));
     assert!(cookie.len() < 500, "601 groups do not fill the cookie: {cookie}");
     assert_eq!(site.me(1, &cookie)["role"], "operator");
 
-    // Neither the group of another provider counts, nor a name that a person could choose.
+    // A grant matches neither the group of another provider, nor a name that a person could choose.
     site.add("other", &site.issuer, "secret.txt", "root.crt").expect("it is added");
     cluster.cli(1, &["grant", "add", "--provider=other", "--user=alice", "--role=admin"]);
     browser.open(&site.url("other"));
     browser.wait_text(&["no role in this cluster", "Help Desk", "581 more", "id-7", "holdfast grant add"]);
     cluster.wait_event("login-without-role", "other:alice", "");
+
     cluster.cli(1, &["grant", "add", "--provider=other", "--user=id-7", "--role=viewer"]);
     browser.open(&site.url("other?token=true"));
     browser.wait_text(&["Your token"]);
@@ -139,6 +143,7 @@ fn a_person_of_a_provider_has_only_the_roles_of_their_groups() {
     until("the session ends on all hosts", LIMIT, || {
         (1..=2).all(|host| site.me(host, &cookie)["role"].is_null())
     });
+
     site.add_with_grant();
     assert!(site.me(1, &cookie)["role"].is_null(), "a new provider of that name revives no session");
 }
@@ -148,6 +153,7 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
     let mut site = Site::new();
     let Site { cluster, company, issuer, .. } = &site;
     let provider = site.start_provider("RS256");
+
     for (issuer, secret, ca, words) in [
         (issuer, "secret.txt", "middle.crt", "certificate"),
         (issuer, "secret.txt", "with-key.pem", "without a key"),
@@ -158,6 +164,7 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
     ] {
         assert_says(site.add("corp", issuer, secret, ca).expect_err(words), words);
     }
+
     site.add_with_grant();
     let jar = &company.path("jar");
     let thief = &company.path("thief");
@@ -166,10 +173,12 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
     until("the second host knows the grant", LIMIT, || {
         cluster.cli(2, &["grant", "ls"]).contains("Help Desk")
     });
+
     assert_says(site.curl(2, &["-b", thief, &back]), "another browser");
     let stolen_code =
         format!("{}&{}", back.split_once('&').expect("a code").0, own.split_once('&').expect("a state").1);
     assert_says(site.curl(2, &["-b", thief, &stolen_code]), "invalid_grant");
+
     assert_eq!(site.curl(2, &["-b", jar, "-c", jar, &back]), "");
     assert_says(site.me(1, jar)["actor"].to_string(), "corp:alice");
     assert_says(site.curl(1, &["-b", jar, &back]), "invalid_grant");
@@ -192,10 +201,12 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
     assert_says(cluster.cli(1, &["trust", "reset", "--yes"]), "client secret of login provider corp");
     assert!(site.me(1, jar)["role"].is_null());
     assert_says(site.curl(1, &[&site.url("corp")]), "does not work at the moment");
+
     let shown =
         cluster.json(1, &["login-provider", "set", "corp", "--secret-file", &company.path("secret.txt")]);
     assert_eq!(site.curl(1, &["-b", jar, "-c", jar, &site.way_back(jar)]), "");
     assert_eq!(site.me(1, jar)["role"], "operator");
+
     let log = std::fs::read_to_string(cluster.log(1)).expect("a log");
     assert!(!format!("{shown}{log}{}", cluster.json(1, &["events", "--last", "1000"])).contains("sesame"));
 

@@ -30,6 +30,7 @@ fn volume_statistics_survive_a_daemon_crash() {
     let mut cluster = Cluster::start(1);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     (0..120).for_each(|_| client.write(0, &[0xa5; 4096]).expect("a write"));
+
     let volume = format!("volume:{VOLUME}");
     let written = |cluster: &Cluster| -> f64 {
         let data = points(cluster, &volume, "Data", "written");
@@ -40,12 +41,14 @@ fn volume_statistics_survive_a_daemon_crash() {
     until("all writes are on record", LIMIT, || (written(&cluster) - 120.0 * 4096.0).abs() < 60.0);
     let before = points(&cluster, &volume, "Data", "written");
     assert!(!points(&cluster, "host:1", "CPU", "busy").is_empty());
+
     let is_archived = |cluster: &Cluster| {
         let year = charts(cluster, &["stats", &volume, "--days", "365"]);
         let written = year["charts"][1]["lines"][1]["points"].as_array().expect("a list");
         written.len() == 365 && written.iter().any(|point| point.as_f64() > Some(0.0))
     };
     until("the chart of the year has the writes", LIMIT, || is_archived(&cluster));
+
     cluster.kill(1);
     cluster.start_host(1);
     assert!(is_archived(&cluster), "the chart of the year has lost the writes");

@@ -28,6 +28,7 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
         cluster.add_idle_image();
         cluster.run_vm("web", &[]);
         let home = cluster.wait_vm_runs("web", None);
+
         cluster.cut_power(home);
         let other = cluster.wait_vm_runs("web", Some(home));
         let on = format!("restarted on host-{other}");
@@ -44,6 +45,7 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
         let account = wait_headline(&cluster, "web", &[&on, &host, cause]);
         assert_eq!(account["verdict"], "cause-found", "{account:#}");
         println!("{}", cluster.cli(other, &["why", "web"]));
+
         cluster.cli(other, &["vm", "stop", "web"]);
         let history = cluster.cli(other, &["events", "--vm", "web"]);
         for line in [format!("starts on host-{other} (it ran on host-{home},"), "requested to stop".into()] {
@@ -52,6 +54,7 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
         for noise in ["session", "this host", "host 1", "host 2", "host 3"] {
             assert!(!history.contains(noise), "{history}");
         }
+
         wait_headline(
             &cluster,
             &format!("host:{home}"),
@@ -87,6 +90,7 @@ fn a_qemu_that_was_killed_is_named_with_its_host_and_so_is_a_host_without_memory
     cluster.add_idle_image();
     cluster.run_vm("web", &[]);
     let home = cluster.wait_vm_runs("web", None);
+
     cluster.signal_vms(home, Signal::Kill);
     let killed = format!("its QEMU on host-{home} was killed or crashed");
     wait_headline(&cluster, "web", &[&killed, "started again"]);

@@ -105,10 +105,11 @@ fn superblock() -> Superblock {
 fn the_superblock_is_as_documented() {
     const ALL: u64 = u64::MAX;
     let with = |change: &dyn Fn(&mut Superblock)| {
-        let mut s = superblock();
-        change(&mut s);
-        s.encode()
+        let mut changed = superblock();
+        change(&mut changed);
+        changed.encode()
     };
+
     let cases = vec![
         ("host", with(&|s| s.identity.host = HostId(u16::MAX))),
         ("generation", with(&|s| s.generation = ALL)),
@@ -124,6 +125,7 @@ fn the_superblock_is_as_documented() {
         ("extents", with(&|s| s.layout.extents = ALL..ALL)),
         ("tail", with(&|s| s.tail = BatchPosition { sequence: ALL, offset: ALL })),
     ];
+
     let drawn = fields(&section(&document(), "### Superblock"), 0);
     let base = superblock().encode();
     assert_eq!((&base[..8], base.len()), (&b"HOLDFAST"[..], BLOCK_BYTES));
@@ -156,6 +158,7 @@ fn the_extent_page_is_as_documented() {
         page.location = Some(0);
         page
     };
+
     /// Encodes a page and zeroes the header checksum, which would change with every header field.
     fn encoded(page: &Page, nonce: u64) -> Vec<u8> {
         let mut bytes = page.encode(nonce);
@@ -163,11 +166,13 @@ fn the_extent_page_is_as_documented() {
         assert_eq!(bytes.splice(76..80, [0; 4]).collect::<Vec<u8>>(), sum);
         bytes
     }
+
     let with = |change: &dyn Fn(&mut Page)| {
         let mut page = empty();
         change(&mut page);
         encoded(&page, 0)
     };
+
     let mut summed = encoded(&empty(), 0);
     summed[76..80].fill(0xff);
     let key = SegmentKey {
@@ -191,6 +196,7 @@ fn the_extent_page_is_as_documented() {
         ("checksum", with(&|p| p.checksums.fill(u32::MAX))),
         ("LSN", with(&|p| p.lsns.fill(Lsn(u64::MAX)))),
     ];
+
     compare(&fields(&section(&document(), "### Extent page"), 0), &encoded(&empty(), 0), cases);
 }
 
@@ -202,6 +208,7 @@ fn the_journal_batch_is_as_documented() {
     let batch = |batch: NewBatch, at| batch.encode(at, [].into_iter()).1.to_vec();
     let empty = NewBatch::default;
     let base = batch(empty(), zero);
+
     let cases = vec![
         ("format", batch(NewBatch { nonce: ALL, ..empty() }, zero)),
         ("number", batch(empty(), place(ALL, 0))),
@@ -211,6 +218,7 @@ fn the_journal_batch_is_as_documented() {
         ("entries", batch(NewBatch { count: u32::MAX, ..empty() }, zero)),
         ("pages", batch(NewBatch { pages: ALL, ..empty() }, zero)),
     ];
+
     let text = section(&document(), "### Journal batch");
     let mut drawn = fields(&text, 0);
     // These fields are derived from the batch's entries, so they are checked separately below.
@@ -219,11 +227,13 @@ fn the_journal_batch_is_as_documented() {
     assert_eq!(drawn.remove(4), (48, 4, "end".to_owned()));
     compare(&drawn, &base, cases);
     assert!(text.contains(&format!("At {BATCH_HEADER_BYTES} the entries begin")));
+
     let long = batch(NewBatch { entries: vec![7; BLOCK_BYTES], ..empty() }, zero);
     assert_eq!(long[48..52], long[68..72], "the batch has no echoes");
     assert_eq!((&long[56..60], long.len()), (&[2, 0, 0, 0][..], 2 * BLOCK_BYTES));
     assert_eq!(long[68..72], ((BATCH_HEADER_BYTES + BLOCK_BYTES) as u32).to_le_bytes());
     assert_eq!(BatchHeader::peek(&long, 0).map(|h| h.header_blocks), Some(2));
+
     assert!(text.contains(&format!("at\nmost {} MiB (`MAX_BATCH_BYTES`)", MAX_BATCH_BYTES >> 20)));
     assert!(text.contains(&format!("at most {} KiB (`MAX_ENTRIES_BYTES`)", MAX_ENTRIES_BYTES >> 10)));
 }
@@ -264,7 +274,8 @@ fn write_of_one_block() -> RecordBody {
 fn the_journals_entries_are_as_documented() {
     let text = section(&document(), "### Journal batch");
     let drawn = fields(&text, 1);
-    let of = |volume, index, incarnation| SegmentKey {
+
+    let key_of = |volume, index, incarnation| SegmentKey {
         segment: SegmentId { volume: VolumeId(volume), index },
         incarnation: SegmentIncarnation(incarnation),
     };
@@ -273,16 +284,19 @@ fn the_journals_entries_are_as_documented() {
         encode_entry(&mut out, key, &Entry::Cut(Lsn(0)));
         out
     };
-    let changes = [of(u64::MAX, 0, 0), of(0, u32::MAX, 0), of(0, 0, u32::MAX)];
+
+    let changes = [key_of(u64::MAX, 0, 0), key_of(0, u32::MAX, 0), key_of(0, 0, u32::MAX)];
     for (key, field) in changes.into_iter().zip(&drawn[4..]) {
-        let a = with(KEY);
-        let b = with(key);
-        let differ: Vec<usize> = (0..a.len()).filter(|i| a[*i] != b[*i]).collect();
+        let base = with(KEY);
+        let changed = with(key);
+        let differ: Vec<usize> = (0..base.len()).filter(|i| base[*i] != changed[*i]).collect();
         assert_eq!((differ[0], differ.len()), (field.0, field.1), "{}", field.2);
     }
+
     assert_eq!(ENTRY_HEADER_BYTES, 24);
     let heads: Vec<(usize, usize)> = drawn[..4].iter().map(|f| (f.0, f.1)).collect();
     assert_eq!(heads, [(0, 4), (4, 1), (5, 1), (6, 2)]);
+
     let fence = |session| RecordBody::Fence { gateway: gateway(), session };
     let zero = RecordBody::Zero(BlockRange::new(BlockIndex(0), 1));
     let session = Some(SessionId(3));
@@ -300,6 +314,7 @@ fn the_journals_entries_are_as_documented() {
         ("cut", Entry::Cut(Lsn(1)), 0, 8),
         ("mark", Entry::Mark(Lsn(1)), 0, 8),
     ];
+
     let kinds = table(&text, 2);
     let kind = |name: &str| kinds.iter().find(|k| k[1] == name).expect("the kind is drawn")[0].clone();
     for (name, entry, flags, len) in samples {
@@ -308,6 +323,7 @@ fn the_journals_entries_are_as_documented() {
         assert_eq!(bytes.len(), ENTRY_HEADER_BYTES + len, "{name}");
         assert_eq!(bytes[..4], (len as u32).to_le_bytes(), "{name}");
     }
+
     assert_eq!(encoded(&Entry::State(SegmentState::default()))[4].to_string(), kind("state"));
     assert_eq!(kinds.len(), 9);
 }
@@ -351,9 +367,11 @@ fn the_handshake_between_hosts_is_as_documented() {
     };
     let hello = |purpose, host, run| hello_by(PeerPath::Direct, purpose, host, run);
     let base = hello(Purpose::Data, 0, 0);
+
     let text = section(&document(), "### Hello");
     let drawn = fields(&text, 0);
     assert_eq!(base[..6], [b'H', b'F', b'h', b'i', WIRE_VERSION as u8, 0]);
+
     for (changed, field) in [
         (hello(Purpose::Bulk, 0, 0), &drawn[2]),
         (hello_by(PeerPath::Relayed, Purpose::Data, 0, 0), &drawn[3]),
@@ -363,8 +381,10 @@ fn the_handshake_between_hosts_is_as_documented() {
         let differ: Vec<usize> = (0..base.len()).filter(|i| base[*i] != changed[*i]).collect();
         assert_eq!((differ[0], differ.len()), (field.0, field.1), "{}", field.2);
     }
+
     let last = drawn.last().expect("there are fields");
     assert_eq!(last.0 + last.1, base.len());
+
     assert!(text.contains(&format!("The answer has {ANSWER_BYTES} bytes")));
     let codes = [
         HelloResponse::Welcome,
@@ -375,6 +395,7 @@ fn the_handshake_between_hosts_is_as_documented() {
         HelloResponse::Unreachable,
     ];
     assert_eq!(codes.map(|a| a.encode()[6]), [0, 1, 2, 3, 4, 5]);
+
     let between = section(&document(), "## Between hosts");
     for purpose in Purpose::ALL {
         let code = hello(purpose, 0, 0)[6];
@@ -418,6 +439,7 @@ fn the_files_of_a_data_folder_are_as_documented() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../shell/control/src/");
         std::fs::read_to_string(format!("{folder}{name}")).expect("the code is there")
     };
+
     let folder = source("config/mod.rs");
     let disks = source("disks/mod.rs");
     let folder = folder.split("self.0.join(\"").skip(1);
@@ -428,12 +450,14 @@ fn the_files_of_a_data_folder_are_as_documented() {
     let charts = charts.split("_FILE: &str = \"").skip(1);
     let mut coded: Vec<&str> =
         folder.chain(disks).chain(copies).chain(charts).filter_map(|rest| rest.split('"').next()).collect();
+
     let rows = table(&section(&document(), "## In the data folder"), 0);
     let mut drawn: Vec<&str> = rows
         .iter()
         .flat_map(|r| r[0].split(", "))
         .map(|name| name.trim_matches('`').trim_end_matches('/'))
         .collect();
+
     coded.sort_unstable();
     drawn.sort_unstable();
     assert_eq!(drawn, coded, "left: docs/formats.md, right: shell/control/src");

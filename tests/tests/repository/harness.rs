@@ -58,12 +58,14 @@ fn the_writer_finds_nothing_wrong_with_a_good_server_and_notices_a_lost_write() 
     let file = tempfile::NamedTempFile::new().expect("a file");
     file.as_file().set_len(SIZE).expect("a size");
     let server = QemuNbd::serve(file.path(), address);
+
     let writer = Writer::start(plan(address));
     writer.wait_more(1000, LIMIT);
     let report = writer.stop();
     assert!(report.errors.is_empty() && report.answered() >= 1000, "{:?}", report.errors);
     assert_eq!(report.find_lost(address), None);
     assert!(report.longest_wait() > Duration::ZERO && report.rate_excluding_stall() > 0.0);
+
     // Simulate a lost write: revert a block to its first version after a later write was acknowledged.
     // `find_lost` must detect this.
     let mut client = Client::connect(address, VOLUME, LIMIT).expect("the export opens");
@@ -75,6 +77,7 @@ fn the_writer_finds_nothing_wrong_with_a_good_server_and_notices_a_lost_write() 
     let rewritten = (0..4096).find(|b| version_of(*b, &mut client) > 1).expect("a block was written twice");
     drop(client);
     drop(server);
+
     file.as_file()
         .write_all_at(&content(rewritten, 1), rewritten * BLOCK as u64)
         .expect("the file can be written");
@@ -164,6 +167,7 @@ fn stop_during_a_read(code: u32) -> Report {
     let address = "127.240.7.5";
     let listener = TcpListener::bind((address, 10809)).expect("the address is free");
     let writer = Writer::start(plan(address));
+
     let hold_read = |mut stream: TcpStream| -> std::io::Result<_> {
         // Send the greeting and accept the export. Then skip the client's flags and its option.
         stream
@@ -180,6 +184,7 @@ fn stop_during_a_read(code: u32) -> Report {
             stream.write_all(&reply(0))?;
         }
     };
+
     let held = listener.incoming().take(WORKERS as usize).map(|stream| hold_read(stream?));
     let mut held: Vec<_> = held.collect::<Result<_, _>>().expect("every worker reads");
     writer.begin_stop();
@@ -213,7 +218,8 @@ fn a_test_is_run_again_only_after_a_timeout() {
 
 #[test]
 fn the_cost_of_a_test_includes_its_orphans_and_its_failure_is_passed_on() {
-    // The kernel kills the orphan after one processor second. `cat` ends with it, but is not its parent.
+    // The kernel kills the orphan after one second of processor time. `cat` waits for the orphan's end without being its
+    // parent.
     let test = "(sh -c 'ulimit -t 1; while :; do :; done' &) | cat; exit 3";
     let record = tempfile::tempdir().expect("a folder");
     let mut meter = Command::new(env!("CARGO_BIN_EXE_holdfast-meter"));

@@ -33,9 +33,11 @@ fn an_expelled_leader_loses_all_access_and_no_write_fails() {
     let [desk, third] = others(bad);
     let name = format!("host-{bad}");
     cluster.ask_first(desk);
+
     let planted = cluster.json(bad, &["api-token", "create", "planted", "--role", "admin"]);
     let stolen = [&admin_token(&cluster, bad), planted["token"].as_str().expect("a token")];
     until("the tokens work", LIMIT, || stolen.iter().all(|token| accepts(&cluster, desk, token)));
+
     cluster.make_owner(bad);
     let writer = Writer::start(WritePlan::through(&cluster, desk));
     writer.wait_more(50, LIMIT);
@@ -48,6 +50,7 @@ fn an_expelled_leader_loses_all_access_and_no_write_fails() {
         until("the new token works", LIMIT, || accepts(&cluster, host, &admin_token(&cluster, desk)));
         assert!(!stolen.iter().any(|token| accepts(&cluster, host, token)));
     }
+
     writer.wait_more(200, LIMIT);
     cluster.wait_alarm(desk, "host-expelled", &name);
     assert!(cluster.cli(desk, &["why", &format!("host:{bad}")]).contains("was expelled at"));
@@ -56,6 +59,7 @@ fn an_expelled_leader_loses_all_access_and_no_write_fails() {
     });
     assert_eq!(admin_token(&cluster, bad), stolen[0]);
     assert!(cluster.refused(desk, &["host", "expel", &third.to_string(), "--yes"]).contains("no majority"));
+
     let report = writer.stop();
     println!("longest wait of a write: {:.3?}", report.longest_wait());
     report.assert_intact(&cluster, &[desk, third]);
@@ -68,6 +72,7 @@ fn an_expelled_leader_loses_all_access_and_no_write_fails() {
     let token = token["token"].as_str().expect("a token");
     cluster.cli(bad, &["join", token, "--addr", cluster.address(bad), "--host-name", &name, "--disk", &disk]);
     cluster.start_host(bad);
+
     until("the old entry can be removed", LIMIT, || {
         cluster.try_cli(desk, &["host", "rm", &format!("expelled-{bad}")]).is_ok()
     });

@@ -77,8 +77,10 @@ fn a_local_account_cannot_hide_behind_another_address_or_a_closed_socket() {
         for address in ["192.0.2.1/24", "fd00::1/64", "fe80::1/64"] {
             succeed("ip", &["address", "add", address, "dev", "net", "nodad"]);
         }
+
         let mut cluster = Cluster::start(1);
         configure(&mut cluster, "[listen]\nnbd = '::'\n");
+
         let hosts = [
             cluster.address(1).to_owned(),
             "::1".into(),
@@ -92,6 +94,7 @@ fn a_local_account_cannot_hide_behind_another_address_or_a_closed_socket() {
             succeed("qemu-img", &["info", "--image-opts", &options]);
             assert_refused(&["qemu-img", "info", "--image-opts", &options], "[listen] local_users");
         }
+
         let answer = as_nobody(&["/usr/bin/python3", "-c", LIST_THROUGH_DEVICE]).expect("the host answers");
         assert!(answer.contains("no known owner"), "{answer}");
 
@@ -102,6 +105,7 @@ fn a_local_account_cannot_hide_behind_another_address_or_a_closed_socket() {
             .expect("the kernel accepts");
         cluster.signal(1, Signal::Cont);
         until("the closed sockets are refused", LIMIT, || cluster.metric(1, refused) >= expected);
+
         let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("root is admitted");
         assert_eq!(client.read(0, 4096).expect("a read"), [0; 4096]);
     });

@@ -48,12 +48,15 @@ fn a_token_names_only_paths_below_the_allowed_folders() {
         cluster.folder().display()
     );
     fs::write(cluster.folder().join("web.xml"), domain).unwrap();
+
     assert_refused(with_token(&cluster, "image add a ~/open/image"), "paths.allowed");
+
     cluster.kill(1);
     let allowed = format!("[paths]\nallowed = ['{}/open']\n", cluster.folder().display());
     cluster.readdress(1, cluster.address(1).into(), &allowed);
     cluster.start_host(1);
     cluster.wait_healthy();
+
     for line in [
         "image add a ~/open.key",
         "image add a ~/missing",
@@ -75,9 +78,11 @@ fn a_token_names_only_paths_below_the_allowed_folders() {
         assert_refused(with_token(&cluster, line), REFUSAL);
     }
     assert!(!cluster.folder().join("new").exists());
+
     let sftp = "backup target add sftp:me@localhost:/x --ssh-key ~/open.key --known-hosts ~/open.key";
     assert_refused(with_token(&cluster, sftp), "paths.ssh");
     assert_refused(with_token(&cluster, "vm import ~/open"), "has no OVA");
+
     with_token(&cluster, "image add a ~/open/image").unwrap();
     with_token(&cluster, "backup target add ~/open/backups").unwrap();
     at_socket(&cluster, "image add b ~/open.key").unwrap();
@@ -122,6 +127,7 @@ fn an_image_that_changes_after_its_check_reads_no_other_file_and_is_not_parsed_a
     // The parser must reach the wrappers. The daemon tries `unshare` just before the copy, which swaps the image.
     let public = tempfile::tempdir_in("/tmp").unwrap();
     let at = public.path().display();
+
     let real = shell(&cluster, "command -v qemu-img");
     let unshare = shell(&cluster, "command -v unshare");
     let swap = format!(
@@ -136,12 +142,14 @@ fn an_image_that_changes_after_its_check_reads_no_other_file_and_is_not_parsed_a
         fs::write(public.path().join(name), format!("#!/bin/sh\n{script} \"$@\"\n")).unwrap();
         fs::set_permissions(public.path().join(name), fs::Permissions::from_mode(0o755)).unwrap();
     }
+
     let create = "qemu-img create -f qcow2";
     shell(
         &cluster,
         &format!("cd {at}; echo marker >other; {create} upload 1M; {create} -b {at}/other -F raw swapped 1M"),
     );
     shell(&cluster, &format!("cd {at}; chmod 666 upload swapped other; chmod 711 ."));
+
     cluster.kill(1);
     cluster.install(1, &public.path().join("holdfast"));
     cluster.start_host(1);
@@ -160,6 +168,7 @@ fn an_image_that_changes_after_its_check_reads_no_other_file_and_is_not_parsed_a
         &format!("cd {at}; {create} upload 1M; {create} -o data_file={at}/other,data_file_raw=on swapped 1M"),
     );
     assert_refused(at_socket(&cluster, &format!("image add b {at}/upload")), "Permission denied");
+
     shell(&cluster, &format!("touch {at}/endless"));
     assert_refused(at_socket(&cluster, &format!("image add c {at}/upload")), "output limit");
 }
@@ -182,8 +191,9 @@ fn a_daemon_can_be_restarted_while_an_import_and_a_new_disk_wait_for_a_share() {
         PowerCut::mount(&cluster.folder().join(words[0]), &cluster.folder().join("backing"))
             .expect("FUSE mounts (package fuse3, as root)")
     });
-    // The server takes each request before it hangs, so not even SIGKILL ends the wait.
+    // The FUSE server accepts each request before it hangs, so not even SIGKILL ends the caller's wait.
     let _hangs = shares.each_ref().map(|share| share.hang());
+
     let clients = commands.map(|words| {
         let file = cluster.folder().join(words[0]).join("late.img");
         ChildGuard::spawn_quiet(Command::new(binary()).args(words).arg(file).arg("--dir").arg(cluster.dir(1)))
@@ -195,6 +205,7 @@ fn a_daemon_can_be_restarted_while_an_import_and_a_new_disk_wait_for_a_share() {
             .count()
             >= clients.len()
     });
+
     cluster.signal(1, Signal::Kill);
     until("the daemon has ended", LIMIT, || !cluster.is_running(1));
     cluster.start_host(1);
@@ -207,11 +218,13 @@ fn an_upload_is_checked_like_any_file_and_an_iso_never_becomes_a_hard_disk() {
     iso[0x8000..0x8007].copy_from_slice(b"\x01CD001\x01");
     fs::write(cluster.folder().join("setup.iso"), iso).unwrap();
     shell(&cluster, "qemu-img create -f qcow2 -b /etc/passwd -F raw hostile 1M");
+
     let run = |line: &str| with_token(&cluster, line);
     assert_refused(run("image add setup ~/hostile --upload"), "depends on another file");
     run("image add setup ~/setup.iso --upload").unwrap();
     // The name is refused before the file is examined.
     assert_refused(run("image add setup ~/hostile --upload"), "already");
+
     let export = cluster.nbd(1).replace("demo", "image-setup");
     shell(&cluster, &format!("qemu-img compare -f raw -F raw setup.iso '{export}'"));
     assert_eq!(shell(&cluster, &format!("find {}/vms -name '*.part'", cluster.dir(1).display())), "");
@@ -219,6 +232,7 @@ fn an_upload_is_checked_like_any_file_and_an_iso_never_becomes_a_hard_disk() {
     let create = "vm create setup erp --memory 128M";
     assert_refused(run(create), "is an ISO");
     assert_refused(run(&format!("{create} --full-copy")), "is an ISO");
+
     let domain = format!(
         "<domain type='kvm'><name>erp</name><memory>131072</memory><vcpu>1</vcpu><os><type>hvm</type></os><devices>\
          <disk type='file' device='disk'><source file='{}/setup.iso'/><target dev='vda' bus='virtio'/></disk>\
@@ -227,6 +241,7 @@ fn an_upload_is_checked_like_any_file_and_an_iso_never_becomes_a_hard_disk() {
     );
     fs::write(cluster.folder().join("erp.xml"), domain).unwrap();
     assert_refused(at_socket(&cluster, "vm import ~/erp.xml"), "is an ISO");
+
     run("image set setup --kind disk").unwrap();
     run(create).unwrap();
     assert_eq!(cluster.json(1, &["image", "show", "setup"])["vms"][0], "erp");

@@ -37,7 +37,7 @@ fn session(cluster: &Cluster, host: usize, login: Value) -> Client {
     Client::new(cluster, host, format!("Authorization: Bearer {token}"))
 }
 
-/// Returns the code that an app shows in `seconds`.
+/// Returns the one-time code that an authenticator app will show in `seconds`.
 fn code(secret: &Value, seconds: u64) -> String {
     let secret = totp_rs::Secret::try_from_base32(secret.as_str().expect("a secret")).expect("Base32");
     let app = totp_rs::Builder::new().with_secret(secret).build().expect("a valid secret");
@@ -79,9 +79,11 @@ fn sessions_end_with_their_grant_user_password_or_logout() {
     let bob =
         |words: &[&str]| run("env", &[&[&home, &*program, "--connect", cluster.address(1)], words].concat());
     let login = |more: &[&str]| bob(&[&["login", "bob", "--password-file", &password], more].concat());
+
     assert!(login(&[]).unwrap_err().contains("must be verified"));
     assert!(login(&["--fingerprint", &"0".repeat(64)]).unwrap_err().contains("different clusters"));
     login(&["--fingerprint", cluster.json(1, &["trust", "show"])["authority"].as_str().unwrap()]).unwrap();
+
     assert!(bob(&["pool", "create", "fast"]).unwrap_err().contains("needs the role admin"));
     cluster.cli(1, &["grant", "add", "--user", "bob", "--role", "admin"]);
     bob(&["pool", "create", "fast"]).unwrap();
@@ -97,15 +99,18 @@ fn sessions_end_with_their_grant_user_password_or_logout() {
         assert_eq!(copy.send("GET", "/v1/me", json!({}))["status"], 401);
         watch.wait_closed();
     };
+
     let change = |old: &str| {
         bob(&["user", "change-password", "--old-password-file", old, "--password-file", &password])
     };
     assert!(change(weak[4]).unwrap_err().contains("is wrong"));
+
     ends(&|| change(&password).unwrap());
     ends(&|| bob(&["logout"]).unwrap());
     ends(&|| cluster.cli(1, &["grant", "rm", "2", "--yes"]));
     ends(&|| cluster.cli(1, &["user", "set", "bob", "--password-file", &password]));
     ends(&|| cluster.cli(1, &["user", "rm", "bob", "--yes"]));
+
     add(&cluster, "bob", "viewer");
     assert!(bob(&["status"]).unwrap_err().contains("has ended"));
     ends(&|| cluster.cli(1, &["trust", "reset", "--yes"]));
@@ -119,14 +124,17 @@ fn a_host_that_has_missed_a_revocation_forwards_no_change() {
     let admin = std::fs::read_to_string(cluster.dir(1).join("admin.token")).unwrap();
     let named = cluster.json(1, &["api-token", "create", "stolen", "--role", "admin"]);
     let stolen = [log_in(&cluster, 1, "eve", ""), named, json!({"token": admin.trim()})];
+
     // A host flushes its knowledge that a change is committed only with later changes.
     for name in ["one", "two", "three"] {
         cluster.cli(3, &["api-token", "create", name]);
     }
+
     cluster.stop_host(3);
     cluster.cli(1, &["admin-token", "rotate", "--all", "--yes"]);
     (1..=2).for_each(|host| cluster.signal(host, Signal::Stop));
     cluster.spawn(3);
+
     let thieves = stolen.map(|token| session(&cluster, 3, token));
     std::thread::scope(|scope| {
         for (n, thief) in thieves.iter().enumerate() {
@@ -136,6 +144,7 @@ fn a_host_that_has_missed_a_revocation_forwards_no_change() {
         assert!(thieves.iter().all(|thief| thief.send("GET", "/v1/me", json!({}))["role"] == "admin"));
         (1..=2).for_each(|host| cluster.signal(host, Signal::Cont));
     });
+
     assert!(!cluster.cli(3, &["api-token", "ls"]).contains("back-"));
 }
 

@@ -147,10 +147,12 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
     cluster.post(1, "/v1/users", &alice).expect("a user");
     let folder = cluster.folder().join(FOREIGN);
     cluster.cli(1, &["backup", "target", "add", &folder.to_string_lossy(), "--name", "nas"]);
+
     // A foreign VM had the name of the user's VM before. Its events, its backup and its entry in the bin remain.
     let namesake = populate(&cluster, "mine", FOREIGN);
     cluster.post(1, "/v1/vms/mine/snapshots", &json!({"name": FOREIGN})).expect("a snapshot");
     cluster.cli(1, &["vm", "rm", "mine"]);
+
     let [mut own, mut foreign] = [("mine", "office"), (FOREIGN, FOREIGN)].map(|(vm, tag)| {
         for name in [format!("{vm}-post"), format!("{vm}-delete")] {
             create(&cluster, &name, tag);
@@ -158,6 +160,7 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
         }
         populate(&cluster, vm, tag)
     });
+
     // Repeated crashes raise an alarm for each VM.
     cluster.cli(1, &["vm", "start", "mine", FOREIGN]);
     for _ in 0..2 {
@@ -171,12 +174,14 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
             before.iter().all(|(vm, generation)| cluster.vm(vm)["generation"] != *generation)
         });
     }
+
     for objects in [&mut own, &mut foreign] {
         let path = format!("/v1/alarms?code=vm-crashing&q={}", objects.vm);
         objects.alarm =
             wait_for("an alarm", LIMIT, || Some(text(&get(&cluster, &path)["items"].get(0)?["id"])));
         cluster.wait_vm_runs(&objects.vm, None);
     }
+
     let (user, token) = log_in(&cluster, "alice");
     let acknowledged = user.send("POST", &format!("/v1/alarms/{}/acknowledge", own.alarm), json!({}));
     assert_eq!(acknowledged["acknowledged"]["actor"], "alice", "{acknowledged}");
@@ -191,6 +196,7 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
         state.push(get(&cluster, &format!("/v1/vms/{FOREIGN}/snapshots")));
         state
     };
+
     let document = get(&cluster, "/v1/openapi.json");
     let before = state();
     for operation in operations(&document) {
@@ -204,12 +210,14 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
     use_the_command_line(&cluster, &token);
     user.send("POST", &format!("/v1/volumes/{}/resize", own.disk), json!({"size": 6 << 20}));
     assert!(user.curl("/v1/events", &[]).contains("volume-resized"));
+
     // The user's own alarm has ended by now.
     let is_for_vms = |it: &&Operation| !["cluster", "open", "alarm"].contains(&&*text(&it.about["x-scope"]));
     operations(&document)
         .iter()
         .filter(is_for_vms)
         .for_each(|operation| work(&cluster, &user, operation, &own));
+
     assert_eq!(user.send("GET", "/v1/bin?name=mine", json!({}))["total"], 1);
     assert!(
         user.curl("/v1/backup-targets/nas/backups", &[]).contains(&own.backup),
@@ -225,6 +233,7 @@ fn attack(cluster: &Cluster, user: &Client, operation: &Operation, foreign: &Obj
     let absent = Objects { vm, disk, backup: "f".repeat(64), task: number.clone(), alarm: number };
     let (path, body) = operation.request(foreign);
     let nowhere = operation.request(&absent);
+
     let method = &operation.method;
     let scope = text(&operation.about["x-scope"]);
     for query in ["", "?dry_run=true"].into_iter().take(1 + usize::from(operation.has_dry_run())) {
@@ -235,6 +244,7 @@ fn attack(cluster: &Cluster, user: &Client, operation: &Operation, foreign: &Obj
             _ => call(user, method, &format!("{path}{query}"), &body),
         };
         let said = format!("{method} {path}{query} {body}: {status} {answer}");
+
         if scope == "open" || operation.about["security"] == json!([]) {
             assert!(["/v1/me", "/v1/log", "/v1/join"].iter().any(|it| path.starts_with(it)), "{said}");
         } else if scope == "cluster" {
@@ -282,6 +292,7 @@ fn escalate(user: &Client, own: &Objects, foreign: &Objects, namesake: &Objects)
         let answer = call(user, method, path, &body);
         assert_eq!(answer.0, status, "{method} {path} {body}: {}", answer.1);
     }
+
     for list in ["/v1/vms?limit=1", "/v1/backup-targets/nas/backups?limit=1"] {
         let page = user.send("GET", list, json!({}));
         assert!(page["total"] == 1 && page["next"].is_null(), "{page}");
@@ -354,7 +365,8 @@ fn use_the_command_line(cluster: &Cluster, token: &str) {
     }
 }
 
-/// Sends the request of [`attack`] for the user's own VM, which is off. This shows that only the tag refused it.
+/// Sends the request of [`attack`] for the user's own VM, which is off. If it is admitted here, only the tag can have
+/// caused its earlier refusal.
 fn work(cluster: &Cluster, user: &Client, operation: &Operation, own: &Objects) {
     let (path, body) = operation.request(own);
     let expected: &[u16] = match path.rsplit('/').next().expect("a path") {
@@ -367,6 +379,7 @@ fn work(cluster: &Cluster, user: &Client, operation: &Operation, own: &Objects) 
         _ if operation.path == "/v1/tasks/{task}" => &[200, 409],
         _ => &[200, 202],
     };
+
     let query = if operation.has_dry_run() { "?dry_run=true" } else { "" };
     let (status, answer) = call(user, &operation.method, &format!("{path}{query}"), &body);
     assert!(
@@ -374,6 +387,7 @@ fn work(cluster: &Cluster, user: &Client, operation: &Operation, own: &Objects) 
         "{} {path}: {status} {answer}",
         operation.method
     );
+
     if status == 202 {
         let task: Value = serde_json::from_str(&answer).expect("a task");
         if path.contains("rehearsals") {

@@ -34,7 +34,7 @@ fn steal(cluster: &Cluster, host: usize) -> PathBuf {
     copy
 }
 
-/// Returns the HTTP status for a client that does not care who answers.
+/// Returns the HTTP status that a client gets if it does not verify the server's certificate.
 fn http(cluster: &Cluster, host: usize, path: &str, options: &[&str]) -> String {
     let url = format!("https://{}:7402/v1/{path}", cluster.address(host));
     succeed(
@@ -106,6 +106,7 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
         Writer::start(WritePlan { first: (host as u64) << 15, ..WritePlan::through(&cluster, host) })
     });
     writers.iter().for_each(|writer| writer.wait_more(50, LIMIT));
+
     // The intruder keeps the host's whole data directory, and has even read the other hosts' keys.
     let loot = [1, 2, 3].map(|host| steal(&cluster, host));
     let mut thieves =
@@ -125,6 +126,7 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
     let secret = &join_token[join_token.len() - 40..][..32];
     let join =
         json!({"secret": secret, "name": "x", "address": "127.0.0.1", "host_port": 1, "public_key": "04"});
+
     let heard = cluster.folder().join("heard");
     let watch = format!(
         "curl -skiN --noproxy '*' --oauth2-bearer {} https://{}:7402/v1/watch >{2}; echo ended >>{2}",
@@ -135,6 +137,7 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
     let _watcher = ChildGuard::spawn_quiet(Command::new("sh").args(["-c", &watch]));
     let heard = || fs::read_to_string(&heard).unwrap_or_default();
     until("the stream is open", LIMIT, || heard().contains(" 200") && !heard().ends_with("ended\n"));
+
     let mut open = dial(&cluster, &thieves[2], 1, Purpose::Control).await.expect("a stolen key still works");
     assert!(
         remote(&cluster, 1, 1, &["trust", "reset", "--yes"])
@@ -152,9 +155,11 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
     ] {
         assert!(said.contains(words), "{words}");
     }
+
     let read = tokio::time::timeout(LIMIT, open.read_u8()).await;
     assert!(read.expect("[timeout] the connection with an old key ends").is_err());
     until("the stream has ended", LIMIT, || heard().ends_with("ended\n"));
+
     cluster.kill(2);
     cluster.start_host(2);
     for host in [1, 3] {
@@ -166,11 +171,13 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
         }
         assert_eq!(http(&cluster, host, "join", &["--json", &join.to_string()]), "401");
     }
+
     assert_trusted(&cluster, &[1, 3]);
     assert!(remote(&cluster, 2, 1, &["status"]).is_err_and(|said| said.contains("different clusters")));
     let member = Identity::load(&cluster.dir(1).join("identity")).expect("it loads");
     dial(&cluster, &member, 3, Purpose::Control).await.expect("a new key works");
     assert_eq!((fingerprints(&cluster, 2).0, &admin_token(cluster.dir(2))), (authority.pin(), &tokens[0]));
+
     for writer in writers {
         writer.wait_more(100, LIMIT);
         let report = writer.stop();
@@ -183,6 +190,7 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
 fn a_reset_finishes_by_itself_after_all_hosts_were_killed_in_its_middle() {
     let mut cluster = Cluster::start(3);
     let before = [1, 2, 3].map(|host| fingerprints(&cluster, host));
+
     // Without this file, host 3 keeps its old key while the others switch.
     let key = cluster.dir(3).join("identity/ca.key");
     let aside = cluster.folder().join("ca.key");
@@ -192,12 +200,14 @@ fn a_reset_finishes_by_itself_after_all_hosts_were_killed_in_its_middle() {
         (1..=2).all(|host| fingerprints(&cluster, host) != before[host - 1])
     });
     assert!(cluster.refused(1, &["join-token", "create"]).contains("reset is in progress"));
+
     cluster.kill_all();
     fs::rename(&aside, &key).expect("it moves");
     (1..=3).for_each(|host| cluster.spawn(host));
     until("the reset has finished", LIMIT, || {
         cluster.try_json(1, &["trust", "show"]).is_some_and(|it| it["phase"].is_null())
     });
+
     // A new host replays a log that names the old keys.
     cluster.add_host("1G", None);
     cluster.wait_healthy();
@@ -213,15 +223,19 @@ async fn a_host_that_was_down_loses_its_key_and_rejoins_with_its_data() {
     let mut cluster = Cluster::start(3);
     let writer = Writer::start(WritePlan::through(&cluster, 1));
     writer.wait_more(50, LIMIT);
-    let incarnation =
-        |it: &Cluster| it.json(1, &["disk", "show", &it.disk(3).to_string_lossy()])["incarnation"].as_u64();
+
+    let incarnation = |cluster: &Cluster| {
+        cluster.json(1, &["disk", "show", &cluster.disk(3).to_string_lossy()])["incarnation"].as_u64()
+    };
     let disk = incarnation(&cluster);
     let old = Identity::load(&steal(&cluster, 3).join("identity")).expect("it loads");
+
     cluster.kill(3);
     cluster.wait_down(1, 3);
     assert!(cluster.cli(1, &["trust", "reset", "--lock-out", "3", "--yes"]).contains("Locked out: host-3"));
     assert_refused(&cluster, &old, 1).await;
     assert!(cluster.cli(1, &["status"]).contains("holdfast trust rejoin"));
+
     cluster.start_host(3);
     assert!(cluster.refused(3, &["trust", "show"]).contains("holdfast trust rejoin"));
     cluster.kill(3);
@@ -231,10 +245,12 @@ async fn a_host_that_was_down_loses_its_key_and_rejoins_with_its_data() {
     cluster.wait_healthy();
     assert_refused(&cluster, &old, 1).await;
     assert!(disk.is_some() && incarnation(&cluster) == disk, "the disk was emptied");
+
     let first = fingerprints(&cluster, 3);
     cluster.cli(3, &["trust", "reset", "--yes"]);
     assert_ne!(fingerprints(&cluster, 3), first);
     assert_trusted(&cluster, &[1, 2, 3]);
+
     writer.wait_more(50, LIMIT);
     writer.stop().assert_intact(&cluster, &[1, 3]);
 }
@@ -256,15 +272,18 @@ fn a_host_that_ran_in_a_fork_rejoins_only_without_its_copies() {
     let writer = Writer::start(WritePlan::through(&cluster, 1));
     writer.wait_more(50, LIMIT);
     let report = writer.stop();
+
     // Each host gets one of these volumes.
     let singles = ["one-a", "one-b", "one-c"];
     for name in singles {
         cluster.cli(1, &["volume", "create", name, "--size", "16M", "--copies", "1"]);
     }
+
     cluster.kill(3);
     cluster.wait_down(1, 3);
     assert!(cluster.cli(1, &["trust", "reset", "--lock-out", "3", "--dry-run"]).contains("to rejoin: one-"));
     cluster.cli(1, &["trust", "reset", "--lock-out", "3", "--yes"]);
+
     cluster.cli(3, &["recover", "--lost", "1", "--lost", "2", "--accept-loss"]);
     cluster.start_host(3);
     until("the fork runs", LIMIT, || cluster.try_cli(3, &["join-token", "create"]).is_ok());
@@ -272,6 +291,7 @@ fn a_host_that_ran_in_a_fork_rejoins_only_without_its_copies() {
 
     let token = text(&cluster.json(1, &["join-token", "create"])["token"]);
     assert!(cluster.refused(3, &["trust", "rejoin", &token]).contains("ran in a fork"));
+
     for name in singles {
         cluster.cli(1, &["volume", "rm", name, "--yes", "--force", "--now"]);
     }
@@ -289,6 +309,7 @@ fn a_new_chap_secret_ends_the_iscsi_sessions_on_all_hosts_on_request() {
         let url = cluster.iscsi(host);
         let target = url.split('/').nth(3).expect("a target");
         let keys = format!("InitiatorName=iqn.2026-01.test:thief{host}\0TargetName={target}\0");
+
         // This login request goes straight to the full feature phase (RFC 7143 11.12).
         let mut header = [0; 48];
         header[0] = 0x43;
@@ -296,15 +317,18 @@ fn a_new_chap_secret_ends_the_iscsi_sessions_on_all_hosts_on_request() {
         header[7] = keys.len() as u8;
         let mut login = [&header, keys.as_bytes()].concat();
         login.resize(login.len().next_multiple_of(4), 0);
+
         let mut stream = TcpStream::connect((cluster.address(host), 3260)).expect("it connects");
         stream.set_read_timeout(Some(LIMIT)).expect("it is set");
         stream.write_all(&login).and_then(|()| stream.read_exact(&mut header)).expect("an answer");
         assert_eq!((header[1], header[36]), (0x87, 0));
         stream
     });
+
     let file = cluster.folder().join("secret").display().to_string();
     fs::write(&file, "correct-horse-battery").expect("it is written");
     cluster.cli(1, &["chap", "set", "--user", "u", "--secret-file", &file, "--disconnect"]);
+
     for mut stream in sessions {
         stream.read_to_end(&mut Vec::new()).expect("[timeout] the session ends");
     }

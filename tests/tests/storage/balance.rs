@@ -58,14 +58,17 @@ fn copies_on(cluster: &Cluster, host: usize) -> Value {
 #[test]
 fn copies_move_to_a_new_disk_and_to_a_new_host_under_writes() {
     let mut cluster = cluster_with_data();
-    // This volume fills the disks, but stays on them: its segment could grow to the size of a whole disk.
+    // This volume fills the disks. Rebalancing does not move it, because its segment could grow to the size of a whole
+    // disk.
     cluster.cli(1, &["volume", "create", "ballast", "--size", "1G"]);
     let mut client = Client::connect(cluster.address(1), "ballast", LIMIT).expect("the export opens");
     let data = static_data(0);
     (0..BALLAST_MIB).for_each(|mib| client.write(mib << 20, &data).expect("a write"));
+
     cluster.make_owner(1);
     let writer = Writer::start(WritePlan::through(&cluster, 1));
     writer.wait_more(100, LIMIT);
+
     cluster.cli(1, &["pool", "rebalance", "--pause"]);
     let new = add_disk(&cluster, 1, "1G");
     let preview = ["pool", "rebalance", "--dry-run"];
@@ -86,6 +89,7 @@ fn copies_move_to_a_new_disk_and_to_a_new_host_under_writes() {
     });
     // The third old disk stays fuller, because each new disk is on a host that has a copy.
     until("no further move helps", LIMIT, || cluster.query_any(&["pool", "ls"])[0]["balance"] == "uneven");
+
     writer.wait_more(100, LIMIT);
     writer.stop().assert_intact(&cluster, &[1, 2, 3, fourth]);
     assert_static_data_intact(&cluster);
@@ -96,15 +100,18 @@ fn a_disk_with_damage_in_many_places_is_evacuated_once_there_is_a_target() {
     let mut cluster = cluster_with_data();
     let host = cluster.owner(0) % 3 + 1;
     let old = cluster.disk(host).display().to_string();
+
     let blocks = || STATIC_MIB.take(20).map(|mib| pattern::content(mib * BLOCKS_PER_MIB, 1));
     until("the disk holds what was written", LIMIT, || {
         blocks().all(|block| DiskImage::open(cluster.disk(host)).holds(&block))
     });
+
     cluster.cli(host, &["host", "stop"]);
     cluster.wait_exit(host);
     blocks().for_each(|block| DiskImage::open(cluster.disk(host)).flip_bit_of(&block));
     cluster.start_host(host);
     cluster.wait_healthy();
+
     // The check repairs the blocks, and fails because it has found some.
     let _ = cluster.try_cli(1, &["volume", "check", VOLUME]);
     until("all hosts report the disk", LIMIT, || cluster.all_report_problem("is not being evacuated yet"));
@@ -114,6 +121,7 @@ fn a_disk_with_damage_in_many_places_is_evacuated_once_there_is_a_target() {
     until("the disk is evacuated", LIMIT, || disk(&cluster, &old)["state"] == "evacuated");
     assert_eq!(disk(&cluster, &new)["copies"], 1);
     cluster.wait_event("alarm-raised", "had damage in 16 places", "");
+
     writer.wait_more(100, LIMIT);
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     assert_static_data_intact(&cluster);

@@ -43,10 +43,12 @@ fn a_read_heals_and_reports_a_flipped_bit_on_the_owners_disk() {
     until("the owner's disk holds what was written", LIMIT, || {
         DiskImage::open(cluster.disk(host)).holds(&last)
     });
+
     cluster.stop_host(host);
     DiskImage::open(cluster.disk(host)).flip_bit_of(&content(block, 1));
     cluster.start_host(host);
     cluster.wait_healthy();
+
     // Make the host the owner again, so that the read hits its damaged block. Only the owner serves reads
     // from its disk, and the host lost ownership when it stopped.
     cluster.make_owner(host);
@@ -56,6 +58,7 @@ fn a_read_heals_and_reports_a_flipped_bit_on_the_owners_disk() {
     until("the block is mended, and that is reported", LIMIT, || !repair_events(&cluster).is_empty());
     println!("{}", repair_events(&cluster).join("; "));
     assert_in_time(cluster.owner(0) == host, "another host owns by now: who read?");
+
     cluster.assert_copies_equal();
     cluster.stop_host(host);
     let healed = DiskImage::open(cluster.disk(host)).holds(&content(block, 1));
@@ -67,20 +70,24 @@ fn a_flipped_bit_that_nobody_reads_is_found_by_the_scrub_healed_and_reported() {
     let mut options = Options::new(3);
     options.environment = vec![("HOLDFAST_SCRUB_EVERY".to_owned(), "4".to_owned())];
     let mut cluster = Cluster::with(options);
+
     let block = 17;
     let owner = cluster.owner(0);
     let mut client = Client::connect(cluster.address(owner), VOLUME, LIMIT).expect("the export opens");
     (0..64).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
     drop(client);
+
     // Pick a non-owner, whose disk never serves client reads.
     let host = owner % 3 + 1;
     let last = content(63, 1);
     until("the copy's disk holds what was written", LIMIT, || {
         DiskImage::open(cluster.disk(host)).holds(&last)
     });
+
     cluster.stop_host(host);
     DiskImage::open(cluster.disk(host)).flip_bit_of(&content(block, 1));
     cluster.start_host(host);
+
     cluster.wait_event("scrub-errors", &format!("host-{host}"), "");
     let found = cluster.events("scrub-errors");
     let what = found[0]["message"].to_string();
@@ -89,9 +96,11 @@ fn a_flipped_bit_that_nobody_reads_is_found_by_the_scrub_healed_and_reported() {
         what.contains("volume demo, segment 0: 1 bad block") && what.contains("wrong checksum; 1 repaired")
     );
     assert_eq!(found[0]["level"], "warning");
+
     cluster.wait_diagnosed(owner, &["reported a fault", "block", &format!("on host-{host}")]);
     let metrics: Vec<f64> = (1..=3).map(|n| cluster.metric(n, "holdfast_scrub_findings_total")).collect();
     assert!(metrics.iter().sum::<f64>() >= 1.0, "{metrics:?}");
+
     cluster.wait_healthy();
     cluster.assert_copies_equal();
     cluster.stop_host(host);
@@ -131,12 +140,14 @@ fn check_journal_damage(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize,
     let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     (0..64).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
     drop(client);
+
     // Kill the daemon at once, while the block exists only in the journal. The journal records of the later
     // writes show that the block's write is committed.
     cluster.kill(host);
     damage(cluster.disk(host), host, &content(block, 1));
     cluster.start_host(host);
     cluster.wait_healthy();
+
     until("the damage is found when what was in the journal alone is put in place", LIMIT, || {
         !cluster.events("store").is_empty()
     });
@@ -145,6 +156,7 @@ fn check_journal_damage(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize,
         matches!(&found[..], [e] if e.contains("block 17 of segment") && e.contains("damaged in the journal")),
         "{found:?}"
     );
+
     cluster.make_owner(host);
     let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     assert_blocks_intact(&mut client);
@@ -187,11 +199,13 @@ fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path,
     let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     (0..64).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
     until("it is in place", LIMIT, || DiskImage::open(cluster.disk(host)).holds(&content(63, 1)));
+
     // Write to another extent to trigger a second round of writeback. Only then does the journal record that
     // the metadata pages of the first round are durable.
     client.write(1000 * BLOCK as u64, &content(1000, 1)).expect("a write");
     until("the next round is done", LIMIT, || !DiskImage::open(cluster.disk(host)).newest_page(3).is_empty());
     drop(client);
+
     if running {
         cluster.stop_host(host);
     } else {
@@ -202,8 +216,10 @@ fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path,
     if running {
         damage_until_detected(&mut cluster, host, &damage);
     }
+
     let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     assert_blocks_intact(&mut client);
+
     until("the damage is reported", LIMIT, || !cluster.events("store").is_empty());
     let found: Vec<String> = cluster.events("store").iter().map(|e| e["message"].to_string()).collect();
     assert!(matches!(&found[..], [e] if e.contains("metadata page") && e.contains("extent 0")), "{found:?}");
@@ -211,6 +227,7 @@ fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path,
     cluster.wait_healthy();
     println!("{}; {}", found.join("; "), dropped.join("; "));
     cluster.assert_copies_equal();
+
     // After the repair, the host must serve reads from its own disk without reporting further damage.
     cluster.make_owner(host);
     assert_blocks_intact(&mut client);
@@ -271,27 +288,32 @@ fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
     let host = 3;
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &content(0, 1)).expect("a write");
+
     cluster.stop_host(host);
     damage(&mut cluster, host);
     let said = start_and_read_log(&mut cluster, host);
     cluster.wait_responsive(host);
     println!("{said}");
+
     // The log line and `status` must name the refused disk. The log line and the `disk-refused` event must
     // contain `words`, which give the cause and a remedy.
     let disk = cluster.json(host, &["disk", "ls"]);
     let disk = disk.as_array().and_then(|all| all.iter().find(|d| d["host"] == host)).expect("it has a disk");
     let id = disk["id"].as_str().expect("an id is text");
     assert!(said.contains(&format!("disk={}", &id[..8])), "the disk {id} is not named: {said}");
+
     let event = wait_for("the event", LIMIT, || cluster.events("disk-refused").pop());
     let event = event["reason"].as_str().unwrap_or("");
     for word in words {
         assert!(said.contains(word), "'{word}' is not in the log: {said}");
         assert!(event.contains(word), "'{word}' is not in the event: {event}");
     }
+
     let path = cluster.disk(host).display().to_string();
     let line = format!("disk {path} of host-{host} is missing or cannot be used");
     until("status names the disk", LIMIT, || cluster.cli(1, &["status"]).contains(&line));
     cluster.wait_diagnosed(1, &[&line, words[0]]);
+
     // The other hosts keep serving I/O.
     client.write(0, &content(0, 2)).expect("a write meanwhile");
     assert_version(0, &client.read(0, BLOCK).expect("a read meanwhile"), 2);
@@ -339,12 +361,15 @@ fn a_full_disk_loses_nothing_and_continues_after_space_is_given_back() {
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     let written = fill(&mut client);
     assert!(written > 256 << 20, "a disk of 1 GiB was full after {written} bytes");
+
     let iscsi = Initiator::connect(Protocol::Iscsi, cluster.address(1), LIMIT);
-    let refused = iscsi.and_then(|mut i| i.write(written, &mebibyte(written))).expect_err("it is full");
+    let refused =
+        iscsi.and_then(|mut initiator| initiator.write(written, &mebibyte(written))).expect_err("it is full");
     // Expect the SCSI sense key DATA PROTECT (7) with the additional sense code SPACE ALLOCATION FAILED WRITE
     // PROTECT (0x2707).
     let said = refused.to_string();
     assert!(said.contains("(7)") && said.contains("(0x2707)"), "{said}");
+
     // Both `disk ls --json` and the text of `status` must report that the disk is full.
     let state = || cluster.json(1, &["disk", "ls"])[0]["state"].as_str().map(str::to_owned);
     until("`disk ls` says that it is full", LIMIT, || state().as_deref() == Some("full"));
@@ -353,9 +378,11 @@ fn a_full_disk_loses_nothing_and_continues_after_space_is_given_back() {
     });
     assert_eq!(cluster.events("disk-full").len(), 1);
     cluster.wait_diagnosed(1, &["of host-1 is full"]);
+
     let freed: u32 = 128 << 20;
     // Acknowledged data stays readable on a full disk, and freed space is reused.
     verify(&cluster, freed.into()..written);
+
     client.trim(0, freed).expect("a discard needs no space");
     until("writes go on", LIMIT, || try_write(&mut client, written, &content(written / BLOCK as u64, 1)));
     assert_version(0, &client.read(0, BLOCK).expect("a read"), 0);
@@ -395,36 +422,42 @@ fn three_full_disks_lose_nothing_when_all_hosts_are_killed() {
     let mut cluster = Cluster::with(options);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     let written = fill(&mut client);
+
     // Overwrites still succeed. Write a new version of every 100th block.
     for block in (0..written / BLOCK as u64).step_by(100) {
         client.write(block * BLOCK as u64, &content(block, 2)).expect("an overwrite needs no room");
     }
     drop(client);
+
     cluster.kill_all();
     (1..=3).for_each(|n| cluster.spawn(n));
     (1..=3).for_each(|n| cluster.wait_responsive(n));
     cluster.wait_healthy();
+
     let mut client = Client::connect(cluster.address(2), VOLUME, LIMIT).expect("the export opens");
     for block in (0..written / BLOCK as u64).step_by(50) {
         let read = client.read(block * BLOCK as u64, BLOCK).expect("a read");
         assert_version(block, &read, if block % 100 == 0 { 2 } else { 1 });
     }
+
     client.trim(0, 64 << 20).expect("a discard needs no room");
     let data = content(written / BLOCK as u64, 1);
     until("writes go on", LIMIT, || try_write(&mut client, written, &data));
+
     // Grow the disks one at a time while the volume stays available.
     for n in 1..=3 {
         cluster.kill(n);
         succeed("fallocate", &["-l", "2G", &cluster.disk(n).to_string_lossy()]);
         cluster.start_host(n);
-        let grown = |e: &serde_json::Value| {
-            e["host"] == n && e["message"].as_str().is_some_and(|what| what.contains("has grown"))
+        let grown = |event: &serde_json::Value| {
+            event["host"] == n && event["message"].as_str().is_some_and(|what| what.contains("has grown"))
         };
         until("the host says that its disk has grown", LIMIT, || {
             cluster.events("disk-opened").iter().any(grown)
         });
         cluster.wait_healthy();
     }
+
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     let more = written + (128 << 20);
     for offset in (written..more).step_by(1 << 20) {

@@ -14,6 +14,7 @@ fn a_volume_that_began_on_one_host_becomes_safe_under_writes_and_can_give_its_co
     cluster.run(1, "volume clone base@old clone");
     cluster.fill("base", 100..200, 2);
     cluster.fill("clone", 0..10, 3);
+
     let refusal = cluster.refused(1, &["volume", "set", VOLUME, "--copies", "3"]);
     assert!(refusal.contains("too few hosts"), "{refusal}");
     (0..2).for_each(|_| _ = cluster.add_host("1G", None));
@@ -37,12 +38,14 @@ fn a_volume_that_began_on_one_host_becomes_safe_under_writes_and_can_give_its_co
     let before = tasks();
     until("lowering needs consent", LIMIT, || refusal("volume set demo --copies 1").contains("--yes"));
     assert_eq!(tasks(), before, "no check reads the volume before the question");
+
     // Each change now needs both remaining hosts, so a busy one can leave the outcome of a request unknown.
     until("the clone is in the bin", LIMIT, || {
         cluster.try_cli(2, &["volume", "rm", "clone", "--yes", "--force"]).is_ok()
             || cluster.run(2, "bin ls").contains("clone")
     });
     assert!(refusal("volume set base --copies 2 --yes").contains("is the origin of clone 'clone~"));
+
     until("the copies are lowered", LIMIT, || {
         cluster.try_cli(2, &["volume", "set", VOLUME, "--copies", "1", "--yes"]).is_ok()
     });
@@ -51,6 +54,7 @@ fn a_volume_that_began_on_one_host_becomes_safe_under_writes_and_can_give_its_co
         LIMIT,
         || matches!(cluster.copies(), (hosts, true) if hosts == [2] || hosts == [3]),
     );
+
     writer.wait_more(200, LIMIT);
     writer.stop().assert_intact(&cluster, &[2, 3]);
 }

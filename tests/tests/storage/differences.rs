@@ -98,11 +98,13 @@ fn a_wrong_version_on_the_owner_replaces_no_right_one_and_the_chosen_copy_is_rep
     until("the block is written back", LIMIT, || {
         [wrong, right].iter().all(|host| DiskImage::open(cluster.disk(*host)).holds(&content(5, 2)))
     });
+
     cluster.stop_host(wrong);
     DiskImage::open(cluster.disk(wrong)).falsify(FIRST_VERSION, &content(5, 1), false);
     cluster.start_host(wrong);
     cluster.wait_healthy();
     cluster.make_owner(wrong);
+
     let report = cluster.full_check();
     let findings = report["findings"].as_array().expect("findings are a list");
     assert!(

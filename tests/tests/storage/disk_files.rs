@@ -35,6 +35,7 @@ fn a_sparse_file_is_filled_or_refused_with_the_reason() {
     let too_large = sparse(&small.path().join("disk"));
     let token = cluster.json(1, &["join-token", "create"]);
     let join = ["join", token["token"].as_str().expect("a token is text")];
+
     for command in [&["init"][..], &join, &["disk", "add"]] {
         let dir = cluster.folder().join(command[0]);
         let address = format!("{}9", cluster.address(1));
@@ -45,12 +46,14 @@ fn a_sparse_file_is_filled_or_refused_with_the_reason() {
                 run(&binary().to_string_lossy(), &[command, &options].concat())
             }
         };
+
         let said = attempt(&too_large).expect_err("the file does not fit");
         assert!(said.contains("sparse file with 1 GiB of holes") && said.contains("512 MiB free"), "{said}");
         if command[0] == "join" {
             // A host that joins and never starts could cost the cluster its majority.
             continue;
         }
+
         let fits = sparse(&cluster.folder().join("sparse.img"));
         attempt(&fits).expect("the file fits");
         let allocated = fs::metadata(&fits).expect("the file exists").blocks() * 512;
@@ -72,12 +75,14 @@ fn a_full_file_system_under_a_disk_keeps_acknowledged_data_and_work_resumes_when
     small.resize(128);
 
     // Small writes are acknowledged from the journal. These have no space in their extents until the end.
-    let connect = |c: &Cluster| Client::connect(c.address(1), VOLUME, LIMIT).expect("the export opens");
+    let connect =
+        |cluster: &Cluster| Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     let mut client = connect(&cluster);
     let small_writes = (EXTENTS..2 * EXTENTS).map(|extent| extent * BLOCKS_PER_EXTENT);
     for block in small_writes.clone() {
         client.write(block * BLOCK as u64, &content(block, 1)).expect("the journal has space");
     }
+
     let verify = |client: &mut Client, extents: u64| {
         let large = (0..extents).map(|extent| (extent * BLOCKS_PER_EXTENT, BLOCKS_PER_WRITE));
         for (first, count) in large.chain(small_writes.clone().map(|block| (block, 1))) {
@@ -85,6 +90,7 @@ fn a_full_file_system_under_a_disk_keeps_acknowledged_data_and_work_resumes_when
             (first..).zip(data.chunks(BLOCK)).for_each(|(block, bytes)| assert_version(block, bytes, 1));
         }
     };
+
     let written = AtomicU64::new(0);
     std::thread::scope(|scope| {
         // Large writes need their extents at once. Without space, each one either waits or is refused.
@@ -105,8 +111,10 @@ fn a_full_file_system_under_a_disk_keeps_acknowledged_data_and_work_resumes_when
         assert!(written.load(Ordering::SeqCst) < EXTENTS, "all new data was accepted without space");
         small.resize(1100);
     });
+
     until("the recovery is reported", LIMIT, || !cluster.events("backing-space-recovered").is_empty());
     verify(&mut client, EXTENTS);
+
     cluster.kill(1);
     cluster.start_host(1);
     verify(&mut connect(&cluster), EXTENTS);
@@ -142,6 +150,7 @@ fn a_disk_that_has_grown_gets_a_larger_journal_when_it_is_emptied() {
             .cloned()
             .expect("it is listed")
     };
+
     cluster.fill(VOLUME, 0..100, 1);
     until("the journal is reported", LIMIT, || disk(&cluster)["journal"]["size"] == GIB / 16);
     let id = disk(&cluster)["id"].as_str().expect("an ID").to_owned();

@@ -10,7 +10,7 @@ use std::fs::{File, OpenOptions, rename};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-/// A block device on a file, which ends with this value.
+/// A loop device on a file. It is detached when this value is dropped.
 struct LoopDevice(String);
 
 impl LoopDevice {
@@ -60,11 +60,13 @@ fn a_missing_disk_is_taken_back_from_a_file_and_found_on_any_device_that_is_not_
     let disk = id(&cluster.json(1, &["disk", "ls"])[0]);
     let home = cluster.disk(1).to_owned();
     let moved = cluster.folder().join("moved");
+
     cluster.stop_host(1);
     rename(&home, &moved).expect("the folder is writable");
     cluster.start_host(1);
     wait_for_disk(&cluster, &disk, &home.to_string_lossy(), "missing");
     assert!(!cluster.run(1, "events").contains("wipe"));
+
     assert_eq!(id(&cluster.json(1, &["disk", "add", &moved.to_string_lossy()])), disk);
     cluster.assert_content(1, VOLUME, &[(0..100, 1)]);
 
@@ -74,8 +76,10 @@ fn a_missing_disk_is_taken_back_from_a_file_and_found_on_any_device_that_is_not_
     let claim = OpenOptions::new().read(true).custom_flags(libc::O_EXCL).open(&device.0).expect("it is free");
     cluster.start_host(1);
     wait_for_disk(&cluster, &disk, &moved.to_string_lossy(), "missing");
+
     drop(claim);
     wait_for_disk(&cluster, &disk, &device.0, "ok");
+
     let opened = || File::open(&device.0).expect("the device can be read");
     assert!(opened().try_lock_shared().is_ok(), "udev would postpone the device's events");
     assert!(opened().try_lock().is_err(), "another program could lock the device for itself");
@@ -117,6 +121,7 @@ fn a_disk_of_any_size_is_accepted_and_a_wipe_clears_the_signature_at_its_end() {
         .and_then(|()| file.write_all_at(b"Intel Raid ISM Cfg Sig. 1.0.00", size - 1024))
         .expect("it fits");
     let device = LoopDevice::on(&path);
+
     let refusal = cluster.refused(1, &["disk", "add", &device.0]);
     assert!(refusal.contains("holds data already (isw_raid_member)"), "{refusal}");
 
@@ -218,7 +223,7 @@ fn a_partition_of_a_loop_device_and_its_file_never_become_two_disks() {
 
 #[test]
 fn a_partition_and_a_loop_device_on_its_device_never_become_two_disks() {
-    // With its file in another namespace, the partitioned device stands for a drive.
+    // The partitioned loop device simulates a real drive, because its backing file is hidden in another namespace.
     let said = with_loop_device(
         r#"mkdir "$1.d"; trap 'losetup --detach $over $whole' EXIT
         whole=$(unshare -m sh -ec 'mount -t tmpfs t "$0"; cd "$0"; truncate -s 3G d; losetup --find --show --partscan d' "$1.d")
@@ -238,7 +243,7 @@ fn a_loop_device_whose_file_was_deleted_is_refused() {
 
 #[test]
 fn a_locked_device_is_awaited_only_while_udev_is_at_work() {
-    // The sleep inherits the lock, and stands for a slow rule of udev.
+    // The `sleep` process inherits the lock, and simulates a slow udev rule.
     let said = with_loop_device(
         r#"mount -t tmpfs run /run; exec 9<"$2"; flock --shared 9; ! init --disk "$2"
         mkdir /run/udev; touch /run/udev/queue; sleep 3 & exec 9<&-; init --disk "$2""#,
@@ -253,16 +258,19 @@ fn an_image_that_is_written_back_over_the_disk_serves_only_if_no_other_copy_is_l
         let home = cluster.disk(1).display().to_string();
         let image = cluster.folder().join("image").display().to_string();
         let disk = id(&cluster.json(1, &["disk", "show", &home]));
+
         cluster.fill(VOLUME, 0..100, 1);
         cluster.signal(1, Signal::Stop);
         succeed("cp", &["--sparse=always", &home, &image]);
         cluster.signal(1, Signal::Cont);
         cluster.fill(VOLUME, 0..100, 2);
+
         cluster.stop_host(1);
         succeed("cp", &["--sparse=always", &image, &home]);
         cluster.start_host(1);
         cluster.wait_event("disk-refused", &disk, "holds an older state of this disk");
         wait_for_disk(&cluster, &disk, &home, "missing");
+
         if hosts == 1 {
             cluster.cli(1, &["disk", "add", &home]);
         } else {
@@ -270,6 +278,7 @@ fn an_image_that_is_written_back_over_the_disk_serves_only_if_no_other_copy_is_l
             cluster.cli(1, &["disk", "lost", &disk, "--yes"]);
             cluster.wait_healthy();
         }
+
         // The generations of the former content no longer count.
         cluster.stop_host(1);
         cluster.start_host(1);

@@ -29,6 +29,7 @@ fn a_working_disk_is_emptied_under_writes_and_then_removed() {
     let mut client = Client::connect(cluster.address(host), "single", LIMIT).expect("the export opens");
     let data = pattern::run(0, BLOCKS, 1);
     client.write(0, &data).expect("a write");
+
     cluster.make_owner(host);
     let writer = Writer::start(WritePlan::through(&cluster, host));
     writer.wait_more(100, LIMIT);
@@ -38,6 +39,7 @@ fn a_working_disk_is_emptied_under_writes_and_then_removed() {
     let said = cluster.cli(host, &["disk", "evacuate", &old, "--dry-run"]);
     assert!(said.contains("No other disk can take 1 of its copies"), "{said}");
     assert_eq!(disk(&cluster, &old)["state"], "ok");
+
     cluster.cli(host, &["disk", "evacuate", &old]);
     until("the single copy has moved", LIMIT, || disk(&cluster, &old)["copies"] == 1);
     assert_ne!(holder(), Some(host as u64));
@@ -49,6 +51,7 @@ fn a_working_disk_is_emptied_under_writes_and_then_removed() {
     cluster.cli(host, &["disk", "add", &format!("{new}:1280M")]);
     until("the disk is evacuated", LIMIT, || disk(&cluster, &old)["state"] == "evacuated");
     assert_eq!(disk(&cluster, &new)["copies"], 1);
+
     cluster.cli(host, &["disk", "rm", &old]);
     until("the daemon has closed the disk", LIMIT, || File::open(&old).is_ok_and(|f| f.try_lock().is_ok()));
 

@@ -34,12 +34,14 @@ fn kill_under_writes(
     let writers = [Protocol::Nbd, Protocol::Iscsi].map(writer);
     let wait_more = |count| Writer::wait_each(&writers, count);
     wait_more(1000);
+
     let moment = Instant::now();
     cluster.kill(victim);
     wait_more(1000);
     cluster.start_host(victim);
     cluster.wait_healthy();
     wait_more(300);
+
     writers.map(|(protocol, writer)| {
         let report = writer.stop();
         let stall = report.longest_wait_since(moment);
@@ -227,11 +229,13 @@ fn planned_restart(cluster: &mut Cluster, host: usize, what: &str, firsts: &[u64
     let writers = Vec::from_iter(firsts.iter().map(|first| (*first, Writer::start(plan(first)))));
     let wait_more = |count| Writer::wait_each(&writers, count);
     wait_more(1000);
+
     let moment = Instant::now();
     cluster.cli(host, &["host", "stop"]);
     cluster.wait_exit(host);
     let ended = moment.elapsed();
     wait_more(1000);
+
     until("control knows that it was stopped", LIMIT, || {
         cluster.json(through, &["host", "show", &host.to_string()])["state"] == "stopped"
     });
@@ -239,12 +243,15 @@ fn planned_restart(cluster: &mut Cluster, host: usize, what: &str, firsts: &[u64
         let said = cluster.cli(through, &["status"]);
         said.contains("is stopped on request") && !said.contains("does not answer")
     });
+
     cluster.start_host(host);
     cluster.wait_healthy();
+
     // Check that the stop was clean. The `host-stopped` event is logged only if writeback finishes before the
     // shutdown timeout.
     let events = cluster.json(host, &["events", "--last", "1000", "--recorded-by", &host.to_string()]);
     let is_clean = events.as_array().is_some_and(|all| all.iter().any(|e| e["kind"] == "host-stopped"));
+
     let reports: Vec<_> = writers.into_iter().map(|(_, writer)| writer.stop()).collect();
     let stall = reports.iter().map(|r| r.longest_wait_since(moment)).max().unwrap_or_default();
     println!("holdfast host stop of {what} ended after {ended:.3?}");
@@ -260,6 +267,7 @@ fn planned_restart(cluster: &mut Cluster, host: usize, what: &str, firsts: &[u64
             reports[0].longest_waits(moment)
         );
     }
+
     reports.iter().for_each(|r| r.assert_intact(cluster, &[1, 2, 3]));
     assert_in_time(is_clean, format!("the stop of {what} took {ended:?} and was cut off: {events}"));
 }

@@ -34,7 +34,7 @@ fn guest(address: &str, stop: &AtomicBool) -> BTreeMap<u64, u64> {
             Err(error) if is_refusal(&error) => fail_run(format!("block {block}: {error}")),
             other => other.expect("the guest's host stays up"),
         }
-        // This waits for nothing. At full speed, the guest would soon leave no inherited block to flatten.
+        // This pause only slows the guest down. At full speed, it would soon leave no inherited block to flatten.
         std::thread::sleep(std::time::Duration::from_millis(5));
     }
     versions
@@ -62,11 +62,13 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     let far = SEGMENT_BLOCKS..SEGMENT_BLOCKS + 4;
     cluster.fill(VOLUME, 0..BLOCKS, 1);
     cluster.fill(VOLUME, far.clone(), 1);
+
     cluster.run(1, "volume clone demo child");
     cluster.fill("child", 0..8, 2);
     cluster.open(1, "child").trim(8 * BLOCK as u64, 8 * BLOCK as u32).expect("a discard");
     cluster.run(1, "volume snapshot create child early");
     cluster.run(1, "volume clone child@early grandchild");
+
     cluster.run(1, "volume rm demo --yes --force");
     assert!(cluster.run(1, "bin rm demo --yes").contains("not freed: it is held by clone child"));
     let base_bytes = (EXTENTS + 1) << 20;
@@ -77,6 +79,7 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     let versions = std::thread::scope(|scope| {
         let guest = scope.spawn(|| guest(&address, &stop));
         let ends = SetOnDrop(&stop);
+
         // The host of the task dies, after the first blocks were copied.
         let begun = cluster.post(2, "/v1/volumes/child/flatten", &json!({})).expect("the task starts");
         let task = begun["id"].to_string();
@@ -85,12 +88,14 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
             let task = tasks.as_array().into_iter().flatten().find(|task| task["id"] == begun["id"]);
             task.is_some_and(|task| task["state"] != "running" || !task["progress"].is_null())
         });
+
         cluster.kill(2);
         cluster.start_host(2);
         // A fast host may have finished before the kill.
         if cluster.try_cli(1, &["task", "wait", &task]).is_err() {
             cluster.run(3, "volume flatten child");
         }
+
         drop(ends);
         guest.join().expect("the guest saw nothing wrong")
     });
@@ -100,6 +105,7 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     let early = [(0..8, 2), (8..16, 0), (16..BLOCKS, 1), (far.clone(), 1)];
     cluster.assert_content(2, "child@early", &early);
     assert_eq!(held_by(&cluster), json!([base_bytes, "child@early"]));
+
     assert!(cluster.run(1, "volume snapshot rm child early --yes").contains("held by clone grandchild"));
     cluster.run(1, "volume flatten grandchild");
     assert_eq!(cluster.json(1, &["bin", "held"])["items"], json!([]));
@@ -110,6 +116,7 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
 
     cluster.assert_content(3, "grandchild", &early);
     cluster.assert_content(3, "child", &[(0..8, 2), (8..16, 0), (16..EXTENT_BLOCKS, 1), (far, 1)]);
+
     let blocks: Vec<_> =
         (EXTENT_BLOCKS..BLOCKS).map(|block| (block, *versions.get(&block).unwrap_or(&1))).collect();
     let runs =

@@ -38,6 +38,7 @@ fn garbage_on_every_port_ends_that_connection_and_nothing_else() {
                 panic!("port {port} refuses")
             };
             let _ = stream.set_write_timeout(Some(Duration::from_secs(2)));
+
             let mut bytes = Vec::new();
             // Every second round starts with a valid protocol prefix, so that the garbage reaches deeper
             // code.
@@ -52,12 +53,14 @@ fn garbage_on_every_port_ends_that_connection_and_nothing_else() {
                 random = next(random);
                 bytes.extend(random.to_le_bytes());
             }
+
             let _ = stream.write_all(&bytes);
             let _ = stream.shutdown(std::net::Shutdown::Write);
             let _ = stream.set_read_timeout(Some(Duration::from_millis(50)));
             let _ = stream.read(&mut [0; 1024]);
         }
     }
+
     (1..=3).for_each(|n| assert!(cluster.is_running(n), "garbage ended host {n}"));
     assert_serves(&cluster, 1);
 }
@@ -75,6 +78,7 @@ fn a_thousand_silent_connections_and_half_logins_stop_nobody_and_cost_little() {
     let cluster = Cluster::with(Options::new(1).without_huge_pages());
     assert_serves(&cluster, 1);
     let before = cluster.usage().1;
+
     let connect = |port: u16| TcpStream::connect((cluster.address(1), port)).expect("the port takes it");
     let others = PORTS.iter().filter(|port| !INITIATOR_PORTS.contains(port));
     let mut strangers: Vec<_> = others.flat_map(|port| (0..SURPLUS).map(|_| connect(*port))).collect();
@@ -88,12 +92,14 @@ fn a_thousand_silent_connections_and_half_logins_stop_nobody_and_cost_little() {
         strangers.push(stream);
     }
     until("the daemon holds them all at once", LIMIT, || open_connections(&cluster) == IDLE_CONNECTIONS);
+
     assert_serves(&cluster, 2);
     // On a busy host, the login timeout may have closed the first ones by now.
     assert_in_time(open_connections(&cluster) >= IDLE_CONNECTIONS, "some were dropped for one that spoke");
     let after = cluster.usage().1;
     println!("{IDLE_CONNECTIONS} connections held: resident {} -> {} KiB", before >> 10, after >> 10);
     assert!(after < before + GROWTH_MAX, "memory grew from {before} to {after}");
+
     drop(strangers);
     assert_serves(&cluster, 3);
 }
@@ -123,19 +129,25 @@ fn a_host_with_the_certificate_of_another_cluster_cannot_join_read_or_write() {
         succeed("cp", &["-r", &other.dir(3).join("identity").to_string_lossy(), &to.to_string_lossy()]);
         kept
     };
+
     let mut cluster = Cluster::start(3);
     assert_serves(&cluster, 1);
+
     cluster.kill(3);
     let identity = cluster.dir(3).join("identity");
     succeed("rm", &["-r", &identity.to_string_lossy()]);
     succeed("cp", &["-r", &foreign.path().join("identity").to_string_lossy(), &identity.to_string_lossy()]);
     cluster.spawn(3);
+
     // With the foreign identity, host 3 cannot rejoin. The other hosts keep serving.
     assert_serves(&cluster, 2);
     until("host 3 is down for the others", LIMIT, || {
         let status = cluster.json(1, &["status"]);
-        status["hosts"].as_array().is_some_and(|n| n.iter().any(|n| n["id"] == 3 && n["state"] == "down"))
+        status["hosts"]
+            .as_array()
+            .is_some_and(|host| host.iter().any(|host| host["id"] == 3 && host["state"] == "down"))
     });
+
     // Check that host 3 is down because its certificate is rejected, and not because its daemon has exited.
     cluster.wait_event("no-connection", "host-3", "does not belong to this cluster");
     assert!(!cluster.is_healthy());

@@ -41,6 +41,7 @@ END
          iscsiadm -m node -o new {target} && iscsiadm -m node {target} --login
          until [ -e /sys/block/sda/device/timeout ]; do sleep 0.1; done"
     ));
+
     // Check the SCSI command timeout that the packaged udev rule sets. Then set it to 2 s: the kernel's
     // default of 30 s, divided by 15 like the test's other timeouts.
     let timeout = guest.run(&format!(
@@ -101,6 +102,7 @@ fn hosts_that_share_a_file_system_survive_a_storage_network_outage() {
             connect(guest, *host);
             join_o2cb(guest, *host);
         }
+
         guests[0].1.run(
             "mkfs.ocfs2 -q -N 2 -b 4K -C 4K -J size=4M --cluster-stack=o2cb --cluster-name=vms /dev/sda 65536",
         );
@@ -110,6 +112,7 @@ fn hosts_that_share_a_file_system_survive_a_storage_network_outage() {
             guest.run("mount.ocfs2 /dev/sda /mnt && sleep 5");
             guest.run(WRITE);
         }
+
         for (host, guest) in &mut guests {
             until(&format!("host {host} writes"), LIMIT, || written(guest) > 10);
         }
@@ -133,6 +136,7 @@ fn hosts_that_share_a_file_system_survive_a_storage_network_outage() {
             assert!(failed.is_empty(), "host {host}'s kernel gave up: {failed}");
             guest.run("touch /stop; until [ -e /stopped ]; do sleep 0.1; done");
         }
+
         let counts = [1, 2].map(|host| written(&mut guests[host - 1].1));
         for (host, count) in [(1, counts[0]), (2, counts[1])] {
             let (_, other) = &mut guests[2 - host];
@@ -144,6 +148,7 @@ fn hosts_that_share_a_file_system_survive_a_storage_network_outage() {
                 "what host {host} wrote, read on the other"
             );
         }
+
         assert_eq!(pids, (1..=3).map(|n| cluster.pid(n)).collect::<Vec<_>>(), "a daemon ended");
         cluster.wait_healthy();
         cluster.assert_copies_equal();

@@ -44,11 +44,13 @@ fn qemu_io_patterns_written_over_nbd_read_over_iscsi_and_the_other_way_round() {
     for host in 1..=3 {
         let mut nbd = QemuIo::open(&cluster.nbd(host));
         let mut iscsi = QemuIo::open(&cluster.iscsi(host % 3 + 1));
+
         // Test whole blocks, a sector within a block, and a range that crosses block and extent boundaries.
         for (pattern, range) in [("0x11", "0 64k"), ("0x22", "70144 512"), ("0x33", "1045504 6656")] {
             nbd.run(&format!("write -P {pattern} {range}"), LIMIT).expect("NBD writes");
             iscsi.run(&format!("read -P {pattern} {range}"), LIMIT).expect("iSCSI reads what NBD wrote");
         }
+
         iscsi.run("write -P 0x44 2M 1M", LIMIT).expect("iSCSI writes");
         nbd.run("read -P 0x44 2M 1M", LIMIT).expect("NBD reads what iSCSI wrote");
         nbd.run("write -z 2M 512k", LIMIT).expect("NBD writes zeroes");
@@ -56,6 +58,7 @@ fn qemu_io_patterns_written_over_nbd_read_over_iscsi_and_the_other_way_round() {
         iscsi.run("discard 2560k 512k", LIMIT).expect("iSCSI discards");
         nbd.run("read -P 0 2560k 512k", LIMIT).expect("what was discarded reads as zeroes");
         drop((nbd, iscsi));
+
         for image in [cluster.nbd(host), cluster.iscsi(host)] {
             succeed(
                 "qemu-io",

@@ -137,23 +137,27 @@ fn an_aborted_write_does_not_land_after_the_abort_is_confirmed() {
         let cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
         let mut first = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
         first.write(0, &content(0, 1)).expect("a write before");
+
         let owner = cluster.owner(0);
         let host = owner % 3 + 1;
         let other = (owner + 1) % 3 + 1;
         let mut session = log_in(&cluster, host, ISID);
         let mut path = log_in(&cluster, other, ISID + 1);
         session.write(0, &content(0, 2), LIMIT).expect("a write before");
+
         cluster.namespaces().cut(host, &[owner], Cut::All);
         let task = session.begin_write(0, &content(0, 3)).expect("the socket takes the write");
         let aborted = session.abort(task, SHORT_WAIT);
         if aborted.is_ok() {
             path.write(0, &content(0, 4), LIMIT).expect("a write over the other path");
         }
+
         cluster.namespaces().heal(host);
         if aborted.is_err() {
             session.abort(task, LIMIT).expect("it is aborted once it is known what became of it");
             path.write(0, &content(0, 4), LIMIT).expect("a write over the other path");
         }
+
         assert_stays(&cluster, other, 4);
     });
 }
@@ -215,8 +219,9 @@ fn an_initiator_that_changes_hosts_all_the_time_disturbs_nobody() {
     let (cluster, host, other) = start();
     let mut clients =
         [host, other].map(|n| Client::connect(cluster.address(n), VOLUME, LIMIT).expect("the export opens"));
+
     let logins = 3 * MAX_FENCED_SESSIONS as u64;
-    let mut again = 0;
+    let mut retries = 0;
     let mut open = None;
     for n in 1..=logins {
         let session = loop {
@@ -225,12 +230,13 @@ fn an_initiator_that_changes_hosts_all_the_time_disturbs_nobody() {
                 Ok(()) => break session,
                 // The write fails if the gateway started a new incarnation while it was registering this
                 // session. Log in again, up to `MAX_LOGIN_RETRIES` times in the whole test.
-                Err(error) if again == MAX_LOGIN_RETRIES => {
+                Err(error) if retries == MAX_LOGIN_RETRIES => {
                     panic!("one more login had to be repeated: {error}")
                 }
-                Err(_) => again += 1,
+                Err(_) => retries += 1,
             }
         };
+
         for (block, client) in (1..).zip(&mut clients) {
             client.write(block * BLOCK as u64, &content(block, n)).expect("a write of another client");
         }
@@ -239,6 +245,7 @@ fn an_initiator_that_changes_hosts_all_the_time_disturbs_nobody() {
         open = Some(session);
     }
     drop(open);
+
     for (block, version) in [(0, logins + 1), (1, logins), (2, logins)] {
         let data = clients[0].read(block * BLOCK as u64, BLOCK).expect("a read");
         assert_version(block, &data, version);

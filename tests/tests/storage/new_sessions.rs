@@ -51,24 +51,29 @@ fn a_volume_can_be_used_over_a_host_that_has_not_heard_of_it() {
 fn idle_initiators_do_not_exhaust_the_file_descriptors() {
     let mut cluster = Cluster::start(1);
     cluster.kill(1);
+
     let mut limited = Command::new("sh");
     limited.args(["-c", "ulimit -n $0; exec \"$@\"", FILES]).arg(binary()).args(["host", "run", "--dir"]);
     limited.arg(cluster.dir(1));
     let daemon = ChildGuard::spawn_quiet(&mut limited);
     until("the host serves", LIMIT, || Client::connect(cluster.address(1), VOLUME, LIMIT).is_ok());
+
     let files: usize = FILES.parse().expect("a number");
     let crowd: Vec<Client> =
         (0..files).map_while(|_| Client::connect(cluster.address(1), VOLUME, LIMIT).ok()).collect();
     println!("{} initiators with {FILES} files", crowd.len());
+
     until("the host says that it does well", LIMIT, || cluster.json(1, &["status"])["health"] == "healthy");
     until("an event tells of it", LIMIT, || {
         let events = cluster.json(1, &["events", "--last", "1000"]).to_string();
         events.contains("connection-refused") && events.contains("too many initiators are connected")
     });
     assert!(crowd.len() > files / 8, "{} are served", crowd.len());
+
     // The sockets of VMs and helpers share the reserved connections.
     let reserved = format!("nbd+unix:///{VOLUME}?socket={}/vms/disks/nbd.sock", cluster.dir(1).display());
     holdfast_tests::command::succeed("qemu-img", &["info", &reserved]);
+
     drop(crowd);
     until("others are let in again", LIMIT, || Client::connect(cluster.address(1), VOLUME, LIMIT).is_ok());
     drop(daemon);
@@ -91,19 +96,23 @@ fn a_volume_is_not_deleted_while_a_host_that_may_have_clients_is_silent_or_down(
     let mut cluster = Cluster::start(3);
     let asked = cluster.leader();
     let silent = asked % 3 + 1;
+
     let assert_refused = |cluster: &Cluster, why: &str| {
         let Err(said) = cluster.try_cli(asked, &["volume", "rm", VOLUME, "--yes"]) else {
             fail_run("a volume was deleted under its client");
         };
         assert!(said.contains(why) && said.contains("--force"), "{said}");
     };
+
     let mut client = Client::connect(cluster.address(silent), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &[1; 4096]).expect("a write");
+
     cluster.signal(silent, Signal::Stop);
     let why = format!("host-{silent} does not answer");
     assert_refused(&cluster, &why);
     cluster.wait_down(asked, silent);
     assert_refused(&cluster, &why);
+
     cluster.signal(silent, Signal::Cont);
     client.write(0, &[2; 4096]).expect("the client continues");
     drop(client);
@@ -114,6 +123,7 @@ fn a_volume_is_not_deleted_while_a_host_that_may_have_clients_is_silent_or_down(
     let target = format!("iqn.2026-11.io.holdfast:{VOLUME}");
     let mut session = Session::login_as(&portal, &target, 1).expect("the login succeeds");
     session.write(0, &[3; 4096], LIMIT).expect("a write");
+
     cluster.kill(silent);
     cluster.start_host(silent);
     cluster.wait_healthy();

@@ -20,6 +20,7 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
         let said = cluster.refused(1, &Vec::from_iter(line.split(' ')));
         assert!(said.contains(reason), "{line}: {said}");
     };
+
     assert_eq!(cluster.json(2, &["pool", "create", "fast"])["disks"], 0);
     assert_refused(&format!("disk add {folder}/fast.img:1G"), "several pools");
     cluster.run(1, &format!("disk add {folder}/fast.img:1G --pool fast"));
@@ -32,6 +33,7 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
     let data = pattern::run(0, 256, 1);
     create("volume create db --size 8M");
     open("db").write(0, &data).expect("a write");
+
     cluster.run(1, &format!("backup target add {folder}/repository"));
     cluster.run(1, "backup create db");
     cluster.run(1, "backup restore db --as restored");
@@ -41,11 +43,13 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
             .all(|name| cluster.run(1, &format!("events --volume {name}")).contains("succeeded"))
     });
     assert!(open("restored").read(0, data.len()).expect("a read") == data);
+
     std::fs::write(format!("{folder}/raw.img"), &data).expect("the folder can be written");
     assert_refused(&format!("image add base {folder}/raw.img --pool fast"), "disk add --pool fast");
     create(&format!("image add base {folder}/raw.img"));
     create("vm create base web --memory 128M");
     cluster.run(1, "vm disk add web --size 8M");
+
     let domain = format!(
         "<domain type='kvm'><name>old</name><memory unit='MiB'>128</memory><vcpu>1</vcpu><devices>
         <disk type='file' device='disk'><driver type='raw'/><source file='{folder}/raw.img'/>
@@ -53,6 +57,7 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
     );
     std::fs::write(format!("{folder}/old.xml"), domain).expect("the folder can be written");
     create(&format!("vm import {folder}/old.xml"));
+
     assert_eq!(cluster.json(1, &["pool", "ls"])[0]["volumes"], 1, "the default pool has no new volume");
     let disk = in_pool(&cluster, "disk").remove(0);
     assert_eq!(disk["copies"], in_pool(&cluster, "volume").len());
@@ -70,12 +75,14 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
     assert_refused("pool rm fast", "still holds volume 'db~");
     cluster.run(1, "bin rm db --yes");
     assert_refused("pool rm fast", "still has disk");
+
     let disk = disk["id"].as_str().expect("a disk has an ID");
     cluster.run(1, &format!("disk evacuate {disk}"));
     cluster.run(1, &format!("disk rm {disk}"));
     cluster.run(1, "pool rebalance fast --pause");
     cluster.run(1, "pool rm fast");
     until("the other host has dropped the pool", LIMIT, || cluster.json(2, &["pool", "ls"])[1].is_null());
+
     assert_ne!(
         cluster.json(2, &["pool", "create", "fast"])["balance"],
         "paused",

@@ -60,6 +60,7 @@ fn lost_by_power_cuts(backend: &str, cuts: RangeInclusive<u64>, lies: bool) -> O
     options.environment = vec![("HOLDFAST_IO".to_owned(), backend.to_owned())];
     options.environment.extend(lies.then(|| preload::build_library("flush", powered.folder())));
     let mut cluster = Cluster::with(options);
+
     for seed in cuts {
         // `write_until_all_die` stops the writers before power is restored. If they kept running, they would
         // overwrite lost blocks and hide the loss.
@@ -69,6 +70,7 @@ fn lost_by_power_cuts(backend: &str, cuts: RangeInclusive<u64>, lies: bool) -> O
             powered.cut_power(seed, || (1..=3).for_each(|n| cluster.signal(n, Signal::Stop)));
             cluster.kill_all();
         });
+
         powered.power_on();
         (1..=3).for_each(|n| cluster.spawn(n));
         (1..=3).for_each(|n| cluster.wait_responsive(n));
@@ -76,10 +78,12 @@ fn lost_by_power_cuts(backend: &str, cuts: RangeInclusive<u64>, lies: bool) -> O
             let refused = cluster.events("disk-refused").first().map(ToString::to_string);
             (refused.is_some() || cluster.is_healthy()).then_some(refused)
         });
+
         let lost = refused.or_else(|| reports.iter().find_map(|r| r.find_lost(cluster.address(1))));
         if lost.is_some() {
             return lost;
         }
+
         cluster.assert_copies_equal();
         wipe(&cluster);
     }

@@ -26,10 +26,12 @@ fn a_read_waits_for_a_write_quorum_although_the_lease_is_fresh() {
     }
     (1..=3).for_each(|n| cluster.wait_responsive(n));
     cluster.wait_healthy();
+
     let owner = cluster.owner(0);
     let mut client = Client::connect(cluster.address(owner), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &content(0, 1)).expect("a write");
     assert_eq!(client.read(0, BLOCK).expect("a read"), content(0, 1));
+
     let others: Vec<usize> = (1..=3).filter(|n| *n != owner).collect();
     others.iter().for_each(|n| cluster.signal(*n, Signal::Stop));
     let (answer, answered) = mpsc::channel();
@@ -38,6 +40,7 @@ fn a_read_waits_for_a_write_quorum_although_the_lease_is_fresh() {
         answered.recv_timeout(MIN_BLOCKED).is_err(),
         "answered within {MIN_BLOCKED:?}, with both others frozen"
     );
+
     others.iter().for_each(|n| cluster.signal(*n, Signal::Cont));
     let read = answered.recv().expect("the reader gets an answer or times out");
     assert_eq!(read.expect("a read"), content(0, 1));

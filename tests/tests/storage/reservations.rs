@@ -91,10 +91,12 @@ fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster
     let cli = |line: &str| cluster.run(1, line);
     let refused = |line: &str| cluster.refused(1, &Vec::from_iter(line.split(' ')));
     let shown = |volume| cluster.json(1, &["volume", "show", volume])["reservations"].take();
+
     cli("volume create shared --size 4M");
     until("the VM is created", LIMIT, || {
         cluster.try_cli(1, &["vm", "create", "web", "--disk", "64M", "--memory", "128M"]).is_ok()
     });
+
     let (mut survivor, mut victim) = members(cluster, "shared", [1, 2]);
     let listed = shown("shared");
     assert_eq!(listed["kind"], "write-exclusive-registrants-only");
@@ -108,6 +110,7 @@ fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster
         "test:a preempted iqn.2026-11.test:b (key 0xb) on volume shared",
         "",
     );
+
     let why = cli("why shared");
     assert!(why.contains("test:a preempted iqn.2026-11.test:b"), "{why}");
     let text = cli("volume show shared");
@@ -120,6 +123,7 @@ fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster
     cli("volume clone shared@held free");
     assert!(shown("free").is_null());
     assert_reads(&mut Member::log_in(cluster, 1, "free", VICTIM), 1);
+
     for line in [
         "volume rm shared",
         "volume rm shared --now",
@@ -136,6 +140,7 @@ fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster
     victim.test_unit_ready();
     assert_eq!(victim.write(0, 2), Conflict);
     assert_eq!(victim.keys(), [SURVIVOR], "a report needs no right to read");
+
     cli("volume unreserve shared --yes");
     assert!(shown("shared").is_null());
     assert_eq!((survivor.test_unit_ready(), victim.write(0, 2)), (Attention(0x2a03), Good));
@@ -147,6 +152,7 @@ fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster
     assert_eq!(shown("shared")["kind"], "legacy");
     cli("volume unreserve shared --yes");
     assert_eq!(survivor.write(0, 3), Good);
+
     drop((survivor, victim));
     for object in ["vm rm web", "volume rm free", "volume rm shared"] {
         cli(&format!("{object} --now --force --yes"));
@@ -161,6 +167,7 @@ fn a_frozen_gateway_lets_no_write_of_the_victim_land(cluster: &mut Cluster) {
         let frozen = owner % 3 + 1;
         let other = (owner + 1) % 3 + 1;
         let (mut survivor, mut victim) = members(cluster, VOLUME, [other, frozen]);
+
         if is_accepted {
             // The owner dies with the write in its socket, so the gateway will want to send it again.
             [other, owner].into_iter().for_each(|host| cluster.signal(host, Signal::Stop));
@@ -176,15 +183,18 @@ fn a_frozen_gateway_lets_no_write_of_the_victim_land(cluster: &mut Cluster) {
             cluster.signal(frozen, Signal::Stop);
             victim.begin_write(0, 2);
         }
+
         survivor.change(&[PreemptAndAbort(VICTIM, SHARED)]);
         assert_eq!(survivor.write(0, 3), Good);
         if is_accepted {
             survivor.change(&[Clear]);
         }
+
         cluster.signal(frozen, Signal::Cont);
         let status = victim.status();
         assert!(matches!(status, Conflict | Other(TASK_ABORTED, _)), "{status:x?}");
         cluster.wait_healthy();
+
         // The fence agents expect one unit attention at most.
         victim.test_unit_ready();
         assert_eq!(victim.write(1, 1), if is_accepted { Good } else { Conflict });

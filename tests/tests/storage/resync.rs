@@ -42,20 +42,24 @@ fn resync_after_missing(cluster: &mut Cluster, write: impl Fn(&str)) -> u64 {
     let fill = ["--name=fill", "--ioengine=nbd", "--rw=write", "--bs=1M", "--iodepth=4", FILLED];
     succeed("fio", &[&fill[..], &[uri.as_str()]].concat());
     cluster.wait_healthy();
+
     cluster.kill(away);
     write(&uri);
     let before = copied(cluster);
     cluster.start_host(away);
+
     // Keep writing until the resync reports completion.
     let mut plan = WritePlan::through(cluster, owner);
     plan.first = (512 << 20) / BLOCK as u64;
     let writer = Writer::start(plan);
     until("the resync is done", RESYNC, || copied(cluster) > before);
     cluster.wait_healthy_for(RESYNC);
+
     writer.wait_more(100, LIMIT);
     let report = writer.stop();
     report.assert_intact(cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
+
     let bytes = copied(cluster).saturating_sub(before);
     // A busy host can interrupt a resync. The next one continues it, and reports only its own bytes.
     holdfast_tests::wait::assert_in_time(
@@ -110,6 +114,7 @@ fn a_replica_whose_log_overlaps_the_owners_gets_records_and_no_image() {
     let owner = cluster.owner(0);
     let away = owner % 3 + 1;
     let named = format!("resync of the copy on host-{away}");
+
     // First case: a short outage. The copy stays in the in-sync set and receives the records that it missed,
     // so no resync may be logged.
     let writer = Writer::start(WritePlan::through(&cluster, owner));
@@ -120,6 +125,7 @@ fn a_replica_whose_log_overlaps_the_owners_gets_records_and_no_image() {
     cluster.wait_healthy();
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     assert_in_time(cluster.replication_events(&named).is_empty(), "the outage was too short for a resync");
+
     // Second case: an outage long enough for the copy to leave the in-sync set. The owner's journal still has
     // the missed records, so the resync must copy no extents.
     cluster.kill(away);
@@ -127,6 +133,7 @@ fn a_replica_whose_log_overlaps_the_owners_gets_records_and_no_image() {
     until("it left the set", LIMIT, || {
         !cluster.replication_events(&format!("copy on host-{away} leaves the set")).is_empty()
     });
+
     let mut plan = WritePlan::through(&cluster, owner);
     plan.first = FAR + 64;
     let writer = Writer::start(plan);
@@ -136,6 +143,7 @@ fn a_replica_whose_log_overlaps_the_owners_gets_records_and_no_image() {
     cluster.wait_healthy();
     writer.wait_more(100, LIMIT);
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
+
     let said = cluster.replication_events(&named);
     println!("{}", said.join("; "));
     // A resync logs one event at its start and one at its end. Both must show that no extent was copied.
@@ -177,17 +185,20 @@ fn an_older_page_whose_checksum_matches_is_noticed_and_repaired() {
     let mut cluster = Cluster::start(3);
     let host = 3;
     let block = 5;
+
     // The old image must have a page for each extent. Otherwise the start would notice that one is missing.
     let mut client = cluster.open(1, VOLUME);
     for block in (FAR..FAR + ROUND_BLOCKS).step_by(256) {
         client.write(block * BLOCK as u64, &content(block, 1)).expect("the write ends well");
     }
     drop(client);
+
     write_blocks(&cluster, host, 0..32, 1);
     cluster.stop_host(host);
     let before = DiskImage::open(cluster.disk(host)).snapshot();
     cluster.start_host(host);
     cluster.wait_healthy();
+
     write_blocks(&cluster, host, block..block + 1, 2);
     // Write enough to wrap the journal around, so that it no longer holds version 2 of the block. Otherwise
     // journal replay would repair the stale block that the test plants below.
@@ -198,10 +209,12 @@ fn an_older_page_whose_checksum_matches_is_noticed_and_repaired() {
     drop(client);
     write_blocks(&cluster, host, FAR..FAR + 1, 2);
     cluster.stop_host(host);
+
     // Restore the extent's old data and metadata. All checksums are valid, but the content is stale.
     DiskImage::open(cluster.disk(host)).restore_data_area(&before);
     cluster.start_host(host);
     cluster.wait_healthy();
+
     assert_eq!(cluster.full_check()["findings"], serde_json::json!([]));
     cluster.wait_event("store", "is damaged or outdated (extent 0", "");
     cluster.wait_healthy();
@@ -231,10 +244,12 @@ fn a_check_waits_for_a_returning_copy_and_names_an_absent_one() {
     let mut cluster = Cluster::start(3);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     (0..16).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
+
     let away = cluster.owner(0) % 3 + 1;
     let asked = away % 3 + 1;
     cluster.kill(away);
     cluster.wait_down(asked, away);
+
     let skipped = cluster.check()["skipped"].clone();
     let named = format!("host-{away} ");
     let said =
@@ -246,10 +261,12 @@ fn a_check_waits_for_a_returning_copy_and_names_an_absent_one() {
             || matches!(said[..], [one] if one.starts_with(&named) && one.ends_with("start its daemon and check again")),
         "{said:?}"
     );
+
     cluster.spawn(away);
     until("it is up again", LIMIT, || {
         cluster.json(asked, &["host", "show", &away.to_string()])["state"] == "up"
     });
+
     // Run the check at once, when the restarted host may not yet have opened its disk or reconnected to the
     // owner. The check must wait for that host's copy and not skip it.
     let report = cluster.check();

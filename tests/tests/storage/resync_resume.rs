@@ -38,26 +38,31 @@ fn a_resync_that_was_interrupted_continues_from_what_is_there() {
     let mut cluster = cluster();
     let owner = cluster.owner(0);
     let away = owner % 3 + 1;
+
     cluster.kill(away);
     let uri = format!("--uri={}", cluster.nbd(owner));
     let size = format!("--size={MISSED}M");
     let job = ["--name=missed", "--ioengine=nbd", "--rw=write", "--bs=1M", "--iodepth=4", &size, &uri];
     succeed("fio", &job);
+
     cluster.start_host(away);
     let (first, _) = wait_resync_progress(&cluster, away, MISSED / 4);
     cluster.kill(away);
     cluster.start_host(away);
     let (second, total) = wait_resync_progress(&cluster, away, MISSED / 2);
+
     cluster.kill(owner);
     let named = format!("resync of the copy on host-{away} done");
     let said = wait_for("the resync ends under another owner", LIMIT, || {
         cluster.replication_events(&named).into_iter().next()
     });
+
     let bytes = said.split(", ").find_map(|part| part.strip_suffix(" bytes")?.parse::<u64>().ok());
     let bytes = bytes.expect("the event says how many bytes were copied");
     println!("killed at {first} and at {second} of {total} extents; the last attempt copied {bytes} bytes");
     assert!(second > first, "it began anew");
     assert!(bytes <= (total - second + IN_FLIGHT_EXTENTS) * MIB, "{said}");
+
     cluster.start_host(owner);
     cluster.wait_healthy();
     cluster.assert_copies_equal();

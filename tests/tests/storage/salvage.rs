@@ -188,6 +188,7 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
         let length = (2056 << 20) - block * BLOCK as u64;
         json!([{ "volume": VOLUME, "offset": block * BLOCK as u64, "length": length }])
     };
+
     [lost, kept].into_iter().for_each(|first| cluster.fill(VOLUME, first..first + 8, 1));
     cluster.run(1, &format!("backup target add {}/repo", cluster.folder().display()));
     let whole = cluster.json(1, &["backup", "create", VOLUME])["backup"]["id"].take();
@@ -207,6 +208,7 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     assert_eq!(refused_with(&partial), Some(EIO));
     cluster.fill(VOLUME, lost..lost + 2, 2);
     client.trim((lost + 2) * BLOCK as u64, BLOCK as u32).expect("a discard");
+
     let start = ((lost + 3) * BLOCK as u64).to_string();
     let map = succeed(
         "qemu-img",
@@ -223,12 +225,14 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     cluster.run(1, "volume clone demo@after child --copies 1");
     cluster.kill(1);
     cluster.start_host(1);
+
     let mended = [(kept..kept + 8, 1), (lost..lost + 2, 2), (lost + 2..lost + 3, 0)];
     for export in [VOLUME, "demo@after", "child"] {
         cluster.assert_content(1, export, &mended);
         assert_unreadable(&cluster, export, lost + 3);
     }
     assert_unreadable(&cluster, "demo@before", lost);
+
     assert_eq!(cluster.json(1, &["volume", "losses", VOLUME])["lost"], lost_from(lost + 3));
     assert!(cluster.run(1, "volume show demo").contains("some blocks are lost"));
     cluster.run(1, "volume check demo");

@@ -18,7 +18,7 @@ fn time_a_pass(cluster: &Cluster) -> Duration {
     let passes = || cluster.metric(1, "holdfast_scrubbed_segments_total");
     let mut start = Instant::now();
     let mut first = None;
-    // The next pass begins after the last look that still shows the first count.
+    // Set `start` to the last poll that still shows the first count. The next pass begins after that poll.
     until("a pass ends", LIMIT, || {
         let now = Instant::now();
         let count = passes();
@@ -38,8 +38,8 @@ fn the_scrub_keeps_its_rate_limit_and_warns_when_that_is_too_slow_for_its_period
     for offset in (0..EXTENTS).map(|extent| extent * MIB) {
         client.write(offset, &content(offset / BLOCK as u64, 1)).expect("a write");
     }
-    // A busy host only makes a pass longer. A pass may rightly be faster if it begins just as it becomes
-    // overdue, so a second one is measured then.
+    // A busy host only makes a pass longer. A pass may exceed the rate limit if it begins just as it becomes overdue, so
+    // the test then measures a second pass.
     let least = Duration::from_secs(EXTENTS / EXTENTS_PER_SECOND);
     let is_paced = |_| {
         let took = time_a_pass(&cluster);

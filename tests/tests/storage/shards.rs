@@ -36,6 +36,7 @@ fn a_paused_shard_stops_only_its_own_volumes() {
     let paused = StoppedThread::named(cluster.pid(2), "data-1");
     let began = Instant::now();
     let cookie = waiting.send(Command::Write, 0, BLOCK as u32, &new).expect("the request is sent");
+
     let login =
         |host| Client::connect(cluster.address(host), "running", LIMIT).expect("the first login works");
     login(2).write(0, &new).expect("a write beside the paused shard");
@@ -56,6 +57,7 @@ fn a_volume_across_shards_and_its_clone_survive_a_kill_and_another_number_of_sha
     let mut cluster = Cluster::with(Options { shards: vec![2, 3, 2], ..Options::new(3) });
     (1..=3).for_each(|host| add_disk(&cluster, host, "default"));
     cluster.cli(1, &["volume", "resize", VOLUME, "--size", "4G"]);
+
     let content = |segment: u64| pattern::run(segment, 64, 1);
     let mut client = cluster.open(1, VOLUME);
     (0..4).for_each(|segment| client.write(segment << 30, &content(segment)).expect("a write"));
@@ -65,12 +67,14 @@ fn a_volume_across_shards_and_its_clone_survive_a_kill_and_another_number_of_sha
     let [(_, nbd), (_, iscsi), (_, third)] = Writer::through_each(&cluster);
     third.wait_more(100, LIMIT);
     let before = third.stop();
+
     cluster.kill(3);
     iscsi.wait_more(100, LIMIT);
     cluster.set_shards(3, 4);
     cluster.start_host(3);
     cluster.wait_healthy();
     nbd.wait_more(100, LIMIT);
+
     [before, nbd.stop(), iscsi.stop()].iter().for_each(|report| report.assert_intact(&cluster, &[3]));
     for host in 1..=3 {
         let mut clone = cluster.open(host, "clone");
@@ -89,7 +93,7 @@ fn host_with_two_shards() -> Cluster {
     Cluster::with(Options { shards: vec![2], volume: "64M".into(), ..Options::new(1) })
 }
 
-/// A VM's snapshot relies on this, if its disks belong to different shards (replication.md N2).
+/// The snapshot of a VM relies on this behaviour if the VM's disks belong to different shards (replication.md N2).
 #[test]
 fn a_late_shard_handles_a_request_under_the_map_from_before_the_request() {
     let cluster = host_with_two_shards();

@@ -26,19 +26,23 @@ fn hang_under_writes(victim: usize, powered: &FaultyDisks, cluster: &Cluster, ro
     let writers = Writer::through_each(cluster);
     let wait_more = |count| Writer::wait_each(&writers, count);
     wait_more(500);
+
     let moment = Instant::now();
     let hung = powered.hang(victim);
     until("every host names the disk", LIMIT, || is_reported(cluster, victim));
     println!("every host named the disk after {:.1?}", moment.elapsed());
+
     let disks = cluster.json(victim, &["disk", "ls"]);
     let states: Vec<_> =
         disks.as_array().expect("a list").iter().map(|d| (&d["host"], &d["state"])).collect();
     for (host, state) in &states {
         assert_in_time((*state == "silent") == (**host == victim), format!("only one is silent: {states:?}"));
     }
+
     wait_more(500);
     cluster.wait_behind(victim);
     assert_ne!(cluster.owner(0), victim, "its copy is not to be read from");
+
     drop(hung);
     cluster.wait_healthy();
     wait_more(300);
@@ -47,6 +51,7 @@ fn hang_under_writes(victim: usize, powered: &FaultyDisks, cluster: &Cluster, ro
             cluster.json(victim, &["status"])["problems"] == serde_json::json!([])
         });
     });
+
     for (through, report) in writers.map(|(through, writer)| (through, writer.stop())) {
         let stall = report.longest_wait_since(moment);
         record_measurement(
@@ -56,6 +61,7 @@ fn hang_under_writes(victim: usize, powered: &FaultyDisks, cluster: &Cluster, ro
         );
         report.assert_intact(cluster, &[1, 2, 3]);
     }
+
     cluster.wait_event("disk-silent", "does not answer", "kernel log");
     assert_in_time(cluster.events("disk-responding").len() == 1, "only one disk was silent, once");
     cluster.assert_copies_equal();
@@ -111,10 +117,12 @@ fn a_host_that_starts_with_a_hung_disk_serves_from_remote_copies() {
     let victim = cluster.owner(0);
     let writer = Writer::start(WritePlan::through(&cluster, victim % 3 + 1));
     writer.wait_more(200, LIMIT);
+
     cluster.kill(victim);
     let hung = powered.hang(victim);
     let moment = Instant::now();
     cluster.start_host(victim);
+
     let mut plan = WritePlan::through(&cluster, victim);
     plan.first = 1 << 15;
     let own = Writer::start(plan);
@@ -125,9 +133,11 @@ fn a_host_that_starts_with_a_hung_disk_serves_from_remote_copies() {
         waited,
         START_GOAL,
     );
+
     until("every host names the disk", LIMIT, || is_reported(&cluster, victim));
     assert_eq!(cluster.metric(victim, "holdfast_disks_silent"), 1.0);
     writer.wait_more(200, LIMIT);
+
     drop(hung);
     cluster.wait_healthy();
     for writer in [own, writer] {

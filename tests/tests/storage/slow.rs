@@ -30,18 +30,21 @@ fn while_an_owners_disk_is_slow_other_hosts_serve() {
     let writers = Writer::through_each(&cluster);
     let wait_more = |count| Writer::wait_each(&writers, count);
     wait_more(500);
+
     let moment = Instant::now();
     powered.slow_down(victim, ADDED_LATENCY);
     until("every host names the disk", LIMIT, || is_reported(&cluster, victim));
     let named = moment.elapsed();
     until("another host owns the segment", LIMIT, || cluster.owner(0) != victim);
     let moved = moment.elapsed();
+
     let begun = Instant::now();
-    let before = writers.each_ref().map(|(_, w)| w.done());
+    let before = writers.each_ref().map(|(_, writer)| writer.done());
     wait_more(MEASURED_REQUESTS);
     let ended = Instant::now();
-    let done = writers.each_ref().map(|(_, w)| w.done());
+    let done = writers.each_ref().map(|(_, writer)| writer.done());
     let answered = done.iter().zip(before).map(|(after, before)| after - before).sum::<u64>();
+
     let disks = cluster.json(victim % 3 + 1, &["disk", "ls"]);
     for disk in disks.as_array().expect("a list") {
         let is_victims = disk["host"] == victim;
@@ -51,6 +54,7 @@ fn while_an_owners_disk_is_slow_other_hosts_serve() {
     assert_in_time(status["health"] == "degraded", format!("{status:#}"));
     cluster.wait_diagnosed(victim, &[&format!("of host-{victim} is slow")]);
     assert_in_time(cluster.metric(victim, "holdfast_disks_slow") == 1.0, "the disk is slow, not silent");
+
     powered.slow_down(victim, Duration::ZERO);
     Writer::calmly(&writers, || {
         until("nobody complains any more", LIMIT, || {
@@ -59,6 +63,7 @@ fn while_an_owners_disk_is_slow_other_hosts_serve() {
     });
     cluster.wait_healthy();
     wait_more(300);
+
     record_measurement("every host names a slow disk after", named, DETECTION_GOAL);
     println!("another host owned after {moved:.1?}");
     for (through, report) in writers.map(|(through, writer)| (through, writer.stop())) {
@@ -78,6 +83,7 @@ fn while_an_owners_disk_is_slow_other_hosts_serve() {
         );
         report.assert_intact(&cluster, &[1, 2, 3]);
     }
+
     println!(
         "{:.0} requests a second were answered while the disk was slow",
         answered as f64 / ended.duration_since(begun).as_secs_f64()
@@ -98,6 +104,7 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
     let asked = victim % 3 + 1;
     let pid = cluster.pid(victim);
     flushes.slow_down(pid, ADDED_LATENCY);
+
     let change = || {
         let moment = Instant::now();
         // Tolerate a failed command, because there is briefly no leader while leadership moves.
@@ -106,6 +113,7 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
         let _ = cluster.try_cli(asked, &["volume", "rm", "other", "--yes", "--now"]);
         (made.is_ok(), took)
     };
+
     let mut changes = 0;
     let moment = Instant::now();
     let mut longest = Duration::ZERO;
@@ -119,9 +127,11 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
          the longest {longest:.3?}",
         moment.elapsed()
     );
+
     let line = format!("host-{victim} is slow to write its control plane state");
     until("every host names it", LIMIT, || cluster.all_report_problem(&line));
     cluster.wait_diagnosed(asked, &[&line]);
+
     let mut times: Vec<Duration> = (0..9).map(|_| change()).filter(|c| c.0).map(|c| c.1).collect();
     times.sort_unstable();
     assert_in_time(times.len() > 5, format!("changes fail: {times:?}"));
@@ -131,6 +141,7 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
         ADDED_LATENCY,
     );
     assert_in_time(cluster.leader() != victim, "the slow host won another election");
+
     flushes.restore(pid);
     until("nobody complains any more", LIMIT, || {
         cluster.json(asked, &["status"])["problems"] == serde_json::json!([])
@@ -148,17 +159,21 @@ fn a_large_trim_under_a_snapshot_waits_instead_of_other_volumes() {
     let mebibyte = vec![7; 1 << 20];
     (0..TRIMMED).step_by(1 << 20).for_each(|offset| client.write(offset.into(), &mebibyte).expect("a write"));
     cluster.run(1, "volume snapshot create trimmed before");
+
     let plan = WritePlan { blocks_per_write: 8, pause: Duration::ZERO, ..WritePlan::through(&cluster, 1) };
     let writer = Writer::start(plan);
+
     powered.slow_down(1, Duration::from_millis(20));
     let began = Instant::now();
     client.trim(0, TRIMMED).expect("a discard");
     let trimming = began.elapsed();
-    // These writes fill the ring, so the discard must have left it.
+
+    // These writes fill the whole journal ring, so they complete only after the discard has left the journal.
     writer.wait_more((64 << 20) / (8 * 4096), LIMIT);
     let report = writer.stop();
     let what = format!("longest write to another volume beside a trim, which took {trimming:.1?}");
     record_measurement(what, report.longest_wait_since(began), Duration::from_secs(2));
+
     powered.slow_down(1, Duration::ZERO);
     report.assert_intact(&cluster, &[1]);
     assert!(

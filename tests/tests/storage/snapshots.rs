@@ -37,7 +37,7 @@ impl Chain {
         number % 2 * SEGMENT_BLOCKS + number % CHAIN_BLOCKS / 2
     }
 
-    /// Returns the version of each block after `count` writes, by the number of a write modulo [`CHAIN_BLOCKS`].
+    /// Returns the version of each block after `count` writes. The index is the write's number modulo [`CHAIN_BLOCKS`].
     fn state(count: u64) -> Vec<u64> {
         let last = |rest: u64| count.checked_sub(rest).map_or(0, |ahead| count - ahead % CHAIN_BLOCKS);
         (0..CHAIN_BLOCKS).map(last).collect()
@@ -58,6 +58,7 @@ impl Chain {
         let acknowledged = Arc::new(AtomicU64::new(0));
         let stop = Arc::new(AtomicBool::new(false));
         let addresses: Vec<String> = (1..=3).map(|host| cluster.address(host).to_owned()).collect();
+
         let count = acknowledged.clone();
         let ends = stop.clone();
         let thread = std::thread::spawn(move || {
@@ -71,6 +72,7 @@ impl Chain {
                     let offset = block * BLOCK as u64;
                     let written = client.write(offset, &content(block, number));
                     longest = longest.max(began.elapsed());
+
                     match written.and_then(|()| client.read(offset, BLOCK)) {
                         Ok(found) => pattern::assert_version(block, &found, number),
                         Err(error) if is_refusal(&error) => fail_run(format!("write {number}: {error}")),
@@ -82,6 +84,7 @@ impl Chain {
             }
             longest
         });
+
         Chain { acknowledged, stop, thread }
     }
 
@@ -140,15 +143,18 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
         cluster.kill(owner);
         chain.wait_more(100);
         cluster.wait_behind(owner);
+
         for name in [format!("b{round}"), format!("c{round}")] {
             expected.push((format!("demo@{name}"), chain.snapshot(&cluster, other, &name)));
             chain.wait_more(100);
         }
+
         cluster.run(other, &format!("volume snapshot rm demo b{round} --yes"));
         expected.retain(|(export, _)| *export != format!("demo@b{round}"));
         cluster.start_host(owner);
         cluster.wait_healthy();
     }
+
     let count = chain.acknowledged.clone();
     let longest = chain.stop();
     record_measurement("longest write with snapshots and killed owners", longest, Duration::from_secs(5));
@@ -167,13 +173,16 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
         .snapshots(VOLUME)
         .iter()
         .for_each(|name| drop(cluster.run(1, &format!("volume snapshot rm demo {name} --yes"))));
+
     let (clone, state) = expected.iter().rfind(|(export, _)| export.starts_with("child")).expect("a clone");
     assert_eq!(Chain::read(&mut cluster.open(3, clone)), *state, "a clone outlives its origin");
+
     (1..=rounds)
         .for_each(|round| drop(cluster.run(1, &format!("volume rm child{round} --now --yes --force"))));
     until("only the two written extents are allocated", LIMIT, || {
         (1..=3).all(|host| cluster.allocated(host) == 2)
     });
+
     let found = Chain::read(&mut cluster.open(1, VOLUME));
     let count = count.load(SeqCst);
     assert!(found == Chain::state(count) || found == Chain::state(count + 1), "the volume itself is intact");
@@ -183,12 +192,14 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
 fn a_rollback_keeps_the_previous_state_and_sizes_add_up() {
     let cluster = start(Options { volume: "64M".into(), ..Options::new(3) });
     cluster.fill(VOLUME, 0..512, 1);
+
     let too_long =
         cluster.refused(1, &["volume", "snapshot", "create", VOLUME, "--description", &"x".repeat(257)]);
     assert!(too_long.contains("at most 256"), "{too_long}");
     let taken = cluster.json(1, &["volume", "snapshot", "create", VOLUME, "Before update"]);
     assert_eq!(taken["name"], "before-update");
     assert_eq!(taken["description"], "Before update");
+
     cluster.run(1, "volume resize demo --size 2G");
     let far = SEGMENT_BLOCKS..SEGMENT_BLOCKS + 4;
     cluster.fill(VOLUME, 500..600, 2);
@@ -210,6 +221,7 @@ fn a_rollback_keeps_the_previous_state_and_sizes_add_up() {
     let refused =
         cluster.open(1, "demo@before-update").write(0, &content(0, 9)).expect_err("a snapshot is read-only");
     assert!(is_refusal(&refused), "{refused}");
+
     let iscsi = cluster.iscsi(2).replace(":demo", ":demo.before-update");
     succeed(
         "qemu-img",
@@ -237,12 +249,14 @@ fn an_interrupted_rollback_leaves_the_volume_read_only_until_it_is_repeated() {
     cluster.fill(VOLUME, 0..8192, 1);
     cluster.run(1, "volume snapshot create demo good");
     cluster.fill(VOLUME, 0..8192, 2);
+
     let begun =
         cluster.post(2, "/v1/volumes/demo/snapshots/good/rollback", &serde_json::json!({ "force": true }));
     cluster.stop_worker(2, || true);
     assert!(cluster.run(2, "volume ls").contains("rolling back"));
     cluster.cut_power(2);
     cluster.refused(1, &["task", "wait", &begun.expect("the rollback starts")["id"].to_string()]);
+
     cluster.start_host(2);
     until("the problem is shown", LIMIT, || {
         cluster.run(1, "status").contains("rollback of volume demo was interrupted")
@@ -250,11 +264,13 @@ fn an_interrupted_rollback_leaves_the_volume_read_only_until_it_is_repeated() {
     for command in ["volume ls", "volume show demo"] {
         assert!(cluster.run(1, command).contains("read-only (rollback interrupted)"), "{command}");
     }
+
     let refused = cluster.open(1, VOLUME).write(0, &content(0, 9)).expect_err("a mixed volume is read-only");
     assert!(is_refusal(&refused), "{refused}");
     assert!(
         cluster.refused(1, &["volume", "snapshot", "rm", VOLUME, "good", "--yes"]).contains("interrupted")
     );
+
     cluster.run(1, "volume rollback demo good --force");
     assert!(!cluster.run(1, "volume ls").contains("roll"));
     cluster.assert_content(3, VOLUME, &[(0..8192, 1)]);
@@ -267,8 +283,10 @@ fn the_bin_returns_a_volume_with_its_snapshots_and_a_schedule_keeps_the_latest()
     cluster.fill(VOLUME, 0..16, 1);
     cluster.run(1, "volume snapshot create demo mine");
     cluster.fill(VOLUME, 0..8, 2);
+
     assert!(cluster.run(1, "volume rm demo --yes --force").contains("holdfast bin restore"));
     assert!(Client::connect(cluster.address(1), VOLUME, LIMIT).is_err());
+
     cluster.run(1, "volume create demo --size 64M");
     assert!(cluster.refused(1, &["bin", "restore", VOLUME]).contains("choose another name"));
     cluster.run(1, "bin restore demo --as old");
@@ -298,10 +316,12 @@ fn a_pool_that_fills_up_refuses_writes_and_harms_no_snapshot() {
     cluster.run(1, &format!("volume create filler --size {}M", free - 200));
     let uri = format!("--uri={}", cluster.nbd(1).replace(VOLUME, "filler"));
     succeed("fio", &["--name=fill", "--ioengine=nbd", &uri, "--rw=write", "--bs=1M", "--iodepth=4"]);
+
     cluster.run(1, "volume create scratch --size 8M");
     // The volume gets one block in each extent, and each block takes a whole extent.
     (0..8).for_each(|extent| cluster.fill("scratch", extent * EXTENT_BLOCKS..extent * EXTENT_BLOCKS + 1, 1));
     cluster.run(1, "volume rm scratch --yes --force");
+
     let blocks = 48 * EXTENT_BLOCKS;
     let mut client = cluster.open(1, VOLUME);
     let mut writes = (1..)
@@ -318,6 +338,7 @@ fn a_pool_that_fills_up_refuses_writes_and_harms_no_snapshot() {
             Err(error) => panic!("{error}"),
         }
     };
+
     let left = cluster.metric(1, "holdfast_extents_for_new_data");
     assert!(version > 2 && left < 50.0, "write {version} was refused with {left} MiB left");
     until("the alarm lists what could be deleted", LIMIT, || {
@@ -325,13 +346,16 @@ fn a_pool_that_fills_up_refuses_writes_and_harms_no_snapshot() {
         alarms.contains("bin entry scratch (8 MiB)") && alarms.contains("snapshot demo@v1 (48 MiB)")
     });
     assert!(cluster.run(1, "bin ls").contains("scratch"), "nothing is deleted without consent");
+
     cluster.run(1, "pool set default --reclaim-after 5s");
     cluster.wait_event("space-reclaimed", "bin entry scratch was deleted", "");
     cluster.run(2, "volume snapshot create demo full");
     for host in 1..=3 {
-        (1..version).for_each(|v| cluster.assert_content(host, &format!("demo@v{v}"), &[(0..blocks, v)]));
+        (1..version)
+            .for_each(|taken| cluster.assert_content(host, &format!("demo@v{taken}"), &[(0..blocks, taken)]));
         cluster.assert_content(host, "demo@full", &[(0..first, version), (first..blocks, version - 1)]);
     }
+
     cluster.run(1, "volume snapshot rm demo v1 --yes");
     until("writes continue", LIMIT, || client.write(0, &content(0, 99)).is_ok());
     cluster.assert_copies_equal();

@@ -9,7 +9,8 @@ use holdfast_tests::wait::LIMIT;
 const MIB: u64 = 1 << 20;
 /// Extents that each job would write if it were not refused.
 const JOB_EXTENTS: u64 = 24;
-/// Free extents that leave a disk of 1 GiB less than that for jobs, but enough for small ones.
+/// Free extents that the test leaves on a disk of 1 GiB. Jobs can then use fewer than [`JOB_EXTENTS`], but small jobs
+/// still fit.
 const LEFT_EXTENTS: u64 = 52;
 
 /// Writes the first block of each of some extents. A block allocates its whole extent.
@@ -36,6 +37,7 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
     cluster.run(1, &format!("backup target add {}", path("repository")));
     cluster.run(1, "backup create demo");
     touch(&cluster, VOLUME, JOB_EXTENTS, 3);
+
     let write_back =
         || until("all is written back", LIMIT, || cluster.metric(1, "holdfast_dirty_bytes") == 0.0);
     write_back();
@@ -47,6 +49,7 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
         cluster.allocated(1) > 3 * JOB_EXTENTS,
         "the data, its versions and the zeros have their extents"
     );
+
     cluster.run(1, "volume create ballast --size 1G");
     touch(&cluster, "ballast", cluster.metric(1, "holdfast_extents_for_new_data") as u64 - LEFT_EXTENTS, 1);
     until("the free space is reported", LIMIT, || reported_free(&cluster) < (LEFT_EXTENTS + 11) * MIB);
@@ -55,6 +58,7 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
     std::fs::write(path("dense.raw"), &image).expect("a file");
     image[MIB as usize..].fill(0);
     std::fs::write(path("zeros.raw"), &image).expect("a file");
+
     let state = || (cluster.snapshots(VOLUME), cluster.run(1, "volume ls").lines().count());
     let before = state();
     let id = cluster.json(1, &["backup", "ls"])[0]["id"].as_str().expect("an ID").to_owned();
@@ -74,6 +78,7 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
         );
         assert_eq!(state(), before, "{job}");
     }
+
     cluster.assert_content(1, VOLUME, &[(0..1, 3), (1..EXTENT_BLOCKS, 2)]);
     cluster.fill(VOLUME, 0..1, 4);
 
@@ -82,10 +87,12 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
     convert.args(["convert", "-S", "0", "-O", "qcow2", &path("zeros.raw"), &path("zeros.qcow2")]);
     assert!(convert.status().expect("qemu-img runs").success());
     cluster.run(1, &format!("image add preallocated {}", path("zeros.qcow2")));
+
     cluster.run(1, "volume clone wiped flat");
     cluster.run(1, "volume flatten flat");
     let left = cluster.metric(1, "holdfast_extents_for_new_data") as u64;
     assert!(left > LEFT_EXTENTS - JOB_EXTENTS / 2, "the zeros have taken space: {left} extents are left");
+
     cluster.run(1, "volume rollback demo recent --force");
     cluster.assert_content(1, VOLUME, &[(blocks, 2)]);
 
@@ -95,6 +102,7 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
     let request = serde_json::json!({ "force": true });
     let task = cluster.post(1, "/v1/volumes/demo/snapshots/old/rollback", &request).expect("it starts");
     cluster.stop_worker(1, || true);
+
     let mut client = cluster.open(1, "ballast");
     let block = pattern::content(0, 1);
     assert!((0..1024).any(|extent| client.write(extent * MIB, &block).is_err()), "the disk fills up");

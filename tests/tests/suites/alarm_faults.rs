@@ -310,6 +310,7 @@ fn normal_operation_sends_no_notifications() {
     let _writers = Writer::through_each(&cluster);
     cluster.add_image();
     cluster.run_vm("web", &[]);
+
     let mut restarts = 0;
     while restarts == 0 || listener.began.elapsed() < Duration::from_secs(60 * minutes) {
         for host in 1..=3 {
@@ -317,6 +318,7 @@ fn normal_operation_sends_no_notifications() {
             if home == host {
                 cluster.cli(host, &["vm", "migrate", "web"]);
             }
+
             cluster.cli(host, &["host", "stop"]);
             cluster.wait_exit(host);
             // Simulate the duration of a host reboot, which is longer than the grace period before a down
@@ -324,12 +326,14 @@ fn normal_operation_sends_no_notifications() {
             std::thread::sleep(Duration::from_secs(45));
             cluster.start_host(host);
             cluster.wait_healthy();
+
             cluster.cli(host, &["volume", "create", "scratch", "--size", "64M"]);
             cluster.cli(host, &["volume", "check", "scratch"]);
             cluster.cli(host, &["volume", "rm", "scratch", "--yes", "--now"]);
             restarts += 1;
         }
     }
+
     // Wait until all alarms have ended, so that no notification can arrive after the check below.
     until("every alarm is over", NOTIFY_TIMEOUT, || {
         cluster.json(1, &["alarm", "ls"]) == serde_json::json!([])

@@ -125,11 +125,13 @@ fn the_console_keeps_its_rules() {
     let mut cluster = Cluster::start(3);
     let mut browser = Browser::start();
     browser.emulate_screen(1280, 800, false);
+
     let first = link(&cluster, 1);
     let began = Instant::now();
     browser.open(&first);
     browser.wait_text(&["All is well"]);
     record_measurement("rule 11, first view", began.elapsed(), SECOND);
+
     // The other pages load right after the first view. The HTML page does not name their files.
     let first_view = browser.evaluate(
         "performance.getEntries()
@@ -152,12 +154,14 @@ fn the_console_keeps_its_rules() {
     );
     assert_eq!(errors, "");
     cluster.wait_healthy();
+
     open(&mut browser, &cluster, 1, "/volumes");
     browser.wait_text(&["many-0000"]);
     let rows = "[...document.querySelectorAll('tbody tr:not(.gap)')].filter((row) => row.getBoundingClientRect().bottom <= innerHeight).length";
     let rows = browser.evaluate(rows).as_u64().expect("a number");
     assert!(rows >= 25, "rule 2: {rows} lines are to be seen on 1280 x 800");
     println!("figure: rule 2, lines on 1280 x 800: {rows} (25 at least)");
+
     record_measurement(
         "rule 3, ms until a search in 1,000 volumes is answered",
         search(&mut browser, "many-0777"),
@@ -188,6 +192,7 @@ fn the_console_keeps_its_rules() {
     browser.wait_text(&["web", "running"]);
     choose(&mut browser, "web: shut down");
     browser.wait_text(&["The guest of web shuts down"]);
+
     open(&mut browser, &cluster, 1, "/vms/web");
     browser.wait_text(&["running", "image tiny"]);
     choose(&mut browser, "web: stop");
@@ -253,6 +258,7 @@ fn the_console_keeps_its_rules() {
     browser.open(&link(&cluster, here));
     browser.wait_text(&["All is well"]);
     browser.evaluate("window.isFirstPage = true");
+
     let began = Instant::now();
     cluster.kill(leader);
     let name = format!("host-{leader}");
@@ -276,6 +282,7 @@ fn the_console_keeps_its_rules() {
     let began = Instant::now();
     browser.wait_text(&["The control plane has no majority"]);
     record_measurement("rule 12, until it says that there is no majority", began.elapsed(), SECOND * 5);
+
     cluster.signal(third, Signal::Cont);
     cluster.start_host(leader);
     cluster.wait_healthy();

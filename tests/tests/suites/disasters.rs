@@ -58,19 +58,22 @@ impl Fixture<'_> {
         let mut rose_at = harm;
         let mut longest = Duration::ZERO;
         let mut serves_since = None;
+
         until("the machine is in service", LIMIT, || {
             let beat = pulse.latest().expect("it wrote before");
             if beat.count < last.count || beat.generation < last.generation || beat.corrupt_blocks > 0 {
                 fail_run(format!("the guest's disk is not its own: {last:?}, then {beat:?}"));
             }
-            let still = rose_at.elapsed();
+
+            let unchanged_for = rose_at.elapsed();
             if beat.count > last.count {
-                longest = longest.max(still);
+                longest = longest.max(unchanged_for);
                 rose_at = Instant::now();
                 serves_since.get_or_insert(rose_at);
-            } else if still > IN_SERVICE {
+            } else if unchanged_for > IN_SERVICE {
                 serves_since = None;
             }
+
             last = beat;
             serves_since.is_some_and(|since: Instant| since.elapsed() > IN_SERVICE)
         });
@@ -155,26 +158,29 @@ fn disasters() {
 fn run_all(stage: &mut Fixture<'_>) {
     stage.disaster(
         "the daemon is killed, and starts again",
-        |s, home| {
-            s.cluster.kill(home);
-            s.cluster.start_host(home);
+        |fixture, home| {
+            fixture.cluster.kill(home);
+            fixture.cluster.start_host(home);
         },
         |_, _| {},
     );
+
     stage.disaster(
         "the daemon is stopped, and starts again, as for an upgrade",
-        |s, home| {
-            s.cluster.signal(home, Signal::Term);
-            s.cluster.wait_exit(home);
-            s.cluster.start_host(home);
+        |fixture, home| {
+            fixture.cluster.signal(home, Signal::Term);
+            fixture.cluster.wait_exit(home);
+            fixture.cluster.start_host(home);
         },
         |_, _| {},
     );
+
     stage.disaster(
         "the host is cut from two of the others",
-        |s, home| s.cluster.namespaces().cut(home, &others(home)[..2], Cut::All),
-        |s, _| s.heal(),
+        |fixture, home| fixture.cluster.namespaces().cut(home, &others(home)[..2], Cut::All),
+        |fixture, _| fixture.heal(),
     );
+
     let disk_host = 1;
     if stage.home() != disk_host {
         stage.cluster.cli(2, &["vm", "migrate", WATCHED, "--to", "1"]);
@@ -186,54 +192,64 @@ fn run_all(stage: &mut Fixture<'_>) {
         |_, home| drop(hung.replace(Some(powered.hang(home)))),
         |_, _| drop(hung.take()),
     );
-    stage.disaster("QEMU is killed", |s, home| s.cluster.signal_vms(home, Signal::Kill), |_, _| {});
+
+    stage.disaster(
+        "QEMU is killed",
+        |fixture, home| fixture.cluster.signal_vms(home, Signal::Kill),
+        |_, _| {},
+    );
+
     stage.disaster(
         "the host is dead",
-        |s, home| s.cluster.cut_power(home),
-        |s, home| s.cluster.start_host(home),
+        |fixture, home| fixture.cluster.cut_power(home),
+        |fixture, home| fixture.cluster.start_host(home),
     );
+
     let frozen_at = Cell::new(Instant::now());
     stage.disaster(
         "the host stands still for 60 s",
-        |s, home| {
+        |fixture, home| {
             frozen_at.set(Instant::now());
-            s.cluster.signal_vms(home, Signal::Stop);
-            s.cluster.signal(home, Signal::Stop);
+            fixture.cluster.signal_vms(home, Signal::Stop);
+            fixture.cluster.signal(home, Signal::Stop);
         },
-        |s, home| {
+        |fixture, home| {
             sleep(FROZEN_FOR.saturating_sub(frozen_at.get().elapsed()));
-            s.cluster.signal(home, Signal::Cont);
-            s.cluster.signal_vms(home, Signal::Cont);
+            fixture.cluster.signal(home, Signal::Cont);
+            fixture.cluster.signal_vms(home, Signal::Cont);
         },
     );
+
     let cut_at = Cell::new(Instant::now());
     stage.disaster(
         "the host is cut from all others for 30 s",
-        |s, home| {
+        |fixture, home| {
             cut_at.set(Instant::now());
-            s.cluster.namespaces().cut(home, &others(home), Cut::All);
+            fixture.cluster.namespaces().cut(home, &others(home), Cut::All);
         },
-        |s, _| {
+        |fixture, _| {
             sleep(CUT_FOR.saturating_sub(cut_at.get().elapsed()));
-            s.heal();
+            fixture.heal();
         },
     );
+
     stage.disaster(
         "no host reaches another for 30 s",
-        |s, _| {
-            HOSTS.for_each(|host| s.cluster.namespaces().cut(host, &others(host), Cut::All));
+        |fixture, _| {
+            HOSTS.for_each(|host| fixture.cluster.namespaces().cut(host, &others(host), Cut::All));
             sleep(CUT_FOR);
-            s.heal();
+            fixture.heal();
         },
         |_, _| {},
     );
+
     stage.disaster(
         "the power of all hosts fails",
-        |s, _| {
-            HOSTS.for_each(|host| s.cluster.signal_vms(host, Signal::Kill));
-            s.cluster.kill_all();
-            HOSTS.for_each(|host| s.cluster.spawn(host));
-            HOSTS.for_each(|host| s.cluster.wait_responsive(host));
+        |fixture, _| {
+            HOSTS.for_each(|host| fixture.cluster.signal_vms(host, Signal::Kill));
+            fixture.cluster.kill_all();
+            HOSTS.for_each(|host| fixture.cluster.spawn(host));
+            HOSTS.for_each(|host| fixture.cluster.wait_responsive(host));
         },
         |_, _| {},
     );

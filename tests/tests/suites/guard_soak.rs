@@ -16,6 +16,7 @@ fn migrations_and_backups_cause_no_finding() {
         std::env::var("HOLDFAST_SOAK_MINUTES").map_or(60, |text| text.parse().expect("a number"));
     let cluster = Cluster::with(Options { volume: "128M".into(), disk: "2G".into(), ..Options::new(3) });
     cluster.wait_for_snapshots();
+
     let mut guard = GuardedTree::of_host(&cluster, 1);
     guard.root = "/".into();
     guard.baseline();
@@ -29,6 +30,7 @@ fn migrations_and_backups_cause_no_finding() {
     cluster.cli(1, &["backup", "target", "add", &cluster.folder().join("repository").to_string_lossy()]);
     cluster.add_image();
     cluster.run_vm("web", &[]);
+
     let mut rounds = 0;
     while began.elapsed() < Duration::from_secs(60 * minutes) {
         let next = cluster.wait_vm_runs("web", None) % 3 + 1;
@@ -46,6 +48,7 @@ fn migrations_and_backups_cause_no_finding() {
         .find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
     let peak = 1024 * peak.expect("the kernel reports it");
     let share = 100.0 * used.as_secs_f64() / began.elapsed().as_secs_f64();
+
     println!(
         "figure: {rounds} migrations and backups in {minutes} min; the guard took {share:.2} % of a core and at most {} MB",
         peak / 1_000_000
@@ -62,6 +65,7 @@ fn migrations_and_backups_cause_no_finding() {
             && !own.iter().any(|id| line.contains(id))
             && !runners.iter().any(|path| line.contains(&format!(" {}: ", path.display())))
     };
+
     assert_eq!(Vec::from_iter(log.lines().filter(is_new)), [""; 0]);
     assert!(cluster.events("guard-witnessed").is_empty());
     assert!(cluster.cli(2, &["guard", "changes", "--host", "1"]).contains("the guard started"));

@@ -137,7 +137,7 @@ fn a_second_machine_with_the_address_of_a_host_is_named() {
         let mac = "02:00:00:00:0b:ad";
         let address = namespaces::address(3);
         on_switch(&format!("ip link set bridge address {mac}; ip address add {address}/24 dev bridge"));
-        // In the worst case the other machine wins everywhere, and the leader cannot ask the host.
+        // In the worst case, all other hosts send to the second machine, so the leader cannot reach host 3.
         for host in [1, 2] {
             on_host(host, &format!("ip neighbour replace {address} lladdr {mac} dev net"));
         }
@@ -210,10 +210,12 @@ fn a_raised_port_a_dead_uplink_and_a_hanging_switch_are_named() {
         let mut tree = GuardedTree::of_host(&cluster, 1);
         tree.baseline();
         tree.watch_under(&["nsenter", "--net=/run/netns/host1"]);
+
         let began = Instant::now();
         on_host(1, "ip link set vs0 up; true");
         on_host(2, "ip address add 192.0.2.2/24 dev vs0; ip link set vs0 up");
         on_switch("ip link set eth2-2 nomaster");
+
         cluster.wait_named(
             began,
             1,
@@ -226,6 +228,7 @@ fn a_raised_port_a_dead_uplink_and_a_hanging_switch_are_named() {
             "network-unreachable",
             "vs0: on networks dmz (VLAN 20), edge (VLANs 30, 31, 32, 33)",
         );
+
         let began = Instant::now();
         switches[2].signal_switch(Signal::Stop);
         cluster.wait_named(began, 3, "switch-unresponsive", "device vs0: Open vSwitch does not answer");
@@ -239,6 +242,7 @@ fn a_raised_port_a_dead_uplink_and_a_hanging_switch_are_named() {
         );
         assert!(cluster.network_check()["faults"][2].is_object());
         assert!(!tree.log().contains("hfp-"), "the guard reports the probes: {}", tree.log());
+
         switches[2].signal_switch(Signal::Cont);
         on_host(1, "ip link set vs0 down");
         on_switch("ip link set eth2-2 master eth2");
@@ -299,7 +303,7 @@ fn a_healthy_network_stays_silent() {
         let _switches = cluster.add_guest_networks();
         println!("{}", cluster.cli(2, &["network", "check"]));
         for minute in 1..=minutes {
-            // A fault shows here before it becomes an alarm.
+            // Print any fault that the network check finds before it becomes an alarm.
             holds_within(Duration::from_secs(60), || {
                 let faults = cluster.network_check()["faults"].take();
                 faults[0].as_object().inspect(|_| println!("not yet an alarm: {faults}"));

@@ -106,6 +106,7 @@ fn space_and_write_speed() {
     let cluster = start();
     cluster.run(1, &format!("volume create plain --size {MIB}M"));
     [VOLUME, "plain"].into_iter().for_each(|volume| fill(&cluster, volume));
+
     let before = settled_extents(&cluster);
     let changed = 4096;
     let (_, took) = timed(|| cluster.run(1, "volume snapshot create demo first"));
@@ -113,6 +114,7 @@ fn space_and_write_speed() {
     scatter(&cluster, changed);
     let ratio = ((settled_extents(&cluster) - before) * EXTENT_BLOCKS) as f64 / changed as f64;
     println!("figure: space per changed block: {ratio:.2} (goal 1.3)");
+
     let (_, took) = timed(|| cluster.run(1, "volume rollback demo first --force"));
     println!("figure: time of `volume rollback` with changes in all of {MIB} MiB: {took:.1?}");
 
@@ -124,6 +126,7 @@ fn space_and_write_speed() {
             });
         }
     };
+
     take(10);
     compare_speed(&cluster, "just after the last of 10 snapshots", true);
     fill(&cluster, VOLUME);
@@ -140,6 +143,7 @@ fn vm_run_and_backup() {
     let file = cluster.folder().join("image.raw").to_string_lossy().into_owned();
     succeed("qemu-img", &["convert", "-f", "raw", "-O", "raw", &cluster.nbd(1), &file]);
     cluster.run(1, &format!("image add large {file}"));
+
     for (name, how, options) in [
         ("first", "the first clone", ""),
         ("second", "a later clone", ""),
@@ -157,6 +161,7 @@ fn vm_run_and_backup() {
             ["read_bytes", "added_bytes"].map(|field| report[field].as_u64().unwrap_or(0) >> 20);
         println!("figure: time of {what}: {took:.1?} ({read} MiB read, {added} MiB added)");
     };
+
     back_up(&format!("a full backup of {MIB} MiB"));
     cluster.fill(VOLUME, 1000..1000 + BLOCKS / 100, 7);
     back_up("a backup with 1 % changed in one place");

@@ -60,7 +60,7 @@ impl Soak {
         for turn in (round * 7..).take_while(|_| began.elapsed() < WORK_FOR) {
             let host = turn % cluster.size() + 1;
             let name = format!("v{round}-{turn}");
-            // A failed request is no concern of this test.
+            // Ignore failed requests; this test checks only the verdicts of death.
             let _ = cluster.try_cli(host, &["volume", "create", &name, "--size", "4G"]);
             for list in [&["status"][..], &["vm", "ls"], &["ha", "show"]] {
                 let _ = cluster.try_cli(host, list);
@@ -139,6 +139,7 @@ fn no_running_host_is_declared_dead() {
     let cluster = Cluster::with(Options { environment, ..Options::new(hosts) });
     cluster.add_image();
     VMS.iter().for_each(|vm| cluster.run_vm(vm, &[]));
+
     let all: Vec<usize> = (1..=hosts).collect();
     let writer = Writer::start(WritePlan {
         pause: Duration::from_millis(50),
@@ -147,6 +148,7 @@ fn no_running_host_is_declared_dead() {
     let mut soak =
         Soak { cluster, flushes, runs: Vec::new(), deaths: BTreeMap::new(), pauses: BTreeSet::new() };
     all.iter().for_each(|host| soak.record_run(*host));
+
     let began = Instant::now();
     let mut rounds = 0;
     while began.elapsed().as_secs() < minutes * 60 {
@@ -157,6 +159,7 @@ fn no_running_host_is_declared_dead() {
         rounds += 1;
         println!("round {rounds} ended after {} of {minutes} min", began.elapsed().as_secs() / 60);
     }
+
     let report = writer.stop();
     let (starved, mistaken) = soak.judge();
     println!(
@@ -168,6 +171,7 @@ fn no_running_host_is_declared_dead() {
         "figure: verdicts of death: {} in all, {starved} for lack of CPU time, {mistaken} by mistake",
         soak.deaths.len()
     );
+
     report.assert_intact(&soak.cluster, &[1]);
     assert!(soak.deaths.len() >= rounds, "the real deaths must have been seen");
     assert_eq!(mistaken, 0, "running hosts were declared dead");

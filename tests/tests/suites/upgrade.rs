@@ -45,8 +45,8 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_preven
     let writer = Writer::start(WritePlan::through_any(&cluster, &[1, 2, 3]));
     writer.wait_more(300, LIMIT);
 
-    // The owner comes last, so that upgraded replicas serve an earlier owner. The first host goes back once, when
-    // all hosts have run the new version together.
+    // The owner is upgraded last, so that upgraded replicas serve an owner of the earlier version. After all hosts have
+    // run the new version together, the first host is downgraded and upgraded again.
     let owner = cluster.owner(0);
     let first = owner % 3 + 1;
     let second = (owner + 1) % 3 + 1;
@@ -56,25 +56,25 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_preven
 
     let mut earlier_format = None;
     let mut not_upgraded = BTreeSet::from([1, 2, 3]);
-    for (step, (n, program)) in steps.into_iter().enumerate() {
-        cluster.cli(n, &["host", "stop"]);
-        assert!(cluster.wait_exit(n).success());
-        let format = stored_map(&cluster, n).format;
+    for (step, (host, program)) in steps.into_iter().enumerate() {
+        cluster.cli(host, &["host", "stop"]);
+        assert!(cluster.wait_exit(host).success());
+        let format = stored_map(&cluster, host).format;
         assert_eq!(*earlier_format.get_or_insert(format), format, "nobody has confirmed the upgrade");
 
-        cluster.install(n, program);
-        cluster.start_host(n);
+        cluster.install(host, program);
+        cluster.start_host(host);
         cluster.wait_healthy();
         if program == new {
-            not_upgraded.remove(&n);
+            not_upgraded.remove(&host);
         } else {
-            not_upgraded.insert(n);
+            not_upgraded.insert(host);
         }
 
         // The guest migrates between the versions in both directions.
-        for to in [n, owner] {
+        for to in [host, owner] {
             if cluster.wait_vm_runs("guest", None) != to {
-                cluster.cli(n, &["vm", "migrate", "guest", "--to", &to.to_string()]);
+                cluster.cli(host, &["vm", "migrate", "guest", "--to", &to.to_string()]);
             }
         }
         use_through_every_host(&cluster, step);
@@ -88,7 +88,7 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_preven
                 cluster.all_report_problem("upgrade-unconfirmed")
             });
         } else {
-            let upgraded = (1..=3).find(|n| !not_upgraded.contains(n)).expect("a host is upgraded");
+            let upgraded = (1..=3).find(|host| !not_upgraded.contains(host)).expect("a host is upgraded");
             let said = cluster.refused(upgraded, CONFIRM);
             assert!(said.contains("an earlier version of Holdfast still runs on"), "{said}");
         }
@@ -132,11 +132,13 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_preven
         assert!(said.contains(&format!("has format version {}", Format::KNOWN)), "{said}");
         cluster.install(1, new);
     }
+
     (1..=3).for_each(|n| cluster.spawn(n));
     (1..=3).for_each(|n| cluster.wait_responsive(n));
     cluster.wait_healthy();
     cluster.assert_copies_equal();
     report.verify(cluster.address(1));
+
     println!(
         "figure: rolling upgrade from format {earlier_format} to {}: {} requests, no write lost, longest wait {:.2?}",
         Format::KNOWN,

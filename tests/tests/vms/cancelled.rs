@@ -29,6 +29,7 @@ impl Download {
     fn start(cluster: &Cluster, first_half: u8) -> Download {
         let listener = TcpListener::bind((cluster.address(1), 0)).expect("a port is free");
         let url = format!("http://{}/disk.raw", listener.local_addr().expect("it listens"));
+
         let (held, connections) = channel();
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
@@ -39,10 +40,12 @@ impl Download {
                 let _ = held.send(stream);
             }
         });
+
         let signed = format!("{}?signature={SECRET}", url.replace("//", &format!("//me:{SECRET}@")));
         let command = ChildGuard::spawn_quiet(
             Command::new(binary()).args(["image", "add", "x", &signed, "--dir"]).arg(cluster.dir(1)),
         );
+
         let task = wait_for("the task", LIMIT, || {
             let tasks = cluster.json(1, &["task", "ls"]);
             Some(tasks.as_array()?.iter().find(|task| task.to_string().contains(&url))?["id"].to_string())

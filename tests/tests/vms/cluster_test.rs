@@ -28,8 +28,10 @@ fn migrating_test(cluster: &Cluster) -> String {
 fn a_cluster_passes_its_test_and_an_interrupted_test_leaves_nothing() {
     let mut cluster = Cluster::start(3);
     cluster.add_image();
+
     let report = cluster.json(1, &["cluster", "test", "tiny", "--uefi", "--memory", "256M"]);
     assert_eq!(cluster.request(1, "GET", "/v1/cluster-test").as_ref(), Some(&report));
+
     let rows = report["rows"].as_array().expect("rows");
     for (check, text, count) in [
         ("disk", "a flush takes", 3),
@@ -50,6 +52,7 @@ fn a_cluster_passes_its_test_and_an_interrupted_test_leaves_nothing() {
     let task = migrating_test(&cluster);
     drop(client);
     assert!(cluster.refused(1, &TEST).contains(&format!("task {task} is running")));
+
     cluster.kill(2);
     cluster.start_host(2);
     assert_nothing_is_left(&cluster);

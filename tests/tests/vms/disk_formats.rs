@@ -119,17 +119,20 @@ fn esxi_delta(seed: usize, sectors: &[usize]) -> Vec<u8> {
 /// Rearranges a stream of `qemu-img` as VMware writes it: the tables follow the grains, and a footer points to them.
 fn with_footer(stream: &[u8]) -> Vec<u8> {
     let word = |at: usize| u32::from_le_bytes(stream[at..at + 4].try_into().unwrap()) as usize;
+
     let mut file = stream[..2 * SECTOR].to_vec();
     let mut table = [0; 512];
     file[8..12].copy_from_slice(&words(&[0x30001]));
     file[48..64].copy_from_slice(&words(&[0, 0, usize::MAX, usize::MAX]));
     file.resize(GRAIN, 0);
+
     for (index, entry) in table.iter_mut().enumerate() {
         let at = word(word(word(56) * SECTOR) * SECTOR + 4 * index) * SECTOR;
         if at != 0 {
             *entry = append(&mut file, &[&stream[at..at + 12 + word(at + 8)]]);
         }
     }
+
     let mut footer = file[..SECTOR].to_vec();
     let mut marked = |kind, bytes: &[u8]| {
         append(&mut file, &[&words(&[bytes.len().div_ceil(SECTOR), 0, 0, kind])]);
@@ -151,10 +154,12 @@ fn every_form_of_vmdk_arrives_with_its_snapshots() {
         ));
         site.assert_arrives(&format!("{form}.vmdk"), "plain.raw");
     }
+
     site.write("export.vmdk", with_footer(&fs::read(site.path("streamOptimized.vmdk")).unwrap()));
     site.shell("qemu-img compare plain.raw export.vmdk; cp plain.raw lone-flat.vmdk");
     site.assert_arrives("export.vmdk", "plain.raw");
     site.assert_arrives("lone-flat.vmdk", "plain.raw");
+
     site.write_esxi_chain();
     site.assert_arrives("esx-000002.vmdk", "esx-000002.vmdk");
 
@@ -177,6 +182,7 @@ fn every_form_of_vmdk_arrives_with_its_snapshots() {
         extents += &format!("RW 1 FLAT \"größe {n}\" 1\r\nRW 3 ZERO\r\n");
         append(&mut expected, &[&data, &[0; 3 * SECTOR]]);
     }
+
     site.write("many.vmdk", descriptor("twoGbMaxExtentFlat", 1, None, &extents));
     site.write("many.raw", expected);
     site.assert_arrives("many.vmdk", "many.raw");
@@ -185,13 +191,13 @@ fn every_form_of_vmdk_arrives_with_its_snapshots() {
 #[test]
 fn zeros_of_a_vmdk_take_no_space() {
     let site = Site::start();
-    // These zeros are no holes, and would not fit.
+    // These zeros are written data, not holes. They would not fit in the pool if the import stored them.
     site.write("zeros", vec![0; 8 << 20]);
     let extents = "RW 16384 FLAT \"zeros\" 0\n".repeat(140) + &format!("RW {SECTORS} FLAT \"plain.raw\" 0");
     site.write("thick.vmdk", descriptor("twoGbMaxExtentFlat", 1, None, &extents));
     site.assert_arrives("thick.vmdk", "thick.vmdk");
 
-    // These would fit, so the copy meets them.
+    // These few zeros would fit in the pool, so they reach the copy step, which must skip them.
     site.write("small.vmdk", descriptor("vmfs", 1, None, "RW 16384 VMFS \"zeros\""));
     site.assert_arrives("small.vmdk", "zeros");
     let map = site.shell(&format!("qemu-img map --output=json nbd://{}/image-small-vmdk", site.0.address(1)));
@@ -209,9 +215,11 @@ fn a_vmdk_that_would_be_a_wrong_disk_is_refused() {
     assert!(
         site.passes_dry_run("plain.raw", Some("raw")) && !site.passes_dry_run("esx-flat.vmdk", Some("raw"))
     );
+
     site.shell("cp plain.raw ../secret; ln -s ../secret link; ln -s gone unreadable.vmdk");
     site.assert_refused("esx-000002.vmdk", "unreadable.vmdk");
     site.shell("rm unreadable.vmdk");
+
     for (edit, file, words) in [
         ("s/^CID=.*/CID=77/", "esx", "has changed since its snapshot"),
         ("s/RW 6152/RW 6144/", "esx", "expects"),
@@ -231,6 +239,7 @@ fn a_vmdk_that_would_be_a_wrong_disk_is_refused() {
         site.assert_refused("esx-000002.vmdk", words);
         site.shell(&format!("mv {file}.vmdk.old {file}.vmdk"));
     }
+
     site.shell("cp esx.vmdk guest.img; rm esx.vmdk esx-00000?.vmdk");
     site.assert_refused("guest.img", "depends on another file");
     site.assert_refused("esx-flat.vmdk", "lacks the newer data");
@@ -263,6 +272,7 @@ fn a_vmdk_that_would_be_a_wrong_disk_is_refused() {
     let vmx = "config.version=\"8\"\nmemsize=\"128\"\nsata0.present=\"TRUE\"\nsata0:0.present=\"TRUE\"\n";
     site.write("esx.vmx", format!("{vmx}sata0:0.fileName=\"esx.vmdk\"\n"));
     let import = ["vm", "import", &site.path("esx.vmx"), "--dry-run"];
+
     site.shell("sed -i 's/^parentCID=.*/parentCID=77/' esx-000001.vmdk");
     site.0.cli(1, &import);
     for damage in [": >", "rm"] {
@@ -297,6 +307,7 @@ fn a_dry_run_refuses_a_truncated_file_in_every_format() {
          make vmdk a.vmdk; make 'vmdk -o subformat=streamOptimized' b.vmdk
          qemu-img create -f vmdk -o subformat=twoGbMaxExtentSparse d.vmdk 5G; qemu-io -c 'write 4G 64k' d.vmdk",
     );
+
     site.write("c.vmdk", with_footer(&fs::read(site.path("b.vmdk")).unwrap()));
     for (name, kind) in [("mbr.raw", 0x83), ("gpt.raw", 0xee)] {
         let mut disk = Vec::new();
@@ -306,14 +317,17 @@ fn a_dry_run_refuses_a_truncated_file_in_every_format() {
         disk.resize(SECTORS * SECTOR, 1);
         site.write(name, disk);
     }
+
     site.assert_refused("a.vdi", "supported formats");
     site.assert_refused("a.qed", "supported formats");
+
     let whole = "a.qcow2 b.qcow2 c.qcow2 a.vhdx a.vhd b.vhd a.vmdk b.vmdk c.vmdk d.vmdk mbr.raw gpt.raw";
     let top = "esx-000002.vmdk";
     let parts = [(top, "esx-flat.vmdk"), (top, "esx-000001-delta.vmdk"), ("d.vmdk", "d-s003.vmdk")];
     for (named, cut) in whole.split(' ').map(|file| (file, file)).chain(parts) {
         assert!(site.passes_dry_run(named, None), "{named} is complete");
         site.shell(&format!("qemu-img convert -O qcow2 {named} expected"));
+
         let bytes = fs::read(site.path(cut)).unwrap();
         let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
         // The tables of qcow2 begin at the third and fourth cluster, and a descriptor may end after any extent.
@@ -326,6 +340,7 @@ fn a_dry_run_refuses_a_truncated_file_in_every_format() {
                 assert!(same.is_ok(), "{cut} is accepted with {length} of {} bytes", bytes.len());
             }
         }
+
         site.write(cut, bytes);
     }
 }

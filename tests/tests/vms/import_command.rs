@@ -9,7 +9,7 @@ use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-/// The disks are listed in another order than that of their addresses, and than that of their names.
+/// An OVF descriptor that lists its disks neither in the order of their addresses nor in that of their names.
 const OVF: &str = r#"<Envelope xmlns="http://schemas.dmtf.org/ovf/envelope/1" xmlns:vmw="http://www.vmware.com/schema/ovf">
 <References><File id="a" href="logs.vmdk"/><File id="b" href="system.vmdk"/><File id="c" href="tables.vmdk"/></References>
 <DiskSection><Disk diskId="logs" fileRef="a"/><Disk diskId="system" fileRef="b"/><Disk diskId="tables" fileRef="c"/></DiskSection>
@@ -42,6 +42,7 @@ fn a_guest_from_an_ova_boots_with_its_devices_its_identity_and_its_disks_in_orde
          for disk in system tables logs; do qemu-img convert -f raw -O vmdk -o subformat=streamOptimized $disk $disk.vmdk; done
          tar cf erp.ova erp.ovf *.vmdk",
     );
+
     let import = |options: &str| {
         let program = binary().display();
         let dir = cluster.dir(1).display();
@@ -50,10 +51,12 @@ fn a_guest_from_an_ova_boots_with_its_devices_its_identity_and_its_disks_in_orde
             &format!("{program} --dir {dir} vm import erp.ova {options} 2>&1 || echo code $?"),
         )
     };
+
     assert_has(&import("--dry-run"), &["--network", "VM Network", "pvscsi", "Sound", "code 2"]);
     let options = "--network 'VM Network=user' --name erp --memory 128M --tag wave1";
     let plan = import(&format!("{options} --dry-run"));
     assert_has(&plan, &["pvscsi", "user (was VM Network)", "Sound", "Nothing was imported", "in about"]);
+
     assert!(import(options).ends_with("`holdfast vm start erp`.\n"));
     assert_has(&cluster.vm("erp")["note"].to_string(), &["SRV ERP"]);
 
@@ -65,6 +68,7 @@ fn a_guest_from_an_ova_boots_with_its_devices_its_identity_and_its_disks_in_orde
         1,
         "cd /sys/class; until [ $(ls -d block/sd? | wc -l) = 3 ]; do sleep 1; done; echo $(for at in scsi_disk/*; do head -c 6 /dev/$(ls $at/device/block) | tr -cd a-z; done); cat dmi/id/product_uuid net/eth0/address net/eth0/device/uevent scsi_host/*/proc_name\n",
     );
+
     // A guest of this hardware version reads the first three fields of VMware's UUID in reverse.
     let uuid = "03020142-0504-0706-0809-0a0b0c0d0e0f";
     assert_has(&seen, &["tableslogs\r", uuid, "00:50:56:8a:01:02", "DRIVER=vmxnet3", "vmw_pvscsi"]);
@@ -76,6 +80,7 @@ fn a_terminal_hides_the_password_and_ctrl_c_keeps_only_the_finished_vms() {
     let esxi = Esxi::start(&cluster.folder().join("esxi"), cluster.address(1));
     write_vm(&esxi.datastores().join("store/a"), "Small", 1, 1);
     write_vm(&esxi.datastores().join("store/b"), "Large", 2, 16);
+
     let import = format!("vm import {} --fingerprint {}", esxi.url("store"), esxi.fingerprint());
     let line = format!("exec {} --dir {} {import}", binary().display(), cluster.dir(1).display());
     let screen = cluster.folder().join("screen");
@@ -83,14 +88,17 @@ fn a_terminal_hides_the_password_and_ctrl_c_keeps_only_the_finished_vms() {
     script.args(["-qefc", &line]).arg(&screen).stdin(Stdio::piped()).stdout(Stdio::null());
     let mut terminal = ChildGuard(script.spawn().unwrap());
     let mut keys = terminal.0.stdin.take().unwrap();
+
     let shown = || fs::read_to_string(&screen).unwrap_or_default();
     until("the command asks", LIMIT, || shown().contains("Password for"));
     esxi.stall_after(10 << 20, || writeln!(keys, "{PASSWORD}").unwrap());
     until("the first result shows", LIMIT, || shown().contains("1 of 2, small: imported"));
+
     keys.write_all(b"\x03").unwrap();
     assert_eq!(wait_for("the command ends", LIMIT, || terminal.0.try_wait().unwrap()).code(), Some(1));
     assert_has(&shown(), &["1 imported, 1 cancelled"]);
     assert!(!shown().contains(PASSWORD) && !cluster.run(1, "volume ls").contains("large"));
+
     let text = shown();
     let task = text.split('`').find_map(|it| it.strip_prefix("holdfast task wait ")).unwrap();
     assert_has(&cluster.refused(1, &["task", "wait", task]), &["1 imported, 1 cancelled"]);

@@ -81,6 +81,7 @@ fn a_folder_is_one_import_and_its_plan_refuses_the_same_vms() {
     // The disk of the first VM must get another name.
     cluster.cli(1, &["volume", "create", "srv-a", "--size", "1M", "--copies", "2"]);
     let root = cluster.folder().join("share");
+
     let vms = [
         ("a", "SRV-A", 1),
         ("b", "Copy", 3),
@@ -108,6 +109,7 @@ fn a_folder_is_one_import_and_its_plan_refuses_the_same_vms() {
          head -c 9000 ../z.ova >../i.ova; tar cf ../j.ova --hard-dereference $all ./disk.vmdk
          ln -sf /etc/passwd disk.vmdk; tar cf ../k.ova $all",
     );
+
     let rows = |good| {
         [
             ("a/vm.vmx", good, ""),
@@ -126,16 +128,19 @@ fn a_folder_is_one_import_and_its_plan_refuses_the_same_vms() {
             ("z.ova", good, ""),
         ]
     };
+
     let request = json!({ "source": root });
     let listing = || shell(&root, "find . -printf '%p %s %C@\\n'");
     let before = listing();
     let plan = report(&cluster, PLAN, &request);
     assert_rows(&plan, &rows("ready"));
     assert!(plan["vms"][0]["estimated_ms"].as_u64() > Some(0) && count(&cluster, "vm") == 0, "{plan}");
+
     assert_rows(&report(&cluster, IMPORT, &request), &rows("imported"));
     cluster.wait_event("task-failed", "import", "12 of 14");
     assert_disk(&cluster, "srv-a", &root.join("a/vm-flat.vmdk"));
     assert_disk(&cluster, "shop", &root.join(".export/vm-flat.vmdk"));
+
     cluster.cli(1, &["vm", "rename", "shop", "store"]);
     assert_rows(
         &report(&cluster, IMPORT, &json!({ "source": root.join("loop") })),
@@ -171,6 +176,7 @@ fn no_stale_copy_and_no_changed_source_passes_as_imported() {
     vms.into_iter().for_each(|(folder, name, number)| write_vm(&root.join(folder), name, number, 1));
     shell(&root, "printf 'ethernet0.%s\\n' present=TRUE addressType=static address=00:50:56:00:00:01 | tee -a e/vm.vmx f/vm.vmx
          qemu-img create -f vmdk a/data.vmdk 1M; touch a/vm-ctk.vmdk");
+
     let import = |path: &str| {
         report(&cluster, IMPORT, &json!({ "source": root.join(path), "interface_networks": ["lan"] }))
     };
@@ -183,6 +189,7 @@ fn no_stale_copy_and_no_changed_source_passes_as_imported() {
         ("f/vm.vmx", "refused", "the MAC address"),
     ];
     assert_rows(&import(""), &expected);
+
     let said = cluster.run(1, &format!("vm import {}/a --network LAN=user", root.display()));
     assert!(said.contains("does not use: data.vmdk\n") && said.contains("has no interface"), "{said}");
     cluster.run(1, &format!("vm import {} --network lan --only c/vm.vmx,e", root.display()));
@@ -194,6 +201,7 @@ fn no_stale_copy_and_no_changed_source_passes_as_imported() {
         root.display()
     );
     fs::write(root.join("x.xml"), domain).unwrap();
+
     for (change, path, state, words) in [
         ("", "b/vm.vmx", "refused", "moved here already"),
         ("", "d/vm.vmx", "refused", "another name"),
@@ -250,9 +258,11 @@ fn an_import_over_ssh_resumes_and_an_unfinished_one_leaves_nothing() {
         &esxi.datastores(),
         "ln -s 5f00-01 'store (1)'; ln -sf ../../5f00-01/erp/vm-flat.vmdk 5f00-02/link/",
     );
+
     let url = esxi.url("store (1)/erp/vm.vmx");
     let fingerprint = esxi.fingerprint();
     assert!(cluster.refused(1, &["vm", "import", &url]).contains(&fingerprint));
+
     let login = |fingerprint: &str, password| json!({ "source": url, "fingerprint": fingerprint, "password": password });
     assert_eq!(cluster.post(1, PLAN, &login("SHA256:other", PASSWORD)), None);
     let denied = report(&cluster, PLAN, &login(&fingerprint, "wrong"));
@@ -264,19 +274,23 @@ fn an_import_over_ssh_resumes_and_an_unfinished_one_leaves_nothing() {
         assert_eq!(count(cluster, "vm"), 1);
         task
     };
+
     let clients = format!("^ssh .* {} sftp", cluster.address(1));
     let assert_nothing_left = |cluster: &Cluster| {
         assert_eq!((count(cluster, "vm"), count(cluster, "volume")), (0, 1));
         until("the SSH client has ended", LIMIT, || run("pgrep", &["-f", &clients]).is_err());
     };
+
     let task = halfway(&cluster);
     assert_eq!(begin(&cluster, IMPORT, &request), task, "a repeated request finds its task");
+
     let client = format!("/proc/{}", succeed("pgrep", &["-f", &clients]).trim());
     let places = format!("{client}/cmdline {client}/environ {} .", cluster.log(1).display());
     assert_eq!(
         shell(cluster.dir(1), &format!("find {places} -type f -size -200M | xargs grep -l s3cret || true")),
         ""
     );
+
     cluster.cli(1, &["task", "cancel", &task]);
     assert_nothing_left(&cluster);
     assert_rows(&finish(&cluster, &task).1, &[("vm.vmx", "cancelled", "")]);
@@ -303,6 +317,7 @@ fn an_import_over_ssh_resumes_and_an_unfinished_one_leaves_nothing() {
         let task = cluster.request(1, "GET", &format!("/v1/tasks/{task}"));
         task.is_some_and(|task| task["progress"]["done_bytes"].as_u64() > Some(0))
     });
+
     esxi.break_line();
     assert_rows(&finish(&cluster, &task).1, &[("vm.vmx", "imported", "")]);
     assert!(esxi.sent_bytes() < 32 << 20, "the copy began again");

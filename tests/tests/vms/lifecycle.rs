@@ -29,6 +29,7 @@ fn the_old_process_of_a_vm_on_a_frozen_host_cannot_write() {
     let watcher = home % 3 + 1;
     let mut pulse = HeartbeatReader::connect(&cluster, watcher, "web");
     let before = pulse.wait_newer_than(0);
+
     // Stop QEMU first, so that everything it has sent reaches its daemon.
     cluster.signal_vms(home, Signal::Stop);
     cluster.signal(home, Signal::Stop);
@@ -43,9 +44,11 @@ fn the_old_process_of_a_vm_on_a_frozen_host_cannot_write() {
         frozen.elapsed(),
         RESTART_GOAL + BOOT,
     );
+
     let old = cluster.vm_pids(home);
     cluster.signal(home, Signal::Cont);
     cluster.signal_vms(home, Signal::Cont);
+
     let until_then = Instant::now() + STALE_WRITE_WINDOW;
     let mut last = new.clone();
     while Instant::now() < until_then {
@@ -55,6 +58,7 @@ fn the_old_process_of_a_vm_on_a_frozen_host_cannot_write() {
         }
         last = beat;
     }
+
     until("the new one goes on writing", LIMIT, || pulse.latest().is_some_and(|beat| beat.count > new.count));
     until("the old process is ended", LIMIT, || cluster.vm_pids(home).iter().all(|pid| !old.contains(pid)));
     assert!(cluster.is_running(home));
@@ -92,11 +96,13 @@ fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     until("the other host knows the name", LIMIT, || {
         cluster.try_cli(home % 3 + 1, &["vm", "show", "www"]).is_ok()
     });
+
     let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "www");
     cluster.kill(home);
     cluster.start_host(home);
     let count = pulse.latest().map(|beat| beat.count);
     until("the guest goes on writing", LIMIT, || pulse.latest().map(|beat| beat.count) > count);
+
     cluster.run(home % 3 + 1, "vm rename www web --force --yes");
     until("all hosts know the name", LIMIT, || {
         (1..=3).all(|host| cluster.try_cli(host, &["vm", "show", "web"]).is_ok())
@@ -126,6 +132,7 @@ fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     until("the guest has shut down", LIMIT, || cluster.vm("web")["state"] == "stopped");
     assert_eq!(cluster.vm("web")["ended"]["cause"], "shut-down");
     assert!(cluster.vm_pids(other).is_empty());
+
     cluster.cli(1, &["vm", "start", "web"]);
     let third = pulse.wait_newer_than(second.generation);
     assert_eq!(third.corrupt_blocks, 0, "its disk is as it left it");
@@ -150,6 +157,7 @@ fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     assert_eq!(cluster.json(1, &["vm", "ls"]).as_array().map(Vec::len), Some(0));
     let volumes = cluster.json(1, &["volume", "ls"]);
     assert!(volumes.as_array().expect("a list").iter().all(|v| v["name"] != "web"), "its disk went with it");
+
     let gone = wait_for("no process is left", LIMIT, || {
         (1..=3).all(|n| cluster.vm_pids(n).is_empty()).then_some(true)
     });
@@ -161,6 +169,7 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     let cluster = Cluster::start(3);
     cluster.add_image();
     let before = cluster.json(1, &["volume", "ls"]);
+
     let file = |name: &str, content: &[u8]| {
         let path = cluster.folder().join(name);
         std::fs::write(&path, content).expect("the folder can be written");
@@ -172,15 +181,18 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     let cut = file("cut.qcow2", b"");
     holdfast_tests::succeed("qemu-img", &["convert", "-O", "qcow2", &full, &cut]);
     holdfast_tests::succeed("truncate", &["-s", "-4096", &cut]);
+
     // Create a qcow2 image that refers to an external data file on the host. `image add` must refuse it.
     let part = cluster.folder().join("part.qcow2").to_string_lossy().into_owned();
     let data = format!("data_file={}", file("data.raw", b""));
     holdfast_tests::succeed("qemu-img", &["create", "-q", "-f", "qcow2", "-o", &data, &part, "1M"]);
+
     let run = |words: &'static str| ["vm", "run"].into_iter().chain(words.split(' ')).collect::<Vec<_>>();
     let ovf = file("app.ovf", b"<Envelope/>");
     let ova = file("app.ova", b"");
     let zip = file("disk.zip", b"PK\x03\x04");
     holdfast_tests::succeed("tar", &["cf", &ova, "-C", &cluster.folder().to_string_lossy(), "app.ovf"]);
+
     let cases = [
         (vec!["image", "add", "other", &zip], "is an archive (zip)"),
         (vec!["image", "add", "other", &ova], "is a VMware archive"),
@@ -200,11 +212,13 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
         (vec!["image", "add", "other", &cut], "is truncated"),
         (vec!["image", "add", "other", "/nothing/there"], "No such file"),
     ];
+
     for (case, reason) in cases {
         let said = cluster.refused(1, &case);
         // Expect two lines: the command line, which the harness adds, and the one-line error.
         assert!(said.contains(reason) && said.trim().lines().count() == 2, "{case:?}: {said}");
     }
+
     // The image keeps the snapshot that was taken for the first clone.
     let mut after = cluster.json(1, &["volume", "ls"]);
     after[1]["snapshots"] = 0.into();
@@ -274,6 +288,7 @@ fn serve(cluster: &Cluster) -> String {
 fn a_downloaded_image_is_verified_against_its_published_checksum() {
     let cluster = Cluster::start(3);
     cluster.add_image();
+
     let at = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
     let tiny = target_dir().join("images/tiny.img").to_string_lossy().into_owned();
     holdfast_tests::succeed("qemu-img", &["convert", "-f", "raw", "-O", "qcow2", &tiny, &at("own.qcow2")]);
@@ -282,6 +297,7 @@ fn a_downloaded_image_is_verified_against_its_published_checksum() {
     std::fs::write(at("SHA256SUMS"), format!("{digits}  own.qcow2\n")).expect("the folder can be written");
     std::fs::write(at("WRONG"), format!("{}  own.qcow2\n", "00".repeat(32)))
         .expect("the folder can be written");
+
     let server = serve(&cluster);
     let url = format!("{server}/own.qcow2");
     let list = format!("{server}/SHA256SUMS");
@@ -304,11 +320,14 @@ fn a_downloaded_image_is_verified_against_its_published_checksum() {
         .and_then(|all| all.iter().find(|image| image["name"] == "own"))
         .expect("it is listed");
     assert_eq!(own["checksum"], format!("sha256:{digits}"));
+
     let volumes = [cluster.nbd(1).replace("demo", "image-tiny"), cluster.nbd(3).replace("demo", "image-own")];
     holdfast_tests::succeed("qemu-img", &["compare", "-f", "raw", "-F", "raw", &volumes[0], &volumes[1]]);
+
     let left = std::fs::read_dir(cluster.dir(2).join("vms")).expect("the folder is there").flatten();
     let is_fetched = |entry: &std::fs::DirEntry| entry.file_name().to_string_lossy().starts_with("task-");
     assert!(!left.into_iter().any(|entry| is_fetched(&entry)), "what was fetched is removed");
+
     let said = holdfast_tests::command::run("qemu-io", &["-f", "raw", "-c", "write 0 4k", &volumes[1]]);
     assert!(said.expect_err("nobody writes to an image").contains("not permitted"));
 }
@@ -320,6 +339,7 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
     let key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ1Nd4GEqFGHBFpmTFHJSVBtmkOuiPjkMVIMtXkUhEhc me";
     let file = cluster.folder().join("key.pub");
     std::fs::write(&file, format!("{key}\n")).expect("the folder can be written");
+
     let run = |user, key: &std::path::Path| {
         let key = key.to_string_lossy().into_owned();
         let line = ["vm", "create", "tiny", "web", "--memory", "128M", "--user", user, "--ssh-key", &key];
@@ -330,6 +350,7 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
         run("admin", &cluster.dir(1).join("holdfast.toml")).expect_err("no key").contains("not a public key")
     );
     run("admin", &file).expect("a machine");
+
     let disk = cluster.folder().join("seed.img").to_string_lossy().into_owned();
     holdfast_tests::succeed("nbdcopy", &[&cluster.nbd(1).replace("demo", "web-seed"), &disk]);
     let said = |name: &str| holdfast_tests::succeed("mtype", &["-i", &disk, &format!("::{name}")]);
@@ -342,6 +363,7 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
     cluster.run(1, "network add lan --bridge absent0");
     cluster.run(1, &format!("vm create tiny web --memory 128M --network lan --network user {address}"));
     assert!(cluster.run(1, "vm show web").contains("created with 192.0.2.10/24"));
+
     holdfast_tests::succeed("nbdcopy", &[&cluster.nbd(1).replace("demo", "web-seed"), &disk]);
     let network: serde_json::Value =
         serde_json::from_str(&said("network-config")).expect("it is written as JSON");
@@ -350,12 +372,14 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
         [&first["addresses"][0], &first["routes"][0]["via"], &first["nameservers"]["addresses"][0]],
         ["192.0.2.10/24", "192.0.2.1", "192.0.2.53"]
     );
+
     let second = &network["ethernets"]["eth1"];
     let mac = &cluster.vm("web")["interfaces"][1]["mac"];
     assert!(
         second["match"]["macaddress"] == *mac && second["dhcp4"] == true && second["optional"] == true,
         "{network}"
     );
+
     cluster.cli(1, &["vm", "rm", "web", "--yes"]);
     let volumes = cluster.json(1, &["volume", "ls"]);
     assert_eq!(volumes.as_array().map(Vec::len), Some(2), "the test's own, and the image: {volumes}");
@@ -365,10 +389,12 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
 fn a_libvirt_vm_is_imported_with_its_disks() {
     let cluster = Cluster::start(1);
     cluster.add_image();
+
     let at = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
     let tiny = target_dir().join("images/tiny.img").to_string_lossy().into_owned();
     holdfast_tests::succeed("qemu-img", &["convert", "-f", "raw", "-O", "qcow2", &tiny, &at("web.qcow2")]);
     std::fs::write(at("data.img"), [b'd'; 8192]).expect("the folder can be written");
+
     let disk = |file: &str, device: &str| {
         let file = at(file);
         format!(
@@ -384,12 +410,15 @@ fn a_libvirt_vm_is_imported_with_its_disks() {
         disk("data.img", "vdb"),
     );
     std::fs::write(at("web.xml"), domain).expect("the folder can be written");
+
     cluster.cli(1, &["vm", "import", &at("web.xml")]);
     let vm = cluster.vm("old-web");
     assert_eq!((&vm["state"], &vm["cpus"]), (&"stopped".into(), &2.into()), "the old one may still run");
     assert_eq!(vm["interfaces"][0]["mac"], "52:54:00:12:34:56");
+
     let again = cluster.refused(1, &["vm", "import", &at("web.xml"), "--name", "other"]);
     assert!(again.contains("virtual machine old-web already has this UUID"), "{again}");
+
     cluster.cli(1, &["vm", "start", "old-web"]);
     HeartbeatReader::connect(&cluster, 1, "old-web").wait_newer_than(0);
     assert!(cluster.type_into("old-web", 1, "head -c 5 /dev/vdb\n").contains("ddddd"));
@@ -401,6 +430,7 @@ fn an_import_obeys_the_stated_format_and_boot_order_and_its_dry_run_refuses_the_
     cluster.add_image();
     let at = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
     let xml = at("old.xml");
+
     // The guest of this raw disk has written the start of a qcow2 header.
     let content = b"QFI\xfb\0\0\0\x03".repeat(512);
     let disk = |number: u8, more: &str| {
@@ -415,6 +445,7 @@ fn an_import_obeys_the_stated_format_and_boot_order_and_its_dry_run_refuses_the_
         );
         std::fs::write(&xml, domain).expect("the folder can be written");
     };
+
     for (disks, reason) in [(plain(17), "1 to 16 disks, not 17"), (disk(0, "<readonly/>"), "is read-only")] {
         define(disks);
         for command in [&["vm", "import", &xml, "--dry-run"][..], &["vm", "import", &xml]] {
@@ -422,9 +453,11 @@ fn an_import_obeys_the_stated_format_and_boot_order_and_its_dry_run_refuses_the_
             assert!(said.contains(reason), "{said}");
         }
     }
+
     define(plain(6) + &disk(6, "<boot order='1'/>"));
     cluster.cli(1, &["vm", "import", &xml, "--dry-run"]);
     assert_eq!(cluster.json(1, &["vm", "import", &xml])["vms"][0]["state"], "imported");
+
     let vm = cluster.vm("old");
     assert_eq!(vm["disks"][0]["volume"], "old-7");
     assert_eq!(vm["interfaces"].as_array().map(Vec::len), Some(0));

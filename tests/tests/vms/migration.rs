@@ -38,6 +38,7 @@ fn a_vm_migrates_and_its_guest_does_not_notice() {
     let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "web");
     let before = pulse.wait_newer_than(0);
     let other = home % 3 + 1;
+
     // At this rate, the memory would take an hour. A new limit must reach a migration in progress.
     assert!(cluster.cli(1, &["cluster", "set", "--migration-rate", "100K"]).contains("100 Kbit/s"));
     assert_eq!(cluster.json(home, &["cluster", "show"])["migration_rate"], 100_000);
@@ -45,12 +46,14 @@ fn a_vm_migrates_and_its_guest_does_not_notice() {
     until("its memory is on its way", LIMIT, || sends_memory(&cluster, home));
     wait_progress(&mut pulse);
     assert_eq!(cluster.vm("web")["host"], home);
+
     cluster.cli(1, &["cluster", "set", "--migration-rate", "auto"]);
     assert!(wait_for("the migration ends", LIMIT, || migrates.0.try_wait().unwrap()).success());
     assert_eq!(cluster.wait_vm_runs("web", None), other);
     let after = wait_progress(&mut pulse);
     assert_eq!(after.generation, before.generation, "it did not boot");
     until("the old process is gone", LIMIT, || cluster.vm_pids(home).is_empty());
+
     let events = cluster.json(home, &["events", "--recorded-by", &home.to_string()]);
     let moved = events.as_array().expect("a list").iter().find(|e| e["kind"] == "vm-migrated");
     let why = moved.expect("the host tells of it")["reason"].as_str().expect("a text").to_owned();
@@ -67,8 +70,10 @@ fn a_vm_migrates_and_its_guest_does_not_notice() {
     let third = cluster.wait_vm_runs("web", Some(other));
     let after = wait_progress(&mut pulse);
     assert_eq!(after.generation, before.generation, "it did not boot");
+
     let refused = cluster.refused(1, &["vm", "migrate", "web", "--to", &other.to_string()]);
     assert!(refused.contains("it is in maintenance"), "{refused}");
+
     cluster.cli(1, &["host", "maintenance", "off", &other.to_string()]);
     cluster.cli(1, &["vm", "migrate", "web", "--to", &other.to_string()]);
     wait_progress(&mut pulse);
@@ -84,6 +89,7 @@ fn any_crash_during_a_migration_leaves_one_guest_with_a_correct_disk() {
     cluster.run_vm("web", &[]);
     let mut home = cluster.wait_vm_runs("web", None);
     HeartbeatReader::connect(&cluster, home, "web").wait_newer_than(0);
+
     for (dies, is_source, is_daemon) in [
         ("the target's daemon", false, true),
         ("the source's daemon", true, true),
@@ -95,6 +101,7 @@ fn any_crash_during_a_migration_leaves_one_guest_with_a_correct_disk() {
             home = wait_one_process(&cluster);
             hold_migration(&cluster, home)
         });
+
         let other = home % 3 + 1;
         let third = (home + 1) % 3 + 1;
         let host = if is_source { home } else { other };
@@ -106,6 +113,7 @@ fn any_crash_during_a_migration_leaves_one_guest_with_a_correct_disk() {
         if is_daemon {
             cluster.start_host(host);
         }
+
         // The migration may still succeed, if little of the memory was left to send.
         let has_moved = migrates.0.wait().expect("it is our child").success();
         wait_one_process(&cluster);

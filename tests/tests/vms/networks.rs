@@ -50,6 +50,7 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm
         cluster.namespaces().plug(&[1, 2], "eth1");
         (1..=2).for_each(|host| make_bridge(&cluster, host));
         cluster.cli(3, &["network", "add", "lan", "--bridge", "br0"]);
+
         for vm in ["web", "db"] {
             cluster.run_vm(vm, &["--network", "lan"]);
         }
@@ -71,8 +72,10 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm
             began,
             &["the filter of virtual machine db has dropped", "--allow mac-spoofing"],
         );
+
         let interface = &cluster.vm("db")["interfaces"][0];
         assert!(interface["dropped_frames"]["mac-spoofing"].as_u64() > Some(0), "{interface}");
+
         cluster.type_into(
             "db",
             1,
@@ -88,12 +91,14 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm
         until("an alarm says so", LIMIT, || {
             cluster.json(3, &["alarm", "ls"]).to_string().contains("running VMs have lost their network")
         });
+
         make_bridge(&cluster, web);
         wait_reached(&cluster, "web", "db");
 
         assert!(
             cluster.refused(1, &["network", "rm", "lan", "--yes"]).contains("is used by virtual machine")
         );
+
         // Kill the VM `db` while its host's daemon is down. The restarted daemon must remove the leftover tap
         // device.
         let tap = devices(&cluster, db, "hft");
@@ -101,6 +106,7 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm
         cluster.signal_vms(db, Signal::Kill);
         cluster.start_host(db);
         until("its tap is taken away", LIMIT, || !devices(&cluster, db, "hft").contains(&tap[0]));
+
         for vm in ["web", "db"] {
             cluster.cli(1, &["vm", "rm", vm, "--yes", "--force"]);
         }
@@ -117,6 +123,7 @@ fn bridges_are_created_and_restored_on_each_host_but_never_take_its_own_devices(
         cluster.namespaces().plug(&[1, 2], "eth1");
         let network = cluster.json(1, &["network", "add", "dmz", "--uplink", "eth1"]);
         let bridge = network["bridge"].as_str().expect("control named it").to_owned();
+
         let has_it = |host| {
             let ports = cluster.namespaces().ip(host, &["-brief", "link", "show", "master", &bridge]);
             ports.contains("eth1")
@@ -126,6 +133,7 @@ fn bridges_are_created_and_restored_on_each_host_but_never_take_its_own_devices(
             seen["hosts"].as_array().map(Vec::len) == Some(2)
         });
         assert!(has_it(1) && has_it(2));
+
         cluster.namespaces().ip(1, &["link", "delete", &bridge]);
         until("it is back", LIMIT, || !devices(&cluster, 1, &bridge).is_empty() && has_it(1));
 
@@ -202,6 +210,7 @@ fn an_isolated_host_silences_a_guest_before_its_replacement_sends_but_not_one_wi
 
         cluster.namespaces().cut(1, &[2, 3], Cut::All);
         let (host, new) = wait_for_sender(&cluster, &[2, 3], None);
+
         let count =
             || (frames(&cluster, 1, &old), frames(&cluster, 1, &pinned), frames(&cluster, host, &new));
         let before = count();
@@ -214,6 +223,7 @@ fn an_isolated_host_silences_a_guest_before_its_replacement_sends_but_not_one_wi
             }
             now.1 >= before.1 + 3 && now.2 >= before.2 + 3
         });
+
         let vm = wait_for("the VM is shown", LIMIT, || cluster.try_json(host, &["vm", "show", "pinned"]));
         if vm["host"] != 1 {
             fail_run(format!("a VM with --no-ha left its host: {vm}"));
@@ -249,6 +259,7 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
         }
         cluster.run_vm("web", &["--network", "dmz", "--overcommit", "--cpus", "2"]);
         cluster.run_vm("db", &["--overcommit", "--cpus", "2"]);
+
         let set = |cluster: &Cluster, vm: &str, options: &[&str]| {
             let mac = cluster.vm(vm)["interfaces"][0]["mac"].as_str().unwrap().to_owned();
             // A guest that still boots releases no device, and the command says so.
@@ -263,6 +274,7 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
                     .contains(&format!("link={state}"))
             });
         };
+
         let home = cluster.wait_vm_runs("web", None);
         assert_eq!(guest_vlans(&switches[home - 1]), ["30"]);
         wait_carrier(&cluster, "1");
@@ -278,6 +290,7 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
         });
         assert_eq!(guest_vlans(&switches[2 - home]), ["20"]);
         until("the old port is gone", LIMIT, || guest_vlans(&switches[home - 1]).is_empty());
+
         wait_carrier(&cluster, "0");
         set(&cluster, "web", &["--up"]);
         set(&cluster, "db", &["--network", "lan"]);
@@ -285,6 +298,7 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
             cluster.cli(1, &["vm", "migrate", "db"]);
         }
         wait_reached(&cluster, "web", "db");
+
         // `web` has kept its queues through the migration, and `db` got them when it left the network `user`.
         for vm in ["web", "db"] {
             let queues = cluster.type_into(vm, 1, "echo $(ls /sys/class/net/eth0/queues).\n");
@@ -297,6 +311,7 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
         switches[home - 1].add_bridge("vs0", "eth1");
         cluster.wait_healthy();
         wait_reached(&cluster, "web", "db");
+
         for vm in ["web", "db"] {
             cluster.cli(1, &["vm", "rm", vm, "--yes", "--force"]);
         }

@@ -56,9 +56,11 @@ fn a_guest_is_frozen_without_its_daemon_and_continues_unless_it_has_a_successor(
         let (home, other) = boot(&cluster);
         let process = cluster.vm_pids(home);
         let watchdog = format!("[w]atchdog {}/", cluster.dir(home).display());
+
         cluster.cli(other, &["ha", "disarm", "--for", "1h"]);
         cluster.kill(home);
         until("the guest is frozen", LIMIT, || !cluster.has_running_qemu(home));
+
         // A new watchdog must thaw what the old one has frozen.
         succeed("kill", &["-KILL", succeed("pgrep", &["-f", &watchdog]).trim()]);
         let mut pulse = HeartbeatReader::connect(&cluster, other, "web");

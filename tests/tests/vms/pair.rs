@@ -32,7 +32,7 @@ fn wait_for_health(cluster: &Cluster) {
     until("the cluster is healthy", LIMIT, || cluster.has_health("healthy"));
 }
 
-/// Waits until the guest of a process after `generation` writes and verifies its disk. Returns its generation.
+/// Waits until a guest with a generation above `generation` writes and verifies its disk. Returns the new generation.
 fn wait_for_guest(cluster: &Cluster, generation: u64) -> u64 {
     let mut beats = HeartbeatReader::connect(cluster, TIE_BREAKER, "web");
     let first = beats.wait_newer_than(generation);
@@ -44,27 +44,33 @@ fn a_guest_and_a_writer_survive_the_loss_of_either_host() {
     let mut cluster = pair(Options::new(2));
     cluster.add_image();
     cluster.run_vm("web", &[]);
+
     let volumes = cluster.json(1, &["volume", "ls"]);
     assert!(volumes.as_array().unwrap().iter().all(|volume| volume["copies"] == 2), "{volumes}");
     assert!(refusal(&cluster, "vm migrate web --to host-3").contains("tie-breaker"));
+
     let mut generation = wait_for_guest(&cluster, 0);
     for _ in 0..2 {
         wait_for_health(&cluster);
         let host = cluster.wait_vm_runs("web", None);
         let writer = Writer::start(WritePlan::through(&cluster, 3 - host));
         writer.wait_more(50, LIMIT);
+
         let moment = Instant::now();
         cluster.cut_power(host);
         cluster.wait_behind(host);
         writer.wait_more(50, LIMIT);
         let report = writer.stop();
         println!("longest wait of a write: {:?}", report.longest_wait_since(moment));
+
         assert!(refusal(&cluster, "volume create more --size 1M").contains("down"));
         assert_eq!(cluster.wait_vm_runs("web", Some(host)), 3 - host);
         generation = wait_for_guest(&cluster, generation);
+
         cluster.start_host(host);
         report.assert_intact(&cluster, &[host]);
     }
+
     wait_for_health(&cluster);
     cluster.assert_copies_equal();
 }
@@ -80,6 +86,7 @@ fn io_continues_through_a_cut_link_maintenance_and_the_growth_to_three_hosts() {
                 .try_cli(1, &["network", "check"])
                 .is_ok_and(|said| said.contains("unused") && said.contains("No faults"))
         });
+
         let place = cluster.folder().join("more").display().to_string();
         for line in [format!("disk add {place}:1G"), format!("backup target add {place}")] {
             assert!(refusal(&cluster, &line).contains("host-3 is a tie-breaker"), "{line}");
@@ -92,6 +99,7 @@ fn io_continues_through_a_cut_link_maintenance_and_the_growth_to_three_hosts() {
         writer.wait_more(50, LIMIT);
         until("both copies are in sync", LIMIT, || cluster.has_health("degraded"));
         cluster.namespaces().heal(1);
+
         for (host, name) in [(2, "host-2"), (TIE_BREAKER, "host-3")] {
             wait_for_health(&cluster);
             let plan = cluster.json(1, &["host", "maintenance", "on", name]);
@@ -101,6 +109,7 @@ fn io_continues_through_a_cut_link_maintenance_and_the_growth_to_three_hosts() {
             cluster.start_host(host);
             cluster.cli(1, &["host", "maintenance", "off", name]);
         }
+
         wait_for_health(&cluster);
         cluster.kill(TIE_BREAKER);
         cluster.wait_down(1, TIE_BREAKER);
@@ -116,7 +125,7 @@ fn io_continues_through_a_cut_link_maintenance_and_the_growth_to_three_hosts() {
     });
 }
 
-/// Writes `version` to the `survivor` alone. Then kills that daemon, and starts the other one.
+/// Writes `version` to the `survivor` alone. Then kills the survivor's daemon, and starts that of the other host.
 fn leave_only_the_stale_copy(cluster: &mut Cluster, survivor: usize, version: u64) {
     let other = 3 - survivor;
     cluster.kill(other);
@@ -153,6 +162,7 @@ fn an_operator_accepts_the_loss_and_the_old_survivor_returns_without_its_writes(
     let generation = wait_for_guest(&cluster, 0);
     let other = 3 - survivor;
     let old_guest = cluster.vm_pids(survivor);
+
     connect(&cluster, other).write(0, &content(0, 1)).expect("a write");
     wait_for_health(&cluster);
     leave_only_the_stale_copy(&mut cluster, survivor, 2);
@@ -161,6 +171,7 @@ fn an_operator_accepts_the_loss_and_the_old_survivor_returns_without_its_writes(
     let lost = format!("host lost host-{survivor} --accept-loss");
     assert!(refusal(&cluster, &lost).contains("loses the writes to volumes demo, "));
     cluster.run(other, &format!("{lost} --yes"));
+
     assert!(refusal(&cluster, "volume salvage --all --yes").contains("confirm-off"));
     cluster.run(other, &format!("host confirm-off host-{survivor} --yes"));
     // This process hangs on its disk, and must not outlive the salvage.
@@ -168,6 +179,7 @@ fn an_operator_accepts_the_loss_and_the_old_survivor_returns_without_its_writes(
     let hanging = cluster.vm("web")["generation"].as_u64().unwrap();
     assert!(hanging > generation);
     assert!(refusal(&cluster, "volume salvage --all").contains("cuts the power of virtual machine web"));
+
     cluster.run(other, "volume salvage --all --yes");
     let mut client = connect(&cluster, other);
     assert_version(0, &client.read(0, BLOCK).expect("a read"), 1);
@@ -180,6 +192,7 @@ fn an_operator_accepts_the_loss_and_the_old_survivor_returns_without_its_writes(
         cluster.vm_pids(survivor).iter().all(|pid| !old_guest.contains(pid))
     });
     cluster.assert_copies_equal();
+
     cluster.cut_power(other);
     let blocks = connect(&cluster, survivor).read(0, 2 * BLOCK).expect("a read");
     assert!(blocks == [content(0, 1), content(1, 3)].concat());

@@ -18,9 +18,11 @@ fn a_rule_yields_to_a_failure_and_is_mended_and_vms_return_after_maintenance() {
     for vm in ["dc1", "dc2"] {
         cli(&cluster, &format!("vm create {vm} --disk 1M --memory 64M"));
     }
+
     cli(&cluster, "rule add dcs --apart dc1,dc2");
     cli(&cluster, "rule add licence --vms dc1,dc2 --only-on 2,3 --strict");
     assert_has(cluster.refused(1, &["rule", "add", "both", "--together", "dc1,dc2"]), "rule dcs would keep");
+
     cli(&cluster, "vm start dc1 dc2");
     let hosts = |cluster: &Cluster| ["dc1", "dc2"].map(|vm| cluster.wait_vm_runs(vm, None));
     let [lost, kept] = hosts(&cluster);
@@ -36,9 +38,11 @@ fn a_rule_yields_to_a_failure_and_is_mended_and_vms_return_after_maintenance() {
             .iter()
             .all(|it| it.to_string().contains("the strict rule dcs"))
     });
+
     cli(&cluster, "rule set dcs --no-strict");
     assert_eq!(cluster.wait_vm_runs("dc1", Some(lost)), kept);
     assert_has(cluster.json(1, &["status"]).to_string(), "rule-broken");
+
     cluster.start_host(lost);
     until("the rule is mended", 2 * LIMIT, || cluster.json(1, &["rule", "show", "dcs"])["broken"].is_null());
     assert_eq!(hosts(&cluster), [lost, kept]);

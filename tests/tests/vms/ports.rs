@@ -194,19 +194,23 @@ impl Host {
             [&[][..], &[0], &[20], &[30], &[20, 30], &[0, 30]].map(|tags| frame(ALL, from, tags, PLAIN))
         };
         assert_eq!(self.sent(1, &in_all_vlans(GUEST)), [frame(ALL, GUEST, &outside, PLAIN)]);
+
         // VLAN 0 gives an untagged frame a priority, so it must arrive too. Some bridges remove that tag.
         let least = 1 + usize::from(self.port.vlans == Vlans::Untagged);
         let mut received = passing(&self.wire, &self.guest, (OTHER, &outside), least, &in_all_vlans(OTHER));
         received.retain(|it| !inside.is_empty() || *it != frame(ALL, OTHER, &[0], PLAIN));
         received.dedup();
         assert_eq!(received, [frame(ALL, OTHER, &inside, PLAIN)]);
+
         for allowance in Allowance::ALL {
             let frames = restricted(allowance, &inside);
             let expected = if self.port.settings.allowed.contains(&allowance) { frames.len() } else { 0 };
             assert_eq!(self.sent(expected, &frames).len(), expected, "{allowance:?}");
         }
+
         let hidden = [&[0, 99, 0xaa, 0xaa, 3, 0, 0, 0][..], &ipv4(&udp(67, 68))].concat();
         assert!(self.sent(0, &[frame(ALL, GUEST, &inside, &hidden)]).is_empty(), "LLC carries no IP");
+
         let fragment = ipv6(44, &[&[17, 0, 0, 1, 0, 0, 0, 9][..], &udp(53, 53)].concat());
         let arp = [&[8, 6, 0, 1, 8, 0, 6, 4, 0, 1][..], &GUEST].concat();
         let honest = [ipv4(&udp(68, 67)), ipv6(17, &udp(546, 547)), arp, fragment]
@@ -224,6 +228,7 @@ impl Host {
     fn check_host_is_unreachable(&self) {
         shell("ip address add 192.0.2.1/32 dev lo");
         let socket = UdpSocket::bind("192.0.2.1:9").unwrap();
+
         let lldp = [1, 0x80, 0xc2, 0, 0, 0x0e];
         let to_host = |mac| frame(mac, GUEST, &self.tags().0, &ipv4(&udp(9, 9)));
         self.sent(0, &[to_host([0xfe, 0x54, 0, 0, 0, 1])]);
@@ -245,6 +250,7 @@ impl Host {
                 &[frame(ALL, OTHER, &tags, &ipv4(&udp(9, 9)))],
             );
         }
+
         socket.send_to(b"", "192.0.2.1:9").unwrap();
         assert_eq!(socket.recv(&mut [0; 99]).unwrap(), 0, "the guest has reached its host");
         shell("ip address delete 192.0.2.1/32 dev lo");
@@ -273,12 +279,14 @@ impl Host {
 fn a_created_bridge_passes_only_permitted_frames_and_none_to_the_host() {
     isolated(|| {
         let mut host = Host::new();
+
         for vlans in [trunk(), Vlans::Untagged] {
             host.check("hfb-1", Some("wire"), vlans);
             host.check_allowances();
             host.check_host_is_unreachable();
         }
         host.check_stable();
+
         for damage in [
             "nft flush ruleset",
             "nft delete chain netdev holdfast-hft1-0 from-guest",
@@ -290,6 +298,7 @@ fn a_created_bridge_passes_only_permitted_frames_and_none_to_the_host() {
             host.check_frames();
             host.check_host_is_unreachable();
         }
+
         shell("ip link add br0 type bridge");
         assert!(host.offer("br0", None, Vlans::Access(20)).unwrap().contains("is not VLAN-aware"));
         assert!(host.try_connect().is_err());
@@ -302,6 +311,7 @@ fn a_port_passes_no_more_than_its_rate_and_nothing_while_it_is_down() {
     isolated(|| {
         let mut host = Host::new();
         host.check("hfb-1", Some("wire"), Vlans::Untagged);
+
         // A Linux bridge has forwarded a frame when the call that sends it returns.
         let flood = |host: &Host| {
             [(&host.guest, &host.wire, GUEST), (&host.wire, &host.guest, OTHER)].map(|(from, to, sender)| {
@@ -313,6 +323,7 @@ fn a_port_passes_no_more_than_its_rate_and_nothing_while_it_is_down() {
                 (0..5000).filter(passes).count() as u64
             })
         };
+
         assert_eq!(flood(&host), [5000; 2]);
         host.set(PortSettings { rate: "800K".parse().ok(), ..PortSettings::default() });
         let began = Instant::now();
@@ -320,6 +331,7 @@ fn a_port_passes_no_more_than_its_rate_and_nothing_while_it_is_down() {
         // The rate allows 100 of these frames each second, and a burst allows 230.
         let most = 230 + 100 * (began.elapsed().as_secs() + 1);
         assert!(passed.iter().all(|frames| (200..=most).contains(frames)), "{passed:?}");
+
         host.set(PortSettings { is_down: true, ..PortSettings::default() });
         assert_eq!(flood(&host), [0; 2]);
     });
@@ -332,12 +344,14 @@ fn open_vswitch_gets_filtered_ports_that_outlast_its_restarts_and_hangs() {
         let folder = tempfile::tempdir().unwrap();
         let mut ovs = OpenVswitch::start_here(folder.path());
         ovs.add_bridge("vs0", "wire");
+
         for vlans in [Vlans::Untagged, trunk(), Vlans::Access(20)] {
             host.check("vs0", None, vlans);
             host.check_stable();
         }
         host.check_allowances();
         host.check_host_is_unreachable();
+
         ovs.restart();
         host.check_frames();
         ovs.restart_empty();
@@ -349,10 +363,12 @@ fn open_vswitch_gets_filtered_ports_that_outlast_its_restarts_and_hangs() {
         assert_eq!(host.reconcile().switch_fault.unwrap().bridge, "vs0");
         host.check_frames();
         ovs.signal_database(Signal::Cont);
+
         ovs.signal_switch(Signal::Stop);
         host.port.vlans = Vlans::Access(30);
         assert!(host.try_connect().unwrap_err().to_string().starts_with("Open vSwitch does not answer"));
         assert_eq!(shell("ip link show dev hft1-0 up"), "", "the guest has left its former VLAN");
+
         host.remove_all();
         assert_eq!(ovs.vsctl(&["list-ports", "vs0"]).trim(), "wire");
     });
@@ -363,11 +379,13 @@ fn the_kernels_vlans_bonds_and_open_vswitch_pass_only_permitted_frames() {
     in_debian_kernel(|| {
         let mut host = Host::new();
         let folder = tempfile::tempdir().unwrap();
+
         shell("ip link add bond0 type bond mode active-backup; ip link set wire master bond0");
         for (bridge, vlans) in [("hfb-1", Vlans::Access(20)), ("hfb-2", trunk())] {
             host.check(bridge, Some("bond0"), vlans);
             host.check_host_is_unreachable();
         }
+
         shell("ip link add link bond0 name storage type vlan id 25");
         assert!(host.reconcile().missing[&1].starts_with("storage is VLAN 25 on bond0 already"));
 
@@ -375,6 +393,7 @@ fn the_kernels_vlans_bonds_and_open_vswitch_pass_only_permitted_frames() {
         shell("ip link delete bond0; ip link set wire up; mount -t tmpfs tmpfs /tmp");
         let ovs = OpenVswitch::start_here(folder.path());
         ovs.vsctl(&["add-br", "vs0", "--", "add-port", "vs0", "wire"]);
+
         let check_all = |host: &mut Host, bridge| {
             for vlans in [Vlans::Untagged, trunk(), Vlans::Access(20)] {
                 host.check(bridge, None, vlans);
@@ -382,11 +401,13 @@ fn the_kernels_vlans_bonds_and_open_vswitch_pass_only_permitted_frames() {
             }
         };
         check_all(&mut host, "vs0");
+
         ovs.vsctl(&["del-port", "wire"]);
         shell(
             "ip link add br0 up type bridge vlan_filtering 1; ip link set wire master br0; bridge vlan add dev wire vid 2-99",
         );
         check_all(&mut host, "br0");
+
         assert_eq!(ovs.vsctl(&["list-ports", "vs0"]), "");
         host.remove_all();
     });

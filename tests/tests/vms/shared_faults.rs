@@ -30,7 +30,7 @@ const COUNTER: [&[u8]; 12] = [
     &[0x2e, 0xa2, 0xfc, 0x7d, 0x58, 0xcf],       // clear the flag, and return
 ];
 
-/// The VM `web`, with the guest that it first had.
+/// The VM `web`, with the host and the QEMU processes that it had after its boot.
 struct Guest {
     home: usize,
     /// The other hosts of a cluster of three.
@@ -93,6 +93,7 @@ fn a_guest_outlasts_a_switch_whose_port_returns_late_and_is_shown_as_frozen_mean
     isolated(|| {
         let cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
         let guest @ Guest { home, others: [second, third], .. } = Guest::boot(&cluster, "");
+
         let began = Instant::now();
         cluster.namespaces().cut(home, &guest.others, Cut::All);
         cluster.wait_down(second, home);
@@ -101,6 +102,7 @@ fn a_guest_outlasts_a_switch_whose_port_returns_late_and_is_shown_as_frozen_mean
             began.elapsed() < Duration::from_secs(10),
             "the switch failed within the takeover time",
         );
+
         until("the freeze and the waiting requests are shown", LIMIT, || {
             let problems = cluster.json(home, &["status"])["problems"].to_string();
             problems.contains("vm-frozen") && problems.contains("io-waiting")
@@ -164,6 +166,7 @@ fn a_vm_returns_after_three_power_cuts_and_prefers_a_host_without_quarantine() {
     isolated(|| {
         let mut cluster = Cluster::start(3);
         Guest::boot(&cluster, "");
+
         for _ in 0..3 {
             cluster.kill_all();
             (1..=3).for_each(|host| cluster.signal_vms(host, Signal::Kill));
@@ -172,11 +175,13 @@ fn a_vm_returns_after_three_power_cuts_and_prefers_a_host_without_quarantine() {
             wait_for_writes(&cluster, 1);
             cluster.wait_healthy();
         }
+
         until("all hosts are quarantined", LIMIT, || {
             cluster.run(1, "host ls").matches("quarantined").count() == 3
         });
         assert_eq!(cluster.vm("web")["ended"]["cause"], "lost");
         cluster.wait_diagnosed(1, &["was reset or lost power", "host-1", "host-2", "host-3"]);
+
         let spared = cluster.wait_vm_runs("web", None) % 3 + 1;
         for line in [&format!("host end-quarantine {spared}"), "vm stop web", "vm start web"] {
             cluster.run(1, line);

@@ -39,6 +39,7 @@ fn the_vms_that_ran_return_to_their_hosts_although_these_boot_one_by_one() {
         cluster.run(1, &format!("vm {line} --memory 128M"));
     }
     cluster.run(1, "vm set app --after db");
+
     let homes = |cluster: &Cluster| ["db", "app"].map(|name| cluster.wait_vm_runs(name, None));
     // The leader would not put both VMs on one host by itself.
     let [last, _] = homes(&cluster);
@@ -46,6 +47,7 @@ fn the_vms_that_ran_return_to_their_hosts_although_these_boot_one_by_one() {
         homes(&cluster) == [last; 2]
             || cluster.try_cli(1, &["vm", "migrate", "app", "--to", &last.to_string()]).is_ok()
     });
+
     assert!(!list(&cluster, 1, &["task", "ls"], "", "actor").contains(&Value::Null));
     assert_eq!(list(&cluster, 1, &["cluster", "shutdown", "--dry-run"], "/vms", "name"), ["app", "db"]);
 
@@ -61,13 +63,16 @@ fn the_vms_that_ran_return_to_their_hosts_although_these_boot_one_by_one() {
     let [first, second] = [last % 3 + 1, (last + 1) % 3 + 1];
     cluster.start_host(first);
     assert_eq!(problems(&cluster, first), ["cluster-shutdown"]);
+
     cluster.start_host(second);
     cluster.wait_alarm(first, "cluster-shutdown", "");
     cluster.wait_down(first, last);
     assert_eq!(problems(&cluster, first), ["cluster-shutdown"]);
+
     cluster.start_host(last);
     assert_eq!(homes(&cluster), [last; 2]);
     assert_eq!(cluster.vm("spare")["state"], "stopped");
+
     let [db, app] = ["db", "app"].map(|name| cluster.vm(name));
     assert!(db["generation"].as_u64() < app["generation"].as_u64(), "{db} {app}");
     let ends = cluster.events("vm-ended");
@@ -85,6 +90,7 @@ fn a_shutdown_can_be_cancelled_reports_what_went_wrong_and_needs_no_majority() {
     cluster.run(1, "vm run deaf old --memory 128M");
     let limited = cluster.json(1, &["api-token", "create", "desk", "--tag", "office"]);
     let [_, lost] = ["web", "old"].map(|name| cluster.wait_vm_runs(name, None));
+
     std::thread::scope(|scope| {
         let command = scope.spawn(|| cluster.refused(1, &["cluster", "shutdown"]));
         until("a guest is off", LIMIT, || cluster.vm("web")["ended"]["cause"] == "cluster-shutdown");
@@ -95,6 +101,7 @@ fn a_shutdown_can_be_cancelled_reports_what_went_wrong_and_needs_no_majority() {
             let script = r#"curl -skN -m 2 -H "$0" "$1" | grep -q cluster-shutdown"#;
             run("sh", &["-c", script, &bearer, &url]).is_ok()
         });
+
         cluster.run(2, "cluster resume");
         assert!(command.join().unwrap().contains("was cancelled"));
     });
@@ -106,6 +113,7 @@ fn a_shutdown_can_be_cancelled_reports_what_went_wrong_and_needs_no_majority() {
             cluster.try_cli(host, &["cluster", "shutdown", "--deadline", "24s", "--wait-for-hosts", "10s"]);
         assert_in_time(said.as_ref().is_ok_and(|said| said.contains("Forced off")), format!("{said:?}"));
     };
+
     shut_down(&cluster, lost);
     (1..=3).for_each(|host| _ = cluster.wait_exit(host));
     (1..=3).filter(|host| *host != lost).for_each(|host| cluster.start_host(host));
@@ -133,6 +141,7 @@ fn systemd_revives_no_daemon_and_the_vm_returns_after_the_next_boot() {
             cluster.wait_vm_runs("web", None) == 2
                 || cluster.try_cli(1, &["vm", "migrate", "web", "--to", "2"]).is_ok()
         });
+
         // This client reconnects until it is refused.
         host.succeed(&[
             "systemd-run",
@@ -141,6 +150,7 @@ fn systemd_revives_no_daemon_and_the_vm_returns_after_the_next_boot() {
             "-c",
             "while : </dev/tcp/127.0.0.1/10809; do sleep 0.05; done",
         ]);
+
         host.succeed(&["holdfast", "cluster", "shutdown"]);
         until("the units have stopped", LIMIT, || {
             let states = host.succeed(&[
@@ -154,6 +164,7 @@ fn systemd_revives_no_daemon_and_the_vm_returns_after_the_next_boot() {
             ]);
             states.split_whitespace().eq(["inactive"; 3])
         });
+
         host.power_off();
         cluster.wait_exit(1);
         cluster.start_host(1);

@@ -24,6 +24,7 @@ fn an_application_waits_for_its_database_after_a_power_cut_but_not_beyond_its_li
     cluster.run(1, "vm set db --ready agent");
     cluster.run(1, "vm set app --after db --wait 1h");
     assert!(cluster.refused(1, &["vm", "set", "db", "--after", "app"]).contains("no cycle"));
+
     cluster.run(1, "vm start app db");
     let last = assert_starts_in_order(&cluster);
     if cluster.vm("app")["host"] == last {
@@ -41,6 +42,7 @@ fn an_application_waits_for_its_database_after_a_power_cut_but_not_beyond_its_li
         let app = cluster.vm("app");
         app["start_order"]["waits_for"] == json!(["db"]) && app["reason"].to_string().contains("waits for db")
     });
+
     cluster.start_host(last);
     assert_starts_in_order(&cluster);
     assert!(cluster.events("vm-started-early").is_empty());

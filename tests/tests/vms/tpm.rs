@@ -181,6 +181,7 @@ fn a_tpm_answers_only_what_survives_its_host() {
     assert!(!migrate_during_write(&cluster, &mut tpm, 3, |target| cluster.signal_vms(target, Signal::Kill)));
     tpm.answer().expect("the source answers");
     assert_eq!(cluster.wait_vm_runs("web", None), tpm.host);
+
     assert_in_time(migrate_during_write(&cluster, &mut tpm, 4, drop), "the TPM answers within the pause");
     let mut tpm = Tpm::of(&cluster, "web", Some(tpm.host));
     tpm.answer().expect("the answer has moved with the guest");
@@ -193,6 +194,7 @@ fn a_tpm_answers_only_what_survives_its_host() {
     let mut tpm = Tpm::of(&cluster, "web", Some(old)).boot();
     assert_eq!(tpm.read(), 4);
     tpm.write(6);
+
     cluster.signal(old, Signal::Cont);
     until("the old processes end", LIMIT, || cluster.vm_pids(old).is_empty());
     cluster.wait_healthy();
@@ -218,6 +220,7 @@ fn a_tpm_that_hangs_is_reported_and_never_keeps_a_migrating_guest_paused() {
         assert!(said.contains("its TPM"), "{said}");
         assert_eq!(cluster.wait_vm_runs("web", None), home);
     };
+
     for program in ["swtpm", "tpm-relay"] {
         signal(&cluster, home, program, "STOP");
         assert_stays();
@@ -237,6 +240,7 @@ fn a_tpm_that_hangs_is_reported_and_never_keeps_a_migrating_guest_paused() {
     tpm.access("outl 0xcfc 0xfed40001");
     until("the TPM seems to be at rest", LIMIT, || !is_told("status"));
     cluster.refused(1, &["vm", "migrate", "web"]);
+
     // The next daemon never gets an answer from this QEMU.
     cluster.kill(home);
     cluster.start_host(home);
@@ -253,16 +257,19 @@ fn a_tpm_returns_with_the_disks_and_only_a_clone_gets_a_new_one() {
         assert_eq!((tpm.read(), tpm.endorsement_key().as_str()), (value, key), "{vm}");
         stop(&cluster, vm);
     };
+
     cluster.run(1, "vm snapshot create web first");
     tpm.write(2);
     cluster.run(1, &format!("backup target add {}", cluster.folder().join("backups").display()));
     cluster.run(1, "backup create web");
+
     tpm.write(3);
     stop(&cluster, "web");
     for line in ["vm set web --no-tpm", "vm set web --tpm", "vm rm web --yes", "bin restore web"] {
         cluster.run(1, line);
     }
     assert_has("web", 3, &key);
+
     cluster.run(1, "vm rollback web first --yes");
     assert_has("web", 1, &key);
 
@@ -272,6 +279,7 @@ fn a_tpm_returns_with_the_disks_and_only_a_clone_gets_a_new_one() {
     let mut tpm = Tpm::start(&cluster, "twin");
     let own_key = tpm.endorsement_key();
     assert_ne!(own_key, key);
+
     tpm.define();
     tpm.write(9);
     stop(&cluster, "twin");
@@ -286,6 +294,7 @@ fn a_tpm_returns_with_the_disks_and_only_a_clone_gets_a_new_one() {
     let said = cluster.refused(1, &["vm", "start", "web"]);
     assert!(said.contains("its TPM's state is damaged"), "{said}");
     stop(&cluster, "web");
+
     // The manual gives this way to a new TPM.
     succeed(
         "qemu-io",
@@ -293,6 +302,7 @@ fn a_tpm_returns_with_the_disks_and_only_a_clone_gets_a_new_one() {
     );
     assert_ne!(Tpm::start(&cluster, "web").endorsement_key(), key);
     stop(&cluster, "web");
+
     cluster.run(1, "backup restore web --in-place --yes");
     assert_has("web", 2, &key);
 

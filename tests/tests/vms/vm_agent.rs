@@ -49,12 +49,14 @@ fn the_guest_agent_reports_addresses_freezes_and_shuts_down() {
     cluster.cli(1, &["vm", "run", "tiny", "web", "--memory", "192M"]);
     HeartbeatReader::connect(&cluster, 1, "web").wait_newer_than(0);
     assert!(cluster.refused(1, &["vm", "freeze", "web"]).contains("install and start qemu-guest-agent"));
+
     attach_generated_disk(&cluster, "web", "agent", AGENT);
     attach_generated_disk(&cluster, "web", "files", FILE_SYSTEM);
     until("the guest has a file system", LIMIT, || {
         let mount = "mount -t ext4 /dev/vdc /mnt && echo \"is\" mounted\n";
         cluster.type_into("web", 1, mount).contains("is mounted")
     });
+
     // Disable the ACPI power button, so that only the agent can shut the guest down.
     let start = "killall acpid; cd /; cpio -idu </dev/vdb 2>/dev/null; mkdir -p /var/run /sbin
         printf '#!/bin/sh\\npoweroff' >/sbin/shutdown; chmod +x /sbin/shutdown
@@ -71,6 +73,7 @@ fn the_guest_agent_reports_addresses_freezes_and_shuts_down() {
     until("a snapshot is taken of a frozen guest", LIMIT, || {
         cluster.json(1, &["vm", "snapshot", "create", "web"])["frozen"] == true
     });
+
     let name = cluster.snapshots("files").pop().expect("the snapshot includes every disk");
     let files = cluster.open(1, &format!("files@{name}")).read(0, 16 << 20).expect("a read");
     assert!(files.windows(11).any(|bytes| bytes == b"only cached"));

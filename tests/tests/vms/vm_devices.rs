@@ -54,12 +54,14 @@ fn disks_and_interfaces_are_hot_plugged() {
         (vm["disks"].as_array().map(Vec::len), vm["interfaces"].as_array().map(Vec::len)),
         (Some(1), Some(1))
     );
+
     // The detached volume keeps its data and is available to any client.
     let volume = cluster.nbd(1).replace("demo", "web-2");
     holdfast_tests::succeed(
         "qemu-io",
         &["-f", "raw", "-c", "read -P 0x6b 0 1", "-c", "write 4k 4k", &volume],
     );
+
     cluster.cli(1, &["vm", "disk", "add", "web", "--volume", "web-2"]);
     until("the guest has it again", LIMIT, || guest("head -n 1 /dev/vdb").contains("kept"));
     let said = cluster.run(1, "vm disk rm web web-2 --delete --yes");
@@ -76,6 +78,7 @@ fn disks_and_interfaces_are_hot_plugged() {
         (Some(128), Some(192), &7.into())
     );
     assert!(guest("nproc").contains("\n1\r"));
+
     cluster.cli(1, &["vm", "stop", "web"]);
     until("it has ended", LIMIT, || cluster.vm("web")["state"] == "stopped");
     cluster.cli(1, &["vm", "start", "web"]);
@@ -108,6 +111,7 @@ fn a_vm_that_is_created_with_two_of_every_device_boots_and_so_does_its_clone() {
     let cluster = Cluster::start(1);
     cluster.add_image();
     cluster.cli(1, &["image", "add", "installer", &make_cdrom(&cluster)]);
+
     let disk = |bus| json!({ "size": 8 << 20, "bus": bus });
     let interface = |model| json!({ "network": "user", "model": model });
     let request = json!({
@@ -116,6 +120,7 @@ fn a_vm_that_is_created_with_two_of_every_device_boots_and_so_does_its_clone() {
         "networks": ["user", "user"], "interfaces": (["e1000e", "e1000e"].map(interface)),
     });
     cluster.post(1, "/v1/vms", &request).expect("the VM is created");
+
     let assert_has_all = |name: &str| {
         cluster.wait_vm_runs(name, None);
         // The guest has no drivers for SATA and e1000e, so it can only list that hardware.
@@ -125,6 +130,7 @@ fn a_vm_that_is_created_with_two_of_every_device_boots_and_so_does_its_clone() {
             seen.contains("vdb") && seen.matches("0x10d3").count() == 2 && seen.contains("\n2\r"),
             "{seen}"
         );
+
         let vm = cluster.vm(name);
         assert!(
             (0..2).all(|n| seen.contains(vm["interfaces"][n]["mac"].as_str().expect("a text"))),
@@ -134,6 +140,7 @@ fn a_vm_that_is_created_with_two_of_every_device_boots_and_so_does_its_clone() {
         assert!(drives.contains("drive-disk2") && drives.contains("drive-disk3"), "{drives}");
         assert!(has_cdrom(&cluster, 1, "tiny") && has_cdrom(&cluster, 1, "installer"), "{drives}");
     };
+
     assert_has_all("web");
     cluster.run(1, "vm stop web");
     until("it has ended", LIMIT, || cluster.vm("web")["state"] == "stopped");
@@ -233,12 +240,14 @@ fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
     let install =
         ["vm", "install", "new", "--cdrom", "installer", "--disk", "32M", "--memory", "128M", "--compatible"];
     cluster.cli(1, &install);
+
     let guest = |command: &str| cluster.type_into("new", 1, &format!("{command}\n"));
     assert!(guest("cat /proc/cmdline").contains("from=cdrom"), "its disk is empty");
     assert!(
         guest("cat /sys/bus/pci/devices/*/device").contains("0x10d3"),
         "a network interface that every system knows"
     );
+
     let restart = |while_off: &dyn Fn()| {
         cluster.cli(1, &["vm", "stop", "new"]);
         until("it has ended", LIMIT, || cluster.vm("new")["state"] == "stopped");
@@ -260,12 +269,15 @@ fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
         !guest("cat /proc/cmdline").contains("from=cdrom"),
         "the CD-ROM is still there, and its disk is first"
     );
+
     let said = cluster.refused(1, &["vm", "disk", "rm", "new", "new-2", "--delete", "--yes"]);
     assert!(said.contains("uses sata, so it stays") && said.contains("holdfast volume rm new-2"), "{said}");
+
     cluster.cli(1, &["vm", "set", "new", "--boot", "cdrom,disk"]);
     let mac = cluster.vm("new")["interfaces"][0]["mac"].as_str().expect("an address").to_owned();
     cluster.run(1, &format!("vm interface set new {mac} --model virtio"));
     assert!(cluster.run(1, "vm disk set new new --bus virtio").contains("sata, virtio at the next start"));
+
     restart(&|| {});
     let devices = guest("cat /sys/bus/pci/devices/*/device; ls /sys/block");
     assert!(!devices.contains("0x10d3") && devices.contains("vda"), "{devices}");
@@ -314,10 +326,12 @@ fn uefi_variables_follow_a_vm_and_its_screen_is_visible() {
     let home = cluster.wait_vm_runs("web", None);
     let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "web");
     let first = pulse.wait_newer_than(0);
+
     let variable = "/sys/firmware/efi/efivars/Holdfast-7fd0ad63-7c3e-4f6b-8f0c-2a6f7f3f9a11";
     let mount = "modprobe efivarfs; mount -t efivarfs none /sys/firmware/efi/efivars";
     let set = format!("{mount} && printf '\\007\\000\\000\\000ke''pt' >{variable} && echo \"is\" set\n");
     assert!(cluster.type_into("web", 1, &set).contains("is set"));
+
     let mut volume =
         Client::connect(cluster.address(home % 3 + 1), "web-uefi", LIMIT).expect("it may be read");
     until("they are kept", LIMIT, || {
@@ -352,6 +366,7 @@ fn uefi_variables_follow_a_vm_and_its_screen_is_visible() {
     let mut said = String::new();
     BufReader::new(viewer.0.stdout.take().expect("it is piped")).read_line(&mut said).expect("it says where");
     let address = said.split(' ').find(|word| word.starts_with("127.0.0.1:")).expect("an address");
+
     let mut hello = [0; 12];
     TcpStream::connect(address).and_then(|mut screen| screen.read_exact(&mut hello)).expect("a screen");
     assert_eq!(&hello, b"RFB 003.008\n");

@@ -17,12 +17,14 @@ fn a_vm_process_reaches_only_its_own_disks_through_its_socket() {
     cluster.run_vm("web", &[]);
     cluster.create_vm("mail", &[]);
     cluster.wait_vm_runs("web", None);
+
     let process = cluster.vm("web")["generation"].to_string();
     let folder = cluster.dir(1).join("vms").join(&process).to_string_lossy().into_owned();
     // Name the socket through the working directory, as QEMU does.
     let nbdinfo = |option: &str, export: &str| {
         run("env", &["-C", &folder, "nbdinfo", option, &format!("nbd+unix:///{export}?socket=disks.sock")])
     };
+
     for restarts in [false, true] {
         if restarts {
             cluster.kill(1);
@@ -45,6 +47,7 @@ fn volumes_in_use_are_neither_attached_nor_deleted_and_an_attached_volume_outliv
     let mut cluster = Cluster::start(3);
     cluster.add_idle_image();
     cluster.create_vm("web", &[]);
+
     let attach = ["vm", "disk", "add", "web", "--volume", VOLUME];
     let delete = ["vm", "rm", "web", "--yes"];
     for (volume, command) in [(VOLUME, &attach[..]), ("web", &delete)] {
@@ -54,18 +57,21 @@ fn volumes_in_use_are_neither_attached_nor_deleted_and_an_attached_volume_outliv
             said.contains("is in use: a client over nbd through host-2") && said.contains("use --force")
         });
     }
+
     cluster.kill(3);
     for command in [&attach[..], &delete] {
         until("the silent host is named", LIMIT, || {
             cluster.refused(1, command).contains("host-3 does not answer")
         });
     }
+
     cluster.start_host(3);
     insist(&cluster, &attach);
     let client = Client::connect(cluster.address(2), VOLUME, LIMIT).expect("the export opens");
     let said = cluster.refused(1, &["vm", "disk", "rm", "web", VOLUME, "--delete", "--yes"]);
     assert!(said.contains("is in use") && said.contains("holdfast volume rm demo"), "{said}");
     drop(client);
+
     insist(&cluster, &attach);
     let said = insist(&cluster, &delete);
     assert!(said.contains("Volumes deleted: web. Volumes kept: demo."), "{said}");

@@ -45,6 +45,7 @@ fn assert_all_work(cluster: &Cluster, word: &str, disks: usize, adapters: usize)
 fn a_guest_uses_every_bus_and_model_before_and_after_a_migration() {
     let cluster = Cluster::start(2);
     cluster.add_changed_image("drivers", CHANGES);
+
     // Booting from the network gives each adapter a ROM, which must migrate too.
     let mut request = json!({
         "name": "erp", "image": "drivers", "memory": 256 << 20, "disk_bus": "lsi-sas", "uefi": true,
@@ -52,10 +53,12 @@ fn a_guest_uses_every_bus_and_model_before_and_after_a_migration() {
         "disks": (BUSES.map(|bus| json!({ "size": 1 << 20, "bus": bus }))),
         "interfaces": (MODELS.map(|model| json!({ "network": "user", "model": model }))),
     });
+
     assert_eq!(cluster.post(1, "/v1/vms", &request), None, "UEFI cannot boot from that bus");
     request["uefi"] = false.into();
     cluster.post(1, "/v1/vms", &request).expect("the VM is created");
     let home = cluster.wait_vm_runs("erp", None);
+
     assert!(guest(&cluster, "grep physical.id /proc/cpuinfo").contains(": 1"), "a second socket");
     let drivers = guest(
         &cluster,
@@ -69,6 +72,7 @@ fn a_guest_uses_every_bus_and_model_before_and_after_a_migration() {
     cluster.run(1, "vm disk add erp --size 1M --bus virtio-scsi");
     cluster.run(1, "vm interface add erp user --model vmxnet3 --mac 52:54:00:00:00:07");
     assert_all_work(&cluster, "before", BUSES.len() + 2, MODELS.len() + 1);
+
     guest(&cluster, "echo none >/errors; for d in $(disks); do load $d & done");
     cluster.run(1, "vm migrate erp");
     cluster.wait_vm_runs("erp", Some(home));
@@ -82,11 +86,13 @@ fn a_guest_uses_every_bus_and_model_before_and_after_a_migration() {
     cluster.run(1, "vm interface rm erp 52:54:00:00:00:07");
     assert_refusals(&cluster);
     cluster.run(1, "vm migrate erp");
+
     let said = guest(&cluster, "for d in $(disks); do blkdiscard /dev/$d; done");
     for (disk, bus) in BUSES.iter().enumerate() {
         assert!(first_block(&cluster, disk) == [0; 4096], "{bus} discards: {said}");
         cluster.run(1, &format!("volume resize erp-{} --size 2M", disk + 2));
     }
+
     let rescan =
         "echo 1 | tee /sys/block/sd?/device/rescan; echo $(grep -lx 4096 /sys/block/*/size | wc -l) grew";
     // Linux keeps the size that it knows of a SATA disk.

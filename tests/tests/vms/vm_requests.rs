@@ -36,6 +36,7 @@ fn useless_user_data_and_a_mac_address_in_use_are_refused() {
 fn vms_that_are_created_at_once_keep_the_failover_capacity() {
     let cluster = Cluster::start(2);
     cluster.add_idle_image();
+
     let memory = std::fs::read_to_string("/proc/meminfo").expect("there is a /proc");
     let kib: u64 = memory
         .split_whitespace()
@@ -44,6 +45,7 @@ fn vms_that_are_created_at_once_keep_the_failover_capacity() {
         .expect("it begins with the total");
     // Two such VMs fit on a host, and three do not. They use little of their memory.
     let size = format!("{}M", kib / 1024 * 31 / 100);
+
     until("both hosts have reported their memory", LIMIT, || {
         let large = format!("{}M", kib / 1024 * 55 / 100);
         let run = |name| cluster.try_cli(1, &["vm", "run", IMAGE, name, "--memory", &large]);
@@ -54,6 +56,7 @@ fn vms_that_are_created_at_once_keep_the_failover_capacity() {
             .for_each(|vm| drop(cluster.try_cli(1, &["vm", "rm", vm, "--force", "--yes", "--now"])));
         refused
     });
+
     let results: Vec<_> = std::thread::scope(|scope| {
         let cluster = &cluster;
         let size = &size;
@@ -69,6 +72,7 @@ fn vms_that_are_created_at_once_keep_the_failover_capacity() {
             .map(|thread| thread.join().expect("it does not panic"))
             .collect()
     });
+
     let refusals = results
         .iter()
         .filter(|result| result.as_ref().is_err_and(|said| said.contains("could not restart all VMs")));
@@ -85,6 +89,7 @@ fn a_start_does_not_undo_a_stop_and_a_windows_guest_boots() {
     let mut pulse = HeartbeatReader::connect(&cluster, other, "web");
     let generation = pulse.wait_newer_than(0).generation;
     cluster.cli(other, &["vm", "set", "web", "--windows"]);
+
     // The VM's host sees only the result of both requests. It also finds the download of an earlier daemon.
     cluster.signal(home, Signal::Term);
     cluster.wait_exit(home);
@@ -95,9 +100,11 @@ fn a_start_does_not_undo_a_stop_and_a_windows_guest_boots() {
             cluster.post(other, &format!("/v1/vms/web/{action}"), &serde_json::json!({})).is_some()
         });
     }
+
     cluster.start_host(home);
     pulse.wait_newer_than(generation);
     until("the download is removed", LIMIT, || !abandoned.exists());
+
     let host = cluster.wait_vm_runs("web", None);
     let line = |pid: &String| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     assert!(cluster.vm_pids(host).iter().any(|pid| line(pid).contains("base=localtime")));

@@ -24,7 +24,7 @@ fn stop_daemon(cluster: &mut Cluster, host: usize) {
     });
 }
 
-/// A slow machine can only delay the failover, so the lower limit on its time holds under any load.
+/// A slow machine can only delay the failover, so the check for its earliest time holds under any load.
 #[test]
 fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
     let mut cluster = Cluster::start(3);
@@ -34,6 +34,7 @@ fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
     let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "web");
     pulse.wait_newer_than(0);
     let process = cluster.vm_pids(home);
+
     let has_moved = |cluster: &Cluster, stopped: Instant| {
         let has_moved = cluster.vm("web")["host"] != home;
         if has_moved && stopped.elapsed() < RESTART_WITHIN {
@@ -46,6 +47,7 @@ fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
     stop_daemon(&mut cluster, home);
     holds_within(TAKEOVER_AFTER * 2, || has_moved(&cluster, stopped));
     assert!(cluster.has_running_qemu(home), "an upgrade freezes no guest");
+
     let last = pulse.latest().expect("it wrote before");
     cluster.start_host(home);
     pulse.wait_more(&last, BEATS_PER_SECOND);
@@ -72,6 +74,7 @@ fn without_a_majority_a_guest_keeps_running_and_none_is_started() {
     let home = cluster.wait_vm_runs("web", None);
     let mut pulse = HeartbeatReader::connect(&cluster, home, "web");
     pulse.wait_newer_than(0);
+
     until("the VM's host has and owns its disk", LIMIT, || {
         let segment = &cluster.query_any(&["volume", "show", "web"])["segments"][0];
         segment["owner"] == home && segment["copies"][0]["host"] == home
@@ -80,6 +83,7 @@ fn without_a_majority_a_guest_keeps_running_and_none_is_started() {
     let others: Vec<usize> = (1..=3).filter(|host| *host != home).collect();
     others.iter().for_each(|host| cluster.kill(*host));
     until("the majority is lost", LIMIT, || cluster.query_any(&["status"])["control_quorum"] == false);
+
     let process = cluster.vm_pids(home);
     let last = pulse.latest().expect("it wrote before");
     if cluster.try_cli(home, &["vm", "start", "spare"]).is_ok() {
@@ -95,6 +99,7 @@ fn without_a_majority_a_guest_keeps_running_and_none_is_started() {
     if holds_within(TAKEOVER_AFTER, || cluster.vm_pids(home).iter().any(|pid| !process.contains(pid))) {
         fail_run("a crashed VM was restarted without a majority");
     }
+
     cluster.start_host(others[0]);
     until("the majority restarts the crashed VM", LIMIT, || {
         let vm = cluster.vm("web");
@@ -116,6 +121,7 @@ fn a_guest_keeps_its_process_and_its_disk_through_a_reboot_and_is_restarted_afte
     console.type_text("reboot -f\n");
     console.wait_for("web, generation");
     console.wait_for("web # ");
+
     let after = cluster.vm("web");
     if cluster.vm_pids(1) != process || ["generation", "ended"].iter().any(|key| after[key] != before[key]) {
         fail_run(format!("the reboot of a guest changed its VM from {before} to {after}"));

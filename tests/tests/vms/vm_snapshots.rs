@@ -44,10 +44,12 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
     std::fs::write(&user_data, "#cloud-config\nuser: admin\n").expect("the folder can be written");
     cluster.run_vm("web", &["--user-data", &user_data.to_string_lossy()]);
     assert_eq!(cluster.json(1, &["volume", "show", "web"])["origin"], "image-tiny@image");
+
     let mut beats = HeartbeatReader::connect(&cluster, 1, "web");
     let beat = beats.wait_newer_than(0);
     cluster.run(1, "vm disk add web --size 8M");
     let disk = cluster.vm("web")["disks"][2]["volume"].as_str().expect("the new disk").to_owned();
+
     write_mark(&cluster, "web", "good");
     cluster.run(2, "vm snapshot create web before-update");
     write_mark(&cluster, "web", "bad");
@@ -60,6 +62,7 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
     assert!(
         cluster.refused(1, &["volume", "rollback", &disk, "before-update"]).contains("virtual machine web")
     );
+
     let generation_id = cluster.vm("web")["generation_id"].clone();
     cluster.run(1, "vm rollback web before-update --restart");
     assert_ne!(cluster.vm("web")["generation_id"], generation_id);
@@ -67,6 +70,7 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
         cluster.run(1, "events --vm web").contains("succeeded: roll")
     });
     assert_eq!([mark(&cluster, &disk), mark(&cluster, &format!("{disk}@after-update"))], ["good", "bad"]);
+
     let mut beats = HeartbeatReader::connect(&cluster, 1, "web");
     let beat = beats.wait_newer_than(beat.generation);
     beats.wait_more(&beat, 5);
@@ -76,6 +80,7 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
     let folder = cluster.folder().join("repository");
     cluster.run(1, &format!("backup target add {}", folder.display()));
     cluster.run(1, "backup create web");
+
     cluster.run(1, "vm clone web@after-update copy");
     cluster.run(1, &format!("volume snapshot rm {disk} before-update --yes"));
     assert!(
@@ -83,12 +88,14 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
             .refused(1, &["vm", "clone", "web@before-update", "half"])
             .contains("on disk web-2 was deleted")
     );
+
     cluster.run(1, "vm rm web --force --yes");
     cluster.run(1, "bin restore web");
     assert_eq!(
         (cluster.vm("web")["uuid"].clone(), mark(&cluster, &disk)),
         (original["uuid"].clone(), "good".into())
     );
+
     cluster.run(1, "vm rm web --now --force --yes");
     cluster.run(1, "image rm tiny --yes");
     cluster.run(2, "backup restore web --as restored --new-identity");
@@ -151,10 +158,12 @@ fn a_rollback_starts_no_second_guest_beside_one_on_a_silent_host() {
     let home = cluster.wait_vm_runs("db", None);
     let other = home % 3 + 1;
     let before = cluster.vm("db");
+
     cluster.signal(home, Signal::Stop);
     cluster.wait_down(other, home);
     let said = cluster.refused(other, &["vm", "rollback", "db", "good", "--restart"]);
     assert!(said.contains("cannot be stopped"), "{said}");
+
     cluster.signal(home, Signal::Cont);
     cluster.wait_healthy();
     assert_eq!(cluster.vm("db")["generation"], before["generation"]);

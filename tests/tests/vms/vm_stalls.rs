@@ -19,6 +19,7 @@ fn a_qemu_that_hangs_is_reported_does_not_block_maintenance_and_can_be_reset() {
     let home = cluster.wait_vm_runs("web", None);
     let mut pulse = HeartbeatReader::connect(&cluster, home, "web");
     let generation = pulse.wait_newer_than(0).generation;
+
     cluster.signal_vms(home, Signal::Stop);
     let said = cluster.cli(1, &["vm", "disk", "add", "web", "--size", "16M"]);
     assert!(said.contains("attaching (once"), "{said}");
@@ -47,11 +48,13 @@ fn a_guest_that_a_full_disk_has_paused_raises_an_alarm_and_continues_by_itself()
     cluster.run_vm("web", &["--disk", "256M", "--full-copy"]);
     let mut pulse = HeartbeatReader::connect(&cluster, 1, "web");
     pulse.wait_newer_than(0);
+
     // The guest verifies blocks all over its first disk, so the test writes to a second one.
     cluster.cli(1, &["vm", "disk", "add", "web", "--size", "128M"]);
     let mut console = Console::open(&cluster, 1, "web");
     console.type_text("until [ -b /dev/vdb ]; do sleep 0.1; done; echo \"is\" attached\n");
     console.wait_for("is attached");
+
     let uri = format!("--uri={}", cluster.nbd(1));
     let filled = run("fio", &["--name=fill", "--ioengine=nbd", &uri, "--rw=write", "--bs=1M", "--iodepth=4"]);
     assert!(filled.is_err(), "the volume is larger than the free space");
@@ -62,6 +65,7 @@ fn a_guest_that_a_full_disk_has_paused_raises_an_alarm_and_continues_by_itself()
     until("the guest is paused, and an alarm tells", LIMIT, || {
         cluster.vm("web")["state"] == "paused" && has_alarm(&cluster, "vm-paused")
     });
+
     let last = pulse.latest().expect("it wrote before");
     cluster.cli(1, &["volume", "rm", VOLUME, "--yes", "--now", "--force"]);
     console.wait_for("has written");

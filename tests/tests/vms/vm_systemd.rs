@@ -32,29 +32,33 @@ const HANG_SHARES: &str = "mknod /dev/fuse c 10 229
     done
     sleep infinity >/dev/null 2>&1 </dev/null & echo $! >/run/hung.pid";
 
-/// The promises share one guest, because booting it is the most expensive step.
+/// All checks share one guest, because booting it is the most expensive step.
 #[test]
 fn a_guest_cannot_reach_the_hosts_and_leaves_in_order_when_its_host_shuts_down() {
     isolated(|| {
         let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(2) });
         let mut host = SystemdHost::join(&mut cluster);
         check_disk_needs_a_writable_folder(&host);
+
         // From here on, no unit may wait for these shares.
         host.succeed(&["bash", "-ec", HANG_SHARES]);
         host.succeed(&["systemctl", "restart", "holdfast-guard.service"]);
         check_no_thread_waits_for_a_share(&host);
         check_sockets_close_only_with_a_stop(&cluster, &host);
+
         cluster.add_image();
         cluster.run_vm("web", &["--disk", "64M"]);
         until("the VM runs under systemd", LIMIT, || {
             let migrate = ["vm", "migrate", "web", "--to", &host.host.to_string()];
             cluster.wait_vm_runs("web", None) == host.host || cluster.try_cli(1, &migrate).is_ok()
         });
+
         check_hosts_are_closed(&cluster, &host);
         check_only_own_disk_socket_is_visible(&host);
         check_name_servers_follow_the_host(&host);
         check_tpm_is_confined_with_its_vm(&cluster, &host);
         check_no_other_vm_can_add_a_queue_to_a_tap(&cluster, &host);
+
         host.succeed(&["sh", "-c", "kill $(cat /run/hung.pid)"]);
         check_shutdown(&cluster, &mut host);
     });
@@ -107,6 +111,7 @@ fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
         "the daemon found that systemd cannot guard the loopback; this test needs a kernel with \
          CONFIG_CGROUP_BPF: {command_line}"
     );
+
     cluster.namespaces().ip(host.host, &["address", "add", &format!("{HOST_V6}/64"), "dev", "net", "nodad"]);
     let loopback = namespaces::loopback(host.host);
     let listen = std::thread::spawn(move || {
@@ -125,14 +130,17 @@ fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
         "-c",
         &format!("printf 'nameserver %s\\n' {name_server} {other} >/etc/resolv.conf"),
     ]);
+
     for address in [OUTSIDE[0], OUTSIDE[1], &name_server] {
         let target = (address, SERVICE_PORT);
         until(&format!("the guest reaches {target:?}"), LIMIT, || guest_reaches(cluster, target));
     }
+
     cluster.namespaces().ip(1, &["address", "add", "203.0.113.2/24", "dev", "net"]);
     until("another host's new subnet is closed", LIMIT, || {
         !guest_reaches(cluster, (OUTSIDE[0], SERVICE_PORT))
     });
+
     let forbidden = [
         (GATEWAY, NBD_PORT),
         (GATEWAY_V6, SERVICE_PORT),

@@ -8,6 +8,7 @@ use serde_json::json;
 fn a_new_vm_gets_what_windows_requires_unless_told_otherwise() {
     let cluster = Cluster::start(1);
     cluster.add_image_named("unsigned");
+
     let hardware = |name| {
         let vm = cluster.vm(name);
         json!([
@@ -19,6 +20,7 @@ fn a_new_vm_gets_what_windows_requires_unless_told_otherwise() {
             vm["interfaces"][0]["model"]
         ])
     };
+
     for (name, words, expected) in [
         ("a", "a --windows", json!([true, true, true, 2, "sata", "e1000e"])),
         (
@@ -34,6 +36,7 @@ fn a_new_vm_gets_what_windows_requires_unless_told_otherwise() {
         cluster.run(1, &format!("vm set {name} --windows"));
         assert_eq!(hardware(name), expected, "an existing VM keeps its hardware");
     }
+
     let said = cluster.refused(1, &["vm", "create", "unsigned", "e", "--windows"]);
     assert!(said.contains("installed with BIOS") && said.contains("--uefi"), "{said}");
     assert!(cluster.refused(1, &["vm", "set", "c", "--secure-boot"]).contains("Secure Boot needs UEFI"));
@@ -45,6 +48,7 @@ fn a_new_vm_gets_what_windows_requires_unless_told_otherwise() {
     cluster.run(1, "vm snapshot create a installed");
     let said = cluster.refused(1, &["vm", "set", "a", "--no-uefi"]);
     assert!(said.contains("--secure-boot") && said.contains("--tpm"), "{said}");
+
     cluster.run(1, "vm set a --no-uefi --no-secure-boot --no-tpm");
     assert_eq!(hardware("a"), hardware("c"));
     cluster.run(1, "vm rollback a installed");
@@ -82,6 +86,7 @@ fn a_sealed_secret_survives_a_power_cut_a_migration_and_a_restore() {
     cluster.add_image_named("signed");
     cluster.run(1, "vm run signed signed --windows --uefi --cpus 1 --memory 384M");
     let home = wait_for_loader(&cluster, None);
+
     let said = cluster.type_into("signed", home, "certificates KEK; certificates db; seal swordfish\n");
     cluster.cut_power(home);
     for words in [
@@ -95,6 +100,7 @@ fn a_sealed_secret_survives_a_power_cut_a_migration_and_a_restore() {
     ] {
         assert!(said.contains(words), "{words}: {said}");
     }
+
     let unseals = |cluster: &Cluster, host| {
         let said = cluster.type_into("signed", host, "secure_boot; unseal\n");
         assert!(said.contains("SecureBoot=1") && said.contains("secret=swordfish."), "{said}");
@@ -111,6 +117,7 @@ fn a_sealed_secret_survives_a_power_cut_a_migration_and_a_restore() {
     cluster.run(1, "vm rm signed --force --now --yes");
     cluster.run(1, "backup restore signed");
     cluster.run(1, "vm start signed");
+
     let host = unseals(&cluster, wait_for_loader(&cluster, None));
     let said = cluster.type_into("signed", host, "tpm2 pcrevent -Q 7 /init; unseal\n");
     assert!(said.contains("secret=."), "the secret depends on PCR 7: {said}");

@@ -67,6 +67,7 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
         desk.write("/ask", "#!/bin/sh\necho correct horse\n");
         let keys = desk.shell("chmod +x ask; for key in admin other; do ssh-keygen -q -t ed25519 -N '' -f $key; done; cat *.pub");
         let fingerprint = |key| desk.shell(&format!("ssh-keygen -lf {key}.pub | cut -d' ' -f2 | tr -d '\n'"));
+
         let hosts = [1, 2, 3].map(|host_id| {
             let mut tree = ssh_host();
             let sshd = serve(&tree, host_id, &keys);
@@ -75,6 +76,7 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
             (tree, sshd)
         });
         (1..=3).for_each(|host| wait_copied(&cluster, host, "the guard started"));
+
         let by_password = format!(
             "SSH_ASKPASS=$PWD/ask SSH_ASKPASS_REQUIRE=force ssh {SSH} -o PubkeyAuthentication=no root@127.0.0.2"
         );
@@ -86,6 +88,7 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
             format!("{by_password} {}", job("password")),
             format!("{} host show 1 --dir {} >shown", binary().display(), cluster.dir(3).display()),
         ];
+
         desk.write("/strangers", strangers.join("\n"));
         desk.write("/authorized_keys", "ssh-ed25519 AAAAinert bob\n");
         desk.write("/site.yml", PLAYBOOK.replace("STRANGERS", "cd {{ playbook_dir }}; sh -e strangers"));
@@ -96,6 +99,7 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
                  [ssh_connection]\npipelining=true\nusetty=false\ncontrol_path_dir=/run\nssh_args={SSH} -o ControlMaster=auto -o ControlPersist=10\n"
             ),
         );
+
         desk.shell("LC_ALL=C.UTF-8 ansible-playbook -i 127.0.0.1,127.0.0.2,127.0.0.3 -u root --private-key admin site.yml </dev/null");
         assert!(desk.shell("cat shown").contains("on all hosts: Ansible run"));
 
@@ -110,6 +114,7 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
                 "warning /etc/cron.d/address"
             ]
         );
+
         let login = |path| second.wait_finding(JOB, path)["author"]["login"].take();
         assert_eq!(
             login("/etc/cron.d/address"),
@@ -119,16 +124,19 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
             login("/etc/cron.d/password"),
             json!({ "account": "root", "address": "127.0.0.1", "key": null })
         );
+
         let story = format!(
             "== 2 findings by the login of root from 127.0.0.1 with the key {}",
             fingerprint("other")
         );
         assert!(String::from_utf8_lossy(&second.run(&["check"]).stdout).contains(&story));
+
         let refused =
             desk.shell(&format!("{by_password} setsid -f holdfast guard expect --reason mine -- true 2>&1"));
         assert!(refused.contains("approvals need an ssh key"), "{refused}");
 
-        // The approval has ended. Its author is known by now, so the same deed as the stranger's is not critical.
+        // The approval has ended. The guard knows the admin's login by now, so the change that was critical from a
+        // stranger is only a warning.
         desk.shell(&format!("ssh {SSH} -i admin root@127.0.0.3 {} {rule}", job("late")));
         third.wait_finding("access-unexplained", "/etc/sudoers.d/rule");
         assert_eq!(third.levels(), ["warning /etc/cron.d/late", "warning /etc/sudoers.d/rule"]);
@@ -142,6 +150,7 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
             third.log().contains("forged")
         });
         until("a witness announces its use", LIMIT, || !senders(&web, "forged").is_empty());
+
         for host in 1..=3 {
             wait_copied(&cluster, host, "may log in as bob) under the approval");
         }
@@ -155,6 +164,7 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
         ));
         let is_offered = || first.json(&["expect"])["of_other_hosts"].to_string().contains("intruder");
         until("the intruder's approval applies on all hosts", LIMIT, is_offered);
+
         cluster.run(1, "host expel 3 --yes");
         until("the expulsion withdraws it", LIMIT, || !is_offered());
     });
@@ -166,17 +176,20 @@ fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
     tree.write("/etc/cron.d/old", "@daily root /opt/old\n");
     tree.shell("mkdir opt etc/cron.daily etc/sudoers.d; echo false | tee opt/appended opt/replaced");
     tree.watch();
+
     assert!(tree.refused(&["accept", "0123abcd", "--reason", "x"]).contains("matches 0 open findings"));
     assert!(
         tree.refused(&["expect", "--reason", "x", "--key", "none", "--from", "::1"])
             .contains("neither a file")
     );
+
     let expect = |script: &str| {
         let mut command = Command::new(binary());
         command.args(["guard", "expect", "--reason", "planned", "--", "sh", "-ec", script]);
         command.env("HOLDFAST_GUARD_STATE", &tree.state).current_dir(&tree.root).stdin(Stdio::piped());
         ChildGuard(command.spawn().expect("holdfast runs"))
     };
+
     let mut work = expect(
         "mv etc/cron.d/old away; echo 'bob ALL=ALL' >etc/sudoers.d/temporary; umask >began; read line
         cp away etc/cron.d/copy; mv away etc/cron.d/old; rm etc/sudoers.d/temporary; echo true | tee -a opt/own opt/appended etc/cron.daily/edited
@@ -184,16 +197,19 @@ fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
         echo '@daily root /opt/own; /opt/shared; /opt/planted; /opt/appended; /opt/replaced' >>etc/cron.d/both; exit 7",
     );
     until("the work has begun", LIMIT, || tree.path("/began").exists());
+
     tree.shell(
         "echo false | tee opt/shared opt/planted etc/cron.daily/edited; chmod +x etc/cron.daily/edited
         echo '@daily root /opt/stranger' >etc/cron.d/both",
     );
     ["/etc/cron.d/both", "/etc/cron.daily/edited"].iter().for_each(|path| _ = tree.wait_finding(JOB, path));
+
     writeln!(work.0.stdin.as_ref().expect("it is piped")).expect("the command reads");
     assert_eq!(
         (work.0.wait().expect("it ends").code(), tree.shell("cat began")),
         (Some(7), tree.shell("umask"))
     );
+
     let warnings = [
         "/etc/cron.d/both",
         "/etc/cron.d/copy",
@@ -209,6 +225,7 @@ fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
         [&["critical /etc/cron.d/grave".into()], &warnings.map(|path| format!("warning {path}"))[..]]
             .concat()
     );
+
     assert_eq!(tree.wait_finding(JOB, "/etc/cron.d/both")["line"], 1);
     assert!(tree.changes("/opt/own").iter().any(|change| change["text"].to_string().contains("planned")));
 

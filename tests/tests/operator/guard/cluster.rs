@@ -22,6 +22,7 @@ fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
     let cluster = Cluster::start(3);
     let web = WebServer::start(cluster.address(1));
     cluster.cli(1, &["alarm", "target", "add", "pager", "--webhook", &web.url()]);
+
     let leader = cluster.leader();
     let host = leader % 3 + 1;
     let mut tree = guard_of(&cluster, host);
@@ -33,6 +34,7 @@ fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
     tree.shell("sed -i '$r job' etc/crontab");
     until("the job is notified", LIMIT, || is_told("cron runs /opt/dump as root (@daily); by sed < sh"));
     record_measurement("a change on a host is notified after", began.elapsed(), Duration::from_secs(10));
+
     // An open alarm must not hide the next finding of its kind.
     tree.write("/etc/cron.d/second", FOREIGN_LINE);
     until("the second job is notified", LIMIT, || is_told("/etc/cron.d/second:1"));
@@ -46,6 +48,7 @@ fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
         alarms.as_array().expect("a list").iter().filter(|alarm| alarm["code"] == "host-changed").count(),
         2
     );
+
     let name = format!("host:{host}");
     for arguments in [&["why", &name][..], &["events"], &["host", "show"], &["status"]] {
         let text = cluster.cli(host, arguments);
@@ -57,6 +60,7 @@ fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
     let guard = || cluster.json(leader, &["host", "show", &host.to_string()])["guard"].clone();
     tree.accept_all(&["warning"]);
     until("the accepted finding is closed", LIMIT, || guard()["total"] == 1);
+
     tree.signal("KILL");
     until("the cluster knows that the guard is gone", LIMIT, || guard()["running"] == false);
     assert_eq!(guard()["total"], 1, "silence closes no finding");
@@ -83,9 +87,11 @@ fn a_damaged_crontab_is_repaired_at_boot_before_cron_reads_it_and_storage_never_
         let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(1) });
         let host = SystemdHost::join(&mut cluster);
         let shell = |host: &SystemdHost, script: &str| host.succeed(&["sh", "-ec", script]);
+
         until("the storage's unit has started the guard", LIMIT, || {
             host.run(&["systemctl", "is-active", "holdfast-guard"]).is_ok()
         });
+
         shell(
             &host,
             "mkdir -p /etc/pam.d; for step in auth account session; do echo $step required pam_permit.so; done >/etc/pam.d/cron
@@ -100,6 +106,7 @@ fn a_damaged_crontab_is_repaired_at_boot_before_cron_reads_it_and_storage_never_
             host.succeed(&["holdfast", "guard", "changes", CRONTAB]).contains("by sh"),
             "the unit allows the sensors"
         );
+
         shell(
             &host,
             "holdfast guard accept $(holdfast guard check | grep -o '^warning [0-9a-f]*' | cut -c9-) --reason test",
@@ -110,6 +117,7 @@ fn a_damaged_crontab_is_repaired_at_boot_before_cron_reads_it_and_storage_never_
         });
         // Cron looks for jobs with @reboot only when it starts.
         until("cron has run the job", LIMIT, || host.run(&["test", "-e", "/run/cron-ran"]).is_ok());
+
         let started = |unit| {
             host.succeed(&["systemctl", "show", "-P", "ActiveEnterTimestampMonotonic", unit])
                 .trim()
@@ -126,6 +134,7 @@ fn a_damaged_crontab_is_repaired_at_boot_before_cron_reads_it_and_storage_never_
             "cd /etc/systemd/system; mkdir holdfast-guard-repair.service.d
             printf '[Service]\\nExecStartPre=sleep infinity\\nTimeoutStartSec=infinity\\n' >holdfast-guard-repair.service.d/hang.conf",
         );
+
         let host = host.crash(|_| {});
         until("the storage runs", LIMIT, || host.run(&["holdfast", "status"]).is_ok());
         let state = |unit| host.succeed(&["systemctl", "show", "-P", "ActiveState", unit]);

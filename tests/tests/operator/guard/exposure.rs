@@ -47,14 +47,17 @@ fn weak_and_empty_passwords_are_named_but_never_printed() {
         ("locked", format!("!{}", hash("-1", "123456"))),
         ("costly", "$6$rounds=999999999$salt$hash".into()),
     ];
+
     let lines = |line: fn(usize, &str, &str) -> String| {
         String::from_iter(accounts.iter().enumerate().map(|(at, (name, hash))| line(at, name, hash)))
     };
     tree.write("/etc/passwd", lines(|at, name, _| format!("{name}:x:100{at}:100::/:/bin/sh\n")));
     tree.write("/etc/shadow", lines(|_, name, hash| format!("{name}:{hash}:1::::::\n")));
     tree.baseline();
+
     let expected = ["named is easy to guess", "common is easy to guess", "empty is empty"];
     assert_eq!(texts(&tree, "password-weak"), expected.map(|text| format!("the password of {text}")));
+
     let report = tree.json(&["check"]);
     assert!(report["not_checked"].to_string().contains("password of costly"), "{report:#}");
     assert_eq!(
@@ -69,6 +72,7 @@ fn the_guard_and_sshd_agree_on_whether_root_may_use_a_password() {
     let tree = ssh_host();
     tree.write("/etc/ssh/sshd_config.d/a.conf", "PermitRootLogin yes\n");
     tree.baseline();
+
     for config in [
         "",
         "#PermitRootLogin yes",
@@ -86,12 +90,14 @@ fn the_guard_and_sshd_agree_on_whether_root_may_use_a_password() {
             .output()
             .expect("it runs");
         assert!(output.status.success(), "{output:?}");
+
         let has = |option: &str| String::from_utf8_lossy(&output.stdout).contains(&format!("{option} yes\n"));
         let is_open = has("permitrootlogin")
             && (has("passwordauthentication") || has("kbdinteractiveauthentication") && has("usepam"));
         assert_eq!(texts(&tree, "root-password-login").len(), usize::from(is_open), "{config}");
     }
-    // `sshd -T` only repeats these lists.
+
+    // `sshd -T` prints these lists but does not apply them, so the test states the expected results.
     for (lists, count) in
         [("AllowUsers alice\nAllowUsers root", 1), ("AllowGroups sudo", 0), ("DenyUsers root", 0)]
     {
@@ -125,18 +131,22 @@ fn a_guessed_password_is_critical_and_so_is_what_its_session_changes() {
         tree.write("/ask", "#!/bin/sh\necho >>\"$0.log\"\n[ $(wc -l <\"$0.log\") -gt 11 ] && echo correct horse || echo wrong\n");
         tree.shell("chmod +x ask; mkdir etc/cron.d");
         tree.watch();
+
         let log = tree.folder().join("sshd.log").display().to_string();
         let _sshd =
             ChildGuard::spawn_quiet(&mut with_etc(&tree, &format!("exec /usr/sbin/sshd -D -E {log}")));
         until("sshd listens", LIMIT, || TcpStream::connect("203.0.113.9:22").is_ok());
+
         tree.shell(
             "SSH_ASKPASS=$PWD/ask SSH_ASKPASS_REQUIRE=force ssh -F none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null \
              -o NumberOfPasswordPrompts=20 -o PreferredAuthentications=password root@203.0.113.9 \"echo '@daily root /opt/a' >/etc/cron.d/a\"",
         );
         let job = tree.wait_finding("autostart-unexplained", "/etc/cron.d/a");
+
         // The test stands in for syslog, which adds the time and the program's name.
         let time = job["since"].as_str().expect("a time");
         tree.shell(&format!("sed 's/^/{time} host-1 sshd[1]: /' {log} >var/log/auth.log"));
+
         assert_eq!(
             texts(&tree, "login-after-failures"),
             ["root logged in from 203.0.113.9 after a burst of wrong passwords"]
@@ -157,6 +167,7 @@ fn a_guessed_password_is_critical_and_so_is_what_its_session_changes() {
             until [ -S /run/systemd/journal/stdout ]; do sleep 0.1; done; systemd-cat -t sshd <{log}
             until journalctl -q -D /run/log/journal | grep -q Accepted; do sleep 0.1; done; kill $!; wait"
         );
+
         assert!(with_etc(&other, &script).status().expect("it runs").success());
         other.baseline();
         assert_eq!(texts(&other, "login-after-failures"), texts(&tree, "login-after-failures"));

@@ -40,7 +40,7 @@ fn incident_tree() -> GuardedTree {
     tree.write("/etc/group", "root:x:0:\ncrontab:x:1:\n");
     tree.write("/etc/cron.d/start", "@reboot root /etc/cron.hourly/cron.sh\n");
     tree.write("/etc/infected", [STOCK_CRONTAB, FOREIGN_LINE].concat());
-    // The two ways to raise a link are netlink and an ioctl. The second raiser outlives its parent.
+    // A link can be raised through netlink or through an ioctl. The process that uses the ioctl outlives its parent.
     let script = "#!/bin/sh
 mkdir /run/once || exit
 cat /etc/infected >/etc/crontab
@@ -91,7 +91,9 @@ fn both_writers_and_the_raiser_are_named_with_their_parents() {
         let tries = std::env::var("HOLDFAST_GUARD_TRIES").map_or(6, |tries| tries.parse().expect("a number"));
         let mut tree = incident_tree();
         tree.watch();
-        // The guard first reads its events when every process has gone, and then as they come.
+
+        // In the first rounds, the guard is paused and reads its events only after every process has exited. In the later
+        // rounds, it reads them at once.
         for (round, is_paused) in
             (0..).zip(std::iter::repeat_n(true, tries).chain(std::iter::repeat_n(false, tries / 2)))
         {
@@ -100,6 +102,7 @@ fn both_writers_and_the_raiser_are_named_with_their_parents() {
             is_paused.then(|| tree.signal("STOP"));
             let cron = replay(&tree);
             tree.signal("CONT");
+
             let is_by_job = |author: &Value, program: &str| {
                 lineage(author).starts_with(&format!("{program} < cron.sh < sh < cron < sh < unshare < "))
                     && author["processes"][3]["pid"] == cron
@@ -111,6 +114,7 @@ fn both_writers_and_the_raiser_are_named_with_their_parents() {
             assert!(writers.iter().any(|author| is_by_job(author, "cat")), "try {round}: {damage:#}");
             let is_storage = |author: &&Value| lineage(author).starts_with("storage.sh < operator");
             assert!(writers.iter().any(is_storage), "try {round}: {damage:#}");
+
             let (changes, _) = wait_for("the raise", LIMIT, || {
                 Some(link_changes(&tree)).filter(|(_, count)| *count > 2 * round)
             });
@@ -118,6 +122,7 @@ fn both_writers_and_the_raiser_are_named_with_their_parents() {
                 changes.iter().any(|change| is_by_job(&change["authors"][0], raiser)),
                 "try {round}: {changes:#?}"
             );
+
             let job = tree.wait_finding("autostart-unexplained", CRONTAB);
             assert!(
                 job["details"]
@@ -136,6 +141,7 @@ fn both_writers_and_the_raiser_are_named_with_their_parents() {
                     && lineage(&restore["authors"][0]).starts_with("holdfast-guard")
             });
         }
+
         println!(
             "figure: both writers and the raiser were named in {tries} of {tries} tries with the guard paused"
         );

@@ -28,6 +28,7 @@ fn hostile_files_give_findings_or_lines_under_not_checked() {
     for name in ["fifo", "zero", "loop", "huge"] {
         assert!(report["not_checked"].to_string().contains(&format!("/etc/cron.d/{name}: ")), "{report:#}");
     }
+
     for arguments in [&["check"][..], &["changes", odd, "--diff"]] {
         let output = tree.run(arguments);
         let text = String::from_utf8(output.stdout).expect("it is text") + &tree.log();

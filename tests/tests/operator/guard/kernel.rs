@@ -23,6 +23,7 @@ fn the_authors_are_named_on_the_kernel_of_debian() {
     let mut tree = GuardedTree::new();
     tree.root = tree.folder().join("initramfs");
     tree.write("/start", INIT);
+
     let guard = binary().with_file_name("holdfast-guard");
     let guest = target_dir().join("guest");
     tree.shell(&format!(
@@ -31,6 +32,7 @@ fn the_authors_are_named_on_the_kernel_of_debian() {
         guard.display(),
         guest.display()
     ));
+
     let [kernel, initrd] =
         [guest.join("vmlinuz"), tree.folder().join("initrd")].map(|path| path.display().to_string());
     let machine = "180 qemu-system-x86_64 -machine q35,accel=tcg -m 256 -nodefaults -display none -no-reboot -serial stdio";
@@ -43,6 +45,7 @@ fn the_authors_are_named_on_the_kernel_of_debian() {
         "console=ttyS0 quiet panic=-1 no_timer_check rdinit=/start",
     ];
     let said = succeed("timeout", &Vec::from_iter(machine.split(' ').chain(boot))).replace("\r\n", "\n");
+
     for change in [
         "/etc/crontab  version 2  changed\n    by sed < job.sh < start\n",
         "lo  raised\n    by ifconfig < job.sh < start\n",

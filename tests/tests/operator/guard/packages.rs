@@ -146,12 +146,14 @@ fn links_owners_and_removed_rules_are_found_despite_a_users_flood() {
     tree.write("/secret", "secret\n");
     tree.shell("mkdir -p opt/parts var/tmp; chmod 755 opt; cp usr/bin/other opt/copy");
     tree.baseline();
+
     tree.shell(
         "ln -s /opt/parts usr/lib/systemd/system/tool.service.d; ln -sf /opt/copy usr/bin/other; chown 33 etc/passwd usr/bin/tool
         : >etc/ld.so.preload; chmod 666 etc/ld.so.preload; mknod -m 666 var/disk b 7 99; echo '# none' >etc/pam.d/su
         cp opt/copy opt/run; cp opt/copy opt/parts/a; cp /bin/true var/suid; chmod u+s var/suid; ln -s /secret etc/profile
         cd var/tmp; seq 600 | xargs touch; chown 1000 *; chmod 4755 *",
     );
+
     let found = Vec::from_iter(found(&tree).into_iter().filter(|finding| !finding.contains("/var/tmp/")));
     let expected = [
         ("access-unexplained", &["/etc/pam.d/su", "/var/disk"][..]),
@@ -199,6 +201,7 @@ fn a_database_that_has_stalled_is_read_again() {
             .expect("FUSE mounts");
         tree.shell("cp ../info/tool.* var/lib/dpkg/info");
         tree.watch();
+
         let hung = power.hang();
         tree.shell("sed -i 's/^Version: 1/Version: 2/' var/lib/dpkg/status");
         until("the guard answers while it reads", LIMIT, || {
@@ -207,6 +210,7 @@ fn a_database_that_has_stalled_is_read_again() {
         until("the guard gives up", LIMIT, || {
             tree.ask("\"summary\"").contains("dpkg/status: its file system does not answer")
         });
+
         drop(hung);
         until("the upgrade is recorded", LIMIT, || !tree.changes("/var/lib/dpkg/status").is_empty());
 
@@ -215,6 +219,7 @@ fn a_database_that_has_stalled_is_read_again() {
         let hung = power.hang();
         let log = tree.folder().join("guard.log");
         let program = tree.path(PROGRAM);
+
         std::thread::scope(|scope| {
             scope.spawn(|| tree.watch());
             until("the next guard reads", LIMIT, || {
@@ -253,6 +258,7 @@ fn the_marks_of_published_intrusions_are_critical_without_an_author() {
     tree.shell("ln -s libkeys.so.1.0 ../package/usr/lib/libkeys.so.1; ln -s usr/lib lib");
     install(&tree, 1);
     tree.baseline();
+
     tree.write("/usr/lib/udev/inert", "#!/bin/sh\n");
     tree.write("/etc/udev/rules.d/99-a.rules", "ACTION==\"add\", RUN+=\"inert run:+\"\n");
     tree.write("/var/spool/lpd/.ssh/authorized_keys", "ssh-ed25519 AAAAinert\n");
@@ -261,9 +267,10 @@ fn the_marks_of_published_intrusions_are_critical_without_an_author() {
         "chmod +x usr/lib/udev/inert etc/cron.daily/a; echo inert >usr/lib/libkeys.so.1.1; ln -sf libkeys.so.1.1 usr/lib/libkeys.so.1
         echo 'lp:x:7:7::/var/spool/lpd:/usr/sbin/nologin ' >>etc/passwd",
     );
+
     let levels = tree.levels();
     assert_eq!(
-        Vec::from_iter(levels.iter().filter_map(|it| it.strip_prefix("critical "))),
+        Vec::from_iter(levels.iter().filter_map(|line| line.strip_prefix("critical "))),
         [
             "/etc/cron.daily/a",
             "/etc/passwd",

@@ -22,7 +22,7 @@ pub fn tree_with_programs() -> GuardedTree {
     tree
 }
 
-/// Puts a program at `path` that no other test has.
+/// Puts a copy of busybox at `path`, with a mark that makes it differ from the programs of all other tests.
 pub fn plant(tree: &GuardedTree, path: &str) {
     let mark = format!("{}{path}", tree.root.display());
     tree.write(path, [std::fs::read("/bin/busybox").expect("busybox is installed"), mark.into()].concat());
@@ -47,11 +47,13 @@ fn hidden_programs_and_listeners_are_found_and_packaged_or_upgraded_ones_are_not
         ["/tmp/x", "/opt/gone", "/opt/server", "/opt/local", "/opt/job"]
             .iter()
             .for_each(|path| plant(&tree, path));
+
         tree.write("/etc/cron.d/job", "@reboot root /opt/job\n");
         tree.wait_finding("autostart-unexplained", "/opt/job");
         let ids =
             Vec::from_iter(tree.findings().iter().map(|it| it["id"].as_str().expect("an ID").to_owned()));
         tree.json(&["accept", &ids[0], &ids[1], "--reason", "ours"]);
+
         let from_memory = "import os; file = os.memfd_create('kworker'); os.write(file, open('tmp/x', 'rb').read()); \
                            os.chroot('.'); os.execve(file, ['sleep', '600'], {})";
         let running = [
@@ -66,6 +68,7 @@ fn hidden_programs_and_listeners_are_found_and_packaged_or_upgraded_ones_are_not
             &format!("exec python3 -c \"{from_memory}\""),
         ]
         .map(|script| start(&tree, script));
+
         until("both programs run", LIMIT, || {
             [0, 4].iter().all(|at| {
                 std::fs::read_link(format!("/proc/{}/exe", running[*at].0.id()))
@@ -85,6 +88,7 @@ fn hidden_programs_and_listeners_are_found_and_packaged_or_upgraded_ones_are_not
         for line in expected {
             until(line, LIMIT, || tree.log().contains(line.splitn(4, ' ').last().unwrap_or_default()));
         }
+
         let findings = tree.findings();
         let mut found = Vec::from_iter(findings.iter().map(brief));
         found.sort();
@@ -107,6 +111,7 @@ fn neither_a_long_path_nor_many_files_nor_a_forged_command_line_hides_a_process(
     isolated(|| {
         let tree = tree_with_programs();
         ["/tmp/x", "/opt/many"].iter().for_each(|path| plant(&tree, path));
+
         let python = |code: &str| {
             format!(
                 "exec python3 -c \"import os, resource, socket; code = open('tmp/x', 'rb').read()\n{code}\""
@@ -116,6 +121,7 @@ fn neither_a_long_path_nor_many_files_nor_a_forged_command_line_hides_a_process(
             "s = socket.create_server(('', 0)); s.set_inheritable(True); script = '{}/usr/bin/serve'",
             tree.root.display()
         );
+
         let service = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"]
             .into_iter()
             .find(|it| std::path::Path::new(it).join("cgroup.procs").exists());
@@ -125,6 +131,7 @@ fn neither_a_long_path_nor_many_files_nor_a_forged_command_line_hides_a_process(
             std::process::id()
         );
         std::fs::create_dir_all(&service).expect("root may make a control group");
+
         let running = [
             python("os.chroot('.')\nfor _ in range(20): os.mkdir('d' * 250); os.chdir('d' * 250)
 open('x', 'wb').write(code); os.chmod('x', 0o755); os.execv('x', ['sleep', '600'])"),
@@ -138,6 +145,7 @@ os.execv('usr/bin/sh', ['sh', script])")),
             "while :; do touch tmp/x; (exec -a sleep tmp/x 1); done".into(),
         ]
         .map(|script| start(&tree, &script));
+
         let expected = [
             "/... a program runs whose path is too long to read",
             "/opt/many a program runs that no package has shipped, as root; it has too many open files",
@@ -149,6 +157,7 @@ os.execv('usr/bin/sh', ['sh', script])")),
         let found = wait_for("all are found", LIMIT, || {
             Some(tree.findings().iter().map(brief).collect()).filter(is_whole)
         });
+
         drop(running);
         std::fs::remove_dir(&service).expect("the group is empty");
         assert_eq!(found.len(), expected.len(), "{found:#?}");
@@ -167,10 +176,11 @@ fn a_flood_is_reported_with_its_sender() {
             ip address add 10.9.0.1/24 dev out; ip neighbour add 10.9.0.2 lladdr 02:00:00:00:00:02 dev out",
             ],
         );
+
         let tree = tree_with_programs();
         let send = |kind: &str, packet: &str| {
-            // The guard needs 10,000 packets a second, and looks for a sender with a twentieth of a core. The sender
-            // pauses while it exceeds both by far.
+            // The guard reports a flood from 10,000 packets a second, and looks for a sender that uses a twentieth of a
+            // core. The sender sleeps while it is far above both thresholds.
             let program = format!(
                 "from socket import *; from time import *; from itertools import count
 s = socket(AF_INET, {kind}); packet = {packet}; began = monotonic()
@@ -180,20 +190,23 @@ for sent in count(0, 500):
             );
             start(&tree, &format!("exec python3 -c \"{program}\""))
         };
+
         let header = "bytes.fromhex('45000014 00000000 40fd0000 0a090001 0a090002')";
         let senders = [("UDP", send("SOCK_DGRAM", "b'x'")), ("raw", send("SOCK_RAW, IPPROTO_RAW", header))];
         for (kind, sender) in &senders {
-            let is_it = |it: &Value| {
-                brief(it).contains(&format!(
+            let is_this_flood = |finding: &Value| {
+                brief(finding).contains(&format!(
                     "outbound-flood /proc/net/snmp the host has sent more than 10000 {kind}"
                 ))
             };
             until("the guard reports it", Duration::from_secs(180), || {
                 tree.log().contains(&format!("{kind} packets"))
             });
-            let finding = wait_for("check lists it", LIMIT, || tree.findings().into_iter().find(is_it));
+            let finding =
+                wait_for("check lists it", LIMIT, || tree.findings().into_iter().find(is_this_flood));
             assert_eq!(finding["author"]["processes"][0]["pid"], sender.0.id(), "{finding}");
         }
+
         drop(senders);
         assert_eq!(tree.findings().len(), 2, "a flood stays a finding after its end");
     });
@@ -209,6 +222,7 @@ fn a_waiting_package_manager_hides_no_process_and_its_pause_is_listed() {
         until("the watching guard reports the process", LIMIT, || tree.log().contains(path));
         process
     };
+
     // apt holds this lock while it waits at its question.
     let lock =
         std::fs::File::create(tree.path("/var/lib/dpkg/lock-frontend")).expect("the tree can be written");
@@ -223,6 +237,7 @@ fn a_waiting_package_manager_hides_no_process_and_its_pause_is_listed() {
     );
     tree.write("/../asks/DEBIAN/postinst", "#!/bin/sh\nread answer\n");
     tree.shell("mkdir var/lib/dpkg/updates; chmod -R 755 ../asks; dpkg-deb -b ../asks ../asks.deb");
+
     let _dpkg = start(&tree, "exec dpkg --root=. --log=../dpkg.log --force-script-chrootless -i ../asks.deb");
     until("the cluster would learn of the pause", LIMIT, || {
         tree.ask(r#""summary""#).contains("dpkg is at work")

@@ -52,6 +52,7 @@ fn a_job_is_frozen_with_its_children_and_moved_aside_and_the_undo_is_exact() {
         format!("exec 3<&0; /bin/cat <&3 & while :; do echo >>{}; /bin/sleep 0.05; done", beats.display());
     let job = start(&tree, &format!("exec -a sh opt/payload -c '{script}'"));
     let bystander = start(&tree, "exec usr/bin/sleep 600");
+
     let id = id_of(&tree, "autostart-unexplained", CRONTAB);
     let count = || fs::read(&beats).unwrap_or_default().len();
     until("the job runs", LIMIT, || count() > 0);
@@ -60,9 +61,11 @@ fn a_job_is_frozen_with_its_children_and_moved_aside_and_the_undo_is_exact() {
 
     assert!(tree.refused(&["quarantine", &id]).contains("add --yes"));
     assert_eq!((listing(&tree), cgroup(job.0.id())), (before.clone(), group.clone()));
+
     let done = tree.json(&["quarantine", &id, "--yes"]);
     let frozen_at = count();
     succeed("kill", &["-CONT", &job.0.id().to_string()]);
+
     assert!(done["processes"].as_array().is_some_and(|all| all.len() > 1), "{done}");
     assert!(cgroup(job.0.id()).contains(&id) && cgroup(bystander.0.id()) == group);
     assert_eq!(tree.read(CRONTAB), [STOCK_CRONTAB, "# ours\n"].concat().as_bytes());
@@ -73,6 +76,7 @@ fn a_job_is_frozen_with_its_children_and_moved_aside_and_the_undo_is_exact() {
     tree.write(SCRIPT, "somebody's later work");
     assert!(tree.refused(&["quarantine", &id, "--undo"]).contains("nothing was undone"));
     assert_eq!((count(), tree.path("/opt/payload").exists()), (frozen_at, false));
+
     tree.shell("rm etc/cron.hourly/cron.sh");
     tree.json(&["quarantine", &id, "--undo"]);
     assert_eq!((listing(&tree), cgroup(job.0.id())), (before, group));
@@ -91,6 +95,7 @@ fn an_undo_is_exact_after_a_quarantine_that_ran_out_of_space_on_another_file_sys
         tree.baseline();
         let id = id_of(&tree, "autostart-unexplained", CRONTAB);
         let before = listing(&tree);
+
         assert!(tree.refused(&["quarantine", &id, "--yes"]).contains("is incomplete"));
         assert_ne!(listing(&tree), before);
         let listed = tree.json(&["quarantine"])["quarantines"][0].take();
@@ -99,6 +104,7 @@ fn an_undo_is_exact_after_a_quarantine_that_ran_out_of_space_on_another_file_sys
             listed["files"][0]["path"] == CRONTAB && !listed["files"].to_string().contains("payload"),
             "{listed}"
         );
+
         tree.json(&["quarantine", &id, "--undo"]);
         assert_eq!(listing(&tree), before);
 
@@ -144,6 +150,7 @@ fn a_deleted_program_is_kept_and_the_callers_session_is_never_frozen() {
     ["/tmp/gone", "/tmp/own"].iter().for_each(|path| plant(&tree, path));
     let content = tree.read("/tmp/gone");
     let hidden = start(&tree, "exec -a sh tmp/gone -c '/bin/rm tmp/gone; read line'");
+
     let mut own = Command::new("bash");
     let _own = ChildGuard(
         own.args(["-c", "exec -a cat tmp/own"])
@@ -152,6 +159,7 @@ fn a_deleted_program_is_kept_and_the_callers_session_is_never_frozen() {
             .spawn()
             .expect("bash runs"),
     );
+
     let id = id_of(&tree, "process-unexplained", "/tmp/own");
     assert!(
         tree.refused(&["quarantine", &id, "--yes"]).contains("your own session")
@@ -182,13 +190,15 @@ fn a_users_job_or_link_takes_none_of_roots_files_with_it() {
     ["/opt/database", "/srv/eve/own"].iter().for_each(|path| tree.write(path, "#!/bin/sh\n"));
     tree.shell("chmod 755 opt/database srv/eve/own; ln -s /opt/start srv/eve/.bashrc; chown -hR 1000 srv/eve var/spool/cron/crontabs/eve");
     tree.baseline();
+
     let job = |path| id_of(&tree, "autostart-unexplained", path);
     assert!(tree.refused(&["quarantine", &job("/opt/database"), "--yes"]).contains("is not theirs"));
     let id = job(table);
     [&id, &job("/srv/eve/.bashrc")].iter().for_each(|id| _ = tree.json(&["quarantine", id, "--yes"]));
     assert_eq!(tree.shell("find opt srv ! -type d | sort"), "opt/database\nopt/start\n");
 
-    // Neither another owner's copy, nor a new mode, nor a removal is taken for the state that the quarantine left.
+    // The undo must refuse if the state that the quarantine left has changed: by another owner's copy, a new mode, or a
+    // removal.
     let kept = format!("{}/quarantine/1/file-2", tree.state.display());
     for (change, back) in [
         (format!("cp -p {kept} srv/eve/own; chown 1001 srv/eve/own"), "rm srv/eve/own".into()),
@@ -200,6 +210,7 @@ fn a_users_job_or_link_takes_none_of_roots_files_with_it() {
         assert!(tree.refused(&["quarantine", &id, "--undo"]).contains("nothing was undone"), "{change}");
         tree.shell(&back);
     }
+
     tree.json(&["quarantine", &id, "--undo"]);
 }
 
@@ -211,11 +222,13 @@ fn accepted_files_are_never_quarantined() {
         let ours = "@daily root /bin/ours\n";
         let add =
             |path: &str, content: &str| tree.write(path, [&tree.read(path), content.as_bytes()].concat());
+
         tree.write("/etc/cron.d/jobs", ours);
         tree.write("/srv/keys", "ssh-ed25519 AAAAours a@b\n");
         tree.shell("mkdir .ssh; ln -s /srv/keys .ssh/authorized_keys");
         plant(&tree, "/opt/server");
         let first = start(&tree, "exec -a nc opt/server -l -p 4444");
+
         for (code, path) in [
             ("listener-unexplained", "/opt/server"),
             ("access-unexplained", keys),
@@ -231,8 +244,10 @@ fn accepted_files_are_never_quarantined() {
             tree.refused(&["quarantine", &id_of(&tree, "access-unexplained", keys), "--yes"])
                 .contains("edit that file")
         );
+
         tree.json(&["quarantine", &id_of(&tree, "autostart-unexplained", "/etc/cron.d/jobs"), "--yes"]);
         assert_eq!(tree.read("/etc/cron.d/jobs"), ours.as_bytes());
+
         let id = id_of(&tree, "listener-unexplained", "/opt/server");
         tree.json(&["quarantine", &id, "--yes"]);
         let frozen = [&first, &second].map(|it| cgroup(it.0.id()).contains(&id));

@@ -78,7 +78,7 @@ fn a_restore_replaces_a_planted_link_and_skips_a_rotten_copy() {
     assert_eq!((tree.read(CRONTAB), tree.read("/etc/passwd")), (STOCK_CRONTAB.into(), passwd));
 }
 
-/// A real ext4 lies on the device that loses its cache, so a missing flush of the folder shows too.
+/// A real ext4 lies on a device that loses its cache, so the test also notices if the folder is not flushed.
 #[test]
 fn a_restore_survives_a_power_cut() {
     isolated(|| {
@@ -87,6 +87,7 @@ fn a_restore_survives_a_power_cut() {
             let [device, backing, disk] = ["device", "backing", "disk"].map(|name| tree.folder().join(name));
             [&device, &backing, &disk].iter().for_each(|folder| fs::create_dir(folder).expect("a folder"));
             let power = PowerCut::mount(&device, &backing).expect("FUSE mounts");
+
             let image = format!("{}/image", device.display());
             let at = disk.to_string_lossy();
             succeed("truncate", &["-s", "8M", &image]);
@@ -94,6 +95,7 @@ fn a_restore_survives_a_power_cut() {
             // ext4 would otherwise flush by itself before a rename, and every few seconds.
             let mount = || succeed("mount", &["-o", "loop,noauto_da_alloc,commit=600", &image, &at]);
             mount();
+
             tree.root = disk.join("root");
             tree.state = disk.join("state");
             tree.populate();
@@ -107,6 +109,7 @@ fn a_restore_survives_a_power_cut() {
             until("the loop device is gone", LIMIT, || {
                 succeed("losetup", &["--list"]).lines().all(|line| !line.contains(&image))
             });
+
             power.power_on();
             mount();
             assert_ne!(
@@ -115,6 +118,7 @@ fn a_restore_survives_a_power_cut() {
                 "the cut took nothing"
             );
             assert_eq!(tree.read(CRONTAB), good.as_bytes());
+
             tree.json(&["restore", CRONTAB, "--version", &replaced, "--yes"]);
             assert!(tree.read(CRONTAB).contains(&0), "the bad copy has survived too");
             succeed("umount", &[&at]);
@@ -129,10 +133,12 @@ fn a_repair_takes_only_what_a_crash_has_damaged_and_never_credentials() {
         let files = ["/etc/hosts", "/etc/fstab", "/etc/hostname", "/etc/cron.d/typo", "/etc/cron.d/off"];
         files.iter().for_each(|path| tree.write(path, "# good\n"));
         let good = infect(&tree);
+
         tree.watch();
         tree.write("/etc/hostname", "");
         tree.wait_finding("file-damaged", "/etc/hostname");
         tree.signal("KILL");
+
         // A rescue system empties two files, in a later second than any that the guard has recorded.
         tree.shell("now=$(date +%s); until : >etc/hosts >etc/cron.d/off; [ $(stat -c %Z etc/hosts) -gt $now ]; do sleep 0.1; done");
         tree.write("/etc/passwd", [0; 30]);
@@ -143,6 +149,7 @@ fn a_repair_takes_only_what_a_crash_has_damaged_and_never_credentials() {
         assert_eq!(repair(), r#"[{"left_out":[4],"path":"/etc/crontab","restored":2}]"#);
         simulate_reboot(tree.folder());
         assert_eq!(repair(), "[]");
+
         assert!(
             tree.wait_finding("file-damaged", "/etc/cron.d/off")["text"]
                 .to_string()
@@ -150,6 +157,7 @@ fn a_repair_takes_only_what_a_crash_has_damaged_and_never_credentials() {
         );
         assert!(tree.json(&["repair"])["not_repaired"][0].to_string().contains("/etc/passwd"));
         assert_eq!((tree.read(CRONTAB), tree.read("/etc/hosts")), (good.into(), Vec::new()));
+
         tree.shell("chmod 600 etc/crontab");
         tree.baseline();
         let told = tree.wait_finding("file-damaged", CRONTAB);
@@ -261,6 +269,7 @@ fn a_repair_after_a_power_cut_brings_back_neither_an_open_finding_nor_an_old_ver
         tree.shell(&format!("truncate -s 16M {image}; mkfs.ext4 -q {image}; mkdir {disk}; mount -o loop,noauto_da_alloc {image} {disk}"));
         tree.root = disk.clone().into();
         tree.populate();
+
         let stanza = |last: u8, hook| format!("iface bond0 inet static\n address 192.0.2.{last}/24\n{hook}");
         let ours = "@daily root rm -rf $CACHE/\n";
         let infected = [STOCK_CRONTAB, FOREIGN_LINE].concat();
@@ -272,10 +281,12 @@ fn a_repair_after_a_power_cut_brings_back_neither_an_open_finding_nor_an_old_ver
             ("/etc/ld.so.preload", "/opt/a.so\n", "/opt/a.so\n/opt/b.so\n", ""),
             ("/etc/network/interfaces", &stanza(10, ""), &stanza(20, " post-up /opt/tune\n"), ""),
         ];
+
         files.iter().for_each(|(path, first, ..)| tree.write(path, first));
         tree.watch();
         assert_eq!(tree.accept_all(&["warning"]), 1);
         succeed("sync", &["-f", &disk]);
+
         files.iter().for_each(|(path, _, last, _)| tree.write(path, last));
         // The flush of another file commits the truncations. The copy is the disk at the moment of the cut.
         tree.shell(&format!("echo >other; sync other; cp {image} {cut}"));
@@ -284,6 +295,7 @@ fn a_repair_after_a_power_cut_brings_back_neither_an_open_finding_nor_an_old_ver
                 !tree.changes(path).iter().all(|it| it["version"].is_null())
             })
         });
+
         tree.signal("KILL");
         succeed("mount", &["-o", "loop", &cut, &disk]);
         simulate_reboot(tree.folder());

@@ -50,19 +50,23 @@ fn changes_that_cause_no_event_are_found() {
         let mut tree = GuardedTree::new();
         tree.watch();
         assert!(tree.refused(&["watch"]).contains("another guard is watching"));
+
         tree.write("/other", FOREIGN_LINE);
         tree.shell("mount --bind other etc/crontab");
         assert!(tree.wait_finding(JOB, CRONTAB)["author"].is_null());
+
         tree.shell("mkdir etc/cron.d; ln -s /opt/later etc/cron.d/link");
         // The guard has seen the link dangle once it has recorded a later change.
         tree.write("/etc/hosts", "# later\n");
         until("the later change is recorded", LIMIT, || !tree.changes("/etc/hosts").is_empty());
         tree.write("/opt/later", FOREIGN_LINE);
         tree.wait_finding(JOB, "/etc/cron.d/link");
+
         tree.signal("TERM");
         tree.shell("rm etc/cron.d/link; umount etc/crontab");
         tree.write("/var/spool/cron/crontabs/alice", "@daily /opt/a\n");
         assert!(tree.json(&["check"])["not_checked"].to_string().contains("no guard is watching"));
+
         tree.watch();
         assert!(
             tree.wait_finding(JOB, "/var/spool/cron/crontabs/alice")["text"].to_string().contains("as alice")
@@ -91,6 +95,7 @@ fn packages_and_ordinary_administration_cause_no_finding() {
         let mut tree = GuardedTree::new();
         tree.shell("mkdir -p ../package/DEBIAN ../package/etc/cron.d var/lib/dpkg/updates var/lib/dpkg/info");
         tree.watch();
+
         // dpkg's status lags behind the files while the maintainer script runs. It waits until the guard has looked.
         let install = |version: u32| {
             let wait = format!(
@@ -107,11 +112,13 @@ fn packages_and_ordinary_administration_cause_no_finding() {
                 "/../package/etc/cron.d/report",
                 format!("@daily root /usr/lib/report --format {version}\n"),
             );
+
             tree.shell("chmod 755 ../package/DEBIAN ../package/DEBIAN/postinst; dpkg-deb -b ../package ../report.deb");
             tree.shell(
                 "timeout 180 dpkg --root=. --log=../dpkg.log --force-script-chrootless -i ../report.deb",
             );
         };
+
         (1..=2).for_each(install);
         tree.shell(
             "sed -i 's/@daily/@weekly/; 1i # less often' etc/cron.d/report; sed -i 's/^17/18/' etc/crontab",
@@ -123,6 +130,7 @@ fn packages_and_ordinary_administration_cause_no_finding() {
                 .iter()
                 .all(|path| !tree.changes(path).is_empty())
         });
+
         tree.signal("TERM");
         assert_eq!(tree.findings(), Vec::<serde_json::Value>::new());
         assert!(!tree.log().contains("warning"), "{}", tree.log());

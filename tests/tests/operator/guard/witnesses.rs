@@ -1,4 +1,4 @@
-//! Tests that other hosts keep a guard's journal, and tell by themselves when it is silenced.
+//! Tests that other hosts keep a copy of a guard's journal, and send notices on their own when that guard is silenced.
 
 use super::cluster::guard_of;
 use super::{CRONTAB, FOREIGN_LINE};
@@ -53,10 +53,12 @@ fn root_on_the_leader_can_neither_accept_nor_erase_nor_mute_unnoticed() {
     let leader = cluster.leader();
     let mut tree = guard_of(&cluster, leader);
     let [first, second] = witnesses(leader);
+
     // A rewrite in place would give two versions if a scan saw the empty file.
     tree.write("job", "@daily root /opt/dump --password=hunter2\n");
     tree.shell("cat job >>etc/crontab");
     let id = tree.wait_finding("autostart-unexplained", CRONTAB)["id"].take();
+
     tree.json(&["accept", id.as_str().expect("an ID"), "--reason", "nothing to see"]);
     until("the acceptance is announced", LIMIT, || senders(&web, "nothing to see").contains(&first));
     wait_copied(&cluster, leader, "nothing to see");
@@ -65,12 +67,14 @@ fn root_on_the_leader_can_neither_accept_nor_erase_nor_mute_unnoticed() {
         .cli(1, &["alarm", "target", "add", "night", "--webhook", &web.url(), "--min-severity", "critical"]);
     cluster.cli(leader, &["alarm", "mute", "add", "--for", "1h", "--reason", "hush"]);
     until("two hosts announce the mute to both targets", LIMIT, || senders(&web, "hush").len() == 4);
+
     tree.signal("TERM");
     tree.shell("sed -i /crontab/d ../state/journal.jsonl");
     let began = Instant::now();
     tree.watch();
     until("the rewrite is announced", LIMIT, || senders(&web, "journal was rewritten").contains(&first));
     record_measurement("a rewritten journal is notified after", began.elapsed(), Duration::from_secs(10));
+
     wait_copied(&cluster, leader, "does not continue the entries above");
     let copy = cluster.cli(second, &["guard", "changes", CRONTAB, "--host", &leader.to_string()]);
     assert!(
@@ -92,6 +96,7 @@ fn root_on_the_leader_can_neither_accept_nor_erase_nor_mute_unnoticed() {
     until("the witnesses end their finding", LIMIT, || {
         !cluster.cli(leader, &["host", "show"]).contains("rewritten")
     });
+
     cluster.cli(leader, &["alarm", "target", "rm", "pager"]);
     until("the removed target is told", LIMIT, || senders(&web, "pager was removed").len() == 2);
 }
@@ -123,7 +128,7 @@ fn a_new_history_beside_the_old_journal_is_announced() {
     let mut read = tree.command(&["changes", "--host", "1"]);
     let read = read.env("HOLDFAST_DIR", cluster.dir(2)).output().expect("holdfast runs");
     assert!(read.status.success() && String::from_utf8_lossy(&read.stderr).contains("this copy ends at 20"));
-    // A guard that cannot reach its journal must not serve the old one.
+    // A guard that cannot open its journal must not serve the journal's former content.
     tree.shell("ln -s . ../state/folder; mv -T ../state/folder ../state/journal.jsonl");
     until("the guard serves nothing", LIMIT, || tree.ask(r#"{"journal":{"from":0}}"#).is_empty());
 }
@@ -134,17 +139,21 @@ fn a_power_cut_is_no_rewrite() {
     isolated(|| {
         let (mut cluster, web) = start();
         let mut tree = GuardedTree::of_host(&cluster, 1);
+
         let [device, backing, disk] = ["device", "backing", "disk"].map(|name| tree.folder().join(name));
         [&device, &backing, &disk].iter().for_each(|folder| std::fs::create_dir(folder).expect("a folder"));
         let power = PowerCut::mount(&device, &backing).expect("FUSE mounts");
+
         let image = format!("{}/image", device.display());
         let at = disk.to_string_lossy();
         succeed("truncate", &["-s", "16M", &image]);
         succeed("mkfs.ext4", &["-q", "-E", "nodiscard", &image]);
         let mount = || succeed("mount", &["-o", "loop,noauto_da_alloc,commit=600", &image, &at]);
         mount();
+
         tree.state = disk.join("state");
         tree.watch();
+
         for seed in 0..2 {
             tree.write(&format!("/etc/cron.d/job{seed}"), FOREIGN_LINE);
             wait_copied(&cluster, 1, &format!("job{seed}"));
@@ -152,19 +161,23 @@ fn a_power_cut_is_no_rewrite() {
             power.cut(seed).expect("the power can be cut");
             tree.signal("KILL");
             cluster.kill(1);
+
             succeed("umount", &[&at]);
             until("the loop device is gone", LIMIT, || !succeed("losetup", &["--list"]).contains(&image));
             power.power_on();
             mount();
             assert_ne!(std::fs::read_to_string(disk.join("unflushed")).ok(), Some(format!("lost {seed}")));
+
             cluster.start_host(1);
             tree.watch();
         }
+
         tree.write("/etc/cron.d/last", FOREIGN_LINE);
         wait_copied(&cluster, 1, "cron.d/last");
         let copy = cluster.cli(2, &["guard", "changes", "--host", "1"]);
         assert!(copy.matches("the host has crashed").count() == 2 && !copy.contains("rewritten"), "{copy}");
         assert_eq!((senders(&web, ""), cluster.events("guard-witnessed")), (Vec::new(), Vec::new()));
+
         tree.signal("KILL");
         succeed("umount", &[&at]);
     });
@@ -175,21 +188,25 @@ fn a_stopped_guard_is_reported_also_on_the_leader_and_a_host_without_power_is_no
     let mut cluster = Cluster::start(5);
     let web = WebServer::start(cluster.address(1));
     cluster.cli(1, &["alarm", "target", "add", "pager", "--webhook", &web.url()]);
+
     let leader = cluster.leader();
     let first = if leader == 1 { 2 } else { leader - 1 };
     let others = Vec::from_iter((1..=5).filter(|host| ![leader, first].contains(host)));
     let hanging = others[0];
     let dead = others[1];
+
     let mut trees = [leader, hanging, dead].map(|host| guard_of(&cluster, host));
     for host in [leader, hanging, dead] {
         until("the cluster knows the guard", LIMIT, || {
             cluster.json(1, &["host", "show", &host.to_string()])["guard"]["running"] == true
         });
     }
+
     trees[2].signal("KILL");
     cluster.kill(dead);
     trees[1].signal("STOP");
     trees[0].signal("TERM");
+
     let began = Instant::now();
     let told = |host: usize| senders(&web, &format!("host-{host}: the guard has not answered"));
     until("the leader's guard is missed", Duration::from_secs(200), || !told(leader).is_empty());

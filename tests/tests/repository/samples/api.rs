@@ -52,6 +52,7 @@ impl<'a> Comparison<'a> {
         if !self.require(old["operationId"] == new["operationId"], at, "is gone or renamed") {
             return;
         }
+
         let find = |operation: &'a Value, like: &Value| -> &'a Value {
             let is_same = |it: &&Value| it["name"] == like["name"] && it["in"] == like["in"];
             list(&operation["parameters"]).iter().find(is_same).unwrap_or(&Value::Null)
@@ -60,11 +61,13 @@ impl<'a> Comparison<'a> {
             let at = format!("{at} {}", was["name"]);
             self.schema(&at, Direction::Request, &was["schema"], &find(new, was)["schema"]);
         }
+
         let inputs = list(&new["parameters"]).iter().map(|is| (find(old, is), is));
         for (was, is) in inputs.chain([(&old["requestBody"], &new["requestBody"])]) {
             self.require(was["required"] == true || is["required"] != true, at, "requires more input");
         }
         self.body(at, Direction::Request, &old["requestBody"], &new["requestBody"]);
+
         for (status, was) in entries(&old["responses"]) {
             let at = format!("{at} {status}");
             let is = &new["responses"][status];
@@ -83,16 +86,22 @@ impl<'a> Comparison<'a> {
         if old.is_null() || !self.require(!new.is_null(), at, "is gone") {
             return;
         }
+
         let is_request = direction == Direction::Request;
         let keeps = |key: &str| old[key].is_null() || old[key] == new[key];
         self.require(!is_request || keeps("default"), at, "has another default");
+
+        // A pair of named schemas is compared only once, which also ends the recursion.
         if let (Some(was), Some(is)) = (old["$ref"].as_str(), new["$ref"].as_str())
             && !self.seen.insert((direction, was, is))
         {
             return;
         }
+
         let old = resolve(self.old, old);
         let new = resolve(self.new, new);
+
+        // The receiver must accept all that the sender may send.
         let (sender, receiver) = if is_request { (old, new) } else { (new, old) };
         let fits = |key: &str| {
             receiver[key].is_null() || !sender[key].is_null() && is_subset(&sender[key], &receiver[key])
@@ -101,10 +110,12 @@ impl<'a> Comparison<'a> {
         self.require(is_subset(&receiver["required"], &sender["required"]), at, "has other required fields");
         let keeps_values = if is_request { fits("enum") } else { is_subset(&old["enum"], &new["enum"]) };
         self.require(keeps_values, at, "has lost a value");
+
         for (key, sign) in [("minimum", -1.0), ("maximum", 1.0)] {
             let reach = |schema: &Value| schema[key].as_f64().map_or(f64::INFINITY, |limit| limit * sign);
             self.require(reach(sender) <= reach(receiver), at, "has another range");
         }
+
         for key in ["properties", "patternProperties"] {
             for (name, was) in entries(&old[key]) {
                 self.schema(&format!("{at}.{name}"), direction, was, &new[key][name]);

@@ -1,4 +1,4 @@
-//! Tests that whatever was added to the commands since a release waits for a later format (docs/decisions/0143).
+//! Tests that every addition to the commands since a release is accepted only in a later format (docs/decisions/0143).
 
 use super::types::current_text;
 use super::{ADVICE, read, releases};
@@ -42,7 +42,7 @@ fn no_command_with_a_new_variant_or_field_is_allowed_in_the_format_of_a_release(
 
 #[test]
 fn a_forgotten_gate_is_found_at_any_depth() {
-    // Without these lines, the release looks as if they had been added since.
+    // Remove these lines from the release's types, so that they look like later additions.
     let mut types = read(&super::in_tree("tests/samples/0.1.0/types.txt"));
     for line in ["  UpdateCpuBaselines\n", "  ForceClear\n", "  boot_first: bool\n"] {
         assert_eq!(types.matches(line).count(), 1, "{line}");

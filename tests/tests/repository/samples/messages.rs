@@ -27,6 +27,7 @@ fn data_messages() -> [Message; 2] {
     let replica = ReplicaRef { host: HostId(4), disk: DiskId(5), incarnation: DiskIncarnation(6) };
     let gateway = GatewayId { host: HostId(7), incarnation: ProcessIncarnation(8) };
     let session = SessionId(9);
+
     let at = |lsn| LogPosition::new(Epoch(10), Lsn(lsn));
     let record = |lsn, letter| Record {
         position: at(lsn),
@@ -39,10 +40,12 @@ fn data_messages() -> [Message; 2] {
     };
     let body =
         Body::Append { prev: at(12), records: vec![record(13, b'a'), record(14, b'b')], commit: Lsn(11) };
+
     let compare = vec![b'c'; 512].into();
     let data = vec![b'd'; 512].into();
     let id = RequestId { gateway, seq: 20 };
     let op = SegmentOp::CompareAndWrite { offset: 4096, compare, data };
+
     [
         Message::Replication(Envelope { segment, epoch: Epoch(10), replica, body }),
         Message::Request(SegmentRequest { id, session, generation: Generation(21), low: 19, segment, op }),

@@ -66,16 +66,19 @@ fn the_data_directory_disk_backups_and_guard_history_of_each_release_are_read() 
             let archive = format!("{release}/state.tar.gz");
             succeed("unshare", &["--uts", &in_tree("tests/samples/state.sh"), step, &program, &archive]);
         };
+
         let unpacked_map = |release: &str| {
             script("unpack", release);
             let stopped = StoppedControl::open(Path::new("/run/sample/crashed/control"), HostId(1));
             stopped.expect("the database is read").map().clone()
         };
         let text = |map: &ClusterMap| format!("{map:#?}\n").replace("    ", " ");
+
         let write_new = |release: &str| {
             script("write", release);
             write(&format!("{release}/map.txt"), &text(&unpacked_map(release)));
         };
+
         for release in releases(write_new) {
             let map = unpacked_map(&release);
             assert_same_meaning(&format!("{release}/map.txt"), &text(&map));

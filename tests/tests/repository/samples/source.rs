@@ -62,6 +62,7 @@ impl Definition {
                 let last = kind.path.segments.last().expect("a path is not empty");
                 let name = last.ident.to_string();
                 let PathArguments::AngleBracketed(list) = &last.arguments else { return name };
+
                 let spell = |argument: &GenericArgument| match argument {
                     GenericArgument::Type(inner) => self.spell(inner, name == "Growing"),
                     other => text(other),
@@ -134,26 +135,32 @@ impl Source {
     fn add(&mut self, file: &str, item: &Item) {
         match item {
             Item::Use(import) => self.import(file, Vec::new(), &import.tree),
-            Item::Const(it) => _ = self.define(file, &it.ident, format!("const {}", text(&it.expr))),
-            Item::Type(it) => {
-                let new = self.define(file, &it.ident, "type".into());
-                let meaning = new.spell(&it.ty, false);
+            Item::Const(constant) => {
+                _ = self.define(file, &constant.ident, format!("const {}", text(&constant.expr)))
+            }
+            Item::Type(alias) => {
+                let new = self.define(file, &alias.ident, "type".into());
+                let meaning = new.spell(&alias.ty, false);
                 new.lines.push(meaning);
             }
-            Item::Struct(it) if is_serialised(&it.attrs) => {
-                let kind = format!("struct{}", serde_attributes(&it.attrs));
-                self.define(file, &it.ident, kind).add_fields("", &it.fields);
+            Item::Struct(structure) if is_serialised(&structure.attrs) => {
+                let kind = format!("struct{}", serde_attributes(&structure.attrs));
+                self.define(file, &structure.ident, kind).add_fields("", &structure.fields);
             }
-            Item::Enum(it) if is_serialised(&it.attrs) => {
-                let new = self.define(file, &it.ident, format!("enum{}", serde_attributes(&it.attrs)));
-                for variant in it.variants.iter().filter(|variant| !is_skipped(&variant.attrs)) {
+            Item::Enum(enumeration) if is_serialised(&enumeration.attrs) => {
+                let new = self.define(
+                    file,
+                    &enumeration.ident,
+                    format!("enum{}", serde_attributes(&enumeration.attrs)),
+                );
+                for variant in enumeration.variants.iter().filter(|variant| !is_skipped(&variant.attrs)) {
                     new.lines.push(format!("{}{}", variant.ident, serde_attributes(&variant.attrs)));
                     new.add_fields(&format!("{}.", variant.ident), &variant.fields);
                 }
             }
-            Item::Macro(it) if it.mac.path.is_ident("host_requests") => {
+            Item::Macro(call) if call.mac.path.is_ident("host_requests") => {
                 let parse = |input: syn::parse::ParseStream| self.add_requests(file, input);
-                it.mac.parse_body_with(parse).expect(file);
+                call.mac.parse_body_with(parse).expect(file);
             }
             _ => {}
         }

@@ -25,13 +25,14 @@ fn current() -> Types {
     let mut pending = Vec::from_iter(requests.map(|it| ("json", it, false)));
     let mut opaque = BTreeSet::<&str>::new();
     let mut unknown = BTreeSet::new();
+
     for line in roots.lines().filter(|line| !line.starts_with('#')) {
         match &Vec::from_iter(line.split_whitespace())[..] {
             ["opaque", names @ ..] => opaque.extend(names),
             [format, place, names @ ..] => {
                 for name in names {
-                    let is_meant = |it: &&Definition| {
-                        it.file.starts_with(place) && it.name == name.trim_end_matches('+')
+                    let is_meant = |definition: &&Definition| {
+                        definition.file.starts_with(place) && definition.name == name.trim_end_matches('+')
                     };
                     let found = Vec::from_iter(source.definitions.iter().filter(is_meant));
                     unknown.extend(found.is_empty().then(|| format!("{name} in {place}")));
@@ -41,6 +42,8 @@ fn current() -> Types {
             _ => {}
         }
     }
+
+    // Follow the mentions from the roots, to reach every type that is stored or sent.
     let mut types = Types::new();
     while let Some((format, definition, can_grow)) = pending.pop() {
         let key = format!("{format} {}", source.label(definition));
@@ -49,6 +52,7 @@ fn current() -> Types {
             continue;
         }
         types.insert(key, (definition.lines.clone(), can_grow));
+
         for mention in &definition.mentions {
             let path = mention.path.join("::");
             let found = source.resolve(definition, &mention.path);
@@ -58,6 +62,7 @@ fn current() -> Types {
             pending.extend(found.into_iter().map(|it| (format, it, mention.can_grow)));
         }
     }
+
     assert!(unknown.is_empty(), "no definition was found; see tests/samples/roots.txt: {unknown:#?}");
     types
 }
@@ -115,25 +120,29 @@ pub fn current_text() -> String {
 fn every_stored_or_sent_type_has_changed_only_as_its_format_allows() {
     let types = current();
     let write_new = |release: &str| write(&format!("{release}/types.txt"), &current_text());
+
     for release in releases(write_new) {
         let mut faults = Vec::new();
         for paragraph in read(&format!("{release}/types.txt")).split("\n\n") {
             let lines = Vec::from_iter(paragraph.lines().map(str::trim));
-            let (key, then) = lines[0].split_once(", version ").unwrap_or((lines[0], ""));
+            let (key, released_version) = lines[0].split_once(", version ").unwrap_or((lines[0], ""));
             let Some((new, can_grow)) = types.get(key) else {
                 faults.push(format!("{key} is gone"));
                 continue;
             };
             let new = Vec::from_iter(new.iter().map(String::as_str));
+
             // A heartbeat has no version, and a host drops one with an unknown variant.
             let is_closed = key.starts_with("heartbeat ") && lines[1].starts_with("enum");
-            let may_add = !is_closed && (then.is_empty() || version_of(key) > then.parse().ok());
+            let may_add = !is_closed
+                && (released_version.is_empty() || version_of(key) > released_version.parse().ok());
             let fault = match key.starts_with("json ") {
                 true => json_fault(&lines[1..], &new, may_add),
                 false => postcard_fault(&lines[1..], &new, *can_grow, may_add),
             };
             faults.extend(fault.map(|fault| format!("{key}: {fault}")));
         }
+
         assert!(faults.is_empty(), "{release}/types.txt; {ADVICE}:\n{}", faults.join("\n"));
     }
 }
@@ -162,5 +171,6 @@ fn each_encoding_allows_only_the_changes_that_both_releases_read() {
         ];
         assert_eq!(faults.map(|fault| fault.is_none()), passes, "{old:?} to {new:?}");
     }
+
     assert!(json_fault(&["enum", "A"], &["enum", "A", "B"], false).is_some());
 }

@@ -35,9 +35,9 @@ const MARGIN_EXTENTS: u64 = 48;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Size of an overwrite of the volume without snapshots. It is small enough to pass through the journal.
 const OVERWRITE_BLOCKS: u64 = 8;
-/// Number of overwrites that exceed the journal of a test disk. They stop if any record cannot be written back.
+/// Number of overwrites that together exceed the journal of a test disk. They stall if any record cannot be written back.
 const JOURNAL_LAP: u64 = 2000;
-/// Number of rounds from one such lap to the next. A lap takes seconds.
+/// Number of rounds from one [`JOURNAL_LAP`] to the next. A lap takes seconds.
 const LAP_EVERY: u64 = 3;
 
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +46,8 @@ enum Step {
     /// Writes every extent completely.
     Fill,
     Discard,
-    /// Discards all but one block of each extent, as `fstrim` may. That frees nothing, and snapshots need the rest.
+    /// Discards all but one block of each extent, as `fstrim` may. That frees no space, and snapshots must keep the
+    /// discarded blocks.
     Trim,
     Snapshot,
     Clone,
@@ -183,6 +184,7 @@ impl History {
     fn take(&mut self, step: Step) {
         let volume = self.any_volume();
         println!("{step:?} ({volume})");
+
         match step {
             Step::Write | Step::Discard => {
                 let changes = self.random_changes(&volume, matches!(step, Step::Write));
@@ -240,11 +242,13 @@ impl History {
         let address = self.cluster.address(self.gateway);
         let mut client =
             wait_for("the volume opens", LIMIT, || Client::connect(address, volume, PATIENCE).ok());
+
         let mut meanwhile = Some(meanwhile);
         for change in changes {
             let what = format!("{change:?} of {volume}");
             let cookie = send(&mut client, &change);
             meanwhile.take().into_iter().for_each(|call| call(&mut self.cluster));
+
             let mut answer = client.reply(cookie, 0);
             let has_waited = is_unanswered(&answer);
             if has_waited && self.is_tight() {
@@ -255,6 +259,7 @@ impl History {
             while is_unanswered(&answer) && began.elapsed() < LIMIT {
                 answer = client.reply(cookie, 0);
             }
+
             if !is_accepted(answer, &what) {
                 self.note_shortage(&format!("{what} is refused"));
                 if self.random.one_in(2) {
@@ -267,6 +272,7 @@ impl History {
                     is_accepted(client.reply(cookie, 0), &what)
                 });
             }
+
             self.image(volume).apply(&change);
         }
     }
@@ -308,7 +314,7 @@ impl History {
     /// Shrinks the ballast, which has no snapshots, and waits until the disks have the space.
     fn free_space(&mut self) {
         let mut client = self.cluster.open(self.gateway, BALLAST);
-        // A rollback needs the most: a new extent and one of versions for each extent of the volume.
+        // A rollback needs the most space: for each extent of the volume, one new extent and one for its old versions.
         let ample = 2 * self.first_size + MARGIN_EXTENTS;
         // Versions that the disks have yet to write may take some of the space, so one discard may be too little.
         while self.ballast > 0 {
