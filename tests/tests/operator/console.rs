@@ -334,80 +334,8 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
     browser.open(&link(&cluster, 1, "admin"));
     browser.wait_text(&["1 host up"]);
 
-    let submit = |browser: &mut Browser, script: &str, verb: &str| {
-        let is_open = "!!document.querySelector('dialog[open] [name]')";
-        until("the dialog opens", LIMIT, || browser.evaluate(is_open) == true);
-        browser.evaluate(&format!(
-            "{{ const field = (name) => document.querySelector(`dialog [name=${{name}}]`); {script}; true }}"
-        ));
-        click(browser, "dialog[open]", verb);
-        until("the dialog closes", LIMIT, || browser.evaluate(is_open) == false);
-    };
-
-    browser.open(&format!("https://{}:7402/images", cluster.address(1)));
-    click(&mut browser, "main", "Upload image…");
-    let choose = "const chosen = new DataTransfer();
-        chosen.items.add(new File([new Uint8Array(0x8000), '\\x01CD001\\x01', new Uint8Array(2 << 20)], 'Setup 1.iso'));
-        field('source').files = chosen.files";
-    submit(&mut browser, choose, "Upload");
-    until("the ISO is ready", LIMIT, || {
-        let text = browser.text();
-        text.contains("Setup 1.iso") && text.matches("ready").count() == 2
-    });
-
-    browser.evaluate("document.querySelector('nav a[href=\"/vms\"]').click()");
-    click(&mut browser, "main", "New VM…");
-    browser.wait_text(&["Install from an ISO", "Start from an image"]);
-    browser.evaluate("document.querySelector('dialog [value=windows]').click()");
-    click(&mut browser, "dialog[open]", "Next");
-    browser.wait_text(&["Drivers"]);
-    let fill = "field('name').value = 'erp'; field('size').value = '64M'; field('memory').value = '256M';
-        field('second_cdrom').value = 'setup-1'; field('freeze').click();
-        field('tags').value = 'a, b'; field('stopped').click()";
-    submit(&mut browser, fill, "Create");
-
-    let vm = cluster.json(1, &["vm", "show", "erp"]);
-    assert_eq!(
-        serde_json::json!([vm["image"], vm["cdroms"], vm["windows"], vm["tags"]]),
-        serde_json::json!([null, ["setup-1", "setup-1"], true, ["a", "b"]])
-    );
-    assert_eq!(
-        serde_json::json!([vm["uefi"], vm["secure_boot"], vm["tpm"], vm["freeze"], vm["disks"][0]["bus"]]),
-        serde_json::json!([true, true, true, false, "sata"])
-    );
-
-    browser.wait_text(&["Secure Boot", "TPM", "Freeze for backups"]);
-    browser.open(&format!("https://{}:7402/images/setup-1", cluster.address(1)));
-    browser.wait_text(&["Setup 1.iso", "erp"]);
-
-    browser.open(&format!("https://{}:7402/vms/web", cluster.address(1)));
-    click(&mut browser, "header.page", "Change…");
-    submit(
-        &mut browser,
-        "field('uefi').click(); field('memory').value = '256M';
-         field('cdrom').value = 'base'; field('boot').value = 'cdrom,disk'",
-        "Change",
-    );
-
-    for (device, script) in
-        [("disk web", "field('bus').value = 'sata'"), ("interface", "field('model').value = 'e1000e'")]
-    {
-        let button = format!("document.querySelector('button[aria-label^=\"Change {device}\"]:enabled')");
-        until("the button is clicked", LIMIT, || {
-            browser.evaluate(&format!("{button}?.click(), !!{button}")) == true
-        });
-        submit(&mut browser, script, "Change");
-    }
-
-    let vm = cluster.json(1, &["vm", "show", "web"]);
-    let hardware = serde_json::json!([
-        vm["uefi"],
-        vm["cdroms"],
-        vm["boot"],
-        vm["disks"][0]["bus"],
-        vm["interfaces"][0]["model"]
-    ]);
-    assert_eq!(hardware, serde_json::json!([true, ["base"], ["cdrom", "disk"], "sata", "e1000e"]));
+    install_vm_from_uploaded_iso(&mut browser, &cluster);
+    change_hardware(&mut browser, &cluster);
 
     click(&mut browser, "header.page", "Tags and note…");
     submit(&mut browser, "field('tags').value = 'prod, shop'; field('note').value = 'Ask Ada'", "Save");
@@ -423,6 +351,87 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
     submit(&mut browser, "field('name').value = 'kvm7'", "Rename");
     browser.wait_text(&["kvm7", concat!("Holdfast ", env!("CARGO_PKG_VERSION"))]);
     assert_same_origin(&browser, &cluster, 1);
+}
+
+/// Fills in the open dialog with `script`, in which `field(name)` finds an input, and clicks the button `verb`.
+fn submit(browser: &mut Browser, script: &str, verb: &str) {
+    let is_open = "!!document.querySelector('dialog[open] [name]')";
+    until("the dialog opens", LIMIT, || browser.evaluate(is_open) == true);
+    browser.evaluate(&format!(
+        "{{ const field = (name) => document.querySelector(`dialog [name=${{name}}]`); {script}; true }}"
+    ));
+    click(browser, "dialog[open]", verb);
+    until("the dialog closes", LIMIT, || browser.evaluate(is_open) == false);
+}
+
+fn install_vm_from_uploaded_iso(browser: &mut Browser, cluster: &Cluster) {
+    browser.open(&format!("https://{}:7402/images", cluster.address(1)));
+    click(browser, "main", "Upload image…");
+    let choose = "const chosen = new DataTransfer();
+        chosen.items.add(new File([new Uint8Array(0x8000), '\\x01CD001\\x01', new Uint8Array(2 << 20)], 'Setup 1.iso'));
+        field('source').files = chosen.files";
+    submit(browser, choose, "Upload");
+    until("the ISO is ready", LIMIT, || {
+        let text = browser.text();
+        text.contains("Setup 1.iso") && text.matches("ready").count() == 2
+    });
+
+    browser.evaluate("document.querySelector('nav a[href=\"/vms\"]').click()");
+    click(browser, "main", "New VM…");
+    browser.wait_text(&["Install from an ISO", "Start from an image"]);
+    browser.evaluate("document.querySelector('dialog [value=windows]').click()");
+    click(browser, "dialog[open]", "Next");
+    browser.wait_text(&["Drivers"]);
+    let fill = "field('name').value = 'erp'; field('size').value = '64M'; field('memory').value = '256M';
+        field('second_cdrom').value = 'setup-1'; field('freeze').click();
+        field('tags').value = 'a, b'; field('stopped').click()";
+    submit(browser, fill, "Create");
+
+    let vm = cluster.json(1, &["vm", "show", "erp"]);
+    assert_eq!(
+        serde_json::json!([vm["image"], vm["cdroms"], vm["windows"], vm["tags"]]),
+        serde_json::json!([null, ["setup-1", "setup-1"], true, ["a", "b"]])
+    );
+    assert_eq!(
+        serde_json::json!([vm["uefi"], vm["secure_boot"], vm["tpm"], vm["freeze"], vm["disks"][0]["bus"]]),
+        serde_json::json!([true, true, true, false, "sata"])
+    );
+
+    browser.wait_text(&["Secure Boot", "TPM", "Freeze for backups"]);
+    browser.open(&format!("https://{}:7402/images/setup-1", cluster.address(1)));
+    browser.wait_text(&["Setup 1.iso", "erp"]);
+}
+
+/// Changes the firmware, CD-ROM, boot order, disk bus and adapter model of the VM `web`.
+fn change_hardware(browser: &mut Browser, cluster: &Cluster) {
+    browser.open(&format!("https://{}:7402/vms/web", cluster.address(1)));
+    click(browser, "header.page", "Change…");
+    submit(
+        browser,
+        "field('uefi').click(); field('memory').value = '256M';
+         field('cdrom').value = 'base'; field('boot').value = 'cdrom,disk'",
+        "Change",
+    );
+
+    for (device, script) in
+        [("disk web", "field('bus').value = 'sata'"), ("interface", "field('model').value = 'e1000e'")]
+    {
+        let button = format!("document.querySelector('button[aria-label^=\"Change {device}\"]:enabled')");
+        until("the button is clicked", LIMIT, || {
+            browser.evaluate(&format!("{button}?.click(), !!{button}")) == true
+        });
+        submit(browser, script, "Change");
+    }
+
+    let vm = cluster.json(1, &["vm", "show", "web"]);
+    let hardware = serde_json::json!([
+        vm["uefi"],
+        vm["cdroms"],
+        vm["boot"],
+        vm["disks"][0]["bus"],
+        vm["interfaces"][0]["model"]
+    ]);
+    assert_eq!(hardware, serde_json::json!([true, ["base"], ["cdrom", "disk"], "sata", "e1000e"]));
 }
 
 #[test]

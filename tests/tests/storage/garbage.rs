@@ -145,7 +145,7 @@ fn a_host_with_the_certificate_of_another_cluster_cannot_join_read_or_write() {
         let status = cluster.json(1, &["status"]);
         status["hosts"]
             .as_array()
-            .is_some_and(|host| host.iter().any(|host| host["id"] == 3 && host["state"] == "down"))
+            .is_some_and(|hosts| hosts.iter().any(|host| host["id"] == 3 && host["state"] == "down"))
     });
 
     // Check that host 3 is down because its certificate is rejected, and not because its daemon has exited.

@@ -13,6 +13,9 @@ use holdfast_types::HostId;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+const CONFIRM: &[&str] = &["cluster", "confirm-upgrade", "--yes"];
+const CLONE: &[&str] = &["volume", "clone", "made-0-1", "last", "--copies", "1"];
+
 fn stored_map(cluster: &Cluster, n: usize) -> ClusterMap {
     let stopped = StoppedControl::open(&cluster.dir(n).join("control"), HostId(n as u16));
     stopped.expect("this build reads the database").map().clone()
@@ -34,9 +37,6 @@ fn use_through_every_host(cluster: &Cluster, round: usize) {
 #[test]
 #[ignore = "needs the program of an earlier version: ./x test upgrade --from PROGRAM"]
 fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_prevents_a_downgrade() {
-    const CONFIRM: &[&str] = &["cluster", "confirm-upgrade", "--yes"];
-    const CLONE: &[&str] = &["volume", "clone", "made-0-1", "last", "--copies", "1"];
-
     let earlier = std::env::var_os("HOLDFAST_EARLIER").map(PathBuf::from);
     let earlier = earlier.expect("HOLDFAST_EARLIER names the program of an earlier version");
     let mut cluster = Cluster::with(Options { program: earlier.clone(), ..Options::new(3) });
@@ -80,35 +80,13 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_preven
         use_through_every_host(&cluster, step);
         writer.wait_more(300, LIMIT);
 
-        if format == Format::KNOWN {
-            continue;
-        }
-        if not_upgraded.is_empty() {
-            until("every host asks for the confirmation", LIMIT, || {
-                cluster.all_report_problem("upgrade-unconfirmed")
-            });
-        } else {
-            let upgraded = (1..=3).find(|host| !not_upgraded.contains(host)).expect("a host is upgraded");
-            let said = cluster.refused(upgraded, CONFIRM);
-            assert!(said.contains("an earlier version of Holdfast still runs on"), "{said}");
+        if format != Format::KNOWN {
+            check_confirmation_is_pending(&cluster, &not_upgraded);
         }
     }
 
     let earlier_format = earlier_format.expect("a host was stopped");
-    let is_raised = earlier_format != Format::KNOWN;
-    if earlier_format < Format::V0_2 {
-        let said = cluster.refused(1, CLONE);
-        assert!(said.contains("holdfast cluster confirm-upgrade"), "{said}");
-    }
-
-    assert_eq!(cluster.json(1, CONFIRM)["state"], "confirmed");
-    cluster.cli(1, CLONE);
-    until("every host has the whole log", LIMIT, || {
-        (1..=3).all(|n| cluster.try_json(n, &["volume", "show", "last"]).is_some())
-    });
-    if is_raised {
-        cluster.wait_event("format-raised", "was confirmed", "");
-    }
+    confirm_upgrade(&cluster, earlier_format);
 
     use_through_every_host(&cluster, steps.len());
     writer.wait_more(300, LIMIT);
@@ -125,11 +103,8 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_preven
     }
 
     cluster.install(1, old);
-    if is_raised {
-        cluster.spawn(1);
-        assert!(!cluster.wait_exit(1).success(), "the earlier version takes part again");
-        let said = cluster.log_tail(1);
-        assert!(said.contains(&format!("has format version {}", Format::KNOWN)), "{said}");
+    if earlier_format != Format::KNOWN {
+        assert_earlier_version_refuses_to_start(&mut cluster);
         cluster.install(1, new);
     }
 
@@ -145,4 +120,42 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_preven
         report.answered(),
         report.longest_wait()
     );
+}
+
+/// Checks that the cluster asks for the confirmation once all hosts are upgraded, and refuses it before.
+fn check_confirmation_is_pending(cluster: &Cluster, not_upgraded: &BTreeSet<usize>) {
+    if not_upgraded.is_empty() {
+        until("every host asks for the confirmation", LIMIT, || {
+            cluster.all_report_problem("upgrade-unconfirmed")
+        });
+    } else {
+        let upgraded = (1..=3).find(|host| !not_upgraded.contains(host)).expect("a host is upgraded");
+        let said = cluster.refused(upgraded, CONFIRM);
+        assert!(said.contains("an earlier version of Holdfast still runs on"), "{said}");
+    }
+}
+
+/// Confirms the upgrade, and checks that a command of the new format works only afterwards.
+fn confirm_upgrade(cluster: &Cluster, earlier_format: Format) {
+    if earlier_format < Format::V0_2 {
+        let said = cluster.refused(1, CLONE);
+        assert!(said.contains("holdfast cluster confirm-upgrade"), "{said}");
+    }
+
+    assert_eq!(cluster.json(1, CONFIRM)["state"], "confirmed");
+    cluster.cli(1, CLONE);
+    until("every host has the whole log", LIMIT, || {
+        (1..=3).all(|n| cluster.try_json(n, &["volume", "show", "last"]).is_some())
+    });
+    if earlier_format != Format::KNOWN {
+        cluster.wait_event("format-raised", "was confirmed", "");
+    }
+}
+
+/// Starts host 1, on which the earlier version is installed. It must exit and name the new format.
+fn assert_earlier_version_refuses_to_start(cluster: &mut Cluster) {
+    cluster.spawn(1);
+    assert!(!cluster.wait_exit(1).success(), "the earlier version takes part again");
+    let said = cluster.log_tail(1);
+    assert!(said.contains(&format!("has format version {}", Format::KNOWN)), "{said}");
 }

@@ -2,8 +2,10 @@
 
 use super::exposure::{ssh_host, with_etc};
 use super::witnesses::{senders, start, wait_copied};
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::guard::GuardedTree;
 use holdfast_tests::namespaces::isolated;
+use holdfast_tests::post::WebServer;
 use holdfast_tests::process::{ChildGuard, binary};
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
@@ -14,6 +16,8 @@ use std::process::{Command, Stdio};
 
 const SSH: &str = "-F none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR";
 const JOB: &str = "autostart-unexplained";
+/// A quoted command that follows [`job`] in an ssh command, and adds a rule for sudo.
+const RULE: &str = "'; echo bob ALL=ALL >>/etc/sudoers.d/rule'";
 
 /// The recipe of the manual, with a new colleague, a job and its script. `STRANGERS` runs in the middle.
 const PLAYBOOK: &str = r##"
@@ -66,7 +70,6 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
         let desk = GuardedTree::new();
         desk.write("/ask", "#!/bin/sh\necho correct horse\n");
         let keys = desk.shell("chmod +x ask; for key in admin other; do ssh-keygen -q -t ed25519 -N '' -f $key; done; cat *.pub");
-        let fingerprint = |key| desk.shell(&format!("ssh-keygen -lf {key}.pub | cut -d' ' -f2 | tr -d '\n'"));
 
         let hosts = [1, 2, 3].map(|host_id| {
             let mut tree = ssh_host();
@@ -77,79 +80,19 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
         });
         (1..=3).for_each(|host| wait_copied(&cluster, host, "the guard started"));
 
-        let by_password = format!(
-            "SSH_ASKPASS=$PWD/ask SSH_ASKPASS_REQUIRE=force ssh {SSH} -o PubkeyAuthentication=no root@127.0.0.2"
-        );
-        let job = |name| format!("'echo @daily root /opt/{name} >/etc/cron.d/{name}'");
-        let rule = "'; echo bob ALL=ALL >>/etc/sudoers.d/rule'";
-        let strangers = [
-            format!("ssh {SSH} -i other root@127.0.0.2 {} {rule}", job("key")),
-            format!("ssh {SSH} -i admin -b 127.0.0.9 root@127.0.0.2 {}", job("address")),
-            format!("{by_password} {}", job("password")),
-            format!("{} host show 1 --dir {} >shown", binary().display(), cluster.dir(3).display()),
-        ];
-
-        desk.write("/strangers", strangers.join("\n"));
-        desk.write("/authorized_keys", "ssh-ed25519 AAAAinert bob\n");
-        desk.write("/site.yml", PLAYBOOK.replace("STRANGERS", "cd {{ playbook_dir }}; sh -e strangers"));
-        desk.write(
-            "/ansible.cfg",
-            format!(
-                "[defaults]\nhome=ansible\nremote_tmp=/var/local/tmp\ninterpreter_python=/usr/bin/python3\ntimeout=120\ninternal_poll_interval=0.05\n\
-                 [ssh_connection]\npipelining=true\nusetty=false\ncontrol_path_dir=/run\nssh_args={SSH} -o ControlMaster=auto -o ControlPersist=10\n"
-            ),
-        );
-
-        desk.shell("LC_ALL=C.UTF-8 ansible-playbook -i 127.0.0.1,127.0.0.2,127.0.0.3 -u root --private-key admin site.yml </dev/null");
-        assert!(desk.shell("cat shown").contains("on all hosts: Ansible run"));
+        run_playbook_with_strangers(&cluster, &desk);
 
         let [first, second, third] = hosts.each_ref().map(|(tree, _)| tree);
         assert_eq!([first.levels(), third.levels()], [[""; 0]; 2]);
-        assert_eq!(
-            second.levels(),
-            [
-                "critical /etc/cron.d/key",
-                "critical /etc/cron.d/password",
-                "critical /etc/sudoers.d/rule",
-                "warning /etc/cron.d/address"
-            ]
-        );
-
-        let login = |path| second.wait_finding(JOB, path)["author"]["login"].take();
-        assert_eq!(
-            login("/etc/cron.d/address"),
-            json!({ "account": "root", "address": "127.0.0.9", "key": fingerprint("admin") })
-        );
-        assert_eq!(
-            login("/etc/cron.d/password"),
-            json!({ "account": "root", "address": "127.0.0.1", "key": null })
-        );
-
-        let story = format!(
-            "== 2 findings by the login of root from 127.0.0.1 with the key {}",
-            fingerprint("other")
-        );
-        assert!(String::from_utf8_lossy(&second.run(&["check"]).stdout).contains(&story));
-
-        let refused =
-            desk.shell(&format!("{by_password} setsid -f holdfast guard expect --reason mine -- true 2>&1"));
-        assert!(refused.contains("approvals need an ssh key"), "{refused}");
+        check_strangers_are_found(&desk, second);
 
         // The approval has ended. The guard knows the admin's login by now, so the change that was critical from a
         // stranger is only a warning.
-        desk.shell(&format!("ssh {SSH} -i admin root@127.0.0.3 {} {rule}", job("late")));
+        desk.shell(&format!("ssh {SSH} -i admin root@127.0.0.3 {} {RULE}", job("late")));
         third.wait_finding("access-unexplained", "/etc/sudoers.d/rule");
         assert_eq!(third.levels(), ["warning /etc/cron.d/late", "warning /etc/sudoers.d/rule"]);
 
-        // Root tells its own guard of an approval that no witness has seen.
-        let from: u64 = desk.shell("date +%s").trim().parse().expect("a number");
-        let login = json!({ "account": "root", "address": "127.0.0.1", "key": fingerprint("admin") });
-        let forged = json!({ "reason": "forged", "approver": "", "login": login, "from": from - 600, "seconds": 3600 });
-        until("the guard uses the forged approval", LIMIT, || {
-            third.ask(&json!({ "exchange": { "foreign": [forged], "own": [] } }).to_string());
-            third.log().contains("forged")
-        });
-        until("a witness announces its use", LIMIT, || !senders(&web, "forged").is_empty());
+        forge_approval(&desk, third, &web);
 
         for host in 1..=3 {
             wait_copied(&cluster, host, "may log in as bob) under the approval");
@@ -168,6 +111,94 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
         cluster.run(1, "host expel 3 --yes");
         until("the expulsion withdraws it", LIMIT, || !is_offered());
     });
+}
+
+/// Returns a quoted command that adds the cron job `name`.
+fn job(name: &str) -> String {
+    format!("'echo @daily root /opt/{name} >/etc/cron.d/{name}'")
+}
+
+/// Returns an ssh command that logs in to host 2 with a password.
+fn ssh_by_password() -> String {
+    format!(
+        "SSH_ASKPASS=$PWD/ask SSH_ASKPASS_REQUIRE=force ssh {SSH} -o PubkeyAuthentication=no root@127.0.0.2"
+    )
+}
+
+fn fingerprint(desk: &GuardedTree, key: &str) -> String {
+    desk.shell(&format!("ssh-keygen -lf {key}.pub | cut -d' ' -f2 | tr -d '\n'"))
+}
+
+/// Runs the playbook on all hosts. In its middle, three logins without the approval change host 2.
+fn run_playbook_with_strangers(cluster: &Cluster, desk: &GuardedTree) {
+    let by_password = ssh_by_password();
+    let strangers = [
+        format!("ssh {SSH} -i other root@127.0.0.2 {} {RULE}", job("key")),
+        format!("ssh {SSH} -i admin -b 127.0.0.9 root@127.0.0.2 {}", job("address")),
+        format!("{by_password} {}", job("password")),
+        format!("{} host show 1 --dir {} >shown", binary().display(), cluster.dir(3).display()),
+    ];
+
+    desk.write("/strangers", strangers.join("\n"));
+    desk.write("/authorized_keys", "ssh-ed25519 AAAAinert bob\n");
+    desk.write("/site.yml", PLAYBOOK.replace("STRANGERS", "cd {{ playbook_dir }}; sh -e strangers"));
+    desk.write(
+        "/ansible.cfg",
+        format!(
+            "[defaults]\nhome=ansible\nremote_tmp=/var/local/tmp\ninterpreter_python=/usr/bin/python3\ntimeout=120\ninternal_poll_interval=0.05\n\
+             [ssh_connection]\npipelining=true\nusetty=false\ncontrol_path_dir=/run\nssh_args={SSH} -o ControlMaster=auto -o ControlPersist=10\n"
+        ),
+    );
+
+    desk.shell("LC_ALL=C.UTF-8 ansible-playbook -i 127.0.0.1,127.0.0.2,127.0.0.3 -u root --private-key admin site.yml </dev/null");
+    assert!(desk.shell("cat shown").contains("on all hosts: Ansible run"));
+}
+
+/// Checks that the guard of host 2 reports each stranger with its login, and grants a password login no approval.
+fn check_strangers_are_found(desk: &GuardedTree, second: &GuardedTree) {
+    assert_eq!(
+        second.levels(),
+        [
+            "critical /etc/cron.d/key",
+            "critical /etc/cron.d/password",
+            "critical /etc/sudoers.d/rule",
+            "warning /etc/cron.d/address"
+        ]
+    );
+
+    let login = |path| second.wait_finding(JOB, path)["author"]["login"].take();
+    assert_eq!(
+        login("/etc/cron.d/address"),
+        json!({ "account": "root", "address": "127.0.0.9", "key": fingerprint(desk, "admin") })
+    );
+    assert_eq!(
+        login("/etc/cron.d/password"),
+        json!({ "account": "root", "address": "127.0.0.1", "key": null })
+    );
+
+    let story = format!(
+        "== 2 findings by the login of root from 127.0.0.1 with the key {}",
+        fingerprint(desk, "other")
+    );
+    assert!(String::from_utf8_lossy(&second.run(&["check"]).stdout).contains(&story));
+
+    let by_password = ssh_by_password();
+    let refused =
+        desk.shell(&format!("{by_password} setsid -f holdfast guard expect --reason mine -- true 2>&1"));
+    assert!(refused.contains("approvals need an ssh key"), "{refused}");
+}
+
+/// Tells the guard of host 3, as its root could, of an approval that no witness has seen. A witness must announce it.
+fn forge_approval(desk: &GuardedTree, third: &GuardedTree, web: &WebServer) {
+    let from: u64 = desk.shell("date +%s").trim().parse().expect("a number");
+    let login = json!({ "account": "root", "address": "127.0.0.1", "key": fingerprint(desk, "admin") });
+    let forged =
+        json!({ "reason": "forged", "approver": "", "login": login, "from": from - 600, "seconds": 3600 });
+    until("the guard uses the forged approval", LIMIT, || {
+        third.ask(&json!({ "exchange": { "foreign": [forged], "own": [] } }).to_string());
+        third.log().contains("forged")
+    });
+    until("a witness announces its use", LIMIT, || !senders(web, "forged").is_empty());
 }
 
 #[test]

@@ -99,7 +99,9 @@ fn both_writers_and_the_raiser_are_named_with_their_parents() {
         {
             let raiser = if round % 2 == 0 { "ip" } else { "busybox" };
             tree.shell(if raiser == "ip" { "rm -f etc/use-ioctl" } else { "touch etc/use-ioctl" });
-            is_paused.then(|| tree.signal("STOP"));
+            if is_paused {
+                tree.signal("STOP");
+            }
             let cron = replay(&tree);
             tree.signal("CONT");
 

@@ -35,7 +35,9 @@ fn current() -> Types {
                         definition.file.starts_with(place) && definition.name == name.trim_end_matches('+')
                     };
                     let found = Vec::from_iter(source.definitions.iter().filter(is_meant));
-                    unknown.extend(found.is_empty().then(|| format!("{name} in {place}")));
+                    if found.is_empty() {
+                        unknown.insert(format!("{name} in {place}"));
+                    }
                     pending.extend(found.into_iter().map(|it| (*format, it, name.ends_with('+'))));
                 }
             }

@@ -247,7 +247,9 @@ impl History {
         for change in changes {
             let what = format!("{change:?} of {volume}");
             let cookie = send(&mut client, &change);
-            meanwhile.take().into_iter().for_each(|call| call(&mut self.cluster));
+            if let Some(call) = meanwhile.take() {
+                call(&mut self.cluster);
+            }
 
             let mut answer = client.reply(cookie, 0);
             let has_waited = is_unanswered(&answer);
