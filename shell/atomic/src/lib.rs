@@ -21,7 +21,8 @@ pub const PRIVATE: u32 = 0o600;
 pub const PUBLIC: u32 = 0o644;
 /// Maximum size of a checksummed file.
 const MAX_CHECKED_BYTES: u64 = 16 << 20;
-/// Number of a name's characters that its temporary file repeats. A name may have the maximum length already.
+/// Maximum number of characters of a file's name that are copied into the name of its temporary file. The file's own name
+/// may already have the maximum length.
 const MAX_TEMPORARY_CHARS: usize = 50;
 
 /// Counter that gives concurrent writers in one process distinct temporary files.

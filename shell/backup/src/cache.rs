@@ -1,7 +1,7 @@
 //! Copies of a server's snapshot files, index files and packs of folders on this host (docs/decisions/0111).
 //!
-//! A file's name is its hash, so a copy is never out of date, and a torn one is noticed. Jobs therefore share the
-//! folder without a lock. The copies are encrypted like the originals. Only the server's listing says which files exist.
+//! A file's name is its hash, so a copy is never out of date, and a torn copy is noticed. Jobs therefore share the folder
+//! without a lock. The copies are encrypted like the originals. Only the server's listing says which files exist.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,16 +24,16 @@ use crate::{Repository, layout};
 const KINDS: [FileType; 3] = [FileType::Snapshot, FileType::Index, FileType::Pack];
 /// Space that the copies leave free, because the host keeps its own state in the same file system.
 const FREE_BYTES_MIN: u64 = 1 << 30;
-/// The part of their file system that the copies may take.
+/// Divisor of the file system's size that gives the maximum size of all copies.
 const SIZE_DIVISOR: u64 = 10;
 /// Time after which the copies of a repository that no job opens are deleted.
 const KEEP_UNUSED: Duration = Duration::from_secs(35 * 24 * 3600);
 
 /// The outcome of reading a file that a listing has named.
 pub(crate) enum Fetched {
-    /// A file on a bad sector is empty, so that no caller can decode it.
+    /// The file's content. It is empty for a file on a bad sector, so that no caller can decode it.
     Content(Bytes),
-    /// Another job has removed the file since.
+    /// Another job has removed the file since the listing.
     Gone,
     /// The storage works and lists the file, but does not send it. The file may be intact.
     Withheld(Error),
@@ -44,14 +44,15 @@ pub(crate) struct Cache {
     folder: PathBuf,
     /// Limit for the copies of all repositories. Jobs that run at once do not see each other's new copies.
     bytes_max: u64,
-    /// The size of those copies. It is measured before the first new copy, and again after a deletion.
+    /// The size of the copies of all repositories. It is measured before the first new copy, and again after a deletion.
     bytes: Arc<Mutex<Option<u64>>>,
 }
 
 impl Cache {
     /// Opens the copies of one repository, and deletes those of repositories that are no longer used.
     pub(crate) fn open(root: &Path, location: &str, repository: &str) -> io::Result<Self> {
-        // A download from a former location proves nothing about the files at this one.
+        // The folder's name includes the location, because a download from a former location proves nothing about the
+        // files at the current location.
         let own = root.join(layout::hash(format!("{repository}{location}").as_bytes()).to_hex().as_str());
         for kind in KINDS {
             DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(own.join(kind.dirname()))?;
@@ -60,7 +61,7 @@ impl Cache {
         for (_, other) in entries(root)? {
             let used = fs::metadata(&other).and_then(|folder| folder.modified());
             if used.is_ok_and(|time| time.elapsed().unwrap_or_default() > KEEP_UNUSED) {
-                // The next job tries again.
+                // Ignore the error, because the next job tries again.
                 _ = fs::remove_dir_all(other);
             }
         }
@@ -69,7 +70,8 @@ impl Cache {
         Ok(Self { folder: own, bytes_max, bytes: Arc::default() })
     }
 
-    /// Counts a new copy if it fits. Packs stop at half the limit, because every job needs the other files.
+    /// Reserves space for a new copy, and returns false if it does not fit. Packs are stored only up to half the limit,
+    /// because every job needs the other files.
     fn reserve(&self, kind: FileType, length: u64) -> bool {
         let mut bytes = self.bytes.lock();
         let bytes = bytes.get_or_insert_with(|| self.folder.parent().map_or(0, bytes_below));
@@ -119,7 +121,7 @@ impl Cache {
     }
 }
 
-/// The cache as rustic reads it during one check or pruning. After `None`, the caller asks the server.
+/// The cache as rustic reads it during one check or pruning. If a method returns `None`, the caller asks the server.
 pub(crate) struct Copies {
     cache: Cache,
     /// The packs that the job has asked for, each with true if its copy had the right hash.
@@ -145,8 +147,8 @@ impl Copies {
 }
 
 impl Repository {
-    /// Runs an operation that walks the whole history, and lets rustic read the copies meanwhile. A backup must not
-    /// do so: it would build on folders that the target may have lost.
+    /// Runs an operation that walks the whole history, and lets rustic read the copies meanwhile. A backup must not use
+    /// this, because it would build on folders that the target may have lost.
     pub(crate) fn operation_on_copies<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.storage
             .set_copies(self.cache.clone().map(|cache| Arc::new(Copies { cache, packs: Mutex::default() })));
@@ -155,12 +157,12 @@ impl Repository {
         result
     }
 
-    /// Lists the files of one kind in the target, and deletes the copies of all others.
+    /// Lists the files of one kind in the target, and deletes the copies of files that are not listed.
     pub(crate) fn list_files(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
         let listed = self.storage.files.list(kind)?;
         if let Some(cache) = &self.cache {
             let kept: BTreeSet<&Id> = listed.iter().map(|(id, _)| id).collect();
-            // A copy that stays is never asked for.
+            // Ignore the error, because no job asks for the copy of a file that is not listed.
             _ = cache.remove(kind, |id| !kept.contains(id));
         }
         Ok(listed)
@@ -186,8 +188,8 @@ impl Repository {
         }
     }
 
-    /// Deletes the copies of the files that are due, and of the snapshot files that a restore of the site would
-    /// read. The server must then send them again.
+    /// Deletes the copies of the files that are due for `reading`, and of the snapshot files that a restore of the site
+    /// would read. The server must then send these files again.
     pub fn drop_copies(&self, reading: Reading) -> std::result::Result<(), Error> {
         let Some(cache) = &self.cache else { return Ok(()) };
         let latest = crate::site::latest_files(&self.snapshots()?);

@@ -24,25 +24,31 @@ impl Repository {
     ) -> std::result::Result<Findings, Error> {
         self.operation_on_copies(|| {
             self.drop_copies(reading)?;
+
             let done = Cell::new(0);
             let total = Cell::new(0);
             let tick = || progress(done.get(), total.get());
+
             let mut survey = Survey::new(self, &tick)?.for_reading();
             survey.review_bad_packs()?;
+
             let mut packs = survey.present_packs();
             packs.retain(|id, _| !self.bad_packs.contains(id));
             let mut packs: Vec<_> =
                 packs.into_iter().map(|(id, size)| (id.as_u32(), u64::from(size), (id, size))).collect();
             packs.sort_unstable();
             let (packs, unread_from) = reading.choose(packs.into_iter());
+
             total.set(packs.iter().map(|(_, size)| u64::from(*size)).sum());
             for (id, size) in packs {
                 done.set(done.get() + u64::from(size));
                 survey.read_pack(&id)?;
             }
-            // The reading may have taken hours. The backups of that time must be examined too.
+
+            // Reading the packs may have taken hours. The backups that were made meanwhile must be examined too.
             let Snapshots { readable, wrong, .. } = self.snapshots()?.complete()?;
             survey.refresh()?;
+
             let mut backups = Vec::new();
             let mut others = wrong;
             for snapshot in incomplete(&mut survey, readable)? {
@@ -52,6 +58,7 @@ impl Repository {
                     None => others.push(*snapshot.id),
                 }
             }
+
             let snapshots = others.iter().map(|id| file_name(FileType::Snapshot, id)).collect();
             Ok(Findings {
                 files: survey.damaged_files(),
@@ -65,7 +72,7 @@ impl Repository {
     }
 
     /// Deletes damaged files before a pruning, which might otherwise keep the bad copy of a chunk and delete the good
-    /// one. Fails, and deletes nothing, while a backup needs what is left in them.
+    /// copy. Fails, and deletes nothing, while a backup needs data that is left in the damaged files.
     pub(crate) fn discard_damage(&self, Snapshots { readable, wrong, .. }: Snapshots) -> Result<()> {
         let mut survey = Survey::new(self, &|| {})?;
         let (replaceable, others): (Vec<_>, Vec<_>) =

@@ -154,7 +154,8 @@ impl<'a> Chunks<'a> {
         Ok(Self { repository, cipher, index: RwLock::default() })
     }
 
-    /// Returns true if a pack of `size` bytes has all these chunks, intact and at their places. It takes one request.
+    /// Returns true if a pack of `size` bytes has all these chunks, intact and at their places. The test needs one
+    /// request.
     pub(crate) fn are_in_pack(&self, pack: &Id, size: u32, blobs: &[IndexBlob]) -> Result<bool> {
         let places = || blobs.iter().map(|blob| blob.location);
         let Some(start) = places().map(|at| at.offset).min() else { return Ok(true) };
@@ -183,7 +184,7 @@ impl<'a> Chunks<'a> {
         in_order(files, PARALLEL_FILES, fetch, |(file, size)| {
             if let Some(IndexFile { packs, packs_to_delete }) = file {
                 index.offered.extend(packs.iter().flatten().map(|pack| pack.id));
-                // Pruning marks a pack that no index file has without listing its chunks.
+                // If no index file lists a pack, pruning marks that pack without listing its chunks.
                 let all = packs.into_iter().chain(packs_to_delete).flatten();
                 all.filter(|pack| !pack.blobs.is_empty()).for_each(|pack| index.add(pack));
             }
@@ -195,26 +196,31 @@ impl<'a> Chunks<'a> {
         Ok(Self { index: RwLock::new(index), ..chunks })
     }
 
-    /// Returns the content of each chunk, or `None` if no copy is intact. Fails only if the storage is away.
+    /// Returns the content of each chunk, or `None` if no copy is intact. Fails only if the storage is unavailable.
     pub(crate) fn read(&self, ids: &[Id]) -> Result<Vec<Option<Vec<u8>>>> {
-        let first = |(position, id)| Some((position, *self.copies(id).first()?));
+        let first_copy = |(position, id)| Some((position, *self.copies(id).first()?));
         let mut found = vec![None; ids.len()];
+
         let fetch = |Request { pack, start, end, chunks }| {
             let is_elsewhere = |(position, _): &(usize, Place)| {
                 self.copies(&ids[*position]).iter().any(|(other, _)| *other != pack)
             };
+
+            // A failed download is tolerated if another pack has a copy of each of its chunks.
             let data = match self.fetch(&pack, start, end - start) {
                 Err(_) if chunks.iter().all(is_elsewhere) => Bytes::new(),
                 result => result?,
             };
+
             let decode = |(position, place): (usize, Place)| {
                 let stored = data.get((place.offset - start) as usize..)?;
                 Some((position, self.decode(&ids[position], place, stored)?))
             };
             Ok(chunks.into_iter().filter_map(decode).collect::<Vec<_>>())
         };
+
         in_order(
-            requests(ids.iter().enumerate().filter_map(first).collect()),
+            requests(ids.iter().enumerate().filter_map(first_copy).collect()),
             PARALLEL_REQUESTS,
             fetch,
             |chunks| {
@@ -222,6 +228,8 @@ impl<'a> Chunks<'a> {
                 Ok(())
             },
         )?;
+
+        // Try the other copies of the chunks that are still missing.
         for (id, data) in ids.iter().zip(&mut found).filter(|(_, data)| data.is_none()) {
             *data = self.rescue(id)?;
         }
@@ -232,7 +240,7 @@ impl<'a> Chunks<'a> {
         self.index.read().copies(id)
     }
 
-    /// Tries each copy with a request of its own, since a bad sector fails the whole of a joined request.
+    /// Tries each copy of a chunk with a separate request, because one bad sector fails a whole joined request.
     fn rescue(&self, id: &Id) -> Result<Option<Vec<u8>>> {
         let failed = self.copies(id).first().map(|(pack, _)| *pack);
         self.search(failed)?;
@@ -278,7 +286,8 @@ impl<'a> Chunks<'a> {
     fn index_file(&self, file: (Id, u32)) -> Result<Option<IndexFile>> {
         let fetched = self.unless_away(self.repository.read_listed(FileType::Index, file))?;
         let Some(Fetched::Content(stored)) = fetched else { return Ok(None) };
-        // A wrong file is left to the check. An append-only target keeps it, and must not count as damaged for ever.
+        // Only the check reports a wrong index file. An append-only target keeps such a file, and must not count as
+        // damaged for ever.
         Ok(self.decode_file(&stored))
     }
 
@@ -301,7 +310,7 @@ impl<'a> Chunks<'a> {
         Ok(self.decrypt(&self.fetch(pack, end - length, length)?).and_then(|plain| parse_header(&plain)))
     }
 
-    /// Returns as much of a range as the pack gives.
+    /// Reads a range of a pack. Returns no bytes if the pack is damaged.
     fn fetch(&self, pack: &Id, offset: u32, length: u32) -> Result<Bytes> {
         match self.repository.storage.read(FileType::Pack, pack, Some((offset, length))) {
             Err(error) if error.kind == ErrorKind::Damaged => Ok(Bytes::new()),

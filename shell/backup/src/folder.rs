@@ -33,7 +33,7 @@ impl Folder {
         }
     }
 
-    /// Resolves `path` without following links in the repository. `work` gets a name that nobody can redirect.
+    /// Resolves `path` without following links in the repository. `work` gets a path that cannot be redirected by a link.
     fn pinned<T>(&self, path: &Path, work: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
         let flags = OFlags::PATH | OFlags::CLOEXEC;
         let mode = Mode::empty();
@@ -89,9 +89,10 @@ impl Transport for Folder {
         self.pinned(&path, read).map(Bytes::from).map_err(|cause| {
             let error = failure("read", &path, &cause);
             let is_bad = match Errno::from_io_error(&cause) {
-                // File systems report a wrong checksum of their own with the last two.
+                // File systems return `BADMSG` or `UCLEAN` if one of their own checksums is wrong.
                 Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN) => true,
-                // A folder or a link has the file's name. A pack may only lie behind a linked subfolder.
+                // A folder or a link has taken the file's name. For a pack this proves no damage, because the link may be
+                // only its subfolder.
                 Some(Errno::ISDIR | Errno::LOOP) => kind != Kind::PACK,
                 _ => false,
             };
@@ -101,6 +102,7 @@ impl Transport for Folder {
 
     fn write(&self, kind: Kind, id: &Id, content: &[Bytes]) -> Result<()> {
         let path = self.path(kind, id);
+
         let replace = |path: &Path| {
             let temporary = path.with_extension(format!("tmp-{}", Id::random()));
             let mut file = File::create_new(&temporary)?;
@@ -110,6 +112,7 @@ impl Transport for Folder {
                 .and_then(|()| fs::rename(&temporary, path))
                 .inspect_err(|_| _ = fs::remove_file(&temporary))
         };
+
         let write = || {
             if let Some(folder) = path
                 .parent()
@@ -122,8 +125,10 @@ impl Transport for Folder {
                     created => created?,
                 }
             }
+
             self.in_parent(&path, replace)
         };
+
         write().map_err(|cause| failure("write", &path, &cause))
     }
 

@@ -18,7 +18,7 @@ use crate::rest::Rest;
 use crate::storage::Files;
 use crate::transport::{Kind, Transport};
 
-/// Time for which one look at the locks permits deletions. Pruning may delete thousands of files.
+/// Time for which one check of the locks permits deletions. Pruning may delete thousands of files.
 const DELETION_PERMIT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Gate {
@@ -104,17 +104,17 @@ impl Files for Arc<Gate> {
     }
 
     fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()> {
-        // A pack promises nothing until an index names it.
+        // Writing a pack needs no check, because a pack has no effect until an index file lists it.
         if kind != FileType::Pack {
             self.confirm_lock(Duration::ZERO)?;
         }
         let began = Instant::now();
         self.transport.write(Kind::Content(kind), id, content)?;
-        // The process may have stood still between the look at its lock and the write.
+        // The process may have been paused between the check of its lock and the write.
         if kind == FileType::Snapshot
             && let Err(error) = self.confirm_lock(Duration::ZERO)
         {
-            // If the snapshot stays, the next check examines it.
+            // Ignore the error. If the snapshot cannot be removed, the next check examines it.
             _ = self.remove(kind, id);
             return Err(error);
         }

@@ -1,4 +1,4 @@
-//! Finds the key file that the password opens. No other file in the folder `keys` can prevent that.
+//! Finds the key file that the password opens. A wrong file in the folder `keys` does not end the search.
 
 use std::sync::Arc;
 
@@ -39,27 +39,36 @@ fn try_key(storage: &Arc<Storage>, (id, size): (Id, u32), target: &Target) -> Re
             file_name(FileType::Key, &id)
         ))
     };
+
     if size > KEY_BYTES_MAX {
         return Err(wrong());
     }
+
     let file = storage.read(FileType::Key, &id, None)?;
     let fields: serde_json::Value = serde_json::from_slice(&file).map_err(|_| wrong())?;
+
+    // The file sets the cost of scrypt, so a wrong file could exhaust the memory or the processor.
     let cost = ["N", "r", "p"].iter().try_fold(1_u64, |cost, name| cost.checked_mul(fields[name].as_u64()?));
     if cost.is_none_or(|cost| !(1..=COST_MAX).contains(&cost)) {
         return Err(wrong());
     }
+
     let open = |with: Credentials| {
         crate::repository::contain_panics(|| {
             closed(storage).and_then(|closed| closed.open(&with)).map_err(|error| storage.explain(&error))
         })
     };
+
     let source = layout::hash(&[&file[..], target.password.as_bytes()].concat()).to_hex().to_string();
     let known = target.options.unlocked.as_ref().filter(|known| known.source == source);
     let credentials = known
         .and_then(|known| serde_json::from_str(&known.key).ok())
         .map_or_else(|| Credentials::password(&target.password), Credentials::Masterkey);
+
+    // A file's ID is the hash of its content. If they match, the file is intact and not the cause of the error.
     let opened =
         open(credentials).map_err(|error| if layout::hash(&file) == id { error } else { wrong() })?;
+
     let unlocked = serde_json::to_string(&opened.key()).ok().map(|key| UnlockedKey { source, key });
     Ok((opened, unlocked))
 }

@@ -21,7 +21,7 @@ pub(crate) const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 pub(crate) const MISSING_RANGES_MAX: usize = 1000;
 
 pub(crate) const VERSION: u32 = 1;
-/// The version of a manifest with missing ranges. An earlier reader would ignore them, and restore zeros in silence.
+/// The version of a manifest with missing ranges. An earlier reader would ignore the ranges, and silently restore zeros.
 pub(crate) const VERSION_WITH_MISSING: u32 = 2;
 pub(crate) const MANIFEST: &str = "manifest.json";
 pub(crate) const ZEROS: &str = "zeros";
@@ -116,9 +116,10 @@ pub(crate) fn backup_of(snapshot: &SnapshotFile) -> Option<Backup> {
     })
 }
 
-/// Sorts backups by their sequence numbers. The date replaces a number that no cluster can have reached by counting.
+/// Sorts backups by their sequence numbers. If a number is too large for a cluster to have reached it by counting, the
+/// backup's date replaces it.
 ///
-/// A fixed limit would not do: after a forged number just below it, the real ones would exceed it.
+/// A fixed limit would not work: after a forged number just below the limit, the real numbers would exceed it.
 pub(crate) fn put_in_order(backups: &mut [Backup]) {
     /// Largest step from one number to the next. It exceeds every date.
     const STEP_MAX: u64 = 1 << 38;

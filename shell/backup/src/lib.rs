@@ -63,7 +63,7 @@ pub trait DiskWriter {
 pub struct NewBackup {
     /// Name of the machine or volume, and of the backup's top folder.
     pub name: String,
-    /// Identity of the machine or volume, which distinguishes those with the same name.
+    /// Identity of the machine or volume. It distinguishes machines or volumes that have the same name.
     pub owner: String,
     /// Identity of the disks' content. It must never be used for other content, because a backup resumes
     /// from the checkpoints that have the same source.

@@ -19,7 +19,7 @@ use crate::transport::{Kind, Transport};
 pub(crate) use file::seal;
 use file::{LOCK_BYTES_MAX, Life, LockFile};
 
-/// Listings after which a lock that cannot be read is a failure. Its holder may just have replaced it.
+/// Number of listings after which an unreadable lock is an error. Its holder may just have replaced the lock.
 const LIST_ATTEMPTS: usize = 5;
 
 /// The purpose of a lock.
@@ -30,7 +30,8 @@ pub enum Access {
     Read,
     /// Storing a backup.
     Add,
-    /// Pruning that only marks data at first. Restic knows no marks, so only Holdfast may read and add meanwhile.
+    /// Pruning that at first only marks unused data. Restic ignores these marks, so only Holdfast may read and add
+    /// meanwhile.
     Prune,
     /// Pruning that deletes at once.
     Alone,
@@ -55,9 +56,9 @@ pub(crate) struct Lock {
 }
 
 impl Repository {
-    /// Runs `work` under a lock, which a thread refreshes. Fails with [`ErrorKind::Locked`] if another is in the way.
+    /// Runs `work` under a lock, which a thread refreshes. Fails with [`ErrorKind::Locked`] if another lock conflicts.
     ///
-    /// Backups and prunings take their locks themselves. Within `work`, they use this one.
+    /// Backups and prunings take their locks themselves. Within `work`, they use the lock of this call.
     pub fn locked<T>(
         &self,
         access: Access,
@@ -73,12 +74,12 @@ impl Repository {
             let (_working, ended) = mpsc::channel::<()>();
             scope.spawn(move || {
                 while ended.recv_timeout(interval) == Err(mpsc::RecvTimeoutError::Timeout) {
-                    // After a failure, the old file stays valid until somebody deletes it.
+                    // If the refresh fails, the old lock file stays valid until somebody deletes it.
                     _ = gate.lock().as_mut().map(Lock::refresh);
                 }
                 *gate.lock() = None;
             });
-            // Files that another program has moved after it broke the lock are no damage.
+            // Another program may have broken the lock and moved files. That must not count as damage.
             work().map_err(|error| {
                 let mut lock = gate.lock();
                 let lock = lock.as_mut().filter(|_| error.kind == ErrorKind::Damaged);
@@ -100,7 +101,7 @@ impl Lock {
             confirmed: Instant::now(),
         };
         lock.own = lock.clear_the_way().and_then(|()| lock.write());
-        // Of two programs that lock at the same time, at least one sees the other here.
+        // If two programs lock at the same time, at least one of them sees the other's lock here.
         match lock.confirm(Duration::ZERO) {
             Err(error) if access != Access::Read || error.kind == ErrorKind::Locked => Err(error),
             _ => Ok(lock),
@@ -114,10 +115,12 @@ impl Lock {
             let remove = || self.transport.remove(Kind::Lock, &id);
             match (other.life(), other.excludes(self.access)) {
                 (Life::Running, true) => return Err(locked_by(&other)),
-                // Restic may not notice the loss of a lock. If it still runs, its next refresh stops this job.
+                // Keep a foreign lock, because restic may not notice its loss. If restic still runs, its next refresh
+                // stops this job.
                 _ if other.is_foreign() => {}
                 (Life::Overdue, true) => remove()?,
-                // Only pruning tidies up by the date, or one wrong clock would fail all backups.
+                // Only pruning deletes overdue locks that do not conflict. Otherwise one wrong clock would fail all
+                // backups.
                 (Life::Overdue, false) if !self.access.deletes() => {}
                 (Life::Overdue | Life::Ended, _) => can_delete = can_delete && remove().is_ok(),
                 (Life::Running, false) => {}
@@ -127,7 +130,7 @@ impl Lock {
         Ok(())
     }
 
-    /// Fails unless the lock is held. It trusts a confirmation from `within` this time.
+    /// Fails unless the lock is held. Skips the check if the last confirmation is younger than `within`.
     pub(crate) fn confirm(&mut self, within: Duration) -> Result<()> {
         let own = self.own.clone()?;
         let began = Instant::now();
@@ -166,14 +169,14 @@ impl Lock {
 
     fn replace(&mut self, new: Result<Id>) {
         if let Ok(old) = std::mem::replace(&mut self.own, new) {
-            // A file that stays becomes stale.
+            // Ignore the error. If the old lock file cannot be removed, it becomes stale.
             _ = self.transport.remove(Kind::Lock, &old);
         }
     }
 
-    /// Returns the IDs of all locks, and the content of the new ones.
+    /// Returns the IDs of all locks, and the content of the new locks.
     ///
-    /// It skips a file that it cannot decode. If that is still being written, its writer will see this job's lock.
+    /// Skips a file that cannot be decoded. If that file is still being written, its writer will see this job's lock.
     fn list(&self) -> Result<(Vec<Id>, Others)> {
         let mut others = Others::new();
         let mut attempt = || {

@@ -57,7 +57,7 @@ impl DiskPlan {
         }
     }
 
-    /// Returns true if the backup only refers to the folder of another group, which has only holes too.
+    /// Returns true if the group has only holes, and is stored as a reference to the folder of another such group.
     pub(crate) fn is_shared(&self, group: u64) -> bool {
         matches!(self.groups[group as usize], Group::Empty)
     }
@@ -70,7 +70,7 @@ impl DiskPlan {
         })
     }
 
-    /// Returns the parts of a group, which is listed from now on.
+    /// Converts a group to [`Group::Listed`] if necessary, and returns its parts.
     fn list(&mut self, group: u64) -> &mut [Part] {
         let numbers = layout::parts_of_group(self.size, group);
         if !matches!(self.groups[group as usize], Group::Listed(_)) {
@@ -104,7 +104,7 @@ impl DiskPlan {
         }
     }
 
-    /// Takes over the parts that a snapshot has with the right length and all their chunks.
+    /// Plans to reuse the parts that a snapshot has with the right length and with all their chunks.
     fn adopt(&mut self, trees: &Trees<'_>, top: &Entries, disk: usize) {
         // A checkpoint has only some of the disks.
         let folder = |parent: &Entries, name: String| {
@@ -138,12 +138,13 @@ impl DiskPlan {
         }
     }
 
-    /// Marks the unread parts of a group that have no data. It asks about the whole group first, to save questions.
+    /// Marks the unread parts of a group that have no data as holes. Queries the whole group first, to save queries.
     fn find_holes(&mut self, disk: &NewDisk, group: u64) -> Result<()> {
         let has_data = |offset: u64, length: u64| {
             let answer = disk.reader.has_data(offset, length.min(disk.size - offset));
             answer.map_err(|cause| Error::disk("examine", &disk.name, offset, &cause))
         };
+
         let has_unread = match &self.groups[group as usize] {
             Group::Unread => true,
             Group::Empty => false,
@@ -169,7 +170,8 @@ impl DiskPlan {
         Ok(())
     }
 
-    /// Lists the first empty group, so that the backup itself stores the folder to which the others refer.
+    /// Lists the parts of the first empty group, so that this backup stores the folder to which the other empty groups
+    /// refer.
     fn list_first_empty_group(&mut self) {
         if let Some(group) = (0..layout::group_count(self.size)).find(|group| self.is_shared(*group)) {
             self.list(group);

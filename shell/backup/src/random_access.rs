@@ -55,7 +55,7 @@ impl<'a> RandomAccess<'a> {
         Ok(data)
     }
 
-    /// Returns whether `offset` is in a hole, and an offset up to which that stays so. Lost data is never a hole.
+    /// Returns whether `offset` is in a hole, and an offset up to which the answer is the same. Lost data is never a hole.
     pub fn hole_at(&mut self, disk: usize, offset: u64) -> Result<(bool, u64), Error> {
         let missing = ranges::within(&self.reader.disk(disk)?.missing, offset..u64::MAX).next();
         let known_until = match missing {

@@ -76,7 +76,7 @@ struct Request<'a> {
     path: String,
     range: Option<(u32, u32)>,
     body: &'a [Bytes],
-    /// Whether "not found" is an answer and not a failure.
+    /// True if "not found" is a valid answer, and false if it is a failure.
     may_be_missing: bool,
 }
 
@@ -139,9 +139,9 @@ impl Rclone {
         let log = Arc::new(Mutex::new(String::new()));
         let stderr = process.0.stderr.take().expect("the standard error is piped");
         let latest = log.clone();
-        let cleaner = remote.clone();
+        let log_remote = remote.clone();
         std::thread::Builder::new().name("rclone-log".into()).spawn(move || {
-            cleaner.each_complaint(BufReader::new(stderr), |complaint| {
+            log_remote.each_complaint(BufReader::new(stderr), |complaint| {
                 *latest.lock() = complaint;
             });
         })?;
@@ -156,10 +156,11 @@ impl Rclone {
             tokio::spawn(connection);
             io::Result::Ok(sender)
         })?;
+
         Ok(Self { remote, writes_in_place: false, sender, runtime, log, _process: process })
     }
 
-    /// Sends a request, and repeats it after a failure. Returns `None` for a file that may be missing and is.
+    /// Sends a request, and repeats it after a failure. Returns `None` if the file is missing and the request allows that.
     fn call(&self, request: &Request<'_>) -> Result<Option<Bytes>> {
         let mut pauses = RETRY_PAUSES.into_iter();
         let cause = loop {
@@ -204,6 +205,7 @@ impl Rclone {
             let last = (u64::from(offset) + u64::from(length)).saturating_sub(1);
             head = head.header("range", format!("bytes={offset}-{last}"));
         }
+
         let mut sender = self.sender.clone().ready().await?;
         let (response, mut upload) = sender.send_request(head.body(())?, request.body.is_empty())?;
         for (index, piece) in request.body.iter().enumerate() {
@@ -212,6 +214,7 @@ impl Rclone {
                 break;
             }
         }
+
         let (head, mut download) = response.await?.into_parts();
         let mut body = Vec::new();
         while head.status.is_success()
@@ -222,6 +225,7 @@ impl Rclone {
             download.flow_control().release_capacity(piece.len())?;
             body.extend_from_slice(&piece);
         }
+
         Ok((head.status, body.into()))
     }
 }
@@ -249,7 +253,8 @@ impl Transport for Rclone {
     fn write(&self, kind: Kind, id: &Id, body: &[Bytes]) -> Result<()> {
         let upload = |path: &str| self.call(&Request { body, ..Request::new(Method::POST, path.into()) });
         let name = kind.file_name(id);
-        // A renaming costs a login. No index names a partial pack, and jobs skip a partial lock.
+        // Upload packs and locks directly, because a rename needs a new login. This is safe: no index lists a partial
+        // pack, and jobs skip a partial lock.
         if !self.writes_in_place || matches!(kind, Kind::PACK | Kind::Lock | Kind::Reserve) {
             return upload(&name).map(drop);
         }
@@ -289,6 +294,7 @@ impl Remote {
             let names: Vec<&str> = known.iter().map(|(name, ..)| *name).collect();
             return Err(invalid(format!("takes only these credentials: {}", names.join(", "))));
         }
+
         let credential = |name: &str| target.credentials.get(name).filter(|value| !value.is_empty());
         let mut options = options.to_vec();
         for (name, option, required) in known {
@@ -298,6 +304,7 @@ impl Remote {
                 None => {}
             }
         }
+
         let variable =
             |(name, value): (&str, &str)| (format!("RCLONE_CONFIG_TARGET_{name}"), value.to_owned());
         let limit = target.options.bytes_per_second.map(|rate| ("RCLONE_BWLIMIT".into(), format!("{rate}B")));
@@ -332,8 +339,8 @@ impl Remote {
         if output.status.success() { Ok(()) } else { Err(last) }
     }
 
-    /// Passes on the complaints in rclone's log, without their dates and any secret. A complaint of several lines is
-    /// passed on again with each line.
+    /// Calls `receive` with each complaint in rclone's log, without its date and any secret. A complaint of several lines
+    /// is passed again with each further line.
     fn each_complaint(&self, log: impl BufRead, mut receive: impl FnMut(String)) {
         let mut complaint: Option<String> = None;
         for line in log.split(b'\n').map_while(io::Result::ok) {

@@ -75,6 +75,7 @@ impl Repository {
         progress: impl Fn(u64, u64),
     ) -> std::result::Result<(), Error> {
         self.operation(|| self.find_with(id, None))?;
+
         self.operation(|| {
             let backup = self.reader(id, |_, _| {})?;
             let disks = &backup.manifest().disks;
@@ -82,11 +83,13 @@ impl Repository {
                 let message = format!("backup {id} has {} disks, but {count} were expected", disks.len());
                 return Err(Error::new(ErrorKind::Differs, message));
             }
+
             // Only a restore with restic needs these files.
             backup.file(layout::MANIFEST)?;
             if backup.file(layout::ZEROS)? != vec![0; PART_BYTES as usize] {
                 return Err(Error::damaged("the file `zeros` has other content"));
             }
+
             let total = disks.iter().map(|disk| disk.size).sum();
             let mut done = 0;
             for (index, disk) in disks.iter().enumerate() {
@@ -99,6 +102,7 @@ impl Repository {
                         let message = format!("backup {id} differs from disk {} at offset {at}", disk.name);
                         return Err(Error::new(ErrorKind::Differs, message));
                     }
+
                     done += piece.range.end - piece.range.start;
                     progress(done, total);
                     Ok(())
@@ -156,7 +160,7 @@ fn entry<'a>(entries: &'a Entries, name: &str) -> Result<&'a Node> {
 }
 
 pub(crate) fn parse_manifest(data: &[u8]) -> Result<Manifest> {
-    // The version comes first, so that a later layout does not count as damage.
+    // Read the version first, so that a manifest with a later layout does not count as damage.
     #[derive(serde::Deserialize)]
     struct Versioned {
         version: u32,

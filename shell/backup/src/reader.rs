@@ -1,7 +1,7 @@
 //! Reads the disks of one backup, as far as they can be read.
 //!
 //! Missing data never passes as zeros: each [`Piece`] names its lost ranges. An error means that the storage is
-//! away, or that nothing of the backup can be found.
+//! unavailable, or that nothing of the backup can be found.
 
 use std::ops::Range;
 
@@ -56,7 +56,7 @@ impl Piece {
 /// A backup that is open for reading, by any number of threads.
 pub struct Reader<'a> {
     chunks: Chunks<'a>,
-    /// The size of all chunks but a file's last, if the repository has a fixed one.
+    /// The size of every chunk except the last of a file, if the repository uses a fixed chunk size.
     chunk_bytes: Option<usize>,
     top: Entries,
     manifest: Manifest,
@@ -244,14 +244,19 @@ fn all_lost(range: Range<u64>) -> Piece {
 /// Joins the chunks of a part. Unless they have a fixed size, those between two lost ones have no known offset.
 fn assemble(range: Range<u64>, mut chunks: Vec<Option<Vec<u8>>>, fixed: Option<usize>) -> Piece {
     let length = (range.end - range.start) as usize;
+
+    // Use the fixed size only if the number and the lengths of the chunks agree with it.
     let fixed = fixed.filter(|&size| {
         let mut before_last = chunks.iter().rev().skip(1).flatten();
         size > 0 && chunks.len() == length.div_ceil(size) && before_last.all(|chunk| chunk.len() == size)
     });
+
+    // Without a fixed size, everything from the first to the last lost chunk becomes one lost chunk.
     let unplaced = chunks.iter().position(Option::is_none).zip(chunks.iter().rposition(Option::is_none));
     if let Some((first, last)) = unplaced.filter(|_| fixed.is_none()) {
         chunks.drain(first..last);
     }
+
     let mut missing = length.saturating_sub(chunks.iter().flatten().map(Vec::len).sum());
     let mut data = Vec::with_capacity(length);
     let mut lost = Vec::new();
@@ -260,12 +265,14 @@ fn assemble(range: Range<u64>, mut chunks: Vec<Option<Vec<u8>>>, fixed: Option<u
             data.extend_from_slice(&chunk);
             continue;
         }
+
         let start = range.start + data.len() as u64;
         let bytes = fixed.unwrap_or(missing).min(missing);
         append(&mut lost, start..start + bytes as u64);
         data.resize(data.len() + bytes, 0);
         missing -= bytes;
     }
+
     if data.len() == length { Piece { range, data: Some(data), lost } } else { all_lost(range) }
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct Snapshots {
     /// The snapshots that can be decoded, including checkpoints and foreign ones.
     pub(crate) readable: Vec<SnapshotFile>,
     pub(crate) wrong: Vec<Id>,
-    /// The files that the storage does not send, each with its answer.
+    /// The files that the storage refuses to send, each with the storage's error.
     pub(crate) withheld: BTreeMap<Id, Error>,
 }
 
@@ -90,7 +90,7 @@ pub struct Repository {
     pub(crate) user: Option<(String, u64)>,
     /// The master key. Deriving it from the password is slow on purpose, so that happens once.
     pub(crate) key: Credentials,
-    /// The same key for the next job. It is `None` for a repository that was just created.
+    /// The master key in the form that is passed to the next job. It is `None` for a repository that was just created.
     pub unlocked: Option<holdfast_backup_core::UnlockedKey>,
     bypassed_damage: OnceLock<Error>,
     wrong_snapshot: OnceLock<Error>,
@@ -117,11 +117,13 @@ impl Repository {
         if target.password.is_empty() {
             return Err(Error::new(ErrorKind::Invalid, "the repository's password must not be empty"));
         }
+
         let listing_deadline =
             target.options.listing_seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds));
         let gate = Gate::connect(target)?;
         let files: Box<dyn Files> = Box::new(gate.clone());
         let location = &target.location;
+
         let has_keys = !files.list(FileType::Key)?.is_empty();
         let has_config = !files.list(FileType::Config)?.is_empty();
         if has_keys != has_config {
@@ -140,6 +142,7 @@ impl Repository {
             );
             return Err(Error::new(ErrorKind::NoRepository, message));
         }
+
         let storage = Arc::new(Storage::new(location.clone(), files));
         let (opened, unlocked) = if has_config {
             crate::keys::unlock(location, &gate, target)?
@@ -159,6 +162,7 @@ impl Repository {
                 closed(&storage).and_then(|closed| closed.init(&password, &KeyOptions::default(), &config));
             (created.map_err(|error| storage.explain(&error))?, None)
         };
+
         let id = opened.config().id.to_hex().to_string();
         if let Some(expected) = target.repository.as_ref().filter(|expected| **expected != id) {
             let message = format!(
@@ -167,6 +171,7 @@ impl Repository {
             );
             return Err(Error::new(ErrorKind::WrongRepository, message));
         }
+
         let key = Credentials::Masterkey(opened.key());
         // The kernel caches the files of a folder. A job also works if this host has no room for a cache.
         let is_server = !matches!(Location::parse(location)?, Location::Folder(_));
@@ -239,6 +244,7 @@ impl Repository {
         let chunks = Chunks::without_index(self)?;
         let mut all = Snapshots::default();
         let mut wrong = BTreeSet::new();
+
         let fetch = |file| Ok((file, self.read_listed(FileType::Snapshot, file)?));
         let listed = BTreeSet::from_iter(self.list_files(FileType::Snapshot)?);
         let total = listed.len();
@@ -258,6 +264,7 @@ impl Repository {
             }
             self.check_listing_time(all.readable.len(), total)
         })?;
+
         if !wrong.is_empty() {
             // A file whose size has changed was still being written.
             wrong = &wrong & &BTreeSet::from_iter(self.list_files(FileType::Snapshot)?);
@@ -265,10 +272,11 @@ impl Repository {
         if let Some((id, _)) = wrong.first() {
             self.wrong_snapshot.get_or_init(|| wrong_snapshot(id));
         }
+
         Ok(Snapshots { wrong: wrong.into_iter().map(|(id, _)| id).collect(), ..all })
     }
 
-    /// Ends a listing whose time is over, but only if a repeat would get further.
+    /// Fails if the time for a listing is over, but only if a repeated listing would get further.
     fn check_listing_time(&self, done: usize, total: usize) -> Result<()> {
         let is_late = self.listing_deadline.is_some_and(|deadline| Instant::now() >= deadline);
         if is_late && done < total && self.has_new_copies.load(Ordering::Relaxed) {
@@ -313,7 +321,8 @@ impl Repository {
         result.map_err(|error| self.storage.explain(&error))
     }
 
-    /// Runs a public operation, so that no failure of an earlier one is blamed for its errors.
+    /// Runs a public operation. First clears the storage's last failure, so that it is not blamed for this operation's
+    /// errors.
     pub(crate) fn operation<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.storage.take_failure();
         // A failure of the storage can make rustic panic, which must not count as damage.

@@ -118,12 +118,15 @@ impl Rest {
         if !body.is_empty() {
             curl.args(["-T", "/proc/self/fd/0"]).stdin(anonymous_file(body, MemfdFlags::CLOEXEC)?);
         }
+
         let mut output =
             curl.output().map_err(|cause| io::Error::other(format!("cannot start curl: {cause}")))?;
         if !output.status.success() {
             let complaint = String::from_utf8_lossy(&output.stderr);
             return Err(io::Error::other(complaint.lines().next().unwrap_or("curl was killed")));
         }
+
+        // curl appends the HTTP status to the body.
         let status = output.stdout.split_off(output.stdout.len().saturating_sub(STATUS_DIGITS));
         Ok((StatusCode::from_bytes(&status).map_err(io::Error::other)?, output.stdout.into()))
     }
@@ -164,7 +167,7 @@ impl Transport for Rest {
     }
 
     fn write(&self, kind: Kind, id: &Id, content: &[Bytes]) -> Result<()> {
-        // The server refuses a repeat if only its answer to the first attempt was lost.
+        // If only the answer to the first attempt was lost, the file exists and the server refuses the retry.
         let is_stored = || self.read(kind, id, None).is_ok_and(|stored| stored == content.concat());
         match self.demand(&Method::POST, &kind.file_name(id), None, content) {
             Err(error) if !is_stored() => Err(error),
@@ -186,8 +189,8 @@ impl Transport for Rest {
 
 /// Returns the listing of the configuration, given the answer to a request for that file.
 ///
-/// The protocol cannot list it, and rclone answers "not found" whenever its own storage fails. That answer therefore
-/// counts only in a location without keys.
+/// The protocol cannot list the configuration, and rclone answers "not found" whenever its own storage fails. That answer
+/// is therefore believed only if the location has no keys.
 pub(crate) fn list_config(server: &dyn Transport, answer: Option<Bytes>) -> Result<Vec<(Id, u32)>> {
     let file = match answer {
         Some(file) => file,

@@ -75,7 +75,8 @@ pub(crate) fn latest_files(all: &Snapshots) -> BTreeSet<String> {
 }
 
 impl Repository {
-    /// Reads all snapshot files. Fails if another cluster has replaced the user, which may only have got its power back.
+    /// Reads all snapshot files. Fails if another cluster has replaced the cluster that runs this job. The replaced
+    /// cluster may be running again after a power cut.
     pub(crate) fn snapshots_to_change(&self) -> Result<Snapshots> {
         let all = self.snapshots()?;
         let replaces =
@@ -91,7 +92,7 @@ impl Repository {
         Err(Error::new(ErrorKind::WrongRepository, message))
     }
 
-    /// Stores a description, unless its cluster's latest one has the same text. Deletes those that have expired.
+    /// Stores a description, unless its cluster's latest description has the same text. Deletes expired descriptions.
     pub fn store_site(&self, site: &StoredSite) -> std::result::Result<(), Error> {
         self.operation(|| {
             let snapshots = self.snapshots_to_change()?.readable;
@@ -103,6 +104,7 @@ impl Repository {
             }) {
                 return Ok(());
             }
+
             let time = Timestamp::from_second(site.created as i64).unwrap_or_default();
             let predecessors =
                 Vec::from_iter(site.predecessors.iter().map(|(id, from)| format!("{id}@{from}")));
@@ -114,6 +116,7 @@ impl Repository {
                 ("text", &hash),
             ];
             self.write_site(site.text.clone(), time, layout::tags(layout::SITE, &values))?;
+
             if self.gate.check_may_delete().is_err() {
                 return Ok(());
             }
@@ -160,6 +163,7 @@ impl Repository {
             let all = self.snapshots()?;
             let mut reader = None;
             let mut unreadable: Vec<_> = all.wrong.iter().chain(all.withheld.keys()).copied().collect();
+
             let mut found = BTreeMap::new();
             let mut last_adoption = 0;
             for (site, snapshot) in sites(&all.readable) {
@@ -167,6 +171,7 @@ impl Repository {
                 if site.created >= before || found.contains_key(&site.cluster) {
                     continue;
                 }
+
                 // The listing has dropped the copy of the text.
                 let whole = self.explain(self.opened()?.get_file(&snapshot.id));
                 match whole.and_then(|whole| self.text_of(&whole, layout::SITE, FILE, &mut reader)) {
@@ -175,14 +180,19 @@ impl Repository {
                     Err(error) => return Err(error),
                 }
             }
+
+            // The last backup of each key stays in `latest`, so the avoided backups are sorted first.
             let mut backups = all.backups();
             backups.retain(|backup| backup.created < before);
             backups.sort_by_key(|backup| !avoided.contains(&backup.id));
             let rejections = |backup: &_| found.values().filter(|site| site.has_rejected(backup)).count();
-            let latest: BTreeMap<_, _> =
-                backups.into_iter().map(|it| ((it.owner.clone(), rejections(&it)), it)).collect();
+            let latest: BTreeMap<_, _> = backups
+                .into_iter()
+                .map(|backup| ((backup.owner.clone(), rejections(&backup)), backup))
+                .collect();
+
             let by_id: BTreeMap<_, _> =
-                all.readable.iter().map(|it| (it.id.to_hex().to_string(), it)).collect();
+                all.readable.iter().map(|snapshot| (snapshot.id.to_hex().to_string(), snapshot)).collect();
             let backups = latest.into_values().map(|backup| {
                 let snapshot = by_id[&backup.id];
                 let text = self.text_of(snapshot, &backup.name, layout::MANIFEST, &mut reader);
@@ -193,6 +203,7 @@ impl Repository {
                     backup,
                 }
             });
+
             Ok(Inventory {
                 sites: found.into_values().collect(),
                 last_adoption,
@@ -202,7 +213,8 @@ impl Repository {
         })
     }
 
-    /// Returns the file of which a snapshot has a copy. `restic copy` drops that copy; `reader` then loads the index once.
+    /// Returns the text of a file from the copy in its snapshot file. `restic copy` drops that copy. The text is then read
+    /// through `reader`, which loads the index once.
     fn text_of<'a>(
         &'a self,
         snapshot: &SnapshotFile,

@@ -14,7 +14,7 @@ use crate::transport::Kind;
 use crate::{Repository, layout};
 
 const RESERVE_BYTES_MIN: u64 = 1 << 20;
-/// The part of the data, and its limit, that the reserve adds for rewriting partly used packs.
+/// Divisor of the data's size that gives the extra reserve for rewriting partly used packs, and the limit of that extra.
 const REPACK_DIVISOR: u64 = 16;
 const REPACK_BYTES_MAX: u64 = 256 << 20;
 /// Sizes of the reserve's files. With several files, most of the reserve returns even if not all of it fits.
@@ -80,7 +80,7 @@ impl Repository {
         }
     }
 
-    /// Servers have no common way to say that they are full, so every refused change counts.
+    /// Returns true if the target may be full. Servers have no common way to report that, so every refused change counts.
     fn may_be_full(&self, error: &Error) -> bool {
         self.gate.take_failed_change() && error.kind == ErrorKind::Storage
     }
@@ -105,8 +105,9 @@ impl Repository {
         self.operation_on_copies(|| self.locked(access, prune))
     }
 
-    /// Rustic reads the index before the snapshots, so a backup that ends in between seems to lack its data. That
-    /// backup also deletes its checkpoints. A failure therefore counts only if the snapshots are still the `known` ones.
+    /// Plans a pruning. Rustic reads the index before the snapshots, so a backup that ends in between seems to lack its
+    /// data. That backup also deletes its checkpoints. A failure therefore counts only if the snapshots still equal
+    /// `known`.
     fn plan_pruning(
         &self,
         mut known: BTreeSet<Id>,

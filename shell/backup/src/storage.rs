@@ -27,7 +27,7 @@ pub(crate) trait Files: Send + Sync {
 pub(crate) struct Storage {
     pub(crate) location: String,
     pub(crate) files: Box<dyn Files>,
-    /// The only key file that rustic sees. It would give up at the first wrong one.
+    /// The only key file that rustic sees, because rustic would give up at the first wrong key file.
     key: Option<(Id, u32)>,
     failure: Mutex<Option<Error>>,
     /// The copies that answer rustic's reads. [`Self::read`] always asks the target.
@@ -78,15 +78,19 @@ impl Storage {
     pub(crate) fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
         let read = || self.files.read(kind, id, range);
         let is_unreadable = |error: &Error| error.kind == ErrorKind::Damaged;
+
         let error = match read() {
             Err(error) if kind == FileType::Pack || is_unreadable(&error) => error,
             result => return result,
         };
+
         // An unmounted share has no keys, and an unreachable server gives no list.
         let is_present = || match kind {
             FileType::Pack => self.files.list(FileType::Key).is_ok_and(|keys| !keys.is_empty()),
             _ => self.files.list(kind).is_ok_and(|all| all.iter().any(|(other, _)| other == id)),
         };
+
+        // Read again, because one report of a bad sector proves nothing.
         let error = if is_unreadable(&error) && is_present() {
             match read() {
                 Ok(data) => return Ok(data),
@@ -95,6 +99,7 @@ impl Storage {
         } else {
             error
         };
+
         // Only the list tells that a file is gone. Rclone also answers "not found" when its own storage fails.
         let end = range.map_or(0, |(offset, length)| offset.saturating_add(length));
         let is_lost = || {
@@ -102,8 +107,10 @@ impl Storage {
                 || self
                     .files
                     .list(kind)
-                    .is_ok_and(|all| !all.iter().any(|(it, size)| it == id && *size >= end))
+                    .is_ok_and(|all| !all.iter().any(|(other_id, size)| other_id == id && *size >= end))
         };
+
+        // The storage must be present both before and after the listing.
         Err(match is_present() && is_lost() && is_present() {
             true => Error::damaged(format!("the file {} is missing or unreadable", file_name(kind, id))),
             false => Error { kind: ErrorKind::Storage, ..error },

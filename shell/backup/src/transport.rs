@@ -37,8 +37,9 @@ impl Kind {
         }
     }
 
-    /// Returns true if a missing folder counts as empty. The configuration and the keys are listed to find out
-    /// whether a repository exists. The index can be rebuilt.
+    /// Returns true if a missing folder of this kind counts as empty. The configuration and the keys may be missing,
+    /// because they are listed to find out whether a repository exists. The index may be missing, because it can be
+    /// rebuilt.
     pub(crate) fn may_be_missing(self) -> bool {
         matches!(self, Self::CONFIG | Self::KEY | Self::INDEX | Self::Lock | Self::Reserve)
     }

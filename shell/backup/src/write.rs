@@ -7,7 +7,8 @@
 //! as a checkpoint too. It is published as a backup only after its files and bytes were counted, and
 //! all its packs were seen in the target.
 //!
-//! All groups without data have the same folder. Each disk lists one of them, and its others only name that folder.
+//! All groups without data have the same folder. Each disk lists one such group, and its other empty groups only refer to
+//! that folder.
 
 use std::cell::Cell;
 use std::ffi::OsStr;
@@ -82,6 +83,7 @@ impl Repository {
     fn store(&self, request: NewBackup, progress: &dyn Fn(u64, u64)) -> Result<(Backup, Statistics)> {
         let (created, manifest) = check(&request)?;
         let checkpoint_tags = checkpoint_tags(&request);
+
         let (mut checkpoints, others): (Vec<_>, Vec<_>) = self
             .snapshots_to_change()?
             .readable
@@ -91,17 +93,21 @@ impl Repository {
             Some(&old.id) == request.parent.as_ref() && old.name == request.name && old.owner == request.owner
         };
         let parent = others.iter().find(|snapshot| layout::backup_of(snapshot).is_some_and(is_parent));
+
+        // `tick` repeats the last report of progress.
         let reported = Cell::new((0, 0));
         let tick = || progress(reported.get().0, reported.get().1);
         let progress = &|done, total| {
             reported.set((done, total));
             tick();
         };
+
         let mut survey = Survey::for_backup(self, &tick)?;
         let (mut trees, unusable) = self.examine_bases(&mut survey, parent, &checkpoints)?;
         let mut loaded = Instant::now();
         let parent = parent.filter(|parent| !unusable.contains(&parent.id));
         checkpoints.retain(|checkpoint| !unusable.contains(&checkpoint.id));
+
         let plan = plan(&trees, &request, parent, &checkpoints)?;
         // The plan tolerates failures of the storage, so they explain no later error.
         self.storage.take_failure();
@@ -112,6 +118,7 @@ impl Repository {
         let mut run = Run { job, checkpoint_tags, statistics: Statistics::default(), unread_bytes, progress };
         progress(0, unread_bytes);
 
+        // Each round but the last saves a checkpoint, from which an interrupted backup resumes.
         let mut checkpoints: Vec<SnapshotId> = checkpoints.iter().map(|checkpoint| checkpoint.id).collect();
         let rounds = unread.chunks((self.settings.checkpoint_bytes / PART_BYTES).max(1) as usize);
         let early_rounds = rounds.len().saturating_sub(1);
@@ -125,11 +132,13 @@ impl Repository {
                 loaded = Instant::now();
             }
         }
+
         let parent = parent.map(|parent| parent.id);
         let parents: Vec<SnapshotId> = parent.into_iter().chain(checkpoints.iter().copied()).collect();
         let last = run.round(&trees, None, &parents)?;
         checkpoints.push(last.id);
         run.job.check_complete(&last)?;
+
         drop(trees);
         survey.refresh()?;
         let (states, index) = survey.examine(&[last.tree])?;
@@ -145,8 +154,8 @@ impl Repository {
         Ok((backup, run.statistics))
     }
 
-    /// Returns access to the sound packs, and the snapshots that lack a folder. These cannot be parents, because rustic
-    /// takes over an unchanged folder without looking for it.
+    /// Returns access to the sound packs, and the snapshots that lack a folder. These snapshots cannot be parents, because
+    /// rustic reuses an unchanged folder without checking that it exists.
     fn examine_bases(
         &self,
         survey: &mut Survey<'_>,
@@ -158,7 +167,7 @@ impl Repository {
         if let Some(parent) = parent.filter(|_| states[0] != State::Complete && survey.refusal().is_none()) {
             self.bypass::<()>(Err(Error::damaged(format!("it has lost data of backup {}", parent.id))));
         }
-        // The plan would take a withheld manifest for damage.
+        // The plan would mistake a withheld manifest for damage.
         let worst_usable = if survey.refusal().is_some() { State::Complete } else { State::LacksChunks };
         let unusable = bases().zip(states).filter(|(_, state)| *state > worst_usable);
         Ok((Trees { repository: self, index }, unusable.map(|(base, _)| base.id).collect()))
@@ -176,6 +185,7 @@ impl Repository {
             ("size", &size),
             ("data", &data),
         ];
+
         snapshot.tags = layout::tags(layout::COMPLETE, &values);
         if let bytes @ 1.. = request.disks.iter().map(|disk| ranges::total_bytes(&disk.missing)).sum::<u64>()
         {
@@ -183,6 +193,7 @@ impl Repository {
         }
         snapshot.hostname = layout::COMPLETE.to_owned();
         snapshot.original = None;
+
         let tree = snapshot.tree;
         self.explain(self.opened()?.save_snapshots(vec![snapshot]))?;
         // Rustic does not return the new ID. The tree is unique, because the manifest has the run's stamp.
@@ -206,6 +217,7 @@ impl Run<'_> {
         options.no_scan = true;
         options.parent_opts.force = parents.is_empty();
         options.parent_opts.parents = parents.iter().map(|id| id.to_hex().to_string()).collect();
+
         let snapshot = SnapshotFile {
             // `restic forget` groups by host, and must not keep a checkpoint in place of a backup.
             hostname: layout::INCOMPLETE.to_owned(),
@@ -214,6 +226,7 @@ impl Run<'_> {
             description: only.is_none().then(|| String::from_utf8_lossy(&self.job.manifest).into_owned()),
             ..SnapshotFile::default()
         };
+
         let paths = [Path::new("/").join(&self.job.request.name)];
         let (reads, lengths) = mpsc::channel();
         let source = Source { job: self.job.clone(), only: only.map(<[Place]>::to_vec), reads };
@@ -229,6 +242,7 @@ impl Run<'_> {
             }
             archiver.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         });
+
         let snapshot = trees.repository.explain(result)?;
         self.statistics.added_bytes +=
             snapshot.summary.as_ref().map_or(0, |summary| summary.data_added_packed);
@@ -309,6 +323,7 @@ impl ReadSource for Source {
         let reads = self.reads.clone();
         let top = PathBuf::from(&job.request.name);
         let first = [folder(top.clone())];
+
         let mut last = Vec::new();
         let places: Box<dyn Iterator<Item = Place> + Send> = match self.only.clone() {
             Some(places) => Box::new(places.into_iter()),
@@ -321,6 +336,8 @@ impl ReadSource for Source {
                 Box::new(job.places())
             }
         };
+
+        // Each part is preceded by the folders of its disk and its group, unless the previous part had the same ones.
         let mut previous = None;
         let parts = places.flat_map(move |place @ (disk, part)| {
             let group = part / GROUP_PARTS;
@@ -349,6 +366,7 @@ impl ReadSourceOpen for Content {
             Self::Manifest(job) => return Ok(Cursor::new(job.manifest.clone())),
             Self::Part(job, place, reads) => (job, place, reads),
         };
+
         if job.failure.get().is_none() {
             let disk = &job.request.disks[disk];
             let offset = part * PART_BYTES;
@@ -357,6 +375,7 @@ impl ReadSourceOpen for Content {
             let read = present.into_iter().try_for_each(|Range { start, end }| {
                 disk.reader.read_at(start, &mut data[(start - offset) as usize..(end - offset) as usize])
             });
+
             match read {
                 Ok(()) => {
                     // The receiver is gone only if the caller's progress function panicked.
@@ -366,6 +385,7 @@ impl ReadSourceOpen for Content {
                 Err(cause) => _ = job.failure.set(Error::disk("read", &disk.name, offset, &cause)),
             }
         }
+
         Err(RusticError::new(rustic_core::ErrorKind::InputOutput, "a disk cannot be read"))
     }
 }
@@ -447,6 +467,7 @@ fn check(request: &NewBackup) -> Result<(Timestamp, Vec<u8>)> {
     let name = &request.name;
     let invalid =
         |problem: &str| Error::new(ErrorKind::Invalid, format!("cannot back up {name:?}: {problem}"));
+
     if ["", ".", ".."].contains(&name.as_str()) || name.len() > 255 || name.contains(['/', '\0']) {
         return Err(invalid("the name must be usable as a folder's name"));
     }
@@ -459,8 +480,10 @@ fn check(request: &NewBackup) -> Result<(Timestamp, Vec<u8>)> {
     if let Some(disk) = request.disks.iter().find(|disk| !(1..=layout::DISK_BYTES_MAX).contains(&disk.size)) {
         return Err(invalid(&format!("disk {} must have 1 to {} bytes", disk.name, layout::DISK_BYTES_MAX)));
     }
+
     let created = i64::try_from(request.created).ok().and_then(|second| Timestamp::from_second(second).ok());
     let created = created.ok_or_else(|| invalid("its time is not in seconds since 1970"))?;
+
     let manifest = Manifest { description: request.description.clone(), disks: disks_of(request) };
     let is_whole = manifest.disks.iter().all(|disk| disk.missing.is_empty());
     let version = if is_whole { layout::VERSION } else { layout::VERSION_WITH_MISSING };
@@ -469,5 +492,6 @@ fn check(request: &NewBackup) -> Result<(Timestamp, Vec<u8>)> {
     if manifest.len() as u64 > layout::MANIFEST_BYTES_MAX {
         return Err(invalid("its description is too long"));
     }
+
     Ok((created, manifest))
 }

@@ -526,6 +526,7 @@ fn pruning_frees_forgotten_backups_and_old_checkpoints_but_no_foreign_snapshot()
     run(restic(folder.path()).arg("init"));
     run(restic(folder.path()).arg("backup").arg(foreign.path()));
     let foreign_id = run(restic(folder.path()).args(["list", "snapshots", "--quiet"]));
+
     let mut repository = Repository::open(&in_folder(folder.path())).unwrap();
     let old = Image::full(PART, 1);
     let new = Image::full(PART, 2);
@@ -649,7 +650,8 @@ fn exercise(target: &Target) {
 fn backups_work_over_sftp_and_an_interrupted_upload_is_no_damage() {
     let folder = TempDir::new().unwrap();
     let far_port = free_port();
-    // The line may die before any packet. It would leave the files that the server has opened and not yet filled.
+    // The connection may break before any packet. That would leave the files that the server has opened but not yet
+    // filled, so the relay collects their paths.
     let root = folder.path().join("repository");
     let (begun, debris) = std::sync::mpsc::channel();
     let watched = ["snapshots", "index", "unfinished"].map(|name| root.join(name));
@@ -660,12 +662,14 @@ fn backups_work_over_sftp_and_an_interrupted_upload_is_no_damage() {
             .for_each(|file| _ = begun.send(file.path()));
         None
     });
+
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     for key in ["host", "user", "stranger"] {
         run(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f", &path(key)]));
         let public = fs::read_to_string(path(&format!("{key}.pub"))).unwrap();
         fs::write(path(&format!("{key}.known")), format!("[127.0.0.1]:{port} {public}")).unwrap();
     }
+
     let config = format!(
         "ListenAddress 127.0.0.1:{far_port}\nHostKey {}\nAuthorizedKeysFile {}\nStrictModes no\nPidFile none\n\
          UsePAM yes\nLogLevel FATAL\nSubsystem sftp internal-sftp\nForceCommand internal-sftp\n",
@@ -683,22 +687,26 @@ fn backups_work_over_sftp_and_an_interrupted_upload_is_no_damage() {
     let login =
         |key, known| target(&location, &[("key-file", &path(key)), ("known-hosts-file", &path(known))]);
     exercise(&login("user", "host.known"));
+
     let mut debris: Vec<PathBuf> = debris.try_iter().collect();
     assert!(!debris.is_empty());
     fs::create_dir_all(root.join("data/00")).unwrap();
     debris.push(root.join("data/00").join("0".repeat(64)));
     debris.iter().for_each(|path| fs::write(path, "").unwrap());
+
     let repository = Repository::open(&login("user", "host.known")).unwrap();
     assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap(), Findings::default());
     repository.prune_now().unwrap();
     assert!(debris.iter().all(|path| !path.exists()));
     run(restic(path("repository")).args(["check", "--read-data"]));
+
     for (key, known, cause) in
         [("stranger", "host.known", "authenticate"), ("user", "stranger.known", "key mismatch")]
     {
         let error = Repository::create(&login(key, known)).unwrap_err();
         assert!(error.kind == ErrorKind::Storage && error.message.contains(cause), "{error}");
     }
+
     let key = path("user");
     let unchecked = [("key-file", &*key), ("known-hosts-file", "")];
     assert_eq!(Repository::open(&target(&location, &unchecked)).unwrap_err().kind, ErrorKind::Invalid);

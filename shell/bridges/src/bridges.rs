@@ -35,7 +35,7 @@ pub struct BridgeStatus {
     pub switch_fault: Option<SwitchFault>,
 }
 
-/// Open vSwitch hangs or does not run, although a network needs it.
+/// A report that Open vSwitch hangs or does not run, although a network needs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SwitchFault {
     /// The first bridge that is affected.
@@ -57,7 +57,8 @@ pub struct Bridges {
 struct State {
     ports: BTreeMap<String, Port>,
     filters: Filters,
-    /// The taps that were changed since the current reconciliation began. Its survey of them is out of date.
+    /// The taps that were changed since the current reconciliation began. The reconciliation's survey of them is out of
+    /// date.
     touched: BTreeSet<String>,
     /// The last error of each tap that is not connected.
     failing: BTreeMap<String, io::ErrorKind>,
@@ -84,6 +85,7 @@ impl Bridges {
         let name = &port.name;
         let mut state = self.state.lock().await;
         state.touched.insert(name.clone());
+
         if !links::all().await?.iter().any(|link| link.name == *name) {
             ports::create(name, group, is_multi_queue).await?;
         } else if state
@@ -93,9 +95,11 @@ impl Bridges {
         {
             links::set(name, &["down"]).await?;
         }
+
         let has_moved =
             state.ports.insert(name.clone(), port.clone()).is_some_and(|old| old.bridge != port.bridge);
         drop(state);
+
         let survey = Survey::take(links::all().await?, [port.bridge.as_str()].into(), false).await?;
         let mut state = self.state.lock().await;
         state.touched.insert(name.clone());
@@ -148,23 +152,27 @@ impl Bridges {
     async fn try_reconcile(&self, owner: &str, needed: &[HostNetwork]) -> io::Result<BridgeStatus> {
         let mut state = self.state.lock().await;
         state.touched.clear();
+
         let tables = Tables::list()
             .await
             .map_err(|e| io::Error::other(format!("guests' frames cannot be filtered with nftables: {e}")))?;
         self.drops.send_replace(state.filters.count(&tables));
         let (links, missing) = state.provide_bridges(&tables, owner, needed).await?;
+
         let ports = state.ports.clone();
         let uses_open_vswitch = state.uses_open_vswitch;
         // A port that times out ends the pass, so it must not come first again.
         let mut names = Vec::from_iter(ports.keys());
         names.sort_by_key(|name| state.failing.get(*name).map(|kind| *kind == io::ErrorKind::TimedOut));
         drop(state);
+
         let bridges = needed
             .iter()
             .map(|n| n.bridge.as_str())
             .chain(ports.values().map(|p| p.bridge.as_str()))
             .collect();
         let survey = Survey::take(links, bridges, uses_open_vswitch).await?;
+
         for name in names {
             let mut state = self.state.lock().await;
             let is_current = !state.touched.contains(name);
@@ -175,6 +183,7 @@ impl Bridges {
                 break;
             }
         }
+
         if let Err(error) = self.state.lock().await.remove_stale_records(&survey, needed).await {
             tracing::warn!(%error, "cannot remove an old port from Open vSwitch");
         }

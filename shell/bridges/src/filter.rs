@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 use std::io;
 
 const TABLE_PREFIX: &str = "holdfast-";
-/// The end of each rule in a script, and of nothing else.
+/// The text that ends each rule in a script. It occurs nowhere else in a script.
 const RULE_END: &str = " ;\n";
 /// The EtherTypes of VLAN tags: IEEE 802.1Q, IEEE 802.1ad, and the vendors' forerunners of the latter.
 const TAGS: &str = "{ 0x8100, 0x88a8, 0x9100, 0x9200 }";
 /// Allowance on top of a rate. A frame with segmentation offload has up to 64 KiB, and must fit.
 const BURST_BYTES: u32 = 128 << 10;
 
-/// The numbers of dropped frames, by the name of the rule. A rule that an allowance lifts has that allowance's name.
+/// The numbers of dropped frames, by the name of the rule. A rule that an allowance disables has that allowance's name.
 pub type Drops = BTreeMap<String, u64>;
 
 /// The filters of this daemon, by device.
@@ -66,7 +66,7 @@ impl Filters {
         }
     }
 
-    /// Adds the kernel's counters to the totals of each device, and returns these.
+    /// Adds the kernel's counters to the totals of each device, and returns the totals.
     pub(crate) fn count(&mut self, tables: &Tables) -> BTreeMap<String, Drops> {
         for (device, table) in &tables.0 {
             let before = self.counted.insert(device.clone(), table.drops.clone()).unwrap_or_default();
@@ -83,7 +83,8 @@ impl Filters {
         self.counted.remove(device);
         self.totals.remove(device);
         self.forget(device);
-        // The table may not exist. One that stays is harmless, and the next reconciliation finds it.
+        // Ignore the error, because the table may not exist. A leftover table is harmless, and the next reconciliation
+        // finds it.
         let _ = run("nft", &[&format!("delete table netdev {TABLE_PREFIX}{device}")]).await;
     }
 }
@@ -105,7 +106,7 @@ impl Table {
             .into_iter()
             .flatten()
             .find_map(|part| part["counter"]["packets"].as_u64());
-        // A bridge floods the frames of other VLANs to the port. The guest loses nothing with these.
+        // Do not count the frames of other VLANs that a bridge floods to the port, because the guest does not miss them.
         let name = rule["comment"].as_str().filter(|name| rule["chain"] == "from-guest" || *name == "rate");
         if let (Some(name), Some(frames @ 1..)) = (name, frames) {
             *self.drops.entry(name.into()).or_default() += frames;
@@ -181,7 +182,7 @@ fn wrong_vlan(vlans: &Vlans) -> Vec<Rule> {
     if let Vlans::Trunk(set) = vlans {
         conditions.extend(["@ll,96,16 != 0x8100".into(), format!("@ll,112,16 & 0xfff != {{ {set} }}")]);
     }
-    // A switch that removes the first tag would obey a second one.
+    // A switch that removes the first VLAN tag would obey a second tag.
     conditions.push(format!("@ll,{},16 {TAGS}", type_position(vlans)));
     conditions.into_iter().map(|when| (when, "vlan")).collect()
 }
@@ -198,18 +199,21 @@ fn wrong_vlan_received(vlans: &Vlans) -> Vec<Rule> {
 
 fn forbidden(port: &Port, survey: &Survey) -> Vec<Rule> {
     let mac = mac_text(port.mac);
-    let at = type_position(&port.vlans);
-    let payload = format!("@ll,{at},16");
-    let llc = at + 16;
+    let type_offset = type_position(&port.vlans);
+    let payload = format!("@ll,{type_offset},16");
+    let llc_offset = type_offset + 16;
+
     // A bridge hands frames for these addresses to the host, whatever they contain (IEEE 802.1Q, table 8-1).
     let mut rules =
         vec![(format!("@ll,0,48 0x0180c2000000-0x0180c200000f {payload} >= 0x600"), "link-local")];
-    // A small type is a length, and an LLC header follows. Only those of STP and PVST+ can be allowed. Others could hide IP
-    // from the rules below, or turn the switch's port into a trunk.
+
+    // A type below 0x600 is a length, and an LLC header follows. Only the headers of STP and PVST+ can be allowed. Other
+    // headers could hide IP from the rules below, or turn the switch's port into a trunk.
     rules.push((
-        format!("{payload} < 0x600 @ll,{llc},16 != 0x4242 @ll,{llc},64 != 0xaaaa0300000c010b"),
+        format!("{payload} < 0x600 @ll,{llc_offset},16 != 0x4242 @ll,{llc_offset},64 != 0xaaaa0300000c010b"),
         "llc",
     ));
+
     if port.bridge.starts_with(CREATED_BRIDGE_PREFIX) {
         // The bridge is closed to the host, but a frame could leave by the uplink and return through another card.
         // The IP address alone proves nothing, because the guest's network may use it for another machine.
@@ -217,6 +221,7 @@ fn forbidden(port: &Port, survey: &Survey) -> Vec<Rule> {
         rules.push((format!("ether daddr {{ {cards} }} fib daddr type local"), "host"));
         rules.push(("@ll,0,8 & 1 == 1 fib daddr type local".into(), "host"));
     }
+
     for allowance in Allowance::ALL.into_iter().filter(|allowance| !port.settings.allowed.contains(allowance))
     {
         let conditions = match allowance {

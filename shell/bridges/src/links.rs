@@ -177,8 +177,8 @@ pub(crate) async fn delete(device: &str) -> io::Result<()> {
     }
 }
 
-/// Makes the host's own IP stack ignore a device: it gets no IPv6 address there, answers no ARP request, and accepts
-/// no sender. Unlike the filters, this survives a reload of the host's firewall.
+/// Makes the host's own IP stack ignore a device. On that device, the host gets no IPv6 address, answers no ARP request,
+/// and accepts no sender. Unlike the filters, this survives a reload of the host's firewall.
 pub(crate) fn hide_host(device: &str) -> io::Result<()> {
     for (family, setting, value) in
         [("ipv6", "disable_ipv6", "1"), ("ipv4", "arp_ignore", "8"), ("ipv4", "rp_filter", "1")]

@@ -28,7 +28,8 @@ pub async fn tables<const N: usize>(query: &str) -> io::Result<[Vec<Value>; N]> 
     }))
 }
 
-/// Checks that `ovs-vswitchd` serves a bridge. The database has a process of its own, and answers without it.
+/// Checks that `ovs-vswitchd` serves a bridge. The database runs in another process, and answers even without
+/// `ovs-vswitchd`.
 pub(crate) async fn probe(bridge: &str) -> io::Result<()> {
     let versions = "--protocols=OpenFlow10,OpenFlow11,OpenFlow12,OpenFlow13,OpenFlow14,OpenFlow15";
     run_within(LIMIT, "ovs-ofctl", &["--verbose=off", versions, "probe", bridge]).await.map(drop)
@@ -72,6 +73,8 @@ impl Database {
              -- --columns=name find Interface {MARK} ofport>0"
         );
         let [bridges, ports, interfaces] = tables(&query).await?;
+
+        // Each row is an array with the columns in the order of the query.
         let text = |cell: &Value| cell.as_str().unwrap_or_default().to_owned();
         let ids = |cell: &Value| members(cell).iter().filter_map(|id| id.as_u64()?.try_into().ok()).collect();
         let record = |port: &Value| {
@@ -88,6 +91,7 @@ impl Database {
                 },
             ))
         };
+
         let bridges = bridges.iter().map(|bridge| (text(&bridge[0]), bridge[1] == "netdev")).collect();
         Ok(Self { bridges, ports: ports.iter().filter_map(record).collect() })
     }
@@ -120,6 +124,7 @@ pub(crate) async fn attach(device: &str, port: &Port) -> io::Result<()> {
     let tag = format!("tag={tag:?}");
     let trunks = format!("trunks={trunks:?}");
     let mac = format!("external_ids:attached-mac=\"{}\"", mac_text(port.mac));
+
     vsctl(&[
         "add-port",
         &bridge,
@@ -136,6 +141,7 @@ pub(crate) async fn attach(device: &str, port: &Port) -> io::Result<()> {
         MARK,
     ])
     .await?;
+
     // ovs-vsctl succeeds even if the switch cannot open the device.
     let error = vsctl(&["--bare", "--columns=error", "list", "Interface", device]).await?;
     match String::from_utf8_lossy(&error).trim() {

@@ -7,8 +7,8 @@ use crate::{ovs, vlan_aware};
 use holdfast_settings::{Port, mac_text};
 use std::io;
 
-/// A veth pair between a tap and a user-space datapath. That datapath reads its ports through packet sockets, which
-/// see a frame before any filter does. So it gets `outer`, and the filter forwards between the tap and `inner`.
+/// A veth pair between a tap and a user-space datapath. That datapath reads its ports through packet sockets, which see a
+/// frame before any filter does. The datapath therefore gets `outer`, and the filter forwards between the tap and `inner`.
 pub(crate) struct Relay {
     pub(crate) inner: String,
     pub(crate) outer: String,
@@ -31,7 +31,7 @@ impl Relay {
     }
 }
 
-/// Creates a tap that only `group`, or else this process's user, can open. Any user could open one without an owner.
+/// Creates a tap that only `group`, or else this process's user, can open. Any user could open a tap that has no owner.
 pub(crate) async fn create(tap: &str, group: Option<&str>, is_multi_queue: bool) -> io::Result<()> {
     let user = rustix::process::geteuid().as_raw().to_string();
     let [kind, owner] = group.map_or(["user", &user], |group| ["group", group]);
@@ -86,8 +86,10 @@ async fn attach(
 ) -> io::Result<()> {
     let name = &port.name;
     let relay = Relay::of(&port.name);
+
     links::set(name, &["down"]).await?;
     hide_host(name)?;
+
     let master = tap.master.as_deref().and_then(|master| survey.link(master));
     // Open vSwitch must close a device first, or it may keep reading the old one after a new one has taken the name.
     if matches!(switch, Switch::OpenVswitch { .. }) || master.is_some_and(Link::may_be_open_vswitch) {
@@ -95,16 +97,19 @@ async fn attach(
     }
     links::delete(&relay.inner).await?;
     links::set(name, &["nomaster"]).await?;
+
     // A bridge takes the lowest MAC address and the smallest MTU of its ports, and the tap must change neither.
     let [_, a, b, c, d, e] = port.mac;
     let mac = mac_text([0xfe, a, b, c, d, e]);
     let mtu = survey.link(&port.bridge).unwrap_or(tap).mtu.to_string();
     links::set(name, &["address", &mac, "mtu", &mtu]).await?;
+
     let relay = (switch == Switch::OpenVswitch { is_in_user_space: true }).then_some(&relay);
     if let Some(relay) = relay {
         relay.create(&mac, &mtu).await?;
     }
     filters.load(name, filter::of_port(port, relay, survey)).await?;
+
     match switch {
         Switch::Linux => links::set(name, &["master", &port.bridge]).await?,
         Switch::VlanAware { default } => {

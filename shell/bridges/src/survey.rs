@@ -42,8 +42,8 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Returns the MAC addresses at which the host receives frames. The ports of guests and containers come and go, and
-    /// would change every filter.
+    /// Returns the MAC addresses at which the host receives frames. Omits the ports of guests and containers, because they
+    /// come and go, and would change every filter each time.
     fn host_macs(links: &[Link]) -> BTreeSet<[u8; 6]> {
         let is_for_guests = |link: &Link| {
             link.kind() == "tun"
@@ -53,7 +53,8 @@ impl Survey {
         links.iter().filter(|link| !is_for_guests(link)).filter_map(Link::mac).collect()
     }
 
-    /// Looks at `bridges`. Asks Open vSwitch only if it is expected, or if one of them is no Linux bridge.
+    /// Examines `bridges`. Asks Open vSwitch only if it is expected to run, or if one of the bridges is not a Linux
+    /// bridge.
     pub(crate) async fn take(
         links: Vec<Link>,
         bridges: BTreeSet<&str>,
@@ -101,6 +102,7 @@ impl Survey {
         let silent = |error| {
             Err(Unusable { reason: format!("Open vSwitch does not answer: {error}"), is_silent: true })
         };
+
         let link = self.link(bridge);
         let is_created = bridge.starts_with(CREATED_BRIDGE_PREFIX);
         if let Some(link) = link.filter(|link| link.is_bridge()) {
@@ -117,11 +119,13 @@ impl Survey {
                 (Some(default), _) => Ok(Switch::VlanAware { default }),
             };
         }
-        let may_be_its = link.map_or(self.expects_open_vswitch && !is_created, Link::may_be_open_vswitch);
+
+        let may_be_open_vswitch =
+            link.map_or(self.expects_open_vswitch && !is_created, Link::may_be_open_vswitch);
         match (self.database.as_ref().map(|all| all.is_in_user_space(bridge)), self.unserved.get(bridge)) {
             (Ok(Some(is_in_user_space)), None) => Ok(Switch::OpenVswitch { is_in_user_space }),
             (_, Some(error)) => silent(error),
-            (Err(error), _) if may_be_its => silent(error),
+            (Err(error), _) if may_be_open_vswitch => silent(error),
             _ if link.is_some_and(Link::may_be_open_vswitch) => {
                 lacks(format!("{bridge} is a port or a fake bridge: name its parent bridge, with `vlan`"))
             }

@@ -68,46 +68,53 @@ fn vlan_device(bridge: &str) -> String {
 fn plan(links: &[Link], owner: &str, network: &HostNetwork, uplink: &str) -> (Vec<Step>, Option<String>) {
     let find = |name: &str| links.iter().find(|link| link.name == name);
     let bridge = &network.bridge;
-    let own = find(&network.bridge);
+    let existing_bridge = find(&network.bridge);
     let vlan = if let Vlans::Access(id) = network.vlans { Some(id) } else { None };
     let refused = |why: String| (Vec::new(), Some(why));
+
     let Some(device) = find(uplink) else {
         return refused(format!("there is no device {uplink}"));
     };
     if let Some(why) = vlan_conflict(links, uplink, network) {
         return refused(why);
     }
-    if let Some(other) = own.filter(|link| !link.alias.is_empty() && link.alias != owner) {
+    if let Some(other) = existing_bridge.filter(|link| !link.alias.is_empty() && link.alias != owner) {
         return refused(format!(
             "device {} already exists and is managed by another program or host",
             other.name
         ));
     }
+
     let port = if vlan.is_some() { vlan_device(bridge) } else { uplink.to_owned() };
     if let Some(why) = device_conflict(device, bridge).filter(|_| vlan.is_none()) {
         let is_ours = device.master.as_ref() == Some(bridge);
         let leave = is_ours.then_some(Step::DetachPort(port));
         return (leave.into_iter().collect(), Some(why));
     }
+
     let mut steps = Vec::new();
     let mark = |steps: &mut Vec<Step>, name: &str| {
         if find(name).is_none_or(|link| link.alias != owner) {
             steps.push(Step::Mark(name.to_owned()));
         }
     };
-    if own.is_none() {
+
+    if existing_bridge.is_none() {
         steps.push(Step::CreateBridge);
     }
     mark(&mut steps, bridge);
+
     if let Some(vlan) = vlan {
         if find(&port).is_none() {
             steps.push(Step::CreateVlan(vlan));
         }
         mark(&mut steps, &port);
     }
+
     if find(&port).is_none_or(|link| link.master.as_ref() != Some(bridge)) {
         steps.push(Step::AttachPort(port.clone()));
     }
+
     let mut devices = vec![&device.name, &port, bridge];
     devices.dedup();
     let down = devices.into_iter().filter(|name| !find(name).is_some_and(Link::is_up));

@@ -86,8 +86,8 @@ const SEARCH_AFTER_ATTEMPTS: usize = 10;
 /// Maximum number of requests from other hosts that wait for Raft while its database cannot be written. Raft
 /// handles none in that time, and the leader repeats its request several times a second.
 const MAX_QUEUED_REQUESTS: usize = 16;
-/// Maximum number of proposals that a leader has handed to openraft. It flushes them one by one, and commits none while
-/// more are queued. Retries would keep that queue full on a slow disk.
+/// Maximum number of proposals that a leader has handed to openraft. openraft flushes them one by one, and commits none
+/// while more are queued. Without a limit, retries would keep that queue full on a slow disk.
 const MAX_PROPOSALS: usize = 3;
 
 /// The reason why the control plane could not start.
@@ -156,22 +156,26 @@ impl Control {
             let ControlConfig { host, dir, timings, returning } = config;
             let (writer, mut loaded, damage) = open(&dir, host, returning.is_some())?;
             let forgot = returning.filter(|_| loaded.is_empty());
+
             // Mark this host's vote for itself as uncommitted, so that it must win a new election. Otherwise
             // openraft would resume the stored leadership. If the database was restored from an older copy,
             // the host would then reuse log IDs that its peers already have (decision 0046).
             if let Some(vote) = loaded.vote.as_mut().filter(|vote| vote.leader_id.node_id == raft_id(host)) {
                 vote.committed = false;
             }
+
             let snapshot = loaded.snapshot.take();
             let (machine, shown) = StateMachine::new(writer.clone(), snapshot)
                 .map_err(|e| StoreError::Corrupt { path: dir, what: format!("snapshot: {e}") })?;
             let map = shown.subscribe();
             let group = Group::new(loaded.generation, forgot, writer.clone());
             let peers = Peers { transport, map, group, pace: Pace::new(writer.monitor()) };
+
             let writing = writer.monitor();
             let log = LogStore::new(writer, loaded);
             let raft_config = Arc::new(raft_config(&timings, host).validate()?);
             let raft = Raft::new(raft_id(host), raft_config, peers.clone(), log.clone(), machine).await?;
+
             let queue = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
             let pre_votes = Arc::new(PreVotes::new(log));
             let control = Self {
@@ -187,6 +191,7 @@ impl Control {
                 following: Arc::default(),
                 map_sender: shown,
             };
+
             control.start_pre_votes();
             Ok(control)
         }
@@ -334,10 +339,12 @@ impl Control {
             if bytes > MAX_COMMAND_BYTES {
                 return Err(ProposeError::TooLong { bytes, max: MAX_COMMAND_BYTES });
             }
+
             // The leader cannot check this, because an older build does not see the new fields of a command.
             if !command.is_allowed_in(self.peers.map.borrow().format) {
                 return Err(ProposeError::Rejected(CommandError::FormatNotAgreed));
             }
+
             let repeatable = command.is_idempotent();
             let mut maybe_done = false;
             let answer =
@@ -368,8 +375,8 @@ impl Control {
         self.linearizable_map_within(self.proposal_timeout())
     }
 
-    /// Like [`Control::linearizable_map`], but waits up to `transfer` for the map that the leader has named. A retry would ask
-    /// for a later one, so it is no substitute while a large map keeps changing.
+    /// Like [`Control::linearizable_map`], but waits up to `transfer` for the map that the leader has named. A retry
+    /// cannot replace this wait while a large map keeps changing, because each retry would ask for a later map.
     pub fn linearizable_map_within(&self, transfer: Duration) -> BoxFuture<'_, Option<Arc<ClusterMap>>> {
         async move {
             let wait = self.proposal_timeout();
@@ -398,6 +405,7 @@ impl Control {
         let end = Instant::now() + wait;
         let delay = self.proposal_delay();
         let deadline = || end + self.proposal_delay().saturating_sub(delay);
+
         let mut request = request;
         let mut found = None;
         for turn in 0.. {
@@ -420,6 +428,7 @@ impl Control {
                     return Some(answer);
                 }
             }
+
             self.leader_change(deadline()).await?;
             // After repeated failures, ask the voters for the leader. The leader's own messages may not reach
             // this host, for example because this host has a new address.
@@ -483,6 +492,7 @@ impl Control {
         {
             return self.serve_with_lost_state(from, group, nonce, request).await;
         }
+
         match self.peers.group.admits(group).await {
             Ok(true) => {}
             Ok(false) => {
@@ -493,16 +503,19 @@ impl Control {
             // The database has failed, which stops the control plane on this host.
             Err(_) => return stopped(),
         }
+
         if request.vote().is_some_and(|vote| vote.leader_id.node_id != raft_id(from)) {
             return Response::Fault(Fault::Impostor);
         }
         self.note_leader(&request);
+
         let is_for_raft = request.vote().is_some();
         if is_for_raft && self.queued_requests() >= MAX_QUEUED_REQUESTS && self.write_stall_reason().is_some()
         {
             return Response::Fault(Fault::Busy);
         }
         let _queued = is_for_raft.then(|| self.queue.try_acquire());
+
         match request {
             Request::Append(rpc) => {
                 self.raft.append_entries(rpc).await.map_or_else(|_| stopped(), Response::Append)
@@ -548,6 +561,7 @@ impl Control {
                 let Ok(turn) = timeout(self.proposal_timeout(), turn).await else {
                     return Response::Fault(Fault::Busy);
                 };
+
                 // The task keeps the turn if the caller gives up, because openraft still has the command.
                 let raft = self.raft.clone();
                 let limit = self.proposal_timeout();
@@ -644,7 +658,7 @@ fn raft_config(timings: &Timings, host: HostId) -> Config {
         heartbeat_interval: ms(timings.heartbeat),
         election_timeout_min: ms(timings.election_min),
         election_timeout_max: ms(timings.election_max),
-        // A won pre-vote switches elections on.
+        // Elections are enabled only after this host has won a pre-vote.
         enable_elect: false,
         max_payload_entries: MAX_APPEND_ENTRIES,
         install_snapshot_timeout: ms(SNAPSHOT_CHUNK_TIMEOUT),

@@ -211,6 +211,7 @@ impl Director {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             let network = Arc::clone(&self.network);
             self.watch_hosts();
+
             loop {
                 tokio::select! {
                     _ = ticks.tick() => self.tick(),
@@ -294,18 +295,22 @@ impl Director {
                 if known.is_some_and(|current| beat.incarnation >= current) {
                     self.detector.heartbeat(now, from);
                     self.majority.note_heartbeat(from, &self.map.borrow());
+
                     self.control.peers.pace.note(from, beat.status.flush_time);
                     let lossy = beat.status.lossy.iter().map(|(host, _)| *host);
                     let poor = lossy.chain(beat.status.broken.iter().copied()).collect();
                     self.paths.record_heartbeat(now, from, path, beat.deaf, poor);
+
                     match beat.status.slow || beat.status.write_stalled || beat.status.service.fault.is_some()
                     {
                         true => self.slow.insert(from),
                         false => self.slow.remove(&from),
                     };
+
                     let HeartbeatStatus { service, map_version, ref lead, .. } = beat.status;
                     lead.iter()
                         .for_each(|(term, voters)| self.control.following.note_leader(*term, from, voters));
+
                     let support = FormatSupport { daemon: beat.incarnation, latest: beat.max_format };
                     self.network.record_status(from, beat.status, support);
                     self.last_heartbeats.insert(
@@ -334,6 +339,7 @@ impl Director {
             self.emit(DirectorEvent::Paused(silence));
         }
         self.ticked = Instant::now();
+
         for news in self.paths.tick((self.config.now)()) {
             if let PathEvent::Changed(PathChange { host, path, .. }) = news {
                 self.network.use_path(host, path);
@@ -343,12 +349,15 @@ impl Director {
                 self.emit(DirectorEvent::Path(news));
             }
         }
+
         if !self.hearing.should_fall_silent(|host| self.liveness(host)) {
             self.send_beats();
         }
+
         let verdicts = self.detector.tick((self.config.now)());
         self.check_hearing();
         self.majority_time();
+
         for verdict in verdicts {
             self.on_liveness_change(verdict);
             let dead_leader = self.control.leader() == Some(verdict.host);
@@ -357,23 +366,26 @@ impl Director {
                 self.control.with_candidacy(|candidacy, _| candidacy.leader_died(is_first));
             }
         }
+
         let leads = self.control.is_leader();
         if leads && self.hearing.should_resign(self.uptime()) {
             self.pass_lead(BTreeSet::new(), DirectorEvent::PassedLeadDeaf);
         } else if leads && let Some(event) = self.reason_not_to_lead() {
-            let is_better = |n: &HostId| match event {
+            let is_better = |host: &HostId| match event {
                 DirectorEvent::PassedLeadSlow => {
-                    !self.slow.contains(n) && self.control.peers.pace.has_proved_fast(*n)
+                    !self.slow.contains(host) && self.control.peers.pace.has_proved_fast(*host)
                 }
-                _ => self.last_heartbeats.get(n).is_some_and(|last| last.service.fault.is_none()),
+                _ => self.last_heartbeats.get(host).is_some_and(|last| last.service.fault.is_none()),
             };
-            let is_unfit = |n: &HostId| self.liveness(*n) != Liveness::Alive || !is_better(n);
+            let is_unfit = |host: &HostId| self.liveness(*host) != Liveness::Alive || !is_better(host);
             let unfit = self.control.metrics().voters.into_iter().filter(is_unfit).collect();
             self.pass_lead(unfit, event);
         }
+
         if !leads && let Some(event) = self.transfer_event.take() {
             self.emit(event);
         }
+
         if leads != self.was_leader || Instant::now() >= self.next_replan_at {
             self.was_leader = leads;
             self.dirty = true;
@@ -381,7 +393,8 @@ impl Director {
         }
     }
 
-    /// A slow database delays every change to the map, and a leader with a stuck thread may raise no alarm.
+    /// Returns the reason why this host should transfer its leadership, if any. A slow database delays every change to the
+    /// map, and a leader with a stuck thread may raise no alarm.
     fn reason_not_to_lead(&self) -> Option<DirectorEvent> {
         let fault = self.config.service.borrow().fault.filter(|fault| !fault.is_minor());
         fault
@@ -451,14 +464,15 @@ impl Director {
         let now = (self.config.now)();
         let me = self.control.host();
         let incarnation = self.config.incarnation;
-        let knows = self.config.max_format;
+        let max_format = self.config.max_format;
         self.beats += 1;
         let filler = filler(self.beats);
+
         let broken = self.network.broken();
         let lossy = self.paths.lossy();
         let map = self.map.borrow().clone();
         let group = self.control.metrics();
-        let said = HeartbeatStatus {
+        let status = HeartbeatStatus {
             broken,
             lossy,
             write_stalled: self.control.write_stall_reason().is_some(),
@@ -470,13 +484,18 @@ impl Director {
             down: map.hosts.values().filter(|host| !host.state.is_responsive()).map(|host| host.id).collect(),
             lead: group.is_leader.then(|| (group.term, self.control.logged_voter_sets())),
         };
-        self.network.record_status(me, said.clone(), FormatSupport { daemon: incarnation, latest: knows });
+
+        self.network.record_status(
+            me,
+            status.clone(),
+            FormatSupport { daemon: incarnation, latest: max_format },
+        );
         let [hearing, deaf] = [false, true].map(|deaf| {
-            let beat =
-                Beat { incarnation, deaf, status: said.clone(), filler: filler.clone(), max_format: knows };
+            let beat = Beat { incarnation, deaf, status: status.clone(), filler: filler.clone(), max_format };
             // Encoding plain numbers and bytes cannot fail.
             Bytes::from(codec::encode(&beat).unwrap_or_default())
         });
+
         for host in map.members().filter(|n| n.id != me && n.incarnation.0 > 0) {
             let beat = if self.paths.deaf_to(now, host.id) { &deaf } else { &hearing };
             self.network.send(host.id, &host.address, PeerPath::Direct, beat.clone());
@@ -513,7 +532,7 @@ impl Director {
         is_due && self.control.is_leader() && (!self.hearing.is_deaf() || self.hearing.is_isolated())
     }
 
-    /// Proposes a decision whose planning took `took`, unless it has become wrong in that time.
+    /// Proposes a decision whose planning took `took`, unless the decision has become outdated in that time.
     fn propose(&mut self, decision: Decision, took: Duration) {
         if decision.commands.is_empty() || self.hearing.is_deaf() {
             // Do not pause if a host's liveness changed while the planner was at work.
@@ -570,17 +589,20 @@ impl Director {
                 if !started.is_empty() {
                     self.emit(DirectorEvent::Started(started));
                 }
+
                 for command in &done.commands {
                     if let SingleCommand::Task(TaskCommand::End { task, error: Some(error), .. }) = command {
                         self.emit(DirectorEvent::TaskLost(*task, error.clone()));
                     }
                 }
+
                 if let Some(step) = mover {
                     self.emit(DirectorEvent::Mover(step));
                 }
                 for description in reclaimed {
                     self.emit(DirectorEvent::Reclaimed(description));
                 }
+
                 if grants > 0 || !done.down.is_empty() || !done.up.is_empty() {
                     self.emit(DirectorEvent::Directed { down: done.down, up: done.up, grants, took });
                 }

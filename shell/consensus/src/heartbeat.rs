@@ -35,7 +35,7 @@ pub struct HeartbeatStatus {
     pub write_stalled: bool,
     /// True if the sender's control plane database writes are slow.
     pub slow: bool,
-    /// The time that such a write takes. `None` until the sender has measured it.
+    /// The time that a write to the sender's control plane database takes. `None` until the sender has measured it.
     pub flush_time: Option<std::time::Duration>,
     pub service: ServiceReport,
     pub clients: ClientReport,

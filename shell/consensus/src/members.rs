@@ -76,7 +76,7 @@ impl Control {
             .collect()
     }
 
-    /// Returns the non-voters whose logs are current. Only the leader knows any.
+    /// Returns the non-voters whose logs are current. The result is empty except on the leader.
     pub fn voter_candidates(&self) -> Vec<HostId> {
         let metrics = self.raft.metrics();
         let m = metrics.borrow();
@@ -89,8 +89,8 @@ impl Control {
             .collect()
     }
 
-    /// Passes a vote on in one change, so that the number of voters never falls. Works only on the leader. Returns false
-    /// if the change has not completed.
+    /// Replaces one voter with another in one change, so that the number of voters never falls. Works only on the leader.
+    /// Returns false if the change has not completed.
     pub fn swap_voter(&self, swap: VoterSwap) -> BoxFuture<'_, bool> {
         async move {
             let voters = self
@@ -216,10 +216,11 @@ impl Control {
     }
 
     async fn add_member(&self, host: u64, address: String, votes: bool) -> Response {
-        let forgets = self.peers_with_lost_state().borrow().contains(&host_id(host));
-        if self.is_in_newest_voter_set(host) && !forgets {
+        let has_lost_state = self.peers_with_lost_state().borrow().contains(&host_id(host));
+        if self.is_in_newest_voter_set(host) && !has_lost_state {
             return self.lead_end_joint().await;
         }
+
         // Probe the host with a harmless request before adding it. The response reveals whether it belongs to
         // another Raft group or has lost its Raft state.
         let asked =
@@ -235,15 +236,17 @@ impl Control {
             Ok(_) => self.peers.group.clear_lost_state(host_id(host)),
             // Give up for now. The host reported the loss of its Raft state, and cannot be readmitted while
             // it is unreachable.
-            Err(_) if forgets => return Response::Unknown,
+            Err(_) if has_lost_state => return Response::Unknown,
             Err(_) => {}
         }
+
         if self.is_in_newest_voter_set(host) {
             return self.lead_end_joint().await;
         }
         if let Err(e) = self.raft.add_learner(host, BasicNode::new(address), true).await {
             return member_answer(Err(e));
         }
+
         if !votes || self.metrics().voters.len() >= MAX_VOTERS {
             return self.lead_end_joint().await;
         }
@@ -379,6 +382,7 @@ mod tests {
         let ask = |from, request| control.answer(HostId(from), GroupGeneration::default(), request);
         let candidate = |term, host| VoteRequest { vote: Vote::new(term, host), last_log_id: None };
         let readmit = |nonce, vote| Request::Readmit { nonce, vote };
+
         let forgot = Fault::Forgot { nonce: 9 };
         for (from, request, fault) in [
             (1, Request::ReadIndex, forgot),
@@ -389,17 +393,20 @@ mod tests {
             (1, readmit(9, Vote::new(7, 1)), forgot),
             (3, readmit(9, Vote::new_committed(7, 1)), Fault::Impostor),
         ] {
-            let said = format!("{request:?}");
+            let description = format!("{request:?}");
             let answer = ask(from, request).await;
-            assert!(matches!(answer, Response::Fault(f) if f == fault), "{said}: {answer:?}");
-            assert!(control.has_lost_state(), "{said}");
+            assert!(matches!(answer, Response::Fault(f) if f == fault), "{description}: {answer:?}");
+            assert!(control.has_lost_state(), "{description}");
         }
+
         let answer = ask(1, readmit(9, Vote::new_committed(7, 1))).await;
         assert!(matches!(answer, Response::MemberChanged) && !control.has_lost_state(), "{answer:?}");
+
         // The host may have voted in this term before it lost its state, so it must reject every candidate
         // except the leader.
         let answer = ask(3, Request::Vote(candidate(7, 3))).await;
         assert!(matches!(&answer, Response::Vote(v) if !v.vote_granted), "{answer:?}");
+
         control.stop().await;
         drop(control);
         // Check that the vote was persisted.

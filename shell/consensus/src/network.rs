@@ -115,19 +115,23 @@ impl Peers {
             let fault = TransportFault::NotSent { why: "it was expelled".into() };
             return Err(TransportError { host: to, fault }.into());
         }
+
         let bytes = codec::encode_message(self.group.generation(), request)?;
         if bytes.len() > MAX_MESSAGE_BYTES {
             return Err(CallError::TooLong(bytes.len()));
         }
+
         let answer = self.transport.call(to, address, bytes.into());
         let answer = tokio::time::timeout(timeout, answer).await.map_err(|_| CallError::TimedOut(timeout))?;
         if matches!(answer, Err(TransportError { fault: TransportFault::Removed, .. })) {
             self.group.record_fault(to, Fault::Removed);
         }
+
         let answer = answer?;
         if answer.len() > MAX_MESSAGE_BYTES {
             return Err(CallError::TooLong(answer.len()));
         }
+
         let response = codec::decode(&answer)?;
         if let Response::Fault(fault) = response {
             self.group.record_fault(to, fault);

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 /// Number of flushes for which a request to a peer may wait: one in progress, a vote, and its own entries.
 const FLUSHES_PER_REQUEST: u32 = 3;
-/// Number of flushes for which a proposal may wait. It takes two itself, behind those of other proposals.
+/// Number of flushes for which a proposal may wait. A proposal needs two flushes, and also waits for the flushes of other
+/// proposals.
 const FLUSHES_PER_PROPOSAL: u32 = 10;
 
 /// The flush times of this host and of the peers that it hears. Clones share the same state.
@@ -36,7 +37,8 @@ impl Pace {
         self.peers.lock().get(&host).is_some_and(|flush| *flush < SLOW_WRITE)
     }
 
-    /// Returns the time that disks may add to a request to this peer. An unknown disk is taken to be like this host's.
+    /// Returns the time that disks may add to a request to this peer. A disk of unknown speed counts as equal to this
+    /// host's disk.
     pub(crate) fn request_delay(&self, host: HostId) -> Duration {
         FLUSHES_PER_REQUEST
             * self.own.flush_time().max(self.peers.lock().get(&host).copied().unwrap_or_default())

@@ -47,7 +47,7 @@ impl Control {
         }
     }
 
-    /// Reads or changes the candidacy, and passes its verdict on to openraft.
+    /// Reads or changes the candidacy, and then enables or disables openraft's elections accordingly.
     pub(crate) fn with_candidacy<T>(&self, change: impl FnOnce(&mut Candidacy, Time) -> T) -> T {
         let mut candidacy = self.pre_votes.candidacy.lock();
         let now = Time(self.pre_votes.started.elapsed().as_nanos() as u64);
@@ -59,7 +59,7 @@ impl Control {
         result
     }
 
-    /// Records the request if it is a current leader's.
+    /// Records that a leader was heard, if the request comes from a current leader.
     pub(crate) fn note_leader(&self, request: &Request) {
         // A deposed leader may not have learnt of the new term, and must not hold up the next election.
         let term = self.raft.metrics().borrow().current_term;
@@ -116,11 +116,13 @@ impl Control {
         if !others.remove(&self.host()) {
             return false;
         }
+
         let ask = |host| async move {
             let address = self.peers.address(host, &self.listed_address(host));
             (host, self.peers.call(host, address, &Request::PreVote, self.timings().election_min).await)
         };
         let mut answers: FuturesUnordered<_> = others.into_iter().map(ask).collect();
+
         let mut agreeing = BTreeSet::from([self.host()]);
         while !is_majority(&agreeing, &sets) {
             match answers.next().await {

@@ -89,8 +89,8 @@ pub struct RecoveryTicket {
 }
 
 impl RecoveryTicket {
-    /// Returns the text that the operator copies. It ends with a checksum, because a host that follows a mistyped or
-    /// foreign ticket discards its log, and tells the intact hosts that theirs is obsolete.
+    /// Returns the text that the operator copies. It ends with a checksum, because following a mistyped or foreign ticket
+    /// is harmful: the host discards its log, and tells the intact hosts that their logs are obsolete.
     pub fn text(&self, cluster: ClusterId) -> String {
         let fields = format!("{}-{}-{:016x}", self.host, self.position, self.generation.0);
         let checksum = holdfast_checksum::crc32c(format!("{cluster} {fields}").as_bytes());

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep};
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// Polling interval while the database is stalled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum number of encoded maps that a leader holds for stalled hosts, and the time for which it holds an unread one.
+/// Maximum number of encoded maps that a leader holds for stalled hosts, and the time for which it holds an unread map.
 const MAX_OFFERS: usize = 3;
 const OFFER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -75,7 +75,8 @@ impl Following {
         }))
     }
 
-    /// Encodes a map and holds it until nobody reads it. A stalled host that has the newest offer displaces the oldest.
+    /// Sends the first chunk of an encoded map that is newer than version `than`. If no offer is new enough, encodes `map`
+    /// and offers it until nobody reads it. At the limit, the new offer displaces the oldest.
     async fn offer(self: Arc<Self>, map: Arc<ClusterMap>, than: u64, first: oneshot::Sender<Response>) {
         let turn = self.encoding.lock().await;
         let newest = self.offers().keys().next_back().copied();
@@ -135,8 +136,8 @@ impl Control {
         }
     }
 
-    /// Returns the host to contact as the leader. While its database is stalled, Raft learns of no new
-    /// leader. This host then asks the one that heartbeats name, and by `turn` each other voter.
+    /// Returns the host to contact as the leader. While this host's database is stalled, Raft learns of no new leader.
+    /// This host then tries the leader that heartbeats name, and each other voter as selected by `turn`.
     pub(crate) fn presumed_leader(&self, turn: usize) -> Option<HostId> {
         if !self.is_stalled() {
             return self.leader();
@@ -156,7 +157,7 @@ impl Control {
         if map.version <= than {
             return Response::Map(None);
         }
-        // The task outlives a request that times out, so that the next one finds the encoded map.
+        // The task outlives a request that times out, so that the next request finds the encoded map.
         let (first, answer) = oneshot::channel();
         tokio::spawn(self.following.clone().offer(map, than, first));
         answer.await.unwrap_or(Response::Unknown)

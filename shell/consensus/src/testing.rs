@@ -48,6 +48,7 @@ pub fn samples(command: Command, map: &ClusterMap) -> [(Received, Vec<u8>); 4] {
         entries: entries.map(|payload| Entry { log_id: LogId::default(), payload }).into(),
         leader_commit: None,
     });
+
     let beat = Beat {
         incarnation: ProcessIncarnation(1),
         deaf: false,
@@ -55,6 +56,7 @@ pub fn samples(command: Command, map: &ClusterMap) -> [(Received, Vec<u8>); 4] {
         filler: "filler".into(),
         max_format: Format::KNOWN,
     };
+
     let samples = [
         (Received::Request, encode_message(GroupGeneration(1), &append)),
         (Received::Response, encode(&Response::Proposed(Err(CommandError::NoSuchToken)))),
@@ -74,7 +76,7 @@ pub fn describe(kind: Received, bytes: &[u8]) -> Option<String> {
     })
 }
 
-/// Returns each message whose layout openraft defines. The fields have different values, so that a swap shows.
+/// Returns each message whose layout openraft defines. All fields have different values, to reveal swapped fields.
 pub fn raft_samples() -> Vec<(Received, Vec<u8>)> {
     let vote = Vote::new_committed(7, 2);
     let at = |index| LogId::new(CommittedLeaderId::new(6, 3), index);
@@ -84,6 +86,7 @@ pub fn raft_samples() -> Vec<(Received, Vec<u8>)> {
         last_membership: StoredMembership::new(Some(at(9)), members),
         snapshot_id: "10-8".into(),
     };
+
     let requests = [
         Request::Append(AppendEntriesRequest {
             vote,
@@ -94,6 +97,7 @@ pub fn raft_samples() -> Vec<(Received, Vec<u8>)> {
         Request::Vote(VoteRequest { vote, last_log_id: Some(at(14)) }),
         Request::Snapshot(InstallSnapshotRequest { vote, meta, offset: 15, data: vec![16], done: false }),
     ];
+
     let responses = [
         Response::Append(AppendEntriesResponse::Success),
         Response::Append(AppendEntriesResponse::PartialSuccess(Some(at(17)))),
@@ -103,6 +107,7 @@ pub fn raft_samples() -> Vec<(Received, Vec<u8>)> {
         Response::Snapshot(InstallSnapshotResponse { vote }),
         Response::SnapshotMismatch(SnapshotMismatch { expect: ("a", 19).into(), got: ("b", 20).into() }),
     ];
+
     let requests = requests.iter().map(|it| (Received::Request, encode_message(GroupGeneration(5), it)));
     let all = requests.chain(responses.iter().map(|it| (Received::Response, encode(it))));
     all.map(|(kind, encoded)| (kind, encoded.expect("a sample can be encoded"))).collect()

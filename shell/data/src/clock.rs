@@ -24,7 +24,7 @@ impl Timer {
         Self { sleep: Box::pin(tokio::time::sleep_until(Instant::now())), deadline: Time(0) }
     }
 
-    /// Waits until `deadline`, or until that of a former call if it is earlier. `None` waits for ever.
+    /// Waits until `deadline`, or until the deadline of a previous call if that is earlier. `None` waits for ever.
     pub(crate) async fn until(&mut self, deadline: Option<Time>) {
         let Some(deadline) = deadline else { return std::future::pending().await };
         if self.sleep.is_elapsed() || deadline < self.deadline {

@@ -1,4 +1,4 @@
-//! The control plane's view of the data threads, as if they were one.
+//! The control plane's handle to the data threads. It presents them as a single engine.
 
 use crate::mail::{Mail, Mailboxes};
 use holdfast_cluster::ClusterMap;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Interval at which a query looks whether its shard hangs.
+/// Interval at which a query checks whether its shard hangs.
 const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// See [`Dispatcher::latest`].
@@ -61,7 +61,7 @@ impl DataHandle {
         let mut dispatcher = self.0.dispatcher.lock();
         let is_map = matches!(input, Input::Map(_));
         let inputs = dispatcher.dispatch(input);
-        // All shards can see the map before the first acts on it.
+        // Publish the map to all shards before the first shard acts on it.
         if is_map {
             self.0.latest_map.send_replace(dispatcher.latest());
         }
@@ -86,8 +86,8 @@ impl DataHandle {
         self.0.mailboxes.post(shard, Mail::ServeVm { process, listener, closed });
     }
 
-    /// Returns true if every data thread has worked since the last call. Call it regularly, because it also takes the
-    /// peers' connections from a thread that hangs.
+    /// Returns true if every data thread has worked since the last call. Call it regularly, because it also closes the
+    /// peers' connections to a thread that hangs.
     pub fn probe(&self) -> bool {
         self.0.mailboxes.probe()
     }
@@ -110,7 +110,7 @@ impl DataHandle {
         Some(merged)
     }
 
-    /// Reads the engines that do not hang. Returns `None` if all do.
+    /// Reads the engines that do not hang. Returns `None` if all engines hang.
     async fn query_working<T: Send + 'static>(
         &self,
         read: fn(&Engine) -> T,

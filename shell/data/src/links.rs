@@ -28,8 +28,8 @@ use tokio::task::JoinHandle;
 /// Initial delay after a failed connection attempt. The delay doubles up to [`MAX_RETRY_DELAY`].
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(20);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Time that a restarted host needs for the handshakes of one link. Further shards delay their retries by it, so that
-/// they do not crowd each other out.
+/// Time that a restarted host needs for the handshakes of one link. Further shards delay their retries by multiples of
+/// this time, so that the shards' handshakes do not compete.
 const HANDSHAKE_TIME: Duration = Duration::from_millis(2);
 /// Maximum bytes queued on a connection before the link counts as lost. Each owner already limits its
 /// in-flight data per copy. This limit covers a peer that reads nothing at all, such as a stopped process.
@@ -58,7 +58,7 @@ type LaneSlot = Rc<RefCell<Option<Connection>>>;
 struct Connection {
     writer: FrameWriter<WriteHalf<HostStream>>,
     reader: ReadHalf<HostStream>,
-    /// True if a frame was lost. No later one may be sent then.
+    /// True if a frame was lost. No later frame may be sent on this connection.
     has_failed: bool,
     /// The waker of the link's task.
     task: Waker,
@@ -92,6 +92,7 @@ impl Links {
             }
             keep
         });
+
         let (ShardId(shard), shards) = self.shard;
         let extra_delay = MAX_RETRY_DELAY.min(HANDSHAKE_TIME * u32::from(shard) * peers.len() as u32);
         for (host, address) in peers {
@@ -148,7 +149,8 @@ impl Connection {
         !self.has_failed
     }
 
-    /// Sends what the main loop has left. Returns true if the connection has ended. The peer never sends on it.
+    /// Sends the frames that the main loop has left in the queue. Returns true if the connection has ended. The peer never
+    /// sends on this connection.
     fn drive(&mut self, cx: &mut Context<'_>) -> bool {
         self.task.clone_from(cx.waker());
         self.send_queued(cx);
@@ -198,7 +200,7 @@ impl Dial {
         Ok([self.greet(data).await?, self.greet(bulk).await?])
     }
 
-    /// The greeting also tells the peer that all further replies use this connection.
+    /// Sends the greeting, which also tells the peer that all further replies use this connection.
     async fn greet(&self, dialled: Dialled) -> std::io::Result<(Connection, Route)> {
         let (reader, mut writer) = dialled.stream.into_split();
         writer.write_all(&self.greeting).await?;

@@ -1,7 +1,8 @@
 //! The queues through which other threads reach a shard. Posting never waits.
 //!
-//! Messages and logins can fill a queue. While one is full, all shards stop reading from peers. A shard that hangs
-//! must not stop the others, so it loses further ones instead, and its peers' connections are closed.
+//! Messages and logins can fill a queue. While any queue is full, all shards stop reading from peers. A shard that hangs
+//! must not stop the other shards. Further messages and logins for it are therefore dropped, and its peers' connections
+//! are closed.
 
 use crate::receivers::Incoming;
 use crate::sessions::ReleasedSocket;
@@ -60,7 +61,7 @@ pub(crate) enum Mail {
         answer: mpsc::UnboundedSender<Option<bool>>,
     },
     Query(Query),
-    /// Writes back all committed data, and answers then.
+    /// Writes back all committed data, and then answers.
     Checkpoint(mpsc::UnboundedSender<()>),
     Stop,
 }
@@ -158,7 +159,7 @@ impl Mailboxes {
         sockets.push(Arc::downgrade(socket));
     }
 
-    /// Returns true if all shards have answered the last probe, and begins the next.
+    /// Returns true if all shards have answered the last probe, and begins the next probe.
     pub(crate) fn probe(&self) -> bool {
         let mut answered = 0;
         for shard in self.shards() {

@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Maximum number of connections of one VM process, so that a compromised QEMU cannot use up the host's. QEMU needs
-/// one for each disk and CD-ROM, and a second while a disk grows.
+/// Maximum number of connections of one VM process, so that a compromised QEMU cannot use up the host's connections. QEMU
+/// needs one connection for each disk and CD-ROM, and a second while a disk grows.
 const MAX_VM_CONNECTIONS: usize = 64;
 
 pub(crate) struct Quota {
@@ -34,7 +34,7 @@ impl Quota {
         Arc::new(Self { max_connections, counts: Mutex::default() })
     }
 
-    /// Returns `None` if there are too many connections, in all or of this client.
+    /// Returns a permit for a new connection, or `None` if there are too many connections in total or from this client.
     pub(crate) fn admit(self: &Arc<Self>, client: ClientKind) -> Option<Permit> {
         let share = match client {
             ClientKind::Vm(_) => MAX_VM_CONNECTIONS,

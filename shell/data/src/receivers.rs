@@ -1,5 +1,5 @@
-//! The connections on which peers send. Any shard accepts one, and gives it to the shard whose turn it is, so that
-//! all share the decryption. That shard's engine forwards the messages.
+//! The connections on which peers send. Any shard may accept a connection. The connections are then spread over the
+//! shards, so that all shards share the decryption. The reading shard's engine forwards the messages.
 
 use crate::inbox::Inbox;
 use crate::mail::{Mail, Mailboxes};
@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
-/// Bytes that a connection receives between two looks at the other shards.
+/// Bytes that a connection receives between two checks for hung or congested shards.
 const BYTES_PER_LOOK: usize = 256 << 10;
-/// Interval between looks at a shard's full queue.
+/// Interval between checks of whether a shard's queue is still full.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(1);
 
 /// An accepted connection.
@@ -73,7 +73,8 @@ impl Receivers {
             self.inbox.put(Input::Frame { from, header: frame.header, payload: frame.payload });
             if bytes >= BYTES_PER_LOOK {
                 bytes = 0;
-                // A shard that has hung gets its share back when the peer dials again.
+                // End the connection if another shard should read it, for example one that no longer hangs. The peer then
+                // dials again.
                 if self.mailboxes.working_shard(preferred) != self.shard {
                     break;
                 }
@@ -86,7 +87,8 @@ impl Receivers {
     }
 }
 
-/// Reads which of how many shards has dialled, and posts the connection to its reader.
+/// Reads the greeting, which has the dialling shard and the peer's number of shards. Then posts the connection to the
+/// shard that should read it.
 async fn assign(accepted: Accepted, mailboxes: Mailboxes) -> io::Result<()> {
     let Accepted { host, purpose, number, mut stream, .. } = accepted;
     let lane = match purpose {

@@ -1,4 +1,4 @@
-//! Tells an initiator that it is not admitted. Its bytes never reach the engine, and it takes no session's place.
+//! Tells an initiator that it is not admitted. Its bytes never reach the engine, and it does not count as a session.
 //!
 //! Source: the NBD protocol document ("Fixed newstyle negotiation"), and RFC 7143, section 11.13.
 

@@ -215,38 +215,44 @@ impl InitiatorSockets {
     /// Writes the data queued during the burst, and pauses or resumes reading as each session requires.
     pub fn end_of_burst(&mut self, wants_input: impl Fn(ConnectionId) -> bool) {
         for id in self.shared.dirty.borrow_mut().drain(..) {
-            let open = self.shared.connections.borrow().get(&id).cloned();
-            let Some(open) = open else { continue };
-            if open.writer.borrow().is_some() {
+            let connection = self.shared.connections.borrow().get(&id).cloned();
+            let Some(connection) = connection else { continue };
+            if connection.writer.borrow().is_some() {
                 continue;
             }
-            let written = open.write_some();
-            self.shared.notify_if_drained(id, &open);
+
+            let written = connection.write_some();
+            self.shared.notify_if_drained(id, &connection);
             match written {
-                Ok(true) if open.closing.get() => self.shared.forget(id),
+                Ok(true) if connection.closing.get() => self.shared.forget(id),
                 Ok(true) => {}
                 Ok(false) => {
-                    let writer = tokio::task::spawn_local(write_rest(id, open.clone(), self.shared.clone()));
-                    open.writer.replace(Some(writer));
+                    let writer =
+                        tokio::task::spawn_local(write_rest(id, connection.clone(), self.shared.clone()));
+                    connection.writer.replace(Some(writer));
                 }
                 Err(_) => self.shared.lost(id),
             }
         }
+
+        // Resume the paused sessions that may be read again.
         let connections = self.shared.connections.borrow();
         self.paused.retain(|id| {
-            let Some(open) = connections.get(id) else { return false };
-            let go_on = wants_input(*id) && open.queued_bytes.get() <= MAX_SESSION_OUTPUT_BYTES;
-            if go_on {
-                open.paused.set(false);
-                open.resume.notify_one();
+            let Some(connection) = connections.get(id) else { return false };
+            let may_read = wants_input(*id) && connection.queued_bytes.get() <= MAX_SESSION_OUTPUT_BYTES;
+            if may_read {
+                connection.paused.set(false);
+                connection.resume.notify_one();
             }
-            !go_on
+            !may_read
         });
+
+        // Pause the sessions that were read in this burst and may not be read further.
         for id in self.shared.fed.borrow_mut().drain(..) {
-            let Some(open) = connections.get(&id) else { continue };
-            let go_on = wants_input(id) && open.queued_bytes.get() <= MAX_SESSION_OUTPUT_BYTES;
-            if !open.paused.get() && !go_on {
-                open.paused.set(true);
+            let Some(connection) = connections.get(&id) else { continue };
+            let may_read = wants_input(id) && connection.queued_bytes.get() <= MAX_SESSION_OUTPUT_BYTES;
+            if !connection.paused.get() && !may_read {
+                connection.paused.set(true);
                 self.paused.push(id);
             }
         }
@@ -308,11 +314,13 @@ impl Connection {
                 *slice = IoSlice::new(bytes);
                 count += 1;
             }
+
             let mut written = match self.stream.try_write_vectored(&slices[..count]) {
                 Ok(written) => written,
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(false),
                 Err(e) => return Err(e),
             };
+
             self.queued_bytes.set(self.queued_bytes.get() - written);
             self.written.set(self.written.get() + written as u64);
             while let Some(front) = queue.front_mut() {
@@ -383,6 +391,7 @@ async fn accept(
                 continue;
             }
         };
+
         let Ok((from, portal)) = stream.addresses() else { continue };
         let stream = match stream {
             Stream::Tcp(stream) => match shared.local_users.check(&stream) {
@@ -395,6 +404,7 @@ async fn accept(
             },
             unix @ Stream::Unix(_) => unix,
         };
+
         let Some(permit) = shared.quota.admit(client) else {
             shared.refusals.count(RefusalReason::TooMany, from);
             continue;
@@ -405,6 +415,7 @@ async fn accept(
         if this_host_only && !portal.ip().is_loopback() {
             continue;
         }
+
         let mut entropy = [0; 32];
         holdfast_net::pin::random(&mut entropy);
         let opening = ConnectionInfo { kind, client, portal: portal.to_string(), entropy };
@@ -415,8 +426,8 @@ async fn accept(
 
 async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
     let mut buffer = BytesMut::with_capacity(MIN_READ_BYTES);
-    let mut heard = 0;
-    let mut filled = 0;
+    let mut received_bytes = 0;
+    let mut full_buffers = 0;
     loop {
         if open.stream.readable().await.is_err() {
             break;
@@ -424,30 +435,34 @@ async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
         while open.paused.get() {
             open.resume.notified().await;
         }
+
         if buffer.capacity() < MIN_READ_BYTES {
             // Allocate a full-size buffer only after the client has sent a significant amount of data.
-            buffer.reserve(if heard < MIN_READ_BYTES { MIN_READ_BYTES } else { READ_BYTES });
+            buffer.reserve(if received_bytes < MIN_READ_BYTES { MIN_READ_BYTES } else { READ_BYTES });
         }
+
         match open.stream.try_read_buf(&mut buffer) {
             Ok(0) => break,
             Ok(count) => {
-                heard = heard.saturating_add(count);
+                received_bytes = received_bytes.saturating_add(count);
                 shared.fed.borrow_mut().push(id);
                 shared.inbox.put(Input::SessionBytes { connection: id, bytes: buffer.split().freeze() });
             }
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => continue,
             Err(_) => break,
         }
+
         // The task waits after a few buffers at the latest, so that the main loop can pause this connection.
-        filled += 1;
+        full_buffers += 1;
         if buffer.capacity() > 0 {
-            filled = 0;
+            full_buffers = 0;
             open.stream.mark_drained();
-        } else if filled == BUFFERS_PER_BURST {
-            filled = 0;
+        } else if full_buffers == BUFFERS_PER_BURST {
+            full_buffers = 0;
             tokio::task::yield_now().await;
         }
     }
+
     open.reader.take();
     shared.lost(id);
 }

@@ -24,7 +24,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// The parts from which all shards start. Each accepts on every listening socket, so that none depends on another for that.
+/// The parts from which all shards start. Each shard accepts on every listening socket, so that no shard depends on
+/// another for new connections.
 pub(crate) struct Setup {
     pub(crate) options: DataOptions,
     pub(crate) peer_socket: std::net::TcpListener,
@@ -49,6 +50,7 @@ pub(crate) async fn start(
             Ok(runtime) => runtime,
             Err(error) => return drop(started.send(Err(error.into()))),
         };
+
         let reports = setup.reports.clone();
         // The loop is a task, because the runtime makes a system call before each poll of its main future.
         let main = runtime.spawn_local(async move {
@@ -60,10 +62,12 @@ pub(crate) async fn start(
                 Err(error) => drop(started.send(Err(error))),
             }
         });
+
         // A panic of the task has been printed already.
         let _ = runtime.block_on(main);
         let _ = reports.send(Report::Ended(id));
     })?;
+
     wait_started.await?
 }
 
@@ -103,6 +107,7 @@ impl Shard {
         let links = Links::new(options.identity.clone(), (id, options.engine.shards), inbox.clone());
         let listening = InitiatorSockets::start(options, quota.clone(), inbox.clone())?;
         let engine = Engine::new(options.engine.clone(), id);
+
         Ok(Self {
             id,
             next_timer: engine.next_timer(),
@@ -141,14 +146,17 @@ impl Shard {
                     inputs.push(Input::DiskDone { disk: *disk, done });
                 }
             }
+
             for (_, answer) in self.detaching.extract_if(.., |(slot, _)| self.disks.is_free(*slot)) {
                 let _ = answer.send(());
             }
+
             // Mail that arrives meanwhile belongs to the next burst.
             for _ in 0..self.mail.len() {
                 let Ok(mail) = self.mail.try_recv() else { break };
                 self.open_mail(mail, &mut inputs);
             }
+
             // The latest map precedes the initiators' bytes. See `Dispatcher::latest`.
             if self.latest_map.has_changed().unwrap_or(false)
                 && let Some(first) =
@@ -157,14 +165,17 @@ impl Shard {
                 let (layout, map) = self.latest_map.borrow_and_update().clone();
                 inputs.insert(first, Input::Layout { layout, map });
             }
+
             let now = boot_time();
             if self.next_timer.is_some_and(|at| at <= now) {
                 inputs.push(Input::Timer);
             }
+
             if !self.inbox.take_woken() && inputs.is_empty() {
                 self.wait(now).await;
                 continue;
             }
+
             for input in inputs.drain(..) {
                 self.engine.handle(now, input, &mut outputs);
             }
@@ -174,11 +185,13 @@ impl Shard {
             for output in outputs.drain(..) {
                 self.execute(output);
             }
+
             self.outbox.flush();
             // Frames go out before local disk I/O starts, because replication takes longer.
             self.links.flush();
             self.disks.kick();
             self.listening.end_of_burst(|connection| self.engine.wants_input(connection));
+
             self.queries.drain(..).for_each(|query| query(&self.engine));
             if !self.checkpoints.is_empty() && self.engine.is_checkpointed() {
                 for answer in self.checkpoints.drain(..) {
@@ -301,7 +314,7 @@ impl Shard {
                 self.is_stopped = true;
                 self.inbox.wake();
             }
-            // The loop looks at the waiters only after an input.
+            // The loop checks the pending checkpoints only after an input.
             Mail::Checkpoint(answer) => {
                 inputs.push(Input::Checkpoint);
                 self.checkpoints.push(answer);
@@ -364,6 +377,7 @@ impl Shard {
             Output::Rewritten { number, result } => Report::Rewritten { number, result },
             Output::Event(event) => Report::Event(event),
         };
+
         // If the control thread has exited, the process is exiting too; ignore the error.
         let _ = self.reports.send(report);
     }

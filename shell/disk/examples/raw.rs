@@ -66,6 +66,7 @@ async fn measure(
 ) -> Result<Figure, DiskError> {
     let mut disks = Disks::new(backend)?;
     let (slot, size) = disks.open(path)?;
+
     let data = Bytes::from(vec![0x5a; BLOCK as usize]);
     let mut blocks = Blocks(0x9e37_79b9_7f4a_7c15);
     let mut order = |token: u64| {
@@ -76,11 +77,13 @@ async fn measure(
         };
         DiskOrder { token: DiskToken(token), kind }
     };
+
     let start = Instant::now();
     let mut sent: BTreeMap<u64, Instant> = BTreeMap::new();
     let mut latencies = Vec::new();
     let mut done: Vec<(DiskSlot, _)> = Vec::new();
     let mut token = 0;
+
     loop {
         while (sent.len() as u64) < depth && start.elapsed() < time {
             token += 1;
@@ -88,9 +91,11 @@ async fn measure(
             disks.submit(slot, order(token));
         }
         disks.kick();
+
         if sent.is_empty() {
             return Ok(figure(latencies, start.elapsed()));
         }
+
         disks.wait().await;
         disks.poll(&mut done);
         for (_, done) in done.drain(..) {
@@ -105,16 +110,19 @@ async fn measure(
 fn measure_linked(path: &Path, depth: u64, time: Duration) -> Result<Figure, Box<dyn Error>> {
     let file = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path)?;
     let mut ring = IoUring::new(256)?;
+
     let layout = Layout::from_size_align(BLOCK as usize, BLOCK as usize)?;
     // SAFETY: the layout has a positive size; the memory is freed below, after the last completion.
     let memory = unsafe { alloc_zeroed(layout) };
     assert!(!memory.is_null(), "a block of memory is there");
+
     let fd = types::Fd(file.as_raw_fd());
     let mut blocks = Blocks(0x9e37_79b9_7f4a_7c15);
     let start = Instant::now();
     let mut sent: BTreeMap<u64, Instant> = BTreeMap::new();
     let mut latencies = Vec::new();
     let mut token = 0;
+
     loop {
         while (sent.len() as u64) < depth && start.elapsed() < time {
             token += 1;
@@ -126,15 +134,18 @@ fn measure_linked(path: &Path, depth: u64, time: Duration) -> Result<Figure, Box
             // SAFETY: the memory outlives every request, and the kernel only reads it.
             unsafe { ring.submission().push_multiple(&pair)? };
         }
+
         if sent.is_empty() {
             break;
         }
+
         ring.submit_and_wait(1)?;
         for done in ring.completion() {
             assert!(done.result() >= 0, "the disk answers {}", done.result());
             latencies.extend(sent.remove(&done.user_data()).map(|at| at.elapsed()));
         }
     }
+
     // SAFETY: allocated above with this layout, and no request is in flight.
     unsafe { dealloc(memory, layout) };
     Ok(figure(latencies, start.elapsed()))

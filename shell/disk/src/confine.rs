@@ -41,7 +41,9 @@ pub fn limit_memory(command: &mut Command, bytes: u64) {
 pub fn limit_files(command: &mut Command, readable: &[PathBuf]) -> io::Result<bool> {
     // SAFETY: This form of the call reads no memory.
     let version = unsafe { libc::syscall(libc::SYS_landlock_create_ruleset, 0_usize, 0_usize, ASK_VERSION) };
-    let file_rights = match version {
+
+    // Later versions of Landlock know more rights on files. Each right is one bit.
+    let file_right_count = match version {
         ..=0 => return Ok(false),
         1 => 13,
         2 => 14,
@@ -49,14 +51,16 @@ pub fn limit_files(command: &mut Command, readable: &[PathBuf]) -> io::Result<bo
         5..=8 => 16,
         _ => 17,
     };
+
     let since = |first, rights| if version >= first { rights } else { 0 };
     let denied =
-        [(1 << file_rights) - 1, since(4, BIND_AND_CONNECT_TCP), since(6, ABSTRACT_SOCKETS_AND_SIGNALS)];
+        [(1 << file_right_count) - 1, since(4, BIND_AND_CONNECT_TCP), since(6, ABSTRACT_SOCKETS_AND_SIGNALS)];
     // SAFETY: The kernel reads `denied` within its size, and returns a new descriptor.
     let rules = unsafe {
         let made = libc::syscall(libc::SYS_landlock_create_ruleset, denied.as_ptr(), size_of_val(&denied), 0);
         OwnedFd::from_raw_fd(check(made)? as i32)
     };
+
     for file in
         readable.iter().flat_map(|path| File::options().read(true).custom_flags(libc::O_PATH).open(path))
     {
@@ -72,6 +76,7 @@ pub fn limit_files(command: &mut Command, readable: &[PathBuf]) -> io::Result<bo
             )
         })?;
     }
+
     // SAFETY: The closure only makes system calls without pointers, and owns the descriptor.
     unsafe {
         command.pre_exec(move || {

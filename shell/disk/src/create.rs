@@ -35,6 +35,7 @@ pub fn create_file(path: &Path, size: u64, progress: &mut dyn FnMut(u64)) -> Res
     if path.exists() {
         return Err(DiskError::new(path, DiskErrorKind::Exists));
     }
+
     let folder = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
@@ -43,21 +44,23 @@ pub fn create_file(path: &Path, size: u64, progress: &mut dyn FnMut(u64)) -> Res
     if size > free {
         return Err(DiskError::new(path, DiskErrorKind::NoSpace { need: size, free }));
     }
+
     let file = OpenOptions::new()
         .read(true)
         .write(true)
         .create_new(true)
         .open(path)
         .map_err(|e| DiskError::os(path, "create it", e))?;
+
     let made = reserve(&file, size, progress)
         .and_then(|()| file.sync_all())
         .and_then(|()| File::open(folder)?.sync_all());
-    made.map_err(|e| {
+    made.map_err(|error| {
         // Remove the partial file. If that fails too, still report the original error.
         let _ = std::fs::remove_file(path);
-        match e.raw_os_error() {
+        match error.raw_os_error() {
             Some(libc::ENOSPC) => DiskError::new(path, DiskErrorKind::NoSpace { need: size, free }),
-            _ => DiskError::os(path, "reserve its space", e),
+            _ => DiskError::os(path, "reserve its space", error),
         }
     })
 }
@@ -123,7 +126,7 @@ fn free_bytes(folder: &Path) -> io::Result<u64> {
 pub fn prewrite(path: &Path, ranges: &[Range<u64>], progress: &mut dyn FnMut(u64)) -> Result<(), DiskError> {
     let disk = OpenDisk::open(path)?;
     for range in ranges {
-        let aligned = [range.start, range.end].iter().all(|at| at.is_multiple_of(BLOCK_BYTES as u64));
+        let aligned = [range.start, range.end].iter().all(|offset| offset.is_multiple_of(BLOCK_BYTES as u64));
         if !aligned || range.end > disk.size() {
             return Err(DiskError::new(
                 path,
@@ -131,10 +134,12 @@ pub fn prewrite(path: &Path, ranges: &[Range<u64>], progress: &mut dyn FnMut(u64
             ));
         }
     }
+
     let meta = disk.file().metadata().map_err(|e| DiskError::os(path, "read its metadata", e))?;
     if meta.file_type().is_block_device() {
         return Ok(());
     }
+
     let folder = path.parent().unwrap_or(Path::new("/"));
     let free = free_bytes(folder).map_err(|e| DiskError::os(folder, "query its free space", e))?;
     let need = ranges
@@ -145,20 +150,22 @@ pub fn prewrite(path: &Path, ranges: &[Range<u64>], progress: &mut dyn FnMut(u64
     if need > free {
         return Err(DiskError::new(path, DiskErrorKind::NoSpace { need, free }));
     }
+
     let mut zeros = BufferPool::default().take(WRITE_STEP as usize);
     zeros.as_mut_slice().fill(0);
     let mut done = 0;
     for range in ranges {
-        let mut at = range.start;
-        while at < range.end {
-            let len = WRITE_STEP.min(range.end - at);
+        let mut offset = range.start;
+        while offset < range.end {
+            let len = WRITE_STEP.min(range.end - offset);
             disk.file()
-                .write_all_at(&zeros.as_ref()[..len as usize], at)
+                .write_all_at(&zeros.as_ref()[..len as usize], offset)
                 .map_err(|e| DiskError::os(path, "write zeros to it", e))?;
-            at += len;
+            offset += len;
             done += len;
             progress(done);
         }
     }
+
     disk.file().sync_all().map_err(|e| DiskError::os(path, "flush it", e))
 }

@@ -1,4 +1,4 @@
-//! The block devices of this host, and a look at their content that does not take them from other programs.
+//! Lists the block devices of this host, and reads their content without locking out other programs.
 
 use crate::error::{DiskError, DiskErrorKind};
 use crate::open::{is_device, read_at};
@@ -28,7 +28,7 @@ pub fn block_devices(min_bytes: u64) -> Vec<PathBuf> {
     fs::read_dir("/sys/class/block").into_iter().flatten().flatten().filter_map(path_of).collect()
 }
 
-/// Returns the marks that tell a device or file from its copies, and that survive a change of its name: world wide
+/// Returns the IDs that distinguish a device or file from its copies, and that survive a change of its name: world wide
 /// names, serial numbers and UUIDs, or the time of a file's creation. Some devices and file systems have none.
 pub fn medium_ids(path: &Path) -> Vec<String> {
     let Ok(meta) = fs::metadata(path) else { return Vec::new() };
@@ -63,12 +63,12 @@ fn node_of(folder: &Path) -> Option<PathBuf> {
     Some(Path::new("/dev").join(folder.file_name()?.to_string_lossy().replace('!', "/")))
 }
 
-/// Returns true for a write-protected device. Linux opens one for writing, and refuses only the writes.
+/// Returns true for a write-protected device. Linux opens such a device for writing, and refuses only the writes.
 pub(crate) fn is_write_protected(device: &Metadata) -> bool {
     attribute(&sysfs_folder(device), "ro").is_some_and(|flag| flag == "1")
 }
 
-/// Returns the marks of the device with this folder in sysfs.
+/// Returns the IDs (see [`medium_ids`]) of the device with this folder in sysfs.
 fn device_ids(folder: &Path) -> Vec<String> {
     let read = |name| attribute(folder, name);
     if let Some(number) = read("partition") {
@@ -83,7 +83,7 @@ fn device_ids(folder: &Path) -> Vec<String> {
     }
 }
 
-/// Refuses one path of a multipath device. udev marks it even before multipathd has claimed it.
+/// Refuses a device that is a single path of a multipath device. udev marks such a path even before multipathd claims it.
 pub(crate) fn check_not_multipath(path: &Path, device: &Metadata) -> Result<(), DiskError> {
     let name = format!("b{}:{}", libc::major(device.rdev()), libc::minor(device.rdev()));
     let properties = fs::read_to_string(Path::new(UDEV_DATA).join(name)).unwrap_or_default();
@@ -103,7 +103,8 @@ pub fn peek(path: &Path, offsets: &[u64]) -> Result<Vec<Vec<u8>>, DiskError> {
     };
     if is_device(path, &meta)? {
         check_not_multipath(path, &meta)?;
-        // Only the kernel knows every kind of claim. Ours ends at once, so that it keeps nobody from the device.
+        // An exclusive open tests for other users of the device, because only the kernel knows them all. Close it at once,
+        // so that it locks out no other program.
         drop(open(libc::O_EXCL)?);
     }
     let file = open(libc::O_DIRECT)?;

@@ -102,7 +102,7 @@ impl Disks {
     /// Initialises `backend` and returns an empty set of disks.
     pub fn new(backend: Backend) -> Result<Self, DiskError> {
         let nowhere = Path::new("");
-        let carrier = match backend {
+        let io_backend = match backend {
             Backend::Uring => {
                 let uring = Uring::new().map_err(|e| DiskError::new(nowhere, DiskErrorKind::NoUring(e)))?;
                 IoBackend::Uring(Box::new(uring))
@@ -111,8 +111,9 @@ impl Disks {
                 IoBackend::Threads(Threads::new().map_err(|e| DiskError::os(nowhere, "start a thread", e))?)
             }
         };
+
         Ok(Self {
-            io_backend: carrier,
+            io_backend,
             disks: Vec::new(),
             pool: BufferPool::default(),
             immediate_completions: Vec::new(),

@@ -137,6 +137,7 @@ impl Job {
             }
             return Some(Err(DiskFault::Io(errno)));
         }
+
         // Round the byte count down to whole blocks, so that a partial block is transferred again. O_DIRECT
         // can resume only at an aligned offset.
         let moved = result as usize / BLOCK_BYTES * BLOCK_BYTES;
@@ -177,6 +178,7 @@ fn write_work(offset: u64, mut data: Vec<Bytes>, durable: bool, align: usize, po
     let as_is = |piece: &Bytes| !gather_all && piece.as_ptr().addr().is_multiple_of(align);
     let gathered: usize = data.iter().filter(|p| !as_is(p)).map(Bytes::len).sum();
     let mut bounce = (gathered > 0).then(|| pool.take(gathered));
+
     let mut pieces: Vec<libc::iovec> = Vec::with_capacity(data.len().min(PIECES_MAX));
     let mut filled = 0;
     let mut last_was_gathered = false;
@@ -192,12 +194,15 @@ fn write_work(offset: u64, mut data: Vec<Bytes>, durable: bool, align: usize, po
             }
             _ => (piece.as_ptr(), false),
         };
+
+        // Consecutive pieces in the bounce buffer are adjacent, so they share one `iovec`.
         match pieces.last_mut() {
             Some(last) if is_gathered && last_was_gathered => last.iov_len += piece.len(),
             _ => pieces.push(libc::iovec { iov_base: start.cast_mut().cast(), iov_len: piece.len() }),
         }
         last_was_gathered = is_gathered;
     }
+
     data.retain(|piece| as_is(piece));
     Work::Write { offset, pieces, durable, _kept: data, _bounce: bounce }
 }

@@ -26,7 +26,7 @@ use std::{
 /// Minimum alignment for passing a buffer to the kernel without copying. A lower alignment would split blocks
 /// into many small I/O segments.
 const MEMORY_ALIGN_MIN: usize = 512;
-/// Time for which a busy device is tried again, and the same while udev is at work.
+/// Time for which a busy device is retried, and the longer time that applies while udev is handling events.
 const BUSY_WAIT: Duration = Duration::from_secs(1);
 const UDEV_WAIT: Duration = Duration::from_secs(30);
 /// The file that exists while udev has events to handle.
@@ -37,7 +37,8 @@ const LOCK_RETRY: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct OpenDisk {
     file: Arc<File>,
-    /// A device, and the devices and files below it. Their locks keep its bytes from becoming a second disk.
+    /// For a device, the device itself and the devices and files below it. Their locks prevent a second disk in the same
+    /// bytes.
     levels: Vec<File>,
     is_device: bool,
     size: u64,
@@ -72,11 +73,13 @@ impl OpenDisk {
         if device {
             check_not_multipath(path, &meta)?;
         }
+
         // Refuse a file without write permission, even though root could write to it. The permission was
         // removed deliberately.
         if meta.permissions().readonly() || device && is_write_protected(&meta) {
             return Err(fail(DiskErrorKind::ReadOnly));
         }
+
         let file = when_free(device, || open_file(path, device))?;
         when_free(device, || locked(file.try_lock(), path))?;
         if device {
@@ -85,6 +88,7 @@ impl OpenDisk {
             file.unlock().map_err(|e| DiskError::os(path, "unlock it", e))?;
             when_free(device, || locked(file.try_lock_shared(), path))?;
         }
+
         // The metadata of a block device does not contain its size, so seek to the end.
         let size = (&file).seek(SeekFrom::End(0)).map_err(|e| DiskError::os(path, "find its size", e))?;
         let size = size - size % BLOCK_BYTES as u64;
@@ -104,7 +108,8 @@ impl OpenDisk {
         lowest.and_then(|meta| underlying(&meta)).is_some_and(|(file, _)| is_deleted(&file))
     }
 
-    /// Returns `None` for a device, which refuses writes beyond its end. A file that was cut takes them silently.
+    /// Returns a view of the file's length, because a truncated file silently accepts writes beyond its end. Returns
+    /// `None` for a device, which refuses such writes.
     pub fn watch_length(&self) -> Option<LengthWatch> {
         (!self.is_device).then(|| LengthWatch { file: Arc::downgrade(&self.file), size: self.size })
     }
@@ -164,7 +169,7 @@ pub(crate) fn read_at(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8
     Ok(blocks.as_ref().to_vec())
 }
 
-/// Repeats an attempt while a device is busy, because udev takes it at boot and whenever a writer has closed it.
+/// Repeats an attempt while a device is busy. udev briefly holds a device at boot, and whenever a writer has closed it.
 fn when_free<T>(is_device: bool, attempt: impl Fn() -> Result<T, DiskError>) -> Result<T, DiskError> {
     let began = Instant::now();
     loop {

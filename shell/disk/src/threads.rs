@@ -136,6 +136,7 @@ fn run(shared: &Shared) {
             state.idle -= 1;
             continue;
         };
+
         drop(state);
         let outcome = loop {
             let answer = execute(job.call());
@@ -143,10 +144,12 @@ fn run(shared: &Shared) {
                 break outcome;
             }
         };
+
         state = shared.state();
         state.done.push((job, outcome));
         shared.event.signal();
     }
+
     state.threads -= 1;
     drop(state);
     shared.wake.notify_all();

@@ -135,12 +135,13 @@ impl Uring {
         self.ring.completion().disable_eventfd();
         let result = enter(&self.ring);
         self.ring.completion().enable_eventfd();
-        // The kernel sets its flag and then reads ours, so at least one side sees the other's.
+        // The kernel sets its flag and then reads this thread's flag, so at least one side sees the other's change.
         fence(Ordering::SeqCst);
         result
     }
 
-    /// Runs all deferred work without blocking. The number of completions to wait for raises the kernel's limit.
+    /// Runs all deferred work without blocking. Asking for many completions raises the kernel's limit on the work per
+    /// call.
     fn run_all_deferred(&mut self) {
         let no_wait = types::Timespec::new();
         // The result is at best a timeout, and the caller looks at the completion queue anyway.
@@ -166,6 +167,7 @@ impl Uring {
 
     pub(crate) fn reap(&mut self, out: &mut Vec<(Job, Outcome)>) {
         self.run_deferred();
+
         let mut again: Vec<usize> = Vec::new();
         let Self { ring, jobs, free, .. } = self;
         for done in ring.completion() {
@@ -180,6 +182,7 @@ impl Uring {
                 }
             }
         }
+
         let resubmit = self.unsent || !again.is_empty();
         for index in again {
             self.push_call(index);

@@ -46,7 +46,7 @@ async fn finish(disks: &mut Disks) -> BTreeMap<u64, Result<Bytes, DiskFault>> {
     disks.kick();
     let mut done: Vec<(DiskSlot, DiskDone)> = Vec::new();
     while disks.in_flight() > 0 {
-        // The timer comes first. Otherwise its wake-up would stand in for a lost one, and the test would pass.
+        // Poll the timer first. Otherwise the timer's wake-up would hide a lost wake-up, and the test would pass.
         tokio::select! {
             biased;
             () = tokio::time::sleep(Duration::from_secs(30)) => panic!("[timeout] no completion woke the thread"),
@@ -95,15 +95,18 @@ fn many_orders_continue_at_once_over_two_disks() {
         for name in ["a", "b"] {
             slots.push(disks.open(&new_disk(folder.path(), name, 2000)).unwrap().0);
         }
+
         for block in 0..2000 {
             let order = write(block, block, vec![content(block, block % 2)], block % 50 == 0);
             disks.submit(slots[block as usize % 2], order);
         }
         assert!(finish(&mut disks).await.values().all(Result::is_ok));
+
         for block in 0..2000 {
             disks.submit(slots[block as usize % 2], read(block, block, 1));
         }
         disks.submit(slots[0], flush(9999));
+
         let mut done = finish(&mut disks).await;
         assert_eq!(done.remove(&9999), Some(Ok(Bytes::new())));
         assert_eq!(done.len(), 2000);

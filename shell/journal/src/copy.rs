@@ -1,4 +1,5 @@
-//! A witness's copy of another host's journal. It is only appended to, also after that host has rewritten its own.
+//! A witness's copy of another host's journal. The copy is only appended to, even after that host has rewritten its
+//! journal.
 
 use crate::{decode, encode, open};
 use holdfast_atomic::{self as atomic, CheckedError, PRIVATE};
@@ -21,7 +22,8 @@ const MAX_FILES: usize = 32;
 struct State {
     name: String,
     memory: WitnessMemory,
-    /// The files that the witness has made, the oldest first. Other names in the folder must not make it delete any.
+    /// The files that the witness has created, oldest first. The list is stored, so that foreign files in the folder
+    /// cannot cause deletions.
     files: Vec<u64>,
 }
 
@@ -62,7 +64,7 @@ impl JournalCopy {
         }
     }
 
-    /// Stores new entries, and then the knowledge that includes them.
+    /// Stores new entries, and then the witness's `memory`, which already includes these entries.
     pub fn store(&self, name: &str, entries: &[Entry], memory: &WitnessMemory) -> io::Result<()> {
         if !self.folder.is_dir() {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;

@@ -29,7 +29,7 @@ fn decode(line: &[u8]) -> Option<Entry> {
     serde_json::from_slice(line).ok().filter(Entry::is_intact)
 }
 
-/// Opens a file for appending, and creates it durably. It never waits for a FIFO, because it also reads.
+/// Opens a file for appending, and creates it durably. It also opens the file for reading, so a FIFO cannot block it.
 fn open(folder: &Path, name: &str) -> io::Result<File> {
     let file = File::options()
         .read(true)

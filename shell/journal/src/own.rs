@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const NAME: &str = "journal.jsonl";
-/// The file that receives what did not belong to the chain.
+/// The file that receives the lines that did not belong to the chain of entries.
 const REJECTED: &str = "journal.rejected";
-/// Size from which the oldest entries are dropped, and the size that then remains at least.
+/// Size at which the oldest entries are dropped, and the minimum size that remains afterwards.
 const MAX_BYTES: u64 = 4 << 20;
 const KEPT_BYTES: usize = 2 << 20;
 
@@ -38,6 +38,8 @@ impl Journal {
         let file = open(folder, NAME)?;
         let mut bytes = Vec::new();
         (&file).take(2 * MAX_BYTES).read_to_end(&mut bytes)?;
+
+        // Keep the entries up to the first line that is incomplete, invalid or out of sequence.
         let mut entries = Vec::<Entry>::new();
         let mut length = 0;
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -49,16 +51,19 @@ impl Journal {
             entries.push(entry);
             length += line.len();
         }
+
         if entries.first().is_some_and(|first| first.number > 1) && length < KEPT_BYTES {
             // Somebody else has cut off the beginning.
             entries = Vec::new();
             length = 0;
         }
+
         if file.metadata()?.len() > length as u64 {
             // A full disk must not keep the journal closed.
             _ = atomic::write(&folder.join(REJECTED), &bytes[length..], PRIVATE);
             file.set_len(length as u64)?;
         }
+
         // A guard that was killed may not have flushed its last entries.
         file.sync_all()?;
         Ok(Journal { folder: folder.into(), entries: entries.into(), stamp: Some(stamp(&file.metadata()?)) })
@@ -68,7 +73,7 @@ impl Journal {
         &self.entries
     }
 
-    /// Returns the entries that a witness gets when it asks for those from a number on.
+    /// Returns the entries that a witness gets when it asks for the entries starting at number `from`.
     pub fn page(&self, from: u64) -> &[Entry] {
         let rest = &self.entries[self.entries.partition_point(|entry| entry.number < from)..];
         &rest[..rest.len().min(PAGE_ENTRIES)]
@@ -95,7 +100,7 @@ impl Journal {
         written.inspect_err(|_| _ = file.set_len(before.len()))?;
         Arc::make_mut(&mut self.entries).extend(new);
         if before.len() > MAX_BYTES {
-            // The entries are stored, and the next call tries this again.
+            // Ignore the error. The new entries are stored, and the next call tries again to drop the oldest.
             _ = self.drop_oldest();
         }
         self.stamp = fs::metadata(self.folder.join(NAME)).ok().map(|about| stamp(&about));

@@ -35,7 +35,7 @@ const CHUNK_HOLE: u16 = 2;
 const CHUNK_STATUS: u16 = 5;
 const CHUNK_ERROR: u16 = 1 << 15;
 const STATE_ZERO: u32 = 2;
-/// Maximum length of a status request. The engine answers one without serving clients in between.
+/// Maximum length of a status request. The engine serves no other client while it answers such a request.
 const MAX_STATUS_BYTES: u64 = 32 << 20;
 
 /// A connection to one export.
@@ -111,6 +111,7 @@ impl Nbd {
         request.put_u32(len);
         self.stream.write_all(&request)?;
         self.stream.write_all(data)?;
+
         let mut chunks = Vec::new();
         let mut error = 0;
         loop {
@@ -119,6 +120,7 @@ impl Nbd {
                 error = head.get_u32();
                 break;
             }
+
             let flags = head.get_u16();
             let kind = head.get_u16();
             let len = self.take(4)?.get_u32();
@@ -131,6 +133,7 @@ impl Nbd {
                 break;
             }
         }
+
         // NBD's error numbers are those of Linux.
         let failed =
             || format!("{} at byte {offset}: {}", self.name, io::Error::from_raw_os_error(error as i32));

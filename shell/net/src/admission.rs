@@ -51,7 +51,7 @@ impl Admission {
         if polled.is_pending() {
             let waiting = &mut self.waiting.lock()[half as usize];
             waiting.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
-            // A revocation since the first check has not seen this waker.
+            // Check again, because a revocation since the first check would not have woken this waker.
             self.check()?;
         }
         polled

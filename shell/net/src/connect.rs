@@ -148,7 +148,7 @@ pub(crate) async fn connect_over(
     hello: Hello,
 ) -> Result<HostStream, ConnectError> {
     let attempt = Attempt { host: to, address };
-    // Nothing repeats these connections, and a host that starts a guest for them is busy.
+    // These connections need more time, because nothing retries them, and a host that starts a guest for them is busy.
     let is_single =
         matches!(hello.purpose, Purpose::Console | Purpose::Memory | Purpose::Screen | Purpose::Throughput);
     let limit = if is_single { crate::listen::HANDSHAKE_TIMEOUT } else { CONNECT_TIMEOUT };
@@ -174,6 +174,7 @@ impl Attempt {
         let name = name::server_name(name::host_name(identity.cluster(), self.host));
         let connector = TlsConnector::from(identity.connector());
         let mut stream = connector.connect(name, socket).await.map_err(|e| self.tls(e))?;
+
         let certificate = stream.get_ref().1.peer_certificates().and_then(|c| c.first());
         let key = certificate.map_or(KeyHash::default(), |c| key_of(c));
         match identity.members().membership(self.host, key).await {
@@ -181,8 +182,10 @@ impl Attempt {
             Membership::OtherKey => return Err(self.mismatch(PeerMismatch::OtherKey)),
             Membership::Removed | Membership::Unknown => return Err(self.mismatch(PeerMismatch::NotAMember)),
         }
+
         stream.write_all(&hello.encode()).await.map_err(|e| self.tls(e))?;
         stream.flush().await.map_err(|e| self.tls(e))?;
+
         let mut answer = [0; ANSWER_BYTES];
         stream.read_exact(&mut answer).await.map_err(|e| self.tls(e))?;
         match HelloResponse::decode(&answer) {

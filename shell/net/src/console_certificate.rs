@@ -70,10 +70,12 @@ pub fn validate(
     let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
     let dns_name = DnsName::try_from(name.clone()).ok().filter(|_| name::parse_api_name(&name).is_none());
     let server_name = ServerName::DnsName(dns_name.ok_or(CertificateError::BadName)?);
+
     let given = read_chain(chain_pem)?;
     let key = read_key(key_pem)?;
     let fields: Option<Vec<_>> = given.iter().map(|der| x509::fields(der)).collect();
     let fields = fields.ok_or(CertificateError::BadChain)?;
+
     let signer = signer(&key)?;
     let has_key = |der: &CertificateDer<'static>| {
         CertifiedKey::new(vec![der.clone()], signer.clone()).keys_match().is_ok()
@@ -83,6 +85,7 @@ pub fn validate(
         .and_then(|certificate| certificate.verify_is_valid_for_subject_name(&server_name))
         .map_err(|_| CertificateError::OtherName { name: name.clone(), names: dns_names(&given[server]) })?;
 
+    // Build the chain by following the issuers from the server's certificate.
     let mut chain: Vec<Vec<u8>> = Vec::new();
     let mut valid_from = UnixSeconds(0);
     let mut expires = UnixSeconds(u64::MAX);
@@ -98,11 +101,13 @@ pub fn validate(
         if now < from {
             return Err(CertificateError::NotYetValid { position, from });
         }
+
         valid_from = valid_from.max(from);
         expires = expires.min(at);
         chain.push(given[index].to_vec());
         next = (0..given.len()).find(|i| fields[*i].subject == fields[index].issuer && !is_in(&chain, *i));
     }
+
     match (0..given.len()).find(|index| !is_in(&chain, *index)) {
         Some(index) => Err(CertificateError::Unrelated { position: index + 1 }),
         None => Ok(Validated { name, chain, key, valid_from, expires }),

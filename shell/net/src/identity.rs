@@ -106,16 +106,18 @@ impl Identity {
         replacement::finish(folder)?;
         let authority = read_certificate(&folder.join("ca.pem"))?;
         let (certificate, key) = read_pair(folder)?;
+
         let path = folder.join("host.pem");
         let names = dns_names(&certificate);
         let (cluster, host) = names
             .iter()
             .find_map(|n| name::parse_host_name(n))
             .ok_or_else(|| IdentityError::NoName { path: path.clone() })?;
-        let of_authority = crate::ca::authority_cluster(&authority);
-        if let Some(a) = of_authority.filter(|a| *a != cluster) {
+        let authority_cluster = crate::ca::authority_cluster(&authority);
+        if let Some(a) = authority_cluster.filter(|a| *a != cluster) {
             return Err(IdentityError::OtherCluster { path, certificate: cluster, authority: a });
         }
+
         let tls = |source| IdentityError::Tls { folder: folder.into(), source };
         let provider = Arc::new(peer_provider());
         let certified = certified_key(&provider, certificate, &authority, &key).map_err(tls)?;
@@ -124,6 +126,7 @@ impl Identity {
         let verifier = Arc::new(PeerVerifier::new(provider.clone(), current.clone(), members.clone()));
         let connector = client_config(&provider, verifier.clone(), current.clone()).map_err(tls)?;
         let acceptor = peer_server_config(&provider, verifier, current.clone()).map_err(tls)?;
+
         Ok(Self(Arc::new(Inner {
             folder: folder.into(),
             cluster,

@@ -39,7 +39,7 @@ pub fn bind_advice(port: u16) -> String {
     format!("the port must be free; `ss -tuanpe sport = :{port}` shows its owner")
 }
 
-/// Returns true if `address` is none of this host's, or cannot be bound yet.
+/// Returns true if this host does not have `address`, or cannot bind it yet.
 pub fn host_lacks(address: std::net::IpAddr) -> bool {
     match std::net::UdpSocket::bind((address, 0)) {
         Err(error) => error.kind() == io::ErrorKind::AddrNotAvailable,
@@ -68,7 +68,8 @@ pub struct Accepted {
     pub incarnation: ProcessIncarnation,
     /// The kind of path that the connection takes: direct or relayed.
     pub path: PeerPath,
-    /// A number above those of all connections whose handshake was complete when this one was dialled.
+    /// The connection's sequence number. It exceeds that of every connection whose handshake was complete when this
+    /// connection was dialled.
     pub number: u64,
     pub stream: HostStream,
 }
@@ -149,6 +150,7 @@ async fn accept_loop(
                 continue;
             }
         };
+
         running.0.retain(|h| !h.is_finished());
         if running.0.len() >= MAX_HANDSHAKES
             && let Some(oldest) = running.0.pop_front()
@@ -156,6 +158,7 @@ async fn accept_loop(
             oldest.abort();
             refusals.count(RefusalReason::TooSlow, from);
         }
+
         let identity = identity.clone();
         let sender = sender.clone();
         let refusals = refusals.clone();
@@ -186,9 +189,11 @@ async fn accept_loop(
 async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, RefusalReason> {
     static HANDSHAKES: AtomicU64 = AtomicU64::new(0);
     let number = HANDSHAKES.fetch_add(1, Ordering::Relaxed);
+
     let socket = between_hosts(socket).map_err(|_| RefusalReason::Closed)?;
     let acceptor = TlsAcceptor::from(identity.acceptor());
     let mut stream = acceptor.accept(socket).await.map_err(|e| refusal(&e))?;
+
     let certificate = stream.get_ref().1.peer_certificates().and_then(|c| c.first().cloned());
     let certificate = certificate.ok_or(RefusalReason::NoCertificate)?;
     let (cluster, host) = dns_names(&certificate)
@@ -198,6 +203,7 @@ async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, R
     if cluster != identity.cluster() {
         return Err(RefusalReason::OtherCluster);
     }
+
     let mut bytes = [0; HELLO_BYTES];
     stream.read_exact(&mut bytes).await.map_err(|e| refusal(&e))?;
     let key = key_of(&certificate);
@@ -220,8 +226,10 @@ async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, R
             (HelloResponse::Garbage, Err(RefusalReason::NotHoldfast))
         }
     };
+
     stream.write_all(&answer.encode()).await.map_err(|e| refusal(&e))?;
     stream.flush().await.map_err(|e| refusal(&e))?;
+
     let hello = result?;
     let stream =
         HostStream::new(tokio_rustls::TlsStream::Server(stream), identity.members().admit(host, key));

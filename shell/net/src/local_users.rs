@@ -80,7 +80,7 @@ impl LocalUsers {
         match socket {
             Some(Socket::Established { uid }) if self.0.contains(&uid) => Ok(()),
             Some(Socket::Established { uid }) => Err(NotAdmitted::Account(uid)),
-            // A kernel without the module does not even find this end of the connection.
+            // A kernel without the module `tcp_diag` does not even find the server's end of the connection.
             None if netlink::find_socket(server, client)?.is_none() => {
                 Err(NotAdmitted::Lookup(io::ErrorKind::Unsupported.into()))
             }

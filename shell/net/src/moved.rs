@@ -25,7 +25,7 @@ impl MovedHosts {
         Self(roster.members.keys().filter_map(moved).collect())
     }
 
-    /// Returns another address to try for `host`, unless it has announced one since this daemon started.
+    /// Returns another address to try for `host`, unless that host has announced an address since this daemon started.
     pub fn other_address(&self, host: HostId, known: SocketAddr) -> Option<SocketAddr> {
         self.0.get(&(host, known)).map(|new| SocketAddr::new(*new, known.port()))
     }

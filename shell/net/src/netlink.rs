@@ -91,16 +91,19 @@ pub fn host_addresses() -> io::Result<Vec<(IpAddr, u8)>> {
     Ok(found)
 }
 
-/// Sends a request, and returns the bodies of the answers. The protocol `None` is that for routing.
+/// Sends a request, and returns the bodies of the answers. The protocol `None` means `NETLINK_ROUTE`.
 fn ask(protocol: Option<Protocol>, kind: u16, flags: i32, body: &[u8]) -> Result<Vec<Vec<u8>>, Errno> {
     // The kernel has queued its answer when `send` returns.
     let options = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::DGRAM, options, protocol)?;
+
+    // The header has the length, the type and the flags. Its sequence number and its port are zero.
     let mut request = ((HEADER_BYTES + body.len()) as u32).to_ne_bytes().to_vec();
     request.extend([kind, (libc::NLM_F_REQUEST | flags) as u16].into_iter().flat_map(u16::to_ne_bytes));
     request.resize(HEADER_BYTES, 0);
     request.extend(body);
     rustix::net::send(&socket, &request, SendFlags::empty())?;
+
     let mut answers = Vec::new();
     let mut buffer = [0; BUFFER_BYTES];
     loop {
@@ -116,6 +119,7 @@ fn ask(protocol: Option<Protocol>, kind: u16, flags: i32, body: &[u8]) -> Result
             answers.push(body.to_vec());
             rest = rest.get(length.next_multiple_of(ALIGNMENT)..).unwrap_or_default();
         }
+
         if flags & libc::NLM_F_DUMP == 0 {
             return Ok(answers);
         }

@@ -67,11 +67,13 @@ pub async fn dial(
             relayed => relayed,
         };
     }
+
     let error = match connect(identity, to, address, purpose, ProcessIncarnation(0)).await {
         Ok(stream) => return Ok(Dialled { stream, route: Route::default() }),
         Err(error) => error,
     };
-    let is_of_the_way = match &error {
+
+    let is_path_failure = match &error {
         // If heartbeats pass, so do large packets. The handshake is then late because a host is busy, and
         // more handshakes would make that worse.
         ConnectError::TimedOut { stage: ConnectStage::Handshake, .. } => known.is_none(),
@@ -83,9 +85,10 @@ pub async fn dial(
             false
         }
     };
-    if !is_of_the_way || !identity.paths().may_make_detour(to, purpose) {
+    if !is_path_failure || !identity.paths().may_make_detour(to, purpose) {
         return Err(error);
     }
+
     let Ok(mut dialled) = dial_relayed(identity, to, address, purpose).await else { return Err(error) };
     dialled.route.is_detour = true;
     tracing::warn!(host = to.0, %purpose, %error, "the direct path is failing; relaying through another host");
@@ -96,11 +99,12 @@ pub async fn dial(
 /// for the lifetime of the connection. Cancel safe.
 pub async fn outdated(identity: &Identity, route: Route, to: HostId, address: SocketAddr, purpose: Purpose) {
     let paths = identity.paths();
-    let other_way = async {
+    let path_changed = async {
         if !route.is_detour {
             return paths.path_changed(route.path(), to).await;
         }
         let _detour = route.relay.map(|_| paths.detour(to));
+
         let mut pause = PROBE_MIN_DELAY;
         loop {
             sleep(pause).await;
@@ -119,8 +123,9 @@ pub async fn outdated(identity: &Identity, route: Route, to: HostId, address: So
             }
         }
     };
+
     tokio::select! {
-        () = other_way => {}
+        () = path_changed => {}
         () = paths.relay_lost(route) => {}
     }
 }
@@ -133,6 +138,7 @@ pub async fn dial_relayed(
     purpose: Purpose,
 ) -> Result<Dialled, ConnectError> {
     check_not_removed(identity, to, address)?;
+
     let mut attempts = JoinSet::new();
     let mut candidates = relays(identity, to, purpose).into_iter();
     loop {
@@ -143,11 +149,13 @@ pub async fn dial_relayed(
                 Ok(Dialled { stream, route: Route { relay: Some(relay), is_detour: false } })
             });
         }
+
         let ended = tokio::select! {
             ended = attempts.join_next() => ended,
             () = sleep(RELAY_HEAD_START), if candidates.len() > 0 => continue,
         };
         let Some(ended) = ended else { break };
+
         match ended {
             Ok(Ok(dialled)) => return Ok(dialled),
             // Give up if the peer is the wrong host or rejects this host. Trying another relay would lead to
@@ -168,24 +176,26 @@ fn relays(identity: &Identity, to: HostId, purpose: Purpose) -> Vec<(HostId, Soc
     let me = identity.host();
     let is_third = |host: &HostId| *host != me && *host != to;
     let at = |address: &str| purpose.address(address.parse().ok()?);
-    let mut third: Vec<(HostId, SocketAddr)> = roster
+    let mut candidates: Vec<(HostId, SocketAddr)> = roster
         .members
         .iter()
         .filter(|(host, _)| is_third(host))
         .filter_map(|(host, member)| Some((*host, at(&member.address)?)))
         .collect();
-    if !third.is_empty() {
-        let first = usize::from(me.0.wrapping_add(to.0)) % third.len();
-        third.rotate_left(first);
+
+    if !candidates.is_empty() {
+        let first = usize::from(me.0.wrapping_add(to.0)) % candidates.len();
+        candidates.rotate_left(first);
     }
+
     let rank = |host: &HostId| match identity.paths().get(*host) {
         Some(PeerPath::Direct) => 0,
         None => 1,
         Some(PeerPath::Relayed) => 2,
     };
-    third.sort_by_key(|(host, _)| rank(host));
-    third.truncate(RELAY_CANDIDATES);
-    third
+    candidates.sort_by_key(|(host, _)| rank(host));
+    candidates.truncate(RELAY_CANDIDATES);
+    candidates
 }
 
 async fn connect_via_relay(

@@ -28,7 +28,8 @@ const MAX_CHUNK_BYTES: usize = 256 << 10;
 const MIN_CHUNK_BYTES: usize = 8 << 10;
 /// Number of chunks per second under a limit. Other traffic waits for a whole chunk in the link's queue.
 const CHUNKS_PER_SECOND: u64 = 1000;
-/// The longest delay that a limited sender makes up for. Timers fire late, but a longer burst would fill that queue.
+/// The longest delay that a rate-limited sender catches up on. Timers fire late, but a longer burst would fill the link's
+/// queue.
 const MAX_CATCH_UP: Duration = Duration::from_millis(4);
 
 /// A rate in bits per second. `None` sets no limit.
@@ -45,7 +46,7 @@ pub struct Transfer {
 }
 
 impl Carriers {
-    /// Connects `socket` to the one at the other end of `streams`. Both hosts must list the streams in the same order.
+    /// Connects `socket` to the socket at the other end of `streams`. Both hosts must list the streams in the same order.
     pub fn carry(&self, socket: UnixStream, streams: Vec<HostStream>, limit: Limit) -> io::Result<Transfer> {
         socket.set_nonblocking(true)?;
         rustix::net::sockopt::set_socket_send_buffer_size(&socket, MAX_CHUNK_BYTES)?;
@@ -103,7 +104,7 @@ impl Transfer {
     }
 }
 
-/// A place in a ring that passes one value around. The ring ends at a place that is dropped.
+/// A member of a ring that passes one value around. The passing stops when a member is dropped.
 struct Turn<T> {
     own: mpsc::Receiver<T>,
     next: mpsc::Sender<T>,
@@ -141,7 +142,8 @@ impl Source {
     }
 }
 
-/// Repeats `call` until it does not block. The socket is polled only meanwhile, or it would wake all threads.
+/// Repeats `call` until it does not block. The socket is polled only during this call, because it would otherwise wake all
+/// threads.
 #[allow(deprecated, reason = "the replacement is unsafe, and the borrow keeps this descriptor open")]
 async fn when_ready(
     socket: &UnixStream,

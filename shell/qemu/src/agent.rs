@@ -23,7 +23,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const WORK_TIMEOUT: Duration = Duration::from_secs(20);
 const ADDRESS_CACHE_TTL: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: u64 = 1 << 20;
-/// Maximum number of addresses per interface. They go into the host's report, whose size no guest may decide.
+/// Maximum number of addresses per interface. The addresses go into the host's report, and a guest must not inflate that
+/// report.
 const MAX_ADDRESSES: usize = 32;
 const MAX_ERROR_CHARS: usize = 200;
 /// The byte that precedes the response to `guest-sync-delimited`.
@@ -66,7 +67,7 @@ impl Process {
     pub async fn addresses(&self) -> Vec<GuestInterface> {
         let mut known = self.address_cache.lock().await;
         if known.queried_at.is_none_or(|at| at.elapsed() >= ADDRESS_CACHE_TTL) {
-            // Limit the wait for QEMU too. Otherwise the callers would pile up behind one that hangs.
+            // Limit the wait for QEMU too. Otherwise the callers would pile up while QEMU hangs.
             let query = self.ask_agent("guest-network-get-interfaces", Value::Null, QUERY_TIMEOUT);
             let said = timeout(2 * QUERY_TIMEOUT, query).await.ok().and_then(Result::ok);
             let macs = self.launch().interfaces.iter().map(|interface| mac_text(interface.mac)).collect();

@@ -121,7 +121,7 @@ async fn serve(
     input: mpsc::Sender<Vec<u8>>,
 ) {
     let (mut from, mut to) = split(client);
-    let shown = async {
+    let show_output = async {
         let mut bytes = recent;
         while to.write_all(&bytes).await.is_ok() {
             bytes = match output.recv().await {
@@ -131,7 +131,8 @@ async fn serve(
             };
         }
     };
-    let typed = async {
+
+    let forward_input = async {
         let mut bytes = [0; 1024];
         while let Ok(n @ 1..) = from.read(&mut bytes).await {
             if input.send(bytes[..n].to_vec()).await.is_err() {
@@ -139,9 +140,10 @@ async fn serve(
             }
         }
     };
+
     tokio::select! {
-        () = shown => {}
-        () = typed => {}
+        () = show_output => {}
+        () = forward_input => {}
     }
 }
 

@@ -13,7 +13,7 @@ use std::process::{Child, Stdio};
 const REQUIRED_FLAGS: [&str; 2] = ["sse4.2", "popcnt"];
 /// The flags that mark the higher levels of x86-64. Atom models have many other flags, but none of these.
 const LEVEL_FLAGS: [&str; 3] = ["avx", "avx2", "avx512vl"];
-/// The flags that updates of microcode and later CPUs take away. A model is better without them.
+/// The flags that microcode updates and later CPUs remove. A model without these flags is preferred.
 const WITHDRAWN_FLAGS: [&str; 3] = ["hle", "rtm", "mpx"];
 
 /// The CPUs that guests can have on this host.
@@ -26,7 +26,7 @@ pub struct CpuSupport {
     pub flags: BTreeSet<String>,
 }
 
-/// The answers of a QEMU.
+/// The version and the CPU support that QEMU has reported.
 pub(crate) struct Probe {
     pub version: Option<Version>,
     pub cpu: CpuSupport,
@@ -39,7 +39,8 @@ pub(crate) fn probe(kvm: bool) -> io::Result<Probe> {
     command.args("-machine none -nodefaults -no-user-config -display none -qmp stdio".split(' '));
     let mut qemu = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let support = ask(&mut qemu, kvm);
-    // This fails if QEMU has exited. Its input stays open, because it drops the commands of a closed one.
+    // The write fails if QEMU has exited. Keep QEMU's input open, because QEMU drops pending commands when its input
+    // closes.
     let _input = qemu.stdin.take().inspect(|mut input| _ = writeln!(input, r#"{{"execute":"quit"}}"#));
     let said = qemu.wait_with_output()?.stderr;
     support.map_err(|error| String::from_utf8_lossy(&said).lines().last().map_or(error, io::Error::other))
@@ -60,9 +61,11 @@ fn ask(qemu: &mut Child, kvm: bool) -> io::Result<Probe> {
         }
         Err(io::Error::other(format!("it did not answer {command}")))
     };
+
     call("qmp_capabilities", json!({}))?;
     let version = version_in(&call("query-version", json!({}))?);
     let definitions = call("query-cpu-definitions", json!({}))?;
+
     let mut expand = |name: &str| {
         call("query-cpu-model-expansion", json!({ "type": "static", "model": { "name": name } }))
             .map(|mut it| it["model"]["props"].take())
@@ -72,6 +75,7 @@ fn ask(qemu: &mut Child, kvm: bool) -> io::Result<Probe> {
         models.extend(rank(&flags(&expand(name)?)).map(|rank| (rank, name.to_owned())));
     }
     models.sort_unstable();
+
     let host = expand("max")?;
     let vendor = match host["vendor"].as_str().unwrap_or_default() {
         _ if !kvm => "emulated",

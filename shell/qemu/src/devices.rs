@@ -50,6 +50,7 @@ impl Processes {
                     process.remove_netdev(interface).await;
                     return process.mark_unplugging(interface).await.map(|()| false);
                 }
+
                 process.mark_pending(interface.slot);
                 self.connect_taps(&process.launch(), from_ref(interface)).await?;
                 process.set_link(interface).await?;
@@ -73,6 +74,7 @@ impl Processes {
                 self.remove_taps(from_ref(interface)).await?;
             }
         }
+
         process.change_launch(change).await?;
         Ok(true)
     }
@@ -80,7 +82,7 @@ impl Processes {
 
 impl Process {
     async fn set_medium(&self, drive: usize, medium: &Medium) -> Result<(), CommandError> {
-        // If the daemon ends halfway, the next one repeats the change, even if the old medium is wanted again.
+        // If the daemon exits halfway, the next daemon repeats the change, even if the old medium is wanted again.
         self.change_launch(&DeviceChange::SetMedium(drive, Medium::Changing)).await?;
         let id = cdrom_id(drive);
         let node = cdrom_node_name(drive);
@@ -129,7 +131,7 @@ impl Process {
         Ok(self.change_launch(&DeviceChange::SetInterface(marked)).await?)
     }
 
-    /// Tells the guest whether its interface has a link. With one, announces the guest's address to the switches.
+    /// Tells the guest whether its interface has a link. If it has a link, announces the guest's address to the switches.
     async fn set_link(&self, interface: &LaunchInterface) -> Result<(), CommandError> {
         let id = interface_id(interface);
         let is_up = !interface.settings.is_down;

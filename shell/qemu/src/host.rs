@@ -61,7 +61,8 @@ impl Hypervisor {
             .refreshed()
     }
 
-    /// Looks again at what an operator can change under a running daemon. Runs QEMU only if it or KVM has changed.
+    /// Detects again the features that an operator can change while the daemon runs. Runs QEMU only if QEMU or KVM has
+    /// changed.
     #[must_use]
     pub fn refreshed(&self) -> Self {
         let kvm = has_kvm();
@@ -84,7 +85,8 @@ impl Hypervisor {
         host
     }
 
-    /// Keeps the earlier answers if QEMU fails, so that the host still counts for the CPU baseline.
+    /// Asks QEMU for its version and its CPU support. Keeps the earlier answers if QEMU fails, so that the host still
+    /// counts for the CPU baseline.
     fn ask_qemu(&mut self) -> std::io::Result<()> {
         match cpu::probe(self.kvm) {
             Ok(probe) => {

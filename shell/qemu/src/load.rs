@@ -17,7 +17,7 @@ pub struct Load {
 }
 
 impl Process {
-    /// Returns the most bytes that the guest has read from one of its disks.
+    /// Returns the number of bytes that the guest has read from its most-read disk.
     pub async fn most_read_bytes(&self) -> Result<u64, CommandError> {
         let disks = self.execute("query-blockstats", serde_json::Value::Null).await?;
         let read =

@@ -19,11 +19,13 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub async fn shut_down_guest(dir: &Path) -> io::Result<()> {
     // If connecting fails, the process has already exited.
     let Ok(mut stream) = ProcessDir::open(dir)?.connect(HOST_MONITOR).await else { return Ok(()) };
+
     let mut qmp = Qmp::new();
     let mut bytes = [0; 4096];
     let mut outputs = Vec::new();
     let mut is_ready = false;
-    let mut asked = None;
+    let mut status_query = None;
+
     loop {
         let read = timeout(RETRY_INTERVAL, stream.read(&mut bytes)).await;
         let is_quiet = read.is_err();
@@ -33,6 +35,7 @@ pub async fn shut_down_guest(dir: &Path) -> io::Result<()> {
                 n => qmp.received(&bytes[..n], &mut outputs).map_err(io::Error::other)?,
             }
         }
+
         let mut to_send = Vec::new();
         let was_ready = is_ready;
         for output in outputs.drain(..) {
@@ -40,7 +43,7 @@ pub async fn shut_down_guest(dir: &Path) -> io::Result<()> {
                 QmpOutput::Send(bytes) => to_send.extend(bytes),
                 QmpOutput::Ready(_) => is_ready = true,
                 QmpOutput::Event(Event::Shutdown { .. }) => return Ok(()),
-                QmpOutput::Answer { id, result: Ok(status) } if asked == Some(id) => {
+                QmpOutput::Answer { id, result: Ok(status) } if status_query == Some(id) => {
                     if RunState::from_response(&status) != RunState::Running {
                         return Ok(());
                     }
@@ -49,9 +52,11 @@ pub async fn shut_down_guest(dir: &Path) -> io::Result<()> {
                 QmpOutput::Answer { .. } | QmpOutput::Event(_) => {}
             }
         }
+
+        // Ask for the status once the monitor is ready, and after each quiet interval. The answer triggers the button.
         if is_ready && (!was_ready || is_quiet) {
             let (id, question) = qmp.command("query-status", Value::Null);
-            asked = Some(id);
+            status_query = Some(id);
             to_send.extend(question);
         }
         stream.write_all(&to_send).await?;

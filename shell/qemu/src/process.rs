@@ -86,7 +86,8 @@ impl Process {
         let picture = Mutex::default();
         let launch = RwLock::new(Arc::new(launch));
         let agent = Mutex::default();
-        let known = Mutex::default();
+        let address_cache = Mutex::default();
+
         Self {
             launch,
             folder,
@@ -99,7 +100,7 @@ impl Process {
             consoles,
             picture,
             agent,
-            address_cache: known,
+            address_cache,
             tpm: TpmActivity::default(),
         }
     }
@@ -119,7 +120,8 @@ impl Process {
         Ok(())
     }
 
-    /// Records that a change of an interface has begun. If it fails halfway, even a return to the old settings is work.
+    /// Records that a change of an interface has begun. If the change fails halfway, the interface must be configured
+    /// again even if the old settings are wanted.
     pub(crate) fn mark_pending(&self, slot: u8) {
         let mut launch = self.launch.write();
         Arc::make_mut(&mut launch).interfaces.iter_mut().for_each(|i| i.is_pending |= i.slot == slot);

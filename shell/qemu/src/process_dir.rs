@@ -55,7 +55,7 @@ impl ProcessDir {
     pub(crate) fn create(path: &Path, launch: &Launch) -> io::Result<Self> {
         DirBuilder::new().mode(0o700).create(path)?;
         let folder = Self::open(path)?;
-        // This needs no flush, because a file that a power cut has lost differs too.
+        // This needs no flush. If a power cut loses the file, it still differs from the next boot's ID.
         std::fs::write(path.join(BOOT), crate::boot_id())?;
         folder.save_launch(launch)?;
         Ok(folder)
@@ -305,17 +305,21 @@ mod tests {
 
         symlink(&secret, path(SCREENSHOT)).unwrap();
         assert!(folder.read(SCREENSHOT).is_err());
+
         symlink(&secret, path(CONSOLE_LOG)).unwrap();
         assert_eq!(folder.tail(CONSOLE_LOG, 9), b"");
         std::fs::remove_file(path(CONSOLE_LOG)).unwrap();
         std::fs::write(path(CONSOLE_LOG), vec![b'.'; MAX_LOG_BYTES as usize + 1]).unwrap();
         symlink(&secret, path("console.log.1")).unwrap();
         assert!(folder.trim_logs().is_err());
+
         rustix::fs::mknodat(rustix::fs::CWD, path(EXIT_REASON), FileType::Fifo, Mode::RWXU, 0).unwrap();
         assert!(folder.exit_reason().is_err());
+
         let _listener = std::os::unix::net::UnixListener::bind(other.path().join("socket")).unwrap();
         symlink(other.path().join("socket"), path("qmp.sock")).unwrap();
         assert!(folder.connect("qmp.sock").await.is_err());
+
         assert_eq!(std::fs::read(&secret).unwrap(), b"secret");
 
         std::fs::create_dir(path("folder")).unwrap();

@@ -149,36 +149,41 @@ impl Processes {
         if let Some(reason) = self.host().unavailable_reason() {
             return Err(StartError::HypervisorUnavailable(reason));
         }
-        // Only the monitor can take a link down, and a migrating guest brings its links' states along.
+
+        // Only the monitor can take a link down, and a migrating guest keeps the states of its links.
         for interface in &mut launch.interfaces {
             interface.is_pending = interface.settings.is_down || launch.incoming;
         }
+
         let number = launch.process;
         let path = self.path(number);
         let to_save = launch.clone();
         let folder = blocking(move || ProcessDir::create(&path, &to_save).map(Arc::new)).await;
-        let folder = folder.map_err(|e| match e.kind() {
+        let folder = folder.map_err(|error| match error.kind() {
             io::ErrorKind::AlreadyExists => StartError::DuplicateId(number),
-            _ => StartError::Io(e),
+            _ => StartError::Io(error),
         })?;
+
         let filter = Arc::clone(&self.filters.lock().wanted);
         let system = match self.begin(&launch, &folder, &filter).await {
             Ok(system) => system,
-            Err(e) => {
+            Err(error) => {
                 if self.host().systemd {
                     unit::cancel_start(number).await;
                 }
                 self.sockets.close(number);
                 self.remove_taps(&launch.interfaces).await?;
                 blocking(move || folder.forget()).await?;
-                return Err(e);
+                return Err(error);
             }
         };
+
         let process = Process::supervised(launch, Arc::clone(&folder), system);
         self.lock().insert(number, Arc::clone(&process));
         if self.host().guards_loopback {
             self.filters.lock().applied.entry(number).or_insert(filter);
         }
+
         if let Ok(Lifecycle::Ended(ending)) = timeout(STARTUP_WAIT, process.settled()).await {
             let how = read_last_error(&folder).await.unwrap_or_else(|| ending.to_string());
             self.forget(number).await?;
@@ -231,6 +236,7 @@ impl Processes {
             {
                 continue;
             }
+
             // An unusable directory must not hide the other processes.
             let process = self.find(number).await.inspect_err(|error| {
                 tracing::error!(process = number, %error, "cannot use the directory of a VM process");
@@ -238,11 +244,13 @@ impl Processes {
             if self.host().systemd && !process.as_ref().is_ok_and(|process| process.pid().is_some()) {
                 unit::cancel_start(number).await;
             }
+
             if let Ok(process) = process {
                 self.lock().insert(number, Arc::clone(&process));
                 found.push(process);
             }
         }
+
         let all_settled = async {
             for process in &found {
                 process.settled().await;

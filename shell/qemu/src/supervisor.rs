@@ -20,13 +20,13 @@ use tokio::time::{Duration, Instant, Interval, MissedTickBehavior, interval, sle
 const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval for checking log sizes and UEFI variables.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
-/// Number of these intervals without an answer after which QEMU counts as unresponsive. Counting them instead of the
-/// time excludes pauses of the daemon itself.
+/// Number of housekeeping intervals without an answer after which QEMU counts as unresponsive. Counting intervals instead
+/// of time excludes pauses of the daemon itself.
 const UNRESPONSIVE_AFTER: u32 = 15;
-/// Number of these intervals after which a migration's source no longer waits for its target: the connection was
-/// closed when it became unresponsive.
+/// Number of housekeeping intervals after which a migration's source no longer waits for its target. The connection was
+/// closed when the source became unresponsive.
 const TPM_BLOCKS_AFTER: u32 = UNRESPONSIVE_AFTER + 5;
-/// Number of these intervals since its last status after which QEMU is asked for its status.
+/// Number of housekeeping intervals since QEMU's last status after which QEMU is asked for its status.
 const PROBE_AFTER: u32 = 2;
 
 pub(crate) struct Supervisor {
@@ -47,7 +47,8 @@ impl Supervisor {
         let mut kill_at = None;
         let mut silent_intervals = 0;
         let mut blocked_intervals = 0;
-        let mut logs = every(HOUSEKEEPING_INTERVAL);
+        let mut housekeeping = every(HOUSEKEEPING_INTERVAL);
+
         loop {
             tokio::select! {
                 biased;
@@ -70,6 +71,7 @@ impl Supervisor {
                         blocked_intervals = 0;
                         self.set_unresponsive(false);
                     }
+
                     if let (MonitorEvent::Status(state), Some(_)) = (&news, &self.tpm) {
                         let folder = Arc::clone(&self.folder);
                         let is_outgoing = *state == RunState::Outgoing;
@@ -77,13 +79,14 @@ impl Supervisor {
                     }
                     self.on_monitor_event(news, &mut monitor, &mut kill_at);
                 },
-                _ = logs.tick() => {
+                _ = housekeeping.tick() => {
                     silent_intervals += 1;
                     match silent_intervals {
                         PROBE_AFTER => monitor.query_status(),
                         UNRESPONSIVE_AFTER => self.set_unresponsive(true),
                         _ => {}
                     }
+
                     blocked_intervals = if self.may_wait_for_tpm() { blocked_intervals + 1 } else { 0 };
                     if blocked_intervals == TPM_BLOCKS_AFTER {
                         if *self.life.borrow() == Lifecycle::Starting && self.folder.was_outgoing() {
@@ -91,6 +94,7 @@ impl Supervisor {
                         }
                         self.update_state(&ProcessInput::SilentWithTpm, &mut monitor, &mut kill_at);
                     }
+
                     let folder = Arc::clone(&self.folder);
                     try_to("truncate a log", move || folder.trim_logs()).await;
                     if let Some(variables) = &mut self.variables {
@@ -158,6 +162,7 @@ impl Supervisor {
         for news in monitor.drain().await {
             life = news.to_input().into_iter().fold(life, |life, fact| life.after(&fact));
         }
+
         let status = self.system.status();
         let how = [status, read_last_error(&self.folder).await]
             .into_iter()
@@ -165,11 +170,13 @@ impl Supervisor {
             .collect::<Vec<_>>()
             .join(": ");
         let how = if how.is_empty() { "exit status unknown" } else { &how };
+
         let life = life.after(&if is_host_shutting_down().await {
             ProcessInput::GoneWithHost
         } else {
             ProcessInput::Gone { how }
         });
+
         if let Some(ending) = life.exit_reason().cloned() {
             let folder = Arc::clone(&self.folder);
             try_to("record the exit reason", move || folder.save_exit_reason(&ending)).await;
@@ -177,6 +184,7 @@ impl Supervisor {
         if let Some(variables) = self.variables.take() {
             variables.save_on_exit(&self.folder).await;
         }
+
         self.life.send_replace(life);
     }
 }

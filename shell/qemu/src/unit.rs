@@ -30,7 +30,7 @@ const SANDBOX_MOUNT_DIR: &str = "/run/holdfast-vm";
 /// The folder that is the root of every sandbox. Under the host's root, systemd would visit each of the host's
 /// mounts to make it read-only, and a share that hangs could block the start.
 const SANDBOX_ROOT: &str = "/run/holdfast-vm-root";
-/// The host's files that a sandbox has, besides those of the kernel. A hyphen marks one that may be missing.
+/// The host's files that a sandbox has, besides the kernel's file systems. A hyphen marks a path that may be missing.
 const SYSTEM_FILES: &str = "/usr -/bin -/lib -/lib64 -/etc/alternatives -/etc/ld.so.cache -/etc/localtime";
 /// The control group in which systemd puts the units.
 pub(crate) const SLICE: &str = "system.slice";
@@ -179,7 +179,8 @@ pub(crate) fn prepare_root(resolv_conf: &str) -> std::io::Result<()> {
 }
 
 /// Returns the ID of the group that has only this process, and owns its taps. Every member of a tap's group can add a
-/// queue to it, and so read and forge the guest's frames. The unit's user would do too, but is unknown before the start.
+/// queue to the tap, and so read and forge the guest's frames. The unit's user could own the taps too, but is unknown
+/// before the start.
 pub(crate) fn own_group(launch: &Launch) -> String {
     (OWN_GROUPS.start + launch.process % (OWN_GROUPS.end - OWN_GROUPS.start)).to_string()
 }
@@ -200,6 +201,7 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter, in_gr
         "--collect".into(),
         "--quiet".into(),
     ];
+
     let mut properties = vec![
         // The unit gets its own user, which cannot gain privileges. It can write only in its directory, and in a
         // private `/tmp` and `/run`.
@@ -235,6 +237,7 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter, in_gr
     properties.extend(filter_properties(filter));
     // A unit with an unknown group would not start.
     properties.extend(in_group.then(|| format!("SupplementaryGroups={GROUP}")));
+
     arguments.extend(properties.into_iter().map(|p| format!("--property={p}")));
     arguments.push("--".into());
     let words = [qemu_program(launch, "holdfast"), command_line(launch)].concat();

@@ -92,26 +92,30 @@ impl VariableSaver {
     /// Starts a save if the variables have changed and have then been stable for `SAVE_DELAY`.
     pub(crate) async fn save_if_changed(&mut self, folder: &Arc<ProcessDir>, life: &Lifecycle) {
         self.belongs_to_guest |= *life == Lifecycle::Running;
-        if !self.belongs_to_guest || self.save_task.as_ref().is_some_and(|keeping| !keeping.is_finished()) {
+        if !self.belongs_to_guest || self.save_task.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
         }
-        if let Some(keeping) = self.save_task.take()
-            && !keeping.await.unwrap_or(false)
+
+        // Forget a failed save, so that it is repeated.
+        if let Some(task) = self.save_task.take()
+            && !task.await.unwrap_or(false)
         {
             self.saved_mtime = None;
         }
-        let changed = folder.modified_at(VARIABLES);
-        if changed == self.saved_mtime
-            || changed.is_none_or(|at| at.elapsed().is_ok_and(|since| since < SAVE_DELAY))
+
+        let mtime = folder.modified_at(VARIABLES);
+        if mtime == self.saved_mtime
+            || mtime.is_none_or(|at| at.elapsed().is_ok_and(|since| since < SAVE_DELAY))
         {
             return;
         }
-        self.saved_mtime = changed;
+
+        self.saved_mtime = mtime;
         let folder = Arc::clone(folder);
         let export = self.export.clone();
         self.save_task = Some(tokio::spawn(async move {
-            let kept = timeout(VOLUME_TIMEOUT, save(&folder, &export)).await;
-            kept.is_ok_and(|kept| warn_on_error(&folder, kept))
+            let saved = timeout(VOLUME_TIMEOUT, save(&folder, &export)).await;
+            saved.is_ok_and(|saved| warn_on_error(&folder, saved))
         }));
     }
 

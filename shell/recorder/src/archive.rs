@@ -25,7 +25,8 @@ pub fn archived_stats(recorder: &Path, asked: &StatsRequest) -> io::Result<Vec<S
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         content => content,
     };
-    // In the other order, this would miss an hour that moves to the ring between the two reads.
+    // Read the current hour before the ring. The other order would miss an hour that moves to the ring between the two
+    // reads.
     let current = read(CURRENT_FILE)?;
     let ring = read(RING_FILE)?;
     Ok(stats(records(&ring).chain(records(&current)), asked))

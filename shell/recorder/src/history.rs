@@ -45,6 +45,7 @@ pub fn history(records: impl Iterator<Item = Record>, around_ms: u64) -> Recorde
             | RecordData::Vms { .. } => {}
         }
     }
+
     let History { mut recorded, .. } = history;
     let is_near = |at: u64| at.abs_diff(around_ms) <= WINDOW_MS;
     recorded.silences.retain(|s| is_near(s.since_ms) || s.until_ms.is_some_and(is_near));

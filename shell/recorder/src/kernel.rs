@@ -44,8 +44,9 @@ impl Kernel {
     /// Returns the new messages and the number dropped by the rate limit. Expects one call per second.
     pub(crate) fn poll(&mut self) -> (Vec<TimedMessage>, u32) {
         self.budget_bytes = (self.budget_bytes + BYTES_PER_SECOND).min(BURST);
-        let mut news = Vec::new();
+        let mut messages = Vec::new();
         let mut left_out = 0;
+
         for _ in 0..MAX_MESSAGES_PER_POLL {
             let Some(device) = &self.device else { break };
             let length = match rustix::io::read(device, &mut self.buffer[..]) {
@@ -54,21 +55,25 @@ impl Kernel {
                 Err(Errno::PIPE | Errno::INTR) => continue,
                 _ => break,
             };
+
             let Some((at, message)) = parse(&self.buffer[..length]).filter(|(_, m)| m.sequence >= self.next)
             else {
                 continue;
             };
             self.next = message.sequence.saturating_add(1);
+
+            // Half of the budget is reserved for warnings and errors.
             let reserve = if message.level <= WARNING { 0 } else { BURST / 2 };
             match self.budget_bytes.checked_sub(message.text.len()).filter(|left| *left >= reserve) {
                 Some(left) => {
                     self.budget_bytes = left;
-                    news.push((at, message));
+                    messages.push((at, message));
                 }
                 None => left_out += 1,
             }
         }
-        (news, left_out)
+
+        (messages, left_out)
     }
 }
 

@@ -20,7 +20,7 @@ impl HostReading {
         Some(Self { cpu, memory_used: bytes("MemTotal").saturating_sub(bytes("MemAvailable")) })
     }
 
-    /// Returns the share of all CPUs' time that they have worked since `before`, or `None` if no time has passed.
+    /// Returns the percentage of CPU time spent working since `before`, or `None` if no time has passed.
     pub fn cpu_percent_since(&self, before: &Self) -> Option<u64> {
         let busy = |cpu: CpuTimes| cpu.all - cpu.idle - cpu.iowait;
         let worked = busy(self.cpu).saturating_sub(busy(before.cpu));

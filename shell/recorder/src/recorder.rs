@@ -88,7 +88,7 @@ fn run_sampler<S: SampleSource>(
 }
 
 /// Writes samples until the channel closes. Logs once when writing starts to fail and once when it recovers.
-fn run_writer(path: &Path, notes: &Receiver<Vec<Record>>, known: &SyncSender<u64>) {
+fn run_writer(path: &Path, samples: &Receiver<Vec<Record>>, known: &SyncSender<u64>) {
     let open = || -> io::Result<RingFile> {
         let (ring, next_message) = RingFile::open(path)?;
         // Tell the sampler thread where to resume reading kernel messages. Ignore a full channel, because the
@@ -96,30 +96,35 @@ fn run_writer(path: &Path, notes: &Receiver<Vec<Record>>, known: &SyncSender<u64
         let _ = known.try_send(next_message);
         Ok(ring)
     };
+
     let mut ring = open();
-    let mut tried = Instant::now();
-    let mut is_told = false;
+    let mut last_open = Instant::now();
+    let mut was_failing = false;
     let mut archive = Archive::open(path);
-    while let Ok(records) = notes.recv() {
-        if ring.is_err() && tried.elapsed() >= OPEN_RETRY_INTERVAL {
+
+    while let Ok(records) = samples.recv() {
+        if ring.is_err() && last_open.elapsed() >= OPEN_RETRY_INTERVAL {
             ring = open();
-            tried = Instant::now();
+            last_open = Instant::now();
         }
+
         let written = match &mut ring {
             Ok(ring) => ring.append(&records).map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
-        let is_wrong = written.is_err();
+
+        let is_failing = written.is_err();
         match written {
-            Ok(()) if is_told => {
+            Ok(()) if was_failing => {
                 tracing::info!(path = %path.display(), "the flight recorder has resumed writing")
             }
-            Err(error) if !is_told => {
+            Err(error) if !was_failing => {
                 tracing::warn!(path = %path.display(), error, "the flight recorder cannot write; continuing without it");
             }
             _ => {}
         }
-        is_told = is_wrong;
+        was_failing = is_failing;
+
         archive.add(&records);
     }
 }

@@ -172,33 +172,37 @@ impl<S: SampleSource> Sampler<S> {
             io_us: proc::stalled_us(files.read("/proc/pressure/io")),
             memory_us: proc::stalled_us(files.read("/proc/pressure/memory")),
         };
+
         let load = proc::load(files.read("/proc/loadavg"));
         let memory = files.read("/proc/meminfo");
-        let of = |name| proc::memory_mib(memory, name);
-        let memory_free_mib = of("MemAvailable");
-        let swap_used_mib = of("SwapTotal").saturating_sub(of("SwapFree"));
+        let mib_of = |name| proc::memory_mib(memory, name);
+        let memory_free_mib = mib_of("MemAvailable");
+        let swap_used_mib = mib_of("SwapTotal").saturating_sub(mib_of("SwapFree"));
+
         let room = self.folder.as_ref().and_then(|folder| fstatvfs(folder).ok());
         let room = room.map_or(0, |room| (room.f_bavail * room.f_frsize) >> 20);
+
         let before = std::mem::replace(&mut self.before, now);
         let now = &self.before;
         let cpu = self.before.cpu;
-        let share = |part: u64, of: u64| (part.saturating_mul(1000) / of.max(1)).min(1000) as u16;
+        let per_mille = |part: u64, whole: u64| (part.saturating_mul(1000) / whole.max(1)).min(1000) as u16;
         let ticks = cpu.all.saturating_sub(before.cpu.all);
         let passed_us = now.up_ms.saturating_sub(before.up_ms).saturating_mul(1000);
-        let rested = (cpu.idle + cpu.iowait).saturating_sub(before.cpu.idle + before.cpu.iowait);
+        let idle_ticks = (cpu.idle + cpu.iowait).saturating_sub(before.cpu.idle + before.cpu.iowait);
+
         Vitals {
             boot: self.boot,
             up_ms,
             started_ms: self.started_ms,
             next_message: self.kernel.as_ref().map_or(0, |kernel| kernel.next),
             load,
-            busy: share(ticks.saturating_sub(rested), ticks),
-            waiting: share(cpu.iowait.saturating_sub(before.cpu.iowait), ticks),
+            busy: per_mille(ticks.saturating_sub(idle_ticks), ticks),
+            waiting: per_mille(cpu.iowait.saturating_sub(before.cpu.iowait), ticks),
             memory_free_mib,
             swap_used_mib,
-            cpu_pressure: share(now.cpu_us.saturating_sub(before.cpu_us), passed_us),
-            io_pressure: share(now.io_us.saturating_sub(before.io_us), passed_us),
-            memory_pressure: share(now.memory_us.saturating_sub(before.memory_us), passed_us),
+            cpu_pressure: per_mille(now.cpu_us.saturating_sub(before.cpu_us), passed_us),
+            io_pressure: per_mille(now.io_us.saturating_sub(before.io_us), passed_us),
+            memory_pressure: per_mille(now.memory_us.saturating_sub(before.memory_us), passed_us),
             room_mib: u32::try_from(room).unwrap_or(u32::MAX),
             lost: self.lost,
         }
@@ -211,24 +215,27 @@ impl<S: SampleSource> Sampler<S> {
             let devices = paths.iter().filter_map(|path| device_of(path)).collect();
             self.data_disks = (paths, devices);
         }
+
         let mut uses = Vec::new();
         for (name, now) in proc::disk_totals(self.files.read("/proc/diskstats")) {
             let Some(before) = self.disks.get_mut(name) else {
                 self.disks.insert(name.to_owned(), now);
                 continue;
             };
+
             let answered = now.answered.saturating_sub(before.answered);
             let took_us = now.took_ms.saturating_sub(before.took_ms).saturating_mul(1000) / answered.max(1);
             *before = now;
             if answered == 0 && now.queue == 0 {
                 continue;
             }
-            let least = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
+
+            let saturate = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
             uses.push(DiskUse {
                 name: name.to_owned(),
                 is_ours: self.data_disks.1.contains(name),
-                answered: least(answered),
-                took_us: least(took_us),
+                answered: saturate(answered),
+                took_us: saturate(took_us),
                 queue: now.queue,
             });
         }

@@ -69,8 +69,10 @@ pub fn stats(records: impl Iterator<Item = Record>, asked: &StatsRequest) -> Vec
             }
             _ => at_ms,
         };
+
         let step = at_ms.checked_sub(asked.from_ms).map(|since| (since / asked.step_ms.max(1)) as usize);
         let Some(step) = step.and_then(|step| steps.get_mut(step)) else { continue };
+
         match data {
             RecordData::Vitals(vitals) => step.add_vitals(&vitals),
             RecordData::Disks(disks) => step.add_disks(&disks),
@@ -84,7 +86,8 @@ pub fn stats(records: impl Iterator<Item = Record>, asked: &StatsRequest) -> Vec
             RecordData::Hour(part) => {
                 if counted.insert((at_ms, part.begun, part.number)) {
                     step.add_host(&part.host);
-                    // An hour that this host's clock repeated must not lower the means of other hosts' VMs.
+                    // If this host's clock repeated an hour, the extra minutes must not lower the averages of other hosts'
+                    // VMs.
                     step.minutes = step.minutes.min(asked.step_ms / MINUTE_MS);
                     step.add_volumes(&part.volumes, asked);
                     step.add_vms(&part.vms, asked);
@@ -159,6 +162,7 @@ mod tests {
         let vm = |vm, cpu_ms| VmUse { vm, load: VmLoad { cpu_ms, ..VmLoad::default() } };
         let vitals = |busy| RecordData::Vitals(Vitals { busy, ..Vitals::default() });
         let disk = |is_ours| DiskUse { is_ours, answered: 2, took_us: 5, ..DiskUse::default() };
+
         let notes = [
             (0, vitals(100)),
             (1, vitals(300)),
@@ -173,6 +177,7 @@ mod tests {
             (900, vitals(1)),
         ];
         let records = notes.map(|(at, data)| Record { at_ms: MINUTE * 60_000 + at * 1000, data });
+
         let asked = StatsRequest {
             from_ms: MINUTE * 60_000,
             step_ms: 60_000,
@@ -181,7 +186,9 @@ mod tests {
             volumes: Some(vec![1, 3]),
             vm: Some(2),
         };
-        let told = stats(records.into_iter(), &asked);
+
+        let sums = stats(records.into_iter(), &asked);
+
         let first = Sums {
             seconds: 2,
             busy: 400,
@@ -193,6 +200,6 @@ mod tests {
             ..Sums::default()
         };
         let second = Sums { seconds: 1, busy: 500, minutes: 1, ..Sums::default() };
-        assert_eq!(told, [first, second, Sums::default()]);
+        assert_eq!(sums, [first, second, Sums::default()]);
     }
 }

@@ -49,11 +49,13 @@ fn a_power_cut_loses_only_the_second_that_was_being_written() {
     let backing = folder.path().join("backing");
     [&mount, &backing].into_iter().for_each(|folder| std::fs::create_dir(folder).expect("there is room"));
     let power = PowerCut::mount(&mount, &backing).expect("FUSE mounts (package fuse3, as root)");
+
     for seed in 0..6 {
         let file = mount.join("recorder.ring");
         let recorder = Recorder::start(file.clone(), Host(mount.clone())).expect("threads can be had");
         let count = recorded(&file).1 + 2;
         wait_for_samples(&file, count);
+
         // Freeze the file system repeatedly until it holds unflushed data, so that the power cut falls
         // between a write and its flush.
         let hung = loop {
@@ -62,13 +64,16 @@ fn a_power_cut_loses_only_the_second_that_was_being_written() {
                 break hung;
             }
         };
+
         let before = recorded(&backing.join("recorder.ring")).1;
         let cut = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970").as_millis() as u64;
         hung.cut(seed).expect("the power can be cut");
+
         let (left, after) = recorded(&backing.join("recorder.ring"));
         assert!(after >= before, "{after} seconds of {before} are left");
         let last = left.last().expect("there are records").at_ms;
         println!("a power cut took the last {} ms", cut.saturating_sub(last));
+
         drop(recorder);
         power.power_on();
     }
@@ -82,21 +87,26 @@ fn a_host_is_recorded_also_by_the_next_daemon_and_the_file_keeps_its_size() {
     let first = start();
     let before = wait_for_samples(&file, 2);
     let size = std::fs::metadata(&file).expect("it is there").len();
+
     drop(first);
     let _second = start();
     let after = wait_for_samples(&file, 5);
+
     assert_eq!(after[..before.len()], before, "what was recorded stays");
     assert_eq!(std::fs::metadata(&file).expect("it is there").len(), size);
-    let began = |record: &Record| match &record.data {
+
+    let run_of = |record: &Record| match &record.data {
         RecordData::Vitals(vitals) => Some((vitals.boot, vitals.started_ms)),
         _ => None,
     };
-    let mut runs: Vec<(u32, u64)> = after.iter().filter_map(began).collect();
+    let mut runs: Vec<(u32, u64)> = after.iter().filter_map(run_of).collect();
     runs.dedup();
     assert_eq!(runs.len(), 2, "two daemons of one boot: {runs:?}");
     assert_eq!(runs[0].0, runs[1].0);
+
     let has = |is_it: fn(&RecordData) -> bool| after.iter().any(|record| is_it(&record.data));
     assert!(has(|what| matches!(what, RecordData::Peers(peers) if peers[0].host == 2)));
+
     let messages = after.iter().filter_map(|record| match &record.data {
         RecordData::Kernel(message) => Some(message.sequence),
         _ => None,

@@ -18,7 +18,7 @@ pub struct Assignment<J> {
     pub priority: Priority,
 }
 
-/// A worker's claim to the processors.
+/// A worker's CPU priority.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Priority {
     /// The priority of the guests, for work that a request waits for. A starved worker would miss the request's
@@ -86,11 +86,12 @@ pub struct VolumeRollback {
     pub changed: Vec<Range<u64>>,
     /// The ascending byte ranges that are lost in the current content.
     pub lost_in_current: Vec<Range<u64>>,
-    /// The same for the wanted content. The worker leaves them to the daemon, which makes them unreadable.
+    /// The ascending byte ranges that are lost in the wanted content. The worker skips them, and the daemon makes them
+    /// unreadable.
     pub lost_in_wanted: Vec<Range<u64>>,
 }
 
-/// An operation on a backup repository. The docs name the result.
+/// An operation on a backup repository. The comment of each variant names the type of its result.
 #[derive(Serialize, Deserialize)]
 pub enum Operation {
     /// Opens the repository, or creates it if `is_new`. Returns its ID and its backups: `(String, Vec<Backup>)`.
@@ -99,31 +100,33 @@ pub enum Operation {
     Open,
     /// Restores the reserve, and returns the bytes that the repository uses: `u64`.
     Measure,
-    /// The backups, and the error of each withheld snapshot file by its ID: `(Vec<Backup>, BTreeMap<String, Error>)`.
+    /// Returns the backups, and the error of each withheld snapshot file by its ID: `(Vec<Backup>, BTreeMap<String,
+    /// Error>)`.
     ListReadable,
-    /// `Manifest`.
+    /// Returns a backup's `Manifest`.
     Manifest { backup: String },
-    /// The byte ranges of each disk that a restore may write: `Vec<Vec<Range<u64>>>`.
+    /// Returns the byte ranges of each disk that a restore may write: `Vec<Vec<Range<u64>>>`.
     DataRanges { backup: String },
-    /// `(Backup, Statistics)`.
+    /// Stores a backup, and returns `(Backup, Statistics)`.
     Store(Box<Source>),
     /// Writes each disk, given by its position, to an export: `RestorePoint`.
     Restore { backup: String, disks: Vec<(usize, String)>, state: Box<RestoreState> },
     /// Reads a backup back, and compares its disks with exports if there are any: `()`.
     Verify { backup: String, expected: Option<Vec<ExpectedDisk>> },
-    /// `()`.
+    /// Removes backups, and returns `()`.
     Forget { backups: Vec<String> },
-    /// The bytes that the repository uses afterwards: `u64`.
+    /// Prunes the repository, and returns the bytes that it uses afterwards: `u64`.
     Prune { is_now: bool },
-    /// `Findings`.
+    /// Checks the repository, and returns `Findings`.
     Check {
         reading: Reading,
-        /// True if the target has known damage. This host's good copy of a file must not end what another host has found.
+        /// True if the target has known damage. This host's good copy of a file must not hide damage that another host has
+        /// found.
         is_damaged: bool,
     },
     /// Stores the cluster's description, unless the repository has it: `()`.
     StoreSite(StoredSite),
-    /// `Inventory`. `Repository::inventory` in `shell/backup` explains the fields.
+    /// Returns an `Inventory`. `Repository::inventory` in `shell/backup` explains the fields.
     Inventory { before: u64, avoided: BTreeSet<String> },
 }
 

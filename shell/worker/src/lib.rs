@@ -46,7 +46,8 @@ pub fn run<J: DeserializeOwned>(execute: impl FnOnce(J) -> Result<Value, Error>)
     let _ = std::fs::write("/proc/self/oom_score_adj", "500");
 
     std::thread::spawn(|| {
-        // Wait for the end without reading, because the input of `RepositoryJob::Serve` has a client's requests.
+        // Wait for the input to close without reading it, because the input of `RepositoryJob::Serve` carries a client's
+        // requests.
         let input = io::stdin();
         let _ = rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&input, PollFlags::HUP)], None));
         std::process::exit(1);

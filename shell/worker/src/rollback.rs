@@ -58,20 +58,25 @@ fn for_each_extent(
 ) -> io::Result<()> {
     let total = volumes.iter().flat_map(|volume| &volume.changed).map(|range| range.end - range.start).sum();
     let done = AtomicU64::new(0);
+
     for (position, volume) in volumes.iter().enumerate().filter(|(_, volume)| !volume.changed.is_empty()) {
         let offsets = Mutex::new(volume.changed.iter().flat_map(|range| range.clone().step_by(EXTENT_BYTES)));
         let next = || offsets.lock().next();
+
         let work = || {
             let mut copier = Copier::connect(volume)?;
             while let Some(offset) = next() {
                 let visited = copier.read(volume, offset).and_then(|extent| {
                     visit(position, &mut copier, &extent).map(|()| extent.current.data.len() as u64)
                 });
+
+                // After an error, use up the offsets, so that the other threads stop too.
                 let len = visited.inspect_err(|_| while next().is_some() {})?;
                 report_progress(done.fetch_add(len, Ordering::Relaxed) + len, total);
             }
             Ok(())
         };
+
         std::thread::scope(|scope| {
             let threads: Vec<_> = (0..THREADS).map(|_| scope.spawn(work)).collect();
             threads

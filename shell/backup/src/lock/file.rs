@@ -40,7 +40,7 @@ struct Holder {
     access: Access,
     /// The boot and the namespace in which the process ID is valid.
     namespace: Option<String>,
-    /// The start time of the process, which tells it from a later one with the same ID.
+    /// The start time of the process, which distinguishes it from a later process with the same ID.
     started: Option<String>,
 }
 

@@ -13,7 +13,8 @@ use super::{Survey, view};
 use crate::chunks::Chunks;
 
 impl Survey<'_> {
-    /// Sets false entries aside, or their packs if those have a wrong hash. Returns true if it has found any.
+    /// Excludes false index entries, or marks their packs as bad if the packs have a wrong hash. Returns true if it has
+    /// found any false entry.
     pub(crate) fn test_claims(&mut self) -> Result<bool> {
         if self.listings.keys().eq(&self.tested) {
             return Ok(false);
@@ -33,7 +34,7 @@ impl Survey<'_> {
         Ok(!failed.is_empty())
     }
 
-    /// Returns the index file and the pack of each entry that the pack does not bear out.
+    /// Returns the index file and the pack of each index entry that does not match its pack.
     fn failed_claims(&self) -> Result<BTreeSet<(Id, Id)>> {
         // Short hashes save memory. Their key is random, so nobody can forge a collision.
         let hasher = RandomState::new();
@@ -48,10 +49,13 @@ impl Survey<'_> {
             }));
             Ok(())
         })?;
+
+        // A chunk is contested if the index gives it more than one place.
         claims.sort_unstable();
         claims.dedup();
         let contested: BTreeSet<u64> =
             claims.windows(2).filter(|pair| pair[0].0 == pair[1].0).map(|pair| pair[0].0).collect();
+
         let chunks = Chunks::without_index(self.repository)?;
         let mut failed = BTreeSet::new();
         self.each_entry(|file, mut pack| {
@@ -60,15 +64,18 @@ impl Survey<'_> {
             let Some(&size) = self.packs.get(&id).filter(|_| !self.repository.bad_packs.contains(&id)) else {
                 return Ok(());
             };
+
             pack.blobs.retain(|blob| contested.contains(&hasher.hash_one(blob.id)));
             if claimed != size || !chunks.are_in_pack(&id, size, &pack.blobs)? {
                 failed.insert((file, id));
             }
+
             if !pack.blobs.is_empty() {
                 (self.tick)();
             }
             Ok(())
         })?;
+
         Ok(failed)
     }
 

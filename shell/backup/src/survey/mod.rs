@@ -26,7 +26,8 @@ use view::{IndexFiles, Sizes};
 pub(crate) use walk::State;
 use walk::Walk;
 
-/// The packs that are known to have wrong content. Only reading shows that, so the caller keeps them between jobs.
+/// The packs that are known to have wrong content. Only reading a pack reveals that, so the caller keeps this set between
+/// jobs.
 #[derive(Debug, Default)]
 pub struct BadPacks(Mutex<BTreeSet<Id>>);
 
@@ -73,18 +74,18 @@ impl Listing {
 /// The index files and the packs of a repository.
 pub(crate) struct Survey<'a> {
     repository: &'a Repository,
-    /// Receiver of a sign of life after each file.
+    /// A callback that is called after each file, to show that the job is alive.
     tick: &'a dyn Fn(),
     listings: BTreeMap<Id, Listing>,
     bad_listings: BTreeSet<Id>,
     packs: Sizes,
     /// The index files that [`Self::test_claims`] has seen.
     tested: BTreeSet<Id>,
-    /// The rebuilt index files that the target did not take. With `None`, that is an error.
+    /// The rebuilt index files that could not be saved in the target. `None` makes such a failure an error.
     unsaved: Option<IndexFiles>,
-    /// The index files that the storage does not send, each with its answer. With `None`, that is an error.
+    /// The index files that the storage refuses to send, each with the storage's error. `None` makes a refusal an error.
     withheld: Option<BTreeMap<Id, Error>>,
-    /// The packs that the storage has not sent, each with its answer. They are neither sound nor damaged.
+    /// The packs that the storage has refused to send, each with the storage's error. They are neither sound nor damaged.
     withheld_packs: RefCell<BTreeMap<Id, Error>>,
 }
 
@@ -94,7 +95,7 @@ impl<'a> Survey<'a> {
         Self::take(repository, tick, None)
     }
 
-    /// Takes a survey that does without withheld index files and packs. Nothing may be deleted on its word.
+    /// Takes a survey that tolerates withheld index files and packs. Nothing may be deleted based on such a survey.
     pub(crate) fn for_backup(repository: &'a Repository, tick: &'a dyn Fn()) -> Result<Self> {
         Self::take(repository, tick, Some(BTreeMap::new()))
     }
@@ -119,7 +120,7 @@ impl<'a> Survey<'a> {
         survey.refresh().map(|()| survey)
     }
 
-    /// Lets the survey work on a full or read-only target. Nothing may be published or deleted on its word.
+    /// Lets the survey work on a full or read-only target. Nothing may be published or deleted based on such a survey.
     pub(crate) fn for_reading(self) -> Self {
         Self { unsaved: Some(IndexFiles::new()), ..self }
     }
@@ -128,7 +129,7 @@ impl<'a> Survey<'a> {
     pub(crate) fn refresh(&mut self) -> Result<()> {
         self.bad_listings.clear();
         self.withheld.iter_mut().for_each(BTreeMap::clear);
-        // A pruning may replace a file meanwhile. The next list then has its successor.
+        // A pruning may replace an index file meanwhile. The next listing then shows the new file.
         let mut has_failed = true;
         while has_failed {
             let listed: Sizes = self.repository.list_files(FileType::Index)?.into_iter().collect();
@@ -146,7 +147,7 @@ impl<'a> Survey<'a> {
         Ok(())
     }
 
-    /// Adds those of the index files that are intact.
+    /// Loads the given index files, and skips those that are not intact.
     fn load(&mut self, files: &Sizes) -> Result<()> {
         let repository = self.repository;
         let mut fetched = IndexFiles::new();
@@ -163,6 +164,7 @@ impl<'a> Survey<'a> {
             (self.tick)();
             Ok(())
         })?;
+
         let opened = view::open(self.repository, fetched.clone())?;
         // Pruning records an unknown pack without its chunks, and perhaps while it is still growing.
         let sizes = |packs: &[IndexPack]| {
@@ -172,6 +174,7 @@ impl<'a> Survey<'a> {
                 .map(|pack| (*pack.id, pack.pack_size()))
                 .collect()
         };
+
         for (id, content) in fetched {
             if let Ok(file) = opened.get_file::<IndexFile>(&id.into()) {
                 let offered = sizes(&file.packs);
@@ -204,7 +207,7 @@ impl<'a> Survey<'a> {
             let lacking: Vec<TreeId> = lacking.map(|(root, _)| *root).collect();
             let has_recovered = !lacking.is_empty() && self.recover(&index, &lacking, &mut tried)?;
             if !has_recovered && self.packs_set_aside() == known {
-                // A withheld index file may name what seems to be lost.
+                // A withheld index file may list the data that seems to be lost.
                 let doubt = self.withheld.iter().flatten().next().filter(|_| !lacking.is_empty());
                 return doubt.map_or(Ok((states, index)), |(_, error)| Err(error.clone()));
             }
@@ -215,12 +218,12 @@ impl<'a> Survey<'a> {
         self.repository.bad_packs.lock().len() + self.withheld_packs.borrow().len()
     }
 
-    /// Returns the storage's answer for a withheld pack, which may hold what a snapshot seems to lack.
+    /// Returns the storage's error for a withheld pack. That pack may hold the data that a snapshot seems to lack.
     pub(crate) fn refusal(&self) -> Option<Error> {
         self.withheld_packs.borrow().values().next().cloned()
     }
 
-    /// Reads from a pack. Sets the pack aside if it is damaged, or if it is withheld and the survey does without it.
+    /// Reads from a pack. Excludes the pack if it is damaged, or if it is withheld and the survey tolerates that.
     fn read_from<T>(&self, pack: Id, read: impl FnOnce() -> RusticResult<T>) -> Result<Option<T>> {
         if self.withheld_packs.borrow().contains_key(&pack) {
             return Ok(None);
@@ -235,11 +238,12 @@ impl<'a> Survey<'a> {
         Ok(None)
     }
 
-    /// Indexes the packs that `roots` need, except those that were `tried`. Returns true if the index has grown.
+    /// Indexes the packs that `roots` need, except the packs in `tried`. Returns true if the index has grown.
     fn recover(&mut self, index: &Indexed, roots: &[TreeId], tried: &mut BTreeSet<Id>) -> Result<bool> {
         let offered = self.listings.values().flat_map(|file| &file.offered);
         let offered: BTreeSet<&Id> =
             offered.filter(|(id, size)| self.packs.get(id) == Some(size)).map(|(id, _)| id).collect();
+
         let mut spares = self.packs.clone();
         spares.retain(|id, _| {
             !offered.contains(id) && !tried.contains(id) && !self.repository.bad_packs.contains(id)
@@ -247,6 +251,7 @@ impl<'a> Survey<'a> {
         if spares.is_empty() {
             return Ok(false);
         }
+
         let spare = self.indexed(view::reindex(self.repository, IndexFiles::new(), spares.clone())?)?;
         let (_, needed) = Walk::new(self, index, Some(&spare)).run(roots)?;
         needed.iter().try_for_each(|id| self.read_pack(id))?;
@@ -255,6 +260,7 @@ impl<'a> Survey<'a> {
         if spares.is_empty() {
             return Ok(false);
         }
+
         let rebuilt = view::reindex(self.repository, IndexFiles::new(), spares)?;
         if let Err(error) = self.save(rebuilt.clone()) {
             self.unsaved.as_mut().ok_or(error)?.extend(rebuilt);
@@ -306,7 +312,7 @@ impl<'a> Survey<'a> {
             files.remove(FileType::Index, id)?;
         }
         self.bad_listings.iter().try_for_each(|id| files.remove(FileType::Index, id))?;
-        // Only its own content condemns a pack. An index entry may be forged.
+        // A pack is deleted only if its own content is wrong, because an index entry may be forged.
         self.review_bad_packs()?;
         let bad = self.repository.bad_packs.lock().clone();
         bad.iter().try_for_each(|id| files.remove(FileType::Pack, id))

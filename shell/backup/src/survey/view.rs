@@ -34,7 +34,8 @@ pub(crate) fn open(
     View::new(repository, index, None).open(repository)
 }
 
-/// Returns index files for exactly the `packs`. Headers supply what `index` lacks; a pack with a wrong one is left out.
+/// Returns index files for exactly the `packs`. The packs' headers supply what `index` lacks. A pack with a wrong header
+/// is left out.
 pub(super) fn reindex(repository: &Repository, index: IndexFiles, packs: Sizes) -> Result<IndexFiles> {
     let view = View::new(repository, index, Some(packs));
     repository.explain(view.clone().open(repository)?.repair_index(&RepairIndexOptions::default(), false))?;

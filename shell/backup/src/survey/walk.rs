@@ -55,12 +55,14 @@ impl<'a> Walk<'a> {
         if let Some(state) = self.seen.get(&id) {
             return Ok(*state);
         }
+
         let Some((index, pack)) = self.locate(&id).filter(|_| depth < DEPTH_MAX) else {
             return Ok(State::LacksFolders);
         };
         let Some(tree) = self.survey.read_from(pack, || index.get_tree(&id))? else {
             return Ok(State::LacksFolders);
         };
+
         let mut state = State::Complete;
         for node in tree.nodes {
             if let Some(subtree) = node.subtree {
@@ -72,6 +74,7 @@ impl<'a> Walk<'a> {
                 }
             }
         }
+
         self.seen.insert(id, state);
         Ok(state)
     }

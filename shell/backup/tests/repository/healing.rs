@@ -123,6 +123,7 @@ fn pruning_keeps_an_old_description_whose_packs_are_damaged() {
         predecessors: [].into(),
         text: format!("version {version}"),
     };
+
     repository.store_site(&site(1)).unwrap();
     files_in(&folder.path().join("data")).iter().for_each(|pack| flip_a_byte(pack));
     repository.store_site(&site(2)).unwrap();
@@ -133,6 +134,7 @@ fn pruning_keeps_an_old_description_whose_packs_are_damaged() {
             .files
             .is_empty()
     );
+
     repository.prune_now().unwrap();
     let found = repository.inventory(150, &[].into()).unwrap().sites;
     assert_eq!(Vec::from_iter(found.iter().map(|it| (it.created, &*it.text))), [(100, "version 1")]);

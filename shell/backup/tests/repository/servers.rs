@@ -6,8 +6,8 @@ use parking_lot::Mutex;
 use std::io::{Read, Write};
 use std::net::Shutdown;
 
-/// Relays connections to a local port, and returns its own. `inspect` sees the first line of each packet from a client,
-/// and may answer it with an HTTP status.
+/// Relays connections to a local port, and returns the relay's port. `inspect` sees the first line of each packet from a
+/// client, and may answer it with an HTTP status.
 pub(super) fn relay(
     port: u16,
     inspect: impl Fn(&str) -> Option<&'static str> + Send + Sync + 'static,
@@ -19,6 +19,7 @@ pub(super) fn relay(
         let mut from = far.try_clone()?;
         let mut to = near.try_clone()?;
         std::thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Both)));
+
         while let Ok(length @ 1..) = near.read(&mut packet) {
             match inspect(String::from_utf8_lossy(&packet[..length.min(200)]).lines().next().unwrap()) {
                 Some(status) => write!(near, "HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n")?,
@@ -27,14 +28,15 @@ pub(super) fn relay(
         }
         far.shutdown(Shutdown::Both)
     });
+
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let own = listener.local_addr().unwrap().port();
+    let own_port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
         for (near, serve) in listener.incoming().flatten().zip(std::iter::repeat(serve)) {
             std::thread::spawn(move || serve(near));
         }
     });
-    own
+    own_port
 }
 
 #[derive(Default)]
@@ -72,6 +74,7 @@ fn no_operation_takes_a_refused_download_for_damage() {
     let repository = Repository::open(&target).unwrap();
     let id = &backup.id;
     let before = files_in(folder.path());
+
     let all = "config snapshots index data";
     let content = "config snapshots data";
     type Operation<'a> = &'a dyn Fn() -> Result<(), Error>;
@@ -88,6 +91,7 @@ fn no_operation_takes_a_refused_download_for_damage() {
         ("prune", all, &|| repository.prune()),
         ("prune now", all, &|| repository.prune_now()),
     ];
+
     for (name, needed, operation) in operations {
         for files in needed.split(' ') {
             // Rclone gives this answer whenever its own storage fails.
@@ -97,11 +101,14 @@ fn no_operation_takes_a_refused_download_for_damage() {
             assert!(error.kind == ErrorKind::Storage && names_file, "{name} without {files}: {error}");
         }
     }
+
     traffic.lock().refusal = Some(("index", "404 Not Found"));
     assert_restores(&repository, &backup, 0, &image);
+
     traffic.lock().refusal = Some(("", "503 Slow Down"));
     assert!(repository.list().unwrap_err().message.contains("503 Service Unavailable"));
     repository.measure().unwrap();
+
     assert_eq!((repository.bypassed_damage(), repository.bad_packs.ids().len()), (None, 0));
     assert_eq!(files_in(folder.path()), before);
 }
@@ -114,6 +121,7 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     let (_server, mut target, traffic) = serve(&folder);
     target.cache = cache.path().to_str().map(String::from);
     let repository = Repository::open(&target).unwrap();
+
     let [rotten, short, gone] = [1, 2, 3].map(|created| back_up(&other_host, request(created, &[&image])));
     let history = ["index", "snapshots"].map(|name| files_in(&folder.path().join(name))).concat();
     let old_packs = files_in(&folder.path().join("data"));
@@ -121,6 +129,7 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
         let all = std::mem::take(&mut traffic.lock().downloads);
         all.iter().filter(|path| history.contains(&folder.path().join(path))).count()
     };
+
     let parent = back_up(&repository, request(4, &[&image]));
     assert_eq!(old_downloads(), history.len());
     let last = back_up(&repository, incremental(&parent, &image, &[]));
@@ -139,13 +148,14 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     assert!(files_in(cache.path()).iter().all(|copy| !copy.ends_with(&gone.id)));
     fs::remove_file(path(&short)).unwrap();
 
-    // The restore has all index files copied again.
+    // This restore copies all index files into the cache again.
     assert_restores(&repository, &last, 0, &image);
     [&path(&rotten), &history[0]].into_iter().for_each(|file| flip_a_byte(file));
     assert_restores(&repository, &rotten, 0, &image);
     assert_eq!(repository.verify(&rotten.id, None, |_, _| {}).unwrap_err().kind, ErrorKind::Damaged);
     assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap(), Findings::default());
-    // An old pack may be named only by the wrong index file. Nothing would then need or read it.
+
+    // An old pack may be listed only in the damaged index file. Nothing would then need or read that pack.
     let is_new_pack = |copy: &Path| {
         copy.parent().unwrap().ends_with("data")
             && old_packs.iter().all(|old| old.file_name() != copy.file_name())
@@ -153,6 +163,7 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     let pack = files_in(cache.path()).into_iter().find(|copy| is_new_pack(copy)).unwrap();
     let pack = pack.file_name().unwrap().to_str().unwrap();
     flip_a_byte(&folder.path().join(format!("data/{pack:.2}/{pack}")));
+
     let [_, found] = [0, 1].map(|number| repository.check(slice(number, 2), |_, _| {}).unwrap());
     assert!(found.snapshots == [name(&rotten)] && history[0].ends_with(&found.files[0]), "{found:?}");
     assert!(found.bad_packs.contains(pack), "{found:?}");
@@ -218,31 +229,39 @@ fn count_downloads(vms: u64, nights: std::ops::Range<u64>, slices: u64, keep_unu
     let mut repository = Repository::open(&target).unwrap();
     let mut all = Vec::new();
     repository.settings.keep_unused = keep_unused;
+
     let count = |job: &str| {
         let Traffic { requests, downloads, .. } = std::mem::take(&mut *traffic.lock());
         println!("figure: {job}: {requests} requests, of which {} are downloads", downloads.len());
         downloads.len()
     };
+
     repository.check(Reading::Nothing, |_, _| {}).unwrap();
     count("a check with an empty cache");
+
     for night in nights {
         back_up(&repository, nightly(0, night));
         all.push(count("one backup"));
+
         (1..vms).for_each(|vm| _ = back_up(&other_host, nightly(vm, night)));
         let oldest = other_host.list().unwrap().into_iter().take(vms as usize).map(|backup| backup.id);
         other_host.forget(&Vec::from_iter(oldest)).unwrap();
+
         let found = repository.check(slice(night, slices), |_, _| {}).unwrap();
         assert_eq!(Findings { read_bytes: 0, ..found }, Findings::default());
         all.push(count("the daily check"));
+
         repository.prune().unwrap();
         all.push(count("the pruning"));
     }
+
     let found = other_host.check(Reading::Everything, |_, _| {}).unwrap();
     assert_eq!(Findings { read_bytes: 0, ..found }, Findings::default());
     all
 }
 
-/// `./x test backup-cost` gives a size, and gets the figures of two nights with real slices and rewritten packs.
+/// `./x test backup-cost` sets a size. The test then prints the figures of two nights with real slices and rewritten
+/// packs.
 #[test]
 fn the_downloads_of_a_night_do_not_grow_with_the_history() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
@@ -250,7 +269,7 @@ fn the_downloads_of_a_night_do_not_grow_with_the_history() {
         count_downloads(vms, kept..kept + 2, 24, Duration::ZERO);
         return;
     }
-    // The slice is empty and no pack is rewritten, so that chance has no part in the counts.
+    // The slice is empty and no pack is rewritten, so that the counts do not depend on chance.
     let [short, long] = [2, 6].map(|kept| count_downloads(1, kept..kept + 1, u64::MAX, Duration::MAX));
     assert_eq!(short, long);
 }
@@ -266,7 +285,7 @@ fn a_listing_that_runs_out_of_time_continues_where_it_stopped() {
     assert_eq!(repository.list().unwrap_err().kind, ErrorKind::Unfinished);
     assert_eq!((0..10).find_map(|_| repository.list().ok()), Some(local.list().unwrap()));
     assert_eq!(traffic.lock().downloads.iter().filter(|it| it.starts_with("snapshots")).count(), 10);
-    // Without a cache, a repeat would start again for ever.
+    // Without a cache, each retry would start from the beginning, and never finish.
     fs::remove_dir_all(cache.path()).unwrap();
     assert_eq!(repository.list(), local.list());
 }
@@ -303,7 +322,8 @@ fn one_withheld_file_stops_only_checks_and_pruning() {
     let repository = Repository::open(&target).unwrap();
     let refuse = |start| traffic.lock().refusal = Some((start, "403 Forbidden"));
     let files = ["index", "snapshots"].map(|kind| files_in(&folder.path().join(kind)).remove(0));
-    // The second round has a copy of the parent's snapshot file, and the third has none.
+
+    // The cache has a copy of the parent's snapshot file in the second round, but not in the third.
     for file in [&files[0], &files[1], &files[1]] {
         refuse(&*file.strip_prefix(folder.path()).unwrap().display().to_string().leak());
         let next = back_up(&repository, incremental(&first, &image, &[]));
@@ -311,6 +331,7 @@ fn one_withheld_file_stops_only_checks_and_pruning() {
         assert_eq!(repository.check(Reading::Everything, |_, _| {}).unwrap_err().kind, ErrorKind::Storage);
         assert_eq!(repository.prune_now().unwrap_err().kind, ErrorKind::Storage);
     }
+
     let (readable, withheld) = repository.list_readable().unwrap();
     assert!(readable.len() == 3 && withheld.keys().eq([&first.id]));
     repository.forget(&[&first.id]).unwrap();
@@ -335,6 +356,7 @@ fn a_backup_stores_again_what_a_withheld_pack_of_its_parent_holds() {
         let name = format!("data/{}", pack.file_name().unwrap().display());
         traffic.lock().refusal = Some((name.leak(), "403 Forbidden"));
     };
+
     // The smaller pack has the folders, and the other one has the manifest and the data.
     let mut packs = files_in(&folder.path().join("data"));
     packs.sort_by_key(|pack| size_of(pack));
@@ -345,6 +367,7 @@ fn a_backup_stores_again_what_a_withheld_pack_of_its_parent_holds() {
         assert_restores(&repository, &next, 0, &image);
         next
     });
+
     // The data is now in two packs, and a restore may try either one first.
     let new = files_in(&folder.path().join("data")).into_iter().filter(|pack| !packs.contains(pack));
     refuse(&new.max_by_key(|pack| size_of(pack)).unwrap());

@@ -86,9 +86,11 @@ fn start_s3(folder: &Path) -> Option<(Server, String)> {
         }
         return None;
     }
+
     let users = r#"{"identities": [{"name": "a", "actions": ["Admin"],
         "credentials": [{"accessKey": "backup-user", "secretKey": "backup-secret"}]}]}"#;
     fs::write(folder.join("users"), users).unwrap();
+
     let mut weed = Command::new("weed");
     let port = free_port();
     weed.args("-logtostderr server -dir=. -ip=127.0.0.1 -s3 -s3.config=users -s3.port.iceberg=0".split(' '));
@@ -98,6 +100,7 @@ fn start_s3(folder: &Path) -> Option<(Server, String)> {
     {
         weed.args([format!("-{part}.port={port}"), format!("-{part}.port.grpc={}", free_port())]);
     }
+
     Some((
         Server::start(weed.current_dir(folder).stderr(Stdio::null()), port),
         format!("http://127.0.0.1:{port}"),
@@ -109,6 +112,7 @@ fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
     let folder = TempDir::new().unwrap();
     let copy = TempDir::new().unwrap();
     let Some((_server, endpoint)) = start_s3(folder.path()) else { return };
+
     let s3 = |method: &str, path: &str, rest: &[&str]| {
         let mut curl = Command::new("curl");
         curl.args("-s --aws-sigv4 aws:amz:us-east-1:s3 -u backup-user:backup-secret -X".split(' '))
@@ -119,10 +123,12 @@ fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
     let login = |bucket, secret| {
         target(format!("s3:{endpoint}/{bucket}/a"), &[("access-key", "backup-user"), ("secret-key", secret)])
     };
+
     s3("PUT", "plain", &["-f"]);
     exercise(&login("plain", "backup-secret"));
     let error = Repository::open(&login("plain", "hunter2-hunter2")).unwrap_err();
     assert!(error.kind == ErrorKind::Storage && !error.message.contains("hunter2"), "{error}");
+
     for files in ["config", "snapshots/"] {
         let port = servers::relay(endpoint.rsplit(':').next().unwrap().parse().unwrap(), move |line| {
             line.starts_with(&format!("GET /plain/a/{files}")).then_some("503 Slow Down")
@@ -139,13 +145,17 @@ fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
         <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
     s3("PUT", "locked", &["-fH", "x-amz-bucket-object-lock-enabled: true"]);
     s3("PUT", "locked?object-lock=", &["-fd", rule]);
+
     let mut locked = login("locked", "backup-secret");
     let image = Image::full(PART, 1);
     locked.options.is_append_only = true;
     let backup = back_up(&Repository::create(&locked).unwrap(), request(1, &[&image]));
+
     let now = || run(Command::new("date").args(["-u", "+%FT%TZ"]));
     let before = now();
     wait_until(|| now() != before);
+
+    // The intruder overwrites and deletes every file, but cannot delete its locked version.
     for version in s3("GET", "locked?versions=", &["-f"]).split("<Version>").skip(1) {
         let field = |tag| version.split_once(tag).unwrap().1.split_once('<').unwrap().0;
         let path = format!("locked/{}", field("<Key>"));
@@ -155,6 +165,8 @@ fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
             s3("DELETE", &format!("{path}?versionId={}", field("<VersionId>")), &[]).contains("AccessDenied")
         );
     }
+
+    // The versions from before the attack still form a whole repository.
     let mut rclone = Command::new("rclone");
     rclone.args([
         "copy",

@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::UdpSocket;
 
-/// The knowledge of the daemon that a look at the devices needs.
+/// The facts that [`HostProbes::look`] needs from the daemon.
 #[derive(Clone, Debug)]
 pub struct Situation {
     pub now: Time,
@@ -43,7 +43,7 @@ pub struct HostProbes {
     taps: Taps,
     faults: Mutex<Vec<DeviceFault>>,
     unplugged: Mutex<BTreeSet<u64>>,
-    /// The state between two looks. `None` after [`Self::stop`].
+    /// The state that is kept between calls of [`Self::look`]. `None` after [`Self::stop`].
     looks: tokio::sync::Mutex<Option<Looks>>,
 }
 
@@ -71,7 +71,7 @@ impl Looks {
         result.is_ok()
     }
 
-    /// Reads the answers to the last question for this host's address, and asks again.
+    /// Reads the answers to the last probe for a duplicate of this host's address, and sends a new probe.
     fn ask_for_address(&mut self, address: SocketAddr) -> io::Result<()> {
         let answers = self.wire.as_ref().and_then(|(_, wire)| wire.drain().ok()).unwrap_or_default();
         let own = BTreeSet::from_iter(self.survey.links().filter_map(|link| link.mac()));
@@ -89,7 +89,7 @@ impl Looks {
 }
 
 impl HostProbes {
-    /// Takes a key that all hosts of the cluster share, and this host's address.
+    /// Creates the probes. All hosts of the cluster share `key`, and `address` is this host's address.
     pub fn new(key: Key, host: HostId, address: SocketAddr, bridges: Arc<Bridges>) -> Self {
         let looks = Looks {
             survey: Survey::default(),
@@ -127,7 +127,8 @@ impl HostProbes {
         pings::run(socket, self.address, &self.pinger, first_round, peers).await;
     }
 
-    /// Looks at the devices and maintains the taps. Awaits the guard's `authors` only if a port may have been raised.
+    /// Examines the devices and maintains the taps. Awaits `authors`, the guard's record of who brought links up, only if
+    /// a port may have been brought up.
     pub async fn look(&self, situation: Situation, authors: impl Future<Output = Vec<RaisedLink>>) {
         let Situation { now, clock, networks, used, has_peers, alarmed_devices } = situation;
         let mut looks = self.looks.lock().await;
@@ -136,10 +137,12 @@ impl HostProbes {
             // A demo on one machine depends on no device.
             return self.faults.lock().clear();
         }
+
         let refreshed = looks.survey.refresh().await;
         if !looks.note("list this host's devices", refreshed) {
             return;
         }
+
         let asked = looks.ask_for_address(self.address);
         looks.note("look for a duplicate of this host's address", asked);
         let storage =
@@ -152,12 +155,14 @@ impl HostProbes {
             Vec::from_iter(networks.iter().map(|(id, it)| (Scope::Guest(*id), it.bridge.as_str())));
         roots.push((Scope::Storage, &storage));
         let mut faults = looks.devices.faults(&roots, &raised, |name| alarmed_devices.contains(name));
+
         // The daemon has no current list of networks before the first status.
         let status = self.bridges.status();
         if let Some(SwitchFault { bridge, reason }) = status.as_ref().and_then(|it| it.switch_fault.clone()) {
             let scopes = roots.iter().filter(|(_, root)| *root == bridge).map(|(scope, _)| *scope).collect();
             faults.push(DeviceFault { code: Code::SwitchUnresponsive, device: bridge, scopes, text: reason });
         }
+
         let missing = status.iter().filter(|it| it.switch_fault.is_none()).flat_map(|it| &it.missing);
         for (id, reason) in missing.filter(|(id, _)| used.contains(id)) {
             let Some(device) = networks.get(id).map(|it| it.bridge.clone()) else { continue };
@@ -168,6 +173,7 @@ impl HostProbes {
             }
         }
         *self.faults.lock() = faults;
+
         *self.unplugged.lock() = networks
             .iter()
             .filter(|(_, it)| looks.devices.is_unplugged(&it.bridge))
@@ -179,6 +185,7 @@ impl HostProbes {
             .taps
             .retain(&self.bridges, &looks.survey, |id| has_peers && networks.contains_key(&id))
             .await;
+
         for (id, network) in &networks {
             // Each further tap would wait for the same hanging program.
             let hangs = kept.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut);
@@ -187,6 +194,7 @@ impl HostProbes {
                 kept = self.taps.keep(&self.bridges, &looks.survey, *id, network, mac).await.and(kept);
             }
         }
+
         looks.note("maintain a probe tap", kept);
     }
 
@@ -213,7 +221,7 @@ impl HostProbes {
         self.pinger.lock().devices().collect()
     }
 
-    /// Deletes the taps for good.
+    /// Deletes the taps permanently.
     pub async fn stop(&self) {
         if let Some(mut looks) = self.looks.lock().await.take() {
             let removed = self.taps.retain(&self.bridges, &Survey::default(), |_| false).await;

@@ -1,4 +1,4 @@
-//! The UDP socket of the storage network's pings. It has the number of the host's control port.
+//! The UDP socket of the storage network's pings. Its port number is the same as that of the host's control port.
 
 use holdfast_netcheck::Pinger;
 use holdfast_types::HostId;
@@ -38,6 +38,7 @@ pub(crate) async fn run(
 ) {
     // This fails only while the runtime shuts down.
     let _ = socket.writable().await;
+
     loop {
         round = round.wrapping_add(1);
         let peers = peers();
@@ -45,6 +46,7 @@ pub(crate) async fn run(
         let send = |(host, datagram): &(HostId, Vec<u8>)| {
             drop(peers.get(host).map(|to| socket.try_send_to(datagram, *to)))
         };
+
         let mtus =
             peers.iter().filter_map(|(host, to)| Some((*host, route_mtu(address, *to).ok()?))).collect();
         let pings = pinger.lock().begin_round(round, &mtus);
@@ -52,6 +54,7 @@ pub(crate) async fn run(
             burst.iter().for_each(send);
             sleep(Duration::from_millis(1)).await;
         }
+
         let end = Instant::now() + ROUND;
         let mut buffer = [0; 128];
         for _ in 0..MAX_DATAGRAMS {

@@ -1,4 +1,4 @@
-//! Reads this host's devices from the kernel and from Open vSwitch, and finds out which one builds on which.
+//! Reads this host's devices from the kernel and from Open vSwitch, and finds out how the devices are stacked.
 
 use crate::links::{self, Link};
 use crate::ovs;
@@ -9,7 +9,7 @@ use std::io;
 use std::net::IpAddr;
 use std::num::NonZeroU64;
 
-/// The ports of the kernel's datapath and of the one in user space.
+/// The device names of Open vSwitch's datapaths in the kernel and in user space.
 const DATAPATHS: [&str; 2] = ["ovs-system", "ovs-netdev"];
 /// The beginnings of the names of Holdfast's taps and their relays.
 const TAP_PREFIXES: [&str; 2] = ["hft", super::taps::PREFIX];
@@ -31,7 +31,7 @@ fn device(link: &Link, master: Option<&Link>) -> Device {
         },
         lower: link.on.iter().filter(|_| link.kind() != "veth").cloned().collect(),
         is_up: link.is_up(),
-        // The carrier of a bridge follows its guests.
+        // A bridge always counts as working, because its carrier depends on the guests that are connected to it.
         is_working: link.is_bridge() || link.works_in(master),
         is_used: master.is_some() || link.address().is_some(),
         carrier_changes: if link.is_bridge() { 0 } else { link.carrier_changes() },
@@ -52,7 +52,7 @@ struct SwitchInterface {
     is_working: bool,
 }
 
-/// The host's devices at the last look.
+/// The host's devices as of the last refresh.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     links: BTreeMap<String, Link>,
@@ -60,7 +60,7 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Looks again. The ports of an Open vSwitch that does not answer stay as they were.
+    /// Reads the devices again. If Open vSwitch does not answer, its ports stay as they were.
     pub async fn refresh(&mut self) -> io::Result<()> {
         self.links = links::all().await?.into_iter().map(|link| (link.name.clone(), link)).collect();
         if !DATAPATHS.iter().any(|name| self.links.contains_key(*name)) {
@@ -97,6 +97,8 @@ impl Survey {
             |link: &Link| self.link(link.master.as_deref().filter(|name| !DATAPATHS.contains(name))?);
         let mut devices =
             BTreeMap::from_iter(self.links().map(|link| (link.name.clone(), device(link, master(link)))));
+
+        // Record how the kernel's devices are stacked. The next loop does the same for Open vSwitch.
         for link in self.links() {
             if let Some(master) = master(link).filter(|_| may_be_uplink(link)) {
                 devices.entry(master.name.clone()).or_default().lower.insert(link.name.clone());
@@ -105,6 +107,7 @@ impl Survey {
                 parent.is_used = true;
             }
         }
+
         for SwitchPort { name, bridge, interfaces } in &self.ports {
             for interface in interfaces {
                 let device = devices.entry(interface.name.clone()).or_default();
@@ -117,6 +120,7 @@ impl Survey {
                         interface.is_working && (device.is_working || self.link(&interface.name).is_none());
                 }
             }
+
             if interfaces.len() > 1 {
                 let lower = BTreeSet::from_iter(interfaces.iter().map(|interface| interface.name.clone()));
                 devices.insert(name.clone(), Device { kind: DeviceKind::Bond, lower, ..Device::default() });
@@ -125,6 +129,7 @@ impl Survey {
                 devices.entry(bridge.clone()).or_default().lower.insert(name.clone());
             }
         }
+
         devices
     }
 }
@@ -158,12 +163,15 @@ async fn switch_ports() -> io::Result<Vec<SwitchPort>> {
     let tables = ovs::tables(query).await?;
     let [bridges, ports, interfaces] =
         tables.each_ref().map(|rows| BTreeMap::from_iter(rows.iter().map(|row| (row[0][1].as_str(), row))));
+
+    // Each row is an array with the columns in the order of the query. An ID is the pair `["uuid", ID]`.
     let name = |row: &Value| row[1].as_str().unwrap_or_default().to_owned();
     let interface = |row: &&Value| SwitchInterface {
         name: name(row),
         is_internal: row[2] == "internal",
         is_working: row[3] == "up" && row[4] != false,
     };
+
     let mut found = Vec::new();
     for bridge in bridges.values() {
         for port in ovs::members(&bridge[2]).iter().filter_map(|id| ports.get(&id[1].as_str())) {

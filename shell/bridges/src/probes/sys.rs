@@ -1,5 +1,5 @@
-//! Taps and packet sockets with a filter in the kernel. Nothing waits on them: they are emptied once in each round, so
-//! a flood costs the daemon no more than a full queue does.
+//! Taps and packet sockets with a filter in the kernel. No task waits on them. They are drained once in each round, so a
+//! flood costs the daemon no more than reading one full queue.
 #![allow(unsafe_code)]
 
 use holdfast_netcheck::{MAX_FRAMES_PER_TAP, Pattern};

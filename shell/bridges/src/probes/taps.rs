@@ -1,4 +1,4 @@
-//! The probe taps. Each guest network has one on each host, which is filtered and connected like a guest's.
+//! The probe taps. Each guest network has one probe tap on each host, which is filtered and connected like a guest's tap.
 
 use super::survey::Survey;
 use super::sys::Wire;
@@ -68,7 +68,8 @@ impl Taps {
             return Ok(());
         };
         let mtu = survey.link(&network.bridge).unwrap_or(link).mtu;
-        // A bridge follows its smallest port, and the tap must not hold it back when an operator raises the MTU.
+        // A bridge takes the MTU of its smallest port. The tap must not keep that MTU low when an operator raises the
+        // uplink's MTU.
         let needed = mtu.max(survey.uplink_mtu(&network.bridge).unwrap_or(0));
         if let Some(tap) = self.0.lock().get_mut(&id) {
             tap.mtu = u16::try_from(mtu).ok().filter(|_| link.has_settled() && link.mtu >= mtu);

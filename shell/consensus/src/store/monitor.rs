@@ -15,7 +15,7 @@ const WRITE_WINDOW: usize = 10;
 /// Idle time after which the writer flushes a slow disk, to measure whether it is still slow.
 const PROBE_AFTER: Duration = Duration::from_secs(2);
 
-/// Number of recent writes from which the flush time follows, and the least number that proves it.
+/// Number of recent writes from which the flush time is computed, and the minimum number for a reliable result.
 const FLUSH_WINDOW: usize = 5;
 const PROVING_WRITES: usize = 3;
 /// The longest flush time to which time limits adapt.
@@ -53,7 +53,8 @@ impl Progress {
         self.since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Returns the time left until the write in progress has taken `patience` longer than this disk can explain.
+    /// Returns the time left until the write in progress counts as stalled: after twice the usual flush time plus
+    /// `patience`.
     fn until_stall(&self, patience: Duration) -> Duration {
         (patience + 2 * self.flush_time()).saturating_sub(self.pending_for())
     }
@@ -88,7 +89,7 @@ impl WriteMonitor {
         self.progress.lock().flushes.front().copied().unwrap_or_default().min(MAX_FLUSH_TIME)
     }
 
-    /// Returns the flush time once enough writes have shown it.
+    /// Returns the flush time, or `None` until enough writes have been measured.
     pub(crate) fn proved_flush_time(&self) -> Option<Duration> {
         let progress = self.progress.lock();
         (progress.flushes.len() >= PROVING_WRITES).then(|| progress.flush_time())

@@ -51,6 +51,7 @@ pub(crate) fn open(dir: &Path, host: HostId) -> Result<Opened, StoreError> {
     let main = dir.join(FILE);
     let copy = dir.join(COPY);
     std::fs::create_dir_all(dir).map_err(|source| StoreError::Io { path: dir.into(), source })?;
+
     let mut mended = None;
     // Choose the file to recreate (`to`) and its source (`from`).
     let (from, to) = match for_both(&main, &copy, |path| inspect_file(path, host))? {
@@ -64,7 +65,7 @@ pub(crate) fn open(dir: &Path, host: HostId) -> Result<Opened, StoreError> {
             mended = Some(what);
             (&copy, &main)
         }
-        // The good file may lack the last transaction, but that one was then never acknowledged.
+        // The good file may lack the last transaction, but that transaction was then never acknowledged.
         (FileState::Good(_), FileState::Unreadable(error)) => {
             mended = Some(error.to_string());
             (&main, &copy)
@@ -73,7 +74,7 @@ pub(crate) fn open(dir: &Path, host: HostId) -> Result<Opened, StoreError> {
             mended = Some(error.to_string());
             (&copy, &main)
         }
-        // Without a good file, give up nothing: the disk may recover.
+        // Without a good file, fail and replace nothing, because the disk may recover.
         (FileState::Unreadable(error), _) | (_, FileState::Unreadable(error)) => return Err(error),
         (FileState::Good(_), _) => (&main, &copy),
         (FileState::Nothing, FileState::Good(_)) => (&copy, &main),
@@ -84,13 +85,16 @@ pub(crate) fn open(dir: &Path, host: HostId) -> Result<Opened, StoreError> {
         (FileState::Damaged(what), _) => return Err(StoreError::Corrupt { path: main, what }),
         (_, FileState::Damaged(what)) => return Err(StoreError::Corrupt { path: copy, what }),
     };
+
     // Move a damaged file aside, then recreate it from the good file. This is safe because the `match` above
     // has closed both files.
     let mended = mended.map(|what| put_aside(to).map(|kept| DatabaseDamage { what, kept })).transpose()?;
     replace(to, from)?;
+
     // A new file survives a power cut only after its directory is flushed.
     let flushed = File::open(dir).and_then(|d| d.sync_all());
     flushed.map_err(|source| StoreError::Io { path: dir.into(), source })?;
+
     let (main, copy) = for_both(&main, &copy, |path| read_file(path, host))?;
     Ok(opened(main, copy, mended))
 }

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 /// Chunk size for copying a file. All-zero chunks become holes.
 const PIECE_BYTES: usize = 4096;
-/// Maximum number of unreadable pieces that a copy skips. More than a few mean that the whole disk is failing.
+/// Maximum number of unreadable pieces that a copy skips. More than a few bad pieces mean that the whole disk is failing.
 const MAX_BAD_PIECES: usize = 16;
 /// Linux's error number for "Input/output error". `std::io::ErrorKind` has no name for it.
 const EIO: i32 = 5;

@@ -172,10 +172,12 @@ fn a_damaged_or_missing_file_is_repaired_from_its_mirror() {
         ("empty", |path| std::fs::write(path, "").expect("written")),
         ("gone", |path| std::fs::remove_file(path).expect("removed")),
     ];
+
     for (what, damage) in damages {
         for file in FILES {
             let dir = voted();
             damage(&dir.path().join(file));
+
             let (vote, mended) = open(&dir, 1).unwrap_or_else(|e| panic!("{file}, {what}: {e}"));
             assert_eq!(vote, Some(Vote::new(3, 1)), "{file}, {what}");
             match mended {
@@ -185,6 +187,7 @@ fn a_damaged_or_missing_file_is_repaired_from_its_mirror() {
                 }
                 None => assert!(["empty", "gone"].contains(&what), "{file}, {what}"),
             }
+
             // The repaired file must be usable without the other file.
             let other = FILES.iter().find(|f| **f != file).expect("two files");
             std::fs::remove_file(dir.path().join(other)).expect("removed");
@@ -228,6 +231,7 @@ fn the_log_is_purged_on_the_disk_with_the_snapshot_that_replaces_it_and_not_befo
         let last = loaded.snapshot.and_then(|s| s.meta.last_log_id);
         (loaded.log.into_keys().collect::<Vec<_>>(), loaded.purged, last)
     };
+
     let (thread, loaded, _) = writer(&dir, 1).expect("it opens");
     let mut log = LogStore::new(thread.clone(), loaded);
     let entries = (0..4).map(|n| Entry { log_id: log_id(n), payload: openraft::EntryPayload::Blank });

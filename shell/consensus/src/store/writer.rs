@@ -131,6 +131,7 @@ impl Writer {
         let thread_dir = dir.to_owned();
         let progress = WriteMonitor::default();
         let thread_progress = progress.clone();
+
         let thread = std::thread::Builder::new().name("control-db".into());
         let spawned = thread.spawn(move || match open(&thread_dir, host) {
             Ok(opened) => {
@@ -145,6 +146,7 @@ impl Writer {
             }
         });
         spawned.map_err(|source| StoreError::Io { path: path.clone(), source })?;
+
         let gave_up = || StoreError::Corrupt { path, what: "the database library panicked".into() };
         // Report a damaged database if the writer thread exits without sending a result. This happens when
         // redb panics, which it does on some kinds of damage.
@@ -388,6 +390,7 @@ fn commit(database: &Database, jobs: &[Job], number: u64) -> Result<(), Failure>
     if !needs_flush(jobs) {
         transaction.set_durability(Durability::None);
     }
+
     {
         let mut log = transaction.open_table(LOG)?;
         let mut meta = transaction.open_table(META)?;
@@ -420,6 +423,7 @@ fn commit(database: &Database, jobs: &[Job], number: u64) -> Result<(), Failure>
         }
         put_number(&mut meta, number)?;
     }
+
     transaction.commit()?;
     Ok(())
 }
@@ -451,8 +455,9 @@ pub(super) fn read_file(path: &Path, host: HostId) -> Result<LoadedFile, StoreEr
     let database =
         Database::builder().create_with_file_format_v3(true).create(path).map_err(|e| open_error(path, e))?;
     check_identity(&database, path, host)?;
-    let (number, loaded) = read_all(&database).map_err(|e| match e {
-        ReadError::Database(e) => Failure(e).at(path),
+
+    let (number, loaded) = read_all(&database).map_err(|error| match error {
+        ReadError::Database(error) => Failure(error).at(path),
         ReadError::Codec { what, source } => match source {
             codec::CodecError::Version { found } => StoreError::UnknownVersion {
                 path: path.into(),
@@ -545,6 +550,7 @@ fn read_all(database: &Database) -> Result<(u64, Loaded), ReadError> {
         generation: read_one(&meta, GENERATION)?.map(GroupGeneration),
         log: BTreeMap::new(),
     };
+
     // Report damage if the log was purged beyond the snapshot, because acknowledged entries are then missing.
     let covered = loaded.snapshot.as_ref().and_then(|snapshot| snapshot.meta.last_log_id);
     if let Some(purged) = loaded.purged
@@ -553,6 +559,7 @@ fn read_all(database: &Database) -> Result<(u64, Loaded), ReadError> {
         let snapshot = covered.map_or(0, |id| id.index);
         return Err(ReadError::Purged { upto: purged.index, snapshot });
     }
+
     let mut last = loaded.purged.map(|id| id.index);
     for entry in transaction.open_table(LOG)?.iter()? {
         let (index, bytes) = entry?;
@@ -563,11 +570,13 @@ fn read_all(database: &Database) -> Result<(u64, Loaded), ReadError> {
             return Err(ReadError::Gap { after, found: index });
         }
         last = Some(index);
+
         let entry = codec::decode::<Entry>(bytes.value());
         let entry =
             entry.map_err(|source| ReadError::Codec { what: format!("log entry {index}"), source })?;
         loaded.log.insert(index, entry);
     }
+
     // A non-empty database without a stored generation belongs to the initial group.
     loaded.generation = loaded.generation.or((!loaded.is_empty()).then_some(GroupGeneration::default()));
     let number = number_in(&meta).map_err(|e| ReadError::Database(e.0))?;

@@ -148,6 +148,7 @@ fn a_host_killed_in_the_middle_of_proposals_starts_from_its_disk() {
     let answered = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
     let noted = answered.clone();
     let runtime = cluster.hosts[&HostId(1)].runtime.handle().clone();
+
     let stream = runtime.spawn(async move {
         for i in 0.. {
             if control.propose(pool(format!("p{i}"))).await.is_ok() {
@@ -158,10 +159,12 @@ fn a_host_killed_in_the_middle_of_proposals_starts_from_its_disk() {
             }
         }
     });
+
     cluster.wait("some answers", |_| (answered.lock().len() > 50).then_some(()));
     drop(stream);
     cluster.kill(1);
     let answered = answered.lock().clone();
+
     cluster.start(1);
     cluster.leader();
     cluster.propose(1, pool("after")).expect("it goes on");

@@ -29,21 +29,26 @@ fn a_host_that_lost_its_state_is_readmitted_as_a_voter() {
         ("empty", false, |path| std::fs::write(path, "")),
         ("nul", true, |path| std::fs::write(path, [0; 65536])),
     ];
+
     for (what, is_damage, damage) in damages {
         let leader = cluster.leader();
         let lost = leader % 3 + 1;
         let other = (leader + 1) % 3 + 1;
         make_pool(&cluster, leader, &format!("before-{what}")).expect("a pool");
+
         cluster.kill(lost);
         cluster.database(lost).iter().for_each(|file| damage(file).expect(what));
         cluster.start(lost);
+
         let control = &cluster.hosts[&HostId(lost)].control;
         assert!(control.has_lost_state(), "{what}");
         assert_eq!(control.damage().is_some(), is_damage, "{what}");
         assert!(control.damage().is_none_or(|d| d.kept.exists()), "{what}");
+
         readmit(&cluster, leader, lost);
         assert!(!cluster.hosts[&HostId(lost)].control.has_lost_state(), "{what}");
         cluster.wait("the map", |c| c.map(lost).pools.contains_key(&format!("before-{what}")).then_some(()));
+
         // Kill the third host, so that the next proposal succeeds only if the readmitted host counts towards
         // the majority.
         cluster.kill(other);
@@ -62,18 +67,22 @@ fn a_host_that_lost_its_state_cannot_help_elect_a_leader() {
     let leader = cluster.leader();
     let lost = leader % 3 + 1;
     let other = (leader + 1) % 3 + 1;
+
     // Commit an entry that reaches `leader` and `lost`, but not `other`.
     cluster.cut(leader, other);
     make_pool(&cluster, leader, "answered").expect("a majority");
+
     cluster.kill(leader);
     cluster.kill(lost);
     cluster.heal();
     cluster.database(lost).iter().for_each(|file| std::fs::remove_file(file).expect("it can be removed"));
     cluster.start(lost);
+
     let heard = cluster.hosts[&HostId(other)].control.peers_with_lost_state();
     cluster.wait("it was asked for its vote", |_| heard.borrow().contains(&HostId(lost)).then_some(()));
     assert_eq!(make_pool(&cluster, other, "more"), Err(ProposeError::Unavailable));
     assert!(cluster.hosts[&HostId(lost)].control.has_lost_state());
+
     // Restarting the old leader restores a majority with intact state, which can readmit `lost`.
     cluster.start(leader);
     let leads = cluster.leader();

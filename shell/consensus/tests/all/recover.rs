@@ -37,10 +37,12 @@ fn one_survivor_of_three_continues_with_every_acknowledged_change() {
     let mut cluster = Cluster::new(3, timings());
     cluster.propose(2, pool("before")).expect("all are there");
     wait_for_pool(&cluster, 1, "before");
+
     cluster.kill(2);
     cluster.kill(3);
     let alone = cluster.propose(1, pool("alone"));
     assert!(matches!(alone, Err(ProposeError::Unavailable | ProposeError::Unknown)), "{alone:?}");
+
     cluster.kill(1);
     let before = stopped(&cluster, 1);
     assert_eq!(before.voters(), hosts([1, 2, 3]));
@@ -48,6 +50,7 @@ fn one_survivor_of_three_continues_with_every_acknowledged_change() {
     let version = before.map().version;
     let position = before.position().expect("a log");
     drop(before);
+
     let ticket = recover(&cluster, 1, &[2, 3]);
     assert_eq!((ticket.host, ticket.position), (HostId(1), position));
     cluster.start(1);
@@ -55,12 +58,14 @@ fn one_survivor_of_three_continues_with_every_acknowledged_change() {
     let map = cluster.map(1);
     assert!(map.pools.contains_key("before") && map.version > version + (1 << 31));
     assert_eq!(cluster.hosts[&HostId(1)].control.metrics().voters, [HostId(1)]);
+
     // The recovered state must survive a restart, and a second recovery must yield a higher generation.
     cluster.kill(1);
     let after = stopped(&cluster, 1);
     assert_eq!((after.generation(), after.voters()), (ticket.generation, hosts([1])));
     assert!(after.position() > Some(position) && after.map().pools.contains_key("after"));
     drop(after);
+
     assert!(recover(&cluster, 1, &[2, 3]).generation > ticket.generation);
     cluster.start(1);
     assert_eq!(cluster.propose(1, pool("again")), Ok(CommandResult::Done));
@@ -74,9 +79,11 @@ fn hosts_wrongly_declared_lost_cannot_disturb_the_new_group_but_can_join_it() {
     for n in 1..=3 {
         cluster.kill(n);
     }
+
     let ticket = recover(&cluster, 1, &[2, 3]);
     cluster.start(1);
     cluster.propose(1, pool("new-group")).expect("it leads itself");
+
     // Hosts 2 and 3 were declared lost, but restart and commit a command in the old group. At least one of
     // them must learn that their group is superseded.
     cluster.start(2);
@@ -88,15 +95,18 @@ fn hosts_wrongly_declared_lost_cannot_disturb_the_new_group_but_can_join_it() {
     cluster.wait("one of them to hear that it was given up", |_| {
         [&second, &third].iter().any(|s| *s.borrow() == MembershipStatus::Superseded).then_some(())
     });
+
     let first = &cluster.hosts[&HostId(1)];
     let refused = first.runtime.block_on(first.control.add_voter(HostId(2), "10.0.0.2".into()));
     assert_eq!(refused, Err(MembershipError::OtherGroup { host: HostId(2) }));
+
     cluster.propose(1, pool("undisturbed")).expect("it goes on");
     let metrics = first.control.metrics();
     assert_eq!((metrics.voters, metrics.leader), (vec![HostId(1)], Some(HostId(1))));
     assert!(metrics.learners.is_empty(), "nobody is waited for in vain");
     assert_eq!(*first.control.membership_status().borrow(), MembershipStatus::Member);
     assert!(!cluster.map(1).pools.contains_key("old-group"));
+
     // After `follow`, host 2 discards its log and receives the state of the new group.
     cluster.kill(2);
     stopped(&cluster, 2).follow(&ticket).expect("the database can be written");
@@ -106,6 +116,7 @@ fn hosts_wrongly_declared_lost_cannot_disturb_the_new_group_but_can_join_it() {
     wait_for_pool(&cluster, 2, "undisturbed");
     assert!(!cluster.map(2).pools.contains_key("old-group"));
     cluster.propose(2, pool("together")).expect("both are there");
+
     // Hosts 1 and 2 must keep rejecting host 3, the last member of the old group, even after they restart.
     for n in [1, 2] {
         cluster.kill(n);

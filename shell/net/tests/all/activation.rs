@@ -39,6 +39,7 @@ fn sockets_of_systemd_are_taken_over_by_name_and_by_address() {
     if let Ok(address) = std::env::var(INSIDE) {
         return inside(address.parse().unwrap());
     }
+
     let first = free_address();
     let second = free_address();
     let me = std::env::current_exe().unwrap();
@@ -55,6 +56,7 @@ fn sockets_of_systemd_are_taken_over_by_name_and_by_address() {
         .spawn()
         .expect("systemd-socket-activate is part of the package systemd");
     let _child = Killed(child);
+
     let deadline = Instant::now() + Duration::from_secs(60);
     let mut stream = loop {
         match TcpStream::connect(second) {
@@ -63,6 +65,7 @@ fn sockets_of_systemd_are_taken_over_by_name_and_by_address() {
         }
         std::thread::sleep(Duration::from_millis(10));
     };
+
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();

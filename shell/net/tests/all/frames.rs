@@ -35,6 +35,7 @@ proptest! {
             let payload = payload.iter().cloned().map(Bytes::from).collect();
             writer.queue(Bytes::from(header.clone()), payload).unwrap();
         }
+
         let mut got = Vec::new();
         let mut cx = Context::from_waker(Waker::noop());
         for _ in 0..1_000_000 {
@@ -46,6 +47,7 @@ proptest! {
                 break;
             }
         }
+
         prop_assert_eq!(writer.queued_bytes(), 0);
         let want: Vec<Frame> = frames
             .into_iter()
@@ -130,6 +132,7 @@ fn many_small_frames_leave_in_few_writes() {
             self.get_mut().0 += 1;
             Poll::Ready(Ok(buf.len()))
         }
+
         fn poll_write_vectored(
             self: std::pin::Pin<&mut Self>,
             _: &mut Context<'_>,
@@ -138,23 +141,29 @@ fn many_small_frames_leave_in_few_writes() {
             self.get_mut().0 += 1;
             Poll::Ready(Ok(bufs.iter().map(|b| b.len()).sum()))
         }
+
         fn is_write_vectored(&self) -> bool {
             true
         }
+
         fn poll_flush(self: std::pin::Pin<&mut Self>, _: &mut Context<'_>) -> Poll<std::io::Result<()>> {
             Poll::Ready(Ok(()))
         }
+
         fn poll_shutdown(self: std::pin::Pin<&mut Self>, _: &mut Context<'_>) -> Poll<std::io::Result<()>> {
             Poll::Ready(Ok(()))
         }
     }
+
     let mut counting = Counting(0);
     let mut writer = FrameWriter::new(&mut counting);
     for _ in 0..32 {
         writer.queue(Bytes::from_static(b"h"), vec![Bytes::from_static(b"p")]).unwrap();
     }
+
     block_on(writer.flush()).unwrap();
     drop(writer);
+
     assert_eq!(counting.0, 1);
 }
 

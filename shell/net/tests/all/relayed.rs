@@ -51,17 +51,20 @@ fn set_roster(host: &Host, hosts: &[Host], addresses: &BTreeMap<HostId, SocketAd
 async fn a_relay_forwards_frames_in_both_directions() {
     let hosts = cluster(3).await;
     let [one, two, three] = &hosts[..] else { unreachable!() };
+
     let dialled = dial_relayed(&one.identity, HostId(2), two.listener.address(), Purpose::Control);
     let (dialled, accepted) = tokio::join!(dialled, two.listener.accept());
     assert_eq!((accepted.host, accepted.purpose), (HostId(1), Purpose::Control));
     assert_eq!(accepted.path, PeerPath::Relayed);
     assert_eq!((one.identity.paths().relays(), three.identity.paths().relays()), (0, 1));
+
     // In both directions, send more than any buffer on the path holds.
     let payload = bytes::Bytes::from((0..3 << 20).map(|i| ((i * 7) >> 3) as u8).collect::<Vec<u8>>());
     let dialled = dialled.unwrap();
     assert_eq!(dialled.route.relay, Some(HostId(3)));
     let (read_one, write_one) = dialled.stream.into_split();
     let (read_two, write_two) = accepted.stream.into_split();
+
     let say = async |write| {
         let mut writer = FrameWriter::new(write);
         writer.queue(bytes::Bytes::from_static(b"head"), vec![payload.clone()]).unwrap();
@@ -69,9 +72,11 @@ async fn a_relay_forwards_frames_in_both_directions() {
         writer
     };
     let hear = async |read| FrameReader::new(read).read().await.unwrap().unwrap();
+
     let (w1, w2, at_one, at_two) =
         tokio::join!(say(write_one), say(write_two), hear(read_one), hear(read_two));
     assert_eq!((at_one.payload, at_two.payload), (payload.clone(), payload.clone()));
+
     drop((w1, w2));
     let ended = async {
         while three.identity.paths().relays() > 0 {
@@ -87,11 +92,13 @@ async fn a_relay_sees_only_encrypted_bytes() {
     const SECRET: &[u8] = b"a block of a guest's disk";
     let hosts = cluster(3).await;
     let [one, two, three] = &hosts[..] else { unreachable!() };
+
     let tap = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut addresses: BTreeMap<HostId, SocketAddr> =
         hosts.iter().map(|n| (n.identity.host(), n.listener.address())).collect();
     let target = addresses.insert(HostId(2), tap.local_addr().unwrap()).unwrap();
     set_roster(three, &hosts, &addresses);
+
     let mut seen: Vec<u8> = Vec::new();
     let forward = async {
         let (mut from_relay, mut to_relay) = tap.accept().await.unwrap().0.into_split();
@@ -104,6 +111,7 @@ async fn a_relay_sees_only_encrypted_bytes() {
         }
         std::future::pending().await
     };
+
     let payload = bytes::Bytes::from(SECRET.repeat(1000));
     let send = async {
         let dialled = dial_relayed(&one.identity, HostId(2), target, Purpose::Control).await.unwrap();
@@ -113,6 +121,7 @@ async fn a_relay_sees_only_encrypted_bytes() {
         writer.flush().await.unwrap();
         std::future::pending().await
     };
+
     let receive = async {
         let accepted = two.listener.accept().await;
         // The target has authenticated host 1, so the encryption does not end at the relay.
@@ -120,11 +129,13 @@ async fn a_relay_sees_only_encrypted_bytes() {
         let (read, _write) = accepted.stream.into_split();
         FrameReader::new(read).read().await.unwrap().unwrap().payload
     };
+
     let received = tokio::select! {
         received = receive => received,
         never = send => never,
         never = forward => never,
     };
+
     assert_eq!(received, payload);
     assert!(seen.len() > payload.len(), "the frame took another way");
     assert!(!seen.windows(SECRET.len()).any(|bytes| bytes == SECRET), "the relay can read the frame");
@@ -173,20 +184,24 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
         let Dialled { route, .. } = dial(&one.identity, HostId(2), address, Purpose::Control).await.unwrap();
         route.path()
     };
+
     // Accept and drop incoming connections.
     let accept = async {
         loop {
             drop(two.listener.accept().await);
         }
     };
+
     let test = async {
         assert_eq!(taken(at).await, PeerPath::Direct);
         paths.set(HostId(2), Some(PeerPath::Relayed));
         assert_eq!(taken(at).await, PeerPath::Relayed);
         assert_eq!(paths.relayed(), [HostId(2)]);
+
         // A direct connection is reported as outdated after the path changes.
         let is_outdated = |route| outdated(&one.identity, route, HostId(2), at, Purpose::Control);
         is_outdated(Route::default()).await;
+
         // A relayed connection is outdated once its relay becomes unreachable.
         let mut relayed = std::pin::pin!(is_outdated(Route { relay: Some(HostId(3)), is_detour: false }));
         assert!(still_waits(&mut relayed).await);
@@ -194,13 +209,15 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
         assert!(still_waits(&mut relayed).await);
         paths.set(HostId(3), None);
         relayed.await;
+
         // This socket accepts connections but never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let nowhere = silent.local_addr().unwrap();
         paths.set(HostId(2), Some(PeerPath::Direct));
-        // A late handshake with a host that heartbeats reach means a busy host, which a relay would not help.
+        // If heartbeats reach the host, a late handshake means that the host is busy. A relay would not help.
         let late = dial(&one.identity, HostId(2), nowhere, Purpose::Control).await.err().unwrap();
         assert!(matches!(late, ConnectError::TimedOut { .. }), "{late:?}");
+
         // A blocked port makes `dial` fall back to a relay (a detour). Host 2 is listed in `relayed()` only
         // while `outdated` is polled for that connection.
         let blocked = "127.0.0.1:1".parse().unwrap();
@@ -213,10 +230,12 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
             assert_eq!(paths.relayed(), [HostId(2)]);
         }
         assert!(paths.relayed().is_empty());
+
         // The direct path to `at` works, so a connection that fell back to a relay must become outdated
         // within a second. This case occurs shortly after a daemon starts.
         let detour = is_outdated(Route { relay: Some(HostId(3)), is_detour: true });
         tokio::time::timeout(Duration::from_secs(1), detour).await.expect("it looks soon");
+
         // If heartbeats do not reach the host, the first `dial` still falls back to a relay. The second must
         // fail, because these fallbacks are rate-limited.
         paths.set(HostId(2), None);
@@ -224,6 +243,7 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
         let again = dial(&one.identity, HostId(2), nowhere, Purpose::Control).await.err().unwrap();
         assert!(matches!(again, ConnectError::TimedOut { .. }), "{again:?}");
     };
+
     tokio::select! {
         () = test => {}
         () = accept => {}

@@ -200,6 +200,7 @@ async fn the_ca_key_alone_does_not_grant_membership() {
     let two = member(&authority, 2);
     share_roster(&[&one, &two]);
     let (listener, refusals) = listen(&two.identity).await;
+
     // An impostor with a valid certificate from the cluster's CA claims first a member's ID and then an
     // unassigned ID. Both must be refused.
     for (host, refusal) in [(1, RefusalReason::OtherKey), (9, RefusalReason::NotAMember)] {
@@ -214,6 +215,7 @@ async fn the_ca_key_alone_does_not_grant_membership() {
         refused(&refusals, refusal).await;
         assert_eq!(refusals.snapshot()[&refusal].count, Purpose::ALL.len() as u64);
     }
+
     // An impostor is also rejected when it is the listening side.
     let false_two = member(&authority, 2);
     false_two.identity.members().set(roster(3, &[&one, &false_two]));

@@ -1,4 +1,4 @@
-//! Finds out whether a TPM is at rest, works or hangs.
+//! Finds out whether a TPM is idle, busy or stalled.
 
 use super::{EMULATOR, RELAY_COMMAND, STATE};
 use crate::monitor::CommandError;

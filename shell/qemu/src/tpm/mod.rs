@@ -54,7 +54,8 @@ pub(crate) async fn fetch(launch: &Launch, folder: &Arc<ProcessDir>) -> Result<(
     Ok(blocking(move || folder.create_shared_file(STATE, &state)).await?)
 }
 
-/// Notices the end of a process's relay, which also ends with its emulator. QEMU would only fail each TPM command.
+/// A watch that notices the end of a process's relay. The relay also ends if its emulator does. QEMU itself would not
+/// report this, and would only fail each TPM command.
 #[derive(Debug, Default)]
 pub(crate) struct RelayWatch(Option<SystemProcess>);
 

@@ -29,7 +29,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-/// The control command that passes the data channel, `CMD_SET_DATAFD`. It is QEMU's first.
+/// The control command that passes the data channel, `CMD_SET_DATAFD`. It is the first command that QEMU sends.
 const SET_DATA_CHANNEL: [u8; 4] = 16_u32.to_be_bytes();
 /// The header of a command or an answer has a tag (2 bytes), the whole length (4) and a code (4).
 const HEADER_BYTES: usize = 10;
@@ -50,28 +50,32 @@ pub fn exec_with_tpm(export: &str, arguments: &[String]) -> io::Result<Infallibl
     Err(Command::new(PROGRAM).args(arguments).stdin(OwnedFd::from(of_qemu)).exec())
 }
 
-/// Runs the emulator for the QEMU on the standard input, until either of them ends.
+/// Runs the emulator for the QEMU process that is connected to the standard input, until either process ends.
 pub fn relay_tpm(export: String) -> io::Result<()> {
     // A core dump would hold the TPM's keys.
     rustix::process::setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+
     let qemu = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let Some(qemu_data) = receive_data_channel(&qemu)? else { return Ok(()) };
-    let (emulator, of_emulator) = UnixStream::pair()?;
+    let (emulator, emulator_end) = UnixStream::pair()?;
     let data = Channel { qemu: qemu_data, emulator: send_data_channel(&emulator)? };
     let relay = Arc::new(Relay { export, control: Channel { qemu, emulator }, data, turn: Mutex::default() });
+
     let mut child = Command::new(EMULATOR)
         .args(["socket", "--tpm2", "--terminate", "--ctrl", "type=unixio,clientfd=0"])
         .args(["--tpmstate", &format!("backend-uri=file://{STATE}")])
-        .stdin(OwnedFd::from(of_emulator))
+        .stdin(OwnedFd::from(emulator_end))
         .stdout(Stdio::null())
         .spawn()
         .map_err(|error| io::Error::other(format!("cannot start {EMULATOR}: {error}")))?;
+
     let (ended, first_end) = mpsc::channel();
     for part in [Relay::pass_control_commands, Relay::pass_control_answers, Relay::pass_guest_commands] {
         let relay = Arc::clone(&relay);
         let ended = ended.clone();
         std::thread::spawn(move || ended.send(part(&relay)));
     }
+
     let result = first_end.recv().map_err(io::Error::other)?;
     child.kill()?;
     child.wait()?;
@@ -155,7 +159,7 @@ impl Relay {
     /// Returns the emulator's answer to a command, and its state afterwards.
     fn execute(&self, command: &[u8], file: &File) -> io::Result<(Vec<u8>, Vec<u8>)> {
         if stated_length(command) != Some(command.len()) {
-            // The emulator would wait for the rest.
+            // The emulator would wait for the rest of the command.
             return Ok((FAILURE.into(), Vec::new()));
         }
         let _turn = self.turn.lock();
@@ -172,7 +176,8 @@ impl Relay {
         Ok((answer, state))
     }
 
-    /// Returns when the state is durable. Like a disk, it waits for the daemon, for quorum and for space.
+    /// Saves the state, and returns when it is durable. Like a disk write, the save waits for the daemon, for quorum and
+    /// for space.
     fn save_patiently(&self, state: &[u8]) {
         let Err(error) = self.save(state) else { return };
         // A full disk under the log must not end the TPM.

@@ -150,6 +150,7 @@ async fn a_vm_runs_pauses_resumes_resets_and_stops() {
     reach(&process, Lifecycle::Paused(PauseReason::ByUs)).await;
     process.resume().await.unwrap();
     reach(&process, Lifecycle::Running).await;
+
     let mut events = process.events();
     process.reset().await.unwrap();
     let event = timeout(DEADLINE, events.recv()).await.unwrap().unwrap();
@@ -161,6 +162,7 @@ async fn a_vm_runs_pauses_resumes_resets_and_stops() {
     let mut greeting = [0; 3];
     process.vnc().await.unwrap().read_exact(&mut greeting).await.unwrap();
     assert_eq!(&greeting, b"RFB");
+
     let refused = process.execute("no-such-command", json!({})).await;
     assert!(matches!(refused, Err(CommandError::Refused(_))), "{refused:?}");
     let busy = processes.forget(1).await.unwrap_err().to_string();
@@ -169,6 +171,7 @@ async fn a_vm_runs_pauses_resumes_resets_and_stops() {
     assert_eq!(timeout(DEADLINE, process.stop()).await.unwrap(), ExitReason::Stopped);
     assert_eq!(timeout(DEADLINE, process.stop()).await.unwrap(), ExitReason::Stopped);
     assert_eq!(stage.alive(), NONE);
+
     assert!(process.screen().await.unwrap().starts_with(b"\x89PNG"), "the last picture is kept");
     assert!(matches!(process.pause().await, Err(CommandError::Unanswered { .. })));
     assert!(matches!(processes.start(launch(1)).await, Err(StartError::DuplicateId(1))));
@@ -198,11 +201,13 @@ async fn the_next_daemon_finds_what_runs_and_what_ended() {
     for number in 1..=4 {
         processes.start(launch(number)).await.unwrap();
     }
+
     let [runs, pauses, killed, stopped] = [1, 2, 3, 4].map(|n| processes.get(n).unwrap());
     pauses.pause().await.unwrap();
     stopped.stop().await;
     let pid = runs.pid();
     let gone = killed.pid().unwrap();
+
     drop((processes, runs, pauses, killed, stopped));
     kill(gone, Signal::KILL);
     until("it is gone", async || !stage.alive().contains(&gone)).await;
@@ -218,6 +223,7 @@ async fn the_next_daemon_finds_what_runs_and_what_ended() {
     reach(&found[1], Lifecycle::Paused(PauseReason::ByUs)).await;
     assert_eq!(ended(&found[2]).await, ExitReason::Crashed { how: "exit status unknown".into() });
     assert_eq!(ended(&found[3]).await, ExitReason::Stopped);
+
     assert!(processes.adopt().await.unwrap().is_empty(), "each is reported once");
     processes.forget(3).await.unwrap();
 
@@ -400,6 +406,7 @@ async fn requests_wait_while_their_disk_is_away_and_the_guest_knows_nothing_of_i
         assert!(!seen[..read.unwrap()].contains(&b'b'), "it read a disk that is away");
     }
     assert_eq!(*process.state().borrow(), Lifecycle::Running);
+
     storage.start();
     until("the request is answered", async || {
         let read = console.read(&mut seen).await.unwrap();
@@ -434,6 +441,7 @@ async fn several_people_see_one_console_and_a_guest_switches_itself_off() {
     let stage = Fixture::new();
     let (_processes, _storage, process, mut first) = booted(&stage).await;
     echo(&mut first, b'x').await;
+
     let mut second = process.console().await.unwrap();
     let mut seen = [0; 1 << 10];
     let read = second.read(&mut seen).await.unwrap();
@@ -462,6 +470,7 @@ async fn a_guest_can_be_shut_down_without_its_daemon() {
     let (processes, storage, process, mut console) = booted(&stage).await;
     let folder = stage.path().join("1");
     let mut events = process.events();
+
     kill(process.pid().unwrap(), Signal::STOP);
     let mut asked = tokio::spawn({
         let folder = folder.clone();
@@ -469,10 +478,12 @@ async fn a_guest_can_be_shut_down_without_its_daemon() {
     });
     let early = timeout(Duration::from_secs(6), &mut asked).await;
     assert!(early.is_err(), "a slow monitor is waited for, because systemd kills the guest afterwards");
+
     kill(process.pid().unwrap(), Signal::CONT);
     let event = timeout(DEADLINE, events.recv()).await.unwrap().unwrap();
     assert_eq!(event, holdfast_vm::Event::PowerDown);
     assert!(!asked.is_finished(), "the guest takes its time");
+
     console.write_all(b"!").await.unwrap();
     timeout(DEADLINE, asked).await.unwrap().unwrap().unwrap();
     ended(&process).await;

@@ -139,7 +139,7 @@ async fn a_switchover_whose_answer_is_lost_completes_whether_or_not_qemu_receive
     }
 }
 
-/// QEMU would abort if it saved the controller.
+/// QEMU would abort if it saved the state of a controller with a failed request.
 #[tokio::test]
 async fn a_failed_pvscsi_request_ends_the_migration_and_not_the_guest() {
     let stage = Fixture::new();
@@ -150,6 +150,7 @@ async fn a_failed_pvscsi_request_ends_the_migration_and_not_the_guest() {
     let source = processes.start(Launch { disks, ..launch(1) }).await.unwrap();
     let mut console = source.console().await.unwrap();
     echo(&mut console, b'a').await;
+
     // Only reads fail, because QEMU itself ends a migration whose flush fails.
     let errors = json!([{ "event": "read_aio", "iotype": "read" }]);
     let file = json!({ "driver": "blkdebug", "inject-error": errors, "image": { "driver": "null-co" } });
@@ -159,14 +160,17 @@ async fn a_failed_pvscsi_request_ends_the_migration_and_not_the_guest() {
         .unwrap();
     let path = holdfast_vm::disk_id(&storage.disk());
     source.execute("qom-set", json!({ "path": path, "property": "drive", "value": "bad" })).await.unwrap();
+
     console.write_all(b"b").await.unwrap();
     reach(&source, Lifecycle::Paused(PauseReason::IoError)).await;
+
     let mut memory = source.send_memory().await.unwrap();
     tokio::spawn(async move { tokio::io::copy(&mut memory, &mut tokio::io::sink()).await });
     let progress = async || source.migration_progress().await.unwrap();
     until("the memory is sent", async || !matches!(progress().await, MemoryTransfer::Copying { .. })).await;
     let outcome = progress().await;
     assert!(matches!(&outcome, MemoryTransfer::Failed(why) if why.contains("pvscsi")), "{outcome:?}");
+
     source.cancel_migration().await.unwrap();
     until("the guest retries its request", async || {
         source.execute("query-status", json!({})).await.unwrap()["status"] == "io-error"

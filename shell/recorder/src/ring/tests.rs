@@ -48,6 +48,7 @@ proptest! {
         let mut file = File(vec![0; FILE_BLOCKS * BLOCK_BYTES]);
         let mut next = 0;
         let mut ring = file.open();
+
         for (count, length, is_cut) in seconds {
             let flushed = file.numbers().last().copied();
             let before = next;
@@ -58,6 +59,7 @@ proptest! {
                 prop_assert_eq!(file.numbers().last().copied(), Some(next - 1));
                 continue;
             }
+
             let torn = |write: &Write| Write { offset: write.offset, bytes: vec![garbage; BLOCK_BYTES] };
             file.write(&writes.iter().map(torn).collect::<Vec<_>>());
             prop_assert_eq!(file.numbers().last().copied(), flushed);
@@ -67,6 +69,7 @@ proptest! {
             // consecutive numbers.
             next = before;
         }
+
         // No record is missing between the oldest and the newest.
         let numbers = file.numbers();
         let first = numbers.first().copied().unwrap_or(next);

@@ -278,6 +278,7 @@ impl Cluster {
         let CommandResult::Incarnation(incarnation) = self.propose(n, started).unwrap() else {
             panic!("host {n} is not started");
         };
+
         let disk = Command::Disk(DiskCommand::Add {
             disk: DiskId(u128::from(n)),
             host,
@@ -287,7 +288,8 @@ impl Cluster {
             boot_nonce: nonce,
         });
         self.propose(n, disk).unwrap();
-        let (events, taken) = mpsc::channel(1024);
+
+        let (events, receiver) = mpsc::channel(1024);
         let running = &self.hosts[&host];
         let config = DirectorConfig {
             clients: tokio::sync::watch::channel(Default::default()).1,
@@ -305,6 +307,6 @@ impl Cluster {
         };
         let director = Director::new(running.control.clone(), running.wire.clone(), config, events);
         running.runtime.spawn(director.run());
-        taken
+        receiver
     }
 }
