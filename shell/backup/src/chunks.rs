@@ -224,7 +224,9 @@ impl<'a> Chunks<'a> {
             PARALLEL_REQUESTS,
             fetch,
             |chunks| {
-                chunks.into_iter().for_each(|(position, data)| found[position] = Some(data));
+                for (position, data) in chunks {
+                    found[position] = Some(data);
+                }
                 Ok(())
             },
         )?;

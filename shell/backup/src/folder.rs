@@ -114,10 +114,8 @@ impl Transport for Folder {
         };
 
         let write = || {
-            if let Some(folder) = path
-                .parent()
-                .filter(|_| matches!(kind, Kind::PACK | Kind::INDEX | Kind::Lock | Kind::Reserve))
-            {
+            let may_lack_folder = matches!(kind, Kind::PACK | Kind::INDEX | Kind::Lock | Kind::Reserve);
+            if may_lack_folder && let Some(folder) = path.parent() {
                 // An empty mount point gets no folder.
                 fs::metadata(self.0.join(Kind::CONFIG.dirname()))?;
                 match self.in_parent(folder, |folder| DirBuilder::new().mode(FOLDER_MODE).create(folder)) {

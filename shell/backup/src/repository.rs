@@ -124,43 +124,13 @@ impl Repository {
         let files: Box<dyn Files> = Box::new(gate.clone());
         let location = &target.location;
 
-        let has_keys = !files.list(FileType::Key)?.is_empty();
-        let has_config = !files.list(FileType::Config)?.is_empty();
-        if has_keys != has_config {
-            let message = format!(
-                "the repository at {location} lacks its keys or its file `config`; restore them, or use an \
-                 empty location"
-            );
-            return Err(Error::new(ErrorKind::Damaged, message));
-        }
-        if has_config && is_new {
-            return Err(Error::new(ErrorKind::Exists, format!("a repository exists at {location}")));
-        }
-        if !has_config && !is_new {
-            let message = format!(
-                "there is no repository at {location}; check the location, and mount it if it is a share"
-            );
-            return Err(Error::new(ErrorKind::NoRepository, message));
-        }
+        check_presence(&*files, location, is_new)?;
 
         let storage = Arc::new(Storage::new(location.clone(), files));
-        let (opened, unlocked) = if has_config {
-            crate::keys::unlock(location, &gate, target)?
+        let (opened, unlocked) = if is_new {
+            (initialise(&storage, target)?, None)
         } else {
-            let password = Credentials::password(&target.password);
-            let mut config = ConfigOptions::default();
-            config.set_chunker = Some(Chunker::FixedSize);
-            config.set_chunk_size = target
-                .options
-                .chunk_bytes
-                .unwrap_or(holdfast_backup_core::DEFAULT_CHUNK_BYTES)
-                .to_string()
-                .parse()
-                .ok();
-            config.set_datapack_size_limit = PACK_SIZE_MAX.parse().ok();
-            let created =
-                closed(&storage).and_then(|closed| closed.init(&password, &KeyOptions::default(), &config));
-            (created.map_err(|error| storage.explain(&error))?, None)
+            crate::keys::unlock(location, &gate, target)?
         };
 
         let id = opened.config().id.to_hex().to_string();
@@ -328,6 +298,42 @@ impl Repository {
         // A failure of the storage can make rustic panic, which must not count as damage.
         contain_panics(|| Ok(work())).map_err(|panic| self.storage.take_failure().unwrap_or(panic))?
     }
+}
+
+/// Fails unless the location is empty for a new repository, or has both keys and a configuration for an existing one.
+fn check_presence(files: &dyn Files, location: &str, is_new: bool) -> Result<()> {
+    let has_keys = !files.list(FileType::Key)?.is_empty();
+    let has_config = !files.list(FileType::Config)?.is_empty();
+    if has_keys != has_config {
+        let message = format!(
+            "the repository at {location} lacks its keys or its file `config`; restore them, or use an \
+             empty location"
+        );
+        return Err(Error::new(ErrorKind::Damaged, message));
+    }
+    if has_config && is_new {
+        return Err(Error::new(ErrorKind::Exists, format!("a repository exists at {location}")));
+    }
+    if !has_config && !is_new {
+        let message = format!(
+            "there is no repository at {location}; check the location, and mount it if it is a share"
+        );
+        return Err(Error::new(ErrorKind::NoRepository, message));
+    }
+    Ok(())
+}
+
+/// Writes the key and the configuration of a new repository.
+fn initialise(storage: &Arc<Storage>, target: &Target) -> Result<rustic_core::Repository<OpenStatus>> {
+    let chunk_bytes = target.options.chunk_bytes.unwrap_or(holdfast_backup_core::DEFAULT_CHUNK_BYTES);
+    let mut config = ConfigOptions::default();
+    config.set_chunker = Some(Chunker::FixedSize);
+    config.set_chunk_size = chunk_bytes.to_string().parse().ok();
+    config.set_datapack_size_limit = PACK_SIZE_MAX.parse().ok();
+
+    let password = Credentials::password(&target.password);
+    let created = closed(storage).and_then(|closed| closed.init(&password, &KeyOptions::default(), &config));
+    created.map_err(|error| storage.explain(&error))
 }
 
 fn wrong_snapshot(id: &Id) -> Error {

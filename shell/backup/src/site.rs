@@ -99,9 +99,10 @@ impl Repository {
             let hash = layout::hash(site.text.as_bytes()).to_hex();
             let mut own = sites(&snapshots);
             own.retain(|(old, _)| old.cluster == site.cluster);
-            if own.first().is_some_and(|(old, latest)| {
+            let is_unchanged = own.first().is_some_and(|(old, latest)| {
                 old.adoption == site.adoption && layout::tag(latest, "text") == Some(&hash)
-            }) {
+            });
+            if is_unchanged {
                 return Ok(());
             }
 

@@ -187,9 +187,9 @@ impl Repository {
         ];
 
         snapshot.tags = layout::tags(layout::COMPLETE, &values);
-        if let bytes @ 1.. = request.disks.iter().map(|disk| ranges::total_bytes(&disk.missing)).sum::<u64>()
-        {
-            snapshot.tags.add(format!("missing={bytes}"));
+        let missing_bytes: u64 = request.disks.iter().map(|disk| ranges::total_bytes(&disk.missing)).sum();
+        if missing_bytes > 0 {
+            snapshot.tags.add(format!("missing={missing_bytes}"));
         }
         snapshot.hostname = layout::COMPLETE.to_owned();
         snapshot.original = None;

@@ -88,8 +88,8 @@ fn plan(links: &[Link], owner: &str, network: &HostNetwork, uplink: &str) -> (Ve
     let port = if vlan.is_some() { vlan_device(bridge) } else { uplink.to_owned() };
     if let Some(why) = device_conflict(device, bridge).filter(|_| vlan.is_none()) {
         let is_ours = device.master.as_ref() == Some(bridge);
-        let leave = is_ours.then_some(Step::DetachPort(port));
-        return (leave.into_iter().collect(), Some(why));
+        let steps = if is_ours { vec![Step::DetachPort(port)] } else { Vec::new() };
+        return (steps, Some(why));
     }
 
     let mut steps = Vec::new();

@@ -565,8 +565,10 @@ impl Control {
                 // The task keeps the turn if the caller gives up, because openraft still has the command.
                 let raft = self.raft.clone();
                 let limit = self.proposal_timeout();
-                let write =
-                    tokio::spawn(async move { (timeout(limit, raft.client_write(command)).await, turn).0 });
+                let write = tokio::spawn(async move {
+                    let _turn = turn;
+                    timeout(limit, raft.client_write(command)).await
+                });
                 match write.await {
                     Ok(Ok(Ok(written))) => Response::Proposed(written.data),
                     // This host accepted the command as the leader, so the log entry may still be committed.

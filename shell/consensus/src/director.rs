@@ -240,7 +240,9 @@ impl Director {
                     ((planner, decision), took) = pending(&mut self.planning) => {
                         self.planning = None;
                         self.planner = Some(planner);
-                        decision.into_iter().for_each(|decision| self.propose(decision, took));
+                        if let Some(decision) = decision {
+                            self.propose(decision, took);
+                        }
                     }
                     (decision, took, result) = pending(&mut self.proposal) => {
                         self.proposal = None;
@@ -301,15 +303,18 @@ impl Director {
                     let poor = lossy.chain(beat.status.broken.iter().copied()).collect();
                     self.paths.record_heartbeat(now, from, path, beat.deaf, poor);
 
-                    match beat.status.slow || beat.status.write_stalled || beat.status.service.fault.is_some()
-                    {
-                        true => self.slow.insert(from),
-                        false => self.slow.remove(&from),
-                    };
+                    let is_slow =
+                        beat.status.slow || beat.status.write_stalled || beat.status.service.fault.is_some();
+                    if is_slow {
+                        self.slow.insert(from);
+                    } else {
+                        self.slow.remove(&from);
+                    }
 
                     let HeartbeatStatus { service, map_version, ref lead, .. } = beat.status;
-                    lead.iter()
-                        .for_each(|(term, voters)| self.control.following.note_leader(*term, from, voters));
+                    if let Some((term, voters)) = lead {
+                        self.control.following.note_leader(*term, from, voters);
+                    }
 
                     let support = FormatSupport { daemon: beat.incarnation, latest: beat.max_format };
                     self.network.record_status(from, beat.status, support);

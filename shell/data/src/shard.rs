@@ -151,20 +151,8 @@ impl Shard {
                 let _ = answer.send(());
             }
 
-            // Mail that arrives meanwhile belongs to the next burst.
-            for _ in 0..self.mail.len() {
-                let Ok(mail) = self.mail.try_recv() else { break };
-                self.open_mail(mail, &mut inputs);
-            }
-
-            // The latest map precedes the initiators' bytes. See `Dispatcher::latest`.
-            if self.latest_map.has_changed().unwrap_or(false)
-                && let Some(first) =
-                    inputs.iter().position(|input| matches!(input, Input::SessionBytes { .. }))
-            {
-                let (layout, map) = self.latest_map.borrow_and_update().clone();
-                inputs.insert(first, Input::Layout { layout, map });
-            }
+            self.take_mail(&mut inputs);
+            self.insert_latest_map(&mut inputs);
 
             let now = boot_time();
             if self.next_timer.is_some_and(|at| at <= now) {
@@ -209,6 +197,24 @@ impl Shard {
             } else {
                 self.wait(now).await;
             }
+        }
+    }
+
+    fn take_mail(&mut self, inputs: &mut Vec<Input>) {
+        // Mail that arrives meanwhile belongs to the next burst.
+        for _ in 0..self.mail.len() {
+            let Ok(mail) = self.mail.try_recv() else { break };
+            self.open_mail(mail, inputs);
+        }
+    }
+
+    /// Inserts a changed map before the first bytes from an initiator. See `Dispatcher::latest`.
+    fn insert_latest_map(&mut self, inputs: &mut Vec<Input>) {
+        if self.latest_map.has_changed().unwrap_or(false)
+            && let Some(first) = inputs.iter().position(|input| matches!(input, Input::SessionBytes { .. }))
+        {
+            let (layout, map) = self.latest_map.borrow_and_update().clone();
+            inputs.insert(first, Input::Layout { layout, map });
         }
     }
 

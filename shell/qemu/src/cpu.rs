@@ -72,7 +72,9 @@ fn ask(qemu: &mut Child, kvm: bool) -> io::Result<Probe> {
     };
     let mut models = Vec::new();
     for name in definitions.as_array().into_iter().flatten().filter_map(runnable) {
-        models.extend(rank(&flags(&expand(name)?)).map(|rank| (rank, name.to_owned())));
+        if let Some(rank) = rank(&flags(&expand(name)?)) {
+            models.push((rank, name.to_owned()));
+        }
     }
     models.sort_unstable();
 

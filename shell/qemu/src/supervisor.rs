@@ -160,7 +160,9 @@ impl Supervisor {
     async fn on_exit(mut self, monitor: Monitor) {
         let mut life = self.life.borrow().clone();
         for news in monitor.drain().await {
-            life = news.to_input().into_iter().fold(life, |life, fact| life.after(&fact));
+            if let Some(fact) = news.to_input() {
+                life = life.after(&fact);
+            }
         }
 
         let status = self.system.status();
@@ -171,11 +173,12 @@ impl Supervisor {
             .join(": ");
         let how = if how.is_empty() { "exit status unknown" } else { &how };
 
-        let life = life.after(&if is_host_shutting_down().await {
+        let exit = if is_host_shutting_down().await {
             ProcessInput::GoneWithHost
         } else {
             ProcessInput::Gone { how }
-        });
+        };
+        let life = life.after(&exit);
 
         if let Some(ending) = life.exit_reason().cloned() {
             let folder = Arc::clone(&self.folder);

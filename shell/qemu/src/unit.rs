@@ -236,7 +236,9 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter, in_gr
     ];
     properties.extend(filter_properties(filter));
     // A unit with an unknown group would not start.
-    properties.extend(in_group.then(|| format!("SupplementaryGroups={GROUP}")));
+    if in_group {
+        properties.push(format!("SupplementaryGroups={GROUP}"));
+    }
 
     arguments.extend(properties.into_iter().map(|p| format!("--property={p}")));
     arguments.push("--".into());

@@ -104,9 +104,8 @@ impl VariableSaver {
         }
 
         let mtime = folder.modified_at(VARIABLES);
-        if mtime == self.saved_mtime
-            || mtime.is_none_or(|at| at.elapsed().is_ok_and(|since| since < SAVE_DELAY))
-        {
+        let is_recent = |at: SystemTime| at.elapsed().is_ok_and(|since| since < SAVE_DELAY);
+        if mtime == self.saved_mtime || mtime.is_none_or(is_recent) {
             return;
         }
 

@@ -254,7 +254,9 @@ impl<'a> Survey<'a> {
 
         let spare = self.indexed(view::reindex(self.repository, IndexFiles::new(), spares.clone())?)?;
         let (_, needed) = Walk::new(self, index, Some(&spare)).run(roots)?;
-        needed.iter().try_for_each(|id| self.read_pack(id))?;
+        for id in &needed {
+            self.read_pack(id)?;
+        }
         spares.retain(|id, _| needed.contains(id) && !self.repository.bad_packs.contains(id));
         tried.extend(needed);
         if spares.is_empty() {
@@ -265,7 +267,8 @@ impl<'a> Survey<'a> {
         if let Err(error) = self.save(rebuilt.clone()) {
             self.unsaved.as_mut().ok_or(error)?.extend(rebuilt);
         }
-        self.refresh().map(|()| true)
+        self.refresh()?;
+        Ok(true)
     }
 
     /// Returns the indexed packs that have the right size.

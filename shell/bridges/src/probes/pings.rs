@@ -59,7 +59,11 @@ pub(crate) async fn run(
         let mut buffer = [0; 128];
         for _ in 0..MAX_DATAGRAMS {
             let Ok(received) = timeout_at(end, socket.recv_from(&mut buffer)).await else { break };
-            received.ok().and_then(|(len, _)| pinger.lock().receive(&buffer[..len])).iter().for_each(send);
+            let Ok((len, _)) = received else { continue };
+            let answer = pinger.lock().receive(&buffer[..len]);
+            if let Some(answer) = &answer {
+                send(answer);
+            }
         }
         sleep_until(end).await;
     }

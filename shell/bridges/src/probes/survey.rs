@@ -113,7 +113,9 @@ impl Survey {
                 let device = devices.entry(interface.name.clone()).or_default();
                 if interface.is_internal {
                     device.kind = DeviceKind::InternalPort;
-                    device.lower.extend((interface.name != *bridge).then(|| bridge.clone()));
+                    if interface.name != *bridge {
+                        device.lower.insert(bridge.clone());
+                    }
                 } else if interfaces.len() > 1 {
                     // The kernel does not know a member that DPDK drives.
                     device.is_working =
