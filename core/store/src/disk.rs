@@ -77,12 +77,14 @@ impl Disk {
             None
         };
         if let Some(refusal) = refusal {
+            // A commit has no outcome, so it gets no refusal either.
             if !matches!(order, StoreOrder::Commit { .. }) {
                 refuse(key, token, refusal, out);
             }
             return;
         }
 
+        // Tell the device whether clients use it, because resyncs then yield to them.
         let is_client = match &order {
             StoreOrder::Append { records, .. } => records.iter().any(|record| record.is_client_io()),
             other => matches!(other, StoreOrder::Read { .. }),
@@ -134,6 +136,9 @@ impl Disk {
     }
 
     /// Handles the completion of a disk I/O request.
+    ///
+    /// The completion goes to the part of the store that made the request. A read is overtaken if a write has reused its
+    /// place meanwhile. Its data is then discarded. A failed read of metadata yields no bytes, and so counts as damage.
     pub(crate) fn disk_done(&mut self, now: Time, done: DiskDone, out: &mut Vec<StoreOutput>) {
         let (purpose, is_overtaken) = match self.device.complete(now, &done, out) {
             Ok(Some(completed)) => completed,

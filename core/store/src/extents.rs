@@ -238,6 +238,8 @@ mod tests {
     use alloc::collections::BTreeMap;
     use holdfast_types::SEGMENT_EXTENTS;
 
+    /// Makes the same random insertions and removals in the table and in a `BTreeMap`, and compares them after each step.
+    /// The extent numbers lie below `span`, so the tables range from dense to very sparse.
     #[test]
     fn the_table_behaves_like_a_map_for_values_of_any_size() {
         let mut rng = Rng(1);
@@ -258,6 +260,7 @@ mod tests {
                     sequence: e,
                     is_lost: rng.one_in(2),
                 };
+                // `extent` is changed, and `other` is looked up.
                 let [extent, other] = [(); 2].map(|()| rng.below(span) as u32);
 
                 match rng.one_in(3) {

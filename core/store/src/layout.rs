@@ -255,6 +255,8 @@ mod tests {
         }
     }
 
+    /// Grows a device of 1 GiB three times. Each growth must add a region behind the existing data, until the number of
+    /// regions reaches its limit.
     #[test]
     fn a_grown_device_appends_pages_and_extents() {
         let mut disk = layout(1 << 30, &StoreConfig::default()).expect("fits");
@@ -286,11 +288,13 @@ mod tests {
             assert_eq!(disk.page_run(pages - 1).1, 1, "reading pages stops at the end of a part");
         }
 
+        // The first page and the first extent that do not exist map to the end of the disk.
         assert_eq!(
             (disk.page_offset(disk.pages(), false), disk.extent_offset(disk.extent_count())),
             (disk.size, disk.size)
         );
 
+        // After `GROWTHS_MAX` regions, even a much larger device adds none.
         (0..GROWTHS_MAX as u64).for_each(|n| _ = disk.grow((1000 << 30) + n * GROWTH_MIN_BYTES));
         assert!(disk.grown.len() == GROWTHS_MAX && !disk.grow(2000 << 30) && disk.is_sound());
     }

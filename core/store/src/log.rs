@@ -43,6 +43,8 @@ impl Disk {
         self.journal.queue(key, &Entry::Seal(s.sealed), Some(done));
     }
 
+    /// Appends `records` to a copy's log, after removing its records beyond `cut_after`. Also seals the copy for the epoch
+    /// `sealed`. Refuses records that do not continue the log without a gap, or for which there is no space.
     fn append(
         &mut self,
         key: SegmentKey,
@@ -72,6 +74,9 @@ impl Disk {
 
         let Some(segment) = self.segments.get_mut(&key) else { return Ok(()) };
         let last = records.last().map_or(segment.last(), |record| record.position);
+
+        // The request is answered when its last journal entry is durable. That is the last record, or the seal if there
+        // are no records.
         let mut done = Some(Completion::Order { key, token, outcome: StoreOutcome::Appended { last } });
         if sealed > segment.sealed || records.is_empty() {
             segment.sealed = segment.sealed.max(sealed);
@@ -172,6 +177,8 @@ impl Disk {
         }
     }
 
+    /// Empties a copy's log and restarts it at `base`, in preparation for a resync. The copy becomes incomplete: it lacks
+    /// the changes after the LSN `since`, up to which it had written back.
     fn reset(&mut self, key: SegmentKey, token: OrderToken, base: LogPosition, sealed: Epoch) {
         let Some(segment) = self.segments.get_mut(&key) else { return };
         let life = segment.life;
@@ -202,6 +209,8 @@ impl Disk {
             });
         }
 
+        // Journal the new state. The two seal entries carry completions: the first releases what the old records held, and
+        // the second answers the request.
         self.journal.note_reset(key, segment);
         self.journal.queue_state(key, segment, true);
         let done = Completion::Cut { key, life, gone: direct_positions(&gone) };

@@ -105,6 +105,9 @@ impl Overlay {
     }
 
     /// Adds a block's state unless its layer has a newer one. Returns true if the state was added.
+    ///
+    /// A layer holds an extent's changes between two snapshots. A discard of the whole extent (`zeroed_at`) counts as a
+    /// state of each block. At the same LSN, a lost block never replaces another state.
     pub(crate) fn insert(&mut self, extent: ExtentIndex, index: u32, block: OverlayBlock) -> bool {
         let layer = self.extents.entry(extent.0).or_default().layer_for(block.lsn);
         let is_outdated_by = |lsn: Lsn| block.lsn < lsn || block.lsn == lsn && block.is_lost();

@@ -57,6 +57,7 @@ fn figure(mut latencies: Vec<Duration>, elapsed: Duration) -> Figure {
     Figure { per_second: latencies.len() as f64 / elapsed.as_secs_f64(), p50: at(50), p99: at(99) }
 }
 
+/// Measures random one-block reads or durable writes on `path` for `time`, with `depth` requests in flight.
 async fn measure(
     path: &Path,
     backend: Backend,
@@ -67,6 +68,7 @@ async fn measure(
     let mut disks = Disks::new(backend)?;
     let (slot, size) = disks.open(path)?;
 
+    // The content of the blocks and the seed of the random offsets are arbitrary.
     let data = Bytes::from(vec![0x5a; BLOCK as usize]);
     let mut blocks = Blocks(0x9e37_79b9_7f4a_7c15);
     let mut order = |token: u64| {
@@ -84,6 +86,7 @@ async fn measure(
     let mut done: Vec<(DiskSlot, _)> = Vec::new();
     let mut token = 0;
 
+    // Keep the queue full until the time is up, and then let it drain.
     loop {
         while (sent.len() as u64) < depth && start.elapsed() < time {
             token += 1;
@@ -123,6 +126,8 @@ fn measure_linked(path: &Path, depth: u64, time: Duration) -> Result<Figure, Box
     let mut latencies = Vec::new();
     let mut token = 0;
 
+    // Keep `depth` writes in flight until the time is up. Only the sync carries the token, so it ends the measured
+    // latency.
     loop {
         while (sent.len() as u64) < depth && start.elapsed() < time {
             token += 1;

@@ -172,6 +172,9 @@ impl Job {
 
 /// Prepares a write. Aligned buffers are passed to the kernel directly. Unaligned buffers are copied once
 /// into a bounce buffer.
+///
+/// O_DIRECT needs buffers at addresses that are multiples of `align`. If there are more buffers than one call takes, all
+/// are copied. The result owns the memory that its `iovec`s point to.
 fn write_work(offset: u64, mut data: Vec<Bytes>, durable: bool, align: usize, pool: &BufferPool) -> Work {
     data.retain(|piece| !piece.is_empty());
     let gather_all = data.len() > PIECES_MAX;

@@ -80,6 +80,7 @@ impl OpenDisk {
             return Err(fail(DiskErrorKind::ReadOnly));
         }
 
+        // `when_free` retries while a device is briefly busy.
         let file = when_free(device, || open_file(path, device))?;
         when_free(device, || locked(file.try_lock(), path))?;
         if device {
@@ -92,6 +93,8 @@ impl OpenDisk {
         // The metadata of a block device does not contain its size, so seek to the end.
         let size = (&file).seek(SeekFrom::End(0)).map_err(|e| DiskError::os(path, "find its size", e))?;
         let size = size - size % BLOCK_BYTES as u64;
+
+        // Also lock the bytes that a device occupies on the devices or files beneath it.
         let levels = if device { when_free(device, || lock_bytes(path, size))? } else { Vec::new() };
         Ok(OpenDisk {
             file: Arc::new(file),

@@ -103,6 +103,8 @@ impl Nbd {
         len: u32,
         data: &[u8],
     ) -> io::Result<Vec<(u16, bytes::Bytes)>> {
+        // The flags are zero and share a word with the command. The cookie is zero too, since only one request is in
+        // flight.
         let mut request = Vec::new();
         request.put_u32(REQUEST_MAGIC);
         request.put_u32(command.into());
@@ -112,6 +114,8 @@ impl Nbd {
         self.stream.write_all(&request)?;
         self.stream.write_all(data)?;
 
+        // A simple reply has 16 bytes and no payload. A structured reply is a series of chunks, each with 4 more bytes of
+        // header for its length.
         let mut chunks = Vec::new();
         let mut error = 0;
         loop {

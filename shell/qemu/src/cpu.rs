@@ -46,9 +46,13 @@ pub(crate) fn probe(kvm: bool) -> io::Result<Probe> {
     support.map_err(|error| String::from_utf8_lossy(&said).lines().last().map_or(error, io::Error::other))
 }
 
+/// Asks a QEMU process, over the monitor protocol (QMP) on its standard streams, for its version and the CPU models that
+/// it can run. The models are listed best first.
 fn ask(qemu: &mut Child, kvm: bool) -> io::Result<Probe> {
     let (input, output) = qemu.stdin.as_mut().zip(qemu.stdout.as_mut()).ok_or(io::ErrorKind::BrokenPipe)?;
     let mut lines = BufReader::new(output).lines();
+
+    // Sends a command and returns its result. Lines that are no answer, such as events, are skipped.
     let mut call = |command: &str, arguments: Value| {
         input.write_all(format!("{}\n", json!({ "execute": command, "arguments": arguments })).as_bytes())?;
         for line in &mut lines {
@@ -78,6 +82,7 @@ fn ask(qemu: &mut Child, kvm: bool) -> io::Result<Probe> {
     }
     models.sort_unstable();
 
+    // The model `max` has every feature that QEMU can offer on this host.
     let host = expand("max")?;
     let vendor = match host["vendor"].as_str().unwrap_or_default() {
         _ if !kvm => "emulated",

@@ -294,6 +294,8 @@ mod tests {
         assert_eq!(folder.tail("none", 4), b"");
     }
 
+    /// A compromised QEMU can write to its process's directory. The daemon must not follow a link there to read or
+    /// overwrite another file, and must not block on a FIFO.
     #[tokio::test]
     async fn symlinks_and_fifos_planted_by_a_guest_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
@@ -306,6 +308,7 @@ mod tests {
         symlink(&secret, path(SCREENSHOT)).unwrap();
         assert!(folder.read(SCREENSHOT).is_err());
 
+        // Trimming an oversized log must not write through a link that has the name of the older log.
         symlink(&secret, path(CONSOLE_LOG)).unwrap();
         assert_eq!(folder.tail(CONSOLE_LOG, 9), b"");
         std::fs::remove_file(path(CONSOLE_LOG)).unwrap();
@@ -322,6 +325,7 @@ mod tests {
 
         assert_eq!(std::fs::read(&secret).unwrap(), b"secret");
 
+        // Forgetting the process removes what was planted, including folders.
         std::fs::create_dir(path("folder")).unwrap();
         std::fs::write(path(LAUNCH), "").unwrap();
         folder.forget().unwrap();

@@ -164,6 +164,7 @@ impl Processes {
             _ => StartError::Io(error),
         })?;
 
+        // Launch QEMU. If that fails, undo all that was prepared for it.
         let filter = Arc::clone(&self.filters.lock().wanted);
         let system = match self.begin(&launch, &folder, &filter).await {
             Ok(system) => system,
@@ -184,6 +185,7 @@ impl Processes {
             self.filters.lock().applied.entry(number).or_insert(filter);
         }
 
+        // A process that ends during its startup is a failed start. Prefer QEMU's own error message as the reason.
         if let Ok(Lifecycle::Ended(ending)) = timeout(STARTUP_WAIT, process.settled()).await {
             let how = read_last_error(&folder).await.unwrap_or_else(|| ending.to_string());
             self.forget(number).await?;
@@ -241,6 +243,8 @@ impl Processes {
             let process = self.find(number).await.inspect_err(|error| {
                 tracing::error!(process = number, %error, "cannot use the directory of a VM process");
             });
+
+            // No running process was found, so make sure that systemd does not start one later.
             if self.host().systemd && !process.as_ref().is_ok_and(|process| process.pid().is_some()) {
                 unit::cancel_start(number).await;
             }

@@ -42,6 +42,11 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
+    /// Supervises a QEMU process until it exits, or until nobody can send orders any more. Passes orders to its monitor,
+    /// follows its state, and kills it at `kill_at`.
+    ///
+    /// A periodic tick counts the intervals without an answer from the monitor. It first probes QEMU, and later marks it
+    /// as unresponsive. `blocked_intervals` counts those in which a TPM could explain the silence.
     pub(crate) async fn run(mut self) {
         let mut monitor = Monitor::new();
         let mut kill_at = None;
@@ -158,6 +163,7 @@ impl Supervisor {
 
     /// Handles the exit of the process. Persists the exit reason before publishing it.
     async fn on_exit(mut self, monitor: Monitor) {
+        // Apply the monitor's last events, which may explain the exit.
         let mut life = self.life.borrow().clone();
         for news in monitor.drain().await {
             if let Some(fact) = news.to_input() {
@@ -165,6 +171,7 @@ impl Supervisor {
             }
         }
 
+        // Describe the exit by its status and QEMU's last error message, as far as they are known.
         let status = self.system.status();
         let how = [status, read_last_error(&self.folder).await]
             .into_iter()

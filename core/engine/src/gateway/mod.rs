@@ -205,6 +205,9 @@ impl Gateway {
 
     /// Accepts a request from a session. `volume` is the ID and the size, which is `None` if the volume does
     /// not exist. `key` maps a segment to its current incarnation.
+    ///
+    /// The request is split into parts that each address one segment, and each part is queued for that segment's owner. A
+    /// flush has no parts: it waits for the session's earlier writes.
     pub fn submit(
         &mut self,
         now: Time,
@@ -215,13 +218,16 @@ impl Gateway {
         out: &mut Vec<GatewayOutput>,
     ) {
         let Origin { session, tag, generation } = from;
+
+        // A VM process keeps the generation under which it was last served.
         let generation = self.processes.get(&session).copied().unwrap_or(generation);
 
         let flush = request == BlockRequest::Flush;
         let io = Io::from_request(&request);
         let write = io.is_some_and(|io| !io.is_read);
 
-        let split = |size| split::split(request, size, generation.snapshot().0 > 0);
+        let had_snapshots = generation.snapshot().0 > 0;
+        let split = |size| split::split(request, size, had_snapshots);
         let pieces = match volume.1.ok_or(BlockError::Gone).and_then(split) {
             Ok(pieces) => pieces,
             Err(error) => return out.push(GatewayOutput::Complete { session, tag, result: Err(error) }),
@@ -315,6 +321,9 @@ impl Gateway {
     }
 
     /// Handles a reply from an owner.
+    ///
+    /// The reply answers one part of a client's request. The part then ends, is sent again later under the same ID, or is
+    /// requeued to get a new ID.
     pub fn reply(&mut self, now: Time, reply: SegmentReply, out: &mut Vec<GatewayOutput>) {
         let Some(queue) = self.queues.get_mut(&reply.segment) else { return };
 
@@ -371,6 +380,8 @@ impl Gateway {
             Ok(result) => {
                 let Some(part) = queue.parts.remove(&reply.id) else { return };
                 queue.unsent.remove(&reply.id);
+
+                // Only the success of a part that confirms the map matters, so its payload is dropped.
                 let result = if part.confirms_map { result.and(Ok(BlockReply::Done)) } else { result };
                 self.part_done(now, part.request, part.index, result, out);
                 self.send(now, reply.segment, out);
@@ -521,6 +532,9 @@ impl Gateway {
 
     /// Assigns sequence numbers to a segment's waiting parts, as far as the window allows, and sends all
     /// ready parts.
+    ///
+    /// A part is the share of a client's request that addresses this segment. The window is the range of write numbers
+    /// that the owner remembers in order to recognise retries.
     fn send(&mut self, now: Time, key: SegmentKey, out: &mut Vec<GatewayOutput>) {
         let Some(queue) = self.queues.get_mut(&key) else { return };
         if queue.needs_notice(self.id) {
@@ -536,6 +550,7 @@ impl Gateway {
             return;
         }
 
+        // Take their numbers back from the parts that the client has abandoned before they were sent.
         let given_up = |id: &RequestId| queue.parts.get(id).is_some_and(|p| p.abandoned && p.sent.is_none());
         for id in queue.unsent.iter().copied().filter(given_up).collect::<Vec<_>>() {
             queue.requeue(id);
@@ -568,12 +583,14 @@ impl Gateway {
             }
         }
 
+        // `low` is the lowest write number that is still unanswered.
         let low = queue.low(id);
         if queue.next_seq > numbered_before {
             queue.remembered = (queue.next_seq + 1).saturating_sub(low);
             queue.has_new_write = true;
         }
 
+        // Send the numbered parts if the owner is reachable. `wake` becomes the time of the earliest retry or resend.
         let Some(route) = queue.route.filter(|r| self.links.contains(&r.owner)) else { return };
         let mut wake = None;
         queue.unsent.retain(|request_id| {

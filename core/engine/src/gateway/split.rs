@@ -26,6 +26,9 @@ pub struct Piece {
 }
 
 /// Validates `request` against the volume size and splits it. A flush has no pieces.
+///
+/// Each piece lies within one segment. A discard is cut into smaller pieces if the volume has had snapshots, because its
+/// old blocks may have to be copied for them.
 pub fn split(request: BlockRequest, volume_size: u64, had_snapshots: bool) -> Result<Vec<Piece>, BlockError> {
     let (offset, len) = extent_of(&request);
     let sector = SECTOR_BYTES as u64;

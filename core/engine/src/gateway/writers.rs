@@ -92,6 +92,7 @@ impl Gateway {
             let Some(queue) = self.queues.get_mut(&key) else { continue };
             let volume = key.segment.volume;
 
+            // Give each superseded part its new generation, or take it out of the queue to fail it. Other parts stay.
             let mut failed = Vec::new();
             queue.waiting.retain_mut(|part| {
                 let Some(next) = part.next_generation(map, volume) else { return true };
@@ -109,6 +110,7 @@ impl Gateway {
                 verdict.is_ok()
             });
 
+            // Some parts may need a newer map, so review this segment again.
             if queue.waiting.iter().any(|part| part.superseded_by.is_some()) {
                 self.superseded.insert(key);
             }

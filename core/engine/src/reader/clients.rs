@@ -86,6 +86,8 @@ impl Engine {
         true
     }
 
+    /// Serves a client's request to an exported snapshot. The request is split by segment, and a task reads each piece.
+    /// Snapshots are read-only, so a change fails with `InUse`.
     pub(crate) fn read_for_session(
         &mut self,
         now: Time,
@@ -100,6 +102,7 @@ impl Engine {
             other => other,
         };
 
+        // A refused request, or one without pieces such as a flush, completes at once.
         let pieces = match pieces {
             Ok(pieces) if !pieces.is_empty() => pieces,
             other => {
@@ -108,10 +111,9 @@ impl Engine {
             }
         };
 
-        let request = self.reader.number();
-        self.reader
-            .requests
-            .insert(request, SessionRequest { session, tag, results: vec![None; pieces.len()] });
+        let request_number = self.reader.number();
+        let results = vec![None; pieces.len()];
+        self.reader.requests.insert(request_number, SessionRequest { session, tag, results });
 
         for (part, piece) in pieces.into_iter().enumerate() {
             let (offset, len) = piece.op.span();
@@ -124,10 +126,13 @@ impl Engine {
                 wanted,
                 &self.map,
             );
-            self.start_task(now, Client::Session { request, part, offset, len }, Task::Read(read), out);
+            let client = Client::Session { request: request_number, part, offset, len };
+            self.start_task(now, client, Task::Read(read), out);
         }
     }
 
+    /// Starts the task that answers the shell's query about a whole segment. The answer carries `number`. A layered read
+    /// also looks at the origins of a clone.
     pub(crate) fn query_snapshots(
         &mut self,
         now: Time,
@@ -161,6 +166,8 @@ impl Engine {
         self.start_task(now, Client::Shell { number, until: now + QUERY_TIMEOUT }, task, out);
     }
 
+    /// Delivers the result of a task to its client: the shell, the owner of a clone's segment, or a session that reads a
+    /// snapshot.
     pub(super) fn finish_task(
         &mut self,
         now: Time,

@@ -119,6 +119,9 @@ impl LayeredRead {
     }
 
     /// Takes the answer to [`Self::request`]. Returns `None` if another request is needed.
+    ///
+    /// The answer describes the current layer as `runs` of (block count, is present), and `data` holds the present blocks.
+    /// A block is open until a layer has decided about it.
     pub fn answered(
         &mut self,
         runs: &[(u32, bool)],
@@ -138,6 +141,7 @@ impl LayeredRead {
 
         self.track_blocks();
         if core::mem::take(&mut self.wants_bits) {
+            // The answer holds the layer's discard bits. A discarded block is absent, whatever the origin holds.
             let bits = expand(runs, data);
             let first = asked.start.0 % DISCARD_BITS_PER_BLOCK;
             let blocks = self.blocks[skipped..].iter_mut().zip(first..first + asked.count);
@@ -153,8 +157,10 @@ impl LayeredRead {
             && runs == [(self.range.count, true)]
             && self.blocks.iter().all(|b| *b == Block::Open)
         {
+            // This layer holds all the wanted data.
             return Some(Assembled::Data(data));
         } else {
+            // The answer holds the layer's blocks. Each present one decides a block that is still open.
             let mut content = split_blocks(data);
             let counts = match self.wanted {
                 Wanted::Data | Wanted::Status => true,
@@ -176,7 +182,8 @@ impl LayeredRead {
             self.wants_bits = true;
         }
 
-        let has_more = origin.is_some() || lost.is_some() && self.wants_bits;
+        // The read ends when there is nothing more to ask for, or no block is open.
+        let has_more = origin.is_some() || (lost.is_some() && self.wants_bits);
         (!has_more || self.open_range().is_none()).then(|| self.finish())
     }
 

@@ -81,6 +81,8 @@ impl Engine {
         self.ask_copy(now, number, job, out);
     }
 
+    /// Sends the next request of a read job to one of the segment's copies, and sets the time of its retry. Finishes the
+    /// job instead if the map has the answer, or if the job can no longer succeed.
     fn ask_copy(&mut self, now: Time, number: u64, mut job: Job, out: &mut Outputs) {
         let id = self.read_id(number);
         let map = self.map.clone();
@@ -96,6 +98,7 @@ impl Engine {
             return self.finish_task(now, job.client, Ok(done), out);
         }
 
+        // An owner reads the live blocks from its own copy.
         if let (Client::Owner { copy, .. }, true) = (job.client, is_live(&op)) {
             self.reader.jobs.insert(number, job);
             return self.serve_from(now, (self.config.host, id), copy, op, out);
@@ -112,6 +115,7 @@ impl Engine {
                 job.retry_at = now + if op == SnapshotOp::Usage { USAGE_TIMEOUT } else { READ_TIMEOUT };
                 self.send(host, Message::SnapshotRequest { id, segment: info.key, op }, out);
             }
+            // No copy is left to ask. After the pause, all may be asked again.
             None => job.asked.clear(),
         }
 

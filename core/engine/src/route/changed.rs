@@ -49,6 +49,7 @@ impl MapDiff {
         }
         changed.gone.extend(old.map(|was| was.key));
 
+        // Find the new tombstones that tell this host to free a copy. Both lists are ordered by key.
         let mut old = before.tombstones.iter().peekable();
         for (key, tombstone) in &map.tombstones {
             while old.next_if(|(o, _)| *o < key).is_some() {}
@@ -66,6 +67,7 @@ impl MapDiff {
             }
         }
 
+        // Find the volumes whose lineage, which lists their snapshots, has changed.
         let snapshots =
             map.lineages.iter().filter(|(volume, lineage)| before.lineages.get(volume) != Some(lineage));
         changed.lineages.extend(snapshots.map(|(volume, _)| *volume));
@@ -175,6 +177,8 @@ mod tests {
     #[test]
     fn all_segments_are_checked_when_a_host_or_a_local_disk_changes() {
         let before = map();
+
+        // Applies a change, and returns true if the difference then lists all five segments of the map.
         let everything = |change: &dyn Fn(&mut ClusterMap)| {
             let mut after = before.clone();
             change(&mut after);
@@ -183,13 +187,16 @@ mod tests {
             changed.is_everything
         };
 
+        // Does the same for a change to the disks of one host. `ME` is the host that computes the difference.
         let set = |host: HostId, change: &dyn Fn(&mut Disk)| {
             everything(&|map| map.disks.values_mut().filter(|d| d.host == host).for_each(change))
         };
 
+        // The state and the boot nonce of a local disk matter. Free space and remote disks do not.
         assert!(set(ME, &|d| d.state = DiskState::Failed) && set(ME, &|d| d.boot_nonce = 2));
         assert!(!set(ME, &|d| d.free = 49) && !set(HostId(2), &|d| d.state = DiskState::Failed));
 
+        // Any new host matters, whatever its fields are.
         let host = Host {
             id: HostId(3),
             name: "n".into(),

@@ -137,6 +137,7 @@ impl Engine {
         self.timers.set(TimerKey::Owner(segment), self.copies.owner_timer(segment));
     }
 
+    /// Executes one order of the local owner of `segment`.
     fn owner_output(&mut self, now: Time, segment: SegmentKey, order: OwnerOutput, out: &mut Outputs) {
         match order {
             OwnerOutput::Send { to, message } => self.send(to, Message::Replication(message), out),
@@ -145,6 +146,8 @@ impl Engine {
                 let Some(owned) = self.copies.owners.get(&segment) else { return };
                 let epoch = owned.epoch;
                 let disk = owned.disk;
+
+                // A clone's read may need its origin, so the reader takes it. All other orders go to the store.
                 if !self.read_for_clone(now, (segment, disk), (epoch, number), &order, out) {
                     let token = OrderToken { source: OrderSource::Owner(epoch), number };
                     self.store_order(now, (segment, disk), token, order, out);
@@ -159,6 +162,8 @@ impl Engine {
             }
             OwnerOutput::RequestTakeover { hosts } => {
                 let Some(info) = self.map.segments.get(&segment.segment) else { return };
+
+                // Among the hosts that the owner names, prefer one whose disk is not slow.
                 let candidates = self.owner_candidates(info).filter(|n| hosts.contains(n));
                 let to = candidates.min_by_key(|n| self.has_slow_disk(info, *n));
                 let Some(host) = to.and_then(|n| self.map.hosts.get(&n)) else { return };

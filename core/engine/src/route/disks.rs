@@ -156,6 +156,7 @@ impl Engine {
         self.store_outputs(now, disk, orders, out);
     }
 
+    /// Handles the outputs of a disk's store, and returns the emptied vector to the pool of buffers.
     fn store_outputs(&mut self, now: Time, disk: DiskId, mut orders: Vec<StoreOutput>, out: &mut Outputs) {
         for order in orders.drain(..) {
             match order {
@@ -185,6 +186,7 @@ impl Engine {
                     out.push(Output::Freed { segment, disk, map_version: self.map.version })
                 }
                 StoreOutput::Event(event) => {
+                    // The engine reacts to lost data and to a silent disk. The shell gets every event.
                     match event {
                         StoreEvent::PageDamaged { segment, .. }
                         | StoreEvent::RecordLost { segment, .. }

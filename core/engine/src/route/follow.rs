@@ -70,6 +70,9 @@ impl IoSourceTracker {
     }
 
     /// Ends the current window and returns the segments that should move, with their target hosts.
+    ///
+    /// A window is a period in which requests are counted by the host that sent them. A segment should move to a host that
+    /// has sent most of its requests in several consecutive windows.
     pub fn end_window(
         &mut self,
         now: Time,
@@ -85,10 +88,12 @@ impl IoSourceTracker {
             let total: u64 = counts.by_host.values().sum();
             busy |= core::mem::take(&mut counts.is_used);
 
+            // A segment with one client keeps its counts until they suffice for a decision.
             if total < MIN_REQUESTS && has_one_client(segment) {
                 continue;
             }
 
+            // The candidate is the dominant host, with the number of consecutive windows that it has dominated.
             let busiest = counts.by_host.iter().max_by_key(|(_, n)| **n).map(|(host, n)| (*host, *n));
             counts.by_host.clear();
             let dominant = busiest.filter(|(_, n)| total >= MIN_REQUESTS && n * 100 >= total * SHARE_PERCENT);
@@ -109,6 +114,7 @@ impl IoSourceTracker {
             }
         }
 
+        // Begin another window only if a segment was used in this one.
         self.window_ends = busy.then_some(now + WINDOW);
         moves
     }

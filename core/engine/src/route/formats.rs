@@ -27,6 +27,7 @@ pub(super) fn message_format(message: &Message) -> Format {
     }
 }
 
+/// Returns the oldest format that can express this replication message, including the values that it carries.
 fn body_format(body: &Body) -> Format {
     match body {
         Body::Seal { .. }

@@ -79,6 +79,7 @@ impl Engine {
         self.reconcile(now, &everything, out);
     }
 
+    /// Brings the local copies, the local owners and the gateway's routes in line with the `changed` parts of the map.
     fn reconcile(&mut self, now: Time, changed: &MapDiff, out: &mut Outputs) {
         self.raise_disk_versions(now, out);
 
@@ -103,6 +104,8 @@ impl Engine {
         for info in &changed.infos {
             self.accept_loss(now, info, out);
             self.refresh_owner(now, info, out);
+
+            // Only the shard that serves a volume needs routes to its segments.
             if self.layout.of_volume(info.key.segment.volume).is_some_and(|shard| shard != self.shard) {
                 continue;
             }
@@ -114,12 +117,14 @@ impl Engine {
         self.leave_slow_disks(now, out);
         self.fence_dead_gateways(now, &map, changed, out);
 
-        let (own, _) = self.gateway.id();
-        if own.incarnation.0 > 0 && map.is_gateway_dead(own) {
+        // The gateway needs a new incarnation if the map has declared it dead. Incarnation 0 means that it has none yet.
+        let (gateway_id, _) = self.gateway.id();
+        if gateway_id.incarnation.0 > 0 && map.is_gateway_dead(gateway_id) {
             self.with_gateway(out, |gateway, o| gateway.end_incarnation(o));
         }
     }
 
+    /// Starts a replica for each usable copy that the changed segments have on this host, and ends their other replicas.
     fn refresh_copies(&mut self, now: Time, changed: &MapDiff, out: &mut Outputs) {
         let host = self.config.host;
         let mine = |r: &&ReplicaRef| r.host == host;
@@ -201,6 +206,7 @@ impl Engine {
         }
     }
 
+    /// Starts, updates or ends this host's owner of a segment, as the segment's epoch grant demands.
     fn refresh_owner(&mut self, now: Time, info: &SegmentInfo, out: &mut Outputs) {
         let grant = &info.granted;
         let is_mine = grant.owner == self.config.host && Some(grant.owner_incarnation) == self.incarnation;
@@ -217,8 +223,9 @@ impl Engine {
         if !is_mine {
             return;
         }
-        let own = grant.set.iter().find(|r| r.host == self.config.host);
-        let Some(own) = own.filter(|r| self.copies.replicas.contains_key(&(info.key, r.disk))) else {
+        let local_copy = grant.set.iter().find(|r| r.host == self.config.host);
+        let Some(local_copy) = local_copy.filter(|r| self.copies.replicas.contains_key(&(info.key, r.disk)))
+        else {
             // Do not start the owner yet, because the local copy's disk is not open. `refresh` runs again
             // when it is.
             return;
@@ -226,14 +233,14 @@ impl Engine {
 
         let config = self.config.owner.clone();
         let mut owner = Owner::new(now, self.config.host, info, &self.links, config);
-        owner.disk_silent(self.disks.slots.get(&own.disk).is_some_and(|slot| slot.store.is_silent()));
+        owner.disk_silent(self.disks.slots.get(&local_copy.disk).is_some_and(|slot| slot.store.is_silent()));
         // A flattened clone marks its discards while older snapshots exist, because `Changed` compares the marks.
         let oldest = SnapshotId { volume: info.key.segment.volume, number: SnapshotNumber::NONE };
         if self.map.has_base(oldest, info.key.segment.index) {
             owner.note_origin();
         }
 
-        let disk = own.disk;
+        let disk = local_copy.disk;
         let epoch = grant.epoch;
         let owned = OwnedSegment { owner, epoch, disk, checks: Vec::new(), fenced: BTreeSet::new() };
         self.copies.owners.insert(info.key, owned);

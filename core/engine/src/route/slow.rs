@@ -31,14 +31,15 @@ impl Engine {
             return;
         }
 
-        let owned = self.copies.owners.iter().filter(|(_, owned)| slow.contains(&owned.disk));
-        let owned: Vec<SegmentKey> = owned.map(|(segment, _)| *segment).collect();
-        if owned.is_empty() {
+        let owners = self.copies.owners.iter().filter(|(_, owned)| slow.contains(&owned.disk));
+        let on_slow_disks: Vec<SegmentKey> = owners.map(|(segment, _)| *segment).collect();
+        if on_slow_disks.is_empty() {
             return;
         }
 
+        // Each segment goes to the suitable host that owns the fewest segments, counting those proposed here.
         let mut load = self.map.owned_by_host();
-        for segment in owned {
+        for segment in on_slow_disks {
             let Some(info) = self.map.segments.get(&segment.segment) else { continue };
             let Some(owned) = self.copies.owners.get(&segment) else { continue };
 

@@ -120,6 +120,8 @@ impl LatencyMonitor {
             self.recent = (self.recent << 1 | u32::from(is_slow)) & ((1 << WINDOW_PERIODS) - 1);
         }
 
+        // `recent` has a bit for each recent period, which is set if it was slow. `clean` counts the periods towards
+        // trust.
         match self.slow_since {
             None if is_slow && self.recent.count_ones() >= SLOW_PERIODS => {
                 // A device that becomes slow again soon after a recovery must stay fast for longer before it is trusted.
@@ -134,6 +136,7 @@ impl LatencyMonitor {
             _ => self.clean = self.clean.saturating_add(1),
         }
 
+        // A slow device has recovered after enough fast periods in a row.
         if let Some(since) = self.slow_since.filter(|_| self.clean >= self.clean_needed) {
             self.slow_since = None;
             self.recent = 0;

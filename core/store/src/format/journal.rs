@@ -154,6 +154,8 @@ fn kind_and_flags(record: &Record, direct: Option<u64>) -> (u8, u8) {
     }
 }
 
+/// Appends the fields of a record's journal entry to `out`. A write's data is not included. It lies at the disk offset
+/// `direct` if that is given, and otherwise begins at `data_block` among the batch's data blocks.
 fn encode_record(out: &mut Vec<u8>, record: &Record, data_block: u32, direct: Option<u64>) {
     out.u64(record.position.epoch.0);
     out.u64(record.position.lsn.0);
@@ -218,6 +220,8 @@ fn decode_entry(r: &mut Reader<'_>) -> Option<(SegmentKey, Entry)> {
     r.is_empty().then_some((key, entry))
 }
 
+/// Decodes what `encode_record` wrote, given the kind and the flags of the entry. Returns `None` if the bytes are invalid.
+/// A write comes back with the place of its data, but without the data.
 fn decode_record(reader: &mut Reader<'_>, kind: u8, flags: u8) -> Option<Entry> {
     let position = LogPosition::new(Epoch(reader.u64()?), Lsn(reader.u64()?));
     let request = if flags & FLAG_TAGGED != 0 {
@@ -252,6 +256,7 @@ fn decode_record(reader: &mut Reader<'_>, kind: u8, flags: u8) -> Option<Entry> 
         }
         KIND_ZERO => RecordBody::Zero(range(reader)?),
         _ => {
+            // The only remaining kind is a fence.
             let gateway = gateway(reader)?;
             let session = if flags & FLAG_SESSION != 0 { Some(SessionId(reader.u64()?)) } else { None };
             RecordBody::Fence { gateway, session }
@@ -314,10 +319,12 @@ impl BatchHeader {
             return None;
         }
 
+        // The magic and the checksum take the first 12 bytes.
         let mut reader = Reader::new(&block[12..]);
         if reader.u16()? != FIRST_VERSION {
             return None;
         }
+        // Skip a reserved field.
         reader.u16()?;
         if reader.u64()? != format_nonce {
             return None;
@@ -327,6 +334,7 @@ impl BatchHeader {
             sequence: reader.u64()?,
             offset: reader.u64()?,
             opening: reader.u64()?,
+            // The filter skips the reserved field that follows this one.
             echoes_end: reader.u32().filter(|_| reader.u32().is_some())?,
             header_blocks: reader.u32()?,
             data_blocks: reader.u32()?,
@@ -335,6 +343,7 @@ impl BatchHeader {
             pages: reader.u64()?,
         };
 
+        // The fixed header, the entries and the echoes must end in this order, within the header blocks.
         let ends = [
             BATCH_HEADER_BYTES as u64,
             header.entries_end.into(),
@@ -421,6 +430,9 @@ impl NewBatch {
     }
 
     /// Returns the batch's head, and its header blocks.
+    ///
+    /// The head is the fixed header with the batch's own entries. In the header blocks, the `echoes` follow it: the heads
+    /// of the preceding batches, repeated in case those are damaged.
     pub fn encode<'a>(
         &self,
         place: BatchPosition,
@@ -440,6 +452,7 @@ impl NewBatch {
             pages: self.pages,
         };
 
+        // The first zero stands in for the checksum, which is written last. The other zeros are reserved fields.
         let mut buffer = Vec::with_capacity(header.header_bytes() as usize);
         buffer.bytes(MAGIC);
         buffer.u32(0);

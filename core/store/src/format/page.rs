@@ -164,6 +164,7 @@ impl Page {
 
     /// Encodes the page as one disk block.
     pub fn encode(&self, format_nonce: u64) -> Vec<u8> {
+        // The first zero stands in for the block's checksum, which is written last. The second is a reserved field.
         let mut buffer = Vec::with_capacity(BLOCK_BYTES);
         buffer.bytes(MAGIC);
         buffer.u32(0);
@@ -172,6 +173,7 @@ impl Page {
         buffer.u64(format_nonce);
         buffer.u64(self.sequence);
 
+        // The header has its own checksum, so that a page with other damage still identifies its extent.
         buffer.key(self.key);
         buffer.u64(self.life);
         buffer.u32(self.extent.0);
@@ -186,6 +188,7 @@ impl Page {
         buffer.u64(self.tally.sum);
         buffer.u64(self.tally.replaced);
 
+        // The table describes each block of the extent: whether it is present, its checksum and its LSN.
         buffer.resize(TABLE_AT, 0);
         self.present.iter().for_each(|w| buffer.u64(*w));
         buffer.bytes(self.checksums.map(u32::to_le_bytes).as_flattened());
@@ -204,11 +207,15 @@ impl Page {
         Self::fields(block, format_nonce)
     }
 
+    /// Decodes the fields of a page without verifying its checksums. Returns `None` if the version, the format nonce or
+    /// the extent number is wrong.
     fn fields(block: &[u8], format_nonce: u64) -> Option<Box<Self>> {
+        // The magic and the checksum take the first 12 bytes.
         let mut reader = Reader::new(&block[12..]);
         if reader.u16()? != FIRST_VERSION {
             return None;
         }
+        // Skip a reserved field.
         reader.u16()?;
         if reader.u64()? != format_nonce {
             return None;

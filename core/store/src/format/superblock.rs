@@ -48,6 +48,7 @@ pub enum SuperblockError {
 impl Superblock {
     /// Encodes the superblock as one disk block.
     pub fn encode(&self) -> Vec<u8> {
+        // The zero stands in for the checksum, which is written last.
         let mut buffer = Vec::with_capacity(BLOCK_BYTES);
         buffer.bytes(MAGIC);
         buffer.u32(0);
@@ -71,6 +72,7 @@ impl Superblock {
         buffer.u64(self.tail.sequence);
         buffer.u64(self.tail.offset);
 
+        // The regions that were added when the device grew follow their count and a reserved field.
         buffer.u32(self.layout.grown.len() as u32);
         buffer.u32(0);
         for range in self.layout.grown.iter().flat_map(|p| [&p.metadata, &p.extents]) {
@@ -118,6 +120,7 @@ impl Superblock {
         Self::fields(version, &mut r).filter(Self::is_sound).ok_or(SuperblockError::Damaged)
     }
 
+    /// Decodes the fields that follow the version, in the order of `encode`. Returns `None` if the bytes end early.
     fn fields(version: u16, reader: &mut Reader<'_>) -> Option<Self> {
         let host = HostId(reader.u16()?);
         let generation = reader.u64()?;
@@ -134,10 +137,12 @@ impl Superblock {
         let extents = reader.u64()?..reader.u64()?;
         let tail = BatchPosition { sequence: reader.u64()?, offset: reader.u64()? };
 
+        // The regions that were added when the device grew follow their count and a reserved field. The loop is bounded,
+        // because the count has not been validated yet.
         let mut grown = Vec::new();
-        let pieces = reader.u32()? as usize;
+        let region_count = reader.u32()? as usize;
         reader.u32()?;
-        for _ in 0..pieces.min(GROWTHS_MAX + 1) {
+        for _ in 0..region_count.min(GROWTHS_MAX + 1) {
             grown.push(Region {
                 metadata: reader.u64()?..reader.u64()?,
                 extents: reader.u64()?..reader.u64()?,

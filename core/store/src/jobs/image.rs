@@ -44,6 +44,7 @@ impl Disk {
             return out.push(StoreOutput::Done { segment: key, token, outcome });
         }
 
+        // Only the extents that receive data need space. A block without data records a discard.
         let extents: BTreeSet<u32> = blocks.iter().map(|b| b.block.extent().0).collect();
         let has_data =
             |extent: &u32| blocks.iter().any(|b| b.data.is_some() && b.block.extent().0 == *extent);
@@ -56,6 +57,7 @@ impl Disk {
         // state entry.
         self.ensure_state_entry(key);
 
+        // Put the blocks into the overlay, from where writeback takes them.
         let Some(segment) = self.segments.get_mut(&key) else { return };
         for incoming in blocks {
             let content = incoming.data.map_or(Content::Absent, Content::Memory);
@@ -72,6 +74,7 @@ impl Disk {
             });
         }
 
+        // A job waits for the writeback of each extent, and then answers the request.
         self.writeback.note_dirty(key);
         let kind = JobKind::Install { extents: with_data };
         let Some(id) = self.new_job(key, Some(token), kind) else { return };
@@ -91,10 +94,12 @@ impl Disk {
         let JobKind::Heal { block, placed } = &mut job.kind else { return };
         let Some(segment) = self.segments.get_mut(&job.key) else { return };
 
+        // The damaged block is in its extent if the extent's page lists it with this LSN.
         let index = block.block.in_extent();
         let page = segment.extents.get(extent.0).and_then(|e| self.cache.get(e.page));
         let in_place = page.is_some_and(|p| p.lsns[index as usize] == block.lsn && p.is_present(index));
 
+        // It is in the journal if the overlay has it with this LSN, and refers to the journal for its data.
         let unwritten = segment.overlay.extent(extent).and_then(|o| o.block(index, block.lsn.next())?.1);
         let unwritten = unwritten.filter(|b| b.lsn == block.lsn);
         let in_journal = unwritten.is_some_and(|b| matches!(b.content, Content::Journal(_)));
@@ -109,6 +114,8 @@ impl Disk {
             image: true,
             direct: None,
         };
+
+        // If the overlay takes the replacement, the job waits until it has been written back.
         if segment
             .counting_dirty(&mut self.dirty_bytes, |segment| segment.overlay.insert(extent, index, state))
         {

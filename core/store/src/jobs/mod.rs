@@ -156,6 +156,9 @@ impl Disk {
     }
 
     /// Starts a read, status, image, digest or heal job.
+    ///
+    /// The job looks up where each of its blocks is stored, and reads it. It keeps the state of each block in a `Slot`. A
+    /// heal job replaces a damaged block, and is rejected if the replacement fails its checksum.
     pub(crate) fn start_job(
         &mut self,
         key: SegmentKey,
@@ -276,6 +279,8 @@ impl Disk {
         }
 
         let extent_offset = entry.and_then(|e| e.location).map(|l| self.layout.extent_offset(l));
+
+        // A status needs only a presence bit for each block. An image or a digest first lists its blocks, as slots.
         match &mut job.kind {
             JobKind::Status { present, .. } if segment.overlay.extent(extent).is_none() => {
                 if let Some(page) = page {
@@ -319,11 +324,13 @@ impl Disk {
     pub(crate) fn submit_reads(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
 
+        // Skip the slots that are being read already. A resync reads in small pieces, so that it does not delay clients.
         let busy: BTreeSet<usize> = job.reads.values().flatten().copied().collect();
         let is_resync = matches!(job.kind, JobKind::Image { .. } | JobKind::Digest { .. })
             && job.is_for_resync(self.segments.get(&job.key));
         let longest = if is_resync { self.device.piece_blocks() } else { usize::MAX };
 
+        // Group the slots into runs of adjacent disk blocks. A run is its disk offset and the indices of its slots.
         let mut runs: Vec<(u64, Vec<usize>)> = Vec::new();
         for (i, slot) in job.slots.iter().enumerate() {
             let SlotState::Reading(at) = slot.state else { continue };
@@ -342,6 +349,7 @@ impl Disk {
             }
         }
 
+        // Register a read for each run with the job, and then submit them all.
         let mut orders = Vec::new();
         for (offset, run) in runs {
             let read = job.next_read;
@@ -385,6 +393,9 @@ impl Disk {
     /// Handles a completed page read and resumes the jobs that wait for the page.
     pub(crate) fn page_read(&mut self, read: PageRead, data: &[u8], out: &mut Vec<StoreOutput>) {
         let PageRead { key, life, extent, .. } = read;
+
+        // Use the data only if the page has not changed since the read began. Skip it too if its damage is known and the
+        // cache has the page.
         let current = self.entry_of(&read).filter(|entry| read.is_current(entry));
         let mut damaged = false;
         if let Some(entry) = current
@@ -411,7 +422,8 @@ impl Disk {
 
         for id in self.jobs.page_waiters.remove(&(key, extent.0)).unwrap_or_default() {
             match self.jobs.running.get(&id).map(|job| &job.kind) {
-                Some(JobKind::Digest { extent: own }) if *own != extent => {}
+                // This digest has waited for another extent's page, which holds none of its blocks.
+                Some(JobKind::Digest { extent: digested }) if *digested != extent => {}
                 _ if damaged => self.extent_unreadable(id, extent),
                 _ => self.resolve(id, extent, out),
             }
@@ -469,9 +481,12 @@ impl Disk {
         }
 
         // A single bad sector fails a whole read, so read its blocks again one by one.
-        let splits = result.is_err() && slots.len() > 1;
+        let retries_singly = result.is_err() && slots.len() > 1;
         let data = result.unwrap_or_default();
         let mut extents_to_retry = BTreeSet::new();
+
+        // Verify each block. A block that fails is looked up again, because a later write may have replaced it. It counts
+        // as bad only if it then still has the LSN and the offset that `failed` records.
         for (n, slot_index) in slots.into_iter().enumerate() {
             let slot = &mut job.slots[slot_index];
             let SlotState::Reading(offset) = slot.state else { continue };
@@ -480,8 +495,8 @@ impl Disk {
             if block.is_some() && checksum == slot.checksum {
                 slot.state = SlotState::Piece { read, at: n * BLOCK_BYTES, all: data.clone() };
             } else {
-                slot.reads_alone |= splits;
-                slot.failed = (!splits).then_some((slot.lsn, offset, checksum));
+                slot.reads_alone |= retries_singly;
+                slot.failed = (!retries_singly).then_some((slot.lsn, offset, checksum));
                 slot.state = SlotState::Pending;
                 extents_to_retry.insert(slot.block.extent());
             }
@@ -493,12 +508,15 @@ impl Disk {
         self.job_step(id, out);
     }
 
+    /// Ends a job that has nothing left to wait for, and reports its outcome. Two kinds report nothing here: a copy job
+    /// queues its records for the journal, and a snapshot job may continue.
     fn finish_job(&mut self, id: u64, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.running.remove(&id) else { return };
         let key = job.key;
         let life = job.life;
         let token = job.token;
 
+        // The copy may have been dropped or have become incomplete while the job ran.
         let alive = self.live_segment(key, life).is_some();
         let is_bad = |s: &Slot| matches!(s.state, SlotState::Bad(_));
         let is_owner_read = job.kind.is_owner_read();

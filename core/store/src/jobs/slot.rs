@@ -148,6 +148,9 @@ pub(crate) fn slots_above(
 }
 
 /// Returns the content of the slots in as few buffers as possible without copying.
+///
+/// Each slot holds the result for one block of a read. Consecutive blocks from the same disk read share a buffer, and so
+/// do consecutive absent blocks, which read as zeros.
 pub(crate) fn pieces(slots: Vec<Slot>) -> Vec<Bytes> {
     let mut pieces = Vec::new();
     let mut slots = slots.into_iter().peekable();

@@ -139,9 +139,12 @@ impl Disk {
         refuse(key, token, refusal, out);
     }
 
+    /// Decides whether a request that writes to the journal is accepted, must wait, or is refused. Its `cost` is the room
+    /// for its own entries. Its `charge` is the room that the journal must reserve for later entries on its behalf.
     fn judge(&mut self, key: SegmentKey, order: &StoreOrder, out: &mut Vec<StoreOutput>) -> Verdict {
         let Some(segment) = self.segments.get(&key) else { return Verdict::Refuse(StoreRefusal::Unknown) };
 
+        // A copy without a state entry is new to the journal. Only the first of a series of refusals is reported.
         if segment.account.state_batch.is_none() {
             let is_full = !self.journal.ledger.accepts_copy();
             let was_full = core::mem::replace(&mut self.journal.waiting.refuses_copies, is_full);
@@ -173,6 +176,8 @@ impl Disk {
             return Verdict::Refuse(StoreRefusal::Later);
         }
 
+        // The journal is short if it lacks room for this request, or if others already wait for room. It is crowded if
+        // this volume has more data waiting for writeback than the journal has spare.
         let is_short = spare < cost + charge + if has_data { journal.slack() } else { 0 }
             || has_data && journal.waiting.is_short
             || !journal.deferred_drops.is_empty();
@@ -194,6 +199,7 @@ impl Disk {
             (false, false) => return Verdict::Accept,
         };
 
+        // Only a new reason to wait triggers reclaiming, which costs a visit to every copy.
         let is_new = !core::mem::replace(reason, true) && !had_reason;
         self.journal.reclaim.is_due |= is_new;
         Verdict::Wait

@@ -145,6 +145,9 @@ impl Disk {
         self.build_batch(now, is_idle, out);
     }
 
+    /// Builds the next journal batch from the new commit positions and the queued entries, and submits its writes. Its
+    /// header also holds echoes, which repeat the entries of the preceding batches. If `is_idle` is set, the batch is
+    /// written even without entries.
     fn build_batch(&mut self, now: Time, is_idle: bool, out: &mut Vec<StoreOutput>) {
         let journal = &self.journal;
         let echoes = journal.echoes.len();
@@ -306,6 +309,9 @@ impl Disk {
     }
 
     /// Stores the journal location of each record of a durable batch in its log, and evicts data from memory.
+    ///
+    /// A record with `copy` set was in the journal before, and has been written again. A `direct` record has its data
+    /// outside the journal, in a disk extent whose blocks it pins.
     fn place_batch_records(&mut self, records: Vec<InFlightRecord>, place: BatchPosition, data_offset: u64) {
         // If the logs exceed their memory limit, evict the excess from this batch's records. Older data stays
         // in memory, because writeback will need it sooner.
@@ -321,6 +327,7 @@ impl Disk {
             let in_batch = data_offset + u64::from(written.data_block) * BLOCK_BYTES as u64;
             let data = written.direct.unwrap_or(in_batch);
 
+            // Skip a record whose copy was dropped, or that has left the log, while the batch was in flight.
             let Some(segment) =
                 self.segments.get_mut(&written.key).filter(|segment| segment.life == written.life)
             else {
@@ -344,6 +351,7 @@ impl Disk {
                 continue;
             }
 
+            // The journal's charge for a record depends on its location, so renew it.
             self.journal.ledger.release(entry, marked);
             entry.place = Some(RecordLocation { batch: place, data });
             entry.direct = written.direct;
@@ -378,6 +386,7 @@ impl Disk {
         }
         self.log_memory -= freed;
 
+        // Release the blocks that the moved records have pinned, and let writeback retry the extents that waited.
         if !copied.is_empty() || !unpinned.is_empty() {
             for ((key, life), gone) in unpinned {
                 self.forget_pointers(key, life, |record| gone.contains(&record));
@@ -386,12 +395,14 @@ impl Disk {
         }
     }
 
+    /// Does what had to wait until a journal entry was durable, such as answering a request or releasing space.
     fn complete_entry(&mut self, completion: Completion, out: &mut Vec<StoreOutput>) {
         match completion {
             Completion::Order { key, token, outcome } => {
                 let outcome = self.writeback.pass_outcome(key, token, outcome);
                 out.extend(outcome.map(|outcome| StoreOutput::Done { segment: key, token, outcome }));
             }
+            // The log was cut. The removed records cannot reappear after a crash, so they pin no blocks any more.
             Completion::Cut { key, life, gone } => {
                 self.space.release_hold();
                 self.forget_pointers(key, life, |record| gone.contains(&record));
@@ -404,6 +415,7 @@ impl Disk {
                 self.forget_pointers(key, life, |record| record.lsn <= trim);
                 self.round_state_durable(key, number, out);
             }
+            // A commit position is durable.
             Completion::Mark { key, life, lsn } => {
                 let Some(segment) = self.segments.get_mut(&key).filter(|segment| segment.life == life) else {
                     return;
@@ -419,6 +431,7 @@ impl Disk {
                 self.space.release_hold();
                 out.push(StoreOutput::Dropped { segment: key });
             }
+            // Newer entries have replaced all that the batches before this one hold.
             Completion::Superseded { before } => {
                 self.journal.ring.advance_tail(before);
                 self.journal.renew_superblocks();

@@ -361,6 +361,8 @@ mod tests {
         SessionId,
     };
 
+    /// `state_bytes` is the room that the journal reserves for a copy's state entry. It must suffice for the longest
+    /// encoding, so the numbers are as large as possible, and each list has `count` elements.
     #[test]
     fn the_bounds_cover_a_state_with_the_largest_numbers() {
         let most = u64::MAX;

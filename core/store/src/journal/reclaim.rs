@@ -154,6 +154,8 @@ impl Disk {
         }
     }
 
+    /// Plans a step that frees the oldest batches of the journal's ring by advancing its tail. Returns `None` if no step
+    /// is needed, or if it would not free enough for the entries that it must write again.
     fn plan_step(&mut self, is_due: bool) -> Option<Step> {
         let target = self.ring_target();
         let is_short = self.journal.is_short();
@@ -173,11 +175,13 @@ impl Disk {
         let wanted = ring.within_with_direct(target / 4 * 3).max(reclaim.urged_before);
         let wanted = wanted.min(in_flight.as_ref().map_or(u64::MAX, |batch| batch.place.sequence));
 
+        // The tail cannot pass committed records that are not written back, so ask for their writeback.
         let unwritten = self.segments.values().filter_map(|s| s.oldest_batch(s.settled, s.commit)).min();
         if unwritten.is_some_and(|batch| batch < wanted || self.journal.waiting.is_crowded) {
             self.writeback.request_round();
         }
 
+        // While entries wait for room (`is_short`), a step may spend the reserve. Otherwise it may use only spare room.
         let (before, cost) = self.affordable_step(wanted.min(unwritten.unwrap_or(u64::MAX)));
         let Journal { ring, reclaim, .. } = &self.journal;
         let (freed, freed_with_direct) = ring.bytes_before(before);
@@ -188,6 +192,7 @@ impl Disk {
             false => is_spare && (freed_with_direct >= 2 * cost || is_urged),
         };
 
+        // A step that frees all that it can is not repeated until the ring has changed.
         let is_final = is_last_resort && before == wanted;
         let is_repeat = is_short && reclaim.emptied_at == Some(ring.total());
         (before > tail && is_worthwhile && !is_repeat).then_some(Step {
@@ -250,6 +255,9 @@ impl Disk {
 
     /// Queues as many of the step's state entries as fit into one batch header. After the last of them, queues the entry
     /// that ends the step.
+    ///
+    /// A step advances the journal's tail to the batch `step.before`. Each copy that depends on older batches trims its
+    /// log and gets a new state entry.
     fn queue_step_states(&mut self) {
         let journal = &mut self.journal;
         let Some(mut step) = journal.reclaim.step.take_if(|step| matches!(step.stage, Stage::States(_)))
@@ -262,6 +270,7 @@ impl Disk {
             && bytes < MAX_ENTRIES_BYTES as u64
         {
             let Some(key) = copies.pop() else {
+                // All copies are done. Queue the pending drops, and an empty entry whose completion moves the tail.
                 while journal.queue_next_drop(shared_cost) {}
                 let nothing = QueuedEntry::Encoded { entry: Vec::new(), data: Bytes::new() };
                 journal.push(

@@ -75,6 +75,9 @@ impl FoundPage {
 
 impl Disk {
     /// Decides about the contested, the lost and the missing pages, after all pages have been read.
+    ///
+    /// A page is contested if another one claims its extent or its location on the disk. It is lost if it is damaged or
+    /// outdated. It is missing if the journal (`listed`) or later pages (`tallies`) prove that it existed.
     pub(super) fn settle_contests(
         &mut self,
         mut contested: Vec<FoundPage>,

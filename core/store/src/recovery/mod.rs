@@ -205,13 +205,19 @@ impl Recovery {
     }
 
     /// Handles the completion of a disk request.
+    ///
+    /// Opening a disk goes through stages: an optional flush, reading the superblocks, the journal and the pages, and then
+    /// writing. Many reads may be in flight, but only one other request, whose token is `self.token`.
     pub(crate) fn disk_done(&mut self, now: Time, done: DiskDone, out: &mut Vec<StoreOutput>) -> Progress {
         let is_read = self.reads.awaits(done.token);
+
+        // Ignore the completion of an unknown request, and of a write that will be retried.
         if !is_read && (done.token != DiskToken(self.token) || self.retries.will_retry(now, &done, out)) {
             return Progress::Pending;
         }
         self.silence.completed(now, is_read, out);
 
+        // A failed read may need a further request, which tells a bad block from a failed disk.
         match self.reads.follow_up(&done) {
             Ok(Some(kind)) => {
                 self.issue(DiskOrder { token: done.token, kind }, out);
@@ -221,6 +227,7 @@ impl Recovery {
             Err(fault) => return Progress::Failed(OpenError::Io(fault)),
         }
 
+        // Pass the result to the current stage. `range` holds the offset and the data once a whole range has been read.
         let range =
             if is_read { self.reads.done(done.token, done.result) } else { done.result.map(|_| None) };
         let stage = core::mem::replace(&mut self.stage, Stage::Over);
@@ -244,6 +251,7 @@ impl Recovery {
             stage @ (Stage::Writing(..) | Stage::Over) => Ok(stage),
         });
 
+        // In the last stage, each completed write starts the next one. After the last write, the disk is open.
         self.stage = match next {
             Ok(Stage::Writing(mut found, writes)) if !is_read && done.token == DiskToken(self.token) => {
                 match self.write_next(&mut found, writes, out) {
@@ -259,6 +267,8 @@ impl Recovery {
         Progress::Pending
     }
 
+    /// Waits until `blocks` holds both superblocks, and takes the newer valid one. Starts to read the journal if the disk
+    /// is the expected one and has not shrunk.
     fn read_superblocks(
         &mut self,
         expect: DiskExpected,

@@ -109,6 +109,8 @@ impl Replay {
         }
     }
 
+    /// Replays a state entry, which holds the state of a copy and was found in `batch`. A copy's `life` tells it from an
+    /// earlier copy of the same segment, whose replayed entries are then discarded.
     fn state(&mut self, key: SegmentKey, batch: BatchPosition, state: SegmentState) {
         self.life = self.life.max(state.life);
         if state.dropped {
@@ -155,6 +157,8 @@ impl Replay {
             let mut segment = replayed.segment;
             restore_log(&mut segment, replayed.log)?;
 
+            // Restore the log's positions. Records up to `settled` are written back, and those up to `marked` are known to
+            // be committed. The store commits the records between them again when it opens.
             let last = segment.last().lsn;
             segment.settled = segment.settled.clamp(segment.trim.lsn, last);
             segment.commit = segment.settled;
@@ -306,6 +310,9 @@ impl Recovered {
     }
 
     /// Takes the result of reading the page with this number.
+    ///
+    /// The page is attached to its copy. It is ignored if that copy no longer exists, and counts as lost if it does not
+    /// match the journal.
     pub(crate) fn add_page(&mut self, number: u32, PageVerdict { found, lost, newest, .. }: PageVerdict) {
         self.newest_page = self.newest_page.max(newest);
         let has_lost_slot = !lost.is_empty();
@@ -330,12 +337,15 @@ impl Recovered {
             return;
         }
 
+        // A page that is newer than the journal's list carries a tally of the pages of versions. Collect it to find
+        // missing ones.
         if let Some(tallies) = &mut self.tallies
             && self.listed.get(&key).is_some_and(|listed| page.tally.until > listed.newest)
         {
             tallies.entry(key).or_default().merge(page.tally);
         }
 
+        // `older` holds the blocks that precede a snapshot, and may need a version when they are overwritten.
         let older = segment.older_blocks(&page, segment.marked);
         if self.awaits_versions(key, page.extent, page.applied) {
             let present = page.blocks_before(Lsn(u64::MAX));
@@ -402,11 +412,13 @@ impl Disk {
             out,
         );
 
+        // A copy is incomplete if it has lost a record that may have been acknowledged.
         for (segment, lsn) in recovered.damaged {
             disk.make_incomplete(segment, disk.segments[&segment].life);
             out.push(StoreOutput::Event(StoreEvent::RecordLost { segment, lsn }));
         }
 
+        // Charge each log for its space, and apply the records that are known to be committed.
         let keys: Vec<SegmentKey> = disk.segments.keys().copied().collect();
         for key in keys {
             let copy = &disk.segments[&key];

@@ -80,6 +80,9 @@ pub(crate) fn evaluate_slots(slots: [&[u8]; 2], nonce: u64, durable: u64) -> Pag
     let sequence =
         |content: &SlotContent| if let SlotContent::Page(page) = content { page.sequence } else { 0 };
     let valid_sequence = sequence(&a).max(sequence(&b));
+
+    // A slot's identity names its extent, and can be known even if the rest of the slot is damaged. `is_same` is true if
+    // both slots name the same extent.
     verdict.newest =
         [&a, &b].iter().filter_map(|content| content.identity()).map(|(_, s)| s).max().unwrap_or(0);
     let is_same = match (a.identity(), b.identity()) {
@@ -87,6 +90,7 @@ pub(crate) fn evaluate_slots(slots: [&[u8]; 2], nonce: u64, durable: u64) -> Pag
         _ => false,
     };
 
+    // Judge each slot in view of the other. `false` names the first slot, and `true` the second.
     for (slot, content, other) in [(false, &a, &b), (true, &b, &a)] {
         let is_in_use = matches!(other, SlotContent::Unidentifiable);
         let is_torn = |summary: &PageSummary| summary.sequence > valid_sequence.max(durable);
@@ -108,6 +112,8 @@ pub(crate) fn evaluate_slots(slots: [&[u8]; 2], nonce: u64, durable: u64) -> Pag
             // own iteration.
             SlotContent::Page(_) if matches!(other, SlotContent::Damaged(summary) if is_torn(summary)) => {}
             SlotContent::Page(page) if !is_same && page.sequence == valid_sequence => {
+                // The other slot does not belong to this page. Either the page's first write was interrupted, or a durable
+                // slot that may have been newer is gone.
                 if page.sequence > durable {
                     verdict.repairs.push((!slot, SlotRepair::Copy));
                 } else {
@@ -125,6 +131,7 @@ pub(crate) fn evaluate_slots(slots: [&[u8]; 2], nonce: u64, durable: u64) -> Pag
         }
     }
 
+    // Two slots of one page are only one loss.
     if is_same {
         verdict.lost.truncate(1);
     }
@@ -189,6 +196,12 @@ mod tests {
         one
     }
 
+    /// Each case is a description, the two slots of a page, and the outcome: the page that wins as (extent, sequence
+    /// number), the lost pages, and the repairs. A repair names the first slot by `false` and the second by `true`.
+    ///
+    /// `sound` and `body` take an extent and a sequence number, and return an intact slot and one with a damaged body.
+    /// `blank` is all zeros, and `nothing` is garbage. Sequence number 11 is not yet durable, so damage to it is a torn
+    /// write and loses nothing.
     #[test]
     fn the_newer_page_wins_and_torn_slots_are_repaired() {
         use SlotRepair::{Copy, Erase};

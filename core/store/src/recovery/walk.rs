@@ -160,6 +160,9 @@ impl Walk {
     }
 
     /// Returns the first valid header after the newest batch, with its echoes.
+    ///
+    /// Its echoes are the heads of the preceding batches, which each header repeats. Returns `None` if there is no such
+    /// header, so that the journal ends here.
     fn successor(
         &mut self,
         expected: BatchPosition,
@@ -208,6 +211,10 @@ impl Walk {
     }
 
     /// Takes the next batch: `later` itself, or one of its `echoes`.
+    ///
+    /// `later` is the next valid header, and its echoes repeat the heads of the batches before it. An echo is taken if the
+    /// expected batch's own header is damaged. The previous batch is accepted only now, because a successor proves that it
+    /// was durable.
     fn follow(
         &mut self,
         expected: BatchPosition,
@@ -228,6 +235,7 @@ impl Walk {
         };
         let head = if is_echo { echo(expected.sequence).ok_or_else(corrupt)?.clone() } else { later };
 
+        // The batch must begin at the expected offset, or at the start of the ring after a wrap, and must fit there.
         let header = head.header;
         let area = &self.buffers.area;
         if ![expected.offset, area.start].contains(&header.offset)
@@ -259,6 +267,8 @@ impl Walk {
     }
 
     /// Decides whether the last batch is torn.
+    ///
+    /// A torn batch was being written when the power failed, and is not replayed. An intact one is accepted.
     fn end(&mut self, expected: BatchPosition, reads: &mut Reads) -> Result<(), Stop> {
         let near = reads.unreadable.range(expected.offset..expected.offset + 2 * BURST_BLOCKS * BLOCK);
         if let Some((_, fault)) = near.clone().nth(BURST_BLOCKS as usize) {
@@ -266,6 +276,8 @@ impl Walk {
             return Err(Stop::Failed(OpenError::Io(*fault)));
         }
 
+        // Even a damaged header of a next batch proves that the last one was durable. The torn one is then that next
+        // batch.
         let mut is_followed = false;
         for offset in [expected.offset, self.buffers.area.start] {
             is_followed |= self.peek(offset, expected.sequence, reads)?.is_some();
@@ -279,6 +291,7 @@ impl Walk {
             }));
         };
 
+        // Without such proof, verify the last batch's data, including what it wrote outside the journal.
         let mut is_whole = true;
         if !is_followed && head.header.sequence > self.ring.tail().sequence {
             let read = |(at, w): (u64, &holdfast_types::WriteData)| {

@@ -92,6 +92,9 @@ impl Disk {
     }
 
     /// Continues a job that has nothing left to wait for, and has been removed from `Disk::jobs`.
+    ///
+    /// The job either gets its answer, or stops for a reason that says what it must wait for next: a page, disk reads, the
+    /// writeback of its records, or the installation of versions.
     pub(crate) fn advance_snapshot_job(&mut self, id: u64, mut job: Job, out: &mut Vec<StoreOutput>) {
         let key = job.key;
         let life = job.life;
@@ -108,6 +111,7 @@ impl Disk {
             job.slots.iter().filter(|slot| needs_data && matches!(slot.state, SlotState::Reading(_)));
         let extents: BTreeSet<ExtentIndex> = reading.map(|slot| slot.block.extent()).collect();
 
+        // Count one wait, which the event below ends. `wait_for_page` counts its own.
         job.waiting = u32::from(!matches!(stop, Stop::Page(_)));
         self.jobs.put_back(id, job);
         extents.into_iter().for_each(|extent| self.submit_reads(id, extent, out));
@@ -157,6 +161,9 @@ impl Disk {
     }
 
     /// Runs a job until it has its answer or must stop.
+    ///
+    /// The job runs from its start each time, and keeps its progress in its state. `Stop` says what it must wait for, or
+    /// why it is refused. A boundary is the log position at which a snapshot was taken.
     fn run_snapshot_job(&mut self, id: u64, job: &mut Job) -> Result<SnapshotAnswer, Stop> {
         let segment = self.segments.get_mut(&job.key).filter(|s| s.life == job.life);
         let (Some(segment), JobKind::Snapshot(state)) = (segment, &mut job.kind) else {
@@ -166,6 +173,8 @@ impl Disk {
             &mut **state;
 
         ensure_can_serve(segment, op)?;
+
+        // A job that has waited for an installation finds its answer here.
         if let Some(answer) = installed.take() {
             return Ok(answer);
         }

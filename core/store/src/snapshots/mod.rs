@@ -274,12 +274,17 @@ impl Upkeep {
 }
 
 impl Disk {
+    /// Tells a copy which snapshots still exist. `kept.numbers` lists them, and `kept.known` is the highest number that
+    /// the map knows. Extents that may hold versions of deleted snapshots are marked for a sweep, which frees those
+    /// versions.
     pub(crate) fn keep_snapshots(&mut self, key: SegmentKey, kept: &KeptSnapshots) {
         let Some(segment) = self.segments.get_mut(&key).filter(|segment| segment.versions.kept != *kept)
         else {
             return;
         };
         let versions = &mut segment.versions;
+
+        // All snapshots before the oldest kept one are deleted.
         let deleted_until =
             kept.numbers.first().map_or(kept.known, |oldest| SnapshotNumber(oldest.0.saturating_sub(1)));
         versions.deleted_until = versions.deleted_until.max(deleted_until);
@@ -305,6 +310,7 @@ impl Disk {
             self.upkeep.segments.insert(key);
         }
 
+        // Record further deletions in the journal, if it knows this copy.
         self.journal.note_boundaries(segment);
         if segment.account.state_batch.is_some()
             && segment.versions.deleted_until > segment.account.deleted_until
@@ -353,6 +359,8 @@ impl Disk {
             let mut ready = 0;
             // Stop early, because the deletion of a snapshot may have listed thousands of copies.
             for key in &upkeep.segments {
+                // A copy has no upkeep left, is not due yet, or is ready. A ready copy that may not free versions yet
+                // needs a writeback round first.
                 match segments.get(key).and_then(|s| s.versions.upkeep_from()) {
                     None => finished.push(*key),
                     Some(from) if from > now => {}

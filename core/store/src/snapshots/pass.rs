@@ -111,6 +111,9 @@ impl Segment {
 impl Disk {
     /// Takes the next step. The round has no request queued or in flight. Returns false if the pass must wait for
     /// superblocks that allow its pages to be written.
+    ///
+    /// The pass is the stage of a writeback round that saves old blocks as versions. It reads them, writes and flushes
+    /// them, and then writes and flushes their pages. Each step queues requests and names the next step.
     pub(crate) fn advance_version_pass(&mut self, round: &mut Round, out: &mut Vec<StoreOutput>) -> bool {
         let step = round.versions.step;
         let pages = round.versions.work.iter().flat_map(|work| work.pages.values());
@@ -165,7 +168,9 @@ impl Disk {
         true
     }
 
+    /// Returns the work of the version pass for each copy, and queues the reads of the pages that it needs.
     fn plan_versions(&mut self, round: &mut Round) -> Vec<Work> {
+        // Keep the blocks that this round will overwrite and that a snapshot still reads.
         let mut all: BTreeMap<SegmentKey, Work> = BTreeMap::new();
         for (part, round_extent) in round.extents.iter().enumerate() {
             let Some(segment) =
@@ -181,6 +186,7 @@ impl Disk {
         }
         all.retain(|_, work| !work.new.is_empty());
 
+        // Add the copies that are due for other reasons, with the versions that other copies have sent them.
         for key in round.versions.due.keys() {
             let Some(segment) = self.segments.get_mut(key) else { continue };
             let work = all.entry(*key).or_insert_with(|| Work::new(*key, segment));
@@ -189,6 +195,7 @@ impl Disk {
             round.versions.copies.insert(*key, (segment.life, installed));
         }
 
+        // Choose the pages that each copy may change, and read those that are not cached.
         for (index, (key, work)) in all.iter_mut().enumerate() {
             let Some(segment) = self.segments.get_mut(key) else { continue };
             round.versions.copies.entry(*key).or_insert((segment.life, 0));
@@ -239,6 +246,7 @@ impl Disk {
                 }
             },
             VersionRead::Blocks { work: index, new } => {
+                // `new` is the range of the new versions whose content this read has fetched.
                 let work = &mut round.versions.work[*index];
                 match data.filter(|data| data.len() == new.len() * BLOCK_BYTES) {
                     Some(data) => {
@@ -272,6 +280,7 @@ impl Disk {
         let mut extents: Vec<u32> =
             work.pages.keys().copied().filter(|e| !closed.contains(&Some(*e))).collect();
 
+        // Fill the free positions of the open extents with the new versions. Add extents when these run out.
         let mut placed = 0;
         while placed < work.new.len() {
             let Some(extent) = extents.pop().or_else(|| self.add_version_extent(work)) else { break };
@@ -302,6 +311,7 @@ impl Disk {
             .filter_map(|new| new.part)
             .for_each(|part| round.extents[part].is_withdrawn = true);
 
+        // A page without versions gives up its disk extent.
         work.add_rewrites(&self.layout);
         for page in
             work.pages.values_mut().filter(|open| open.is_changed).filter_map(|open| open.page.as_mut())
@@ -354,6 +364,8 @@ impl Disk {
                 continue;
             };
 
+            // The page was written to its other slot. If the extent held versions before, it keeps its old location or
+            // none.
             let mut entry = ExtentEntry::new(open.number, open.old.is_some_and(|old| !old.slot), &page);
             if open.old.is_some_and(|old| old.present > 0) {
                 entry.location = entry.location.and(old_location);
@@ -363,12 +375,16 @@ impl Disk {
             copy.empty_extents.remove(&extent);
             copy.versions.index.set(extent, PageIndex::of(&page), entry.location.is_some());
             self.space.retire(work.key, work.life, old_location.filter(|_| entry.present == 0), None);
+
+            // Snapshots were deleted during the pass, so the extent may hold versions that are no longer needed.
             if copy.versions.kept != work.kept {
                 copy.versions.to_sweep.insert(extent);
             }
             self.cache.put(open.number, page);
         }
 
+        // A compaction has copied an extent's versions elsewhere. That extent is now vacated: it takes no new versions,
+        // and a later pass frees it.
         if let Some(copy) = segment {
             let versions = &mut copy.versions;
             versions.moves += u64::from(work.vacated.is_some());
@@ -381,6 +397,7 @@ impl Disk {
             self.upkeep.segments.extend(versions.upkeep_from().map(|_| work.key));
         }
 
+        // Answer the jobs that have waited to install versions from other copies.
         for job in work.jobs {
             let answer = if work.is_partial {
                 SnapshotAnswer::Refused(StoreRefusal::Later)

@@ -114,6 +114,9 @@ impl Work {
     }
 
     /// Chooses the pages to read. `upkeep` allows freeing and compaction.
+    ///
+    /// These are the pages of the version extents that this pass may change: those with versions to replace or free, those
+    /// with room for new versions, and one to compact. A compaction moves an extent's versions into the gaps of others.
     pub fn choose_pages(&mut self, now: Time, segment: &mut Segment, space: &mut Space, upkeep: bool) {
         let mut wanted: BTreeSet<u32> = self.replaced.iter().map(|(extent, ..)| *extent).collect();
         wanted.extend(self.rewritten.iter().map(|((extent, ..), _)| *extent));
@@ -155,6 +158,7 @@ impl Work {
             needed = needed.saturating_sub(EXTENT_BLOCKS - present);
         }
 
+        // An interrupted round may have stored some new versions already. Read their pages to avoid duplicates.
         if self.may_repeat {
             let sought = self
                 .new
@@ -195,6 +199,8 @@ impl Work {
         let mut has_removed = false;
         let compares = self.may_repeat || self.compacted.is_some();
 
+        // Each stored version is removed, moved out of the extent that is being compacted, or noted for the comparison
+        // below.
         for (extent, open) in &mut self.pages {
             let (Some(page), Some(old)) = (&mut open.page, open.old) else { continue };
             for (i, version) in page.versions().collect::<Vec<_>>() {
@@ -218,6 +224,7 @@ impl Work {
             }
         }
 
+        // Keep a new version only if a snapshot reads it, and no stored version gives that snapshot the same content.
         self.new.retain(|new| {
             let Some(reader) = segment.versions.last_reader(&new.version) else { return false };
             let is_same = |v: &Version| v.covers(reader) && v.checksum == new.version.checksum;

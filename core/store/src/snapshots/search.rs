@@ -99,6 +99,9 @@ impl Search {
         Ok(())
     }
 
+    /// Finds the version of each block that is still sought, and stores its place in the block's slot. `slots` and
+    /// `self.targets` describe the same blocks. Fails with a page that is not cached, and continues when it is called
+    /// again.
     fn resolve_versions(
         &mut self,
         slots: &mut [Slot],
@@ -123,6 +126,7 @@ impl Search {
             }
         }
 
+        // Search the page of each such extent for the versions that cover the wanted snapshots.
         while let Some(holder) = self.holders.first_entry() {
             let extent = *holder.key();
             let entry = segment.extents.get(extent).expect("the index names only extents that have a page");
@@ -149,6 +153,9 @@ impl Search {
 }
 
 /// Resolves a block from the overlay or the live extent, or marks it as sought among the versions.
+///
+/// `target.end` is the LSN at which the wanted snapshot was taken. If the block is marked as sought, the `Fallback` says
+/// what applies when no version is found.
 fn resolve_live(
     slot: &mut Slot,
     target: &mut Target,
@@ -171,6 +178,8 @@ fn resolve_live(
     let is_current =
         view.lsn < target.end && (!matches!(view.source, Source::Absent) || s.floor < target.end);
 
+    // A block that lies in its extent is due to be overwritten if the overlay has newer data. The current round, or one
+    // that a crash interrupted, may have done so already.
     let i = slot.block.in_extent();
     let overlay = s.overlay.extent(extent);
     let is_in_place =

@@ -32,11 +32,14 @@ impl Census {
         }
     }
 
+    /// Counts the blocks that each snapshot and the live volume hold, by visiting all pages of the copy. Fails with a page
+    /// that is not cached, and continues there when it is called again.
     pub fn run(
         &mut self,
         segment: &Segment,
         cache: &mut PageCache,
     ) -> Result<Vec<SnapshotUsage>, MissingPage> {
+        // Leave out a clone's discard bits, and the extent whose versions a compaction has copied elsewhere.
         let counts = |extent: u32| extent != DISCARD_EXTENT.0 && segment.versions.vacated != Some(extent);
         for (extent, entry) in
             segment.extents.iter_from(self.cursor).filter(|(i, e)| e.present > 0 && counts(*i))
@@ -48,6 +51,8 @@ impl Census {
                 self.count(version.first, version.last);
             }
 
+            // Extents below `VERSION_EXTENT` hold live blocks. All snapshots that were taken after a block's write share
+            // it.
             if page.extent < VERSION_EXTENT {
                 self.held_last[self.numbers.len() - 1] += EXTENT_BLOCKS;
             }
@@ -57,6 +62,7 @@ impl Census {
             }
         }
 
+        // `steps` holds the difference from one snapshot's count to the next, so a running sum gives the counts.
         let mut blocks = 0;
         let usage = |(i, snapshot): (usize, &SnapshotNumber)| {
             blocks += self.steps[i];

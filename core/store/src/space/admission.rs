@@ -109,6 +109,10 @@ impl Disk {
     }
 
     /// Reserves space for records after `after`.
+    ///
+    /// An owner asks for one extent, or for the versions that a change of `range` would create. In the second case it also
+    /// gets a credit: a number of further versions that it may cause without asking again. Reservations expire after a
+    /// timeout.
     pub(crate) fn reserve_space(
         &mut self,
         now: Time,
@@ -132,6 +136,7 @@ impl Disk {
                 self.space.expiries.push_back((until, key, extent.0));
                 0
             }
+            // A deleted snapshot needs no versions, so any credit is free.
             WantedSpace::Versions { snapshot, .. } if self.segments[&key].versions.has_deleted(snapshot) => {
                 MAX_CREDIT_BLOCKS
             }
@@ -151,10 +156,13 @@ impl Disk {
                 // A lagging copy keeps its earlier credits. Count them like the credits of other copies, or repeated
                 // requests would accumulate credit.
                 let kept = claims.kept_credit(segment, after, blocks.into());
-                let own = claims.credited_beyond(kept);
+                let own_extents = claims.credited_beyond(kept);
                 let room = claims.spare_room().saturating_sub(kept);
+
+                // All credits together get a fraction of the free extents, and this copy gets a fraction of what the
+                // others have left. It gets at least the blocks that it asked for.
                 let all = (self.spare_extents() + self.space.credited) / CREDIT_DIVISOR;
-                let extents = all.saturating_sub(self.space.credited - own).div_ceil(CREDIT_DIVISOR);
+                let extents = all.saturating_sub(self.space.credited - own_extents).div_ceil(CREDIT_DIVISOR);
                 let share = (extents * u64::from(EXTENT_BLOCKS)).max(room.saturating_sub(range.count.into()));
                 let credit = share.min(MAX_CREDIT_BLOCKS).max(blocks.into());
 

@@ -32,6 +32,7 @@ impl Disk {
         let mut dirty_bytes = 0;
         let mut is_damaged = false;
 
+        // Check each copy, and recompute the totals that the store keeps up to date incrementally.
         for (key, segment) in self.segments.iter() {
             let claims = space.copies.get(key).unwrap_or(&no_claims);
             self.check_claims(*key, segment, claims)?;
@@ -71,6 +72,8 @@ impl Disk {
     /// Derives from the log what a copy needs, and compares its claims with that. Versions are counted only for
     /// extents whose page is cached.
     fn check_claims(&self, segment: SegmentKey, copy: &Segment, claims: &Claims) -> Result<(), SpaceError> {
+        // Check that each unapplied write is charged. Collect the blocks of each extent that the records cover, up to the
+        // next snapshot boundary.
         let mut logged = Boundary::default();
         let mut covered = BTreeMap::<u32, (Boundary, BlockSet)>::new();
         for record in copy.unsettled() {
@@ -96,6 +99,7 @@ impl Disk {
             }
         }
 
+        // A covered block needs a version if it is older than the boundary and has none yet.
         let mut needed = 0;
         for (extent, (after, blocks)) in
             covered.into_iter().filter(|(_, (after, _))| copy.versions.may_keep(after.snapshot))

@@ -192,6 +192,9 @@ impl Claims {
     }
 
     /// Charges a record that enters the log. It uses up the reservations that were made for it.
+    ///
+    /// For each extent, the charge records which blocks the record covers, grouped by the snapshot boundary that it
+    /// follows. Blocks from before that boundary (`older`) need versions. A credit is a reserved number of versions.
     pub(super) fn charge(&mut self, segment: &Segment, record: &Record) {
         let lsn = record.position.lsn;
         let before = self.versions;
@@ -200,6 +203,8 @@ impl Claims {
 
         for (ExtentIndex(extent), part) in segment.unapplied_parts(record) {
             let older = self.older_blocks(segment, extent, after);
+
+            // A discard needs space only for versions.
             if !is_write && older == 0 {
                 continue;
             }

@@ -115,6 +115,9 @@ impl Disk {
         let continues = || is_long(write.range) || earlier().any(is_long);
         // A single earlier record may be just the first part of a random write.
         let begins = || is_long(write.range) || continues() && earlier().count() > 1;
+
+        // A shadow is filled from its start without gaps. A write must therefore continue one, or begin a new one at block
+        // 0.
         let location = match segment.shadows.open.get(&extent.0) {
             Some(shadow) if shadow.filled == start && continues() => shadow.location,
             None if start == 0 && begins() && self.can_allocate_shadow() => self.space.extents.take()?,
@@ -198,6 +201,7 @@ impl Disk {
     pub(crate) fn adopt_shadows(&mut self) {
         let layout = &self.layout;
         for (key, segment) in self.segments.iter_mut() {
+            // List the records whose data lies outside the journal, each with the disk extent that holds it.
             let mut pointing: Vec<(LogPosition, u32, BlockRange)> = Vec::new();
             for entry in &segment.log {
                 let (Some(at), Some(range)) = (entry.direct, entry.record.range()) else { continue };
@@ -206,6 +210,8 @@ impl Disk {
                 pointing.extend(location.map(|location| (entry.record.position, location, range)));
             }
 
+            // Visit the newest record first. A disk extent that nothing else uses becomes the shadow, or is retired if
+            // none is needed.
             for (record, location, range) in pointing.into_iter().rev() {
                 let extent = range.start.extent().0;
                 let is_place = segment.extents.get(extent).is_some_and(|e| e.location == Some(location));
@@ -300,6 +306,9 @@ pub(crate) struct ExtentPlan {
 impl RoundExtent {
     /// Chooses the destination of the extent's blocks and skips blocks whose destination is pinned. The page
     /// must be loaded.
+    ///
+    /// The destination is the extent's shadow if that can become its location, and otherwise its present location. A disk
+    /// block is pinned while it holds the data of a log record, and must not be overwritten.
     pub(crate) fn choose(&mut self, segment: &mut Segment, layout: &Layout) -> ExtentPlan {
         let Some(page) = &self.page else { return ExtentPlan::default() };
 
@@ -320,6 +329,7 @@ impl RoundExtent {
         let target = shadow.or(page.location.map(|location| WritebackTarget::new(location, layout)));
         let mut choice = ExtentPlan { target, ..ExtentPlan::default() };
 
+        // A record that is written back can be unpinned at once. Any other needs a round over all dirty extents first.
         let mut pinned = BTreeSet::new();
         for (i, block) in &self.blocks {
             let Some(lsn) = target.and_then(|t| t.pinning_record(segment, *i, block)) else { continue };

@@ -264,6 +264,7 @@ impl Disk {
         let Some(mut round) = self.writeback.round.take() else { return };
         round.outstanding -= cost;
 
+        // A failure names what the disk was doing, and fails the whole disk. Most failed reads cost only the data read.
         let failure = match (order, result) {
             (RoundOrder::Write(activity), result) => result.err().map(|fault| (activity, Some(fault))),
             (RoundOrder::Piece, result) => result.err().map(|fault| (DiskActivity::Data, Some(fault))),
@@ -352,6 +353,8 @@ impl Disk {
     pub(crate) fn advance_round(&mut self, out: &mut Vec<StoreOutput>) {
         loop {
             self.feed_round(out);
+
+            // A stage ends when all its requests have completed.
             let Some(round) =
                 self.writeback.round.as_mut().filter(|r| r.outstanding == 0 && r.queued.is_empty())
             else {
@@ -366,6 +369,7 @@ impl Disk {
                 Stage::LoadingContent | Stage::KeepingVersions
                     if !round.marks.is_empty() || !round.states.is_empty() =>
                 {
+                    // Nothing may be written until the round's commit positions (`marks`) and state entries are durable.
                     return;
                 }
                 Stage::LoadingContent => round.stage = Stage::KeepingVersions,
@@ -388,6 +392,7 @@ impl Disk {
                     }
                 }
                 Stage::FlushingData => {
+                    // Recovery reads only the pages below the superblocks' limit, so wait until that covers these pages.
                     let highest = round.extents.iter().filter_map(|e| e.page_number).max();
                     if !self.journal.allow_pages(highest) {
                         return;
@@ -413,6 +418,8 @@ impl Disk {
 
         for (index, extent) in round.extents.iter_mut().enumerate() {
             let Some(page) = &extent.page else { continue };
+
+            // Keep the blocks that are newer than the page says, and the repairs of blocks with the same LSN.
             extent.blocks.retain(|(i, b)| {
                 b.lsn > page.lsns[*i as usize] || (b.heal && b.lsn == page.lsns[*i as usize])
             });
@@ -422,14 +429,16 @@ impl Disk {
             else {
                 continue;
             };
-            let ExtentPlan { target, record_to_unpin: in_place, needs_full_round: later } =
+            // Choose the destination. Blocks there that hold a log record's data are pinned, and their new data is deferred.
+            let ExtentPlan { target, record_to_unpin, needs_full_round } =
                 extent.choose(segment, &self.layout);
-            if let Some(lsn) = in_place {
+            if let Some(lsn) = record_to_unpin {
                 let first = records_to_unpin.entry(extent.key).or_insert(lsn);
                 *first = lsn.min(*first);
             }
-            self.writeback.is_due |= later;
+            self.writeback.is_due |= needs_full_round;
 
+            // Skip the extent if all its changes were deferred.
             if extent.has_deferred_blocks && extent.taken.is_empty() && extent.zeroed_at.is_none() {
                 extent.page = None;
                 continue;
@@ -470,7 +479,7 @@ impl Disk {
         // Small pieces make a round slower, so use none while clients wait for the round to end.
         let is_pressed =
             self.dirty_bytes > self.config.dirty_limit_bytes as u64 || self.journal.awaits_writeback();
-        let piece = (!is_pressed).then(|| self.device.piece_blocks());
+        let blocks_per_write = (!is_pressed).then(|| self.device.piece_blocks());
 
         for extent in &mut round.extents {
             if self.change_page(extent).is_none() {
@@ -481,12 +490,17 @@ impl Disk {
                 let start = self.layout.extent_offset(location);
                 let mut blocks = core::mem::take(&mut extent.blocks);
                 let target = WritebackTarget { location, start };
+
+                // Blocks that were written directly to this location need no second write.
                 blocks.retain(|(i, b)| !target.has(*i, b));
-                writes.extend(in_place_writes(start, blocks, piece));
+                writes.extend(in_place_writes(start, blocks, blocks_per_write));
             }
         }
 
+        // Ask early for superblocks that allow the page writes of the next stage.
         self.journal.allow_pages(round.extents.iter().filter_map(|extent| extent.page_number).max());
+
+        // Erase the older slot of each page that is about to be freed. A power cut must not leave only that slot.
         for (_, page, slot) in &round.outdated_slots {
             let offset = self.layout.page_offset(*page, *slot);
             let data = vec![Bytes::from_static(&ZEROS[..BLOCK_BYTES])];
@@ -515,6 +529,8 @@ impl Disk {
         // A write that was discarded again needs its page too, so that replay knows that it is applied.
         let lacks_page = part.page_number.is_none() && is_wanted;
         let lacks_location = has_data && page.location.is_none() && shadow.is_none();
+
+        // The plan is outdated if the log was reset, the space is no longer promised, or the shadow has changed.
         let is_current = !part.is_withdrawn
             && (is_wanted || !lacks_location)
             && part.shadow.is_none_or(|l| segment.shadow_of(part.extent) == Some(l));
@@ -523,6 +539,7 @@ impl Disk {
             .then(|| self.space.allocate(key, segment, extent, lacks_location, lacks_page))
             .flatten()
         else {
+            // The round may have stored versions for this extent already, and a later one will plan them again.
             segment.versions.expect_repeats(segment.commit);
             return None;
         };
@@ -589,6 +606,7 @@ impl Disk {
         self.writeback.note_pages_flushed();
         round.erased.iter().for_each(|page| self.space.release_page(*page));
 
+        // Make each extent's new page current. `progress` collects the copies for which the round has changed something.
         let mut keys = BTreeSet::new();
         let mut waiters = round.waiters;
         let mut progress = BTreeSet::new();
@@ -601,6 +619,7 @@ impl Disk {
             self.finish_extent(extent);
         }
 
+        // Answer the log resets that have waited for this round, and account for the versions that it has changed.
         let resets = round.resets.into_iter();
         out.extend(resets.map(|(segment, token, outcome)| StoreOutput::Done { segment, token, outcome }));
         for (key, life, installed) in round.versions.changed_copies() {
@@ -609,6 +628,7 @@ impl Disk {
             }
         }
 
+        // Advance each copy's written-back position, and release the space that it no longer needs.
         for key in keys {
             self.settle(key);
             self.release_unclaimed(key);
@@ -645,6 +665,8 @@ impl Disk {
         }
     }
 
+    /// Completes the writeback of one extent, whose page is now durable. Removes the written blocks from the overlay,
+    /// records the new page, and retires the disk extent that it no longer uses.
     fn finish_extent(&mut self, part: RoundExtent) {
         let slot = next_slot(part.old).unwrap_or(false);
         let Some(page) = part.page else { return };
@@ -666,6 +688,7 @@ impl Disk {
             return;
         };
 
+        // A block stays in the overlay if newer data or a repair has arrived for it during the round.
         let extent = part.extent;
         let is_written = |i, b: &OverlayBlock| {
             part.taken.binary_search_by_key(&i, |t| t.0).is_ok_and(|n| {
@@ -690,6 +713,7 @@ impl Disk {
         segment.set_extent(extent.0, entry);
         self.space.note_page(part.key, segment, extent.0, |boundary| page.blocks_before(boundary.lsn));
 
+        // An extent that has become empty but still has a location is freed by the next round.
         if entry.present == 0 && entry.location.is_some() && !self.space.wants_location(part.key, extent.0) {
             segment.empty_extents.insert(extent.0);
         } else {

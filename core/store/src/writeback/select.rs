@@ -39,6 +39,9 @@ impl Disk {
     }
 
     // This is not inlined, because most bursts of inputs start no round and should not pay for its stack frame.
+    /// Starts a writeback round if there is work for one. A full round selects from all dirty extents, and any other only
+    /// from those that jobs wait for. A round also maintains versions, repairs pages, and erases pages that are lost or
+    /// hold only tombstones.
     #[inline(never)]
     fn plan_round(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         let upkeep = self.take_due_upkeep(now);
@@ -47,13 +50,13 @@ impl Disk {
             self.segments.get(key).is_some_and(|s| s.life == *life && s.settled < *lsn)
         });
 
-        let all = self.wants_full_round();
+        let is_full_round = self.wants_full_round();
         let Writeback { waiters, blocked, last_commit, .. } = &mut self.writeback;
-        if !all && waiters.is_empty() && !has_upkeep {
+        if !is_full_round && waiters.is_empty() && !has_upkeep {
             return;
         }
 
-        if all {
+        if is_full_round {
             // Restart the idle timer, which runs from `last_commit`. Otherwise it would fire in a loop if
             // this round has to skip dirty extents.
             *last_commit = now;
@@ -62,10 +65,10 @@ impl Disk {
             }
         }
 
-        let extents = if all { self.select_all() } else { self.select_waited_for() };
+        let extents = if is_full_round { self.select_all() } else { self.select_waited_for() };
         let (folded, states) = self.fold_tombstones();
         let writeback = &mut self.writeback;
-        writeback.is_due &= !all;
+        writeback.is_due &= !is_full_round;
 
         if extents.is_empty() && folded.is_empty() && writeback.lost_pages.is_empty() && !has_upkeep {
             writeback.last_commit = now;
@@ -119,6 +122,7 @@ impl Disk {
             segments.get(k).is_some_and(|s| !s.overlay.is_empty() || !s.empty_extents.is_empty())
         });
 
+        // `in_turn` lists all dirty extents, beginning after the one that the previous round selected last.
         let waited: Vec<(SegmentKey, u32)> = self.writeback.waiters.keys().copied().collect();
         let dirty = self.writeback.dirty.iter().filter_map(|k| Some((*k, self.segments.get(k)?)));
         let all =
@@ -151,6 +155,7 @@ impl Disk {
             }
         }
 
+        // Deduct this round from the streamed data that awaits writeback. A round below the block limit clears the count.
         let left = self.writeback.streamed_bytes.saturating_sub((blocks * BLOCK_BYTES) as u64);
         self.writeback.streamed_bytes = if blocks < ROUND_BLOCKS { 0 } else { left };
         self.writeback.last_selected = extents.last().map(|e| (e.key, e.extent.0));
@@ -164,11 +169,16 @@ impl Disk {
 
     /// Returns the part of an extent that may be written back: the oldest layer's committed data that is
     /// durable in the journal, and blocks received from other copies.
+    ///
+    /// The overlay has a layer for each snapshot interval in which the extent changed. Returns `None` if the extent has
+    /// nothing to write back or to free.
     fn select(&self, key: SegmentKey, extent: u32) -> Option<RoundExtent> {
         let segment = self.segments.get(&key)?;
         let ready = segment.commit.min(segment.durable);
         let layers = segment.overlay.extents.get(&extent).map_or(&[][..], |part| &part.layers);
         let overlay = layers.first();
+
+        // A layer may begin with a discard of the whole extent.
         let whole = overlay.and_then(|o| o.zeroed_at).filter(|w| *w <= ready);
         let blocks: Vec<(u32, OverlayBlock)> = overlay
             .into_iter()
@@ -230,6 +240,8 @@ impl Disk {
             let overlay = &segment.overlay;
             let emptied = &segment.empty_extents;
             let floor = &mut segment.floor;
+
+            // Remove a page if it has no blocks, all its records are written back, and nothing else is about to use it.
             segment.extents.retain(|extent, entry| {
                 let folds = left > 0
                     && entry.location.is_none()

@@ -169,6 +169,8 @@ fn small_writes_into_a_stream_win_where_they_are_newer() {
 fn incomplete_data_counts_as_torn_in_the_last_batch_and_as_damaged_before_it() {
     for is_last in [true, false] {
         let mut rig = rig();
+
+        // Record 2 is large, so its data bypasses the journal. A third record gives it a later batch.
         put(&mut rig, write(1, 1, EXTENT_BLOCKS * 3, 1));
         assert!(matches!(rig.run(key(0), append(vec![write(1, 2, 0, STEP)])), StoreOutcome::Appended { .. }));
         if !is_last {
@@ -176,6 +178,7 @@ fn incomplete_data_counts_as_torn_in_the_last_batch_and_as_damaged_before_it() {
             assert!(matches!(rig.run(key(0), after), StoreOutcome::Appended { .. }));
         }
 
+        // Damage block 7 of record 2 on the disk.
         let place = places(&rig, 7, 2)[0];
         rig.disk.flip_bit(place * BLOCK_BYTES as u64, 3);
         rig.restart(Cut::LoseAll);
@@ -302,6 +305,8 @@ fn the_log_keeps_direct_data_that_was_overwritten_in_place() {
 #[test]
 fn pinned_data_is_overwritten_only_after_its_journal_copy_is_durable() {
     let mut rig = rig();
+
+    // The sequential records write directly to the extent, and so pin its blocks. One more record overwrites block 5.
     let mut records: Vec<Record> = (1..=EXTENT_STEPS).map(step).collect();
     records.push(write(1, EXTENT_STEPS + 1, 5, 1));
     put_extent(&mut rig);
@@ -309,6 +314,7 @@ fn pinned_data_is_overwritten_only_after_its_journal_copy_is_durable() {
     rig.settle();
     let first = places(&rig, 5, 1);
 
+    // The journal takes 16 MiB after the first 64 KiB. Only a record's copy makes a write to it this large.
     let journal = 64 << 10..(64 << 10) + 16 * MIB;
     let is_copy = |order: &DiskOrder| match &order.kind {
         DiskOrderKind::Write { offset, data, .. } => {
@@ -328,10 +334,12 @@ fn pinned_data_is_overwritten_only_after_its_journal_copy_is_durable() {
         assert!(rig.step(), "records are copied to the journal");
     }
 
+    // Let all writes to the journal hang. The old data of block 5 must stay in its place.
     rig.disk.faults.held = journal.clone();
     while rig.step() {}
     assert_eq!(places(&rig, 5, 1), first, "it is where the record says");
 
+    // After a power cut, the log is whole, and block 5 gets its new data.
     rig.disk.faults.held = 0..0;
     rig.restart(Cut::LoseAll);
     assert_eq!(log(&mut rig, EXTENT_STEPS + 1), records);

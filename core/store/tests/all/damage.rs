@@ -15,9 +15,12 @@ fn place(rig: &Rig, n: u64) -> u64 {
 #[test]
 fn a_flipped_bit_is_found_reported_and_healed() {
     let mut rig = rig();
+
+    // Record 1 writes blocks 0 to 7, and is written back.
     put(&mut rig, write(1, 1, 0, 8));
     rig.idle();
 
+    // Flip an arbitrary bit of block 3. A read and a digest must both report this block.
     let at = place(&rig, 3);
     rig.disk.flip_bit(at + 77, 2);
 
@@ -34,17 +37,23 @@ fn a_flipped_bit_is_found_reported_and_healed() {
             && matches!(blocks[2].content, BlockContent::Good(_))
     );
 
+    // A replacement is taken only if it has the damaged block's LSN.
     let data = content(3, 1, 1);
     let checksum = holdfast_checksum::block_checksum(&data);
     let block = ImageBlock { block: BlockIndex(3), lsn: Lsn(1), checksum, data: Some(data) };
-    let older = ImageBlock { lsn: Lsn(7), ..block.clone() };
-    assert_eq!(rig.run(key(0), StoreOrder::Heal { block: older }), StoreOutcome::Healed { replaced: false });
+    let wrong_lsn = ImageBlock { lsn: Lsn(7), ..block.clone() };
+    assert_eq!(
+        rig.run(key(0), StoreOrder::Heal { block: wrong_lsn }),
+        StoreOutcome::Healed { replaced: false }
+    );
     assert_eq!(rig.run(key(0), StoreOrder::Heal { block }), StoreOutcome::Healed { replaced: true });
 
     rig.restart(Cut::LoseAll);
     assert_eq!(joined(rig.run(key(0), read(0, 8))), content(0, 8, 1));
 }
 
+/// Record 1 writes blocks 0 to 3, and record 2 writes block 300. The journal's data for block 2 is then damaged or
+/// unreadable. Only that block is bad, also after a restart, until a heal replaces it.
 #[test]
 fn journal_damage_costs_a_block_and_not_the_disk() {
     for unreadable in [false, true] {
@@ -176,6 +185,7 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
             damage(&mut rig, older, 1500);
         }
 
+        // Restart three times. Only the first start reports the damage, but the copy stays incomplete.
         for n in 0..3 {
             rig.restart(Cut::LoseAll);
             let state = rig.store.replica_state(key(0)).expect("the copy is there");
@@ -202,6 +212,8 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
             assert_eq!(rig.run(key(0), read(0, 1)), StoreOutcome::Refused(StoreRefusal::Incomplete));
         }
 
+        // A resync makes the copy complete. Block 0 then has the last record's data, and the others that of the one
+        // before.
         resync_first_extent(&mut rig, rounds);
         rig.idle();
         rig.restart(Cut::LoseAll);
@@ -267,6 +279,7 @@ fn a_page_that_is_found_damaged_later_costs_its_copy_and_not_the_disk() {
         assert!(!rig.events.is_empty() && rig.events.iter().all(lost), "{:?}", rig.events);
         rig.events.clear();
 
+        // Before and after a restart, the copy refuses reads, but still answers the digest that a resync needs.
         for n in 0..2 {
             assert_eq!(
                 rig.run(key(0), read(0, 4)),
@@ -283,6 +296,7 @@ fn a_page_that_is_found_damaged_later_costs_its_copy_and_not_the_disk() {
             assert_eq!(state.incomplete_since, Some(Lsn(0)));
         }
 
+        // The restarts report no further damage, and the copy still takes records.
         assert!(rig.events.is_empty(), "it was mended on the disk: {:?}", rig.events);
         assert_eq!(
             rig.run(key(0), append(vec![write(1, 3, 0, 1)])),
@@ -352,6 +366,8 @@ fn a_torn_tail_is_cut_and_a_damaged_header_in_the_middle_is_recovered() {
     assert_eq!(rig.store.replica_state(key(0)).map(|s| s.last.lsn), Some(Lsn(4)));
 }
 
+/// Four records write block 0, and the journal's data of record 3 is damaged. If `committed` is false, the store knows
+/// only that records 1 and 2 are committed.
 #[test]
 fn damage_to_the_data_of_a_record_costs_its_blocks_if_it_is_committed_and_otherwise_its_copy() {
     for committed in [true, false] {
@@ -365,6 +381,8 @@ fn damage_to_the_data_of_a_record_costs_its_blocks_if_it_is_committed_and_otherw
             rig.order(key(0), StoreOrder::Commit { lsn: known });
         }
 
+        // The journal begins with a one-block batch from formatting. Each record's batch has a header block and a data
+        // block.
         let ring = holdfast_store::layout(48 * MIB, &small()).expect("it was formatted").journal;
         let third = ring.start + 4096 + 2 * 8192;
         rig.disk.flip_bit(third + 4096 + 5, 0);
@@ -380,6 +398,7 @@ fn damage_to_the_data_of_a_record_costs_its_blocks_if_it_is_committed_and_otherw
             continue;
         }
 
+        // The log can be read up to the damaged record. The block is bad until record 4 overwrites it.
         let log = rig.run(key(0), StoreOrder::ReadLog { after: Lsn(0), max_bytes: 1 << 20 });
         assert_eq!(log, StoreOutcome::Log { records: (1..=2).map(|l| write(1, l, 0, 1)).collect() });
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(3) });
@@ -399,6 +418,9 @@ fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
     // one-block batch from formatting, followed by a two-block batch for each record.
     let third = start + 1 + 4;
     let last = start + 1 + 6;
+
+    // Error 61 is `ENODATA`, which an unreadable block returns. Each case is a description, the unreadable blocks, and the
+    // last LSN that survives or the error of opening. The superblocks are blocks 0 and 8.
     let lost = OpenError::Io(DiskFault::Io(61));
     let cases: [(&str, &[u64], Result<u64, OpenError>); 11] = [
         ("a superblock", &[0], Ok(4)),
@@ -460,6 +482,8 @@ fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
 #[test]
 fn a_superblock_that_is_lost_costs_nothing() {
     const EXTENTS: u64 = 20;
+
+    // Write `count` records to 20 extents in turn. `lost` is the number of the disk block to damage.
     for (count, lost) in (1..=100).step_by(3).flat_map(|count| [(count, 0), (count, 1)]) {
         let mut rig = rig();
         rig.restart(Cut::LoseAll);
@@ -479,6 +503,7 @@ fn a_superblock_that_is_lost_costs_nothing() {
         let previous = report.map(|r| Some(r.previous_boot_nonce));
         assert_eq!(previous, Ok(nonce), "superblock {lost} after {count} records");
 
+        // Each extent must hold the last record that wrote to it.
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(count) });
         for lsn in count.saturating_sub(EXTENTS - 1).max(1)..=count {
             let found = rig.run(key(0), read(block(lsn), 64));

@@ -45,6 +45,8 @@ fn a_disk_that_refuses_all_reads_fails_as_a_whole_and_loses_no_block() {
     assert_rounds_are_read(&mut rig, 1);
 }
 
+/// A first set of writes is written back. During the writeback of a second set, after a number of steps that the seed
+/// chooses, all writes and flushes fail and leave garbage. Both sets must be readable afterwards, without a resync.
 #[test]
 fn committed_data_outlasts_an_error_at_any_step_of_writeback_whatever_it_leaves() {
     let mut failures = 0;

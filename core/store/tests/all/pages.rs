@@ -358,10 +358,13 @@ fn damage_to_a_page_that_a_start_has_read_is_not_taken_for_a_torn_write() {
     assert_lost(&mut rig, ExtentIndex(0));
 }
 
+/// Cuts the power at each step of a round that adds a version to page 1, and then damages that page. The store must either
+/// still serve the version, or report the loss.
 #[test]
 fn damage_to_a_page_of_versions_never_costs_a_version_silently() {
     let mut losses = 0;
     for steps in 0..24 {
+        // Snapshot 1 holds blocks 0 and 1. Overwriting block 0 creates the first version, and with it page 1.
         let mut rig = with_extents(1);
         put(&mut rig, write(1, 2, 1, 1));
         put(&mut rig, boundary(3, 1));
@@ -369,6 +372,7 @@ fn damage_to_a_page_of_versions_never_costs_a_version_silently() {
         put(&mut rig, write(1, 4, 0, 1));
         rig.idle();
 
+        // Overwrite block 1 too. Skip the run if the cut comes before the page's second slot is written.
         let before = rig.disk.peek(page_offset(&rig, 1) / BLOCK_BYTES as u64 + 1);
         put(&mut rig, write(1, 5, 1, 1));
         rig.call(|store, now, out| store.checkpoint(now, out));
@@ -411,6 +415,7 @@ fn with_full_journal(has_page: bool) -> Rig {
     put(&mut rig, write(1, 1001, if has_page { 0 } else { 3 }, 1));
     rig.idle();
 
+    // Seals of another copy fill the journal. `seal` returns false if its request has to wait for room.
     let mut epochs = (2..).map(Epoch);
     rig.call(|store, _, out| store.create_replica(key(1), out));
     let mut seal = |rig: &mut Rig| {
@@ -424,6 +429,7 @@ fn with_full_journal(has_page: bool) -> Rig {
         seal(&mut rig);
     }
 
+    // Commit the two overwrites while all writes outside the journal hang, and fill the journal until a seal waits.
     rig.run(key(0), append(vec![write(1, 1002, 1, 1), boundary(1003, 2), write(1, 1004, 2, 1)]));
     rig.disk.faults.held = page_offset(&rig, 0)..u64::MAX;
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(1004) });
@@ -434,6 +440,8 @@ fn with_full_journal(has_page: bool) -> Rig {
     rig
 }
 
+/// The journal is too full to record a new page of versions. The power is cut after each step of writeback. An intact disk
+/// must then open without complaint, but a disk that has dropped the page's writes must report the loss.
 #[test]
 fn a_page_of_versions_that_a_full_journal_could_not_list_is_missed_only_if_it_is_lost() {
     let slots = |rig: &Rig, page| {
@@ -442,6 +450,8 @@ fn a_page_of_versions_that_a_full_journal_could_not_list_is_missed_only_if_it_is
 
     for has_page in [false, true] {
         let mut full = with_full_journal(has_page);
+
+        // Page 0 describes the live blocks, and page 1 the versions. Remember their slots from before writeback.
         let [live, versions] = [0, 1].map(|page| slots(&full, page));
         let mut losses = 0;
         while full.step() {
@@ -460,6 +470,7 @@ fn a_page_of_versions_that_a_full_journal_could_not_list_is_missed_only_if_it_is
             assert_eq!(intact.events, []);
             assert!(snapshot_content(intact.run(key(0), read_snapshot(1, 0, 3))) == content(0, 3, 1));
 
+            // Once the live page has been written, it proves that the versions existed. Put the old page 1 back.
             if slots(&harmed, 0) != live {
                 (0..).zip(&versions).for_each(|(slot, block)| overwrite(&mut harmed, 1, slot, block));
                 assert_lost(&mut harmed, VERSION_EXTENT);

@@ -166,6 +166,8 @@ impl Run {
         self.models[n].appends.insert(number, from + 1..=last);
     }
 
+    /// Takes the outcomes of the finished appends, reads and seals from the rig. Checks each against the model of its
+    /// copy, which holds the expected log, and updates that model.
     fn take_outcomes(&mut self) {
         for (n, model) in self.models.iter_mut().enumerate() {
             let done = |number: &u64| self.rig.outcomes.contains_key(number);
@@ -195,6 +197,7 @@ impl Run {
                 model.before_cut = None;
             }
 
+            // A read may show any commit position between its start and now.
             let read: Vec<u64> =
                 model.reads.keys().copied().filter(|r| self.rig.outcomes.contains_key(r)).collect();
             for number in read {
@@ -218,6 +221,7 @@ impl Run {
         }
     }
 
+    /// Takes one random action on a random copy. The width of each range is the action's weight out of 20.
     fn act(&mut self) {
         let n = self.rng.below(u64::from(SEGMENTS)) as usize;
         let segment = key(n as u32);
@@ -225,6 +229,7 @@ impl Run {
             0 if self.is_crowded => self.act_on_snapshots(n),
             0..7 => self.append(n),
             7..11 => {
+                // Commit up to a random durable record.
                 let model = &mut self.models[n];
                 model.commit = model
                     .commit
@@ -233,6 +238,7 @@ impl Run {
                 self.rig.order(segment, StoreOrder::Commit { lsn });
             }
             11..14 => {
+                // Start a read, and remember the commit position at its start.
                 let count = 1 + self.rng.below(40) as u32;
                 let range = BlockRange::new(BlockIndex(self.rng.below(BLOCKS) as u32), count);
                 let number = self.rig.order(segment, StoreOrder::Read { range });
@@ -240,6 +246,7 @@ impl Run {
                 self.models[n].reads.insert(number, (range, from));
             }
             14 if self.models[n].sealed_order.is_none() && self.models[n].appends.is_empty() => {
+                // Seal the copy for a new epoch.
                 self.models[n].epoch += 1;
                 let epoch = self.models[n].epoch;
                 let number = self.rig.order(segment, StoreOrder::Seal { epoch: Epoch(epoch) });
@@ -261,12 +268,14 @@ impl Run {
                 self.rig.now += Duration::from_secs(self.rng.below(5));
             }
             15 => {
+                // Sometimes jump to the store's next timer.
                 if let Some(time) = self.rig.store.next_timer().filter(|_| self.rng.one_in(4)) {
                     self.rig.now = self.rig.now.max(time);
                     self.rig.call(|s, now, out| s.timer(now, out));
                 }
             }
             _ => {
+                // Let the disk complete some requests.
                 for _ in 0..self.rng.below(12) {
                     self.rig.step();
                     self.take_outcomes();
@@ -277,6 +286,8 @@ impl Run {
         self.take_outcomes();
     }
 
+    /// Cuts the power, opens the disk again, and checks that each copy has kept all that it acknowledged. The model of
+    /// each copy then adopts the recovered log, and continues in a new epoch.
     fn power_cut(&mut self) {
         let cut = [Cut::LoseAll, Cut::Torn, Cut::KeepAll][self.rng.below(3) as usize];
         // Sometimes grow the device, and sometimes cut the power again during recovery, possibly before the
@@ -306,6 +317,7 @@ impl Run {
             model.reads.clear();
             model.sealed_order = None;
 
+            // A copy may vanish only if it has never acknowledged anything.
             let Some(state) = self.rig.store.replica_state(segment) else {
                 assert!(model.durable == 0 && model.sealed == 0, "segment {n} is gone");
                 *model = Model { epoch: model.epoch, ..Model::default() };
@@ -323,6 +335,7 @@ impl Run {
             let outcome = self.rig.run(segment, StoreOrder::Read { range });
             self.models[n].check_read(range, state.applied.0..=self.models[n].commit, &joined(outcome));
 
+            // The recovered log must match the model's, or the one from before a truncation that was not acknowledged.
             let (state, records) = self.whole_log(segment);
             assert_eq!(records.last().map_or(state.trim.lsn, |r| r.position.lsn), state.last.lsn);
             let first = state.trim.lsn.0 as usize;
@@ -408,6 +421,8 @@ impl Run {
         }
     }
 
+    /// Ends a run. Checks that writeback finishes and the data is right, and that dropping all copies frees all space
+    /// permanently.
     fn finish(&mut self) {
         self.rig.settle();
         self.take_outcomes();

@@ -80,6 +80,8 @@ fn extents(first: u32, count: u32) -> BlockRange {
     BlockRange::new(BlockIndex(first * EXTENT_BLOCKS), count * EXTENT_BLOCKS)
 }
 
+/// Each pass writes to 30 extents, takes a snapshot, discards the extents and deletes the snapshot. Another copy then
+/// takes all but 10 free extents. The log still has the writes, but a restart must not claim space for them again.
 #[test]
 fn a_restart_does_not_repeat_writes_whose_space_others_have_taken() {
     // The second case frees the pages of the discarded extents too, so that only the state entry is left.
@@ -328,6 +330,7 @@ fn a_block_of_any_snapshot_costs_at_most_three_disk_reads() {
     let mut live = vec![None; BLOCKS as usize];
     let mut states = Vec::new();
 
+    // Take each snapshot after 60 random writes. `states` keeps, for each snapshot, the LSN that wrote each block.
     for snapshot in 1..=SNAPSHOTS {
         for _ in 0..60 {
             let block = rng.below(u64::from(BLOCKS - 4)) as u32;
@@ -341,6 +344,7 @@ fn a_block_of_any_snapshot_costs_at_most_three_disk_reads() {
     writer.rig.idle();
     assert!(writer.rig.store.extents_of(key(0)) > 30, "the versions need more pages than the cache holds");
 
+    // Read random blocks of each snapshot. The three reads are the live extent's page, a page of versions, and the data.
     for (snapshot, state) in (1..).zip(states) {
         for block in (0..20).map(|_| rng.below(BLOCKS.into()) as u32) {
             let number = writer.rig.order(key(0), read_snapshot(snapshot, block, 1));
@@ -377,6 +381,8 @@ fn partial_discards_wait_when_their_tombstones_exceed_the_memory_limit() {
     assert!(w.offer(|lsn| zero(1, lsn, 99 * EXTENT_BLOCKS + 1, EXTENT_BLOCKS - 1)));
 }
 
+/// Deletes snapshot 2, and restarts after 0, 1, 2 and more writeback rounds, until no work was left to interrupt. In the
+/// end, the versions of snapshot 1 must take one extent beside the live ones.
 #[test]
 fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
     const EXTENTS: u32 = 3;
@@ -411,6 +417,8 @@ fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
         rig.idle();
 
         assert_eq!(rig.store.extents_of(key(0)), u64::from(EXTENTS + 1), "after {rounds} rounds");
+
+        // Snapshot 1 still reads the first block of each extent, which the first three records wrote.
         for extent in 0..EXTENTS {
             let block = extent * EXTENT_BLOCKS;
             assert_eq!(
@@ -425,8 +433,11 @@ fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
     }
 }
 
+/// A write is accepted on a full disk, because its version fits into an existing version extent. That extent becomes empty
+/// before the write is committed. Its page must stay available, since there is no other.
 #[test]
 fn a_record_that_counted_on_an_emptied_version_extent_reuses_its_page() {
+    // Snapshot 1 gets one version, of block 0. Snapshot 2 follows.
     let (mut writer, _) = with_snapshot(1, 46);
     writer.put(|lsn| write(1, lsn, 0, 1));
     writer.put(|lsn| boundary(lsn, 2));

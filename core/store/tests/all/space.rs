@@ -148,6 +148,7 @@ fn a_log_reset_during_writeback_takes_no_space_from_other_copies() {
     let early = rig.order(key(1), append(records.clone()));
     assert_eq!(rig.outcomes.remove(&early), Some(LATER));
 
+    // The refusal was temporary. Once the space is free, the other copy gets all of it.
     while rig.store.usage().extents_for_new_data < all.into() {
         assert!(rig.step());
     }
@@ -168,6 +169,8 @@ fn image_block(block: u32, lsn: u64) -> ImageBlock {
     ImageBlock { block: BlockIndex(block), lsn: Lsn(lsn), checksum: block_checksum(&data), data: Some(data) }
 }
 
+/// Copy 0 writes to the disk's last free extent and discards it again. Copy 1 then takes that space. The write stays in
+/// the log, but must not entitle copy 0 to an extent after a restart.
 #[test]
 fn a_write_that_was_applied_and_discarded_claims_nothing_after_a_restart() {
     let mut rig = rig();
@@ -184,6 +187,7 @@ fn a_write_that_was_applied_and_discarded_claims_nothing_after_a_restart() {
     rig.order(key(1), StoreOrder::Commit { lsn: Lsn(1) });
     rig.idle();
 
+    // The disk is full, so a reservation, a write and a resync image for the discarded extent are all refused.
     let image = StoreOrder::InstallImage { blocks: vec![image_block(block, lsn + 1)] };
     for wants in [reserve(100, lsn + 2), append(vec![write(1, lsn + 3, block, 1)]), image] {
         rig.restart(Cut::LoseAll);
@@ -191,6 +195,7 @@ fn a_write_that_was_applied_and_discarded_claims_nothing_after_a_restart() {
         assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, 1));
     }
 
+    // After copy 0 has freed another extent, it can write there again, without harm to copy 1.
     put(&mut rig, zero(1, lsn + 3, 0, EXTENT_BLOCKS));
     put(&mut rig, write(1, lsn + 4, EXTENT_BLOCKS, 1));
     rig.idle();
@@ -268,6 +273,7 @@ fn empty_copies_agree_even_if_only_one_saw_the_discard() {
 
 #[test]
 fn a_writer_that_outruns_the_disk_does_not_fill_the_memory() {
+    // Each record writes 16 blocks, and the records cycle through 16 extents. Of the 384 records, the last 256 survive.
     let block = |lsn: u64| (lsn as u32 * 16) % (16 * EXTENT_BLOCKS);
     // Test commits that arrive before (`early`) and after this copy has journalled the records. An early
     // commit happens when other copies form the quorum.

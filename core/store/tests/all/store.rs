@@ -235,6 +235,8 @@ fn a_log_reset_reports_the_last_written_back_lsn() {
     assert_eq!(rig.store.replica_state(key(0)).and_then(|s| s.incomplete_since), Some(Lsn(1)));
 }
 
+/// A learner installs a resync image of 100 blocks (400 KiB), and then reads them for a digest. The bytes in flight must
+/// stay below 128 KiB if a client has just written, and only then.
 #[test]
 fn beside_a_client_a_resync_gives_the_disk_one_small_batch_at_a_time() {
     for has_client in [false, true] {
@@ -278,6 +280,8 @@ fn beside_a_client_a_resync_gives_the_disk_one_small_batch_at_a_time() {
 #[test]
 fn a_learner_merges_images_and_records_in_any_order() {
     let mut rig = rig();
+
+    // The copy has written back record 1. A reset makes it a learner whose log continues after LSN 10.
     put(&mut rig, write(1, 1, 0, 2));
     rig.idle();
 
@@ -302,6 +306,7 @@ fn a_learner_merges_images_and_records_in_any_order() {
     let state = rig.store.replica_state(key(0)).expect("the copy is there");
     assert_eq!((state.incomplete_since, state.last.lsn), (Some(Lsn(1)), Lsn(11)));
 
+    // Record 12 arrives, and the resync ends.
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(11) });
     put(&mut rig, write(2, 12, 3, 1));
     rig.run(key(0), StoreOrder::Complete { dedup: DedupState::default() });
@@ -309,12 +314,15 @@ fn a_learner_merges_images_and_records_in_any_order() {
 
     assert_eq!(rig.store.replica_state(key(0)).map(|s| s.incomplete_since), Some(None));
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(12) });
+
+    // Block 2 was discarded, so it reads as zeros.
     let expect = [content(0, 1, 11), content(1, 1, 5), content(2, 1, 0), content(3, 1, 12)];
     let got = joined(rig.run(key(0), read(0, 4)));
     assert_eq!(got[..8192], expect[..2].concat());
     assert_eq!(got[8192..12288], [0; BLOCK_BYTES]);
     assert_eq!(got[12288..], expect[3]);
 
+    // An image of the changes after LSN 5 omits block 1. `lsns` lists (block, LSN, has data).
     let StoreOutcome::Image { blocks, .. } =
         rig.run(key(0), StoreOrder::ReadImage { extent: ExtentIndex(0), since: Lsn(5) })
     else {
@@ -373,6 +381,8 @@ fn uncommitted_data_beyond_the_ring_is_refused_for_now() {
     put(&mut rig, write(1, lsn, 0, 64));
 }
 
+/// The rig's disk belongs to cluster 7 and host 1. Opening it with another expectation must fail with an error that names
+/// the difference.
 #[test]
 fn a_disk_that_is_not_ours_is_refused_by_name() {
     let mut rig = rig();
@@ -401,14 +411,17 @@ fn a_disk_that_is_not_ours_is_refused_by_name() {
     assert_eq!(open(&mut rig, 8, 1), Err(other));
     assert_eq!(open(&mut rig, 7, 2), Err(OpenError::OtherHost { expected: HostId(2), found: HostId(1) }));
 
+    // Damage the first superblock.
     rig.disk.flip_bit(300, 1);
     assert!(open(&mut rig, 7, 1).is_ok(), "one superblock is enough");
 
+    // Undo that, and damage both superblocks, which are blocks 0 and 8.
     rig.disk.flip_bit(300, 1);
     rig.disk.flip_bit(100, 1);
     rig.disk.flip_bit(8 * 4096 + 100, 1);
     assert_eq!(open(&mut rig, 7, 1), Err(OpenError::NotHoldfast { damaged: true }));
 
+    // A blank disk is refused too, but not as damaged.
     rig.disk = holdfast_store::testing::SimDisk::new(48 * MIB, 1);
     assert_eq!(open(&mut rig, 7, 1), Err(OpenError::NotHoldfast { damaged: false }));
 }
@@ -420,6 +433,7 @@ fn a_full_disk_takes_new_data_once_its_device_has_grown() {
     let mut extent = 0;
     let before = rig.disk.size();
 
+    // Fill the disk until it refuses a write: at its first size, and after each of two growths.
     for round in 0..3u64 {
         let size = before + round * GROWTH_MIN_BYTES;
         if round > 0 {

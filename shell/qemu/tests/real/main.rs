@@ -156,22 +156,28 @@ async fn a_vm_runs_pauses_resumes_resets_and_stops() {
     let event = timeout(DEADLINE, events.recv()).await.unwrap().unwrap();
     assert_eq!(event, holdfast_vm::Event::Reset { guest: false });
     assert_eq!(*process.state().borrow(), Lifecycle::Running);
+
+    // This only presses the power button, and the process keeps running.
     process.shutdown().await.unwrap();
 
+    // The screen is served as a PNG picture, and over VNC, whose greeting begins with `RFB`.
     assert!(process.screen().await.unwrap().starts_with(b"\x89PNG"));
     let mut greeting = [0; 3];
     process.vnc().await.unwrap().read_exact(&mut greeting).await.unwrap();
     assert_eq!(&greeting, b"RFB");
 
+    // An unknown command is refused, and so is forgetting a process that still runs.
     let refused = process.execute("no-such-command", json!({})).await;
     assert!(matches!(refused, Err(CommandError::Refused(_))), "{refused:?}");
     let busy = processes.forget(1).await.unwrap_err().to_string();
     assert!(busy.contains("stop it first"), "{busy}");
 
+    // A second stop gives the same answer.
     assert_eq!(timeout(DEADLINE, process.stop()).await.unwrap(), ExitReason::Stopped);
     assert_eq!(timeout(DEADLINE, process.stop()).await.unwrap(), ExitReason::Stopped);
     assert_eq!(stage.alive(), NONE);
 
+    // A stopped process takes no commands, and keeps its number until it is forgotten.
     assert!(process.screen().await.unwrap().starts_with(b"\x89PNG"), "the last picture is kept");
     assert!(matches!(process.pause().await, Err(CommandError::Unanswered { .. })));
     assert!(matches!(processes.start(launch(1)).await, Err(StartError::DuplicateId(1))));
@@ -194,6 +200,8 @@ async fn a_process_that_is_killed_has_crashed() {
     assert!(how.starts_with("ended with status 0: terminating on signal 15 from pid"), "{how}");
 }
 
+/// Of four processes, one runs, one is paused, one is killed while no daemon watches, and one is stopped. Each call of
+/// `stage.processes()` stands for a new daemon.
 #[tokio::test]
 async fn the_next_daemon_finds_what_runs_and_what_ended() {
     let stage = Fixture::new();
@@ -227,6 +235,7 @@ async fn the_next_daemon_finds_what_runs_and_what_ended() {
     assert!(processes.adopt().await.unwrap().is_empty(), "each is reported once");
     processes.forget(3).await.unwrap();
 
+    // A third daemon no longer finds the forgotten process 3.
     let processes = stage.processes();
     let found = processes.adopt().await.unwrap();
     assert_eq!(found.iter().map(|p| p.launch().process).collect::<Vec<_>>(), [1, 2, 4]);

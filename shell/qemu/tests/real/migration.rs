@@ -161,9 +161,11 @@ async fn a_failed_pvscsi_request_ends_the_migration_and_not_the_guest() {
     let path = holdfast_vm::disk_id(&storage.disk());
     source.execute("qom-set", json!({ "path": path, "property": "drive", "value": "bad" })).await.unwrap();
 
+    // The next letter makes the guest use its disk, and the failed request pauses it.
     console.write_all(b"b").await.unwrap();
     reach(&source, Lifecycle::Paused(PauseReason::IoError)).await;
 
+    // Migrate the guest into a sink. The transfer must fail, and name the controller.
     let mut memory = source.send_memory().await.unwrap();
     tokio::spawn(async move { tokio::io::copy(&mut memory, &mut tokio::io::sink()).await });
     let progress = async || source.migration_progress().await.unwrap();
@@ -171,6 +173,7 @@ async fn a_failed_pvscsi_request_ends_the_migration_and_not_the_guest() {
     let outcome = progress().await;
     assert!(matches!(&outcome, MemoryTransfer::Failed(why) if why.contains("pvscsi")), "{outcome:?}");
 
+    // QEMU has survived. The resumed guest meets the same error again.
     source.cancel_migration().await.unwrap();
     until("the guest retries its request", async || {
         source.execute("query-status", json!({})).await.unwrap()["status"] == "io-error"

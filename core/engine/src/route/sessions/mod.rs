@@ -152,6 +152,7 @@ pub struct SessionStatus {
 }
 
 impl Engine {
+    /// Creates the session of a new connection, and starts its front end: the state machine that speaks iSCSI or NBD.
     pub(crate) fn open_session(
         &mut self,
         now: Time,
@@ -319,6 +320,8 @@ impl Engine {
         self.buffers.session.put(orders);
     }
 
+    /// Executes the orders of a session's front end. After a login to a volume that another shard serves, the session
+    /// moves to that shard together with its remaining orders.
     fn session_outputs(
         &mut self,
         now: Time,
@@ -363,6 +366,8 @@ impl Engine {
         }
     }
 
+    /// Checks that a session may make this request, and passes it to the gateway, or to the reader if it addresses a
+    /// snapshot. The request gets a writer generation, by which owners reject superseded writers.
     fn submit(
         &mut self,
         now: Time,
@@ -379,6 +384,8 @@ impl Engine {
 
         if let Some(session) = self.sessions.open.get_mut(&connection) {
             session.requests += 1;
+
+            // While a VM process is the volume's writer, other clients may not write.
             let is_bystander = session.login.as_ref().is_none_or(|login| login.process.is_none());
             if is_bystander && writer.process.is_some() && access == Access::Write {
                 return self.session_completed(
@@ -403,6 +410,7 @@ impl Engine {
         }
 
         let generation = match (writer.process, is_read) {
+            // The reads of a volume that a VM process writes carry no generation.
             (Some(_), true) => Generation::NONE,
             // A client may write back what it has read, so its reads must fence the previous process too
             // (replication.md W1). A reservation must be able to fence them in turn (P1).

@@ -75,6 +75,8 @@ impl Engine {
         });
     }
 
+    /// Passes a session's request about SCSI reservations on to the control plane. A refresh goes at once, and changes
+    /// wait in the session's queue. The session is closed if that queue is full.
     pub(super) fn request_reservations(
         &mut self,
         now: Time,
@@ -84,6 +86,7 @@ impl Engine {
         request: ReservationRequest,
         out: &mut Outputs,
     ) {
+        // A snapshot has no reservations, so there is nothing to refresh or reset.
         if SnapshotId::from_export_id(volume).is_some() {
             let result = match request {
                 ReservationRequest::Refresh | ReservationRequest::Change(ReservationChange::Reset { .. }) => {
