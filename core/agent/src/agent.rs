@@ -120,8 +120,9 @@ impl Agent {
         let all: BTreeSet<ProcessId> = existing.keys().chain(assigned.keys()).copied().collect();
         self.histories.retain(|id, history| all.contains(id) || !history.running.is_empty());
 
+        // Each process that exists or is assigned to this host gets at most one step: its first action that may begin.
         let graph = StartGraph::new(map);
-        let is_first = !core::mem::replace(&mut self.has_planned, true);
+        let is_first_plan = !core::mem::replace(&mut self.has_planned, true);
         let mut steps = Vec::new();
         for id in all {
             let process = existing.get(&id).copied();
@@ -139,7 +140,10 @@ impl Agent {
             let history = self.histories.entry(id).or_default();
             // The order to start this VM may date from before a power cut. Return it to the leader, which alone knows
             // whether the VM's predecessors are still ready.
-            if is_first && process.is_none() && vm.is_some_and(|vm| graph.predecessors(vm).next().is_some()) {
+            if is_first_plan
+                && process.is_none()
+                && vm.is_some_and(|vm| graph.predecessors(vm).next().is_some())
+            {
                 history.exit = Some((VmExitKind::Stopped, START_RETURNED.into()));
             }
             history.observe(now, &case);

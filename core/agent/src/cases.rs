@@ -39,6 +39,9 @@ pub struct Case<'a> {
 
 impl Case<'_> {
     /// Returns the action for this case. The first matching row decides.
+    ///
+    /// A row matches the process's role in the map (`None` if it is not assigned), its state on this host (`None` if it
+    /// does not exist), and the state that is wanted for its VM.
     pub fn action(&self) -> Option<Action> {
         use DesiredState::{Running, ShutDown, Stopped};
         use Lifecycle::{Ended, Paused};

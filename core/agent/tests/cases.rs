@@ -5,6 +5,7 @@ use holdfast_cluster::DesiredState::{Running, ShutDown, Stopped};
 use holdfast_vm::{ExitReason, Lifecycle, PauseReason};
 use std::fmt::Write;
 
+/// Prints a table for each role of a process. A row is a state of the process, and a cell is the agent's action.
 #[test]
 fn the_action_for_every_case_matches_the_snapshot() {
     let roles = [Role::Active, Role::Sending, Role::Incoming, Role::Outgoing, Role::Loading];
@@ -19,6 +20,7 @@ fn the_action_for_every_case_matches_the_snapshot() {
     lives.extend(pauses.map(Lifecycle::Paused));
     lives.extend([Lifecycle::Stopping(ExitReason::Stopped), Lifecycle::Ended(ExitReason::GuestPanicked)]);
 
+    // Each column has the wanted state, whether the host is cut off, and whether the process is unresponsive.
     let columns = [
         (Running, false, false),
         (ShutDown, false, false),
@@ -46,6 +48,8 @@ fn the_action_for_every_case_matches_the_snapshot() {
             let cells = columns.map(|(wanted, is_cut_off, is_unresponsive)| {
                 let action = Case { role, life, wanted, is_cut_off, is_unresponsive }.action();
                 let text = action.map_or("-".into(), |action| format!("{action:?}"));
+
+                // Keep only the action's first argument, so that the text fits its cell.
                 text.split_once(',').map_or(text.clone(), |(start, _)| format!("{start})"))
             });
             writeln!(table, "{}", line(&life.map_or("missing".into(), |life| format!("{life:?}")), cells))

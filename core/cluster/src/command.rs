@@ -97,6 +97,7 @@ pub enum CommandOf<B> {
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
+    /// Returns the first format of the map that has this command, and whether the command may safely be repeated.
     fn handling(&self) -> Handling {
         match self {
             Self::Bootstrap { .. }

@@ -167,6 +167,8 @@ mod tests {
         assert_eq!(unknown, renamed(known));
     }
 
+    /// `heard` has the latest format that each daemon has announced in its heartbeats. All six hosts support the upgrade
+    /// at first. Five of them then each fail in another way, and only the expelled one is not awaited.
     #[test]
     fn an_upgrade_is_ready_only_when_the_running_daemon_of_every_member_supports_it() {
         let daemon = ProcessIncarnation(2);
@@ -191,6 +193,7 @@ mod tests {
         let silent = vec![unheard, restarted, stopped];
         assert_eq!(map.upgrade(&heard), Upgrade::Waiting { earlier: vec![downgraded], silent });
 
+        // A host counts as lost once its only disk is given up.
         let new = NewDisk {
             disk: DiskId(1),
             host: stopped,

@@ -33,6 +33,9 @@ const SNAPSHOT_LEAP: u32 = 4096;
 
 /// Rewrites the map so that the cluster continues without the `lost` hosts and reuses no epoch, incarnation,
 /// host ID or volume ID.
+///
+/// The end of the control plane's log may be lost with these hosts. Each counter therefore leaps past any value that the
+/// lost part could have assigned.
 pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     // The lost part of the log may have made any lease endless.
     leases::remember_endless(map, leases::guests(map, .., |_, _| true));
@@ -48,6 +51,8 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     // The lost part of the log may have repaired these copies. Hosts report again what is still true.
     map.copy_reports.clear();
 
+    // Shrink S where too few copies survive, or where a pending grant exchanges a copy. Then take the owner from every
+    // segment, so that a normal takeover follows.
     for segment in map.segments.values().map(|info| info.key.segment).collect::<Vec<_>>() {
         let info = &map.segments[&segment];
         let before_exchange = is_exchanging(info).then(|| info.active.set.clone());

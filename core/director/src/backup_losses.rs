@@ -156,20 +156,22 @@ fn deletes(map: &ClusterMap, target: &str) -> bool {
 }
 
 /// Returns a sentence for each loss. `deletions` has an entry for each of [`targets_to_count`].
+///
+/// A loss is any protection by backups that the map `before` gives, and the map `after` does not.
 pub fn describe(
     before: &ClusterMap,
     after: &ClusterMap,
     deletions: &BTreeMap<&str, Deletions>,
 ) -> Vec<String> {
     let mut sentences = Vec::new();
-    let mut shortened = BTreeSet::new();
+    let mut shortened_targets = BTreeSet::new();
 
     for (name, old) in &before.backup_policies {
         let new = after.backup_policies.get(name);
         let rules = new.map(|new| shorter_rules(&old.schedule, &new.schedule)).unwrap_or_default();
         if !rules.is_empty() {
             sentences.push(format!("Policy {name} will keep {}.", rules.join(", and ")));
-            shortened.extend(new.map(|new| new.target.as_str()));
+            shortened_targets.extend(new.map(|new| new.target.as_str()));
         }
 
         if old.all_vms_except.is_some() && new.is_none_or(|new| new.all_vms_except.is_none()) {
@@ -184,10 +186,11 @@ pub fn describe(
         }
     }
 
+    // If the deletions could not be counted, warn only where retention has become shorter or deleted nothing before.
     for (target, counted) in deletions {
         match counted {
             Ok(counts) => sentences.extend(deleted(after, target, counts)),
-            Err(reason) if shortened.contains(target) || !deletes(before, target) => sentences.push(format!(
+            Err(reason) if shortened_targets.contains(target) || !deletes(before, target) => sentences.push(format!(
                 "Retention may delete existing backups in target {target}, which could not be counted: {reason}."
             )),
             Err(_) => {}

@@ -50,6 +50,9 @@ pub struct DecisionOutcome {
 
 impl Decision {
     /// Derives the outcome from the control plane's result for the batch.
+    ///
+    /// The outcome has the parts of this decision whose commands were accepted. The mover is the planner that migrates
+    /// running VMs for rules and for balance.
     pub fn outcome(&self, result: &CommandResult) -> DecisionOutcome {
         let results: &[_] = match result {
             CommandResult::Batch(results) => results,

@@ -102,9 +102,10 @@ impl<'a> HostIndex<'a> {
             return Err(delay);
         }
 
+        // The wishes are what the placement rules ask for this VM. A pinned VM can start only on its own host.
         let wishes = self.wishes(vm);
         if let Some(home) = self.pinned_host(vm) {
-            let missing =
+            let obstacle =
                 || self.obstacle_to_start(vm, self.host(home)?).or_else(|| wishes.bans([home], true));
             // A pinned VM keeps running during maintenance, so it may also resume there after a cluster shutdown.
             if self.map.is_in_maintenance(home) && vm.resumes_on() != Some(home) {
@@ -113,7 +114,7 @@ impl<'a> HostIndex<'a> {
             if !self.is_up(home) {
                 return Err(PendingReason::HostDown(home));
             }
-            return missing().map_or(Ok(home), Err);
+            return obstacle().map_or(Ok(home), Err);
         }
 
         let refused =
@@ -124,6 +125,7 @@ impl<'a> HostIndex<'a> {
         let allowed = roomy().filter(|host| wishes.forbids_start(host.host).is_none());
         let suits_group = |host: &HostLoad| self.can_start_group(vm, &wishes, host);
 
+        // If no host qualifies, blame the strict rules that forbid an otherwise able host, or else the hosts.
         self.best(vm, &wishes, allowed, refused, is_eligible, suits_group).ok_or_else(|| {
             let able = roomy().filter(|host| is_eligible(host)).map(|host| host.host);
             wishes.bans(able, false).unwrap_or_else(|| self.why_no_host(vm))
@@ -160,6 +162,7 @@ impl<'a> HostIndex<'a> {
             let verdict = wishes.at(host.host);
             let network = network(host.host);
 
+            // Tuples compare field by field, so the most important criterion comes first. The highest rank wins.
             let rank = |suits_group: bool| {
                 Some((
                     Some(host.host) != refused,

@@ -48,6 +48,8 @@ impl HostJudge {
         self.behind.clear();
     }
 
+    /// Returns the commands that record each host's faults, and that mark hosts down or up. `seen` has the leader's
+    /// observations from heartbeats. Failover of VMs is switched off until `map.disarmed_until`.
     pub fn judge(
         &mut self,
         now: Time,
@@ -102,6 +104,8 @@ impl HostJudge {
         decision
     }
 
+    /// Returns the state of service that the map should record for `host`, given its heartbeats in `seen`. A dead host
+    /// keeps no fault but a crash loop.
     fn service(
         &mut self,
         now: Time,
@@ -120,6 +124,7 @@ impl HostJudge {
             return known;
         };
 
+        // A host's map is outdated once it has stayed at the same old version for `OUTDATED_AFTER`.
         let mut outdated = None;
         if map_version < map.version {
             let outdated_at = match behind {

@@ -81,6 +81,8 @@ impl Leader {
 
     /// Returns the commands to propose now. `now` comes from a [`crate::MajorityClock`];
     /// `clock` is wall-clock time.
+    ///
+    /// The order is: the states of hosts, epoch grants, replacements of copies, VMs, and then routine work.
     pub fn decide(
         &mut self,
         now: Time,
@@ -91,6 +93,7 @@ impl Leader {
         let mut decision = self.hosts.judge(now, clock, map, seen);
         self.vms.observe_hosts(map, seen);
 
+        // Plan everything else on `next`, the map in which the hosts have their new states.
         let mut next = Cow::Borrowed(map);
         for command in &decision.commands {
             // The commands were derived from this map, so they cannot fail.
@@ -169,6 +172,7 @@ impl Leader {
     /// Returns the segments whose activation has timed out. A host with many grants activates them in turns, so their
     /// timeouts restart whenever that host completes an activation.
     fn stuck(&mut self, now: Time, map: &ClusterMap) -> BTreeSet<SegmentId> {
+        // Forget the timers of grants that are activated or superseded, and note each owner's progress.
         let mut progress: BTreeMap<HostId, Progress> = BTreeMap::new();
         self.unactivated.retain(|id, (epoch, _)| {
             let Some(info) = map.segments.get(id).filter(|info| info.granted.epoch == *epoch) else {

@@ -48,6 +48,9 @@ impl Mover {
     }
 
     /// Adds the next step to a decision, unless that decision deals with a fault or starts a VM.
+    ///
+    /// A step migrates one VM to satisfy a rule, to return it after maintenance, or to balance memory. This also clears
+    /// the recent failures of hosts that have been up for long enough.
     pub fn plan(
         &mut self,
         (now, clock): (Time, UnixSeconds),

@@ -226,7 +226,11 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns the move that evens out the memory the most, from the fullest host that has one.
+    ///
+    /// `fill` is a host's assigned memory in thousandths, with half of the given change added. A move must leave the VM's
+    /// `share`, its standing with the placement rules, as it is.
     fn balance(&self) -> Option<Move> {
+        // Group the movable VMs by their host, with the fullest host first.
         let mut sources: BTreeMap<_, (&HostLoad, Vec<&Vm>)> = BTreeMap::new();
         for (vm, from) in self.movable.iter().filter_map(|vm| Some((*vm, self.source(vm)?))) {
             sources.entry((Reverse(fill(from, 0)), from.host)).or_insert((from, Vec::new())).1.push(vm);
@@ -234,6 +238,8 @@ impl<'a> Plan<'a> {
 
         let mut targets = Vec::from_iter(self.targets());
         targets.sort_by_key(|to| fill(to, 0));
+
+        // The refuge is the only host that could take over the largest VM. No move may use up that room.
         let refuge = self.last_refuge();
 
         sources.into_values().find_map(|(from, vms)| {
@@ -248,6 +254,8 @@ impl<'a> Plan<'a> {
 
                 for to in emptier {
                     let gap = fill(from, -(mib as i64)).saturating_sub(fill(to, mib as i64));
+
+                    // Prefer the fewest failed migrations, and then the greatest gain in balance.
                     let rank = (Reverse(vm.failed_migrations + self.failed_arrivals(to)), gap * mib);
                     let takes_refuge = refuge.is_some_and(|(largest, host)| {
                         host == to.host && largest.id != vm.id && to.free_mib() < size(largest) + mib

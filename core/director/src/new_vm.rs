@@ -48,6 +48,8 @@ pub fn volume_name(vm: &str, role: DiskRole, earlier: usize) -> String {
 ///
 /// Each of `disks` may have a rank in the boot order. The result also has, for each volume, its position in `disks`.
 /// The position is `None` for a seed whose content was replaced.
+///
+/// The seed is the small disk from which a guest reads its configuration at the first boot.
 pub fn build(
     map: &ClusterMap,
     mut new: NewVm,
@@ -69,6 +71,7 @@ pub fn build(
         all.push((disk, rank, seed.is_none().then_some(position)));
     }
 
+    // Within each role, the disks with a rank come first.
     all.sort_by_key(|(disk, rank, _)| (disk.role, rank.is_none(), *rank));
     let positions = all.iter().map(|(.., position)| *position).collect();
     new.disks = all.into_iter().map(|(disk, ..)| disk.into()).collect();

@@ -118,6 +118,7 @@ impl Rehearser {
         map: &ClusterMap,
         starts: &[PlannedStart],
     ) -> Option<SingleCommand> {
+        // A running rehearsal is postponed only if there is an obstacle. Otherwise `?` returns no command.
         if let Some(task) = map.running_rehearsal() {
             self.next_search = now + PAUSE;
             let command = RehearsalCommand::Postpone {
@@ -133,9 +134,10 @@ impl Rehearser {
         }
         self.next_search = now + SEARCH_INTERVAL;
 
-        let closed = Vec::from_iter(map.backup_jobs().filter(|(_, job)| job.work == BackupWork::PruneNow));
+        // Skip the targets that an operator is pruning. A rehearsal's turn is the uptime from which it may begin.
+        let prunings = Vec::from_iter(map.backup_jobs().filter(|(_, job)| job.work == BackupWork::PruneNow));
         let may_begin =
-            |it: &Due| it.turn() <= map.uptime.0 && closed.iter().all(|(_, job)| job.target != it.target);
+            |it: &Due| it.turn() <= map.uptime.0 && prunings.iter().all(|(_, job)| job.target != it.target);
         let mut queue = Vec::from_iter(due(map).filter(may_begin));
         queue.sort_by_key(Due::turn);
 
@@ -183,6 +185,8 @@ pub struct BootFacts {
 
 /// Returns the verdict on a booting copy, or `None` while the copy still has time to boot. An error says why no verdict is
 /// possible.
+///
+/// The copy is the temporary VM of a test restore. Only an answer of its guest agent proves that it has booted.
 pub fn judge(
     order: &Rehearsing,
     copy: Option<&Vm>,
@@ -206,6 +210,7 @@ pub fn judge(
         return Ok(None);
     }
 
+    // The time is over. Without a sign of failure, the boot is merely unconfirmed.
     let unread = (read_bytes < BOOT_BYTES)
         .then(|| format!("the guest read only {} and loaded no system", Size(read_bytes)));
     let silent = (order.had_agent || original_agent_answers)

@@ -97,10 +97,15 @@ impl<'a> Wishes<'a> {
 }
 
 impl<'a> HostIndex<'a> {
+    /// Collects what the placement rules ask for `vm`: the hosts to which it is limited, those that it should avoid, and
+    /// those on which its keep-together group runs.
     pub(crate) fn wishes(&self, vm: &Vm) -> Wishes<'a> {
         let mut wishes = Wishes::default();
         for bound in self.rules.of(vm.id) {
             let member = bound.members[&vm.id];
+
+            // `through` is the VM that the rule names. Members that the rule binds through the same VM are not set against
+            // each other.
             let others = bound.members.values().filter(|other| other.through != member.through);
             match &bound.rule.kind {
                 RuleKind::OnlyOn(hosts) => wishes.limits.push((hosts, bound.name, member.is_strict)),

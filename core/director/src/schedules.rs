@@ -26,16 +26,18 @@ pub fn due_snapshots(map: &ClusterMap, host: HostId, now: UnixSeconds) -> Vec<Su
 
 /// Returns the job that `host` must start now. The one that has been due longest comes first.
 pub fn due_backup_job(map: &ClusterMap, host: HostId, now: UnixSeconds) -> Option<BackupJob> {
-    let open = targets_with_room(map, host);
+    let open_targets = targets_with_room(map, host);
     // An update waits for the tasks of its host, and would interrupt one that starts later.
-    if open.is_empty() || map.updating_host() == Some(host) {
+    if open_targets.is_empty() || map.updating_host() == Some(host) {
         return None;
     }
 
+    // Collect the backups that this host is responsible for, each with the second at which it is due. `next` takes the
+    // pauses after a success and after a failure.
     let up = hosts_up(map);
     let mut jobs: Vec<(u64, BackupJob)> = Vec::new();
     for subject in map.backup_subjects().filter(|subject| host_for(map, *subject, &up) == Some(host)) {
-        for plan in map.backup_plans(subject).filter(|plan| open.contains(&plan.target)) {
+        for plan in map.backup_plans(subject).filter(|plan| open_targets.contains(&plan.target)) {
             let attempt = plan.state.and_then(|state| state.attempt.as_deref());
             let retry = next(attempt, now, 0, RETRY_SECONDS.min(plan.schedule.every_seconds));
             let due = plan.due(map.moment(now)).0.max(retry);
@@ -46,26 +48,28 @@ pub fn due_backup_job(map: &ClusterMap, host: HostId, now: UnixSeconds) -> Optio
         }
     }
 
+    // The first host that is up also verifies and prunes the targets, from an hour after their creation.
     for (name, target) in map.backup_targets.iter().filter(|_| up.first() == Some(&host)) {
         let job = |work| BackupJob { target: name.clone(), work };
-        let first = after(target.created, HOUR_SECONDS, now);
+        let earliest = after(target.created, HOUR_SECONDS, now);
         if target.is_used || target.had_backups || target.damage.is_some() {
             // New damage is located soon. A check that leaves damage has failed.
             let pause = if target.damage.is_some() { RETRY_SECONDS } else { VERIFY_SECONDS };
             let can_locate = target.damage.as_ref().is_some_and(|damage| !damage.is_located)
                 && target.integrity.bad_packs.len() < holdfast_cluster::MAX_FINDINGS;
             let retry = if can_locate { RETRY_SECONDS } else { 6 * HOUR_SECONDS };
-            let verify = next(target.verified.as_deref(), now, pause, retry).max(first);
+            let verify = next(target.verified.as_deref(), now, pause, retry).max(earliest);
             jobs.push((verify, job(BackupWork::Verify { backup: None })));
 
             if target.is_used && target.damage.is_none() && !target.is_append_only {
-                let prune = next(target.pruned.as_deref(), now, PRUNE_SECONDS, 6 * HOUR_SECONDS).max(first);
+                let prune =
+                    next(target.pruned.as_deref(), now, PRUNE_SECONDS, 6 * HOUR_SECONDS).max(earliest);
                 jobs.push((prune, job(BackupWork::Prune)));
             }
         }
     }
 
-    jobs.retain(|(due, job)| *due <= now.0 && open.contains(&job.target.as_str()));
+    jobs.retain(|(due, job)| *due <= now.0 && open_targets.contains(&job.target.as_str()));
     jobs.sort_by_key(|(due, _)| *due);
     jobs.into_iter().map(|(_, job)| job).find(|job| map.conflicting_task(job).is_none())
 }

@@ -67,6 +67,9 @@ impl StartGate {
     }
 
     /// Returns the command that begins and advances waits, if one is needed now. `is_due` selects the VMs that need a start.
+    ///
+    /// A wait is the time for which a VM has waited for its predecessors in the start order. It begins anew, once, when a
+    /// host has room for the VM after none had.
     pub fn count(
         &self,
         now: Time,
@@ -101,22 +104,23 @@ impl StartGate {
             }
 
             let seconds = self.timers.get(&vm.id).map_or(0, |timer| timer.seconds(now)).max(known.seconds);
-            let step = seconds - known.seconds;
+            let new_seconds = seconds - known.seconds;
             // Time spent behind a predecessor that is itself waiting does not count towards the limit. Otherwise all
             // limits of a chain would pass at once. A predecessor that keeps crashing is no excuse, because it waits again
             // and again.
             let excuses =
                 |it: &Vm| graph.is_waiting(it) && it.ended.as_ref().is_none_or(|end| end.crashes < 2);
-            let excused = if graph.predecessors(vm).any(excuses) { step } else { 0 };
+            let excused = if graph.predecessors(vm).any(excuses) { new_seconds } else { 0 };
             let excused_seconds = known.excused_seconds.saturating_add(excused).min(MAX_WAIT_SECONDS);
 
             let wait = StartWait { seconds, excused_seconds, ..known };
-            is_needed |= step >= STEP_SECONDS || wait.seconds_left(&vm.start_order) == 0;
-            if step > 0 {
+            is_needed |= new_seconds >= STEP_SECONDS || wait.seconds_left(&vm.start_order) == 0;
+            if new_seconds > 0 {
                 waits.push((vm.id, wait));
             }
         }
 
+        // If a command is needed anyway, let it record which VMs lack a host with room.
         for (id, wait) in waits.iter_mut().filter(|(_, wait)| is_needed && wait.room == StartRoom::Present) {
             let vm: &Vm = &map.vms[&*id];
             if is_due(vm) && !has_room(vm) {

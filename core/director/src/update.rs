@@ -80,6 +80,8 @@ impl Updater {
     }
 
     /// Returns the change to propose now.
+    ///
+    /// The change advances the rolling update, stops it after a timeout, or records a new reason for its wait.
     pub fn plan(&mut self, now: Time, facts: &UpdateFacts) -> Option<UpdateChange> {
         let update = &facts.map.update;
         let turn = update.running_turn()?;
@@ -94,6 +96,8 @@ impl Updater {
                 if update.step == UpdateStep::Settling
                     || change == UpdateChange::Enter(UpdateStep::Rebooting) =>
             {
+                // Before a reboot and after settling, the step must stay possible for `STABLE_FOR` under one incarnation
+                // of the host's daemon.
                 let run = facts.map.hosts.get(&turn.host)?.incarnation;
                 let since = stable_since.filter(|(known, _)| *known == run).map_or(now, |(_, since)| since);
                 self.stable_since = Some((run, since));
@@ -114,6 +118,7 @@ impl Updater {
         };
         let reason = delay.into_reason();
 
+        // Stop the update if an obstacle, or the step as a whole, has lasted too long.
         for (since, seconds) in [(self.obstructed_since, OBSTACLE_SECONDS), (Some(self.began), limit)] {
             if since.is_some_and(|since| now.since(since).as_millis() / 1000 >= seconds) {
                 return Some(UpdateChange::Stop(format!("after {} min, {reason}", seconds / 60)));
@@ -146,6 +151,9 @@ pub fn check_returns_possible(map: &ClusterMap, clock: UnixSeconds) -> Result<()
 
 impl UpdateFacts<'_> {
     /// Returns the next change. This is the transition table of [`UpdateStep`].
+    ///
+    /// `turn` is the progress of the host that is being updated, and `turn.pending` counts its packages to install.
+    /// Draining moves the host's VMs away. An error says why the update must wait.
     fn next(&self, turn: &UpdateTurn) -> Result<UpdateChange, Delay> {
         use UpdateChange::{End, Enter, Stop};
         use UpdateStep::*;

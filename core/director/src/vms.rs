@@ -263,6 +263,9 @@ impl VmScheduler {
     }
 
     /// Returns the VMs to start now. `now` must use the same clock as [`VmScheduler::observe_map`].
+    ///
+    /// VMs are placed by priority. Each host takes a limited number of starts at a time, and `self.gate` holds back the
+    /// VMs that wait for their predecessors in the start order.
     pub fn plan(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<PlannedStart> {
         let mut due: Vec<_> = map.real_vms().filter(|vm| self.is_due(now, clock, map, vm)).collect();
         if due.is_empty() {
@@ -279,13 +282,13 @@ impl VmScheduler {
         let mut starts = Vec::new();
         let is_open =
             |host: &&HostLoad| just_started.get(&host.host).is_none_or(|n| *n < MAX_STARTS_PER_WINDOW);
-        let mut open: BTreeSet<HostId> = hosts.usable().filter(is_open).map(|host| host.host).collect();
+        let mut open_hosts: BTreeSet<HostId> = hosts.usable().filter(is_open).map(|host| host.host).collect();
 
-        // A waiting VM is placed only for the sake of the VMs behind it.
+        // A waiting VM is placed only for the sake of the VMs behind it, so drop those at the end of the list.
         while due.pop_if(|vm| self.gate.holds(map, &hosts.start_graph, vm)).is_some() {}
         for vm in due {
             // After a power cut, thousands of VMs wait for their turn. Placing them would only take time.
-            if open.is_empty() && vm.spec.settings.high_availability {
+            if open_hosts.is_empty() && vm.spec.settings.high_availability {
                 continue;
             }
 
@@ -302,7 +305,7 @@ impl VmScheduler {
             }
             *started += 1;
             if *started == MAX_STARTS_PER_WINDOW {
-                open.remove(&host_id);
+                open_hosts.remove(&host_id);
             }
 
             hosts.start(vm, host_id);

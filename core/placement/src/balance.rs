@@ -140,6 +140,7 @@ pub fn balance(
         let planned = BalanceMove { segment: segment.key, from, to };
         let verdict = admit(&planned);
 
+        // Update the estimates. An accepted move may shift up to `bytes`, and a busy target gets no further offers.
         let bytes = if verdict.is_ok() { segment.max_bytes } else { 0 };
         for estimate in &mut disks {
             if estimate.disk.replica == from {
@@ -150,6 +151,7 @@ pub fn balance(
             }
         }
 
+        // The segment is done with, unless only its target was busy and another one may take it.
         for copy in segment.copies.iter().filter(|_| verdict != Err(Busy::Target)) {
             on_disk.entry(copy.disk).or_default().retain(|other| other.key != segment.key);
         }
@@ -181,6 +183,9 @@ fn next_move<'a>(
     sources.into_iter().find_map(|source| {
         let from = source.disk.replica;
         let segments = on_disk.get(&from.disk)?;
+
+        // Find a segment that fits an emptier target. `stays_on` tells which copies must not leave their host. The copy
+        // must be smaller than the gap between the two fills, even if both reports err.
         let search = |stays_on: fn(&MovableSegment, HostId) -> bool| {
             let mut emptier = targets.iter().map_while(|target| Some((target, source.gap_to(target, goal)?)));
             emptier.find_map(|(target, gap)| {
@@ -196,7 +201,8 @@ fn next_move<'a>(
             })
         };
 
-        // Ownership follows the I/O, so the owner's copy is likely to be on the host that uses it.
+        // Spare first the hosts of both the VM and the owner, then only the VM's host, and at last neither. Ownership
+        // follows the I/O, so the owner's copy is likely to be on the host that uses it.
         let found = search(|segment, host| segment.user == Some(host) || segment.owner == host)
             .or_else(|| search(|segment, host| segment.user == Some(host)))
             .or_else(|| may_leave_vm.then(|| search(|_, _| false))?);

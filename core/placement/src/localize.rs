@@ -17,6 +17,9 @@ const BAND: u64 = TOLERANCE - 2 * NOISE;
 
 /// Plans one round of moves. Each host receives at most one copy and sends at most one, and each disk takes part in
 /// at most one move. Earlier entries of `segments` are preferred.
+///
+/// A move brings a copy to `user`, the host of the segment's VM. The owner sends the data. The fills of all disks must
+/// stay within `BAND` of each other, so that balancing does not undo the move.
 pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment]) -> Vec<BalanceMove> {
     let fills = || disks.iter().map(|disk| fill(disk.used, disk.size));
     let mut lowest = fills().min().unwrap_or(0);
@@ -34,14 +37,16 @@ pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment]) -> Vec<Balance
             continue;
         }
 
+        // Choose the disk on the VM's host that is emptiest after the move.
         let on = |host: HostId| idle.get(&host).into_iter().flatten();
         let targets = on(user).filter(|disk| max_bytes <= disk.room);
-        let Some((raised, to)) = targets.map(|d| (fill(d.used + max_bytes, d.size), d.replica)).min() else {
+        let Some((target_fill, to)) = targets.map(|d| (fill(d.used + max_bytes, d.size), d.replica)).min()
+        else {
             continue;
         };
-        let top = highest.max(raised);
+        let new_highest = highest.max(target_fill);
         // Balancing tolerates less once a disk is filling up.
-        if raised >= lowest + BAND || top + NOISE >= FILLING_FROM {
+        if target_fill >= lowest + BAND || new_highest + NOISE >= FILLING_FROM {
             continue;
         }
 
@@ -49,12 +54,14 @@ pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment]) -> Vec<Balance
         let sources = copies.iter().filter_map(|copy| on(copy.host).find(|disk| disk.replica == *copy));
         let ranked = sources
             .map(|d| (d.replica.host != owner, fill(d.used.saturating_sub(max_bytes), d.size), d.replica));
-        let Some((_, lowered, from)) = ranked.filter(|(_, lowered, _)| top < lowered + BAND).max() else {
+        let Some((_, source_fill, from)) =
+            ranked.filter(|(_, source_fill, _)| new_highest < source_fill + BAND).max()
+        else {
             continue;
         };
 
-        lowest = lowest.min(lowered);
-        highest = top;
+        lowest = lowest.min(source_fill);
+        highest = new_highest;
         for busy in [from, to] {
             idle.entry(busy.host).or_default().retain(|disk| disk.replica != busy);
         }

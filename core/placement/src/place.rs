@@ -85,6 +85,8 @@ pub enum PlaceError {
 
 /// Plans segments of the given `lengths` in bytes, with `copies` copies each. `owned` is the number of segments that
 /// each host already owns. `near` is the host of the segments' VM.
+///
+/// The first copy of each placement is the owner's.
 pub fn place_segments(
     candidates: &[Candidate],
     capacity: impl Fn(ReplicaRef) -> Capacity,
@@ -115,6 +117,7 @@ pub fn place_segments(
     for length in lengths {
         let mut chosen: Placement = Vec::with_capacity(copies);
         for nth in 1..=copies {
+            // A lower rank is better: prefer a disk that may take more copies, and then the least overcommitted one.
             let rank = |index: usize| (spaces[index].left.copies == 0, spaces[index].overcommit(length));
             let mut best = least_loaded(&disks, rank, &chosen, copies);
             if spaces[best].left.copies == 0 {
@@ -136,6 +139,7 @@ pub fn place_segments(
             chosen.push(disks[best].replica);
         }
 
+        // The VM's host owns the segment if it has a copy. Otherwise the host with the fewest segments does.
         let local = chosen.iter().position(|copy| nearby.iter().any(|index| disks[*index].replica == *copy));
         let owner = local.unwrap_or_else(|| least_owning(&chosen, &owned, &disks));
         chosen.swap(0, owner);

@@ -39,6 +39,9 @@ fn drawn(standing: &TakeoverInput) -> String {
     }
 }
 
+/// A row has one letter for the copy on each host: up, down, lost, stopping, or `w` for slow. The owner's host and whether
+/// its daemon lives follow. The result is "keep", "wait reachable/needed", or a grant with its reason, owner and S. Hosts
+/// 1, 2 and 3 own 5, 3 and 1 segments, and a takeover prefers the old owner, then the host that owns the fewest.
 #[test]
 fn an_active_segment_gets_a_new_grant_only_if_its_owner_or_quorum_is_lost() {
     let table = [

@@ -64,6 +64,8 @@ impl Procedure for EndAbandonedSessions {
     type Action = ListSessions;
     type Outcome = Infallible;
 
+    /// Looks forever for sessions that the map lists for this host, but that are no longer open here. It fences and ends
+    /// each of them.
     fn advance(&mut self, cx: &mut Context<'_, ListSessions>) -> Poll<Infallible> {
         loop {
             self.state = match &mut self.state {
@@ -80,6 +82,7 @@ impl Procedure for EndAbandonedSessions {
                 State::ReadingMap => State::Listing(ready!(cx.newest_map())),
                 State::Listing(map) => {
                     if let Some(open) = ready!(cx.act(ListSessions)) {
+                        // A session is due only if two listings in a row have found it abandoned.
                         let before =
                             core::mem::replace(&mut self.found, abandoned_sessions(map, self.host, &open));
                         self.due.extend(

@@ -119,6 +119,7 @@ impl Procedure for SendVm {
     type Action = MigrationAction;
     type Outcome = Result<Migrated, MigrationError>;
 
+    /// `cx.act` starts an action or polls it. `AwaitUnresponsive` completes only if the local QEMU hangs.
     fn advance(&mut self, cx: &mut Context<'_, MigrationAction>) -> Poll<Self::Outcome> {
         let migration = &self.migration;
         let now = cx.now;
@@ -216,6 +217,8 @@ enum CopyStep {
 }
 
 impl Precopy {
+    /// Copies the guest's memory to the target, until QEMU has paused the guest for the switchover. After a failed
+    /// connection it waits briefly, so that the target can report its own error first.
     fn advance(&mut self, cx: &mut Context<'_, MigrationAction>) -> Poll<Result<(), MigrationError>> {
         Poll::Ready(loop {
             self.step = match self.step {
@@ -275,6 +278,8 @@ enum Handover {
 }
 
 impl Handover {
+    /// Hands the disks to the target's process: proposes the change, and then fences the old process on every disk.
+    /// `until` is the deadline for the steps before the fences.
     fn advance(
         &mut self,
         cx: &mut Context<'_, MigrationAction>,

@@ -214,6 +214,9 @@ impl Procedure for ServeReservations {
     type Action = Notify;
     type Outcome = Input;
 
+    /// Serves one reservation request of an initiator, and returns the result as an input for the iSCSI target. It judges
+    /// the request by the map, proposes a change if one is needed, and then judges again. Settling completes the fence of
+    /// a pending change.
     fn advance(&mut self, cx: &mut Context<'_, Notify>) -> Poll<Input> {
         let connection = ConnectionId(self.from.session.0);
         let input = loop {

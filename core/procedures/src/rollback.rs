@@ -78,6 +78,8 @@ impl<E: Clone + PartialEq + 'static> Procedure for RollBack<E> {
     type Action = RollbackAction<E>;
     type Outcome = Result<(), RollbackError<E>>;
 
+    /// Returns the task's volumes to their snapshots. It first keeps the current state as a snapshot, lists what differs
+    /// from the wanted one, and claims the space. Only then does it overwrite the differences.
     fn advance(&mut self, cx: &mut Context<'_, RollbackAction<E>>) -> Poll<Self::Outcome> {
         let task = self.task;
         Poll::Ready(loop {

@@ -60,6 +60,7 @@ impl<P: Procedure> Running<P> {
         answer: Option<Answer>,
         out: &mut Vec<Output<P::Action>>,
     ) -> Option<P::Outcome> {
+        // A call is an order that the procedure awaits, and its ticket pairs it with the answer.
         if let Some(Answer(ticket, answer)) = answer
             && let Some(call) = self
                 .calls

@@ -92,6 +92,9 @@ impl RegisterSession {
     }
 
     /// Returns true if the session may write.
+    ///
+    /// Registers the session, and fences the older ones. A rival is a session of the same nexus that has registered
+    /// unseen. A sibling is another session of the same initiator, and is ended if a probe does not find it in use.
     fn register(&mut self, cx: &mut Context<'_, SessionAction>) -> Poll<bool> {
         let (key, me) = identify(&self.registration);
         loop {

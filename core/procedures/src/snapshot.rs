@@ -222,6 +222,8 @@ impl Procedure for TakeSnapshot {
     type Action = SnapshotAction;
     type Outcome = Result<Vec<SnapshotId>, SnapshotError>;
 
+    /// Takes a snapshot: freezes the guest's file systems, records the snapshot as pending, thaws the guest, fences older
+    /// writes in the segments, and marks the snapshot as finished. The guest is thawed after a failure too.
     fn advance(&mut self, cx: &mut Context<'_, SnapshotAction>) -> Poll<Self::Outcome> {
         Poll::Ready(loop {
             self.state = match &mut self.state {
@@ -234,6 +236,8 @@ impl Procedure for TakeSnapshot {
                     if let Some(process) = *process {
                         ready!(cx.act(|reply| SnapshotAction::Freeze(process, reply)));
                     }
+
+                    // Date the snapshot now: add the seconds that have passed since the request.
                     State::Beginning(UnixSeconds(
                         self.new.now.0 + cx.now.since(self.began).as_millis() / 1000,
                     ))

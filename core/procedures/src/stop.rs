@@ -118,6 +118,9 @@ impl Procedure for PlannedStop {
     type Action = StopAction;
     type Outcome = StopOutcome;
 
+    /// Stops the daemon in good order, until the deadline. It announces the stop, hands over its segments and the lead of
+    /// the control plane, reports itself down, writes back its data and closes. A failed announcement skips the steps that
+    /// depend on it.
     fn advance(&mut self, cx: &mut Context<'_, StopAction>) -> Poll<StopOutcome> {
         let host = self.host;
         let now = cx.now;
@@ -138,6 +141,8 @@ impl Procedure for PlannedStop {
                     }
                 }
                 State::HandingOver { since, segments, has_reports, has_leases } => {
+                    // Three jobs run at once: handing over the segments, awaiting the reports of VM exits, and extending
+                    // the guests' leases. `segments` becomes `None` when its job is done or timed out.
                     segments.take_if(|step| {
                         cx.has_passed(*since + HANDOVER_TIMEOUT) || step.advance(cx).is_ready()
                     });

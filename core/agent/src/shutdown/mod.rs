@@ -131,13 +131,17 @@ impl Participant {
     }
 
     /// Decides the next round. Call this at least once a second.
+    ///
+    /// A round is this host's next actions in a shutdown of the cluster: the guests to stop, and a command to propose.
+    /// This also renews the report that the host sends to the others.
     pub fn plan(&mut self, now: Time, facts: &Facts<'_>) -> Round {
-        let step = now.since(core::mem::replace(&mut self.last_round, now));
+        let since_last_round = now.since(core::mem::replace(&mut self.last_round, now));
         self.has_majority = facts.has_majority;
         self.drop_if_over(facts.map);
 
-        let forced = self.reports.remove(&self.host).map(|(own, _)| own.forced).unwrap_or_default();
-        let mut own = ShutdownReport {
+        let forced =
+            self.reports.remove(&self.host).map(|(own_report, _)| own_report.forced).unwrap_or_default();
+        let mut own_report = ShutdownReport {
             is_ready: facts.is_ready,
             forced,
             clients: facts.clients.clone(),
@@ -149,17 +153,19 @@ impl Participant {
             Some((order, left)) => {
                 let table = Timetable::new(facts.map, order.length);
                 let elapsed = Duration(order.length.0.saturating_sub(left.0));
-                self.stop_guests(facts, &table, elapsed, &mut own, &mut round);
+                self.stop_guests(facts, &table, elapsed, &mut own_report, &mut round);
+
+                // The first round under an order never halts, so that the other hosts learn of the order first.
                 if core::mem::replace(&mut self.has_told_others, true) {
                     self.approach_halt(facts, &table, elapsed, order, &mut round);
                 }
             }
             None => self.forget(facts),
         }
-        self.reports.insert(self.host, (own, now));
+        self.reports.insert(self.host, (own_report, now));
 
         match self.activity(facts.map) {
-            Activity::AwaitingHosts => round.propose = self.await_hosts(facts, step),
+            Activity::AwaitingHosts => round.propose = self.await_hosts(facts, since_last_round),
             _ => (self.waited, self.waited_alone) = Default::default(),
         }
         round
@@ -214,6 +220,8 @@ impl Participant {
         self.reports.get(&host).map(|(report, _)| report).filter(|it| it.order.is_some() || it.is_halting)
     }
 
+    /// Proposes the shutdown's next command, and halts this host once its guests have ended and the wait for other hosts
+    /// and clients is over. At the latest time that `table` allows, the host halts in any case.
     fn approach_halt(
         &mut self,
         facts: &Facts<'_>,

@@ -87,6 +87,7 @@ impl Site {
         self.daemons.len() >= 2 && !self.has_no_majority
     }
 
+    /// Plays one round of the daemon on `host`: it plans, its guests react, and it exchanges reports with the others.
     fn round(&mut self, host: HostId) {
         let now = at(self.second);
         let map = self.map.clone();
@@ -114,6 +115,7 @@ impl Site {
         );
         self.files.insert(host, daemon.memory().clone());
 
+        // Report earlier exits to the map. End each guest that is forced off, or that is asked and does not ignore it.
         for (vm, process) in here() {
             let is_forced = round.force.contains(&process);
             if let Some(exit) = self.exits.get(&process).filter(|_| has_majority) {
@@ -152,6 +154,7 @@ impl Site {
             }
         }
 
+        // A daemon that halts is not put back, so it takes no further part.
         if daemon.activity(&map) != Activity::Halting {
             self.daemons.insert(host, daemon);
         }
@@ -218,10 +221,14 @@ fn the_earliest_deadline_holds_although_one_daemon_restarts_and_another_dies() {
     assert_eq!(site.hosts(), [None, None, Some(3), None], "nothing fails over");
 }
 
+/// After a shutdown of three hosts, the cluster waits `WAIT` seconds for host 3 before its VMs start elsewhere. The time
+/// that host 1 spends alone does not count. `site.hosts()` lists the host of each of the four VMs.
 #[test]
 fn only_the_time_with_a_majority_ends_the_wait_for_a_host() {
     for returns in [true, false] {
         let mut site = Site::new();
+
+        // Ask host 1 for a shutdown of at most 300 seconds.
         site.request(1, 300);
         site.assert_halts_within(15);
         let segments = site.map.segments.clone();
@@ -234,6 +241,7 @@ fn only_the_time_with_a_majority_ends_the_wait_for_a_host() {
             "the lone host raises alarms"
         );
 
+        // Host 2 completes a majority. Five seconds before the wait ends, no VM runs and no segment has changed.
         site.boot(&[2]);
         site.run(WAIT - 5);
         assert_eq!((site.hosts(), &site.map.segments), (vec![None; 4], &segments));

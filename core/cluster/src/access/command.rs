@@ -66,6 +66,7 @@ impl AccessCommand {
         }
     }
 
+    /// Applies the command. New tokens are refused while the cluster is resetting its keys.
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         if matches!(
             self,

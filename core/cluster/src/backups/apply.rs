@@ -20,6 +20,7 @@ const MAX_CREDENTIALS: usize = 8;
 /// Length to which the description of damage is cut.
 pub(super) const MAX_REASON_CHARS: usize = 2000;
 
+/// Applies a command that concerns backup targets, policies, jobs or restores.
 pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
     match command {
         BackupCommand::AddTarget { name, target, last_sequence } => {
@@ -43,6 +44,8 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
         BackupCommand::Restore { target, backup, new, accept_loss, task, now } => {
             let state = crate::RestoreState::new(accept_loss, None);
             check_target(map, &target)?;
+
+            // A refused creation must leave the map unchanged, so keep a copy to return to.
             let before = map.clone();
             let work = |volumes| {
                 TaskWork::Backup(BackupJob { target, work: BackupWork::Restore { backup, volumes, state } })
@@ -109,9 +112,10 @@ fn check_settings(target: &BackupTarget) -> Result<(), CommandError> {
     texts.try_for_each(|text| check_text("setting of a backup target", text, MAX_TEXT_BYTES))
 }
 
+/// Replaces the settings of the backup target `name`. The new settings must refer to the same repository.
 fn set_target(map: &mut ClusterMap, name: String, new: &BackupTarget) -> Outcome {
     check_settings(new)?;
-    let checking = map.conflicting_task(&BackupJob { target: name.clone(), work: BackupWork::Check });
+    let conflicting_task = map.conflicting_task(&BackupJob { target: name.clone(), work: BackupWork::Check });
     let Some(target) = map.backup_targets.get_mut(&name).filter(|old| old.repository == new.repository)
     else {
         return Err(CommandError::NoSuchName { what: ObjectType::BackupTarget, name });
@@ -121,7 +125,7 @@ fn set_target(map: &mut ClusterMap, name: String, new: &BackupTarget) -> Outcome
     let new = new.clone();
     if target.location != new.location {
         // The new location may hold an incomplete copy, so the checks of the old location no longer count.
-        if let Some(task) = checking {
+        if let Some(task) = conflicting_task {
             return Err(CommandError::TaskRuns(task));
         }
         target.verified = None;
@@ -132,6 +136,7 @@ fn set_target(map: &mut ClusterMap, name: String, new: &BackupTarget) -> Outcome
         }
     }
 
+    // The ledger lists the backups that the target should hold. An append-only target keeps none.
     if new.is_append_only {
         target.ledger = Growing::default();
     }
@@ -265,6 +270,8 @@ fn create(
     Ok(task)
 }
 
+/// Records `backup` as the last one of `subject` in its target, and deletes the snapshots that only earlier backups
+/// needed. `plans` names the policies whose run this backup counts as.
 fn stored(
     map: &mut ClusterMap,
     subject: Subject,
@@ -295,6 +302,7 @@ fn stored(
     unneeded.retain(|id| !kept.contains(id));
     delete_snapshots(map, unneeded);
 
+    // The record of an unfinished attempt ends only if this backup was made from that attempt's snapshots.
     let is_finished = map.unfinished_backup(subject, &backup.target) == backup.snapshots;
     let state = map.backups.entry(key).or_default().make_mut();
     state.unfinished.take_if(|_| is_finished);
@@ -313,6 +321,8 @@ fn stored(
     Ok((SingleResult::Done, Changed::Yes))
 }
 
+/// `differing` is a backup that differs from its snapshots, and `vanished` describes missing backups by their IDs. If
+/// `has_spread` is true, it is no longer known which backups are affected. A pack is a file of data chunks.
 fn damaged(
     map: &mut ClusterMap,
     name: &str,
@@ -338,8 +348,8 @@ fn damaged(
     damage.needs_full_read |= pruning.is_some() && vanished.is_empty();
     // Only a subject's last backup has snapshots to differ from, and it loses them here. The set thus stays small.
     damage.differing.extend(differing.clone());
-    let room = MAX_VANISHED_BACKUPS.saturating_sub(damage.vanished.len());
-    damage.vanished.extend(vanished.into_iter().take(room));
+    let free_entries = MAX_VANISHED_BACKUPS.saturating_sub(damage.vanished.len());
+    damage.vanished.extend(vanished.into_iter().take(free_entries));
 
     // A backup that differs from its snapshots must not be the base of the next backup.
     map.forget_backups_in_bin(|last| Some(&last.id) == differing.as_ref());
@@ -379,10 +389,12 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
     let TaskWork::Backup(BackupJob { target, work }) = task.work.clone() else { return };
     let attempt = Some(Attempt { ended: now, error: task.error.clone() }.into());
 
+    // A task was cut short if it failed because its daemon or the whole cluster stopped.
     let is_running =
         map.hosts.get(&task.host).is_some_and(|n| n.incarnation == task.run && n.state == HostState::Up);
     let was_cut_short = task.error.is_some() && (!is_running || map.is_shut_down());
 
+    // The job may have marked data in the repository for deletion. Record which tasks had begun by then.
     if let Some(marked) = map.backup_targets.get_mut(&target).filter(|_| work.may_mark()) {
         marked.make_mut().last_task_at_marking = map.last_task;
     }

@@ -8,6 +8,7 @@ use holdfast_types::Growing;
 
 const MAX_POLICIES: usize = 256;
 
+/// Creates the backup policy `name` if `is_new` is true, and otherwise replaces the existing one.
 pub(super) fn set_policy(
     map: &mut ClusterMap,
     name: String,

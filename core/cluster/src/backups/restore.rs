@@ -135,6 +135,8 @@ impl RestoreCommand {
 
 /// Records the restore's progress `point`. Without a point, moves the task to `host`. Returns `None` if nothing has
 /// changed.
+///
+/// Only the daemon that runs the task may record progress. `moves` counts the task's moves since its last progress.
 fn update(map: &mut ClusterMap, task: TaskId, host: HostId, point: Option<RestorePoint>) -> Option<()> {
     let run = map.hosts.get(&host)?.incarnation;
     let task = map.tasks.get_mut(&task).filter(|task| task.ended.is_none())?.make_mut();
@@ -146,13 +148,13 @@ fn update(map: &mut ClusterMap, task: TaskId, host: HostId, point: Option<Restor
     };
 
     let state = state.make_mut();
-    let is_there = (task.host, task.run) == (host, run);
+    let runs_on_host = (task.host, task.run) == (host, run);
     match point {
-        Some(point) if is_there && point.lost.len() <= MAX_LOST_RANGES && point != state.point => {
+        Some(point) if runs_on_host && point.lost.len() <= MAX_LOST_RANGES && point != state.point => {
             state.point = point;
             state.moves = 0;
         }
-        None if !is_there => {
+        None if !runs_on_host => {
             task.host = host;
             task.run = run;
             state.moves = state.moves.saturating_add(1);

@@ -80,6 +80,8 @@ impl SiteCommand {
         }
     }
 
+    /// Applies a command for the restore of a site, which is a whole cluster. `site` is the task of that restore. An heir
+    /// is a VM or volume that it has created from the backup of one of `owners`.
     pub(super) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Described { target, digest, attempt } => {

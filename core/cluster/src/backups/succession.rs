@@ -44,6 +44,9 @@ impl ClusterMap {
     }
 
     /// Records the plans of a VM that is about to be deleted.
+    ///
+    /// The plans are the VM's tags and its entries in backup policies. Each backup target keeps them for its latest
+    /// deleted VMs, so that a VM that is restored from there gets them back.
     pub(crate) fn remember_backup_plans(&mut self, id: VmId) {
         let Some(vm) = self.vms.get(&id).cloned() else { return };
 
@@ -86,6 +89,8 @@ impl ClusterMap {
     }
 
     /// Gives a VM the backup plans of the deleted VM that had the same history.
+    ///
+    /// A history is the identity that a VM keeps across a restore. The plans are its tags and its entries in policies.
     pub(crate) fn resume_backup_plans(&mut self, id: VmId) {
         let Some(vm) = self.vms.get(&id).cloned() else { return };
 
@@ -107,6 +112,8 @@ impl ClusterMap {
                 let Some(policy) = self.backup_policies.get_mut(name) else { continue };
                 let policy = policy.make_mut();
                 policy.excluded_disks.extend(excluded);
+
+                // A policy either covers all VMs with some exceptions, or names its subjects.
                 match &mut policy.all_vms_except {
                     Some(except) if membership.is_excepted => {
                         except.insert(id);

@@ -63,7 +63,11 @@ impl ClusterMap {
 
     /// Returns the largest recovery points, given the usage of the snapshots in a disk's segments. Leaves out those
     /// that would not free an extent.
+    ///
+    /// A recovery point is a snapshot, a run of snapshots or an entry of the recycle bin. Its size is the space that its
+    /// deletion would free.
     pub fn sum_reclaimable(&self, usage: &[(VolumeId, SnapshotUsage)]) -> Vec<Reclaimable> {
+        // Sum two counts of blocks for each snapshot: those that only it reads, and those whose newest reader it is.
         let mut exclusive = BTreeMap::new();
         let mut held_last = BTreeMap::new();
         for &(volume, ref part) in usage {
@@ -75,6 +79,8 @@ impl ClusterMap {
         let sum = |blocks: &BTreeMap<SnapshotId, u64>, ids: &[SnapshotId]| {
             ids.iter().filter_map(|id| blocks.get(id)).sum::<u64>()
         };
+
+        // Deleting a snapshot with all older ones frees each block whose newest reader is among them.
         let up_to = |id: SnapshotId| {
             held_last
                 .range(SnapshotId { number: SnapshotNumber(0), ..id }..=id)
@@ -82,6 +88,7 @@ impl ClusterMap {
                 .sum::<u64>()
         };
 
+        // Offer such a run too, if its last snapshot shares at least an extent with older ones.
         let mut points = self.recovery_points();
         let ends_sharing =
             |ids: &[SnapshotId]| sum(&held_last, ids) >= sum(&exclusive, ids) + u64::from(EXTENT_BLOCKS);

@@ -100,6 +100,8 @@ impl HostCommand {
         }
     }
 
+    /// Applies the command. Some changes can end a guest's endless lease, which lets it run without contact to the
+    /// cluster. `leases::shortening` wraps them, and records those guests among all VMs (`..`).
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Add(host) => hosts::add(map, host),

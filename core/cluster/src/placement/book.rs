@@ -39,13 +39,15 @@ impl<'a> RuleBook<'a> {
         Self::with_rules(map, &map.rules)
     }
 
+    /// Resolves each of the placement `rules` to the VMs that it binds, and indexes the rules by VM. A rule names a VM by
+    /// its `history`, an identity that survives a restore.
     pub(super) fn with_rules(map: &'a ClusterMap, rules: &'a BTreeMap<String, Growing<Rule>>) -> Self {
         if rules.is_empty() {
             return Self::default();
         }
 
         let vms = BTreeMap::from_iter(map.real_vms().map(|vm| (vm.history, &**vm)));
-        let named = |rule: &'a Rule| rule.vms.iter().filter_map(|history| vms.get(history).copied());
+        let vms_named_by = |rule: &'a Rule| rule.vms.iter().filter_map(|history| vms.get(history).copied());
         let together = rules.values().filter(|rule| rule.kind == RuleKind::Together);
         let groups =
             BTreeMap::from_iter(together.flat_map(|rule| rule.vms.iter().map(move |vm| (*vm, &**rule))));
@@ -53,14 +55,14 @@ impl<'a> RuleBook<'a> {
         let mut book = Self::default();
         for (name, rule) in rules {
             let mut members = BTreeMap::new();
-            for vm in named(rule) {
+            for vm in vms_named_by(rule) {
                 let member = RuleMember { vm, through: vm.id, is_strict: rule.is_strict };
                 members.insert(vm.id, member);
 
                 // A rule for one VM of a keep-together group also binds the other VMs of that group.
                 if let Some(group) = groups.get(&vm.history).filter(|_| rule.kind != RuleKind::Together) {
                     let is_strict = rule.is_strict && group.is_strict;
-                    for vm in named(group) {
+                    for vm in vms_named_by(group) {
                         members.entry(vm.id).or_insert(RuleMember { vm, is_strict, ..member });
                     }
                 }

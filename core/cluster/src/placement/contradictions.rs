@@ -52,12 +52,13 @@ pub(super) fn check(
     }
 
     let book = RuleBook::with_rules(map, rules);
-    let allowed = |vm: &Vm| {
+    let allowed_hosts = |vm: &Vm| {
         let may_run_on =
             |host: &HostId| book.of(vm.id).filter_map(BoundRule::hosts).all(|it| it.contains(host));
         Vec::from_iter(working.iter().copied().filter(may_run_on))
     };
 
+    // Each VM of the rule needs an allowed host, and may be in one group only. Collect their keep-apart rules too.
     let mut apart = BTreeMap::new();
     for vm in book.rules.iter().filter(|bound| bound.name == name).flat_map(BoundRule::vms) {
         let others = |kind: RuleKind| book.of(vm.id).filter(move |bound| bound.rule.kind == kind);
@@ -66,7 +67,7 @@ pub(super) fn check(
         {
             return Err(RuleFault::SecondGroup { vm: vm.name.clone(), other: other.name.into() });
         }
-        if allowed(vm).is_empty() {
+        if allowed_hosts(vm).is_empty() {
             let limits = book.of(vm.id).filter(|bound| bound.rule.kind != RuleKind::Apart);
             return Err(RuleFault::NoHostLeft {
                 vm: vm.name.clone(),
@@ -76,6 +77,7 @@ pub(super) fn check(
         apart.extend(others(RuleKind::Apart).map(|bound| (bound.name, bound)));
     }
 
+    // Two VMs of a keep-apart rule must not be in the same keep-together group.
     for (name, bound) in apart {
         let mut groups = BTreeMap::new();
         for (vm, group) in bound.vms().filter_map(|vm| Some((&vm.name, book.group_of(vm.id)?.name))) {
@@ -85,8 +87,8 @@ pub(super) fn check(
             }
         }
 
-        // Each VM of a keep-apart rule needs a host of its own.
-        let choices = Vec::from_iter(bound.vms().map(allowed));
+        // Each VM of a keep-apart rule needs a host of its own. `seat` finds one, and moves other VMs if necessary.
+        let choices = Vec::from_iter(bound.vms().map(allowed_hosts));
         let mut taken = BTreeMap::new();
         let hosts =
             (0..choices.len()).filter(|vm| seat(*vm, &choices, &mut taken, &mut BTreeSet::new())).count();

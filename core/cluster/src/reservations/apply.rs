@@ -42,6 +42,8 @@ impl ClusterMap {
     }
 
     /// Decides about an initiator's change (replication.md P4 to P7).
+    ///
+    /// The change concerns the SCSI reservations of a volume. This only judges it, and leaves the map as it is.
     pub fn judge_change(&self, from: &Requester, change: ReservationChange) -> ChangeVerdict {
         let nexus = &from.key.nexus;
         let volume = from.key.volume;
@@ -56,6 +58,7 @@ impl ClusterMap {
             return ChangeVerdict::Unsettled;
         }
 
+        // Reservations are not supported for a volume that the cluster itself uses, for example as the disk of a VM.
         let has_process = self.writers.get(&volume).is_some_and(|writer| writer.process.is_some());
         if has_process || self.used_by(volume).is_some() || self.rollbacks.contains_key(&volume) {
             return ChangeVerdict::Refused(ReservationError::Unsupported);
@@ -71,6 +74,7 @@ impl ClusterMap {
             return ChangeVerdict::Refused(ReservationError::Conflict);
         }
 
+        // A change that needs a fence or brings a new key must wait until a pending snapshot is complete.
         let takes_snapshot = self.lineages.get(&volume).is_some_and(|lineage| lineage.pending().is_some());
         let is_new_key = introduces_key(&state, change);
         match state.apply(self.version + 1, nexus, change) {
@@ -87,6 +91,7 @@ fn introduces_key(before: &Reservations, change: ReservationChange) -> bool {
     new_key != ReservationKey::NONE && before.registrations().values().all(|known| known.key != new_key)
 }
 
+/// The barrier is the version of the last change that did more than add a key. Earlier proposals are void.
 pub(super) fn change(
     map: &mut ClusterMap,
     from: &Requester,
@@ -110,6 +115,7 @@ pub(super) fn change(
         && before.registrations().iter().all(|(nexus, old)| state.registrations().get(nexus) == Some(old));
     let barrier = if only_adds_key { barrier } else { state.version() };
 
+    // Until every segment has the new fence, the change is pending and initiators still see the state `before`.
     let fence = map.next_generation(volume);
     if outcome.needs_fence || introduces_key(&before, change) {
         map.writers.entry(volume).or_default().make_mut().generation = fence;

@@ -144,6 +144,7 @@ pub(crate) fn recreate(map: &mut ClusterMap, old: &SegmentInfo, first: ReplicaRe
     map.balancing.remove(&segment);
     map.differences.remove(&segment);
 
+    // `first` replaces the member on its disk, or else one on its host, or else preferably a lost one.
     let mut members = old.members.clone();
     let displaced = members
         .iter_mut()
@@ -165,6 +166,7 @@ pub(crate) fn recreate(map: &mut ClusterMap, old: &SegmentInfo, first: ReplicaRe
     space::forget_size(map, segment);
     departures::members_changed(map, segment);
 
+    // All blocks of the segment count as lost blocks from now on.
     let blocks = blocks_in(map.volumes[&segment.volume].size, segment.index);
     let lineage = map.lineages.entry(segment.volume).or_default().make_mut();
     lineage.lost.insert(segment.index, LostSegment { last_snapshot: lineage.last, blocks }.into());

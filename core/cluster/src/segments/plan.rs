@@ -40,6 +40,9 @@ pub struct BlockedSegment {
 
 /// Plans grants for the segments that have lost their owner or their write quorum. `stuck` lists segments whose
 /// activation has timed out, so that another owner should try.
+///
+/// A plan is limited in size, and is marked as partial if it stops early. Before format 0.2, a grant is deferred while its
+/// new owner has too many activations under way.
 pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan {
     let mut owned = map.owned_by_host();
     let mut plan = ControlPlan::default();

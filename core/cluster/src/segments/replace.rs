@@ -163,6 +163,9 @@ pub fn unplaced_copies(map: &ClusterMap, given_up: &ExpiredOutages) -> Vec<Unpla
 }
 
 /// Returns the plan without its replacements, and the copies that could be replaced now.
+///
+/// `given_up` lists the outages that have outlasted their grace period. The plan has the commands that drop copies, and
+/// the copies for which no disk has a place.
 fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPlan, Vec<Wanted<'a>>) {
     let mut plan = ReplacementPlan::default();
     let waits_for_hosts = too_many_hosts_down(map);
@@ -176,11 +179,14 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
     for info in map.segments_to_repair().filter(|info| is_served(map, info)) {
         let may_drop = plan.drops.len() < MAX_DROPS;
         let drop = if may_drop { drop_of_lost(map, info, given_up) } else { None };
+
+        // A segment whose copies differ only drops copies, and gets no new ones.
         if let Some(difference) = map.differences.get(&info.key.segment) {
             plan.drops.extend(drop.or_else(|| difference.drop_wrong_copies(map, info).filter(|_| may_drop)));
             continue;
         }
 
+        // Finish a move that is under way before planning another one.
         let is_lost = |copy: &ReplicaRef| reason(map, info.key, copy, given_up).is_some();
         if drop.is_none()
             && let Some(command) = finish_move(map, info, is_lost)
@@ -218,6 +224,7 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
                 continue;
             }
 
+            // A copy must leave S first. A full disk that is about to free other copies may have room again soon.
             let is_in_set = info.active.set.iter().any(|r| r.disk == from.disk);
             let waits_for_space = reason == ReplacementReason::NoRoom && freeing.contains(&from.disk);
             if !is_dropping && !is_in_set && !waits_for_space {
@@ -225,6 +232,7 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
             }
         }
 
+        // If no lost copy can be replaced, move a copy that is being evacuated.
         if next.is_none() && !is_dropping {
             let mut leaving = copies_to_move(map, info).filter(|from| map.reachable(from));
             next = leaving

@@ -81,6 +81,8 @@ impl<'a> Scheduler<'a> {
         }
     }
 
+    /// Chooses the target disk for a wanted copy, and books the resync. Returns `None` if the copy cannot start now.
+    /// `self.slots` limits the resyncs that run at once, and `self.backlog` counts those that wait for each source disk.
     fn start(&mut self, urgency: Urgency, copy: &Wanted<'a>) -> Option<Replacement> {
         let map = self.map;
         let &Wanted { info, pool, from, reason } = copy;
@@ -94,14 +96,14 @@ impl<'a> Scheduler<'a> {
 
         let disks = self.pools.entry(pool).or_insert_with(|| candidates(map, pool));
         self.examined += disks.len();
-        let work =
+        let workload =
             |to: ReplicaRef| Some(self.slots.load(to, urgency)? + self.backlog.get(&to.disk).unwrap_or(&0));
         // A rebuild uses the journal space reserved for snapshots only if no other disk can take the copy.
         let has_choice = reason == ReplacementReason::Evacuating
             || first_place(map, info, &from, disks, &self.room, JOURNAL_COPIES_PERCENT).is_some();
         let journal_percent = if has_choice { JOURNAL_COPIES_PERCENT } else { JOURNAL_REBUILD_PERCENT };
         let roomy = disks.iter().filter(fits(map, info, &self.room, journal_percent));
-        let to = replacement(roomy, &from, &other_hosts(info, &from), urgency != Urgency::Move, work)?;
+        let to = replacement(roomy, &from, &other_hosts(info, &from), urgency != Urgency::Move, workload)?;
 
         self.slots.take(map, info, to).ok()?;
         disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);

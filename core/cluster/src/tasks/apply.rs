@@ -16,6 +16,7 @@ pub(crate) fn check_task_limit(map: &ClusterMap) -> Result<(), CommandError> {
     check_limit("tasks", map.tasks.values().filter(|t| t.ended.is_none()).count(), MAX_TASKS)
 }
 
+/// Records a new running task, and returns its ID. Only one task that tests the cluster may run at a time.
 pub(crate) fn begin(
     map: &mut ClusterMap,
     new: &NewTask,
@@ -69,6 +70,8 @@ pub(crate) fn cancel(map: &mut ClusterMap, id: TaskId, now: UnixSeconds) -> Outc
     end(map, id, Some("cancelled".into()), now)
 }
 
+/// Ends a task, as failed if there is an `error`. The VMs and the image that it was creating become usable, or are deleted
+/// after a failure. Ending a task again changes nothing.
 pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: UnixSeconds) -> Outcome {
     let task = map.tasks.get_mut(&id).ok_or(CommandError::NoSuchTask(id))?;
     if task.ended.is_some() {
@@ -93,6 +96,7 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
         delete_temporary(map, subject, now);
     }
 
+    // If this task was an import, cancel the tasks that still copy the disks of its VMs.
     let imported =
         map.vms.values().filter(|vm| vm.imported_from.is_some_and(|origin| origin.task == Some(id)));
     for copy_task in Vec::from_iter(imported.filter_map(|vm| vm.creation_task)) {

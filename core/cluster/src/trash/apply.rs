@@ -8,6 +8,7 @@ use crate::{
 use alloc::{string::ToString, vec, vec::Vec};
 use holdfast_types::Growing;
 
+/// Moves a volume, or a VM with its own volumes, to the recycle bin.
 pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> Outcome {
     snapshots::check_exists(map, subject)?;
     let name = map.name_of(subject).unwrap_or_default().to_string();
@@ -34,9 +35,10 @@ pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
         }
     };
 
-    let own = Vec::from_iter(volumes.iter().copied().map(Subject::Volume).chain([subject]));
+    // Keep the records of the last backups in the entry, so that a restore can bring them back.
+    let binned = Vec::from_iter(volumes.iter().copied().map(Subject::Volume).chain([subject]));
     let backups =
-        map.backups.iter().filter(|((owner, _), state)| own.contains(owner) && state.last.is_some());
+        map.backups.iter().filter(|((owner, _), state)| binned.contains(owner) && state.last.is_some());
     let backups = backups.map(|(key, state)| (key.clone(), state.clone())).collect();
 
     map.forget_schedules(subject);
@@ -55,6 +57,8 @@ fn without_attached_volumes(map: &ClusterMap, mut vm: Growing<Vm>) -> Growing<Vm
     vm
 }
 
+/// Brings back the entry `id` of the recycle bin under `name`, with its backup records. `identity` gives a VM another UUID
+/// and other MAC addresses.
 pub(crate) fn restore(
     map: &mut ClusterMap,
     id: u64,
@@ -83,6 +87,7 @@ pub(crate) fn restore(
         None => check_name("volume", name)?,
     }
 
+    // Each volume gets its former name back, adjusted to the new name of its VM and made unique.
     for volume in &entry.volumes {
         let Some(old) = &map.volumes[volume].former_name else { continue };
         let wanted = crate::follow_owner(old, &entry.name, name).unwrap_or_else(|| old.clone());

@@ -50,6 +50,8 @@ impl UpdateCommand {
         }
     }
 
+    /// Applies a command of a rolling update, in which the hosts take turns. `number` identifies the update, and `attempt`
+    /// the try that the sender has seen, so that a late command has no effect.
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         let state = (map.update.phase, map.update.attempt);
         match self {
@@ -87,6 +89,7 @@ impl UpdateCommand {
     }
 }
 
+/// Begins the rolling update `number`, with one turn for each of `hosts`. A repeated proposal changes nothing.
 fn begin(
     map: &mut ClusterMap,
     number: u64,
@@ -108,6 +111,8 @@ fn begin(
     if number != map.update.number + 1 {
         return Err(CommandError::MapChanged);
     }
+
+    // `check_limit` asks whether one more item fits, so the last host is left out of the count.
     check_limit("hosts", hosts.len().saturating_sub(1), crate::MAX_HOSTS)?;
 
     // The host whose turn was cancelled may be half updated, or still updating. It gets the first turn.

@@ -92,6 +92,7 @@ impl VmCommand {
         }
     }
 
+    /// Applies the command. The temporary VM of a test restore can be neither changed nor migrated, and gets no devices.
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         if let Self::Change { vm, .. }
         | Self::Migrate { vm, .. }

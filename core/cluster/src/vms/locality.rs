@@ -62,6 +62,8 @@ fn disks_with_host(vm: &Vm) -> impl Iterator<Item = (VolumeId, HostId)> {
 /// reported the effects of all earlier moves. `turn` selects the segments that are tried first.
 ///
 /// If no copy can follow its VM, the round evens out the disks instead, with one move for each waiting host.
+///
+/// `slots` limits the resyncs that run at once. `mix` derives from `turn` the position at which a search starts.
 pub fn start_localizing(
     map: &ClusterMap,
     pool: &str,
@@ -91,6 +93,7 @@ pub fn start_localizing(
         return Vec::new();
     }
 
+    // Only a good target that holds less than its share of the pool's copies offers its room.
     let room = Room::new(map);
     let candidates = candidates(map, pool);
     let shares = Shares::new(&candidates);

@@ -199,6 +199,8 @@ fn has_obvious_move(map: &ClusterMap) -> bool {
 }
 
 proptest! {
+    /// Balancing runs on a pool with `added` disks, each a host and a size in GiB. `written` has the bytes in each
+    /// segment, and `errors` distorts the disks' reports, in thousandths of their size.
     #[test]
     fn balancing_ends_and_never_makes_the_spread_worse(
         hosts in 3..6u16,
@@ -227,6 +229,8 @@ proptest! {
         for turn in 0.. {
             prop_assert!(turn < 200, "copies keep moving");
             contents.report(&mut map, turn);
+
+            // `measure` returns the lowest fill, the highest fill, and a sum of squares that every useful move lowers.
             let (least, most, squares) = contents.measure(&map);
             let moves = start_balancing(&map, POOL, turn as u64, &mut Slots::default());
             if moves.is_empty() {

@@ -194,6 +194,8 @@ fn outdated_copies_need_a_salvage_only_if_all_have_reported_during_an_activation
     assert!(!needs_salvage(&map));
 }
 
+/// A segment has one copy. The three other hosts report stray copies, which the map does not list, with logs that end at
+/// LSN 10, 11 and 12. The last is incomplete, so `strays[1]` is the best.
 #[test]
 fn a_salvage_after_a_recovery_adopts_the_newest_complete_stray_copy() {
     let (mut map, copies) = current_cluster(4, 1);
@@ -224,6 +226,7 @@ fn a_salvage_after_a_recovery_adopts_the_newest_complete_stray_copy() {
     report_all(&mut map);
     assert_eq!(losses(&map), []);
 
+    // A salvage is refused while any host that may have a newer copy is down, or a member has not reported.
     for stray in &strays {
         let mut absent = map.clone();
         absent.hosts.get_mut(&stray.host).expect("it has joined").state = HostState::Down;
@@ -236,6 +239,7 @@ fn a_salvage_after_a_recovery_adopts_the_newest_complete_stray_copy() {
     unreported.copy_reports.values_mut().for_each(|reports| _ = reports.remove(&strays[1].disk));
     assert!(matches!(salvage(&mut unreported), Err(CommandError::MayHoldNewerCopy { .. })));
 
+    // If the best copy's disk is wiped, the next best one is chosen.
     let mut emptied = map.clone();
     let disk = strays[1].disk;
     let expect = strays[1].incarnation;

@@ -36,6 +36,8 @@ fn unmovable(map: &ClusterMap) -> std::collections::BTreeMap<DiskId, u64> {
     unmovable_copies(map).into_iter().map(|(disk, waiting)| (disk, waiting.copies)).collect()
 }
 
+/// The first disk of host 1 is evacuated from a volume with seven segments. The copies go to a second disk of that host if
+/// there is one, and otherwise to other hosts. The disk can be removed only when it is empty.
 #[test]
 fn every_copy_moves_without_a_loss_of_redundancy_and_the_disk_can_then_be_removed() {
     for (copies, to_same_host) in (1..=3).flat_map(|copies| [(copies, true), (copies, false)]) {

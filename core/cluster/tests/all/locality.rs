@@ -91,6 +91,9 @@ fn play_round(map: &mut ClusterMap, turn: u64) -> Vec<Replacement> {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
+    /// `users` has the host of each VM. Each of `disks` has a size in GiB, and a percentage by which its fixed content
+    /// exceeds `level`. `errors` distorts the reports, in percent. A high disk is one from which balancing might take a
+    /// copy.
     #[test]
     fn copies_follow_their_vms_without_work_for_balancing_and_all_moves_end(
         copies in 1..=3u8,

@@ -17,6 +17,8 @@ fn losses_now(map: &ClusterMap) -> Option<(usize, usize)> {
     losses(map).first().map(|l| (l.in_doubt, l.gone))
 }
 
+/// A segment has copies on three of five hosts, the `carriers`. The last argument of `lose` accepts a loss of data.
+/// `losses_now` counts the segments that are in doubt, and those that are gone.
 #[test]
 fn a_host_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() {
     let mut map = cluster(5, 3, 1);
@@ -34,6 +36,7 @@ fn a_host_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
     let again = lose(&mut map, carriers[1], false);
     assert_eq!(again, Ok(CommandResult::Done), "a repeat finds it so");
 
+    // Losing a second carrier leaves one copy, which may lack writes. That needs consent, and then a salvage.
     let would_lose = CommandError::WouldLose { segments: 1 };
     let before = map.clone();
     assert_eq!(lose(&mut map, carriers[2], false), Err(would_lose));
@@ -55,6 +58,7 @@ fn a_host_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
     let set: Vec<u16> = info(&map, 0).active.set.iter().map(|r| r.host.0).collect();
     assert_eq!(set, [carriers[0]]);
 
+    // Each of the two lost copies is replaced in a plan of its own.
     for _ in 0..2 {
         let plan = plan_replacements(&map, &ExpiredOutages::default());
         assert_eq!(plan.replacements[0].reason, ReplacementReason::Failed, "{plan:?}");
@@ -67,6 +71,8 @@ fn a_host_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
     }
 }
 
+/// A segment has copies on three hosts, and the disks of hosts 1 and 2 go missing. The last argument of `lose` accepts a
+/// loss of data. `losses_now` counts the segments that are in doubt, and those that are gone.
 #[test]
 fn a_missing_disk_is_awaited_until_it_is_declared_lost() {
     let mut map = cluster(3, 3, 1);
@@ -134,6 +140,8 @@ fn a_slow_disk_may_be_given_up_although_it_serves() {
     assert_eq!(lose(&mut map, 2), Err(CommandError::WouldLose { segments: 1 }), "slow is not gone");
 }
 
+/// Two segments have copies on three hosts. After two disks have failed, a salvage continues on host 3. After all three
+/// have failed, nothing is left. `losses_now` counts the segments that are in doubt, and those that are gone.
 #[test]
 fn in_the_first_format_a_failed_disk_is_lost_and_a_salvage_needs_one_copy() {
     let mut map = cluster_in(Format::FIRST, 3, 3, 2);
@@ -206,6 +214,8 @@ fn a_host_is_needed_until_another_host_can_take_its_copies() {
     }
 }
 
+/// The owner of a segment with two copies is granted an S with only its own copy, and is expelled before it activates that
+/// epoch. None of its later commands may make the other copy outdated.
 #[test]
 fn the_late_commands_of_an_expelled_owner_change_nothing() {
     let mut map = cluster(3, 2, 1);
@@ -214,7 +224,7 @@ fn the_late_commands_of_an_expelled_owner_change_nothing() {
     let host = granted.owner;
     let incarnation = granted.owner_incarnation;
     let epoch = Epoch(granted.epoch.0 + 1);
-    let own = *granted.set.iter().find(|copy| copy.host == host).expect("an owner has a copy");
+    let owners_copy = *granted.set.iter().find(|copy| copy.host == host).expect("an owner has a copy");
 
     let shrink = |expect| {
         Command::Segment(SegmentCommand::Grant {
@@ -222,7 +232,7 @@ fn the_late_commands_of_an_expelled_owner_change_nothing() {
             expect,
             owner: host,
             owner_incarnation: incarnation,
-            set: vec![own],
+            set: vec![owners_copy],
             reason: GrantReason::Drop,
         })
     };

@@ -60,6 +60,8 @@ enum Step {
     Resolve(u8, u16),
 }
 
+/// Generates one step of a random history on the hosts 1 to 5. The number before each arrow is the step's weight. Small
+/// numbers select a volume, a segment or a count.
 fn step() -> impl Strategy<Value = Step> {
     let host = 1..=5u16;
     prop_oneof![
@@ -136,12 +138,14 @@ fn volume(map: &ClusterMap, n: u8) -> VolumeId {
     map.volumes.keys().nth(usize::from(n) % count).copied().unwrap_or(VolumeId(99))
 }
 
+/// Translates a random step into commands for the current map. They may well be invalid. Mostly `n` is a host, whose first
+/// disk has the same number and whose spare disk is `n + 10`. Otherwise it selects a segment or a volume.
 fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
     // Fall back to incarnation 1 for a removed host, so that late commands about removed hosts are tested
     // too.
     let run = |n: u16| map.hosts.get(&HostId(n)).map_or(ProcessIncarnation(1), |n| n.incarnation);
     let disk = |n: u16| DiskId(u128::from(n));
-    let generation = |n: u16| map.disks.get(&disk(n)).map_or(DiskIncarnation(0), |d| d.incarnation);
+    let disk_incarnation = |n: u16| map.disks.get(&disk(n)).map_or(DiskIncarnation(0), |d| d.incarnation);
 
     let command = match *step {
         Step::Start(n, nonce) => SingleCommand::Host(HostCommand::Started {
@@ -173,12 +177,12 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
             })
         }
         Step::Fail(n) => {
-            SingleCommand::Disk(DiskCommand::Failed { disk: disk(n), incarnation: generation(n) })
+            SingleCommand::Disk(DiskCommand::Failed { disk: disk(n), incarnation: disk_incarnation(n) })
         }
         Step::TakeBack(n) => SingleCommand::Disk(DiskCommand::TakeBack { disk: disk(n) }),
         Step::Wipe(n) => SingleCommand::Disk(DiskCommand::NewIncarnation {
             disk: disk(n),
-            expect: generation(n),
+            expect: disk_incarnation(n),
             boot_nonce: 7,
         }),
         Step::Full(n, full) => SingleCommand::Disk(DiskCommand::Free {
@@ -187,11 +191,13 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
             free: if full { 0 } else { 9 << 30 },
         }),
         Step::Slow(n, slow) => {
-            SingleCommand::Disk(DiskCommand::Slow { disk: disk(n), incarnation: generation(n), slow })
+            SingleCommand::Disk(DiskCommand::Slow { disk: disk(n), incarnation: disk_incarnation(n), slow })
         }
-        Step::Silent(n, silent) => {
-            SingleCommand::Disk(DiskCommand::Silent { disk: disk(n), incarnation: generation(n), silent })
-        }
+        Step::Silent(n, silent) => SingleCommand::Disk(DiskCommand::Silent {
+            disk: disk(n),
+            incarnation: disk_incarnation(n),
+            silent,
+        }),
         Step::Create(segments, copies) => SingleCommand::Volume(VolumeCommand::Create {
             name: format!("v{}", map.next_volume),
             size: u64::from(segments) << 30,
@@ -207,6 +213,8 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
         Step::Delete(n) => SingleCommand::Volume(VolumeCommand::Delete { volume: volume(map, n) }),
         Step::Grant { segment, owner, mask, reason, late } => {
             let Some(info) = pick(map, segment) else { return vec![] };
+
+            // The bits of `mask` select the copies of the new S. A late grant expects the previous epoch.
             let all: BTreeSet<_> = info.members.iter().chain(&info.active.set).copied().collect();
             let set =
                 all.into_iter().enumerate().filter(|(i, _)| mask >> i & 1 == 1).map(|(_, r)| r).collect();
@@ -276,6 +284,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
         // The planned drops and replacements can all be applied in sequence, because each is for a different
         // segment.
         Step::Replace(away) => {
+            // Bit `n` of `away` tells whether host `n` has been away for too long.
             let away = (1..=5u16).filter(|n| away >> n & 1 == 1).map(HostId).collect();
             let plan = plan_replacements(map, &ExpiredOutages::without_grace_period(map, away));
             return plan.drops.into_iter().chain(plan.replacements.into_iter().map(|r| r.command)).collect();
@@ -307,6 +316,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
             SingleCommand::Volume(VolumeCommand::Salvage { volume: volume(map, n), now: UnixSeconds(0) })
         }
         Step::Session(nexus, n, session) if session % 4 == 3 => {
+            // A quarter of the session steps renew the session with the previous number under the host's next gateway.
             let session = session - 1;
             let was = GatewayId { host: HostId(n), incarnation: run(n) };
             SingleCommand::Session(SessionCommand::Renew {
@@ -369,14 +379,14 @@ fn compare(before: &ClusterMap, after: &ClusterMap) {
         }
     }
 
-    let carries = |is_such: &dyn Fn(&ReplicaRef) -> bool| {
+    let had_copy = |is_such: &dyn Fn(&ReplicaRef) -> bool| {
         let copies = before.segments.values().flat_map(|s| [&s.members, &s.active.set, &s.granted.set]);
         copies.flatten().any(is_such)
     };
     for (id, old) in &before.disks {
         match after.disks.get(id) {
             Some(new) => assert!(new.incarnation >= old.incarnation, "a disk's incarnation fell"),
-            None => assert!(!carries(&|copy| copy.disk == *id), "a disk was removed with a copy"),
+            None => assert!(!had_copy(&|copy| copy.disk == *id), "a disk was removed with a copy"),
         }
     }
 
@@ -385,7 +395,7 @@ fn compare(before: &ClusterMap, after: &ClusterMap) {
             Some(new) => assert!(new.incarnation >= old.incarnation, "a host's run fell"),
             None => {
                 assert!(!old.state.is_responsive(), "a host was removed that answers");
-                assert!(!carries(&|copy| copy.host == *id), "a host was removed with a copy");
+                assert!(!had_copy(&|copy| copy.host == *id), "a host was removed with a copy");
             }
         }
     }
@@ -482,6 +492,8 @@ proptest! {
         }
     }
 
+    /// A random history runs, the cluster is recovered, and a second history follows. Bit `n` of `lost` tells whether host
+    /// `n` is lost.
     #[test]
     fn a_recovered_map_keeps_the_invariants_and_reuses_no_id(
         format in format(),
@@ -505,6 +517,7 @@ proptest! {
         let before = map.clone();
         recover(&mut map, &lost);
 
+        // Each epoch leaps ahead. S may only shrink, to its survivors, and only if they are too few for a seal quorum.
         for (id, old) in before.segments.values().map(|old| (&old.key.segment, old)) {
             let new = &map.segments[id];
             prop_assert!(new.granted.epoch.0 > old.granted.epoch.0 + 1);

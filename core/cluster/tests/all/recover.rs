@@ -37,6 +37,8 @@ fn copies(set: &[ReplicaRef]) -> Vec<u16> {
     set.iter().map(|r| r.host.0).collect()
 }
 
+/// Three segments have a copy on each of two hosts, and host 2 is lost. The last argument of `start` is an arbitrary boot
+/// nonce.
 #[test]
 fn the_survivor_of_two_hosts_has_all_data_and_continues() {
     let mut map = cluster(2, 2, 3);
@@ -46,12 +48,14 @@ fn the_survivor_of_two_hosts_has_all_data_and_continues() {
     recover(&mut map, &lost([2]));
     assert_eq!(plan_grants(&map, &BTreeSet::new()).grants, [], "nobody runs yet");
 
+    // A recovery raises incarnations and epochs by 2^32. Half of that proves the leap.
+    let half_leap: u64 = 1 << 31;
     let run = start(&mut map, 1, 77);
-    assert!(run.0 > before.hosts[&HostId(2)].highest_incarnation + (1 << 31));
+    assert!(run.0 > before.hosts[&HostId(2)].highest_incarnation + half_leap);
     assert_eq!(take_over(&mut map), 3);
     for (id, info) in map.segments.values().map(|info| (&info.key.segment, info)) {
         assert_eq!(copies(&info.active.set), [1], "{id}");
-        assert!(info.active.epoch.0 > before.segments[id].granted.epoch.0 + (1 << 31), "{id}");
+        assert!(info.active.epoch.0 > before.segments[id].granted.epoch.0 + half_leap, "{id}");
     }
 
     // Add a third host. It must receive the replacements for host 2's copies without a grace period, because
@@ -78,6 +82,8 @@ fn the_survivor_of_two_hosts_has_all_data_and_continues() {
     apply(&mut map, Command::Host(HostCommand::Remove { host: HostId(2) })).expect("nothing of it is needed");
 }
 
+/// A segment has copies on three hosts. A first recovery loses no host, and only starts a second epoch, whose START record
+/// has LSN 2. A second recovery leaves host 1 alone. The last argument of `start` is an arbitrary boot nonce.
 #[test]
 fn possible_data_loss_is_reported_beforehand_and_accepted_by_recovery() {
     let mut map = cluster(3, 3, 1);
@@ -112,6 +118,8 @@ fn possible_data_loss_is_reported_beforehand_and_accepted_by_recovery() {
     assert_eq!(info(&map, 0).members.len(), 3, "the lost copies wait for a place");
 }
 
+/// A segment has copies on three hosts, and `others[0]` leaves S. `take_over` returns the number of segments that get a
+/// new owner. The last argument of `start` is an arbitrary boot nonce.
 #[test]
 fn a_set_that_had_shrunk_to_the_survivors_loses_nothing() {
     let mut map = cluster(3, 3, 1);
@@ -152,6 +160,8 @@ fn a_set_that_had_shrunk_to_the_survivors_loses_nothing() {
     assert_eq!(take_over(&mut map), 0, "it waits");
 }
 
+/// A segment has copies on three hosts. With two copies in S, each has every write. A pending grant that adds the third
+/// makes that uncertain. The last argument of `start` is an arbitrary boot nonce.
 #[test]
 fn recovery_assumes_that_a_granted_set_may_have_been_activated() {
     let mut map = cluster(3, 3, 1);
@@ -213,6 +223,8 @@ fn a_lost_host_that_reappears_comes_back_empty() {
     assert_eq!(copies(&info(&map, 0).active.set), [1], "and it counts only when it was resynced");
 }
 
+/// Four segments have three copies each on five hosts, and only hosts 1 and 2 survive. Their disks keep their incarnation,
+/// and thus their data. The new nonces 77 and 9 are arbitrary.
 #[test]
 fn survivors_keep_their_disks_and_tokens_are_forgotten() {
     let mut map = cluster(5, 3, 4);

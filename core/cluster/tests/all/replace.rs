@@ -44,6 +44,8 @@ fn follower_and_spare(map: &ClusterMap) -> (u16, u16) {
     (follower.host.0, spare.0)
 }
 
+/// A segment has copies on three of four hosts. The host `lost` has a copy but is not the owner, and `spare` has none. The
+/// planner's second argument lists the outages whose grace period is over.
 #[test]
 fn a_host_that_stays_away_is_replaced_only_after_the_wait_and_only_out_of_the_set() {
     let mut map = cluster(4, 3, 1);
@@ -277,6 +279,8 @@ fn without_a_spare_disk_the_plan_says_where_room_is_missing() {
     assert_eq!((plan.replacements, plan.unplaced), (vec![], vec![unplaced]));
 }
 
+/// A segment has copies on three of five hosts. The test proposes to replace the copy on `lost`, which is not the owner,
+/// by one on `spare`. It succeeds only when the copy has left S and the target is valid and has room.
 #[test]
 fn invalid_replacements_are_refused_and_outdated_ones_are_stale() {
     let mut map = cluster(5, 3, 1);
@@ -333,6 +337,8 @@ fn invalid_replacements_are_refused_and_outdated_ones_are_stale() {
     assert_eq!(propose(&mut map, added), REFUSED, "it is in the granted S");
 }
 
+/// A segment has copies on three of four hosts. The copy on `lost` is replaced by one on `spare`. A tombstone records the
+/// old copy until its host reports it freed.
 #[test]
 fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() {
     let mut map = cluster(4, 3, 1);
@@ -429,6 +435,8 @@ fn free(map: &mut ClusterMap, disk: DiskId, free: u64) {
     apply(map, Command::Disk(DiskCommand::Free { disk, size: 10 << 30, free })).expect("control is told");
 }
 
+/// A silent disk is one that does not answer. `expired_at` shows the map to the tracker at a given second, and returns the
+/// outages that have lasted for the grace period of ten seconds.
 #[test]
 fn copies_on_a_silent_disk_are_replaced_after_the_grace_period() {
     let mut map = cluster(4, 3, 1);
@@ -444,6 +452,7 @@ fn copies_on_a_silent_disk_are_replaced_after_the_grace_period() {
     let early = expired_at(&mut tracker, 9, &map);
     assert_eq!(plan_replacements(&map, &early), ReplacementPlan::default(), "it may answer again");
 
+    // The disk answers at second 10 and falls silent again at 11, so the grace period ends only at 21.
     apply(&mut map, silent(false)).expect("control is told");
     expired_at(&mut tracker, 10, &map);
     apply(&mut map, silent(true)).expect("control is told");
@@ -462,6 +471,8 @@ fn copies_on_a_silent_disk_are_replaced_after_the_grace_period() {
     );
 }
 
+/// The disk of a host that is not the owner fills up. `expired_at` shows the map to the tracker at a given second, and
+/// returns the outages that have lasted for ten seconds. This outage begins at second 70, when the copy has left S.
 #[test]
 fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it() {
     let mut map = cluster(4, 3, 1);
@@ -481,7 +492,7 @@ fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it
     assert_eq!(plan_replacements(&map, &early), ReplacementPlan::default(), "there may be room again");
     let late = expired_at(&mut tracker, 80, &map);
 
-    // The target needs space for unreported growth of the copy, and keeps its reserve.
+    // The target needs 1152 MiB for a copy of 1 GiB, to allow for unreported growth. It also keeps its reserve.
     set_size(&mut map, 0, 1 << 30);
     let enough = (1152 << 20) + map.disks[&to].job_reserve();
     free(&mut map, to, enough - 1);
@@ -512,6 +523,8 @@ fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it
     assert_eq!(plan_replacements(&map, &next), ReplacementPlan::default(), "and there it stays");
 }
 
+/// A host's copies of both segments have left S, and its disk is full. `expired_at` shows the map to the tracker at a
+/// given second, and returns the outages that have lasted for the grace period of ten seconds.
 #[test]
 fn free_space_or_resync_progress_restarts_the_grace_period() {
     let mut map = cluster(3, 3, 2);
@@ -543,6 +556,7 @@ fn free_space_or_resync_progress_restarts_the_grace_period() {
     assert!(expired_at(&mut tracker, 20, &map).copies.is_empty());
     assert_eq!(expired_at(&mut tracker, 21, &map).copies.len(), 1);
 
+    // Much free space ends the outage. A new one begins at second 31, and is interrupted by the host's absence at 35.
     free(&mut map, full, 1 << 30);
     assert!(
         expired_at(&mut tracker, 22, &map).copies.is_empty(),
@@ -558,6 +572,8 @@ fn free_space_or_resync_progress_restarts_the_grace_period() {
     assert!(expired_at(&mut tracker, 41, &map).copies.is_empty(), "it was away in between");
 }
 
+/// Ten segments have three copies each on five hosts. A host follows a segment if it has a copy but is not the owner. The
+/// host that follows the most drops out of their sets, and its disk is full.
 #[test]
 fn one_copy_at_a_time_leaves_a_full_disk_and_a_target_is_not_promised_twice() {
     let mut map = cluster(5, 3, 10);
@@ -580,6 +596,7 @@ fn one_copy_at_a_time_leaves_a_full_disk_and_a_target_is_not_promised_twice() {
     let all = ExpiredOutages::without_grace_period(&map, BTreeSet::new());
     assert_eq!(all.copies.len(), followed.len());
 
+    // Move and free one copy in each round, until all have moved or no disk has room.
     let mut taken = BTreeSet::new();
     loop {
         let plan = plan_replacements(&map, &all);

@@ -97,6 +97,8 @@ fn begin_rollback(map: &mut ClusterMap, to: SnapshotId) -> TaskId {
     TaskId(map.last_task)
 }
 
+/// Each segment has copies on hosts 1 and 2. A history drops copies of host 2 from S, and host 1 is then lost. The volume
+/// is mixed if the copies on host 2 do not show one moment.
 #[test]
 fn a_volume_counts_as_mixed_exactly_if_its_segments_may_be_from_different_times() {
     use CopyCondition::{Stale, StaleIncomplete};
@@ -123,6 +125,8 @@ fn a_volume_counts_as_mixed_exactly_if_its_segments_may_be_from_different_times(
         drop_copy(map, 1);
     };
 
+    // A case has a name, the number of segments, the history, the condition and the LSN of the last write that host 2
+    // reports, and the result. The copies left S at LSN 2, and LSN 0 means no write.
     let cases = [
         ("a clean stop", 2, together, Stale, 1, None),
         ("writes after the departure", 2, together, Stale, 3, Some(Mixing::CaughtUp)),
@@ -142,6 +146,8 @@ fn a_volume_counts_as_mixed_exactly_if_its_segments_may_be_from_different_times(
     }
 }
 
+/// Host 2 leaves S of two segments at LSN 10, and the two other hosts are then lost. If its logs end at LSN 9, they have
+/// every earlier record. If they end at LSN 5, they lack some.
 #[test]
 fn one_of_three_copies_counts_as_mixed_if_it_lagged_before_it_left() {
     for (last, expected) in [(9, None), (5, Some(Mixing::Lagged))] {
@@ -332,6 +338,8 @@ fn a_segment_is_given_up_only_if_no_copy_may_be_left_and_the_format_is_confirmed
     assert!(matches!(salvage(&mut without_disks), Err(CommandError::NoDiskForLostSegments { .. })));
 }
 
+/// Host 1 has the segment's in-sync copy, and host 2 a stale one. In each case an operator has given up only one host, so
+/// the other copy may return. The last field of a case lists the stale copies that are awaited.
 #[test]
 fn a_salvage_waits_for_each_copy_that_no_operator_has_given_up() {
     let fail = |map: &mut ClusterMap, host: u16| {

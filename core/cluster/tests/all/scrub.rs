@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 
 const WEEK: u64 = 7 * 24 * 3600;
 
+/// A volume with 290 segments is polled for two weeks from an arbitrary date, with a scrub period of one week. `seen`
+/// collects the times at which each segment is due. `busiest` is the most that one host gets in a poll of one to about two
+/// hours.
 #[test]
 fn every_segment_is_due_once_a_period_at_its_owner_and_the_work_is_spread() {
     let map = cluster(3, 1, 290);

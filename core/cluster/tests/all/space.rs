@@ -131,6 +131,9 @@ fn a_job_must_stop_when_a_disk_that_it_writes_becomes_nearly_full() {
     assert_eq!(map.check_claim(task).map_err(|s| (s.needed, s.free)), Err((924 * MIB, 150 * MIB)));
 }
 
+/// A rollback first takes a snapshot of the current state, and then claims space. A claim of 1 MiB succeeds, and one of 10
+/// GiB does not. Only a rollback with its space may have written, so only that one keeps its snapshot and leaves the
+/// volume read-only.
 #[test]
 fn a_rollback_leaves_no_trace_unless_it_got_its_space() {
     let snapshot = |map: &mut ClusterMap, name: &str, kind| {

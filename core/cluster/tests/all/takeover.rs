@@ -34,9 +34,13 @@ fn is_granted(map: &ClusterMap, volume: VolumeId) -> bool {
     map.segments_of(volume).all(|info| map.owner_lives(info))
 }
 
+/// The owner of segments of both volumes goes down. `grant` commits one plan, and returns its number of grants. The first
+/// plan covers the small volume. Later plans cover the large one, although the test activates none of the grants.
 #[test]
 fn a_small_volume_is_granted_first_and_a_large_one_waits_for_no_activation() {
     let mut map = cluster(3, 3, 1);
+
+    // Grow each disk to 16 TiB, so that the large volume fits.
     for host in 1..=3 {
         let size = 16 << 40;
         let grown = Command::Disk(DiskCommand::Free { disk: disk_of(host, 0), size, free: size });

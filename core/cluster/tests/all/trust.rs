@@ -33,6 +33,9 @@ fn roster(map: &ClusterMap) -> BTreeSet<KeyHash> {
 
 impl World {
     /// Returns a cluster whose reset has taken `steps` steps.
+    ///
+    /// The reset replaces the keys of all hosts. Secrets are numbered, and the first three are the hosts' old keys. A
+    /// roster is the list of keys that a host accepts. No host is left out of the reset, and no time passes.
     fn after(steps: usize) -> Self {
         let mut map = ClusterMap::default();
         let new =
@@ -96,6 +99,9 @@ impl World {
         has_moved
     }
 
+    /// Lets one host take its next step in the reset of the cluster's keys. Returns `None` if it does not run, has nothing
+    /// to do, or finds no host from which to fetch the authority. A command stays `in_flight` until a later step applies
+    /// it.
     fn step_of(&mut self, host_id: HostId, waited_seconds: u64) -> Option<()> {
         let replaces = self.map.trust.authority;
         let available = replaces.filter(|it| self.hosts.values().any(|host| host.authority == *it));
@@ -116,6 +122,7 @@ impl World {
             waited_seconds,
         };
 
+        // A new key or authority is simply the next unused number.
         let secret = [self.secrets + 1; 32];
         match facts.next_step(&self.map)? {
             TrustStep::CreateKey { reset } => host.next_keys = [(reset, KeyHash(secret))].into(),

@@ -137,6 +137,8 @@ fn a_new_leader_continues_the_step_and_late_steps_do_not_add_up() {
     }
 }
 
+/// A wrong clock has dated a target, its policy and all last attempts 30 days ahead. With the right date, all three jobs
+/// must still be due.
 #[test]
 fn attempts_that_are_dated_in_the_future_delay_no_job() {
     let mut map = start();
@@ -169,6 +171,7 @@ fn attempts_that_are_dated_in_the_future_delay_no_job() {
         let is_backup = matches!(job.work, BackupWork::Store { .. });
         must_apply(&mut map, Command::Task(TaskCommand::Begin { task, work: TaskWork::Backup(job), now }));
 
+        // The backup keeps running, so that it is not due again. The other jobs end, so that the next one can begin.
         if !is_backup {
             let task = TaskId(map.last_task);
             must_apply(&mut map, Command::Task(TaskCommand::End { task, error: None, now }));

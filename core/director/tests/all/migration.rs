@@ -62,6 +62,7 @@ fn an_evacuation_lists_a_guest_that_has_not_shut_down_yet() {
     assert!(evacuation(&map, HostId(1))[0].to.as_ref().unwrap_err().contains("waits for its guest"));
 }
 
+/// Five VMs of 400 MiB run on host 1. Each of the two other hosts has room for two, so one VM must stay.
 #[test]
 fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
     let mut map = on_host_1(&["a", "b", "c", "d", "e"], 400);
@@ -181,6 +182,7 @@ fn a_vm_continues_on_the_source_if_the_migration_target_is_lost() {
     let mut seen = all_alive(&map);
     seen.get_mut(&HostId(2)).unwrap().liveness = Liveness::Dead;
 
+    // The leader waits ten seconds for the lost host. It then ends the migration, and starts no process.
     leader.observe_map(at(0), &map);
     assert!(leader.decide(at(9), CLOCK, &map, &seen).starts.is_empty());
     let decision = leader.decide(at(10), CLOCK, &map, &seen);
@@ -204,6 +206,8 @@ fn a_failure_that_a_wrong_clock_dated_next_year_delays_no_evacuation() {
     }
 }
 
+/// A VM on host 1 uses the network lan on the bridge br0. `choices` raises some alarms, and returns the host for a new
+/// start and the host for an evacuation, or 0 if there is none.
 #[test]
 fn a_host_with_a_broken_network_is_the_last_choice_but_stays_a_choice() {
     use holdfast_alarm::{AlarmChange, Code, ObjectType, Problem, Subject};
@@ -227,6 +231,7 @@ fn a_host_with_a_broken_network_is_the_last_choice_but_stays_a_choice() {
     let cut = |host_id, name| (Code::NetworkUnreachable, Subject::link(HostId(host_id), name));
     let lossy = |host_id| (Code::PacketsLost, Subject::new(ObjectType::Host, host_id));
 
+    // A cut of the unused network dmz does not count, and lost packets are less bad than a cut.
     for (good, bad) in [(2, 3), (3, 2)] {
         assert_eq!(choices(&[cut(1, "lan"), cut(bad, "br0"), cut(good, "dmz")]), (good, good));
         assert_eq!(choices(&[lossy(1), lossy(bad)]), (good, good));

@@ -126,6 +126,10 @@ fn the_mover_pauses_while_the_cluster_shuts_down() {
 }
 
 /// Computes the potential of docs/decisions/0131 from its definition. Also checks that no host is overfull.
+///
+/// The potential measures how bad a placement is, and each move must lower it. Its terms, from index 0, are: breaches of
+/// strict rules, breaches of other rules, recalled VMs that have not returned, separated pairs of a group, and the
+/// imbalance of memory.
 fn potential(map: &ClusterMap) -> [u128; 5] {
     let mut terms = [0; 5];
     let host = |vm: &Vm| vm.run.unwrap().host;
@@ -147,6 +151,7 @@ fn potential(map: &ClusterMap) -> [u128; 5] {
 
     terms[2] = map.vms.values().filter(|vm| vm.recalled_to().is_some()).count() as u128;
 
+    // Sum assigned² / usable over the hosts. A common denominator keeps the sum exact.
     let denominator: u128 = map.all_capabilities().map(|(_, it)| u128::from(usable_mib(it))).product();
     for (id, capabilities) in map.all_capabilities() {
         let here = map.vms.values().filter(|vm| host(vm) == *id);

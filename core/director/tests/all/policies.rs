@@ -116,6 +116,8 @@ fn a_change_names_what_it_leaves_out_and_a_harmless_one_names_nothing() {
     assert_eq!(losses(&|it| it.all_vms_except = Some([].into())), "");
 }
 
+/// The policy covers the tag prod. The maps `prod` and `test` differ only in the VM's tag. A VM that has just got the tag
+/// has one plan, which is not overdue.
 #[test]
 fn a_policy_covers_a_vm_while_it_has_the_tag() {
     let mut map = start();
@@ -141,6 +143,7 @@ fn a_policy_covers_a_vm_while_it_has_the_tag() {
         Vec::from_iter(prod.backup_plans(Subject::Vm(vm)).map(|plan| plan.is_overdue(right(now.0))));
     assert_eq!(overdue, [false]);
 
+    // Gaining the tag puts the target's backups under retention, so they must be counted. Losing it ends the protection.
     let mut used = [test.clone(), prod.clone()];
     used.iter_mut()
         .for_each(|map| map.backup_targets.get_mut("nas").expect("a target").make_mut().is_used = true);
@@ -153,6 +156,8 @@ fn a_policy_covers_a_vm_while_it_has_the_tag() {
     );
 }
 
+/// Two VMs go to the recycle bin, and only web has a backup, in the target nas. `has_backup_after` applies a command,
+/// restores web, and tells whether that backup is still its last one.
 #[test]
 fn a_vm_returns_from_the_bin_with_its_last_backup_unless_that_is_gone() {
     let mut map = start();

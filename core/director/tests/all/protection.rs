@@ -236,6 +236,8 @@ pub fn add_nightly(schedule: Schedule) -> BackupCommand {
     BackupCommand::SetPolicy { name: NIGHTLY.into(), policy: policy.into(), is_new: true }
 }
 
+/// Three hosts ask for their due job every five minutes, under a nightly policy. Each job ends at once, and only the first
+/// backup fails. `attempts` has the second of each backup.
 #[test]
 fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
     const BEGIN: u64 = 100 * DAY;
@@ -302,5 +304,7 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
     }
 
     assert_eq!(attempts[..4], [0, 900, DAY, 2 * DAY], "a failure is retried after 15 minutes");
+
+    // Expect a backup a day plus the failed one, a pruning and a verification a day, and only the last snapshot.
     assert_eq!((attempts.len(), prunings, verifications, names(&map).len()), (15, 14, 14, 1));
 }

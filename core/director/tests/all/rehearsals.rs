@@ -19,6 +19,8 @@ fn step(map: &mut ClusterMap, command: RehearsalCommand) {
 }
 
 /// Returns three hosts with room for one VM each. Two run VMs, and the third has the unfilled copy of the first.
+///
+/// The copy is the temporary VM of a test restore, whose task is returned too. The first VM has the longest possible name.
 fn rehearsing() -> (ClusterMap, TaskId) {
     let mut map = cluster(3, 3, 1);
     vms_with_copies(&mut map, &[&"a".repeat(MAX_NAME_CHARS), "b"], 1000, 3);
@@ -43,6 +45,7 @@ fn rehearsing() -> (ClusterMap, TaskId) {
         must_apply(&mut map, Command::Backup(BackupCommand::Stored { subject, backup, plans: vec![] }));
     }
 
+    // With a backup of each VM, the leader begins with VM 1.
     assert_eq!(decide(&mut map), Some(1));
     let task = TaskId(map.last_task);
     let name = rehearsal_name(&map.vms[&VmId(1)].name, task);
@@ -132,6 +135,9 @@ fn a_rehearsal_leaves_more_space_than_other_jobs() {
     assert_postponed(&map, "% of disk");
 }
 
+/// The test restore of VM 1 is cancelled at hour 0, and retried an hour later. That of VM 2 fails at hour 0, and is
+/// repeated after a day. After a success, the next one follows in a week (168 hours). `begun` has the hour and the VM of
+/// each.
 #[test]
 fn vms_take_turns_and_the_outcome_decides_the_pause() {
     let (mut map, task) = rehearsing();

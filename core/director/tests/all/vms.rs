@@ -11,6 +11,8 @@ fn starts(outcome: &DecisionOutcome) -> Vec<(&str, u16, Option<u16>)> {
     outcome.started.iter().map(|s| (s.name.as_str(), s.host.0, s.failed_host.map(|n| n.0))).collect()
 }
 
+/// Four VMs of 400 MiB start on three hosts that have room for two each. The first VM's host goes down at second 2, and
+/// its VMs start elsewhere ten seconds later. `starts` lists each VM's name, its new host and its failed host.
 #[test]
 fn vms_start_where_memory_is_free_and_fail_over_after_the_timeout() {
     let mut map = cluster(3, 3, 3);
@@ -87,6 +89,8 @@ fn a_host_that_returns_late_keeps_the_vms_that_no_other_host_has_taken() {
     assert_eq!((map.hosts[&host].state, map.vms[&VmId(1)].run), (HostState::Up, run));
 }
 
+/// A VM crashes nine times, each time in the second of its start. The first restart is immediate. The pause then doubles
+/// from 5 seconds, up to a limit of 300.
 #[test]
 fn a_vm_that_crashes_at_once_waits_longer_each_time_and_says_so() {
     let mut map = cluster(3, 3, 3);
@@ -161,6 +165,8 @@ fn a_vm_that_fits_no_host_is_pending_with_a_reason() {
     assert_eq!(said(&map), "no host can run virtual machines: QEMU is not installed");
 }
 
+/// At first no host has a TPM emulator or UEFI firmware. `report` gives a host the emulator, and the firmware too if its
+/// second argument is true.
 #[test]
 fn a_vm_waits_for_a_host_with_its_tpm_emulator_and_its_firmware() {
     let mut map = cluster(3, 3, 3);
@@ -197,6 +203,8 @@ fn a_vm_waits_for_a_host_with_its_tpm_emulator_and_its_firmware() {
     assert_eq!(HostIndex::new(&map).place(&vm, CLOCK).ok(), Some(HostId(3)));
 }
 
+/// `facts` describes a host by its networks, its error for the network lan, and its memory in MiB. `tell` reports them for
+/// one host, and tries to place a VM that needs lan and 400 MiB, or 532 MiB with its QEMU.
 #[test]
 fn a_vm_starts_only_where_its_network_is_and_says_why_it_waits() {
     let mut map = cluster(3, 3, 3);
@@ -236,6 +244,8 @@ fn a_vm_starts_only_where_its_network_is_and_says_why_it_waits() {
     );
 }
 
+/// A task on host 2 is creating an image. A start with a new boot nonce shows that the daemon has restarted, so the leader
+/// fails the task, which deletes the unfinished image.
 #[test]
 fn a_task_ends_when_its_daemon_restarts() {
     let mut map = cluster(3, 3, 3);
@@ -318,6 +328,8 @@ fn a_host_without_kvm_starts_no_vm_if_another_has_it() {
     assert_eq!(place(&map), Ok(1), "a cluster without any KVM emulates");
 }
 
+/// `restart_with` installs a version of QEMU, changes the VM and restarts it. It returns the version of the VM's virtual
+/// hardware, or the reason why the VM cannot start.
 #[test]
 fn only_a_windows_guest_keeps_its_hardware_until_it_is_upgraded() {
     let mut map = cluster(1, 1, 1);
@@ -335,6 +347,7 @@ fn only_a_windows_guest_keeps_its_hardware_until_it_is_upgraded() {
     assert_eq!(restart_with(&mut map, "7.2.22", none()), Ok("7.2".into()));
     assert_eq!(restart_with(&mut map, "8.2.0", none()), Ok("8.2".into()));
 
+    // As a Windows guest, the VM keeps version 8.2 on a newer QEMU, and cannot start on an older one.
     assert_eq!(
         restart_with(
             &mut map,

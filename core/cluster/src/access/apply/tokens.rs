@@ -24,6 +24,7 @@ pub(crate) fn create(map: &mut ClusterMap, hash: TokenHash, expires: UnixSeconds
     Ok((SingleResult::Done, Changed::Yes))
 }
 
+/// Admits the host `new` with the join token whose hash is `hash`, and marks the token as used by that host.
 pub(crate) fn spend(
     map: &mut ClusterMap,
     hash: TokenHash,

@@ -67,6 +67,8 @@ impl PeopleCommand {
         }
     }
 
+    /// Applies a change to the users or their grants. Raising a user's `generation` ends that user's login sessions,
+    /// except for the `spared_session`. TOTP is the second factor: time-based one-time passwords.
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         if matches!(self, Self::AddUser { .. } | Self::ResetUser { .. }) {
             // A host with a stolen key could still read the new hash.

@@ -107,6 +107,8 @@ fn set_volumes(map: &mut ClusterMap, task: TaskId, new: Vec<(VolumeId, u16)>) {
     }
 }
 
+/// Creates the temporary VM of a test restore, without a network, unless `task` has one already. `positions` tells for
+/// each of its volumes which disk of the backup fills it, if any.
 fn create(
     map: &mut ClusterMap,
     task: TaskId,

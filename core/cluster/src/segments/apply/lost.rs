@@ -51,17 +51,21 @@ pub(crate) fn declare_lost(map: &mut ClusterMap, lost: &BTreeSet<DiskId>, accept
     Ok((SingleResult::Done, changed))
 }
 
+/// Lets a volume continue with the best copies that are left, although they may lack writes. Segments without any copy are
+/// recreated. A stray copy is one that a recovery of the cluster has made the map forget.
 pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) -> Outcome {
     let name = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name.clone();
     map.segments_of(volume).try_for_each(|info| map.check_strays_known(info))?;
     let recreated = gone::plan(map, volume)?;
 
+    // A stale or stray copy returns the volume to older data, on which no guest may keep running.
     let goes_back =
         map.segments_of(volume).any(|info| map.stale_source(info).or(map.best_stray_copy(info)).is_some());
     if goes_back {
         end_guests(map, volume, now)?;
     }
 
+    // Choose a new S for each segment that needs one. `gone` counts the segments of which no in-sync copy survives.
     let mut changed = Changed::No;
     let mut gone = 0;
     for info in map.segments_of(volume).cloned().collect::<Vec<_>>() {
@@ -85,6 +89,8 @@ pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) 
         };
 
         continue_with(map, segment, set);
+
+        // Leave the segment without an owner, one epoch later, so that a normal takeover follows.
         disown(map, segment, 1);
         if map.format >= Format::V0_2 && map.segments[&segment].active.set.len() == 1 {
             // The other copies start empty, so no choice between them is left.

@@ -40,6 +40,8 @@ enum Decision {
     Refuse,
 }
 
+/// Judges an epoch grant or an activation without changing the map. A repeat is `Already` done, and a command that refers
+/// to another epoch than the granted one is `Stale`.
 fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
     let key = match command {
         SegmentCommand::Grant { segment, .. } | SegmentCommand::Activated { segment, .. } => segment,
@@ -132,6 +134,7 @@ fn set_allowed(
     }
 }
 
+/// Applies an epoch grant or an activation that `decide` has accepted.
 fn execute(map: &mut ClusterMap, command: SegmentCommand) {
     match command {
         SegmentCommand::Grant { segment, owner, owner_incarnation, set, .. } => {
@@ -151,10 +154,12 @@ fn execute(map: &mut ClusterMap, command: SegmentCommand) {
             });
             let before = before.expect("`decide` found the segment");
 
+            // Free the copies that have left S, if S is complete without them.
             while let Some(copy) = superseded(map, &map.segments[&segment.segment], &before.set) {
                 members::release(map, segment, copy);
             }
 
+            // Update the other records that depend on S or on the members.
             damage::activated(map, segment.segment);
             departures::activated(map, segment.segment, &before.set);
             departures::members_changed(map, segment.segment);

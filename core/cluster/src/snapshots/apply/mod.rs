@@ -68,6 +68,8 @@ pub(crate) fn check_lasts(map: &ClusterMap, subject: Subject) -> Result<(), Comm
     }
 }
 
+/// Records a pending snapshot of each volume of the subject, which is a volume or a VM. A lineage is the record of a
+/// volume's snapshots, and a generation is the number by which fences tell old writes from new ones.
 fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
     check_lasts(map, new.subject)?;
     if new.kind != SnapshotKind::Origin {
@@ -115,6 +117,7 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
         };
         lineage.snapshots.push(snapshot.into());
 
+        // If a VM process or a task holds the volume, it continues to write in the new generation.
         let writer = map.writers.entry(volume).or_default().make_mut();
         if writer.process.is_some() {
             writer.generation = generation;
@@ -126,6 +129,8 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
     Ok((SingleResult::Snapshots(ids), Changed::Yes))
 }
 
+/// Checks that `volume` can take the snapshot `new`: nothing is creating, migrating, restoring or rolling it back, no
+/// other snapshot is pending, the name is free, and the limits allow one more.
 fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> Result<(), CommandError> {
     let name = volume.name.clone();
     if let Some(vm) = map.vms.values().find(|vm| {
@@ -164,6 +169,7 @@ fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> R
         });
     }
 
+    // The first limit is on the numbers, which are never reused. The second is on the snapshots that exist.
     check_limit("snapshots", lineage.last.next().0 as usize, SnapshotNumber::LIVE.0 as usize)?;
     check_limit("snapshots", lineage.snapshots.len(), MAX_SNAPSHOTS)
 }

@@ -31,6 +31,7 @@ pub(crate) fn check_unused(map: &ClusterMap, id: SnapshotId) -> Result<(), Comma
     if map.rollback_needs(id) { check_none(map, id.volume) } else { Ok(()) }
 }
 
+/// Begins a task that returns each volume to its snapshot in `snapshots`.
 pub(crate) fn begin(
     map: &mut ClusterMap,
     subject: Subject,
@@ -50,6 +51,7 @@ pub(crate) fn begin(
 
     let task = tasks::begin(map, task, TaskWork::Rollback(subject), now)?;
     for id in snapshots {
+        // An existing record is from an interrupted rollback, which may have changed the volume already.
         let has_begun = map.rollbacks.contains_key(&id.volume);
         let former = map.rollbacks.get(&id.volume).and_then(|earlier| earlier.former);
         let rollback = Rollback {
@@ -60,6 +62,8 @@ pub(crate) fn begin(
             former,
         };
         map.rollbacks.insert(id.volume, rollback.into());
+
+        // Reserve the volume for the task under a new process ID, so that nobody else writes to it.
         set_writer(map, id.volume, Some(ProcessId(map.version + 1)));
     }
 

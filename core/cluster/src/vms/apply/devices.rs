@@ -20,11 +20,15 @@ use holdfast_settings::CDROM_DRIVES;
 use holdfast_settings::mac_text;
 use holdfast_types::{DiskRole, Growing, ProcessId, VmId, VolumeId};
 
+/// Changes a VM's settings, disk options, labels, start order or name. It works on a copy of the VM, so that a refused
+/// change leaves the VM as it was.
 pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outcome {
     let vm = find(map, id)?;
     let wanted = vm.settings_at_start().patched(&change.settings);
     check_settings(map, &wanted)?;
 
+    // Changes of the devices need a VM that may be reconfigured now. A first switch to UEFI adds a volume for its
+    // variables.
     let needs_variables = wanted.uefi && vm.spec.uefi_variables.is_none();
     let inserts = change.settings.cdroms.as_ref().is_some_and(|images| !images.is_empty());
     let changes_live_cdroms = vm.run.is_some() && (inserts || wanted.cdroms != vm.spec.settings.cdroms);
@@ -57,6 +61,8 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     // A running VM takes only the live changes now. The other changes wait for its next start.
     if vm.run.is_some() {
         vm.insertions += u64::from(inserts);
+
+        // The media that the new settings lack are to be ejected.
         vm.ejecting.extend(map.cdrom_volumes(&vm.spec.settings));
         vm.ejecting.retain(|old| map.cdrom_volumes(&wanted).all(|volume| volume != *old));
         *vm.settings_mut() = vm.spec.settings.with_live_changes(&wanted);
@@ -214,6 +220,8 @@ pub(crate) fn add_interface(map: &mut ClusterMap, id: VmId, interface: Growing<I
     Ok((SingleResult::Done, Changed::Yes))
 }
 
+/// Changes the network interface that has the MAC address `change.mac`. A running VM gets a new adapter model only at its
+/// next start.
 pub(crate) fn change_interface(map: &mut ClusterMap, id: VmId, change: &InterfaceChange) -> Outcome {
     let vm = find_reconfigurable(map, id)?;
     let Some(position) = vm.spec.interfaces.iter().position(|its| its.mac == change.mac) else {
@@ -233,6 +241,8 @@ pub(crate) fn change_interface(map: &mut ClusterMap, id: VmId, change: &Interfac
     network.clone_from(change.network.as_ref().unwrap_or(&old.network));
     settings.is_down = change.is_down.unwrap_or(settings.is_down);
     settings.rate = change.rate.unwrap_or(settings.rate);
+
+    // Add the entries of `allow` to the allowed set, and then remove those of `deny`.
     settings.allowed = &(&settings.allowed | &change.allow) - &change.deny;
 
     if !new.is_bridged() && new.settings.rate.is_some() {

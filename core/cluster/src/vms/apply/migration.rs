@@ -21,6 +21,8 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use holdfast_types::{HostId, ProcessId, VmId, VolumeId};
 
+/// Begins a task that migrates a VM to `host`, if `expect` is still its running process. The new process on that host may
+/// read the disks, but not yet write them. A VM's home is the host that it left for maintenance.
 pub(crate) fn begin(
     map: &mut ClusterMap,
     id: VmId,

@@ -48,11 +48,13 @@ pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     make(map, new).inspect_err(|_| *map = before)
 }
 
+/// Adds the VM `new` and its volumes to the map. A disk's slot is its place on the guest's bus.
 fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     let mut spec = new.spec.clone();
     let VmSpec { settings, disks, interfaces, uefi_variables, .. } = spec.make_mut();
     devices::assign_slots(interfaces);
 
+    // Successive VMs take the suggested hosts in turn. The volumes are placed near the chosen one.
     let first_host = new.hosts.get(map.last_vm as usize % new.hosts.len().max(1)).copied();
     for disk in &new.disks {
         let NewDisk { role, read_only, bus, slot, content, .. } = NewDisk::clone(disk);
@@ -73,6 +75,7 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     settings.make_mut().secure_boot &= uefi_variables.is_some();
     settings.make_mut().tpm &= uefi_variables.is_some();
 
+    // If a task has yet to fill the disks, only that task may write to them.
     let id = VmId(map.last_vm + 1);
     let creation_task = new
         .task
@@ -83,6 +86,8 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         spec.volumes().for_each(|volume| reserve_for_task(map, volume));
     }
     map.last_vm = id.0;
+
+    // The first VM of a cluster starts without the CPU baselines that earlier VMs have left.
     if map.vms.is_empty() {
         map.cpu_baselines.clear();
     }
@@ -223,6 +228,8 @@ pub(crate) fn disarm(map: &mut ClusterMap, until: UnixSeconds) -> (SingleResult,
     (SingleResult::Done, if was == until { Changed::No } else { Changed::Yes })
 }
 
+/// Assigns the VM a new process on `host_id`, and hands the disks to it. `expect` is the process that the leader saw when
+/// it planned the start. A guest with an endless lease may still run, so it is not started again.
 pub(crate) fn start(
     map: &mut ClusterMap,
     id: VmId,
@@ -287,6 +294,8 @@ fn hardware(qemu: &str) -> String {
     qemu.split('.').take(2).collect::<Vec<_>>().join(".")
 }
 
+/// Records the exit of one of a VM's processes. If it was the current one, this releases the disks, counts crashes in a
+/// row, and decides whether the VM should run again.
 pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &VmExit) -> Outcome {
     let Some(vm) = map.vms.get(&id) else { return Ok((SingleResult::Done, Changed::No)) };
     let Some(run) = vm.run.filter(|run| run.process == process) else {
@@ -305,15 +314,16 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
         vm.forget_moves();
 
         let crashes_before = vm.ended.as_ref().map_or(0, |before| before.crashes);
-        let was_calm = ended.at.0.saturating_sub(run.since.0) >= CRASH_RESET_SECONDS;
+        let has_run_long = ended.at.0.saturating_sub(run.since.0) >= CRASH_RESET_SECONDS;
         let mut ended = ended.clone();
         ended.crashes = match ended.ending {
             VmExitKind::Stopped | VmExitKind::ShutDown | VmExitKind::Lost => 0,
             VmExitKind::WithCluster | VmExitKind::ForcedOff => 0,
-            VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked if was_calm => 1,
+            VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked if has_run_long => 1,
             VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked => crashes_before + 1,
         };
 
+        // A guest that powers itself off stays off, unless it does so for a requested restart.
         let is_restart = vm.is_restarting
             || vm.restart.is_some_and(|asked| ended.at.0 <= asked.0 + RESTART_WINDOW_SECONDS);
         let has_powered_off = ended.ending == VmExitKind::ShutDown && !is_restart;
@@ -321,7 +331,8 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
             vm.wanted = DesiredState::Stopped;
         }
 
-        // A host that lost power during a shutdown may report that only after the cluster has resumed.
+        // A VM that should run resumes on its host if a cluster shutdown has ended it. A host that lost power during a
+        // shutdown may report that only after the cluster has resumed.
         vm.resumes_in_place &= is_shut_down || ended.ending == VmExitKind::Lost;
         vm.resumes_in_place |= matches!(ended.ending, VmExitKind::WithCluster | VmExitKind::ForcedOff);
         vm.resumes_in_place &= vm.wanted == DesiredState::Running;

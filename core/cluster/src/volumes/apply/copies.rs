@@ -14,18 +14,21 @@ use alloc::{collections::BTreeSet, vec, vec::Vec};
 use holdfast_placement::{Candidate, replacement};
 use holdfast_types::{DiskId, HostId, ReplicaRef, SegmentInfo, VolumeId, seal_quorum};
 
+/// Sets the number of copies for a volume, or for all volumes of a VM. Origins with fewer copies are raised too, because
+/// their clones read from them. Lowering the number needs `may_lower`.
 pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may_lower: bool) -> Outcome {
     check_copies(copies)?;
 
     // A deleted volume may still be the origin of clones.
-    let own = match subject {
+    let subject_volumes = match subject {
         Subject::Volume(volume) if map.volumes.contains_key(&volume) => vec![volume],
         _ => snapshots::check_exists(map, subject).map(|()| map.volumes_of(subject))?,
     };
-    let inherited = own.iter().flat_map(|volume| origins(map, *volume));
+    let inherited = subject_volumes.iter().flat_map(|volume| origins(map, *volume));
     let weaker = inherited.filter(|origin| map.volumes[origin].copies < copies);
-    let changing: BTreeSet<_> = own.iter().copied().chain(weaker).collect();
+    let changing: BTreeSet<_> = subject_volumes.iter().copied().chain(weaker).collect();
 
+    // Work on a copy, because a refusal must leave the map unchanged.
     let mut next = map.clone();
     let mut changed = Changed::No;
     let mut room = Room::new(map);
@@ -108,6 +111,8 @@ fn add_members(
     volume: &Volume,
     copies: u8,
 ) -> Result<(), CommandError> {
+    // A disk's headroom is the number of new copies that its journal and its host's memory allow. It depends on `awaited`,
+    // the snapshots that the disk's new copies have yet to receive.
     let mut disks = candidates(map, &volume.pool);
     let mut awaited = map.awaited_snapshots();
     let snapshots = map.snapshot_count(volume.id);
@@ -129,6 +134,7 @@ fn add_members(
         }
     }
 
+    // A deleted volume does not count towards the pool's capacity.
     let sizes = (volume.size, inherited_bytes(map, volume.id));
     if volume.is_hidden() {
         Ok(())
@@ -138,6 +144,9 @@ fn add_members(
 }
 
 /// Chooses the disk for a further copy of a segment that has members on `hosts`.
+///
+/// `headroom` tells how many new copies a disk's journal and its host's memory allow. If no disk qualifies, the error
+/// explains why the disks that came closest do not.
 fn place(
     map: &ClusterMap,
     (room, headroom): (&Room, impl Fn(DiskId) -> Headroom),
@@ -148,26 +157,26 @@ fn place(
     copies: u8,
 ) -> Result<ReplicaRef, CommandError> {
     let bytes = map.max_copy_bytes(info.key.segment);
-    let apart = || disks.iter().filter(|disk| !hosts.contains(&disk.replica.host));
-    let free = || apart().filter(|disk| disk.up && !map.has_tombstone(info.key, &disk.replica));
-    let roomy = || free().filter(|disk| room.on(disk.replica.disk) >= bytes);
-    let open = roomy().filter(|disk| headroom(disk.replica.disk).copies > 0);
+    let on_other_hosts = || disks.iter().filter(|disk| !hosts.contains(&disk.replica.host));
+    let usable = || on_other_hosts().filter(|disk| disk.up && !map.has_tombstone(info.key, &disk.replica));
+    let roomy = || usable().filter(|disk| room.on(disk.replica.disk) >= bytes);
+    let eligible = roomy().filter(|disk| headroom(disk.replica.disk).copies > 0);
 
-    replacement(open, &info.members[0], hosts, false, |_| Some(0)).ok_or_else(|| {
+    replacement(eligible, &info.members[0], hosts, false, |_| Some(0)).ok_or_else(|| {
         if let Some(full) = roomy().map(|disk| headroom(disk.replica.disk)).find(|spare| spare.copies == 0) {
             return full.refusal(map);
         }
 
-        let roomiest = free().map(|disk| disk.replica.disk).max_by_key(|disk| room.on(*disk));
+        let roomiest = usable().map(|disk| disk.replica.disk).max_by_key(|disk| room.on(*disk));
         if let Some(shortage) = roomiest.and_then(|disk| room.shortage(disk, bytes)) {
             return CommandError::NoSpace(shortage.into());
         }
 
-        if apart().any(|disk| disk.up) {
+        if on_other_hosts().any(|disk| disk.up) {
             return CommandError::CopiesAreFreed { name: volume.name.clone() };
         }
 
-        let down = BTreeSet::from_iter(apart().map(|disk| disk.replica.host)).len();
+        let down = BTreeSet::from_iter(on_other_hosts().map(|disk| disk.replica.host)).len();
         let pool = volume.pool.clone();
         let need = copies.into();
         let up = hosts.len();

@@ -31,6 +31,7 @@ pub(crate) struct NewVolume {
     pub(crate) near: Option<HostId>,
 }
 
+/// Creates a volume and places its segments. A clone inherits the size of its origin, and must be at least as large.
 pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
     check_name("volume", &new.name)?;
     check_blocks(new.size)?;
@@ -49,6 +50,8 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
         return Err(CommandError::CannotShrink { name: new.name, current: inherited, asked: new.size });
     }
     check_capacity(map, &new.pool, new.copies, (new.size, inherited), None)?;
+
+    // Place and add all segments, from index 0 on.
     let plan = plan_segments(map, &new.pool, new.copies, 0, new.size, new.near)?;
 
     map.next_volume += 1;
@@ -281,11 +284,12 @@ pub(crate) fn plan_segments(
     let lengths =
         (first..segment_count(size)).map(|index| SEGMENT_BYTES.min(size - u64::from(index) * SEGMENT_BYTES));
 
-    let mut sharing: BTreeMap<HostId, u64> = BTreeMap::new();
-    candidates.iter().for_each(|disk| *sharing.entry(disk.replica.host).or_default() += 1);
+    // The disks of a host share its memory, which limits their headroom: the number of new copies that they may get.
+    let mut disks_per_host: BTreeMap<HostId, u64> = BTreeMap::new();
+    candidates.iter().for_each(|disk| *disks_per_host.entry(disk.replica.host).or_default() += 1);
     let awaited = map.awaited_snapshots();
     let headroom = |copy: ReplicaRef| {
-        map.headroom(copy.disk, sharing[&copy.host], awaited.get(&copy.disk).copied().unwrap_or(0))
+        map.headroom(copy.disk, disks_per_host[&copy.host], awaited.get(&copy.disk).copied().unwrap_or(0))
     };
     let capacity = |copy: ReplicaRef| Capacity { bytes: room.on(copy.disk), copies: headroom(copy).copies };
 

@@ -25,6 +25,7 @@ fn token_names_are_unique_and_a_deleted_token_is_gone() {
     assert!(apply(&mut map, Command::Access(AccessCommand::DeleteApiToken { name: "ops".into() })).is_err());
 }
 
+/// Several attempts send one API request under the same key. Only attempt 1, which began it, may store the answer.
 #[test]
 fn a_request_is_carried_out_once_and_its_answer_kept_for_a_day() {
     let mut map = cluster(1);
@@ -51,6 +52,7 @@ fn a_request_is_carried_out_once_and_its_answer_kept_for_a_day() {
     ok(&mut map, answer(1, "done"));
     assert_eq!(map.requests[&key].response, Some((200, b"done".into())));
 
+    // A day later, any other request evicts the old one.
     let next_day = UnixSeconds(NOW.0 + REQUEST_RETENTION_SECONDS);
     ok(&mut map, begin(RequestKey([2; 32]), attempt(3, next_day)));
     assert!(!map.requests.contains_key(&key));

@@ -38,6 +38,8 @@ fn disks(map: &ClusterMap) -> Vec<(u64, u8)> {
     vm(map).spec.disks.iter().map(|disk| (disk.volume.0, disk.slot)).collect()
 }
 
+/// The disks a, b and c are the volumes 1, 2 and 3. `disks` lists each volume with its slot, its place on the guest's bus.
+/// A removed disk stays until the VM's own process reports it gone, or exits.
 #[test]
 fn attaching_and_detaching_disks_of_a_running_vm_moves_no_other_disk() {
     let mut map = cluster(3);
@@ -127,6 +129,7 @@ fn cpu_and_memory_changes_take_effect_at_the_next_start() {
         "it does not run"
     );
 
+    // Start VM 1 on host 1. The priority now changes at once, but the CPUs and the memory do not.
     ok(&mut map, start(1, None, 1));
     ok(&mut map, memory(1024));
     ok(&mut map, set(VmSettingsPatch { cpus: Some(2), priority: Some(3), ..Default::default() }));
@@ -164,6 +167,8 @@ fn a_volume_that_existed_before_it_was_attached_outlives_the_vm() {
     assert_eq!(map.writers[&VolumeId(1)].process, None, "any client may write to it");
 }
 
+/// A running VM switches to UEFI, and its second disk (volume 2) becomes a SATA disk that boots first. `disks` lists each
+/// volume with its slot on the guest's bus. Volume 3 is created for the UEFI variables.
 #[test]
 fn bus_and_firmware_change_at_the_next_start() {
     let mut map = cluster(2);

@@ -301,6 +301,8 @@ fn a_volume_gets_segments_spread_over_disks_and_owners_in_the_first_epoch() {
     assert_eq!(map.exports().volumes["odd"].size, (1 << 30) + 4096);
 }
 
+/// The pool has three disks of 10 GiB, and may be overcommitted tenfold. `create` takes a name, a size in bytes and a
+/// number of copies.
 #[test]
 fn impossible_volumes_are_refused_with_figures() {
     let mut map = cluster(3);
@@ -331,6 +333,7 @@ fn impossible_volumes_are_refused_with_figures() {
         assert!(said.contains(why), "{said}");
     }
 
+    // Grow one disk to 100 TiB, so that only the maximum size of a volume is in the way.
     let size = 100 << 40;
     ok(&mut map, Command::Disk(DiskCommand::Free { disk: DiskId(1), size, free: size }));
     let said = refused(&mut map, create("v", 65 << 40, 1));
@@ -423,6 +426,7 @@ fn grants_and_activations_are_compare_and_set() {
     assert_eq!(segment(&mut map, late(2, 3)), REFUSED, "one epoch starts once");
 }
 
+/// A segment has copies on three hosts. `grant` proposes the next epoch, with the owner's host, the new S and a reason.
 #[test]
 fn a_takeover_never_adds_and_only_the_active_owner_adds_a_resynced_member() {
     let mut map = cluster(3);
@@ -431,6 +435,7 @@ fn a_takeover_never_adds_and_only_the_active_owner_adds_a_resynced_member() {
     let two = vec![all[0], all[1]];
     assert_eq!(activate(&mut map), DONE);
 
+    // S must not be empty, lack the owner's copy, list a copy twice, or include a copy that is no member.
     let stranger = ReplicaRef { host: HostId(3), disk: DiskId(99), incarnation: DiskIncarnation(1) };
     assert_eq!(grant(&mut map, 1, vec![], GrantReason::Takeover), REFUSED);
     assert_eq!(
@@ -479,6 +484,7 @@ fn a_grant_to_an_ended_run_of_a_daemon_is_refused() {
     assert_eq!(segment(&mut map, command), REFUSED);
 }
 
+/// The join token expires at second 100. `spend` tries to join at a given second under a given name.
 #[test]
 fn a_token_admits_one_host_once() {
     let mut map = cluster(1);
@@ -565,6 +571,7 @@ fn down(map: &mut ClusterMap, host: HostId) {
     ok(map, Command::Host(HostCommand::Down { host, incarnation }));
 }
 
+/// A volume has two copies on three hosts. The host `busy` holds one of them, and `idle` holds none.
 #[test]
 fn only_a_down_host_without_copies_can_be_removed() {
     let mut map = cluster(3);

@@ -120,6 +120,9 @@ fn a_session_is_renewed_under_the_next_gateway_incarnation() {
     assert!(refused(&mut map, renew("iqn.a,i,0x1")).contains("is not the one registered"));
 }
 
+/// The initiator iqn.a has two paths: nexus 0x2 through host 2, and nexus 0x1 through host 1. A new gateway on host 1 must
+/// not take over the session, because the initiator may have switched paths. This holds even after the other session has
+/// ended.
 #[test]
 fn a_session_is_not_renewed_once_its_initiator_had_another_path() {
     for ends in [false, true] {
@@ -209,6 +212,8 @@ fn a_host_that_is_declared_down_loses_its_gateway_incarnation() {
     assert_eq!(renewed, CommandResult::Incarnation(ProcessIncarnation(3)));
 }
 
+/// The initiator iqn.a has the nexuses 0x1 and 0x2, and iqn.b is unrelated. `beside` lists the siblings of 0x2, each with
+/// the sessions to fence. The session is overtaken if a sibling has registered after the map version `seen`.
 #[test]
 fn an_initiators_other_sessions_are_known_by_its_name() {
     let mut map = cluster(3);
@@ -236,6 +241,7 @@ fn an_initiators_other_sessions_are_known_by_its_name() {
     assert_eq!(beside(&map, seen).open.into_values().collect::<Vec<_>>(), [vec![target(1), target(3)]]);
     assert!(beside(&map, seen).is_overtaken);
 
+    // A sibling that has ended is no longer listed, but has still overtaken the session.
     let nexus = "iqn.a,i,0x1".into();
     let gateway = gateway_of(3);
     let session = SESSION;

@@ -98,6 +98,8 @@ fn crashes_that_follow_each_other_are_counted() {
     assert_eq!([1001, 1002, 1000 + CRASH_RESET_SECONDS].map(|at| crash(&mut map, at)), [1, 2, 1].map(Some));
 }
 
+/// Task 1 creates the VM and task 2 the image, and both fail. Task 3 creates the image again and succeeds, after which
+/// nobody may write to its volume.
 #[test]
 fn a_failed_task_deletes_its_unfinished_vm_or_image() {
     let mut map = cluster(3);
@@ -197,6 +199,8 @@ fn a_failover_completes_a_restart() {
     assert_eq!(map.vms[&vm].wanted_of_process(), DesiredState::Running);
 }
 
+/// The VM db is renamed to db-2. Its volumes db and db-2 follow, as do the alarm mutes for all three. The volume dbase and
+/// a host named db only resemble the name, and stay.
 #[test]
 fn a_rename_takes_along_the_volumes_that_are_named_after_the_vm() {
     let mut map = cluster(3);
@@ -207,6 +211,8 @@ fn a_rename_takes_along_the_volumes_that_are_named_after_the_vm() {
         let change = VmChange { name: Some(name.into()), ..VmChange::default() }.into();
         Command::Vm(VmCommand::Change { vm: VmId(1), change })
     };
+
+    // The rename is refused while task 1 creates the VM, and if another VM has the name.
     assert!(refused(&mut map, rename("db-2")).contains("task 1"));
     ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(1), error: None, now: NOW }));
     assert!(refused(&mut map, rename("web")).contains("web"));

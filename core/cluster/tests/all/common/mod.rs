@@ -33,6 +33,8 @@ pub fn cluster(hosts: u16, copies: u8, segments: u64) -> ClusterMap {
     cluster_in(Format::KNOWN, hosts, copies, segments)
 }
 
+/// Returns a map in `format` with `hosts` running hosts that have one disk each. Its volume "demo" has `segments` active
+/// segments with `copies` copies each.
 pub fn cluster_in(format: Format, hosts: u16, copies: u8, segments: u64) -> ClusterMap {
     let mut map = ClusterMap::default();
     let name = |n: u16| format!("n{n}");
