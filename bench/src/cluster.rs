@@ -122,6 +122,7 @@ impl Cluster {
         Ok(copies.filter_map(|copy| copy["disk"].as_str()).collect::<BTreeSet<_>>().len())
     }
 
+    /// Adds a host with the given disks and number of shards, starts its daemon, and waits until it answers.
     fn add(&mut self, disks: Disks, shards: Option<u8>) -> Result<(), BenchError> {
         let folder = self.folder.path();
         let number = self.hosts.len() + 1;
@@ -143,6 +144,8 @@ impl Cluster {
         options.extend(
             sparse.iter().map(SparseDisk::device).chain(plain.as_deref()).flat_map(|d| ["--disk", d]),
         );
+
+        // The first host creates the cluster, and the others join it with a token.
         if number == 1 {
             command::run(&self.binary, &[&["init", "--name", VOLUME], &options[..]].concat())?;
         } else {

@@ -16,18 +16,20 @@ const MAX_ERROR_CHARS: usize = 600;
 
 /// Runs a program and returns its standard output.
 pub fn run(program: &str, arguments: &[&str]) -> Result<String, BenchError> {
-    let start = |source| BenchError::Start { program: program.to_owned(), source };
+    let start_error = |source| BenchError::Start { program: program.to_owned(), source };
     let mut command = interrupt::child(program);
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(start)?;
+    let mut child = command.spawn().map_err(start_error)?;
 
+    // Read both pipes on threads, so that a full pipe cannot block the program.
     let out = child.stdout.take();
     let errors = child.stderr.take();
     let out = thread::spawn(|| read_output(out));
     let errors = thread::spawn(|| read_output(errors));
 
+    // Poll instead of blocking, so that an interrupt can end the program.
     let status = loop {
-        if let Some(status) = child.try_wait().map_err(start)? {
+        if let Some(status) = child.try_wait().map_err(start_error)? {
             break status;
         }
         if interrupt::is_requested() {

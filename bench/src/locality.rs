@@ -77,6 +77,8 @@ impl Comparison {
 }
 
 /// Runs all rows on both links, and returns the report.
+///
+/// Each round measures a workload (a row) on two sides: through a host with a local copy, and through one without.
 pub fn measure(options: &Options, binary: &Path, folder: &Path, as_json: bool) -> Result<String, BenchError> {
     prepare_link()?;
     let scale = Scale { seconds: 1, raw_seconds: 1, span_mib: 128 };
@@ -94,6 +96,8 @@ pub fn measure(options: &Options, binary: &Path, folder: &Path, as_json: bool) -
             let mut pairs = vec![[Round::default(); 2]; options.rounds.into()];
             for (number, pair) in pairs.iter_mut().enumerate() {
                 let hosts = sides(&cluster)?;
+
+                // Alternate the side that goes first, so that the order favours neither.
                 for side in [number % 2, 1 - number % 2] {
                     pair[side] = round(&cluster, hosts[side], row, scale)?;
                 }

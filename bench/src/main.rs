@@ -239,6 +239,7 @@ fn measure(arguments: &Arguments) -> Result<String, BenchError> {
         return measure_shards(arguments, shards);
     }
 
+    // No special mode was chosen. Measure the I/O workloads, and compare them with an old build if one was given.
     let binary = binary()?;
     let old = arguments.old()?;
     let folder = arguments.folder()?;

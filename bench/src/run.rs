@@ -92,6 +92,8 @@ impl Run<'_> {
     }
 
     /// Adds a row to each protocol's section. Measures the raw file before, between and after the protocols.
+    ///
+    /// A row is one workload. Running it on a plain file, without Holdfast, gives the baseline for the ratios.
     fn measure_row(
         &self,
         row: Row,
@@ -108,12 +110,13 @@ impl Run<'_> {
             self.progress.inc(1);
             self.show(&section.name, row);
 
-            let page = metrics::read(cluster);
+            let metrics_before = metrics::read(cluster);
             let (measured, cpu_us) = self.time(cluster, protocol, row)?;
-            let stages = Stages::between(&page, &metrics::read(cluster)).filter(|_| row.write);
+            let stages = Stages::between(&metrics_before, &metrics::read(cluster)).filter(|_| row.write);
 
-            for (most, now) in section.resident.iter_mut().zip(cluster.usage()) {
-                *most = now.resident.max(*most);
+            // Keep the peak of each daemon's resident memory.
+            for (peak, now) in section.resident.iter_mut().zip(cluster.usage()) {
+                *peak = now.resident.max(*peak);
             }
 
             results.push((measured, cpu_us, stages, self.count(cluster, protocol, row)?));

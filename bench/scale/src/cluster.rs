@@ -70,6 +70,7 @@ impl Cluster {
         change(Command::Network(NetworkCommand::Create(network.into())));
         let networks = vec![map.networks[NETWORK].id];
 
+        // Borrow the map again, because reading the network's ID ended the first borrow.
         let mut change = |command| drop(apply(&mut map, command).expect("the command is valid"));
         // The VMs use about two thirds of the memory.
         let memory_mib = vms.div_ceil(hosts.into()) as u32 * VM_MEMORY_MIB * 5 / 3;
@@ -80,6 +81,7 @@ impl Cluster {
             change(Command::Host(HostCommand::SetCapabilities { host, facts: capabilities.clone().into() }));
 
             for n in 0..DISKS_PER_HOST {
+                // Spread the disk IDs over the whole range, so that they are unique and as long as real ones.
                 let disk = DiskId(u128::MAX / 1000 * u128::from(host.0) + u128::from(n));
                 let path = format!("/dev/nvme{n}n1");
                 change(Command::Disk(DiskCommand::Add {
@@ -97,7 +99,7 @@ impl Cluster {
         rules(hosts, vms).for_each(|command| change(Command::Placement(command)));
         change(Command::Placement(PlacementCommand::SetAutomatic { on: true }));
 
-        let terms = LeaderTimeouts {
+        let timeouts = LeaderTimeouts {
             stuck_after: ACTIVATION_TIMEOUT,
             replace_after: holdfast_types::Duration::from_secs(600),
             // Let every decision plan a round of balancing.
@@ -107,7 +109,7 @@ impl Cluster {
         };
 
         let mut cluster =
-            Self { map: Arc::new(map), leader: Leader::new(terms), dead: None, now: Duration::ZERO };
+            Self { map: Arc::new(map), leader: Leader::new(timeouts), dead: None, now: Duration::ZERO };
         cluster.activate_grants();
         while !cluster.all_vms_run() {
             cluster.step();

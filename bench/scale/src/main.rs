@@ -23,14 +23,16 @@ const SIZES: [(u16, usize); 7] =
 const GOAL: Duration = Duration::from_millis(50);
 const REPETITIONS: usize = 5;
 
+/// Measures the control plane of simulated clusters of growing size, and prints one table per scenario.
 fn main() -> ExitCode {
     let Some(max_hosts) = std::env::args().nth(1).map_or(Some(u16::MAX), |hosts| hosts.parse().ok()) else {
         eprintln!("usage: ./x scale [HOSTS]; HOSTS is the number of hosts of the largest cluster to measure");
         return ExitCode::from(2);
     };
 
-    let work = ["hosts", "VMs", "decision", "alarm check", "console update", "status", "vm run", "next move"];
-    let [mut healthy, mut uneven, mut degraded, mut rebuilding] = [(); 4].map(|()| table(&work));
+    let work_headings =
+        ["hosts", "VMs", "decision", "alarm check", "console update", "status", "vm run", "next move"];
+    let [mut healthy, mut uneven, mut degraded, mut rebuilding] = [(); 4].map(|()| table(&work_headings));
     let mut large =
         table(&["hosts", "volumes", "segments", "map", "longest decision", "VMs started", "segments served"]);
 
@@ -39,6 +41,7 @@ fn main() -> ExitCode {
         let cluster = Cluster::new(hosts, vms);
         healthy.add_row(work_row(&cluster, work::decision(&cluster)));
 
+        // Add an empty disk, which gives the leader something to balance.
         let mut with_new_disk = cluster.clone();
         with_new_disk.add_empty_disk();
         uneven.add_row(work_row(&with_new_disk, work::decision(&with_new_disk)));
@@ -53,6 +56,7 @@ fn main() -> ExitCode {
         rebuilding.add_row(work_row(&without_one, longest_decision));
         drop(without_one);
 
+        // Measure the size of the stored map, and the recovery from a power cut.
         let bytes = postcard::to_allocvec(&*cluster.map).map_or(0, |bytes| bytes.len());
         let size = [hosts.into(), vms * VOLUMES_PER_VM, cluster.map.segments.len()].map(|n| n.to_string());
         let stored = format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));

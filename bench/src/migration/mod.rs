@@ -83,6 +83,8 @@ impl Guests {
         let folders = self.process_folders(self.host);
         let mut monitors = folders.iter().map(|it| Monitor::connect(it)).collect::<Result<Vec<_>, _>>()?;
 
+        // Collect the times at which the migrations reached a status. The summary begins with the earliest and ends with
+        // the latest.
         let mut times = |status| {
             let times = monitors.iter_mut().map(|it| it.time_of(status)).collect::<Result<Vec<_>, _>>();
             times.map(|times| summary(times.into_iter()))
@@ -95,6 +97,7 @@ impl Guests {
             };
             let commands = Vec::from_iter(self.names.iter().map(start));
 
+            // Wait for the commands even if `meanwhile` fails, and report their errors first.
             let during = times("active").and_then(|[first, ..]| Ok((first, meanwhile(self)?)));
             commands.into_iter().flat_map(|command| command.join()).try_for_each(|ended| ended.map(drop))?;
 

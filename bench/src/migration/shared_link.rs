@@ -29,9 +29,12 @@ fn limit_link(mbit: u32) -> Result<(), BenchError> {
     command::run("sh", &["-ec", &script]).map(drop)
 }
 
-/// Returns each row as JSON and as text. The process must have a network namespace of its own.
+/// Measures how two migrations and a volume's writes share a link of `mbit` Mbit/s, with and without a limit on the
+/// migration rate. Returns each row as JSON and as text. The process must have a network namespace of its own.
 pub fn measure(mbit: u32, binary: &Path, folder: &Path) -> Result<Vec<(Value, String)>, BenchError> {
     limit_link(mbit)?;
+
+    // Size each guest so that both together need about `MEMORY_SECONDS` on the link (2 guests, 8 bits per byte).
     let mib = mbit * MEMORY_SECONDS / 16;
     let mut guests = Guests::boot(binary, folder, &["a", "b"], mib)?;
     guests.cluster.create_volume(VOLUME, 64)?;
@@ -53,6 +56,7 @@ pub fn measure(mbit: u32, binary: &Path, folder: &Path) -> Result<Vec<(Value, St
         let alone = write(&guests)?;
         let (seconds, (small, large)) = guests.migrate(write)?;
 
+        // Convert the memory of both guests to megabits, and compare its rate with that of the link.
         let share = f64::from(2 * mib) * f64::from(8 << 20) / 1e6 / seconds / f64::from(mbit);
         let of_small = small.iops / alone.0.iops;
         let of_large = large.iops / alone.1.iops;

@@ -144,8 +144,12 @@ impl Rig {
         let before = self.transferred();
         let mut times = [Vec::new(), Vec::new()];
         let goes_on = || began.elapsed().as_secs() < seconds && !crate::interrupt::is_requested();
+
+        // Even requests are reads and odd ones are writes. Send at least one of each, so that both have percentiles.
         for n in (0..).take_while(|n: &usize| *n < 2 || goes_on()) {
             let at = random.hash_one(n) % client.size() / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
+
+            // Keep the offset within the first `copy_mib` MiB of its segment.
             let offset = at / SEGMENT_BYTES * SEGMENT_BYTES + at % (self.options.copy_mib * MIB);
 
             let sent = Instant::now();
@@ -190,13 +194,16 @@ impl Rig {
 }
 
 /// Runs the benchmark and returns its report.
+///
+/// It compares an idle rebuild on four hosts with one on eight, and a client's latency without and during a rebuild.
 pub fn measure(options: Options, binary: &Path, folder: &Path, as_json: bool) -> Result<String, BenchError> {
     let four = Rig::start(options, binary, folder, 4)?.rebuild_idle()?;
     let mut rig = Rig::start(options, binary, folder, 8)?;
     let eight = rig.rebuild_idle()?;
-    let alone = rig.load(options.client_seconds)?;
-    let beside = rig.load_during_rebuild()?;
+    let without_rebuild = rig.load(options.client_seconds)?;
+    let during_rebuild = rig.load_during_rebuild()?;
 
+    // Each row of a table has a JSON key and a label.
     let idle: &[_] = &[
         ("lost_mib", "lost data, MiB"),
         ("seconds", "seconds"),
@@ -217,7 +224,7 @@ pub fn measure(options: Options, binary: &Path, folder: &Path, as_json: bool) ->
     let mut tables = Vec::new();
     for (name, rows, [(first, a), (second, b)]) in [
         ("idle", idle, [("four_hosts", four), ("eight_hosts", eight)]),
-        ("client", client, [("no_rebuild", alone), ("rebuild", beside)]),
+        ("client", client, [("no_rebuild", without_rebuild), ("rebuild", during_rebuild)]),
     ] {
         let mut table = comfy_table::Table::new();
         table.load_preset(comfy_table::presets::NOTHING);

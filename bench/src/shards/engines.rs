@@ -72,6 +72,7 @@ struct Host {
 }
 
 impl Host {
+    /// Builds one host from bare engines, with the shards, disks and volumes of `plan`, and fills the volumes.
     fn start(plan: Plan) -> Result<Self, BenchError> {
         let (mailboxes, mail): (Vec<_>, Vec<_>) = (0..plan.shards).map(|_| channel()).unzip();
         let boot = Instant::now();
@@ -83,6 +84,7 @@ impl Host {
         let dispatcher = Dispatcher::new(HOST, plan.shards);
         let mut control = Control { map: ClusterMap::default(), dispatcher, mailboxes };
 
+        // Create a cluster whose only member is this host.
         let cluster = ClusterId(1);
         let host = HOST;
         let boot_nonce = 1;
@@ -92,6 +94,7 @@ impl Host {
         control.commit(Command::Host(HostCommand::Started { host, boot_nonce, address }))?;
         control.dispatch(Input::Started(control.map.hosts[&host].incarnation));
 
+        // Add each disk to the map, and attach it to its shard.
         for disk in (1..=plan.disks.into()).map(DiskId) {
             let size = DISK_BYTES;
             let path = format!("/dev/null{}", disk.0);
@@ -104,6 +107,7 @@ impl Host {
             control.post(shard, Input::DiskAttached { disk, size, open });
         }
 
+        // Create each volume with one connected client.
         let all =
             plan.volumes().into_iter().flat_map(|volumes| volumes.names().map(move |name| (volumes, name)));
         for ((volumes, name), connection) in all.zip((1..).map(ConnectionId)) {
@@ -220,6 +224,9 @@ impl Shard {
     }
 
     /// Runs a round on a new thread. Returns the number of replies and the thread's CPU time.
+    ///
+    /// `load.busy` counts the shards whose clients still work. Every shard runs until that count is zero, because its
+    /// disks may serve the clients of other shards.
     fn run(&mut self, load: &Load) -> Result<(u64, Duration), BenchError> {
         let mut outputs = Vec::new();
         let mut is_busy = true;
@@ -250,6 +257,7 @@ impl Shard {
             self.inputs.drain(..).for_each(|input| self.engine.handle(now, input, &mut outputs));
             self.engine.pump(now, &mut outputs);
 
+            // Execute the engine's outputs, and pass the resulting messages to the other shards.
             outputs.drain(..).try_for_each(|output| self.execute(output, load))?;
             for (mailbox, batch) in self.outbox.iter_mut().filter(|(_, batch)| !batch.is_empty()) {
                 mailbox.send(Mail::Messages(std::mem::take(batch))).expect("the host keeps its shards");

@@ -18,6 +18,8 @@ pub(crate) fn read(domain: Node<'_>) -> Found {
     Found::new(field(domain, "name").unwrap_or_default(), describe(domain))
 }
 
+/// Converts libvirt's `<domain>` element to a description of the VM. Settings that cannot be imported are listed in
+/// `left_out`.
 fn describe(domain: Node<'_>) -> Result<Description, Refusal> {
     let kind = domain.attribute("type").unwrap_or_default();
     if !["kvm", "qemu"].contains(&kind) {
@@ -41,6 +43,7 @@ fn describe(domain: Node<'_>) -> Result<Description, Refusal> {
         return Err(Refusal::too_many_devices());
     }
 
+    // Only hard disks are imported. Report every other drive that has a medium.
     let (disks, drives): (Vec<_>, Vec<_>) = children(devices, "disk").partition(is_hard_disk);
     let media = drives.into_iter().filter(|drive| child(*drive, "source").is_some());
     let mut left_out = Vec::from_iter(
@@ -168,6 +171,7 @@ fn label(drive: Node<'_>) -> &str {
     attribute(drive, "target", "dev").unwrap_or("a disk")
 }
 
+/// Converts a `<disk>` element. Refuses the disk unless its data is exactly one plain file or device of this host.
 fn disk<'a>(devices: Node<'a>, disk: Node<'a>) -> Result<Disk, Refusal> {
     let name = label(disk);
     let refusal = |what: &str, hint: &str| {
@@ -193,6 +197,7 @@ fn disk<'a>(devices: Node<'a>, disk: Node<'a>) -> Result<Disk, Refusal> {
         .filter(|path| !path.contains(is_unprintable))
         .ok_or_else(|| refusal("is neither a file nor a device of this host", "copy it to a file"))?;
 
+    // The model of a SCSI disk's controller decides its bus. Other disks name the bus themselves.
     let implied = if name.starts_with("vd") { "virtio" } else { "an unknown bus" };
     let bus = attribute(disk, "target", "bus").unwrap_or(implied);
     let index = attribute(disk, "address", "controller").unwrap_or("0");

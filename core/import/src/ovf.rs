@@ -26,6 +26,8 @@ struct Package<'a> {
     configuration: Option<&'a str>,
 }
 
+/// Reads every VM of an OVF descriptor, whose root element is `envelope`. `own` reads an attribute of an element itself,
+/// and `field` the text of a child.
 pub(crate) fn read(envelope: Node<'_>) -> Result<Vec<Found>, Refusal> {
     let all = |name| envelope.descendants().filter(move |node: &Node<'_>| node.tag_name().name() == name);
     let systems: Vec<_> = all("VirtualSystem").collect();
@@ -36,6 +38,7 @@ pub(crate) fn read(envelope: Node<'_>) -> Result<Vec<Found>, Refusal> {
         ));
     }
 
+    // A package may offer several hardware configurations. Use the default one, or else the first.
     let options = || entries(envelope, "DeploymentOptionSection", "Configuration");
     let default = options().find(|it| own(*it, "default").is_some_and(vmware::is_true)).or(options().next());
     let package = Package {
@@ -52,6 +55,7 @@ pub(crate) fn read(envelope: Node<'_>) -> Result<Vec<Found>, Refusal> {
         configuration: default.and_then(|it| own(it, "id")),
     };
 
+    // Collect what is left out of the package as a whole. It is reported for each VM.
     let mut left_out_of_all = package.unused_files(&systems);
     let chosen = package.configuration.filter(|_| options().count() > 1);
     left_out_of_all.extend(chosen.map(|id| printable(&format!("its deployment options other than {id}"))));
@@ -163,6 +167,7 @@ impl<'a> Package<'a> {
             return Err(Refusal::malformed(format!("{label} names several disks")));
         }
 
+        // The drive refers either to an entry of the package's disk list, or directly to a file.
         let disk = match reference(resource) {
             Some(("disk", id)) => Some(*self.disks.get(id).ok_or_else(missing)?),
             Some(("file", _)) => None,
@@ -180,10 +185,12 @@ impl<'a> Package<'a> {
             ));
         }
 
+        // The capacity may be a reference to a property, written as `${name}`.
         let property = |text: &str| self.properties.get(text.strip_prefix("${")?.strip_suffix('}')?).copied();
         let unit = stated("capacityAllocationUnits").unwrap_or("byte");
         let capacity = stated("capacity").map(|it| bytes(property(it).unwrap_or(it), unit)).transpose()?;
 
+        // A disk without a file begins blank, unless the package says that it has content.
         let Some(id) = self.file_id(item) else {
             let is_blank = stated("populatedSize").is_none_or(|size| size == "0");
             return capacity
@@ -194,6 +201,8 @@ impl<'a> Package<'a> {
 
         let file = *self.files.get(id).ok_or_else(missing)?;
         let length = |name| own(file, name).map(|text| number(text, "bytes")).transpose();
+
+        // Map a word in the format's URL to QEMU's name for that format.
         let format = stated("format").unwrap_or_default().to_ascii_lowercase();
         let formats = [("vmdk", "vmdk"), ("qcow", "qcow2"), ("vhdx", "vhdx"), ("vhd", "vpc"), ("raw", "raw")];
         Ok(DiskSource::Packaged(PackagedFile {

@@ -94,6 +94,7 @@ pub fn plan(vm: &Description, choices: &Choices, networks: &[Network]) -> Result
         .needing(Choice::Name)
     })?;
 
+    // Refuse more networks than interfaces. A VM without any interface only gets a note, at the end.
     if let Some(extra) =
         choices.networks_in_order.get(vm.interfaces.len()).filter(|_| !vm.interfaces.is_empty())
     {

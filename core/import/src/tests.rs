@@ -44,6 +44,8 @@ fn assert_says(list: &[String], expected: &[&str]) {
     }
 }
 
+/// The fixture `VMX` describes a Windows VM with UEFI, Secure Boot and a TPM, which are the four values of `switches`.
+/// Disks on a bus that Holdfast lacks, or from which UEFI cannot boot, move to SATA.
 #[test]
 fn a_vm_from_esxi_keeps_its_hardware_and_the_rest_is_reported() {
     let vm = import(VMX);
@@ -71,6 +73,7 @@ fn a_vm_from_esxi_keeps_its_hardware_and_the_rest_is_reported() {
     assert_says(&vm.differences.preparations, &["BitLocker", "storahci", "offline", "static addresses"]);
     assert_says(&vm.differences.filtered, &["vm interface set NAME MAC --allow dhcp-server"]);
 
+    // With BIOS firmware the disk keeps its pvscsi bus, but Secure Boot and the TPM are lost.
     let vm = import(VMX.replace("firmware = \"efi\"", "bios.hddOrder = \"scsi1:0\""));
     assert_eq!((vm.disks[0].bus, vm.differences.boot_disk.as_deref()), (Pvscsi, Some("scsi1:0")));
     assert_eq!(switches(&vm), [false, false, false, true]);
@@ -152,6 +155,8 @@ fn choices_override_the_description() {
     assert_eq!(nameless.unwrap_err().choice, Some(Choice::Name));
 }
 
+/// Each case spoils a valid VMware (`VMX`), OVF or libvirt (`XML`) fixture in one way, or is no VM description at all. The
+/// second value is a text that the refusal or its hint must contain.
 #[test]
 fn a_doubtful_source_is_refused_with_its_reason() {
     let vmx_with = |line: &str| format!("{VMX}{line}");

@@ -76,6 +76,7 @@ impl Vmx {
         self.of(device, key).is_some_and(|value| !vmware::is_true(value))
     }
 
+    /// Converts the settings of a .vmx file to a description of the VM. `folder` is the folder of that file.
     fn describe(&self, folder: &str) -> Result<Description, Refusal> {
         self.check_state()?;
 
@@ -138,7 +139,9 @@ impl Vmx {
         }
     }
 
+    /// Adds the disks and interfaces to `vm`, and reports in `left_out` the devices that are not imported.
     fn add_devices(&self, vm: &mut Description, folder: &str) -> Result<(), Refusal> {
+        // Keys have the form `DEVICE.property`, such as `scsi0:1.filename`. The part before a colon is the controller.
         let devices: BTreeSet<&str> = self
             .0
             .keys()
@@ -172,7 +175,8 @@ impl Vmx {
         Ok(())
     }
 
-    /// Returns `None` for a CD-ROM drive.
+    /// Converts the drive `device`, such as `scsi0:1`, to a disk. Returns `None` for a CD-ROM drive. Refuses raw devices,
+    /// shared disks and disks with pending changes.
     fn drive(
         &self,
         vm: &mut Description,

@@ -238,6 +238,9 @@ fn cost(request: &Work) -> usize {
 
 impl FullFeature {
     /// Handles a SCSI Command PDU.
+    ///
+    /// Rejects it if the session cannot accept another command. Otherwise decodes its command descriptor block (CDB), and
+    /// then receives the command's data or runs it.
     pub(crate) fn command(&mut self, pdu: Pdu, exports: &Exports, out: &mut Vec<SessionOutput>) {
         let tag = pdu.header.task_tag();
         if self.kind == SessionKind::Discovery {
@@ -250,6 +253,7 @@ impl FullFeature {
             return self.reject(&pdu.header, RejectReason::TooManyImmediate, out);
         }
 
+        // Bytes 20 to 23 of the header hold the expected transfer length, and bytes 32 to 47 the CDB.
         let flags = pdu.header.flags();
         let about = CommandInfo {
             lun: pdu.header.lun(),
@@ -399,8 +403,12 @@ impl FullFeature {
     }
 
     /// Starts queued commands while there is capacity.
+    ///
+    /// A queued command either is ready for the volume, or must first solicit its write data from the initiator. Both need
+    /// a reservation of memory.
     pub(crate) fn start_queued(&mut self, exports: &Exports, out: &mut Vec<SessionOutput>) {
         while let Some(&tag) = self.tasks.waiting.front() {
+            // Take the task out of the table while it is changed. Skip it if it has been removed meanwhile.
             let Some(mut task) = self.tasks.table.remove(&tag) else {
                 self.tasks.waiting.pop_front();
                 continue;

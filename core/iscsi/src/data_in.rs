@@ -41,8 +41,11 @@ impl FullFeature {
     ) {
         self.open_window();
 
+        // The residual is the difference between the expected and the actual length. `flag` says which is larger.
         let (flag, residual) = residual(about, &response);
         let sent = if about.reads { response.data_bytes().min(about.expected as usize) } else { 0 };
+
+        // A successful read carries its status in the last Data-In PDU, and needs no separate response.
         if sent > 0 && response.status == Status::Good {
             return self.data_in(tag, about, response, (sent, flag, residual), out);
         }
@@ -55,6 +58,7 @@ impl FullFeature {
         header.set_u32(36, about.r2ts);
         header.set_u32(44, residual);
 
+        // Error details (sense data) follow the header, preceded by their length.
         let mut data = Vec::new();
         if let Some(sense) = response.sense {
             let sense = sense.fixed();
@@ -67,6 +71,9 @@ impl FullFeature {
     }
 
     //= RFC 7143 11.7
+    /// Sends the first `total` bytes of a response as Data-In PDUs. The last PDU also carries the status and the
+    /// `residual`, which is the difference from the expected length. `flag` says whether that is an overflow or an
+    /// underflow. RFC 7143 11.7 defines the header offsets.
     fn data_in(
         &mut self,
         tag: u32,

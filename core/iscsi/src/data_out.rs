@@ -100,6 +100,8 @@ impl Receiving {
         }
 
         let end = self.received + len;
+
+        // Data without a transfer tag is unsolicited: the initiator sent it without being asked.
         if pdu.header.transfer_tag() == NO_TAG {
             match &mut self.unsolicited {
                 Some(next) if *next == data_sn => *next += 1,
@@ -119,6 +121,7 @@ impl Receiving {
             return Ok(self.store(pdu.data));
         }
 
+        // Solicited data must continue the oldest burst, which is a range that the target requested with an R2T PDU.
         let Some(burst) = self.bursts.front_mut() else { return Err(OUT_OF_ORDER) };
         if burst.transfer_tag != pdu.header.transfer_tag() || burst.next_sn != data_sn {
             return Err(OUT_OF_ORDER);

@@ -38,6 +38,9 @@ impl Framer {
     }
 
     /// Returns the next complete PDU, if any.
+    ///
+    /// A PDU consists of the basic header (BHS), additional headers (AHS), a header digest, data, padding and a data
+    /// digest. The digests are optional checksums. Nothing is consumed before the whole PDU has arrived.
     pub(crate) fn next(&mut self, digests: Digests, max_data: usize) -> Result<Option<Pdu>, FrameError> {
         if self.buffered < BHS_BYTES {
             return Ok(None);
@@ -69,12 +72,12 @@ impl Framer {
         self.take(whole_header);
         let pieces = self.take(data);
         let pad = self.take(padding);
-        let given = self.take(data_digest_bytes).concat();
+        let received_digest = self.take(data_digest_bytes).concat();
 
-        let data_damaged = !given.is_empty() && {
+        let data_damaged = !received_digest.is_empty() && {
             let mut padded = pieces.clone();
             padded.extend(pad);
-            data_digest(&padded, 0)[..] != given[..]
+            data_digest(&padded, 0)[..] != received_digest[..]
         };
         Ok(Some(Pdu { header, data: pieces, data_damaged }))
     }

@@ -196,6 +196,7 @@ impl FullFeature {
     }
 
     //= RFC 7143 11.14, 11.15
+    /// Handles a Logout Request, which closes the session. Only a logout for connection recovery is declined.
     fn logout(&mut self, pdu: &Pdu, out: &mut Vec<SessionOutput>) {
         const REMOVE_FOR_RECOVERY: u8 = 2;
         const RECOVERY_NOT_SUPPORTED: u8 = 2;
@@ -205,6 +206,8 @@ impl FullFeature {
         }
 
         let mut header = Header::new(response::LOGOUT);
+
+        // Echo the task tag of the request.
         header.set(16, &pdu.header.0[16..20]);
         if reason == REMOVE_FOR_RECOVERY {
             header.0[2] = RECOVERY_NOT_SUPPORTED;

@@ -198,15 +198,17 @@ impl Login {
         header
     }
 
+    /// Processes one Login Request. Returns the text of the response, and the next stage if the login advances. A login
+    /// passes from the security stage through the operational stage to the full feature phase.
     fn decide(&mut self, pdu: &Pdu, exports: &Exports) -> Result<Decision, Refusal> {
         let flags = pdu.header.flags();
         let transit = flags & FINAL != 0;
-        let more = flags & CONTINUE != 0;
+        let text_continues = flags & CONTINUE != 0;
         let stage = (flags >> 2) & 3;
         let next = flags & 3;
 
         self.requests += 1;
-        if self.requests > MAX_REQUESTS || (transit && more) {
+        if self.requests > MAX_REQUESTS || (transit && text_continues) {
             return Err(Refusal::InitiatorError);
         }
         //= RFC 7143 11.12.4
@@ -220,11 +222,12 @@ impl Login {
             return Err(Refusal::AuthorizationFailure);
         }
 
+        // The text of a request may span several PDUs. Collect all of it before parsing.
         if self.text.len() + pdu.header.data_bytes() > MAX_TEXT_BYTES {
             return Err(Refusal::InitiatorError);
         }
         self.text.extend(pdu.text());
-        if more {
+        if text_continues {
             return Ok(Decision { text: Vec::new(), transit: None });
         }
 
@@ -256,6 +259,7 @@ impl Login {
             return Err(Refusal::InitiatorError);
         }
 
+        // Grant a requested transition only if it leads forward and the initiator is authenticated.
         let transit = match (transit, next) {
             (false, _) => None,
             (true, OPERATIONAL | FULL_FEATURE) if next > stage => self.authenticated(exports).then_some(next),
@@ -273,6 +277,9 @@ impl Login {
     }
 
     //= RFC 7143 12.1
+    /// Answers the keys of the security stage by appending to `text`. CHAP takes three requests: the initiator offers
+    /// methods (`AuthMethod`), offers algorithms (`CHAP_A`) and gets a challenge, and then sends its name and response
+    /// (`CHAP_N`, `CHAP_R`).
     fn security(
         &mut self,
         pairs: &[(String, String)],
@@ -415,6 +422,8 @@ fn parse_initial_request(
     }
 
     let initiator = get("InitiatorName").filter(|name| !name.is_empty()).ok_or(Refusal::MissingParameter)?;
+
+    // RFC 7143 limits a name to 223 bytes.
     if initiator.len() > 223 {
         return Err(Refusal::InitiatorError);
     }
@@ -432,6 +441,7 @@ fn parse_initial_request(
         }
     };
 
+    // The ISID is the initiator's part of the session identifier.
     let mut isid = [0; 6];
     isid.copy_from_slice(&pdu.header.0[8..14]);
     Ok(InitialRequest { initiator: initiator.to_string(), isid, kind, target })

@@ -87,6 +87,9 @@ const DECLARED: [&str; 8] = [
 
 impl Params {
     /// Negotiates an operational key and stores the result.
+    ///
+    /// After the offer, `decide_min` takes the lowest and highest valid value, and then this target's limit. The last
+    /// argument of a `decide_` function receives the result; a literal such as `&mut 0` discards it.
     pub(crate) fn negotiate(&mut self, key: &str, offer: &str, kind: SessionKind) -> KeyResponse {
         if offer == "NotUnderstood" || offer == "Reject" || offer == "Irrelevant" {
             return KeyResponse::Silent;

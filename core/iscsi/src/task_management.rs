@@ -115,10 +115,12 @@ impl FullFeature {
 
     /// Executes a task management function. Returns its outcome and the volume requests that must complete
     /// before the response is sent.
+    ///
+    /// The requests are given as a range of their numbers, in which `0..=0` means none.
     fn manage(&mut self, header: &Header, out: &mut Vec<SessionOutput>) -> (Outcome, RangeInclusive<u64>) {
         let function = header.flags() & 0x7f;
-        let of_a_unit = matches!(function, ABORT_TASK_SET | CLEAR_TASK_SET | LOGICAL_UNIT_RESET);
-        if of_a_unit && Lun::from_bytes(header.lun()) != Lun::Zero {
+        let addresses_unit = matches!(function, ABORT_TASK_SET | CLEAR_TASK_SET | LOGICAL_UNIT_RESET);
+        if addresses_unit && Lun::from_bytes(header.lun()) != Lun::Zero {
             return (Outcome::NoSuchUnit, 0..=0);
         }
 
@@ -126,12 +128,12 @@ impl FullFeature {
             //= RFC 7143 11.5.5
             ABORT_TASK => {
                 let task = header.transfer_tag();
-                let is_here = self.tasks.remove(task).is_some();
+                let was_in_table = self.tasks.remove(task).is_some();
                 return match self.tasks.aborted_request(task) {
                     // The aborted command still has a volume request in flight, which the response may have
                     // to wait for. This also applies if the initiator repeats the abort.
                     Some(request) => (Outcome::Complete, request..=request),
-                    None if is_here => (Outcome::Complete, 0..=0),
+                    None if was_in_table => (Outcome::Complete, 0..=0),
                     // Report an unknown command as nonexistent. On a single ordered connection it cannot
                     // arrive later: it has either completed or was never sent.
                     None => (Outcome::NoSuchTask, 0..=0),

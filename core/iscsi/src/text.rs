@@ -20,9 +20,13 @@ const CONTINUE: u8 = 0x40;
 const EXCHANGE_TAG: u32 = 2;
 
 impl FullFeature {
+    /// Handles a Text Request. Both the request and its response may span several PDUs: `text_in` collects the request,
+    /// and `text_out` holds the unsent rest of the response.
     pub(crate) fn text(&mut self, pdu: &Pdu, portal: &str, exports: &Exports, out: &mut Vec<SessionOutput>) {
-        let more = pdu.header.flags() & CONTINUE != 0;
-        if (more && pdu.header.is_final()) || self.text_in.len() + pdu.header.data_bytes() > MAX_TEXT_BYTES {
+        let request_continues = pdu.header.flags() & CONTINUE != 0;
+        if (request_continues && pdu.header.is_final())
+            || self.text_in.len() + pdu.header.data_bytes() > MAX_TEXT_BYTES
+        {
             self.text_in = Vec::new();
             return self.reject(&pdu.header, RejectReason::InvalidField, out);
         }
@@ -33,11 +37,12 @@ impl FullFeature {
             self.text_out = Bytes::new();
         }
 
+        // An empty request asks for the next part of the response.
         let continues_response = pdu.header.data_bytes() == 0 && !self.text_out.is_empty();
         if !continues_response {
             self.text_in.extend(pdu.text());
         }
-        if more {
+        if request_continues {
             return self.send_text(pdu, true, out);
         }
 

@@ -245,7 +245,8 @@ impl Paths {
 
     /// Re-evaluates all paths and returns the resulting events. Call once per heartbeat interval.
     pub fn tick(&mut self, now: Time) -> Vec<PathEvent> {
-        let slept = now.since(self.ticked) >= self.config.doubt_after;
+        // After a long pause of this host, the silence of its peers proves nothing. No path changes in that case.
+        let was_paused = now.since(self.ticked) >= self.config.doubt_after;
         self.ticked = self.ticked.max(now);
         let config = self.config;
 
@@ -257,12 +258,13 @@ impl Paths {
             }
         }
 
+        // Find the peers whose direct path loses packets, but which a relay reaches without loss.
         let lossy = self.lossy().into_iter().map(|(host, _)| host);
         let bypassed: Vec<HostId> = lossy.filter(|host| self.has_clean_relay(now, *host)).collect();
 
         for (host, peer) in &mut self.peers {
             peer.bypassed = bypassed.contains(host);
-            if slept {
+            if was_paused {
                 peer.direct = peer.direct.max(now);
                 peer.direct_since = None;
                 continue;

@@ -204,6 +204,8 @@ impl Negotiation {
         Step::Transmit(self.agreement(&found))
     }
 
+    /// Answers `NBD_OPT_INFO` or `NBD_OPT_GO`, as `number` says, with the properties of the requested export. `NBD_OPT_GO`
+    /// also ends the negotiation.
     fn info(
         &mut self,
         number: u32,
@@ -220,7 +222,7 @@ impl Negotiation {
             return Step::Stay;
         };
 
-        let mut tell = |kind: u16, content: &dyn Fn(&mut Vec<u8>)| {
+        let mut send_info = |kind: u16, content: &dyn Fn(&mut Vec<u8>)| {
             let mut data = Vec::with_capacity(16);
             data.put_u16(kind);
             content(&mut data);
@@ -228,7 +230,7 @@ impl Negotiation {
         };
 
         let structured = self.structured;
-        tell(info::EXPORT, &|data| {
+        send_info(info::EXPORT, &|data| {
             data.put_u64(found.export.size);
             data.put_u16(wire::transmission::flags(
                 structured,
@@ -238,17 +240,17 @@ impl Negotiation {
 
         // Send the block size limits even if the client did not ask for them, because requests that violate
         // them are refused.
-        tell(info::BLOCK_SIZE, &|data| {
+        send_info(info::BLOCK_SIZE, &|data| {
             data.put_u32(wire::MIN_BLOCK_BYTES);
             data.put_u32(wire::PREFERRED_BLOCK_BYTES);
             data.put_u32(wire::MAX_PAYLOAD_BYTES);
         });
 
         if wanted.contains(&info::NAME) {
-            tell(info::NAME, &|data| data.put_slice(found.name.as_bytes()));
+            send_info(info::NAME, &|data| data.put_slice(found.name.as_bytes()));
         }
         if wanted.contains(&info::DESCRIPTION) {
-            tell(info::DESCRIPTION, &|data| data.put_slice(b"Holdfast volume"));
+            send_info(info::DESCRIPTION, &|data| data.put_slice(b"Holdfast volume"));
         }
 
         out.push(option_reply(number, answer::ACK, &[]));
@@ -256,6 +258,8 @@ impl Negotiation {
     }
 
     /// Lists or selects metadata contexts. Returns the type of the final reply.
+    ///
+    /// A context is a kind of block status that the client may query. This server has only `base:allocation`.
     fn meta_context(
         &mut self,
         number: u32,
@@ -263,8 +267,8 @@ impl Negotiation {
         exports: &Exports,
         out: &mut Vec<SessionOutput>,
     ) -> u32 {
-        let choose = number == option::SET_META_CONTEXT;
-        if choose {
+        let is_selection = number == option::SET_META_CONTEXT;
+        if is_selection {
             // `NBD_OPT_SET_META_CONTEXT` clears any earlier selection, even if the option then fails.
             self.allocation_of = None;
             if !self.structured {
@@ -277,22 +281,24 @@ impl Negotiation {
             return answer::ERR_UNKNOWN;
         };
 
-        let whole = wire::ALLOCATION_CONTEXT.as_bytes();
-        let found = match choose {
-            true => queries.iter().any(|query| query == whole),
+        let context_name = wire::ALLOCATION_CONTEXT.as_bytes();
+        let found = match is_selection {
+            true => queries.iter().any(|query| query == context_name),
             // A list request may also query all contexts or a whole namespace.
-            false => queries.is_empty() || queries.iter().any(|query| query == whole || query == "base:"),
+            false => {
+                queries.is_empty() || queries.iter().any(|query| query == context_name || query == "base:")
+            }
         };
 
         if found {
-            let id = if choose { wire::ALLOCATION_ID } else { 0 };
-            let mut data = Vec::with_capacity(4 + whole.len());
+            let id = if is_selection { wire::ALLOCATION_ID } else { 0 };
+            let mut data = Vec::with_capacity(4 + context_name.len());
             data.put_u32(id);
-            data.put_slice(whole);
+            data.put_slice(context_name);
             out.push(option_reply(number, answer::META_CONTEXT, &data));
         }
 
-        if choose && found {
+        if is_selection && found {
             self.allocation_of = Some(name.into());
         }
         answer::ACK

@@ -230,6 +230,7 @@ impl Session {
         true
     }
 
+    /// Handles the next negotiation option if it has arrived completely. Returns true if the caller may read on.
     fn read_option(&mut self, exports: &Exports, out: &mut Vec<SessionOutput>) -> bool {
         if self.held.is_some() {
             return false;
@@ -254,6 +255,8 @@ impl Session {
 
         self.input.skip(wire::OPTION_HEADER_LEN);
         let data = self.input.take_whole(len);
+
+        // Hold the option back until the list of exports has been refreshed.
         if needed_lookup(number, &data, exports, self.for_vms).is_some() {
             self.held = Some((number, data));
             out.push(SessionOutput::RefreshExports);

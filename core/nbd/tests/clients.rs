@@ -169,6 +169,8 @@ fn qemu_img_converts_in_and_out() {
     );
 }
 
+/// In the script, `-P` gives the byte pattern to write or to verify. Of the 256 KiB at 1 MiB, the first 64 KiB are zeroed
+/// and the next 64 KiB discarded.
 #[test]
 fn qemu_io_patterns_are_read_back_and_discards_show_in_the_map() {
     let (url, _) = server();
@@ -202,6 +204,7 @@ fn qemu_io_patterns_are_read_back_and_discards_show_in_the_map() {
     let printed = run("qemu-utils", "qemu-io", &[&["-f", "raw", url.as_str()], &script[..]].concat());
     assert!(!printed.contains("verification failed"), "{printed}");
 
+    // The map must show the remaining 128 KiB at 1152 KiB as a range of their own.
     let map = run("qemu-utils", "qemu-img", &["map", "--output=json", "-f", "raw", &url]);
     assert!(map.contains("\"start\": 1179648, \"length\": 131072"), "{map}");
 }

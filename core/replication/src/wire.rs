@@ -376,6 +376,8 @@ fn ensure(holds: bool, field: &'static str) -> Result<(), WireError> {
     if holds { Ok(()) } else { Err(WireError::Bounds { field }) }
 }
 
+/// Rebuilds and validates a message body from its decoded header and the frame's payload. The text in each `ensure` names
+/// the invalid field.
 fn body_of(head: BodyHead, data: &mut PayloadReader) -> Result<Body, WireError> {
     Ok(match head {
         BodyHead::Plain(body) => {
@@ -437,6 +439,8 @@ fn validate_plain(body: &Body) -> Result<(), WireError> {
     }
 }
 
+/// Rebuilds log records from their decoded headers and the frame's payload. Their LSNs must be consecutive, and their
+/// epochs must not fall.
 fn records_of(heads: Vec<RecordHead>, data: &mut PayloadReader) -> Result<Vec<Record>, WireError> {
     ensure(heads.len() <= MAX_RECORDS, "records")?;
     let mut records: Vec<Record> = Vec::with_capacity(heads.len());

@@ -61,8 +61,11 @@ fn descriptor(blocks: u64, long: bool) -> Vec<u8> {
 }
 
 /// Handles MODE SENSE (6) and (10).
+///
+/// The reply consists of a header, an optional block descriptor with the capacity, and the requested mode pages, which are
+/// groups of device settings. `control` selects their current, changeable, default or saved values.
 pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
-    let six = cdb.opcode() == MODE_SENSE_6;
+    let is_six_byte_command = cdb.opcode() == MODE_SENSE_6;
     let control = cdb.byte(2) >> 6;
     let code = cdb.byte(2) & 0x3f;
     let subpage = cdb.byte(3);
@@ -77,13 +80,15 @@ pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
         _ => return Err(Sense::cdb_field(2, Some(5))),
     };
 
-    let long = !six && cdb.bits(1, 0x10);
+    // Bit 0x10 (LLBAA) allows a long block descriptor, and bit 0x08 (DBD) asks for none.
+    let long = !is_six_byte_command && cdb.bits(1, 0x10);
     let block_descriptor = if cdb.bits(1, 0x08) { Vec::new() } else { descriptor(cx.unit.blocks(), long) };
     let pages: Vec<u8> = codes.into_iter().flat_map(|code| page(code, control)).collect();
 
+    // The header begins with the length of the reply, which excludes the length field itself.
     let following = block_descriptor.len() + pages.len();
     let flags = DPOFUA | if cx.unit.export.is_read_only() { WRITE_PROTECT } else { 0 };
-    let mut data = if six {
+    let mut data = if is_six_byte_command {
         vec![(HEADER_6_BYTES - 1 + following) as u8, 0, flags, block_descriptor.len() as u8]
     } else {
         let [high, low] = ((HEADER_10_BYTES - 2 + following) as u16).to_be_bytes();
@@ -92,7 +97,7 @@ pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     data.extend(block_descriptor);
     data.extend(pages);
 
-    let allocation = if six { usize::from(cdb.byte(4)) } else { usize::from(cdb.u16(7)) };
+    let allocation = if is_six_byte_command { usize::from(cdb.byte(4)) } else { usize::from(cdb.u16(7)) };
     Ok(Step::data(data, allocation))
 }
 

@@ -48,10 +48,13 @@ impl UnmapList {
 }
 
 /// Parses the ranges of a parameter list. All are validated before any is unmapped.
+///
+/// Bytes 2 and 3 of the list state the length of its descriptors. Each descriptor holds a block address in 8 bytes and a
+/// block count in 4. An error names the offset of the invalid field.
 fn parse(list: &[u8], capacity: u64) -> Result<VecDeque<Extent>, Sense> {
     // The indexing cannot panic: `unmap` has checked that the list is long enough for the header.
-    let named = usize::from(u16::from_be_bytes([list[2], list[3]]));
-    let descriptors = named / DESCRIPTOR_BYTES;
+    let stated_bytes = usize::from(u16::from_be_bytes([list[2], list[3]]));
+    let descriptors = stated_bytes / DESCRIPTOR_BYTES;
     if HEADER_BYTES + descriptors * DESCRIPTOR_BYTES > list.len() {
         return Err(Sense::parameter_field(2));
     }

@@ -108,6 +108,8 @@ impl Verify {
         match &mut self.expected {
             Expected::Anything => None,
             Expected::Data(expected) => {
+                // Both sides are split into buffers at different points. `have` and `want` are the rest of the current
+                // ones.
                 let mut compared = 0;
                 let mut pieces = core::mem::take(expected).into_iter();
                 let mut want = Bytes::new();

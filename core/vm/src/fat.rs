@@ -26,6 +26,9 @@ const DATE: u16 = 1 << 5 | 1;
 
 /// Builds the image, or returns `None` if the files do not fit. Each name must have at least six characters
 /// and no dot.
+///
+/// The image is a FAT12 file system: a boot sector, two copies of the allocation table, the root folder and the data. A
+/// cluster is its unit of allocation, here one block.
 pub(crate) fn disk(label: &[u8; 11], files: &[(&str, &[u8])]) -> Option<Vec<u8>> {
     let clusters: usize = files.iter().map(|(_, content)| content.len().div_ceil(BLOCK)).sum();
     if clusters > CLUSTERS_MAX {
@@ -38,6 +41,7 @@ pub(crate) fn disk(label: &[u8; 11], files: &[(&str, &[u8])]) -> Option<Vec<u8>>
     set(&mut table, 0, 0xff8);
     set(&mut table, 1, END_OF_CHAIN);
 
+    // The attribute 0x08 marks the first entry of the folder as the volume label.
     let mut folder = entry(label, 0x08, 0, 0).to_vec();
     let mut data = Vec::new();
 

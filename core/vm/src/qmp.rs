@@ -146,6 +146,7 @@ impl Qmp {
         Ok(())
     }
 
+    /// Handles one line from QEMU, which is an event, the initial greeting, or the answer to a command.
     fn read(&mut self, line: &[u8], out: &mut Vec<QmpOutput>) -> Result<(), QmpProtocolError> {
         let mut message: Value =
             serde_json::from_slice(line).map_err(|_| QmpProtocolError::NotJson(excerpt(line)))?;
@@ -175,7 +176,7 @@ impl Qmp {
         };
 
         match self.phase {
-            Phase::Negotiating(agreement, version) if id == agreement => {
+            Phase::Negotiating(negotiation_id, version) if id == negotiation_id => {
                 result.map_err(|refused| QmpProtocolError::Unexpected(refused.description))?;
                 self.phase = Phase::Ready;
                 out.push(QmpOutput::Ready(version));

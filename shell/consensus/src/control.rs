@@ -155,6 +155,8 @@ impl Control {
         async move {
             let ControlConfig { host, dir, timings, returning } = config;
             let (writer, mut loaded, damage) = open(&dir, host, returning.is_some())?;
+
+            // A host that was a member before, but has an empty database, has lost its Raft state.
             let forgot = returning.filter(|_| loaded.is_empty());
 
             // Mark this host's vote for itself as uncommitted, so that it must win a new election. Otherwise
@@ -345,6 +347,7 @@ impl Control {
                 return Err(ProposeError::Rejected(CommandError::FormatNotAgreed));
             }
 
+            // A command without a clear answer may have been applied. Retry it only if applying it twice is harmless.
             let repeatable = command.is_idempotent();
             let mut maybe_done = false;
             let answer =
@@ -407,9 +410,9 @@ impl Control {
         let deadline = || end + self.proposal_delay().saturating_sub(delay);
 
         let mut request = request;
-        let mut found = None;
+        let mut searched_leader = None;
         for turn in 0.. {
-            if let Some(leader) = found.take().or_else(|| self.presumed_leader(turn)) {
+            if let Some(leader) = searched_leader.take().or_else(|| self.presumed_leader(turn)) {
                 let response = if leader == self.host {
                     let copy = copy_of(&request);
                     let served = before(deadline, self.serve_as_leader(request)).await;
@@ -436,7 +439,7 @@ impl Control {
                 && let LeaderSearch::Found(leader) =
                     timeout_at(deadline(), self.search_leader()).await.ok()?
             {
-                found = Some(leader);
+                searched_leader = Some(leader);
             }
         }
         None
@@ -484,6 +487,8 @@ impl Control {
         .boxed()
     }
 
+    /// Answers a control plane request from the host `from`, whose Raft group has the generation `group`. Refuses former
+    /// members, other groups and forged votes before Raft sees the request.
     pub(crate) async fn answer(&self, from: HostId, group: GroupGeneration, request: Request) -> Response {
         if self.peers.map.borrow().is_former_member(from) {
             return Response::Fault(Fault::Removed);
@@ -509,6 +514,8 @@ impl Control {
         }
         self.note_leader(&request);
 
+        // Limit the Raft requests that pile up while this host's disk is stalled. The permit counts this request until it
+        // is answered.
         let is_for_raft = request.vote().is_some();
         if is_for_raft && self.queued_requests() >= MAX_QUEUED_REQUESTS && self.write_stall_reason().is_some()
         {
@@ -554,6 +561,8 @@ impl Control {
         }
     }
 
+    /// Executes a request that only the leader serves. A proposal first waits for a turn, which limits the number of
+    /// commands in flight.
     async fn dispatch_leader_request(&self, request: Request) -> Response {
         match request {
             Request::Propose(command) => {

@@ -204,6 +204,9 @@ impl Director {
     }
 
     /// Runs until the future or the control plane is dropped.
+    ///
+    /// The loop handles heartbeats, map changes and the results of three background jobs: a search for the leader,
+    /// planning, and a proposal. `pending` waits forever if its job is not running.
     pub fn run(mut self) -> BoxFuture<'static, ()> {
         async move {
             let interval = Duration::from_nanos(self.config.detector.interval.0);
@@ -287,9 +290,10 @@ impl Director {
         self.majority.tick(self.uptime(), !self.hearing.is_deaf(), has_leader)
     }
 
-    fn on_heartbeat_event(&mut self, fact: HeartbeatEvent) {
+    /// Updates the failure detector, the paths and the known state of the peers after an event of the heartbeat network.
+    fn on_heartbeat_event(&mut self, event: HeartbeatEvent) {
         let now = (self.config.now)();
-        match fact {
+        match event {
             HeartbeatEvent::Beat { from, path, beat } => {
                 let Ok(beat) = codec::decode::<Beat>(&beat) else { return };
                 let known = self.map.borrow().hosts.get(&from).map(|n| n.incarnation);
@@ -298,6 +302,7 @@ impl Director {
                     self.detector.heartbeat(now, from);
                     self.majority.note_heartbeat(from, &self.map.borrow());
 
+                    // Record the speed of the sender's disk, and the hosts to which it has a poor connection.
                     self.control.peers.pace.note(from, beat.status.flush_time);
                     let lossy = beat.status.lossy.iter().map(|(host, _)| *host);
                     let poor = lossy.chain(beat.status.broken.iter().copied()).collect();
@@ -311,6 +316,7 @@ impl Director {
                         self.slow.remove(&from);
                     }
 
+                    // Record the sender's claim to lead, and its state for the next planning.
                     let HeartbeatStatus { service, map_version, ref lead, .. } = beat.status;
                     if let Some((term, voters)) = lead {
                         self.control.following.note_leader(*term, from, voters);
@@ -338,7 +344,10 @@ impl Director {
         }
     }
 
+    /// Does the work of one heartbeat interval: updates the paths, sends heartbeats, judges the liveness of the peers, and
+    /// gives up the lead if this host is unfit for it.
     fn tick(&mut self) {
+        // A long gap between two ticks means that this daemon was paused.
         let silence = self.ticked.elapsed();
         if silence >= Duration::from_nanos(self.config.detector.dead_after.0) {
             self.emit(DirectorEvent::Paused(silence));
@@ -372,6 +381,8 @@ impl Director {
             }
         }
 
+        // A deaf leader passes the lead to any voter. A slow or faulty one passes it only to a live voter without that
+        // problem.
         let leads = self.control.is_leader();
         if leads && self.hearing.should_resign(self.uptime()) {
             self.pass_lead(BTreeSet::new(), DirectorEvent::PassedLeadDeaf);
@@ -387,6 +398,7 @@ impl Director {
             self.pass_lead(unfit, event);
         }
 
+        // Report a transfer of the lead only once it has happened.
         if !leads && let Some(event) = self.transfer_event.take() {
             self.emit(event);
         }
@@ -465,6 +477,7 @@ impl Director {
         !self.hearing.is_deaf() && living.min_by_key(|n| (is_slow(n), *n)) == Some(self.control.host())
     }
 
+    /// Sends this host's status in a heartbeat to every other member that has ever started.
     fn send_beats(&mut self) {
         let now = (self.config.now)();
         let me = self.control.host();
@@ -495,6 +508,8 @@ impl Director {
             status.clone(),
             FormatSupport { daemon: incarnation, latest: max_format },
         );
+
+        // Encode two variants, because a heartbeat tells its receiver whether this host is deaf to it.
         let [hearing, deaf] = [false, true].map(|deaf| {
             let beat = Beat { incarnation, deaf, status: status.clone(), filler: filler.clone(), max_format };
             // Encoding plain numbers and bytes cannot fail.
@@ -582,6 +597,8 @@ impl Director {
         map.hosts.keys().map(|host| (*host, seen(host))).collect()
     }
 
+    /// Handles the result of proposing the decision `done`. Reports its effects as events, or delays the next attempt
+    /// after a failure.
     fn proposed(&mut self, done: Decision, took: Duration, result: Result<CommandResult, ProposeError>) {
         // Plan again: either the map has changed, or the proposal must be retried.
         self.dirty = true;

@@ -215,6 +215,9 @@ impl Control {
         self.peers.group.reversions()
     }
 
+    /// Adds a host to the Raft group as a learner, and promotes it if `votes` is true and the group has room for a voter.
+    /// Raft changes its voters through a joint configuration of the old and new set, so `lead_end_joint` completes a
+    /// change that was interrupted.
     async fn add_member(&self, host: u64, address: String, votes: bool) -> Response {
         let has_lost_state = self.peers_with_lost_state().borrow().contains(&host_id(host));
         if self.is_in_newest_voter_set(host) && !has_lost_state {
@@ -375,6 +378,8 @@ mod tests {
         Control::start(config, Arc::new(Nobody)).await.expect("it starts")
     }
 
+    /// Host 2 has lost its Raft state, and its start has the nonce 9. Host 1 leads in term 7. Only a readmission from that
+    /// leader which repeats the nonce may be accepted.
     #[tokio::test]
     async fn a_host_with_lost_state_participates_only_after_readmission() {
         let dir = tempfile::tempdir().expect("a folder");
@@ -383,6 +388,7 @@ mod tests {
         let candidate = |term, host| VoteRequest { vote: Vote::new(term, host), last_log_id: None };
         let readmit = |nonce, vote| Request::Readmit { nonce, vote };
 
+        // Each case holds the sender, its request and the expected refusal.
         let forgot = Fault::Forgot { nonce: 9 };
         for (from, request, fault) in [
             (1, Request::ReadIndex, forgot),
@@ -418,6 +424,8 @@ mod tests {
         let opened = crate::store::open(dir.path(), HostId(2)).expect("it opens");
         drop(opened.pair);
         assert_eq!(opened.loaded.vote, Some(Vote::new_committed(7, 1)));
+
+        // A later start, with a new nonce, finds the state and needs no readmission.
         assert!(!start(dir.path(), Some(10)).await.has_lost_state());
     }
 

@@ -103,6 +103,8 @@ impl Peers {
         self.map.borrow().hosts.get(&host).map_or_else(|| otherwise.to_owned(), |n| n.address.clone())
     }
 
+    /// Sends a request to a peer and returns its response. Records any fault that the peer reports, such as this host's
+    /// removal.
     pub(crate) async fn call(
         &self,
         to: HostId,

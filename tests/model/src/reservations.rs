@@ -223,7 +223,8 @@ impl State {
         }
     }
 
-    /// Returns `None` if the change is refused, has no effect, or must wait.
+    /// Returns the state after one of the two initiators, 0 or 1, has made a change. Returns `None` if the change is
+    /// refused, has no effect, or must wait.
     fn changed(&self, initiator: usize, change: Change, rules: Rules) -> Option<State> {
         let old = self.map(self.committed);
         let version = self.committed + 1;
@@ -248,6 +249,8 @@ impl State {
 
         // A new reservation always takes a right from initiators without a key.
         let takes_right = change == Change::Reserve || old.allows(victim) && !map.allows(victim);
+
+        // Start a new writer generation, whose fence keeps out the writes that the victim still has in flight.
         if takes_right && rules.has(Rule::LossStartsGeneration)
             || aborts && rules.has(Rule::AbortStartsGeneration)
         {

@@ -148,8 +148,13 @@ impl State {
     }
 
     /// Returns all possible steps, each with its resulting state or fault.
+    ///
+    /// Each process is a QEMU process of the same VM. `left_out` is the safety rule that this run omits, to show that it
+    /// is needed.
     fn next(&self, left_out: Option<Rule>) -> Next {
         let mut next = Vec::new();
+
+        // An unfinished migration may be cancelled at any time, which gives the disk back to its source.
         if let Some(source) = self.migrates_from {
             let mut state = *self;
             state.hand_over(source, left_out);
@@ -168,11 +173,12 @@ impl State {
                 ProcessState::Boots(segment) => self.boots(process, segment, left_out, &mut next),
                 ProcessState::Runs => self.runs(process, left_out, &mut next),
                 ProcessState::Loads => {
-                    let asks = left_out != Some(Rule::TargetNeedsApproval);
-                    if !asks || self.writer == process {
+                    // A migration target may resume only once it is the recorded writer.
+                    let needs_approval = left_out != Some(Rule::TargetNeedsApproval);
+                    if !needs_approval || self.writer == process {
                         let mut state = *self;
                         state.processes[process].life = ProcessState::Runs;
-                        state.migrates_from = self.migrates_from.filter(|_| !asks);
+                        state.migrates_from = self.migrates_from.filter(|_| !needs_approval);
                         next.push((Step::TargetResumes { process }, Ok(state)));
                     }
                 }

@@ -50,7 +50,9 @@ impl Descriptor {
     /// Maximum size of the text, which is enough for ten thousand extents.
     pub const MAX_BYTES: u64 = 1 << 20;
 
-    /// Parses a text that may be padded with zeros.
+    /// Parses a VMDK descriptor, which may be padded with zeros. It consists of `key = value` lines and of extent lines,
+    /// which name the files with the disk's data. A disk that cannot be imported still parses, with the reason in
+    /// `refusal`.
     pub fn parse(bytes: &[u8]) -> Result<Self, DiskError> {
         let bytes = bytes.split(|byte| *byte == 0).next().unwrap_or_default();
         let text = crate::text::decode(bytes).map_err(|_| DiskError::Damaged("encoding"))?;
@@ -82,6 +84,7 @@ impl Descriptor {
             }
         }
 
+        // A snapshot names its parent disk by file name and by content ID (CID).
         let value = |key: &str| values.get(key).copied().unwrap_or_default();
         let id = |key: &str| u32::from_str_radix(value(key), 16).map_err(|_| DiskError::Damaged("CID"));
         let parent = match (value("parentfilenamehint"), id("parentcid")?) {

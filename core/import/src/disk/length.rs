@@ -50,40 +50,47 @@ pub fn check_length<E: From<DiskError>>(
 }
 
 /// Reads all tables, and returns the end of the last data.
+///
+/// A qcow2 file stores data in clusters. Its L1 table points to L2 tables, whose entries point to the clusters. `read`
+/// takes an offset and a length, and `big` reads the big-endian field with a given offset and width.
 fn qcow2_end<E: From<DiskError>>(read: impl Fn(u64, u64) -> Result<Vec<u8>, E>) -> Result<u64, E> {
     let header = read(0, SECTOR)?;
-    let bits = big(&header, 20, 4);
-    let size = big(&header, 24, 8);
+    let cluster_bits = big(&header, 20, 4);
+    let disk_bytes = big(&header, 24, 8);
     let l1_bytes = big(&header, 36, 4) * 8;
-    if !(9..=21).contains(&bits) || l1_bytes > QCOW2_MAX_L1_BYTES {
+    if !(9..=21).contains(&cluster_bits) || l1_bytes > QCOW2_MAX_L1_BYTES {
         return Err(DiskError::Damaged("header").into());
     }
 
-    let has_subclusters = big(&header, 4, 4) > 2 && big(&header, 72, 8) & QCOW2_SUBCLUSTERS != 0;
-    let cluster = 1_u64 << bits;
-    let width = if has_subclusters { 16 } else { 8 };
+    let version = big(&header, 4, 4);
+    let incompatible_features = big(&header, 72, 8);
+    let has_subclusters = version > 2 && incompatible_features & QCOW2_SUBCLUSTERS != 0;
+    let cluster = 1_u64 << cluster_bits;
+    let entry_bytes = if has_subclusters { 16 } else { 8 };
+    let l1_offset = big(&header, 40, 8);
 
     let mut end = 0;
     let mut seen = alloc::collections::BTreeSet::new();
-    for (index, table) in (0_u64..).zip(read(big(&header, 40, 8), l1_bytes)?.chunks(8)) {
+    for (index, table) in (0_u64..).zip(read(l1_offset, l1_bytes)?.chunks(8)) {
         let table = big(table, 0, 8) & QCOW2_OFFSET;
         if table == 0 || !seen.insert(table) {
             continue;
         }
 
-        for (number, bytes) in (index * (cluster / width)..).zip(read(table, cluster)?.chunks(width as usize))
+        for (number, bytes) in
+            (index * (cluster / entry_bytes)..).zip(read(table, cluster)?.chunks(entry_bytes as usize))
         {
             let entry = big(bytes, 0, 8);
             if entry & QCOW2_COMPRESSED != 0 {
                 // The entry of a compressed cluster holds its offset, and above that the number of additional sectors.
-                let offset_bits = 62 - (bits - 8);
+                let offset_bits = 62 - (cluster_bits - 8);
                 let at = entry % (1 << offset_bits);
                 let more_sectors = (entry % QCOW2_COMPRESSED) >> offset_bits;
                 end = end.max((at / SECTOR + 1 + more_sectors) * SECTOR);
             } else if entry & QCOW2_ZERO == 0 && entry & QCOW2_OFFSET != 0 {
                 // A cluster has 32 subclusters. Count them up to the last one that is allocated.
                 let parts = if has_subclusters { 64 - big(bytes, 12, 4).leading_zeros() } else { 32 };
-                let used = (cluster / 32 * u64::from(parts)).min(size.saturating_sub(number * cluster));
+                let used = (cluster / 32 * u64::from(parts)).min(disk_bytes.saturating_sub(number * cluster));
                 end = end.max(if used == 0 { 0 } else { (entry & QCOW2_OFFSET) + used });
             }
         }

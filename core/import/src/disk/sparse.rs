@@ -63,13 +63,21 @@ impl SparseHeader {
     }
 
     /// Parses the first sector of a file.
+    ///
+    /// A sparse VMDK file has the hosted format or the ESXi format. Both store data in units called grains, which a
+    /// directory of tables locates. `little` and `sectors` read the header field with a given offset and width, and
+    /// `sectors` converts it to bytes.
     pub fn parse(head: &[u8]) -> Result<Self, DiskError> {
         need(SECTOR, head.len() as u64)?;
 
         let sectors = |at, width| little(head, at, width).saturating_mul(SECTOR);
         let version = little(head, 4, 4);
         let flags = little(head, 8, 4);
+
+        // The header may contain fixed line endings, which reveal a transfer in text mode.
         let passes_newline_test = flags & HAS_NEWLINE_TEST == 0 || head[73..].starts_with(b"\n \r\n");
+
+        // The field at offset 77 names the compression: 0 for none, 1 for deflate.
         let has_known_compression = matches!(
             (flags & COMPRESSED_WITH_MARKERS, little(head, 77, 2)),
             (0, 0) | (COMPRESSED_WITH_MARKERS, 1)
@@ -112,6 +120,7 @@ impl SparseHeader {
             return Err(DiskError::Damaged("header"));
         };
 
+        // An ESXi header states the number of directory entries at offset 24. They must cover the whole capacity.
         let is_valid = header.grain.is_power_of_two()
             && header.grain <= MAX_GRAIN_BYTES
             && header.directory != 0

@@ -24,10 +24,12 @@ const USB_CONTROLLER: &str = "23";
 const GRAPHICS: &str = "24";
 const LOGICAL_DISK: &str = "31";
 
+/// Converts a `<VirtualSystem>` element of an OVF package to a description of the VM.
 pub(super) fn read<'a>(package: &Package<'a>, system: Node<'a>) -> Result<Description, Refusal> {
     let hardware =
         child(system, "VirtualHardwareSection").ok_or_else(|| Refusal::malformed("it has no hardware"))?;
 
+    // VMware lists its hardware versions as `vmx-NN`. Use the highest.
     let family = child(hardware, "System").and_then(|it| field(it, "VirtualSystemType")).unwrap_or_default();
     let version = family.split([' ', ',']).filter_map(|it| it.strip_prefix("vmx-")?.parse().ok()).max();
     let is_on = |key: &str| config(hardware, key).is_some_and(is_true);
@@ -84,6 +86,8 @@ fn guest(system: Node<'_>) -> Guest {
     Guest::named(name.unwrap_or_default())
 }
 
+/// Adds the CPUs, memory, disks and interfaces of `system` to `vm`. Reports in `left_out` the devices that are not
+/// imported.
 fn add_devices<'a>(vm: &mut Description, package: &Package<'a>, system: Node<'a>) -> Result<(), Refusal> {
     let items: Vec<_> = package.items(system).collect();
     if items.len() > MAX_DEVICES {
@@ -95,7 +99,7 @@ fn add_devices<'a>(vm: &mut Description, package: &Package<'a>, system: Node<'a>
     for &item in &items {
         let get = |name| field(item, name).unwrap_or_default();
         match (get("ResourceType"), get("ResourceSubType")) {
-            // The type of a TPM depends on the version of vSphere.
+            // Recognise a TPM by its subtype, because its type depends on the version of vSphere.
             (_, "vmware.vtpm") => vm.tpm = true,
             (CPU, _) => {
                 vm.cpus = number(get("VirtualQuantity"), "CPUs")?;
@@ -114,6 +118,8 @@ fn add_devices<'a>(vm: &mut Description, package: &Package<'a>, system: Node<'a>
             (CD_DRIVE | DVD_DRIVE, _) => {
                 vm.left_out.extend(package.file_name(item).map(|it| format!("the CD-ROM {it}")))
             }
+
+            // Skip standard devices that need no import, unless they refer to a file.
             (
                 IDE_CONTROLLER | SCSI_CONTROLLER | OTHER_CONTROLLER | USB_CONTROLLER | GRAPHICS
                 | FLOPPY_DRIVE,
@@ -144,16 +150,19 @@ fn other_device(item: Node<'_>, file: Option<&str>) -> String {
     format!("the {kind} {:?}{file}", name.unwrap_or_default())
 }
 
+/// Converts the disk drive `item`, and returns it with its address. `items` holds all devices of the VM, including the
+/// drive's controller. Notes in `vm` what the import changes.
 fn disk<'a>(
     vm: &mut Description,
     package: &Package<'a>,
     items: &[Node<'a>],
     item: Node<'a>,
 ) -> Result<(Address, Disk), Refusal> {
-    let parent = field(item, "Parent")
+    let controller_item = field(item, "Parent")
         .and_then(|id| items.iter().copied().find(|it| field(*it, "InstanceID") == Some(id)));
-    let subtype = parent.and_then(|it| field(it, "ResourceSubType")).unwrap_or_default().to_ascii_lowercase();
-    let kind = match parent.and_then(|it| field(it, "ResourceType")) {
+    let subtype =
+        controller_item.and_then(|it| field(it, "ResourceSubType")).unwrap_or_default().to_ascii_lowercase();
+    let kind = match controller_item.and_then(|it| field(it, "ResourceType")) {
         Some(IDE_CONTROLLER) => "ide",
         _ if subtype.contains("ahci") => "sata",
         _ if subtype.contains("nvme") => "nvme",
@@ -162,12 +171,12 @@ fn disk<'a>(
 
     let address = Address {
         kind,
-        controller: parent.map_or(0, |it| place(it, "Address")),
+        controller: controller_item.map_or(0, |it| place(it, "Address")),
         unit: place(item, "AddressOnParent"),
     };
     let label = address.to_string();
 
-    let modes = [config(item, "backing.sharing"), parent.and_then(|it| config(it, "sharedBus"))];
+    let modes = [config(item, "backing.sharing"), controller_item.and_then(|it| config(it, "sharedBus"))];
     if modes.into_iter().flatten().any(vmware::is_sharing) {
         return Err(Refusal::shared(&label));
     }

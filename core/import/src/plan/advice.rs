@@ -27,6 +27,7 @@ fn applicable<const N: usize>(all: [(bool, &str); N]) -> impl Iterator<Item = St
     all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.into())
 }
 
+/// Returns one sentence for each way in which the planned VM differs from its source `vm`.
 fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
     let mut changes = vm.changed.clone();
     for (old, new) in vm.disks.iter().zip(&plan.disks) {
@@ -61,6 +62,7 @@ fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
         }
     }
 
+    // The division stays if the source states none (0), has a single socket, or matches the plan.
     let keeps_sockets =
         [Some(0), Some(vm.cpus), plan.settings.cores_per_socket].contains(&Some(vm.cores_per_socket));
     changes.extend(applicable([
@@ -72,6 +74,7 @@ fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
     changes
 }
 
+/// Returns what the operator should do in the guest before the import, so that it boots on its new hardware.
 fn preparations(vm: &Description, plan: &Plan) -> Vec<String> {
     let windows = plan.settings.windows == Some(true);
     let disks = vm.disks.iter().zip(&plan.disks);
@@ -87,6 +90,7 @@ fn preparations(vm: &Description, plan: &Plan) -> Vec<String> {
         && (plan.disks.iter().any(|it| it.bus == DiskBus::Pvscsi)
             || plan.interfaces.iter().any(|it| it.model == InterfaceModel::Vmxnet3));
 
+    // Each piece of advice follows the condition under which it applies.
     all.extend(applicable([
         (
             vm.guest == Guest::OldWindows && !new_buses.contains(&DiskBus::Sata),

@@ -37,6 +37,8 @@ pub(super) fn sense(pdu: &Pdu) -> (u8, u8, u8) {
     (text[4] & 0xf, text[14], text[15])
 }
 
+/// The write with task tag 1 stays at the volume for an hour. The session must keep answering pings, and may confirm an
+/// abort only after the write has completed.
 #[test]
 fn while_a_write_waits_everything_else_is_answered() {
     let mut client = Client::logged_in("");
@@ -51,6 +53,7 @@ fn while_a_write_waits_everything_else_is_answered() {
         "it only asks whether the initiator is there"
     );
 
+    // The bit 0x40 marks the ping as immediate.
     client.numbered(request::NOP_OUT, 2, |h| h.0[0] |= 0x40, b"ping");
     let pong = client.next_pdu();
     assert_eq!((pong.header.opcode(), pong.text()), (response::NOP_IN, b"ping".to_vec()));
@@ -61,6 +64,7 @@ fn while_a_write_waits_everything_else_is_answered() {
         assert!(client.heard.is_empty(), "it is not aborted while it may take effect");
     }
 
+    // Both aborts are now answered with 0 (function complete). A third gets 1 (task does not exist).
     client.complete(tag, Ok(BlockReply::Done));
     assert_eq!((managed(&mut client), managed(&mut client)), (0, 0));
     assert!(client.heard.is_empty(), "a command that was given up is not answered");
@@ -101,6 +105,8 @@ fn an_abort_does_not_wait_for_reads() {
     assert_eq!(managed(&mut client), 0);
 }
 
+/// A reset finds two commands at the volume and one that waits for its data. It is confirmed with 0 (function complete)
+/// only after the volume has finished those two.
 #[test]
 fn a_reset_aborts_every_command_and_is_reported_once() {
     let mut client = Client::logged_in("");
@@ -114,6 +120,7 @@ fn a_reset_aborts_every_command_and_is_reported_once() {
     let before: Vec<u64> = client.submitted.drain(..).map(|(tag, _)| tag).collect();
     assert_eq!(client.given_up, before);
 
+    // The next command, TEST UNIT READY, reports the reset as a unit attention (key 6, code 0x29, qualifier 3).
     client.command(4, &[0; 6], 0, 0, &[]);
     assert_eq!(sense(&client.next_pdu()), (6, 0x29, 3), "other commands are answered meanwhile");
     client.command(5, &write(16, 1), W, 512, &[9; 512]);
@@ -128,6 +135,7 @@ fn a_reset_aborts_every_command_and_is_reported_once() {
     assert_eq!(before.len(), 2);
     assert_eq!(managed(&mut client), 0, "what came after the reset does not hold its answer up");
 
+    // Abort the write that followed the reset, so that the session holds nothing.
     ask_to_manage(&mut client, ABORT_TASK, 5);
     let (after, _) = client.submitted.pop_front().expect("the write is at the volume");
     client.complete(after, Ok(BlockReply::Done));
@@ -135,10 +143,13 @@ fn a_reset_aborts_every_command_and_is_reported_once() {
     assert!(client.heard.is_empty());
     assert_eq!(client.session.held_bytes(), 0);
 
+    // The reset is not reported again: byte 3 holds the status, and 0 means GOOD.
     client.command(6, &[0; 6], 0, 0, &[]);
     assert_eq!(client.next_pdu().header.0[3], 0);
 }
 
+/// A write of 4096 bytes arrives in three ways: 512 bytes with the command, 512 unsolicited, and three bursts of 1024 that
+/// the target requests with R2T PDUs. The tuple of `data_out` holds the sequence number, the offset and the final flag.
 #[test]
 fn immediate_unsolicited_and_solicited_data_come_together_in_order() {
     let mut client =
@@ -152,6 +163,7 @@ fn immediate_unsolicited_and_solicited_data_come_together_in_order() {
     client.numbered(request::SCSI_COMMAND, 1, edit, &[1; 512]);
     client.data_out(1, NO_TAG, (0, 512, true), &[2; 512]);
 
+    // Only two R2Ts may be outstanding. Each states an offset (40), a length (44) and its number (36).
     let first = client.next_pdu();
     let second = client.next_pdu();
     assert_eq!((first.header.u32(40), first.header.u32(44), first.header.u32(36)), (1024, 1024, 0));
@@ -169,6 +181,7 @@ fn immediate_unsolicited_and_solicited_data_come_together_in_order() {
     let expected = [vec![1; 512], vec![2; 512], vec![3; 1024], vec![4; 1024], vec![5; 1024]].concat();
     assert_eq!(data.concat(), expected);
 
+    // The response has the status 0 (GOOD), and counts three R2Ts.
     client.complete(tag, Ok(BlockReply::Done));
     let done = client.next_pdu();
     assert_eq!(

@@ -45,18 +45,24 @@ proptest! {
     ) {
         let mut client = Client::logged_in("InitialR2T=No\0");
         for (bytes, opcode, tag, data) in pdus {
+            // Repair the random header just enough to reach the handlers. It keeps its immediate bit (0x40), and gets a
+            // small opcode, no additional headers and one of four task tags.
             let mut header = Header(bytes);
             header.0[0] = (bytes[0] & 0x40) | opcode;
             header.0[4] = 0;
             header.set_u32(16, tag);
+
+            // In half of the cases, make the transfer length or tag small.
             if bytes[0] & 0x20 != 0 {
                 header.set_u32(20, u32::from(bytes[20]));
             }
 
+            // Use the expected command sequence number and LUN 0.
             header.set_u32(24, client.command_sn);
             header.set(8, &[0; 8]);
 
-            // Only a numbered request that is not immediate advances the command sequence number.
+            // Only a numbered request that is not immediate advances the command sequence number. Data-Out (5), Login (3)
+            // and SNACK (0x10) are not numbered.
             if header.0[0] & 0x40 == 0 && !matches!(opcode, 5 | 3 | 0x10) && opcode < 7 {
                 client.command_sn = client.command_sn.wrapping_add(1);
             }
@@ -88,6 +94,8 @@ fn conversation(cuts: &[usize]) -> Vec<u8> {
     let text = Bytes::from([INITIATOR, TARGET].concat());
     let mut input = encode(login, vec![text], Digests::default()).concat();
 
+    // Each write has the task tag (offset 16) and sequence number (24) `n`. It announces 1024 bytes (20), but carries only
+    // 512.
     for n in 0..3u32 {
         let mut command = Header::new(request::SCSI_COMMAND);
         command.0[1] = FINAL | W;

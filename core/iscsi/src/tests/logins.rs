@@ -15,6 +15,8 @@ fn outcome(flags: u8, text: &str) -> String {
     format!("status {status:04x} flags {flags:02x} closed {:?}: {text}", client.closed)
 }
 
+/// Each case has a name, and the flags and text of a first Login Request. In the flags, `FINAL` asks for a transition,
+/// bits 2 and 3 hold the current stage, and bits 0 and 1 the next: 0 is security, 1 operational and 3 full feature.
 #[test]
 fn the_login_matrix_matches_its_snapshot() {
     let base = [INITIATOR, TARGET].concat();

@@ -135,6 +135,7 @@ impl Server {
     }
 }
 
+/// Serves the connection `id` until it ends, on a volume in memory that all connections share.
 fn serve(mut socket: TcpStream, id: u64, exports: &Exports, memory: &Mutex<Memory>, address: SocketAddr) {
     let start = Instant::now();
     let now = || Time(start.elapsed().as_nanos() as u64);
@@ -154,12 +155,15 @@ fn serve(mut socket: TcpStream, id: u64, exports: &Exports, memory: &Mutex<Memor
 
         let mut out = Vec::new();
         let mut volume = memory.lock().expect("no panic holds it");
+
+        // Tell the session about the reservations and resets of other connections.
         session.reservations_changed(&volume.reservations, exports, &mut out);
         for (_, cold) in volume.resets[resets_seen..].iter().filter(|(sender, _)| *sender != id) {
             session.unit_reset(*cold, &mut out);
         }
         resets_seen = volume.resets.len();
 
+        // Execute the session's outputs, which may cause further outputs, and collect the bytes to send.
         session.received(now(), Bytes::copy_from_slice(&buffer[..len]), exports, &mut out);
         let mut bytes = Vec::new();
         let mut closing = false;
@@ -190,6 +194,7 @@ fn serve(mut socket: TcpStream, id: u64, exports: &Exports, memory: &Mutex<Memor
         }
     }
 
+    // The end of a connection releases a RESERVE (6) that it holds.
     let lost = ReservationRequest::Change(ReservationChange::NexusLoss);
     memory.lock().expect("no panic holds it").change(id, &nexus, lost).expect("it is never refused");
 }

@@ -202,11 +202,13 @@ impl Owner {
     fn try_adopt(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let seals = &self.activation.seals;
 
+        // Count the sealed copies of the previous set. Omit those from which a fetch has failed, if a quorum remains
+        // without them.
         let mut counted: Vec<ReplicaRef> =
             self.base.set.iter().filter(|r| seals.contains_key(r)).copied().collect();
-        let heard = |r: &ReplicaRef| !self.activation.failed_sources.contains(r);
-        if counted.iter().filter(|r| heard(r)).count() >= self.base_seal_quorum() {
-            counted.retain(heard);
+        let has_not_failed = |r: &ReplicaRef| !self.activation.failed_sources.contains(r);
+        if counted.iter().filter(|r| has_not_failed(r)).count() >= self.base_seal_quorum() {
+            counted.retain(has_not_failed);
         }
 
         let Some(own) = seals.get(&self.own) else { return };
@@ -236,6 +238,7 @@ impl Owner {
             return self.report_own_unusable(event, out);
         };
 
+        // Start from the local log. If the best log is newer, keep only the common prefix and fetch the rest.
         let mut index = own.index.clone();
         self.dedup = own.dedup.clone().unwrap_or_default();
         if best_index.last() > index.last() {
@@ -296,6 +299,8 @@ impl Owner {
         self.send(from, Body::Fetch { number, after: last, max_bytes: FETCH_BYTES }, out);
     }
 
+    /// Handles the reply to fetch request `number` during activation. Validates the records and appends them to the
+    /// owner's log, until that log equals the adopted one.
     pub(super) fn fetched(
         &mut self,
         now: Time,

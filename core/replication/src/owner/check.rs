@@ -178,6 +178,7 @@ impl CheckReport {
         let kind = DifferenceKind::Content;
         let digest = |sum| BlockDigest { block, lsn: Lsn(0), content: BlockContent::Good(sum) };
 
+        // If this version already has a difference, update only this copy's entry in it.
         let is_same = |known: &&mut CheckDifference| {
             (known.block, known.kind) == (block, kind)
                 && known.snapshots.as_ref().is_some_and(|range| range.contains(&version.last))
@@ -191,6 +192,7 @@ impl CheckReport {
             return;
         }
 
+        // Otherwise add a difference in which all other copies hold the expected checksum.
         let copies = compared
             .iter()
             .map(|it| (*it, digest(if *it == copy { checksum } else { version.checksum })))
@@ -390,9 +392,12 @@ impl Owner {
         }
     }
 
+    /// Compares the digests that the copies sent for the current extent, reports differences and repairs damaged blocks.
+    /// The copies answer at different commit LSNs, so a block that changed after the lowest of them cannot be judged yet.
+    /// It is compared again in a later round.
     fn compare(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let Some(check) = &mut self.check else { return };
-        let settled = check.replies.values().map(|(at, _)| *at).min().unwrap_or_default();
+        let lowest_commit = check.replies.values().map(|(at, _)| *at).min().unwrap_or_default();
         let tables: Vec<(ReplicaRef, BTreeMap<BlockIndex, BlockDigest>)> = check
             .replies
             .iter()
@@ -400,16 +405,19 @@ impl Owner {
             .collect();
         let all_blocks: BTreeSet<BlockIndex> = tables.iter().flat_map(|(_, t)| t.keys().copied()).collect();
 
+        // In a later round, `wanted` holds the blocks that the previous round could not judge.
         let wanted = check.wanted.take();
-        let mut moving = BTreeSet::new();
+        let mut still_changing = BTreeSet::new();
         let mut bad = Vec::new();
         for block in all_blocks.into_iter().filter(|b| wanted.as_ref().is_none_or(|w| w.contains(b))) {
             let absent = BlockDigest { block, lsn: Lsn(0), content: BlockContent::Absent };
             let copies: Vec<(ReplicaRef, BlockDigest)> =
                 tables.iter().map(|(r, t)| (*r, t.get(&block).copied().unwrap_or(absent))).collect();
 
-            if copies.iter().any(|(_, d)| d.lsn > settled) || check.may_be_discarded(&copies, settled) {
-                moving.insert(block);
+            if copies.iter().any(|(_, d)| d.lsn > lowest_commit)
+                || check.may_be_discarded(&copies, lowest_commit)
+            {
+                still_changing.insert(block);
                 continue;
             }
 
@@ -430,11 +438,11 @@ impl Owner {
             bad.extend(damaged.into_iter().map(|r| (r, block)));
         }
 
-        if !moving.is_empty() && check.rounds < MAX_ROUNDS {
-            check.wanted = Some(moving);
+        if !still_changing.is_empty() && check.rounds < MAX_ROUNDS {
+            check.wanted = Some(still_changing);
             check.pause = Some(now + ROUND_PAUSE);
         } else {
-            check.report.unsettled += moving.len() as u64;
+            check.report.unsettled += still_changing.len() as u64;
         }
 
         check.repairing = bad.len();
@@ -503,6 +511,7 @@ impl Owner {
             check.report.skipped.append(&mut sync.skipped);
         }
 
+        // If every copy was found wrong, none can serve as the reference.
         if let Verdict::Wrong(wrong) = &check.report.verdict
             && check.copies.is_subset(wrong)
         {

@@ -116,6 +116,7 @@ impl Owner {
         );
     }
 
+    /// Handles the control plane's answer to this owner's proposal `number`.
     pub(super) fn proposed(
         &mut self,
         now: Time,
@@ -250,8 +251,8 @@ impl Owner {
 
     /// Proposes a new in-sync set without the copies that are due to be dropped, if there are any.
     pub(super) fn consider_drop(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
-        let early = self.proposals.next_drop_check.is_some_and(|at| at > now);
-        if !self.active() || early || self.proposals.grant_pending() {
+        let is_too_early = self.proposals.next_drop_check.is_some_and(|at| at > now);
+        if !self.active() || is_too_early || self.proposals.grant_pending() {
             return;
         }
 
@@ -269,12 +270,13 @@ impl Owner {
         let stay: Vec<ReplicaRef> =
             self.set.iter().filter(|r| !leave.iter().any(|(l, _)| l == *r)).copied().collect();
         // A copy that leaves only because it needs a resync can still be sealed.
-        let seals = |(copy, why): &&(ReplicaRef, DropReason)| {
+        let can_be_sealed = |(copy, why): &&(ReplicaRef, DropReason)| {
             matches!(why, DropReason::Incomplete | DropReason::TooFarBehind)
                 && self.links.contains(&copy.host)
         };
 
-        if self.own_is_lost() || stay.len() + leave.iter().filter(seals).count() < seal_quorum(self.set.len())
+        if self.own_is_lost()
+            || stay.len() + leave.iter().filter(can_be_sealed).count() < seal_quorum(self.set.len())
         {
             // The drop could remove the last complete copy, or the new epoch would lack a seal quorum. Check
             // again later.

@@ -180,6 +180,8 @@ impl Owner {
         out.push(OwnerOutput::Reply { to, reply });
     }
 
+    /// Validates a client's request and queues it, unless the queue is full. A retry of a request that is queued, being
+    /// read or known to have failed is not executed again.
     pub(super) fn take_request(
         &mut self,
         now: Time,
@@ -236,6 +238,7 @@ impl Owner {
             return self.reply(from, id, SegmentResult::Busy, out);
         }
 
+        // `low` is the gateway's lowest unanswered request, so everything about earlier ones can be forgotten.
         self.dedup.raise_low(id.gateway, request.low);
         self.requests.forget_failed(id.gateway, request.low);
         let waiting = QueuedRequest { to: from, request, since: now };
@@ -290,6 +293,8 @@ impl Owner {
         }
     }
 
+    /// Appends queued writes to the log in order, until the queue is empty or its first write must wait. Nothing is
+    /// appended during a merge, in which the first write reads the blocks that it changes partially.
     fn advance_writes(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         while self.active() && self.requests.merge.is_none() {
             self.readmit();
@@ -298,6 +303,7 @@ impl Owner {
             let session = front.request.session;
             let to = front.to;
 
+            // A retry of a write that is already in the log is answered once that record is committed.
             if let Some(lsn) = self.dedup.done(id) {
                 self.requests.pop();
                 if lsn <= self.commit {
@@ -308,6 +314,7 @@ impl Owner {
                 continue;
             }
 
+            // Reject a fenced write, but only after the fence is committed.
             if let Some(fence) = self.dedup.fenced(id.gateway, Some(session)) {
                 if fence.lsn > self.commit {
                     break;
@@ -321,11 +328,13 @@ impl Owner {
                 continue;
             }
 
+            // Drop a late duplicate, for which the gateway no longer waits.
             if self.dedup.is_stale(id) {
                 self.requests.pop();
                 continue;
             }
 
+            // Wait while S is too small, or while too many records are in flight.
             let uncommitted = self.log.last().lsn.0 - self.commit.0;
             // The others may commit without the local copy, but a record stays in memory until that copy has it.
             let stored = self.copies.get(&self.own).map_or(self.commit, |own| own.matched.min(self.commit));

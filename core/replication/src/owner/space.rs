@@ -272,6 +272,8 @@ impl Owner {
     }
 
     /// Sends or resends a reservation request to every copy in the in-sync set S that can get the records.
+    ///
+    /// The special `VERSION_EXTENT` asks for credit: space for the old versions of a number of blocks.
     fn send_reservation(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         let number = self.number();
         let after = self.log.last().lsn;
@@ -300,6 +302,8 @@ impl Owner {
 
         ask.number = number;
         ask.resend_at = now + ask.step;
+
+        // Double the resend interval, unless a copy has announced that it will have space soon.
         if ask.later_since.is_none() {
             ask.step = Duration((ask.step.0 * 2).min(max.0));
         }
@@ -311,6 +315,8 @@ impl Owner {
         }
     }
 
+    /// Records a copy's answer to reservation request `number`. The answer is a refusal, or the granted credit for
+    /// snapshot versions in blocks. `spare` is the number of free extents that the copy reports.
     pub(super) fn reservation_replied(
         &mut self,
         now: Time,
@@ -359,22 +365,26 @@ impl Owner {
         self.event(event, out);
     }
 
+    /// Decides a pending space reservation if the answers so far allow it. One full copy in S fails it. It succeeds once a
+    /// write quorum has granted it, and the other copies have answered or their grace period has ended.
     fn resolve_reservation(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         let quorum = self.write_quorum_size();
         let Some(ask) = self.reservations.pending.get_mut(&extent) else { return };
 
         let counted = || self.copies.values().filter(|c| c.counts);
-        let answers: Vec<StoreRefusal> = counted()
+        let refusals: Vec<StoreRefusal> = counted()
             .filter(|c| c.needs_space(self.commit))
             .filter_map(|c| ask.answers.get(&c.replica)?.err())
             .collect();
-        if answers.contains(&StoreRefusal::Full) {
+        if refusals.contains(&StoreRefusal::Full) {
             return self.fail_reservation(extent, out);
         }
-        if answers.contains(&StoreRefusal::Backlog) {
+
+        // `Backlog` means that earlier discards keep a disk busy, and `Later` that space is about to be freed.
+        if refusals.contains(&StoreRefusal::Backlog) {
             return;
         }
-        if answers.contains(&StoreRefusal::Later) {
+        if refusals.contains(&StoreRefusal::Later) {
             let since = *ask.later_since.get_or_insert(now);
             ask.step = self.config.resend;
             if now.since(since) >= WAIT_FOR_SPACE {
@@ -392,6 +402,7 @@ impl Owner {
             return;
         }
 
+        // Do not wait for the copies that have not answered when the next reservation is made.
         for copy in
             self.copies.values_mut().filter(|copy| copy.counts && !ask.answers.contains_key(&copy.replica))
         {
@@ -405,6 +416,7 @@ impl Owner {
             return self.reservations.opened(extent, Reservation::Reserved { until });
         }
 
+        // `VERSION_EXTENT` stands for credit: space for old versions of blocks. Renew it when half is used.
         self.reservations.credit =
             Credit { limit: start + credit, renew_from: Some(start + credit.div_ceil(2)), range, until };
         self.reservations.decided |= self.reservations.pending.remove(&extent).is_some();

@@ -180,6 +180,8 @@ impl Owner {
         self.consider_drop(now, out);
     }
 
+    /// Handles a copy's acknowledgement that its log matches the owner's up to `matched`, and that it has committed up to
+    /// `committed`. Commits what a quorum now holds, and resumes the work that waited for this copy.
     pub(super) fn appended(
         &mut self,
         now: Time,
@@ -236,6 +238,8 @@ impl Owner {
         }
     }
 
+    /// Handles a copy's report that it could not accept an append. `index` describes its log. Sending resumes after the
+    /// last record that both logs share. If there is none, the copy needs a resync.
     pub(super) fn handle_need(
         &mut self,
         now: Time,
@@ -252,6 +256,7 @@ impl Owner {
         }
 
         match common {
+            // The copy seems to have lost acknowledged records. The reply may just be old, so act only if this repeats.
             Some(position) if position.lsn < state.matched => {
                 state.regress_hints += 1;
                 if state.regress_hints == REGRESSED_AFTER && state.counts {
@@ -281,6 +286,8 @@ impl Owner {
         self.copies.get(&copy).is_some_and(|c| c.regress_hints >= REGRESSED_AFTER)
     }
 
+    /// Handles a copy's report that its store refused an operation. Records lost data or a full disk, and resends the
+    /// unacknowledged records after a pause.
     pub(super) fn refused(
         &mut self,
         now: Time,
@@ -325,6 +332,7 @@ impl Owner {
         }
     }
 
+    /// Handles a change of the link to a copy's host. A copy that is reachable again gets fresh timeouts and is probed.
     pub(super) fn copy_link(&mut self, now: Time, copy: ReplicaRef, up: bool, out: &mut Vec<OwnerOutput>) {
         let step = self.config.resend;
         let is_own = copy == self.own;

@@ -58,16 +58,18 @@ impl Owner {
                 self.seal_all(now, out);
             }
             Phase::Equalising => {
+                // The owner waits for the copies to store its START record. Propose a set without those that have not.
                 let start = self.activation.start.lsn;
-                let silent = |r: &ReplicaRef| self.copies.get(r).is_none_or(|c| c.matched < start);
-                if silent(&self.own) {
+                let lacks_start = |r: &ReplicaRef| self.copies.get(r).is_none_or(|c| c.matched < start);
+                if lacks_start(&self.own) {
                     return self.request_takeover(out);
                 }
 
                 let is_left_behind = |c: &super::Copy| cannot_follow(c, now, self.config.activation_timeout);
-                let hopeless = |r: &&ReplicaRef| silent(r) && self.copies.get(*r).is_some_and(is_left_behind);
+                let hopeless =
+                    |r: &&ReplicaRef| lacks_start(r) && self.copies.get(*r).is_some_and(is_left_behind);
                 let useful = self.set.len() - self.set.iter().filter(hopeless).count();
-                let stay = self.grantable_copies().into_iter().filter(|r| !silent(r)).collect();
+                let stay = self.grantable_copies().into_iter().filter(|r| !lacks_start(r)).collect();
                 self.leave_out(now, stay, useful, out);
             }
             Phase::Active => {

@@ -170,6 +170,7 @@ impl VersionSync {
     pub fn answered(&mut self, now: Time, answer: &SnapshotAnswer, pause: Duration) {
         let Some((copy, op)) = &self.request else { return };
         match (op, answer) {
+            // A resync begins by passing the owner's snapshot boundaries to the learner.
             (SnapshotOp::Boundaries, SnapshotAnswer::Boundaries(boundaries)) => {
                 let op = SnapshotOp::Resume {
                     base: self.base.unwrap_or_default(),
@@ -184,6 +185,8 @@ impl VersionSync {
             }
             (SnapshotOp::List { .. }, SnapshotAnswer::Listed { versions, next, moves }) => {
                 let is_own = *copy == self.own && self.verifies();
+
+                // The store has moved versions since the listing began, so the listing must start again.
                 if self.moves.replace(*moves).is_some_and(|before| before != *moves) {
                     self.next = 0;
                     if is_own {
@@ -198,6 +201,8 @@ impl VersionSync {
                 if is_own {
                     self.listed += versions.len() as u64;
                 }
+
+                // When verifying, only the copy that listed this group checks it. Otherwise all other copies do.
                 self.waiting = self
                     .targets
                     .iter()
@@ -210,6 +215,8 @@ impl VersionSync {
             }
             (SnapshotOp::Missing { .. }, SnapshotAnswer::Versions { versions, .. }) => {
                 self.lacking = versions.clone();
+
+                // Sources are taken from the end, so the local copy is asked before remote ones.
                 self.sources = self.set.iter().copied().filter(|source| source != copy).collect();
                 self.sources.sort_by_key(|source| *source == self.own);
                 if self.base.is_none() && !self.verifies() {

@@ -56,6 +56,9 @@ fn whole_blocks(offset: u64, len: u64) -> Option<BlockRange> {
 
 impl Owner {
     /// Appends the records of the first queued request. Returns false if the request must wait.
+    ///
+    /// Records hold whole blocks. A request that depends on existing content therefore starts a merge, which reads that
+    /// content first and appends the records later.
     pub(super) fn append_front(&mut self, now: Time, out: &mut Vec<OwnerOutput>) -> bool {
         let Some(front) = self.requests.front() else { return false };
         let (offset, len) = front.request.op.span();
@@ -67,6 +70,7 @@ impl Owner {
             return self.append_unmerged(now);
         }
 
+        // Collect the blocks to read. A discard in a clone also needs the blocks that hold its discard bits.
         let mut blocks = if compare { range.blocks().collect() } else { partial_blocks(offset, len) };
         let is_discard = self.has_origin && front.request.op.is_discard();
         let bits = whole_blocks(offset, len).filter(|_| is_discard).map(BlockRange::discard_bits);
@@ -102,6 +106,9 @@ impl Owner {
 
     /// Handles a block that was read for the first queued write. `data` is `None` if no copy of the block is
     /// intact.
+    ///
+    /// `number` identifies the merge, which collects the existing blocks that the write depends on. Once all have arrived,
+    /// the write is appended or answered.
     pub(super) fn merge_read(
         &mut self,
         now: Time,
@@ -183,6 +190,7 @@ impl Owner {
             SegmentOp::Read { .. } | SegmentOp::Status { .. } => Vec::new(),
         };
 
+        // Only the last record carries the request's tag, so the request counts as done only with all of its records.
         let count = bodies.len();
         for (index, body) in bodies.into_iter().enumerate() {
             let lsn = self.append_record(now, body, (index + 1 == count).then_some(tag));

@@ -103,6 +103,8 @@ impl Replica {
         self.ack(Ack::Seal { peer, owner_disk, repeats }, now, out);
     }
 
+    /// Handles an owner's `records`, which follow the position `prev`. Skips those that the log already has, cuts off a
+    /// diverging tail, and stores the rest. `commit` is the owner's commit LSN.
     pub(super) fn append(
         &mut self,
         peer: Peer,
@@ -141,6 +143,7 @@ impl Replica {
             return self.send(peer, Body::Need { index: self.index.clone() }, out);
         }
 
+        // Committed records must never be cut off. Halt this copy if the owner's log contradicts them.
         let cuts = keep < self.index.last().lsn;
         if cuts && keep < self.committed {
             self.halted = true;
@@ -148,6 +151,7 @@ impl Replica {
             return out.push(ReplicaOutput::Event(event));
         }
 
+        // Update the state in memory now, and remember how to undo that if the store refuses the append.
         let before = if cuts {
             let before = Rollback::All(self.index.clone(), self.dedup.clone());
             self.index.cut_after(keep);
@@ -277,6 +281,7 @@ impl Replica {
         }
     }
 
+    /// Handles the store's outcome for log order `number`, and sends the acknowledgements that waited for it.
     pub(super) fn log_done(
         &mut self,
         now: Time,
@@ -313,6 +318,8 @@ impl Replica {
         self.send_ready_acks(now, out);
     }
 
+    /// Handles the store's refusal of log order `number`. Undoes the order's effects in memory, drops the acknowledgements
+    /// that depend on it, and tells the current owner.
     fn log_refused(
         &mut self,
         now: Time,

@@ -43,6 +43,9 @@ impl Service {
 }
 
 impl Replica {
+    /// Serves an owner's request that does not change the log. The request is answered at once, or becomes a store order
+    /// whose outcome `served` sends back. It is ignored unless this copy is durably sealed at the owner's epoch and has
+    /// capacity.
     pub(super) fn serve(&mut self, peer: Peer, body: Body, now: Time, out: &mut Vec<ReplicaOutput>) {
         if peer.epoch != self.promised
             || self.durable_promise != peer.epoch
@@ -127,6 +130,8 @@ impl Replica {
         }
     }
 
+    /// Replies to the owner's request `service` with the store's outcome, unless a newer epoch has sealed this copy
+    /// meanwhile.
     pub(super) fn served(&mut self, service: Service, outcome: StoreOutcome, out: &mut Vec<ReplicaOutput>) {
         let peer = service.peer();
         if self.halted || peer.epoch != self.promised {

@@ -60,6 +60,7 @@ fn image() -> ImageBlock {
     }
 }
 
+/// Returns sample messages between owners and copies. The numbers are arbitrary, within the limits that decoding checks.
 fn bodies() -> Vec<Body> {
     let seal = SealState {
         index: LogIndex::starting_at(LogPosition::new(Epoch(1), Lsn(5))),

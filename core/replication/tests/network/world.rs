@@ -88,6 +88,7 @@ fn content(value: u64) -> Bytes {
 }
 
 impl World {
+    /// Creates a simulation with one running host per copy and with faults enabled. Epoch 1 is granted to host 1.
     pub fn new(seed: u64, copies: usize) -> Self {
         let members: Vec<ReplicaRef> = (0..copies).map(replica).collect();
         let granted = Grant {
@@ -109,6 +110,7 @@ impl World {
             orders: VecDeque::new(),
         };
 
+        // The multiplication spreads small seeds over all bits, and `| 1` avoids a state of zero.
         let mut world = Self {
             rng: Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1),
             now: Time(1),
@@ -385,6 +387,8 @@ impl World {
         }
     }
 
+    /// Runs one step of the client. While faults are enabled, it starts a request for a random idle block, and 60 % of
+    /// these are writes. It then sends each request that is new, or unanswered for 100 ms.
     fn client(&mut self) {
         let now = self.now;
         let gateway = GatewayId { host: CLIENT, incarnation: ProcessIncarnation(1) };
@@ -414,6 +418,7 @@ impl World {
             self.pending.insert(block, Pending { request, value, sent: Time(0) });
         }
 
+        // `low` tells the owner the oldest request for which the client still waits.
         let low = self.pending.values().map(|p| p.request.id.seq).min().unwrap_or(self.next_seq);
         let to = self.info.granted.owner;
         let mut due = Vec::new();

@@ -155,6 +155,7 @@ fn a_copy_that_does_not_answer_is_asked_again_and_left_out_in_the_end() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     start(&mut script, Duration::ZERO);
 
+    // Copies 1 and 2 answer for extent 0. The request to copy 3 is lost, and must be resent after two seconds.
     for host in [1, 2] {
         let number = digest_request(&script, host, 0).expect("every copy is asked");
         script.reply_from(host, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
@@ -240,9 +241,13 @@ fn a_copy_is_called_wrong_only_if_the_right_data_is_proved() {
     }
 }
 
+/// The owner, on host 1, finds a snapshot version that it cannot read while hosts 2 and 3 are unreachable. They may hold
+/// it intact, so the check must report one difference but no unreadable block.
 #[test]
 fn a_damaged_version_is_not_called_unreadable_while_other_copies_are_out_of_reach() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
+
+    // A write with a snapshot's generation makes the check include versions.
     let mut request = write(1, 1);
     request.generation = Generation::new(1, SnapshotNumber(1));
     script.request(request);
@@ -253,6 +258,7 @@ fn a_damaged_version_is_not_called_unreadable_while_other_copies_are_out_of_reac
         script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, HostId(host), false, out));
     }
 
+    // The local copy lists one version, reports it as missing, and then ends its listing.
     let version =
         Version { block: BlockIndex(7), first: SnapshotNumber(1), last: SnapshotNumber(1), checksum: 1 };
     for answer in [

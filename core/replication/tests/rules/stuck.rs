@@ -44,6 +44,7 @@ impl Rig {
         Rig::with(Time(1), info, copies, hung)
     }
 
+    /// Starts the owner that `info` grants, with the given copies. The disks of the `hung` hosts complete nothing.
     fn with(
         now: Time,
         info: SegmentInfo,
@@ -383,6 +384,7 @@ fn activation_does_not_wait_for_a_copy_that_is_too_far_behind() {
         copies.insert(host, (replica, store));
     }
 
+    // Grant epoch 2 to host 2. It must propose a set that holds only its own copy.
     let owner = HostId(2);
     let owner_incarnation = ProcessIncarnation(1);
     rig.info.granted = Grant { epoch: Epoch(2), owner, owner_incarnation, set: rig.info.granted.set.clone() };
@@ -397,6 +399,7 @@ fn activation_does_not_wait_for_a_copy_that_is_too_far_behind() {
     let left: Vec<_> = rig.events.iter().filter_map(leaves).collect();
     assert_eq!(left, [(1, DropReason::Stuck), (3, DropReason::TooFarBehind)]);
 
+    // Once that set is granted, the owner activates and serves a read.
     let mut rig = rig.granted();
     rig.advance(ms(1500));
     rig.activate();

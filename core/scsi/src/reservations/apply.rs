@@ -41,6 +41,8 @@ impl Reservations {
         Ok(Outcome { needs_fence, removed })
     }
 
+    /// Applies a change that `nexus` has sent to the registrations and the reservation. A release by a nexus that holds
+    /// nothing succeeds without effect. The variants ending in 6 are the older RESERVE (6) and RELEASE (6).
     fn change(&mut self, nexus: &str, change: Change) -> Result<(), Error> {
         self.check_sender(nexus, change)?;
 
@@ -142,6 +144,9 @@ impl Reservations {
     //= SPC-4 5.13.11.4, 5.13.11.5
     /// Removes the registrations with the key `victim`. If that is the reservation's key, the sender stays
     /// registered and takes the reservation over.
+    ///
+    /// The key zero names all other registrants, and is valid only if it is the reservation's key. With `abort`, the
+    /// victims' commands are aborted too.
     fn preempt(
         &mut self,
         sender: &str,

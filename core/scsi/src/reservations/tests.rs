@@ -82,6 +82,12 @@ impl Unit {
     }
 }
 
+/// Each case begins with the initiators `a` and `A` registered with key 1, `b` with 2 and `c` with 3. A case lists the
+/// type with which `a` has reserved (0 for none), the sender, its command (action, type, own key, other key), and the
+/// expected summary.
+///
+/// In a summary, `b2*` means that `b` has key 2 and holds the reservation. `b:03`, `b:04` and `b:05` are the notices for
+/// cleared, released and preempted. `fence` means that the change needs a fence.
 #[test]
 fn each_service_action_has_the_effects_that_the_standard_gives_it() {
     let cases: &[(u8, &str, Out, &str)] = &[
@@ -112,6 +118,8 @@ fn each_service_action_has_the_effects_that_the_standard_gives_it() {
         let mut unit = Unit::reserved(kind);
         assert_eq!(unit.out(nexus, out), "good", "{nexus} sends {out:?} under type {kind}");
         assert_eq!(unit.summary(), expected, "{nexus} sends {out:?} under type {kind}");
+
+        // The four registrations have raised the generation to 4. RESERVE and RELEASE do not raise it.
         assert_eq!(unit.state.generation(), if matches!(out.0, RESERVE | RELEASE) { 4 } else { 5 });
     }
 }
@@ -147,6 +155,8 @@ fn a_refused_command_changes_nothing() {
     assert_eq!(unit.state, Unit::reserved(5).state);
 }
 
+/// `a` holds the reservation, `A` is only registered, and `d` is a stranger. `WRITES` and `READS` hold the opcodes that
+/// the standard treats as writes and as reads.
 #[test]
 fn each_type_refuses_exactly_the_commands_of_the_standards_tables() {
     const WRITES: &[u8] =
@@ -156,6 +166,9 @@ fn each_type_refuses_exactly_the_commands_of_the_standards_tables() {
 
     let none = &[][..];
     let all = &[WRITES, READS].concat()[..];
+
+    // Each type lists the opcodes refused to a registrant and to a stranger. Types 1, 5 and 7 are Write Exclusive, and the
+    // others Exclusive Access. From type 5 on, registrants have access.
     let types = [
         (1, WRITES, WRITES),
         (3, all, all),
@@ -175,6 +188,7 @@ fn each_type_refuses_exactly_the_commands_of_the_standards_tables() {
             }
         }
 
+        // A stranger may start the unit (0x1b), but may not prevent the removal of its medium (0x1e).
         assert_eq!(unit.send("d", &[0x1b, 0, 0, 0, 1], &[]), "good");
         assert_eq!(unit.send("d", &[0x1e, 0, 0, 0, 1], &[]), CONFLICT);
     }

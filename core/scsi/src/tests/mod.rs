@@ -97,6 +97,8 @@ fn recorded(cases: &[(&str, Vec<u8>)]) -> String {
     lines.join("\n")
 }
 
+/// Records the response to each named command. `cdb` takes the command's length, and its non-zero bytes as pairs of an
+/// offset and the bytes there. Byte 0 is the opcode, and the last value is usually the allowed length of the reply.
 #[test]
 fn identification_commands_match_their_snapshot() {
     let inquiry = |page: u8| cdb(6, &[(0, &[0x12, 1, page, 0, 0xff])]);
@@ -137,6 +139,9 @@ fn identification_commands_match_their_snapshot() {
     ]));
 }
 
+/// Records what each named command leads to. `cdb` takes the command's length, and its non-zero bytes as pairs of an
+/// offset and the bytes there. Byte 0 is the opcode. `last` and `beyond` are the big-endian addresses of the volume's last
+/// block and of the one after it.
 #[test]
 fn data_transfer_commands_match_their_snapshot() {
     let last = [0, 1, 0xff, 0xff];

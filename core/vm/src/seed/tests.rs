@@ -58,6 +58,8 @@ fn the_operators_user_data_is_left_as_it_is() {
     assert_eq!(seed.files().unwrap()[1], ("user-data", own.to_string()));
 }
 
+/// A seed is a VM's cloud-init configuration. Each one here changes the valid `seed()` or its user `ada()` in one invalid
+/// way, and the snapshot records the error messages.
 #[test]
 fn an_invalid_seed_is_refused_with_advice() {
     let user = |user| Seed { user: Some(user), ..seed() };
@@ -65,6 +67,8 @@ fn an_invalid_seed_is_refused_with_advice() {
     let here = Ipv4Addr::new(10, 0, 0, 5);
     let there = Ipv4Addr::new(10, 0, 1, 1);
 
+    // These have a path as their ID, 11 MiB of user data, a 33-bit prefix, a gateway outside the subnet, and an IPv6
+    // gateway for IPv4.
     let mut seeds = vec![
         Seed { instance_id: "../x".into(), ..seed() },
         Seed { user_data: Some("x".repeat(11 << 20)), ..seed() },

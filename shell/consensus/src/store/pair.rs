@@ -47,31 +47,34 @@ enum FileState {
 }
 
 /// Opens or creates the host's database in `dir`, and reads all of it.
+///
+/// The database is kept in two mirrored files, each with the number of its last transaction. A file that is behind,
+/// missing or damaged is recreated from the other.
 pub(crate) fn open(dir: &Path, host: HostId) -> Result<Opened, StoreError> {
     let main = dir.join(FILE);
     let copy = dir.join(COPY);
     std::fs::create_dir_all(dir).map_err(|source| StoreError::Io { path: dir.into(), source })?;
 
-    let mut mended = None;
+    let mut damage = None;
     // Choose the file to recreate (`to`) and its source (`from`).
     let (from, to) = match for_both(&main, &copy, |path| inspect_file(path, host))? {
         (FileState::Good(a), FileState::Good(b)) if a.number == b.number => return Ok(opened(*a, *b, None)),
         (FileState::Good(a), FileState::Good(b)) if a.number < b.number => (&copy, &main),
         (FileState::Good(_), FileState::Damaged(what)) => {
-            mended = Some(what);
+            damage = Some(what);
             (&main, &copy)
         }
         (FileState::Damaged(what), FileState::Good(_)) => {
-            mended = Some(what);
+            damage = Some(what);
             (&copy, &main)
         }
         // The good file may lack the last transaction, but that transaction was then never acknowledged.
         (FileState::Good(_), FileState::Unreadable(error)) => {
-            mended = Some(error.to_string());
+            damage = Some(error.to_string());
             (&main, &copy)
         }
         (FileState::Unreadable(error), FileState::Good(_)) => {
-            mended = Some(error.to_string());
+            damage = Some(error.to_string());
             (&copy, &main)
         }
         // Without a good file, fail and replace nothing, because the disk may recover.
@@ -88,7 +91,7 @@ pub(crate) fn open(dir: &Path, host: HostId) -> Result<Opened, StoreError> {
 
     // Move a damaged file aside, then recreate it from the good file. This is safe because the `match` above
     // has closed both files.
-    let mended = mended.map(|what| put_aside(to).map(|kept| DatabaseDamage { what, kept })).transpose()?;
+    let damage = damage.map(|what| put_aside(to).map(|kept| DatabaseDamage { what, kept })).transpose()?;
     replace(to, from)?;
 
     // A new file survives a power cut only after its directory is flushed.
@@ -96,7 +99,7 @@ pub(crate) fn open(dir: &Path, host: HostId) -> Result<Opened, StoreError> {
     flushed.map_err(|source| StoreError::Io { path: dir.into(), source })?;
 
     let (main, copy) = for_both(&main, &copy, |path| read_file(path, host))?;
-    Ok(opened(main, copy, mended))
+    Ok(opened(main, copy, damage))
 }
 
 /// Works on both files in parallel, so that their flushes overlap.

@@ -385,12 +385,14 @@ fn commit_to_both(pair: &mut Pair, jobs: &[Job]) -> Result<(), Failure> {
     for_both(&pair.main, &pair.copy, |database| commit(database, jobs, pair.number)).map(drop)
 }
 
+/// Writes the changes of all `jobs` in one transaction, and records `number` as that transaction's number.
 fn commit(database: &Database, jobs: &[Job], number: u64) -> Result<(), Failure> {
     let mut transaction = database.begin_write()?;
     if !needs_flush(jobs) {
         transaction.set_durability(Durability::None);
     }
 
+    // The tables must be closed before the commit.
     {
         let mut log = transaction.open_table(LOG)?;
         let mut meta = transaction.open_table(META)?;
@@ -539,6 +541,7 @@ impl<E: Into<redb::Error>> From<E> for ReadError {
     }
 }
 
+/// Reads the whole Raft state, and checks that its log has no gap. Also returns the number of the last transaction.
 fn read_all(database: &Database) -> Result<(u64, Loaded), ReadError> {
     let transaction = database.begin_read()?;
     let meta = transaction.open_table(META)?;

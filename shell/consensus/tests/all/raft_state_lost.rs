@@ -20,10 +20,14 @@ fn readmit(cluster: &Cluster, leader: u16, n: u16) {
     assert!(!heard.borrow().contains(&HostId(n)));
 }
 
+/// A follower loses both database files in three ways. Each time it must notice the loss, and count as a voter again after
+/// its readmission.
 #[test]
 fn a_host_that_lost_its_state_is_readmitted_as_a_voter() {
     let mut cluster = Cluster::new(3, timings());
     type Damage = fn(&PathBuf) -> std::io::Result<()>;
+
+    // The flag says whether the host reports the files as damaged, rather than taking them for absent.
     let damages: [(&str, bool, Damage); 3] = [
         ("gone", false, |path| std::fs::remove_file(path)),
         ("empty", false, |path| std::fs::write(path, "")),
@@ -32,6 +36,8 @@ fn a_host_that_lost_its_state_is_readmitted_as_a_voter() {
 
     for (what, is_damage, damage) in damages {
         let leader = cluster.leader();
+
+        // Choose the two followers among hosts 1 to 3.
         let lost = leader % 3 + 1;
         let other = (leader + 1) % 3 + 1;
         make_pool(&cluster, leader, &format!("before-{what}")).expect("a pool");

@@ -32,6 +32,8 @@ fn wait_for_pool(cluster: &Cluster, n: u16, name: &str) {
     cluster.wait(name, |c| c.map(n).pools.contains_key(name).then_some(()));
 }
 
+/// Hosts 2 and 3 are lost for good, so host 1 has no majority. A recovery makes it the only voter of a new group. Each
+/// created pool serves as a marker for a committed change.
 #[test]
 fn one_survivor_of_three_continues_with_every_acknowledged_change() {
     let mut cluster = Cluster::new(3, timings());
@@ -43,6 +45,7 @@ fn one_survivor_of_three_continues_with_every_acknowledged_change() {
     let alone = cluster.propose(1, pool("alone"));
     assert!(matches!(alone, Err(ProposeError::Unavailable | ProposeError::Unknown)), "{alone:?}");
 
+    // Inspect the database of the stopped survivor.
     cluster.kill(1);
     let before = stopped(&cluster, 1);
     assert_eq!(before.voters(), hosts([1, 2, 3]));
@@ -55,6 +58,8 @@ fn one_survivor_of_three_continues_with_every_acknowledged_change() {
     assert_eq!((ticket.host, ticket.position), (HostId(1), position));
     cluster.start(1);
     assert_eq!(cluster.propose(1, pool("after")), Ok(CommandResult::Done));
+
+    // Recovery raises the map version by about 2^32, so that no version from the lost part of the log is reused.
     let map = cluster.map(1);
     assert!(map.pools.contains_key("before") && map.version > version + (1 << 31));
     assert_eq!(cluster.hosts[&HostId(1)].control.metrics().voters, [HostId(1)]);
@@ -71,6 +76,8 @@ fn one_survivor_of_three_continues_with_every_acknowledged_change() {
     assert_eq!(cluster.propose(1, pool("again")), Ok(CommandResult::Done));
 }
 
+/// Host 1 is recovered as a group of its own, although hosts 2 and 3 still exist. Each created pool serves as a marker
+/// that shows which group's changes a host has.
 #[test]
 fn hosts_wrongly_declared_lost_cannot_disturb_the_new_group_but_can_join_it() {
     let mut cluster = Cluster::new(3, timings());
@@ -96,6 +103,7 @@ fn hosts_wrongly_declared_lost_cannot_disturb_the_new_group_but_can_join_it() {
         [&second, &third].iter().any(|s| *s.borrow() == MembershipStatus::Superseded).then_some(())
     });
 
+    // Host 2 cannot be added while it belongs to the old group, and the attempt leaves the new group unchanged.
     let first = &cluster.hosts[&HostId(1)];
     let refused = first.runtime.block_on(first.control.add_voter(HostId(2), "10.0.0.2".into()));
     assert_eq!(refused, Err(MembershipError::OtherGroup { host: HostId(2) }));

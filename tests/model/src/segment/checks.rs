@@ -61,6 +61,8 @@ pub fn activated_log_has_all(state: &State, epoch: Epoch) -> Result<(), Fault> {
 }
 
 /// Checks that every owner whose leases allow reading would read the latest committed state.
+///
+/// A mutation is a deliberate break of one protocol rule, which the model must detect as a fault.
 pub fn reads(state: &State, rules: Rules) -> Result<(), Fault> {
     let committed = state.history.len();
     for epoch in state.epochs() {

@@ -40,6 +40,7 @@ pub fn explore(bounds: &Bounds, rules: Rules, states_most: usize, within: Durati
     let mut open = vec![State::new(bounds)];
     let mut possible = Vec::new();
 
+    // A permutation gives each copy a new index. Keep those that map each copy to one whose host has as many copies.
     let keeps_hosts = |name: &[usize; COPIES]| {
         (0..COPIES).all(|copy| bounds.host_of(copy).len() == bounds.host_of(name[copy]).len())
     };
@@ -164,13 +165,17 @@ const PERMUTATIONS: [[usize; COPIES]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1,
 
 /// Returns a 64-bit hash of the state that is invariant under the given permutations. With 10^8 states,
 /// the chance of any collision is about one in 4,000.
+///
+/// A permutation `name` gives each copy a new index. The state is hashed under each one, and the lowest hash is the
+/// result. The shifts place several small numbers in one word.
 fn fingerprint(state: &State, symmetries: &[[usize; COPIES]]) -> u64 {
     let counters = [state.granted, state.active, state.writes, state.crashes, state.wipes, state.errors];
     let unnamed = mix(packed(counters.map(usize::from)), log_hash(&state.history));
     let replica_logs = state.replicas.map(|replica| log_hash(&replica.log));
     let ownership_logs = state.ownerships.map(|ownership| log_hash(&ownership.log));
 
-    let named = |name: &[usize; COPIES]| {
+    let hash_renamed = |name: &[usize; COPIES]| {
+        // Invert the permutation, to visit the copies in the order of their new indices.
         let mut copies = [0; COPIES];
         for copy in 0..COPIES {
             copies[name[copy]] = copy;
@@ -189,7 +194,7 @@ fn fingerprint(state: &State, symmetries: &[[usize; COPIES]]) -> u64 {
             let sets =
                 [ownership.set, ownership.base_set, ownership.seals, ownership.leases, ownership.releases]
                     .map(renamed);
-            let own = [
+            let scalars = [
                 name[ownership.owner],
                 ownership.phase as usize,
                 ownership.sends.into(),
@@ -198,13 +203,13 @@ fn fingerprint(state: &State, symmetries: &[[usize; COPIES]]) -> u64 {
                 ownership.tail_promise.into(),
             ];
             let acknowledged = copies.map(|copy| ownership.acknowledged[copy]);
-            hash = mix(mix(hash, ownership_logs[usize::from(epoch)]), packed(own));
+            hash = mix(mix(hash, ownership_logs[usize::from(epoch)]), packed(scalars));
             hash = mix(hash, packed(sets) << 15 | packed(acknowledged));
         }
         hash
     };
 
-    symmetries.iter().map(named).min().unwrap_or_default()
+    symmetries.iter().map(hash_renamed).min().unwrap_or_default()
 }
 
 /// Packs small numbers into one word, five bits each.

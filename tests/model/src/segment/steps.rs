@@ -79,6 +79,7 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
             serving(state, epoch, bounds, rules, steps);
         }
 
+        // A lease is stored as its epoch, and 0 means none. A release in flight can end it.
         for copy in state.ownership(epoch).releases.iter() {
             let Replica { promised, lease, .. } = state.replicas[copy];
             if promised <= epoch && lease != 0 && is_free_for(state, epoch, copy, bounds, rules) {
@@ -99,6 +100,8 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
         }
     }
 
+    // Add the faults and grants that the bounds still allow. A host crashes as a whole, so list it only for its first
+    // copy.
     if state.crashes < bounds.crashes {
         let firsts = (0..COPIES).filter(|copy| bounds.host_of(*copy).iter().next() == Some(*copy));
         steps.extend(firsts.map(|copy| Step::Crash { host: bounds.host_of(copy) }));
@@ -399,28 +402,29 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
     let replica = &mut state.replicas[copy];
     replica.promised = replica.promised.max(epoch);
     let trusts_cache = rules.has(Mutation::ReturnsUnflushed) && replica.flushed < replica.log.len();
-    let owners = ownership.log;
+    let owner_log = ownership.log;
     let matched = ownership.log.matches(&replica.log);
 
-    if rules.has(Mutation::TakesGaps) && owners.len() > replica.log.len() {
-        while replica.log.len() + 1 < owners.len() {
+    // The `TakesGaps` mutation accepts the owner's last record at once, and leaves holes before it.
+    if rules.has(Mutation::TakesGaps) && owner_log.len() > replica.log.len() {
+        while replica.log.len() + 1 < owner_log.len() {
             replica.log.push(Record::HOLE);
         }
-        replica.log.push(owners.records()[owners.len() - 1]);
-        replica.flushed = owners.len();
-        ownership.acknowledged[copy] = owners.len();
+        replica.log.push(owner_log.records()[owner_log.len() - 1]);
+        replica.flushed = owner_log.len();
+        ownership.acknowledged[copy] = owner_log.len();
         return Ok(());
     }
 
-    if let Some(next) = owners.records().get(matched) {
+    if let Some(next) = owner_log.records().get(matched) {
         if rules.has(Mutation::AppliesOnReceipt) && matched < replica.log.len() {
             return Err(Fault::AppliedIsCut { copy, lsn: matched + 1 });
         }
         replica.log.cut_after(matched);
         replica.flushed = replica.flushed.min(matched);
         replica.log.push(*next);
-    } else if has_old_tail(replica, &owners, epoch) {
-        replica.log.cut_after(owners.len());
+    } else if has_old_tail(replica, &owner_log, epoch) {
+        replica.log.cut_after(owner_log.len());
     }
 
     // Flush the whole log before acknowledging, because a copy may acknowledge only flushed records
@@ -430,7 +434,7 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
     replica.flushed = durable.min(replica.log.len());
     if is_listed(replica, epoch) || rules.has(Mutation::WipedCounts) {
         let acknowledged = &mut ownership.acknowledged[copy];
-        *acknowledged = owners.matches(&replica.log).max(*acknowledged);
+        *acknowledged = owner_log.matches(&replica.log).max(*acknowledged);
     }
     Ok(())
 }

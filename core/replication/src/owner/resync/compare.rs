@@ -63,6 +63,9 @@ impl Owner {
         }
     }
 
+    /// Compares an extent of the learner `copy` with the local one, once the digests of both have arrived. Queues the
+    /// extent for copying if it differs, and repairs damaged blocks. Each side is a commit LSN with the block digests at
+    /// that LSN.
     fn compare_extent(
         &mut self,
         now: Time,

@@ -24,6 +24,7 @@ pub(super) struct Differences {
 /// Compares two copies. Each argument holds a commit LSN and the block digests taken at that LSN. Skips blocks
 /// that were written after the lower of the two LSNs.
 pub(super) fn differences(own: &(Lsn, Vec<BlockDigest>), theirs: &(Lsn, Vec<BlockDigest>)) -> Differences {
+    // Pair the digests of each block. A block that only one side lists is absent on the other.
     let mut pairs = BTreeMap::new();
     for (side, digests) in [&own.1, &theirs.1].into_iter().enumerate() {
         for digest in digests {
@@ -32,15 +33,15 @@ pub(super) fn differences(own: &(Lsn, Vec<BlockDigest>), theirs: &(Lsn, Vec<Bloc
         }
     }
 
-    let settled = own.0.min(theirs.0);
+    let lowest_commit = own.0.min(theirs.0);
     let is_bad = |digest: &BlockDigest| matches!(digest.content, BlockContent::Bad(_));
     let mut found = Differences::default();
-    for [own, theirs] in pairs.values().filter(|pair| pair.iter().all(|digest| digest.lsn <= settled)) {
-        let is_current = own.lsn == theirs.lsn;
+    for [own, theirs] in pairs.values().filter(|pair| pair.iter().all(|digest| digest.lsn <= lowest_commit)) {
+        let has_same_lsn = own.lsn == theirs.lsn;
         if is_bad(own) {
             found.own_bad.push(own.block);
         }
-        if is_bad(theirs) && is_current {
+        if is_bad(theirs) && has_same_lsn {
             found.their_bad.push(own.block);
         }
 
@@ -49,7 +50,7 @@ pub(super) fn differences(own: &(Lsn, Vec<BlockDigest>), theirs: &(Lsn, Vec<Bloc
 
         match own.content {
             _ if own.agrees(theirs) => {}
-            BlockContent::Bad(_) if is_current => {}
+            BlockContent::Bad(_) if has_same_lsn => {}
             BlockContent::Absent => found.undiscarded += 1,
             BlockContent::Good(_) | BlockContent::Bad(_) => found.to_copy += 1,
         }

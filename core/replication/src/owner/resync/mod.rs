@@ -266,6 +266,8 @@ impl Owner {
     }
 
     /// Makes the learner restart its log after the current commit LSN, once the segment has its turn.
+    ///
+    /// `resumed` is true if an earlier attempt may have copied extents, which are then compared before they are copied.
     fn learn(&mut self, now: Time, copy: ReplicaRef, resumed: bool, out: &mut Vec<OwnerOutput>) {
         let Some(base) = self.log.index().position(self.commit) else { return };
         if let Some(state) = self.copies.get_mut(&copy) {
@@ -287,6 +289,7 @@ impl Owner {
             resync.was_empty = before.was_empty && before.stage == Stage::Queued;
             resync.restarts = before.restarts + u32::from(before.learned);
 
+            // Double the timeout if the previous attempt timed out, so that a slow disk does not restart forever.
             let is_late = before.step_until <= now && !before.is_waiting();
             let times = if is_late { 2 } else { 1 };
             resync.step_timeout = Duration((before.step_timeout.0 * times).min(MAX_STEP_TIMEOUT.0));
@@ -337,6 +340,8 @@ impl Owner {
         self.store(StoreUse::Changed(copy), StoreOrder::Changed { since }, out);
     }
 
+    /// Handles the local store's list of the extents that the learner may lack, and starts to copy or compare them.
+    /// `learned` is false if the learner has caught up from the log alone, so that it only needs a comparison.
     pub(super) fn resync_listed(
         &mut self,
         now: Time,
@@ -452,6 +457,8 @@ impl Owner {
         }
     }
 
+    /// Sends the resync image that the local store has read for `extent` to the learner. If the read failed, or the image
+    /// is older than the start of the learner's log, the extent is read again later.
     pub(super) fn image_read(
         &mut self,
         now: Time,
@@ -531,6 +538,7 @@ impl Owner {
             return resync.note_progress(now);
         }
 
+        // Some extents differ. A resumed resync expects that, so its first comparison does not count as a round.
         if !resync.to_copy.is_empty() {
             resync.changed = resync.to_copy.iter().copied().collect();
             if core::mem::take(&mut resync.resumed) {
@@ -548,6 +556,7 @@ impl Owner {
             return resync.step(now, Stage::Copying);
         }
 
+        // The copies are equal. A learner that restarted its log still needs any snapshot versions, and then `Finish`.
         let has_learned = resync.learned;
         match has_learned {
             true if self.had_snapshots() => self.start_versions(now, copy, out),
@@ -656,6 +665,8 @@ impl Owner {
         }
     }
 
+    /// Continues each resync whose pause has ended, retries the steps that have timed out, and starts resyncs for idle
+    /// learners.
     pub(super) fn resyncs_timer(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let all: Vec<ReplicaRef> = self.resyncs.keys().copied().collect();
         for copy in all {
