@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Runs a procedure to its end. `act` performs its actions, and a cancelled action is dropped.
+///
+/// A procedure is a state machine that starts and cancels orders, each identified by a ticket. It is called again whenever
+/// an order finishes, its timer expires or the map changes.
 pub async fn drive<'a, P: Procedure>(
     shared: &'a Shared,
     procedure: P,
@@ -17,7 +20,7 @@ pub async fn drive<'a, P: Procedure>(
 ) -> P::Outcome {
     let mut running = Running::new(procedure);
     let mut maps = shared.control.map();
-    let mut open = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
     let mut handles = BTreeMap::new();
     let mut answer = None;
 
@@ -34,7 +37,7 @@ pub async fn drive<'a, P: Procedure>(
                 Output::Start(ticket, order) => {
                     let (work, handle) = abortable(execute(shared, order, &act));
                     handles.insert(ticket, handle);
-                    open.push(async move { (ticket, work.await) });
+                    in_flight.push(async move { (ticket, work.await) });
                 }
                 Output::Cancel(ticket) => {
                     if let Some(handle) = handles.remove(&ticket) {
@@ -47,7 +50,7 @@ pub async fn drive<'a, P: Procedure>(
         let timer = running.next_timer().map(|at| tokio::time::sleep(Duration::from_nanos(at.since(now).0)));
         tokio::select! {
             biased;
-            Some((ticket, result)) = open.next() => {
+            Some((ticket, result)) = in_flight.next() => {
                 handles.remove(&ticket);
                 answer = result.ok();
             }

@@ -63,6 +63,8 @@ fn field(error: &CommandError) -> Option<&'static str> {
     })
 }
 
+/// Returns the API's error kind for a command that the map has refused, and a hint that tells the operator what to do
+/// next.
 fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
     use CommandError as E;
     use ErrorKind::{Conflict, Invalid, NotFound, Refused, TokenExpired, TokenUsed, Unauthorized};

@@ -55,6 +55,9 @@ pub async fn lead(shared: Arc<Shared>, findings: Arc<Findings>) -> anyhow::Resul
 }
 
 /// Proposes the next change, if there is one. After a failure, the next tick decides again.
+///
+/// This drives the rolling update of the hosts, in which each host has a turn. The result only serves to return early with
+/// `?`.
 async fn step(shared: &Shared, findings: &Findings, updater: &mut Updater) -> Option<()> {
     let before = shared.control.linearizable_map().await?;
     let host = before.updating_host()?;
@@ -105,6 +108,7 @@ fn result(turn: &UpdateTurn, end: &TurnEnd) -> String {
     text
 }
 
+/// Returns the state of the latest rolling update for the API, with a row for each host's turn.
 pub fn status(map: &ClusterMap) -> UpdateStatus {
     let update = &map.update;
     let state = match update.phase {
@@ -116,6 +120,7 @@ pub fn status(map: &ClusterMap) -> UpdateStatus {
 
     let current = update.turn().map(|turn| turn.host);
     let hosts = update.turns.iter().map(|turn| {
+        // A turn that has not ended is either still to come, or is the current one and shares the update's state.
         let (state, mut summary) = match &turn.end {
             Some(end @ TurnEnd::Done) => (UpdateState::Done, result(turn, end)),
             Some(end) => (UpdateState::Skipped, result(turn, end)),

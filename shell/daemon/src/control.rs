@@ -110,6 +110,7 @@ pub async fn run(
     tasks.spawn(vms::networks::maintain_bridges(shared.clone(), vms.clone()));
     tasks.spawn(start_up(services.clone(), liveness, had_forgotten));
 
+    // Run until a signal, a stop request or the cluster's shutdown arrives, or until a task fails.
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
     let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
     let mut shutdown = Box::pin(vms::shutdown::run(shared, vms));
@@ -192,6 +193,9 @@ fn spawn_scheduled_work(tasks: &mut Tasks, services: &Services) {
 }
 
 /// Registers this daemon incarnation, and then takes part in failure detection and opens the disks.
+///
+/// `had_forgotten` says that this host had lost its Raft state. A bootstrap record exists only on the first run after
+/// `init` or `join`.
 async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bool) -> anyhow::Result<()> {
     let shared = &services.shared;
     let bootstrap = shared.with_dir(|dir| dir.load_bootstrap()).await?;
@@ -205,6 +209,7 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
         _ => {}
     }
 
+    // Propose the start directly and through the other members at once. Only the direct proposal returns.
     let announcement = members::Announcement {
         host: shared.host,
         boot_nonce: fresh_nonce(),

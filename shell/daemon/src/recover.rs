@@ -214,6 +214,9 @@ impl StoppedHost {
     }
 
     /// Validates a recovery plan. Returns the lost hosts and the volumes that may lose data.
+    ///
+    /// The plan declares some hosts lost, and gives the Raft log position of each survivor. It is valid only if the
+    /// majority is really gone, and no survivor has a longer log than this host.
     pub fn validate(&self, choice: &RecoveryPlan) -> Result<(BTreeSet<HostId>, Vec<Loss>), RecoverError> {
         let ours = self.position().ok_or(RecoverError::NeverJoined)?;
         let lost: Vec<HostId> = choice.lost.iter().map(|n| self.find(n)).collect::<Result<_, _>>()?;

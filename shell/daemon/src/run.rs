@@ -55,6 +55,8 @@ pub fn run(options: &RunOptions) -> anyhow::Result<()> {
     result
 }
 
+/// Starts the daemon from its data directory: opens the sockets, starts the data threads and the control plane, and then
+/// runs the control thread until the host stops. `activated` has the sockets that systemd has passed in.
 async fn run_host(
     options: &RunOptions,
     activated: &mut ActivatedSockets,

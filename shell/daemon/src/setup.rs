@@ -178,6 +178,7 @@ pub fn init(
     let token_expires_ms =
         holdfast_control::unix_ms() + Duration::from_secs(JOIN_TOKEN_HOURS * 3600).as_millis() as u64;
 
+    // Nothing runs yet. The bootstrap record tells the daemon's first run how to create the cluster map.
     let start = BootstrapMode::Init {
         host_name: options.name.clone(),
         token_hash: to_hex(&token.secret.hash()),
@@ -199,6 +200,9 @@ pub fn init(
 }
 
 /// Joins this host to the cluster that issued `token`.
+///
+/// It sends the public half of a new key to a member, which answers with a certificate and the cluster's secrets. These
+/// are stored in the data directory for the daemon's first run.
 pub async fn join(
     options: &SetupOptions,
     token: &JoinToken,
@@ -405,6 +409,7 @@ fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupErr
     }
     let claimed = options.disks.iter().map(|spec| spec.claim(options.wipe)).collect::<Result<_, _>>()?;
 
+    // Something that accepts a connection there already uses the daemon's port.
     let address = config(options).host_address();
     if TcpStream::connect_timeout(&address, PORT_TIMEOUT).is_ok() {
         return Err(SetupError::PortTaken { address });

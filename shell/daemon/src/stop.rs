@@ -37,6 +37,7 @@ pub async fn stop(services: &Arc<Services>, leases: &vms::leases::LeaseThread, w
     }
 }
 
+/// Performs one action of the procedure that stops the daemon in good order, and returns its answer.
 async fn act(services: &Services, leases: &vms::leases::LeaseThread, action: StopAction) -> Answer {
     let shared = &services.shared;
     match action {

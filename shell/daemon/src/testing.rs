@@ -23,9 +23,13 @@ pub struct TestHost {
 
 impl TestHost {
     /// Starts the host `first` of the cluster `lab`.
+    ///
+    /// The daemon runs on a thread of this process, and has no disks. Returns once it has registered its start.
     pub async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let host = NEXT_PORT.fetch_add(10, Ordering::Relaxed);
+
+        // Each test host gets ten ports of its own, and the process ID gives each test process its own loopback address.
+        let first_port = NEXT_PORT.fetch_add(10, Ordering::Relaxed);
         let dir = DataDir::new(folder.path().join("first"));
         let [_, high, middle, low] = std::process::id().to_be_bytes();
 
@@ -34,7 +38,13 @@ impl TestHost {
             dir: dir.path().into(),
             address: [127, 220 + high % 32, middle, low].into(),
             name: "first".into(),
-            ports: Ports { host, api: host + 2, metrics: host + 3, iscsi: host + 4, nbd: host + 5 },
+            ports: Ports {
+                host: first_port,
+                api: first_port + 2,
+                metrics: first_port + 3,
+                iscsi: first_port + 4,
+                nbd: first_port + 5,
+            },
             disks: Vec::new(),
             wipe: false,
             is_for_unit: false,

@@ -80,6 +80,8 @@ impl Links {
 
     /// Dials new peers and peers with a changed address, and disconnects from peers that are no longer
     /// listed.
+    ///
+    /// Each peer has two lanes, which are separate connections.
     pub fn set_peers(&mut self, mut peers: BTreeMap<HostId, SocketAddr>) {
         peers.remove(&self.identity.host());
         self.peers.retain(|host, peer| {
@@ -93,6 +95,7 @@ impl Links {
             keep
         });
 
+        // Higher shards wait longer after a failed dial, which spreads the handshakes over time.
         let (ShardId(shard), shards) = self.shard;
         let extra_delay = MAX_RETRY_DELAY.min(HANDSHAKE_TIME * u32::from(shard) * peers.len() as u32);
         for (host, address) in peers {

@@ -213,7 +213,12 @@ impl InitiatorSockets {
     }
 
     /// Writes the data queued during the burst, and pauses or resumes reading as each session requires.
+    ///
+    /// A burst is one round of the shard's main loop. `wants_input` says whether the engine accepts more input from a
+    /// connection.
     pub fn end_of_burst(&mut self, wants_input: impl Fn(ConnectionId) -> bool) {
+        // Write to each connection with new output, unless a task is already writing to it. If the socket does not take
+        // everything, a task writes the rest.
         for id in self.shared.dirty.borrow_mut().drain(..) {
             let connection = self.shared.connections.borrow().get(&id).cloned();
             let Some(connection) = connection else { continue };
@@ -372,6 +377,8 @@ async fn write_rest(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) 
     }
 }
 
+/// Accepts the connections of initiators on one listener, and announces each to the engine. It drops those of forbidden
+/// local users, those over the quota and, with `this_host_only`, those that were not made to a loopback address.
 async fn accept(
     (kind, client): (FrontEndKind, ClientKind),
     listener: Acceptor,
@@ -424,6 +431,8 @@ async fn accept(
     }
 }
 
+/// Passes the bytes from an initiator's connection to the engine's inbox, until the connection ends. It reads nothing
+/// while the main loop has paused the connection.
 async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
     let mut buffer = BytesMut::with_capacity(MIN_READ_BYTES);
     let mut received_bytes = 0;
@@ -452,7 +461,8 @@ async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
             Err(_) => break,
         }
 
-        // The task waits after a few buffers at the latest, so that the main loop can pause this connection.
+        // A buffer with room left means that the socket is empty. After a few full buffers in a row, yield, so that the
+        // main loop can pause this connection.
         full_buffers += 1;
         if buffer.capacity() > 0 {
             full_buffers = 0;

@@ -99,6 +99,7 @@ struct Shard {
 }
 
 impl Shard {
+    /// Creates the engine of a shard, and starts the tasks that accept its peers and initiators.
     fn new(id: ShardId, setup: &Setup, mail: mpsc::UnboundedReceiver<Mail>) -> anyhow::Result<Self> {
         let Setup { options, peer_socket, quota, mailboxes, reports, latest_map } = setup;
         let inbox = Rc::new(Inbox::default());
@@ -134,6 +135,9 @@ impl Shard {
     }
 
     /// Runs until the control thread drops its handle.
+    ///
+    /// Each round is a burst: it collects all inputs, passes them to the engine, executes the outputs, and flushes the I/O
+    /// that they have queued. A slot is the place of an attached disk in `self.disks`.
     async fn run(mut self) {
         let mut inputs = Vec::new();
         let mut outputs = Vec::new();
@@ -147,6 +151,7 @@ impl Shard {
                 }
             }
 
+            // Confirm the detaching of each disk whose I/O has ended.
             for (_, answer) in self.detaching.extract_if(.., |(slot, _)| self.disks.is_free(*slot)) {
                 let _ = answer.send(());
             }
@@ -180,6 +185,7 @@ impl Shard {
             self.disks.kick();
             self.listening.end_of_burst(|connection| self.engine.wants_input(connection));
 
+            // Answer those who wait for the engine's state, or for a checkpoint.
             self.queries.drain(..).for_each(|query| query(&self.engine));
             if !self.checkpoints.is_empty() && self.engine.is_checkpointed() {
                 for answer in self.checkpoints.drain(..) {
@@ -274,6 +280,8 @@ impl Shard {
         }
     }
 
+    /// Handles a message from the control thread or from another shard, and adds what the engine must see to `inputs`. A
+    /// slot is the place of an attached disk in `self.disks`, and is free once the disk's I/O has ended.
     fn open_mail(&mut self, mail: Mail, inputs: &mut Vec<Input>) {
         self.mailboxes.note_taken(self.id, &mail);
         match mail {
@@ -342,6 +350,8 @@ impl Shard {
         }
     }
 
+    /// Executes an output of the engine. I/O is queued on this thread, and everything else becomes a report to the control
+    /// thread.
     fn execute(&mut self, output: Output) {
         let report = match output {
             Output::Disk { disk, order } => {

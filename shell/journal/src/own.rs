@@ -34,6 +34,8 @@ fn stamp(about: &Metadata) -> (u64, u64, i64, i64) {
 
 impl Journal {
     /// Opens or creates the journal in a folder.
+    ///
+    /// Whatever follows the valid entries is moved to the file `REJECTED`.
     pub fn open(folder: &Path) -> io::Result<Journal> {
         let file = open(folder, NAME)?;
         let mut bytes = Vec::new();
@@ -52,6 +54,7 @@ impl Journal {
             length += line.len();
         }
 
+        // The journal drops its oldest entries only when it is long, so a short one must begin with entry 1.
         if entries.first().is_some_and(|first| first.number > 1) && length < KEPT_BYTES {
             // Somebody else has cut off the beginning.
             entries = Vec::new();

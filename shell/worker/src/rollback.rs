@@ -52,6 +52,9 @@ pub fn overwrite(volume: &mut Nbd, offset: u64, wanted: Vec<u8>) -> io::Result<(
 }
 
 /// Reads each extent that may differ, and passes it to `visit` with the position of its volume.
+///
+/// The volumes are handled in turn. For each, `THREADS` threads take the offsets of its changed extents from a shared
+/// iterator, and each reads through a `Copier` of its own.
 fn for_each_extent(
     volumes: &[VolumeRollback],
     visit: impl Fn(usize, &mut Copier, &Extent) -> io::Result<()> + Sync,

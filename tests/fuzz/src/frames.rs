@@ -269,6 +269,9 @@ fn single(action: u8, argument: &[u8]) -> Script {
 }
 
 /// Returns valid replication messages, and outlines of the other variants.
+///
+/// A seed is a starting input for the fuzzer. An outline has a valid beginning and a variant's number, and leaves it to
+/// the fuzzer to find valid fields.
 fn replication_seeds() -> Vec<Script> {
     let segment = MAP.segments.values().next().expect("the map has a volume");
     let replica = *segment.granted.set.first().expect("a segment has a copy");
@@ -285,6 +288,7 @@ fn replication_seeds() -> Vec<Script> {
     let append = header(Body::Append { prev: LogPosition::ZERO, records, commit: Lsn(0) });
     let mut seeds = vec![single(MESSAGE, &append)];
 
+    // Feed the stream decoder two frames. Each has the length of its header, a payload length of zero, and the header.
     let probe = header(Body::Probe { number: 1 });
     let frame = [&(probe.len() as u32).to_le_bytes()[..], &[0; 4], &probe].concat();
     seeds.push(single(STREAM, &[&[3][..], &frame, &frame].concat()));
@@ -296,6 +300,7 @@ fn replication_seeds() -> Vec<Script> {
         seeds.push(single(MESSAGE, &[envelope, &[variant], &vec![0; len]].concat()));
     }
 
+    // Outline the two other kinds of message, 1 and 2, with hand-encoded fields and each variant of their body.
     let id = [1, 1, 1];
     let key = [1, 0, 1];
     for variant in 0..15 {
@@ -322,6 +327,9 @@ fn command_seeds() -> Vec<Script> {
 }
 
 /// Returns commands that are meant to succeed on [`MAP`].
+///
+/// That map has the volume `a`, the VM `b` with ID 1 on host 1, and a join token whose hash consists of ones. New objects
+/// are named `c`.
 fn valid_commands() -> [Command; 8] {
     let segment = MAP.segments.values().next().expect("the map has a volume");
     let vm = VmId(1);
@@ -375,6 +383,7 @@ fn command_pairs() -> [[Command; 2]; 5] {
         used: Some(now),
     };
 
+    // `last_task` is the ID of the task that the first command of a pair creates.
     let last_task = TaskId(MAP.tasks.len() as u64 + 1);
     let fail = || Command::Task(TaskCommand::End { task: last_task, error: Some("e".into()), now });
     let [_, _, create_image, _, _, migrate, ..] = valid_commands();

@@ -172,6 +172,8 @@ fn exports(settings: u8) -> Cow<'static, Exports> {
 }
 
 impl<C: Client> Gateway<C> {
+    /// Plays the script in `input` against a new session, whose input arrives in chunks of `chunk_bytes`. Then completes
+    /// all requests, and checks that an open session is idle.
     fn play(input: &[u8], settings: u8, chunk_bytes: usize) -> Self {
         let mut gateway = Gateway {
             client: C::connect(settings),
@@ -194,6 +196,7 @@ impl<C: Client> Gateway<C> {
         };
         gateway.deliver(Input::Timer);
 
+        // The first step holds the settings. `AGAIN` repeats the previous step as often as its argument says.
         let mut previous = (WAIT, &[][..]);
         for (action, argument) in steps(input).skip(1) {
             if action % ACTIONS == AGAIN {
@@ -283,6 +286,9 @@ impl<C: Client> Gateway<C> {
     }
 
     /// Completes a pending request. An `outcome` from 0x80 up selects an error. A lower one shapes the reply.
+    ///
+    /// For a read, `outcome` is the number of sectors in the first of two buffers. For a status query, its two lowest bits
+    /// say which of two ranges are allocated, and the others give the blocks in the first range.
     fn complete(&mut self, index: usize, outcome: u8) {
         use BlockError::*;
         const ERRORS: [BlockError; 8] =
@@ -299,6 +305,7 @@ impl<C: Client> Gateway<C> {
             }
         };
 
+        // Each request uses up some of the budget, which keeps a run short. One that exceeds it fails.
         let cost = STEP_COST
             + match &request {
                 BlockRequest::Read { len, .. } => *len as usize,

@@ -101,10 +101,16 @@ fn image(fields: &[(usize, &[u8])]) -> Vec<u8> {
 }
 
 /// Returns a small file of each format.
+///
+/// `image` builds a file from pairs of an offset and the bytes there. The binary files are, in order: a sparse VMDK, a
+/// compressed VMDK with a footer, an ESXi delta (`COWD`), a qcow2 image, a disk with a GPT, and a file with the signatures
+/// of ISO and VHD.
 pub fn seeds() -> Vec<Vec<u8>> {
     // An extent of two sectors, with its directory in sector 1, its table in sector 2 and a grain in sector 3.
     let sparse: &[(usize, &[u8])] =
         &[(0, b"KDMV\x01"), (12, &[2]), (20, &[1]), (45, &[2]), (56, &[1]), (512, &[2]), (1024, &[3])];
+
+    // These two fields set the flags for compression and markers, and the compression algorithm.
     let compressed = image(&[sparse, &[(10, &[3]), (77, &[1])]].concat());
 
     vec![

@@ -166,6 +166,8 @@ impl Client for Iscsi {
         self.session.next_timer()
     }
 
+    /// Returns the bytes that the initiator sends for one step of a script. A PDU is an iSCSI message, and an R2T is the
+    /// target's request for write data. `out_of_step` notes that the two sides may no longer agree on where PDUs begin.
     fn encode(&mut self, action: u8, argument: &[u8], round: u8) -> Vec<u8> {
         // A login that waits for a lookup has no timer. PDUs that follow it lack the digests that it agrees on.
         self.out_of_step |= action == RAW || (self.stat_sn == 0 && self.session.next_timer().is_none());
@@ -175,20 +177,28 @@ impl Client for Iscsi {
 
         if action == ANSWER_R2T {
             let Some(r2t) = self.r2ts.pop_front() else { return Vec::new() };
+            // A Data-Out PDU (0x05) repeats the R2T's task tag (byte 16), transfer tag (20) and offset (40).
+            // The R2T has the wanted length at byte 44.
             let mut header = header(0x05, FINAL, word(&r2t, 16), word(&r2t, 20));
             set_word(&mut header, 40, word(&r2t, 40));
             return self.frame(header, &repeat(argument, DATA_BYTES_MAX.min(word(&r2t, 44) as usize)));
         }
 
+        // The script supplies the header. Each repetition gets another task tag (byte 16), and the command number (byte
+        // 24) is relative to the next one.
         let (mut header, data) = take::<48>(argument);
         let task_tag = word(&header, 16);
         let ahead = word(&header, 24);
         set_word(&mut header, 16, task_tag.wrapping_add(round.into()));
         set_word(&mut header, 24, self.command_sn.wrapping_add(ahead));
+
+        // These requests use up a command number unless they are immediate: NOP, SCSI command, task management, text and
+        // logout.
         if ahead == 0 && matches!(header[0] & 0x7f, 0x00..=0x02 | 0x04 | 0x06) {
             self.command_sn = self.command_sn.wrapping_add(1);
         }
 
+        // Bytes 5 to 7 state the length of the data. If it is not zero, repeat the data up to that length.
         let mut bytes = match word(&header, 4) as usize & 0xff_ffff {
             0 => self.frame(header, data),
             len => self.frame(header, &repeat(data, len.min(DATA_BYTES_MAX))),
@@ -279,16 +289,22 @@ fn reservation_seeds(ready: &Script, write: &[u8]) -> Vec<Script> {
 }
 
 /// Returns valid conversations.
+///
+/// `scsi` takes a task tag, flags, the expected length and the command's bytes. `header` takes an opcode, flags, a task
+/// tag and a transfer tag.
 pub fn seeds() -> Vec<Vec<u8>> {
     use gateway::{FINISH_LOOKUP, MANY_VOLUMES, SLOW_LOOKUP};
     let start = |settings, chunk_bytes| Script::default().step(settings, &[chunk_bytes]);
     // The first command only clears the unit attention.
     let ready =
         |keys: &str| start(0, 0).login(TO_FULL_FEATURE, &[NAMES, keys].concat()).scsi(0, FINAL, 0, &[]);
+
+    // READ (10) and WRITE (10) of 4 sectors, or 2048 bytes, from sector 8.
     let read = [0x28, 0, 0, 0, 0, 8, 0, 0, 4];
     let write = [0x2a, 0, 0, 0, 0, 8, 0, 0, 4];
     let mut seeds = reservation_seeds(&ready(""), &write);
 
+    // Log in with CHAP: once with the right proof in hexadecimal, and once with an arbitrary one in base64.
     let challenge = Md5::digest(ENTROPY);
     let proof = Md5::digest([&ENTROPY[..1], CHAP_SECRET.as_bytes(), &challenge].concat());
     let proof: String = proof.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -301,6 +317,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         seeds.push(script.scsi(0, FINAL, 0, &[]).scsi(1, READS, 2048, &read));
     }
 
+    // A discovery session, whose first login text continues (0x40) in a second PDU. It lists the targets with text
+    // requests (0x04), and logs out (0x06).
     let discovery = start(MANY_VOLUMES | SLOW_LOOKUP, 0)
         .login(0x40, "InitiatorName=iqn.2026-")
         .login(TO_OPERATIONAL, "11.test:a\0SessionType=Discovery\0AuthMethod=None\0")
@@ -309,12 +327,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
         .pdu(header(0x04, FINAL, 1, NO_TAG), b"SendTargets=All\0");
     seeds.push(discovery.pdu(header(0x04, FINAL, 1, 2), &[]).pdu(header(0x06, FINAL, 2, 0), &[]));
 
+    // Negotiate digests and small bursts. Then write with unsolicited data (0x05), followed by two requested bursts.
     let keys = "HeaderDigest=CRC32C\0DataDigest=CRC32C,None\0InitialR2T=No\0ImmediateData=Yes\0\
                 MaxBurstLength=1024\0FirstBurstLength=0x200\0MaxOutstandingR2T=2\0DefaultTime2Wait=2\0\
                 MaxRecvDataSegmentLength=512\0ErrorRecoveryLevel=2\0TaskReporting=RFC3720\0IFMarker=No\0";
     let unsolicited = ready(keys).scsi(1, 0x20, 2048, &write).pdu(header(0x05, FINAL, 1, NO_TAG), &[7; 512]);
     seeds.push(unsolicited.step(ANSWER_R2T, b"a").step(ANSWER_R2T, b"b").scsi(2, READS, 2048, &read));
 
+    // With three commands pending, try the gateway's events, each task management function (0x02), and a NOP (0x00).
     let busy = ready("").scsi(1, WRITES, 2048, &write).step(ANSWER_R2T, b"a").scsi(2, WRITES, 2048, &write);
     let busy = busy.scsi(3, READS, 2048, &read);
     seeds.extend(gateway::with_events(&busy));
@@ -328,34 +348,49 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 /// Returns conversations that each send one SCSI command after `ready`.
+///
+/// Each row has the flags, the expected transfer length, the command's bytes, and the pattern of the data to write. The
+/// first byte of a command is its SCSI opcode.
 fn command_seeds(ready: &Script) -> Vec<Script> {
+    // These are the parameters of UNMAP for 256 sectors from sector 8, and of MODE SELECT for the control page.
     let unmap = [&[0, 22, 0, 16, 0, 0, 0, 0][..], &[0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 1, 0, 0, 0, 0, 0]].concat();
     let control_page = [0, 0, 0, 0, 0x0a, 0x0a, 0, 0x10, 0, 0x40, 0, 0, 0xff, 0xff, 0, 0];
     let commands: [(u8, u32, &[u8], &[u8]); 27] = [
+        // REQUEST SENSE and READ (6).
         (READS, 255, &[0x03, 0, 0, 0, 255], &[]),
         (READS, 512, &[0x08, 0, 0, 8, 1], &[]),
+        // INQUIRY, for the standard data and for the device's identifiers.
         (READS, 255, &[0x12, 0, 0, 0, 255], &[]),
         (READS, 255, &[0x12, 1, 0x83, 0, 255], &[]),
+        // MODE SELECT (6) and MODE SENSE (6).
         (WRITES, 16, &[0x15, 0x10, 0, 0, 16], &control_page),
         (READS, 255, &[0x1a, 0, 0x3f, 0, 255], &[]),
+        // START STOP UNIT, PREVENT ALLOW MEDIUM REMOVAL and READ CAPACITY (10).
         (FINAL, 0, &[0x1b, 0, 0, 0, 1], &[]),
         (FINAL, 0, &[0x1e], &[]),
         (READS, 8, &[0x25], &[]),
+        // WRITE AND VERIFY (10) and VERIFY (10).
         (WRITES, 512, &[0x2e, 2, 0, 0, 0, 8, 0, 0, 1], &[]),
         (WRITES, 512, &[0x2f, 2, 0, 0, 0, 8, 0, 0, 1], &[]),
+        // PRE-FETCH (10), SYNCHRONIZE CACHE (10) and READ DEFECT DATA (10).
         (FINAL, 0, &[0x34], &[]),
         (FINAL, 0, &[0x35], &[]),
         (READS, 4, &[0x37, 0, 0x18, 0, 0, 0, 0, 0, 4], &[]),
+        // WRITE SAME (10) and UNMAP.
         (WRITES, 512, &[0x41, 0, 0, 0, 0, 8, 0, 0, 9], b"a"),
         (WRITES, 24, &[0x42, 0, 0, 0, 0, 0, 0, 0, 24], &unmap),
+        // MODE SELECT (10) and MODE SENSE (10).
         (WRITES, 20, &[0x55, 0x10, 0, 0, 0, 0, 0, 0, 20], &[0, 0, 0, 0, 0, 0, 0, 0, 0x1c, 0x0a]),
         (READS, 255, &[0x5a, 0x10, 0x3f, 0, 0, 0, 0, 0, 255], &[]),
+        // READ (16), COMPARE AND WRITE and WRITE SAME (16).
         (READS, 512, &[0x88, 0, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 1], &[]),
         (WRITES, 1024, &[0x89, 0, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 1], b"a"),
         (WRITES, 512, &[0x93, 8, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 1, 0], &[]),
+        // READ CAPACITY (16), GET LBA STATUS and REPORT LUNS.
         (READS, 32, &[0x9e, 0x10, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 32], &[]),
         (READS, 64, &[0x9e, 0x12, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 64], &[]),
         (READS, 255, &[0xa0, 0, 0, 0, 0, 0, 0, 0, 0, 255], &[]),
+        // The reports of supported opcodes and task management functions, and READ DEFECT DATA (12).
         (READS, 255, &[0xa3, 0x0c, 1, 0x28, 0, 0, 0, 0, 0, 255], &[]),
         (READS, 16, &[0xa3, 0x0d, 0x80, 0, 0, 0, 0, 0, 0, 16], &[]),
         (READS, 8, &[0xb7, 0x18, 0, 0, 0, 0, 0, 0, 0, 8], &[]),
@@ -372,6 +407,8 @@ fn command_seeds(ready: &Script) -> Vec<Script> {
         );
     }
 
+    // Ask INQUIRY for its other pages: the list of pages, the serial number, block limits, characteristics and
+    // provisioning.
     let pages = [0x00, 0x80, 0xb0, 0xb1, 0xb2];
     seeds.extend(pages.map(|page| ready.clone().scsi(1, READS, 255, &[0x12, 1, page, 0, 255])));
     seeds

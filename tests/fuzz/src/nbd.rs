@@ -52,6 +52,9 @@ impl Client for Nbd {
         self.session.next_timer()
     }
 
+    /// Returns the bytes that the client sends for one step of a script: raw bytes, an option of the negotiation, or a
+    /// command. A cookie is the number that matches a reply to its command. `out_of_step` notes that the session may have
+    /// seen other commands than those in `unanswered`.
     fn encode(&mut self, action: u8, argument: &[u8], round: u8) -> Vec<u8> {
         let mut bytes = Vec::new();
         match action {
@@ -77,8 +80,9 @@ impl Client for Nbd {
                 let offset = fields.get_u64();
                 let len = fields.get_u32();
 
+                const REQUEST_MAGIC: u32 = 0x2560_9513;
                 self.last_cookie += 1;
-                bytes.put_u32(0x2560_9513);
+                bytes.put_u32(REQUEST_MAGIC);
                 bytes.put_u16(flags);
                 bytes.put_u16(kind);
                 bytes.put_u64(self.last_cookie);
@@ -142,6 +146,10 @@ fn check_negotiation(mut bytes: &[u8]) {
 }
 
 /// Returns valid conversations.
+///
+/// A script's first step has the settings and the chunk size, and its second the client's flags. Each option begins with
+/// its number: 1 is EXPORT_NAME, 2 ABORT, 3 LIST, 6 INFO, 7 GO, 8 STRUCTURED_REPLY, 9 LIST_META_CONTEXT and 10
+/// SET_META_CONTEXT.
 pub fn seeds() -> Vec<Vec<u8>> {
     use gateway::{COMPLETE_ALL, FINISH_LOOKUP, MANY_VOLUMES, NOT_JOINED, SLOW_LOOKUP, VOLUME};
     let string = |text: &str| [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();
@@ -152,6 +160,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         [&[0, 0, 0, kind][..], &8192_u64.to_be_bytes(), &len.to_be_bytes(), b"data"].concat()
     };
 
+    // These two negotiations open the volume, with simple and with structured replies.
     let simple = Script::default().step(0, &[5]).step(RAW, &[0, 0, 0, 1]).step(OPTION, b"\x01demo");
     let structured = greeted(0)
         .step(OPTION, &[8])
@@ -168,6 +177,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         greeted(NOT_JOINED).step(OPTION, &info(7, VOLUME)),
     ];
 
+    // Leave a read, write, flush, trim, cache, write-zeroes and block-status command pending. Then try the gateway's
+    // events, or complete them, read (0) 16 MiB and disconnect (2).
     for opened in [simple, structured] {
         let busy = [0, 1, 3, 4, 5, 6, 7]
             .iter()

@@ -7,6 +7,9 @@ use std::io::Read;
 use std::path::Path;
 
 /// Runs all inputs of a target. Fails if few of them achieve anything, which happens when a format has changed.
+///
+/// The inputs are the generated `seeds`, the packed corpus, and the stored regressions. `run` returns a count of what an
+/// input has achieved, and more than a tenth of the seeds and of the stored inputs must achieve something.
 fn replay(target: &str, run: fn(&[u8]) -> usize, seeds: Vec<Vec<u8>>) {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
     let mut stored = Vec::new();

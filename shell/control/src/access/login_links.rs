@@ -58,6 +58,8 @@ impl Links {
     }
 
     /// Creates a link for `caller` on `host`, which listens on `api`.
+    ///
+    /// The link opens a session of the web console with at most the caller's role. Only a proof of its code is kept.
     pub fn create(
         &self,
         caller: &Caller,
@@ -89,9 +91,9 @@ impl Links {
         let mut waiting = self.waiting();
         waiting.retain(|link| link.expires > now);
 
-        // Makes room for the new link among those of the same token.
-        let mut own = (0..waiting.len()).filter(|at| waiting[*at].guest.token == guest.token);
-        if let Some(oldest) = own.nth_back(MAX_LINKS - 1) {
+        // Each API token has at most `MAX_LINKS` waiting links. If it has that many, drop its oldest one.
+        let mut of_same_token = (0..waiting.len()).filter(|at| waiting[*at].guest.token == guest.token);
+        if let Some(oldest) = of_same_token.nth_back(MAX_LINKS - 1) {
             waiting.remove(oldest);
         }
         waiting.push_back(PendingLink { proof: Self::proof(&code, session_key), expires, guest });

@@ -42,7 +42,7 @@ pub async fn sync_named_tokens(shared: Arc<Shared>, accepted: AcceptedTokens) ->
     let mut maps = crate::membership::members::recent_maps(&shared).await?;
     accepted.follow_people(maps.clone());
 
-    let mut known = None;
+    let mut applied_tokens = None;
     let mut people = maps.borrow().people.clone();
     loop {
         let map = maps.borrow_and_update().clone();
@@ -51,7 +51,7 @@ pub async fn sync_named_tokens(shared: Arc<Shared>, accepted: AcceptedTokens) ->
             accepted.announce_change();
         }
 
-        if known.as_ref() != Some(&map.api_tokens) {
+        if applied_tokens.as_ref() != Some(&map.api_tokens) {
             let token = |token: &Growing<ApiToken>| NamedToken {
                 name: token.name.clone(),
                 hash: token.hash.0,
@@ -60,9 +60,10 @@ pub async fn sync_named_tokens(shared: Arc<Shared>, accepted: AcceptedTokens) ->
                 expires: token.expires.map(|at| at.0),
             };
             accepted.set_named_tokens(map.api_tokens.values().map(token).collect());
-            known = Some(map.api_tokens.clone());
+            applied_tokens = Some(map.api_tokens.clone());
         }
 
+        // Record when each token was used, at most once in `USAGE_REPORT_SECONDS`.
         for (name, at) in accepted.take_used() {
             let is_news = map
                 .api_tokens
@@ -74,6 +75,7 @@ pub async fn sync_named_tokens(shared: Arc<Shared>, accepted: AcceptedTokens) ->
             }
         }
 
+        // Wait for the next map, or until it is time to look for used tokens again.
         if let Ok(ended) = timeout(USAGE_POLL_INTERVAL, maps.changed()).await {
             ended.context("consensus has ended")?;
         }

@@ -56,6 +56,9 @@ pub(crate) async fn share_authority(shared: &Shared) -> Option<AuthorityPem> {
 }
 
 /// Takes part in trust resets until the host stops.
+///
+/// A trust reset replaces the hosts' keys and the cluster's certificate authority in stages. This host has work while a
+/// reset runs, or while its own authority differs from the one in the map.
 pub async fn run(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
     let has_work = |map: &Arc<ClusterMap>| {
@@ -74,12 +77,14 @@ pub async fn run(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Resul
             continue;
         };
 
+        // Measure how long the reset has been in its current state.
         let state = Some((map.trust.reset.as_ref().map(|reset| reset.stage), map.trust.authority));
         if seen != state {
             seen = state;
             since = Instant::now();
         }
 
+        // Log only the first of consecutive failures. Pause unless a step was executed.
         let stepped = step(&shared, &accepted, map, since.elapsed()).await;
         if let (Err(error), false) = (&stepped, has_failed) {
             tracing::warn!(
@@ -118,6 +123,8 @@ async fn read_facts(shared: &Shared, map: &ClusterMap, waited: Duration) -> anyh
 }
 
 /// Executes the next step. Returns false if the host has to wait.
+///
+/// `waited` is the time for which the trust reset has been in its current state.
 async fn step(
     shared: &Shared,
     accepted: &AcceptedTokens,

@@ -55,6 +55,9 @@ impl Repository<'_> {
 
     /// Records the damage that an operation has met, and returns the operation's result. A check that has finished records
     /// its own findings. `backup` is the backup that the operation has read.
+    ///
+    /// A pack is a data file of the repository. `bypassed` describes damage that did not make the operation fail, and
+    /// `is_shared` says that several backups may share it.
     pub(super) async fn record_findings<T>(
         &self,
         ended: Result<Ended<T>, Error>,
@@ -73,6 +76,7 @@ impl Repository<'_> {
             self.shared.backup_program.keys.lock().insert(self.name.to_owned(), key);
         }
 
+        // Describe the damage: prefer the failure, then the bypassed damage, then the damaged packs.
         let failure = result.as_ref().err().filter(|error| error.kind == ErrorKind::Damaged);
         let reason = failure.map(|error| error.message.clone()).or(bypassed);
         let reason = reason.or_else(|| name_some("damaged packs", bad_packs.iter().cloned()));
@@ -82,6 +86,8 @@ impl Repository<'_> {
             && !is_finished_check
         {
             let bad_packs = bad_packs.into_iter().take(MAX_FINDINGS).collect();
+
+            // Damage in a backup that is already known to be affected casts no doubt on the other backups.
             let map = self.shared.map();
             let is_expected = map
                 .backup_damage(self.name)
@@ -111,6 +117,9 @@ impl Repository<'_> {
     }
 
     /// Returns the backups, oldest first, and a description of those that have vanished. Records these as damage.
+    ///
+    /// A backup has vanished if the map knows it but the repository does not list it. The map knows each subject's last
+    /// backup, the backups that have vanished earlier, and those in the target's ledger of backups that must exist.
     pub(super) async fn list_with_vanished(&self) -> Result<(Listing, Option<String>), ApiError> {
         // A backup is recorded after it is stored, and its record is dropped before it is deleted. The repository
         // must therefore have those that are recorded both before and after the listing.
@@ -140,6 +149,7 @@ impl Repository<'_> {
         let listed: BTreeSet<BackupKey> = all.iter().flat_map(keys).collect();
         let mut missing = BTreeMap::new();
 
+        // Compare the listing with the ledger in both directions, and bring the ledger up to date.
         if let Some((old, new)) =
             before.backup_targets.get(self.name).zip(after.backup_targets.get(self.name))
         {
@@ -154,6 +164,7 @@ impl Repository<'_> {
                 .await;
         }
 
+        // Add the earlier vanished backups and the last backups, if they are not listed.
         let described = known
             .clone()
             .into_iter()
@@ -162,6 +173,7 @@ impl Repository<'_> {
         missing.extend(described.filter(|(key, _)| !listed.contains(key)));
         let vanished: Vanished = missing.into_values().take(MAX_VANISHED_BACKUPS).collect();
 
+        // Record the damage only if a backup has newly vanished.
         let reason = describe(&vanished);
         if let Some(reason) = reason.clone().filter(|_| vanished.keys().any(|id| !known.contains_key(id))) {
             self.propose_damage(reason, None, vanished, BTreeSet::new(), false).await;
@@ -195,6 +207,9 @@ impl Repository<'_> {
 
     /// Checks the structure of all backups, reads some packs, and records the result. Fails if damage remains.
     /// Also returns the size of those packs.
+    ///
+    /// A pack is a data file of the repository, and `reading` selects the packs to read. A snapshot file is the
+    /// repository's record of one backup.
     pub(super) async fn check(&self, reading: Reading) -> Result<(TargetReport, u64), ApiError> {
         let (listing, vanished) = self.list_with_vanished().await?;
         let all = listing.complete()?;
@@ -207,6 +222,7 @@ impl Repository<'_> {
             tracing::warn!("backup target {} has damaged files: {}", self.name, some.join(", "));
         }
 
+        // A backup is affected if this check says so, or if an earlier verification found that it differs from its source.
         let names: BTreeMap<&String, &String> = all.iter().map(|backup| (&backup.id, &backup.name)).collect();
         let differs =
             |id: &String| map.backup_damage(self.name).is_some_and(|damage| damage.differing.contains(id));
@@ -245,6 +261,7 @@ impl Repository<'_> {
         // This command is never refused.
         let _ = self.shared.propose_until_done(Command::Backup(command)).await;
 
+        // The map now combines this result with the earlier findings, so it has the verdict.
         match self.shared.wait_for_newest_map().await.backup_damage(self.name) {
             None => Ok((
                 TargetReport {

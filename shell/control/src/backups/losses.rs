@@ -12,6 +12,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Returns a sentence for everything that the change from `before` to `after` deletes or leaves out.
+///
+/// It lists the backups in each target concerned, and counts those that retention would delete after the change. A history
+/// is the list of the backups of one VM or volume, which the repository calls their owner.
 pub async fn between(shared: &Arc<Shared>, before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
     let mut deletions = BTreeMap::new();
     let mut risks = Vec::new();
@@ -26,8 +29,9 @@ pub async fn between(shared: &Arc<Shared>, before: &ClusterMap, after: &ClusterM
                 };
                 let counts = after.backup_subjects().map(count).collect();
 
-                let own = format!("{VM_OWNER}{}.", after.cluster);
-                all.retain(|owner, _| owner.starts_with(&own));
+                // The remaining histories have no subject in the map. Keep those of this cluster's deleted VMs.
+                let own_vm_prefix = format!("{VM_OWNER}{}.", after.cluster);
+                all.retain(|owner, _| owner.starts_with(&own_vm_prefix));
                 let named =
                     all.into_values().filter_map(|history| Some((history.last()?.0.name.clone(), history)));
                 risks.extend(comparison.deleted_vms(named));

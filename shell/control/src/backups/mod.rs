@@ -281,11 +281,14 @@ impl Repository<'_> {
     /// Reads a backup back. Without `id`, checks all backups first, and takes the last backup of another subject each
     /// time. Returns `None` if the repository has no backup and none is recorded, or if the backup exceeds what is left of
     /// the target's read limit.
+    ///
+    /// Each check reads one of `CHECK_SLICES` slices of the repository's data. The number of slices read so far also
+    /// selects the subject whose turn it is.
     async fn verify(&self, map: &ClusterMap, id: Option<&str>) -> Result<Option<VerifyReport>, ApiError> {
         let target = map.backup_targets.get(self.name).ok_or_else(deleted)?;
         let turn = target.integrity.slices_read;
 
-        let mut room = None;
+        let mut bytes_left = None;
         if id.is_none() {
             let reading = match &target.damage {
                 Some(damage) if damage.needs_full_read => Reading::Everything,
@@ -297,14 +300,16 @@ impl Repository<'_> {
                 },
             };
             let (_, read_bytes) = self.check(reading).await?;
-            room = target.check_bytes.map(|limit| limit.saturating_sub(read_bytes));
+            bytes_left = target.check_bytes.map(|limit| limit.saturating_sub(read_bytes));
         }
 
+        // Choose the backup: the requested one, or else the last backup of the subject whose turn it is.
         let map = &*self.shared.wait_for_newest_map().await;
         let recorded: Vec<&StoredBackup> = map.last_backups(self.name).map(|(_, last)| last).collect();
         let in_turn = recorded.get(turn as usize % recorded.len().max(1));
         let id = id.or(in_turn.map(|last| last.id.as_str()));
 
+        // Find it in the repository. A file that the target withholds is an error only if it may be this backup.
         let mut listing = self.list().await?;
         listing.withheld.retain(|listed_id, _| id.is_none_or(|id| listed_id == id));
         let mut all = listing.complete()?;
@@ -319,7 +324,7 @@ impl Repository<'_> {
             return id.map_or(Ok(None), |id| Err(missing(id)));
         };
 
-        if room.is_some_and(|room| backup.size > room) {
+        if bytes_left.is_some_and(|left| backup.size > left) {
             return Ok(None);
         }
 
@@ -335,6 +340,7 @@ impl Repository<'_> {
         backup: &str,
         snapshots: &[SnapshotId],
     ) -> Result<bool, ApiError> {
+        // Returns the export names of all snapshots, or `None` if there are none or one of them is not intact.
         let exports = |map: &ClusterMap| {
             let is_intact = |id: &&_| map.snapshot(**id).is_some_and(|s| s.is_listed() && !s.is_doubtful);
             let export = |id| Some(id).filter(is_intact).and_then(|id| snapshot_export(map, *id).ok());
@@ -348,6 +354,7 @@ impl Repository<'_> {
         }
         let expected = (!expected.is_empty()).then_some(expected);
 
+        // The outer error says that the job could not run, and the inner one is its verdict.
         let verify = |expected| Operation::Verify { backup: backup.into(), expected };
         let Err(error) = self.outcome::<()>(verify(expected)).await? else {
             return Ok(exports(map).is_some());

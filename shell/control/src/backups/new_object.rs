@@ -20,6 +20,9 @@ pub fn chosen_disk(manifest: &Manifest, request: &RestoreBackup) -> Result<Optio
 }
 
 /// Returns the object that a backup becomes.
+///
+/// That is a volume if the backup is of a volume or the request chooses a single disk, and otherwise a VM. A disk's
+/// position is its index among the disks that the backup stores. An excluded disk has none.
 pub fn restored(
     map: &ClusterMap,
     manifest: &Manifest,
@@ -35,6 +38,7 @@ pub fn restored(
     let (blueprint, mut originals) = description.whole(manifest);
     originals.retain(|disk| only.is_none() || disk.position == only);
 
+    // Choose the pool and the number of copies of each new disk.
     let mut sources = Vec::new();
     let exists = |pool: &str| pool == DEFAULT_POOL || map.pools.contains_key(pool);
     let first_stored = originals.iter().find(|disk| disk.position.is_some());
@@ -62,10 +66,12 @@ pub fn restored(
     missing.connect(map, &mut blueprint, &description.networks, &replacements);
     missing.check()?;
 
+    // The VM gets a new identity on request, or if its original one would clash with an existing VM.
     let is_copy = request.new_identity || map.vms.values().any(|vm| blueprint.clashes_with(vm));
     let identity = if is_copy { Identity::New } else { Identity::Original };
     let (mut new, order) = blueprint.new_vm(map, &name, &sources, identity)?;
 
+    // Line the original disks up with the new VM's disks, and derive the new names from the original ones.
     let originals: Vec<_> = order.into_iter().map(|at| originals.get(usize::from(at?))).collect();
     for (disk, old) in new.disks.iter_mut().zip(&originals) {
         let Some(old) = old else { continue };

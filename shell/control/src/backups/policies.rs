@@ -35,6 +35,7 @@ pub fn api_policy(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) 
     }
 }
 
+/// Validates a backup policy from the API, and converts it to the form in the map, which has IDs in place of names.
 pub fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::BackupPolicy, ApiError> {
     let invalid = |field: &str, what: &str, hint: &str| {
         Err(ApiError::new(ErrorKind::Invalid, what).hint(hint).field(field))

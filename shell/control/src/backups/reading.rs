@@ -22,12 +22,14 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 impl Repository<'_> {
     /// Opens a backup, and returns the connection for the client.
+    ///
+    /// A worker process serves the backup over a socket. The number of open backups is limited for each protocol.
     pub async fn serve(&self, backup: &str, protocol: Protocol) -> Result<Console, ApiError> {
         let clients = match protocol {
             Protocol::Nbd => &NBD_CLIENTS,
             Protocol::Files => &FILE_CLIENTS,
         };
-        let turn = clients.try_acquire().map_err(|_| {
+        let permit = clients.try_acquire().map_err(|_| {
             ApiError::new(ErrorKind::Conflict, "too many backups are open on this host")
                 .hint("close one, or use another host")
         })?;
@@ -42,9 +44,13 @@ impl Repository<'_> {
         let failed = worker::backup_worker_failed;
         let job = RepositoryJob::Serve { target: self.target.clone(), backup: backup.into(), protocol };
         let (child, mut socket, mut reports) = self.start_server(&job).await.map_err(failed)?;
+
+        // Wait for the worker's first report. The three errors are a timeout, a failed worker, and the error that it
+        // reports.
         let opened = timeout(REQUEST_TIMEOUT, self.next_report(&mut reports)).await;
         opened.map_err(late)?.map_err(failed)?.map_err(worker::api_error)?;
 
+        // Relay the bytes between the client and the worker. When either side closes, release the worker and the permit.
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         tokio::spawn(async move {
             let (mut from_client, mut to_client) = tokio::io::split(far);
@@ -53,9 +59,10 @@ impl Repository<'_> {
                 _ = tokio::io::copy(&mut from_client, &mut to_worker) => {}
                 _ = tokio::io::copy(&mut from_worker, &mut to_client) => {}
             }
-            drop((child, turn));
+            drop((child, permit));
         });
 
+        // Keep listening to the worker, so that damage which it meets later is recorded.
         let shared = self.shared.clone();
         let name = self.name.to_owned();
         tokio::spawn(async move {

@@ -103,6 +103,7 @@ impl Repository<'_> {
             Err(error) => (BootVerdict::Failed(format!("the backup cannot be restored: {error}")), 0, None),
         };
 
+        // Keep a screenshot of the guest if possible. `picture_on` is the host that stores it.
         let picture = async {
             let png = timeout(ANSWER_TIMEOUT, process?.screen()).await.ok()?.ok()?;
             pictures::save(shared, task, png).await.then_some(shared.host)
@@ -156,6 +157,9 @@ impl Repository<'_> {
 }
 
 /// Starts the copy and watches it. Returns the verdict, the seconds for which the guest ran, and its process.
+///
+/// The copy is the temporary VM that was restored from the backup. Only the rounds in which its process runs and answers
+/// count as running time. Fails once the other rounds add up to `MAX_STANDSTILL`.
 async fn boot(
     shared: &Shared,
     vms: &LocalVms,
@@ -171,7 +175,7 @@ async fn boot(
     let mut process = None;
     while began.elapsed() < ran + MAX_STANDSTILL {
         let map = shared.map();
-        let round = Instant::now();
+        let round_began = Instant::now();
         let copy = map.rehearsal_copy(task).map(|copy| &**copy);
         if let Some(verdict) = judge(order, copy, facts).map_err(refused)? {
             return Ok((verdict, facts.run_seconds, process));
@@ -183,7 +187,7 @@ async fn boot(
             && let Ok(Ok(read_bytes)) = timeout(ANSWER_TIMEOUT, process.most_read_bytes()).await
         {
             let agent_answers = agent_answers(vms, ProcessId(process.launch().process)).await;
-            ran += round.elapsed();
+            ran += round_began.elapsed();
             facts = BootFacts { run_seconds: ran.as_secs(), read_bytes, agent_answers, ..facts };
         }
     }

@@ -79,6 +79,8 @@ fn omissions(
 }
 
 impl Repository<'_> {
+    /// `persist` runs an operation on the repository, and repeats it after temporary failures. The task may have begun on
+    /// another host, so steps that are done are skipped.
     pub(super) async fn restore(
         &self,
         task: TaskId,
@@ -95,7 +97,7 @@ impl Repository<'_> {
         // A single disk can be restored even if the description is unreadable.
         let description: Description = serde_json::from_str(&manifest.description).unwrap_or_default();
 
-        // The claim is the last step before the first write.
+        // Claim the space for the data, unless an earlier attempt has. The claim is the last step before the first write.
         if map.tasks.get(&task).is_some_and(|task| task.claim.is_none()) {
             let ranges: Vec<Vec<Range<u64>>> =
                 self.persist(task, |_, _| Ok(Operation::DataRanges { backup: backup.into() })).await?;
@@ -104,6 +106,7 @@ impl Repository<'_> {
                 need.add_ranges(volume, ranges.get(usize::from(position)).into_iter().flatten().cloned());
             }
 
+            // A restore in place overwrites existing volumes, so keep their content in a snapshot first.
             if let Some(subject) = state.in_place {
                 let snapshots = unfinished_snapshots(&map, subject);
                 if !snapshots.is_empty() {
@@ -122,6 +125,7 @@ impl Repository<'_> {
             space::claim(self.shared, task, need).await?;
         }
 
+        // Write the data. An error names the snapshot with the former content, if there is one.
         let write = |map: &ClusterMap, state| {
             let disk =
                 |&(volume, position): &(VolumeId, u16)| Ok((position.into(), task_export(map, volume)?));
@@ -145,6 +149,7 @@ impl Repository<'_> {
                 .map_err(|e| ApiError::new(ErrorKind::Refused, e))?;
         }
 
+        // Build the report. Its subject is the overwritten object, or else the new VM, or else the new volume.
         let show = |(disk, range): (usize, Range<u64>)| LostRange {
             volume: volumes.get(disk).and_then(|(volume, _)| map.export_name(*volume)).unwrap_or_default(),
             offset: range.start,
@@ -176,6 +181,7 @@ impl Repository<'_> {
         task: TaskId,
         operation: impl Fn(&ClusterMap, RestoreState) -> Result<Operation, ApiError>,
     ) -> Result<T, ApiError> {
+        // While failures continue, this holds their time limit and the time of the first one.
         let mut failing: Option<(Duration, Instant)> = None;
         loop {
             let (map, state) = self.own_restore(task).await?;
@@ -183,6 +189,7 @@ impl Repository<'_> {
             let repository =
                 Repository { task: Some(task), ..Repository::find(self.shared, &map, self.name)? };
 
+            // Problems with the target and problems on this side have different time limits. Other errors are final.
             let (patience, error) = match repository.outcome(operation(&map, state.clone())?).await {
                 Ok(Ok(result)) => return Ok(result),
                 Ok(Err(error)) => match error.kind {

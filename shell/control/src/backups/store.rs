@@ -123,6 +123,7 @@ fn describe(
         Subject::Volume(_) => None,
     };
 
+    // The snapshots were taken as a group. Those of its volumes that are not in `ids` are excluded from the backup.
     let snapshot = ids.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?;
     let excluded = snapshot.group.iter().filter(|volume| ids.iter().all(|id| id.volume != **volume));
     let excluded: Vec<_> = excluded.copied().collect();
@@ -243,6 +244,8 @@ impl Repository<'_> {
         Ok(Ok(BackupReport { backup, read_bytes, added_bytes, missing }))
     }
 
+    /// Returns what the worker needs to store the snapshots `ids` as a backup of `subject`. `existing` has the backups in
+    /// the repository. The subject's last backup is the parent, and only the changes since then are read.
     async fn source(
         &self,
         map: &ClusterMap,
@@ -271,6 +274,8 @@ impl Repository<'_> {
             disks.push(SourceDisk { name, export: snapshot_export(map, id)?, changed, missing, empty });
         }
 
+        // Build a text that identifies these snapshots, by which a later attempt recognises the backup. For a scheduled
+        // backup, it begins with the plans that the backup serves.
         let snapshot = ids.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?;
         let kind = if snapshot.name.starts_with(SCHEDULED_SNAPSHOT) {
             format!(
@@ -318,10 +323,13 @@ impl Repository<'_> {
                 && backup.ids().all(|id| !recorded.contains(id) && map.restore_from(id).is_none())
         });
 
+        // Release the expired backups in the map before they are deleted, so that they do not count as vanished.
         self.release(&Vec::from_iter(expired.iter().flat_map(Backup::ids).cloned())).await;
         let backups: Vec<String> = expired.into_iter().map(|backup| backup.id).collect();
         let left: std::collections::BTreeSet<&String> = left.iter().flat_map(Backup::ids).collect();
 
+        // Tell the map if a subject's last verified backup is not among those that are left. The map may have only a
+        // prefix of its ID.
         let verified = subjects.iter().filter(|it| map.last_verified_backup(**it, self.name).is_some());
         let verified: Vec<_> = verified.filter_map(|it| map.passed_backup(*it, self.name)).collect();
         for passed in verified {

@@ -146,6 +146,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         (line, error.message().replace('\n', " "))
     })?;
 
+    // An error carries its line number. `host` also refuses an address that does not name a single host.
     let at = |span: std::ops::Range<usize>, reason: String| (line_of(text, span.start), reason);
     let ip = |key: &str, value: &Spanned<String>| ip_address(text, key, value);
     let host = |key: &str, value: &Spanned<String>| match ip(key, value)? {
@@ -164,6 +165,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         }
     };
 
+    // Checks that an optional number lies between `least` and `most`.
     let number = |key: &str, given: &Option<Spanned<i64>>, least: u64, most: u64, unit: &str| {
         let Some(given) = given else { return Ok(None) };
         match u64::try_from(*given.as_ref()) {
@@ -216,6 +218,8 @@ fn ip_address(text: &str, key: &str, value: &Spanned<String>) -> Result<IpAddr, 
     }
 }
 
+/// Returns the ports from the file's `[ports]` section, with defaults for the rest. Fails unless all are valid and differ.
+/// `text` is the whole file, and gives the line numbers for errors.
 fn ports(text: &str, file: &FilePorts) -> Result<Ports, LineError> {
     let mut ports = Ports::default();
     let keys = [
@@ -226,27 +230,28 @@ fn ports(text: &str, file: &FilePorts) -> Result<Ports, LineError> {
         ("ports.nbd", &file.nbd, &mut ports.nbd),
     ];
 
+    // Each entry has a port, its key, and its line if the file sets it.
     let mut taken: Vec<(u16, &str, Option<usize>)> = Vec::new();
-    for (key, given, slot) in keys {
+    for (key, given, chosen) in keys {
         let line = given.as_ref().map(|g| line_of(text, g.span().start));
         if let Some(given) = given {
             let port = u16::try_from(*given.as_ref()).ok().filter(|p| *p > 0);
             let wrong = || (line.unwrap_or(1), format!("{key} {} is not a port, 1 to 65535", given.as_ref()));
-            *slot = port.ok_or_else(wrong)?;
+            *chosen = port.ok_or_else(wrong)?;
         }
 
-        if let Some((port, other, at)) = taken.iter().find(|(port, ..)| port == slot) {
+        if let Some((port, other, at)) = taken.iter().find(|(port, ..)| port == chosen) {
             // Report the line of either conflicting port. A port left at its default has no line, but two
             // defaults never conflict.
             let line = line.or(*at).unwrap_or(1);
             return Err((line, format!("{key} is {port}, and so is {other}: the ports must differ")));
         }
 
-        taken.push((*slot, key, line));
+        taken.push((*chosen, key, line));
         if key == "ports.host" {
-            let next = slot.checked_add(DATA_PORT_OFFSET);
+            let next = chosen.checked_add(DATA_PORT_OFFSET);
             let none =
-                || (line.unwrap_or(1), format!("{key} {slot} is too high: the next port is used, too"));
+                || (line.unwrap_or(1), format!("{key} {chosen} is too high: the next port is used, too"));
             taken.push((next.ok_or_else(none)?, "the port after ports.host", line));
         }
     }
@@ -304,6 +309,7 @@ pub fn render(config: &Config) -> String {
         }
     }
 
+    // The section `[listen]` has the addresses that differ from their defaults, and the lists of users that are not empty.
     let local = local_address(config.address);
     let listen =
         [("api", config.api, config.address), ("iscsi", config.iscsi, local), ("nbd", config.nbd, local)];

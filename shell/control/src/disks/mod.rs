@@ -181,6 +181,9 @@ impl LocalDisks {
 
     /// Lists one of this host's disks at the path that an operator has named, and tries to open it there. A lost disk is
     /// taken back, so the caller must first ask [`may_empty`].
+    ///
+    /// `found` is the identity that was read at `path`. Each opening writes a new nonce to the disk, so the nonces that
+    /// this host has saved reveal an old image of it.
     pub async fn adopt(
         &mut self,
         shared: &Arc<Shared>,
@@ -202,6 +205,7 @@ impl LocalDisks {
             map = shared.newest_map().await;
         }
 
+        // A reverted disk may lack its last writes. Accept that only if the other disks do not have all data.
         let nonces = self.nonces(disk.id);
         if service.search.generation(path).await.is_some_and(|it| nonces.is_reverted(&map, found, it)) {
             let path = path.display();
@@ -408,6 +412,9 @@ pub(crate) async fn reopen(shared: Arc<Shared>, service: Arc<DiskService>, disk:
 }
 
 /// Makes one attempt to open a listed disk. If the disk hangs, reports it as silent and drops `hold`.
+///
+/// The start of the daemon waits until every disk has dropped its `hold`. Each opening writes a new nonce to the disk, by
+/// which an old image of it is recognised later.
 async fn open(
     shared: &Arc<Shared>,
     service: &DiskService,
@@ -417,6 +424,7 @@ async fn open(
     let map = shared.map();
     map.check_may_open(id, &heard_hosts(shared, &map))?;
 
+    // Find the device. If that takes too long, report the disk as silent and keep waiting.
     let nonces = service.local.lock().await.nonces(id);
     let since = boot_time();
     let mut finding = pin!(find(shared, service, id, &nonces));
@@ -430,6 +438,7 @@ async fn open(
         }
     }?;
 
+    // Record the opening and the disk's current place. `former` is its entry in `disks.json` before the search.
     let boot_nonce = fresh_nonce();
     let path = disk.path.display().to_string();
     let mut disks = service.local.lock().await;
@@ -454,6 +463,7 @@ async fn open(
     }
     drop(disks);
 
+    // Tell the control plane if the disk has moved, or was missing.
     if shared
         .map()
         .disks
@@ -468,6 +478,8 @@ async fn open(
 }
 
 /// Tries to open a disk until it is attached or removed, and reports why it cannot be opened.
+///
+/// The start of the daemon waits until `hold` is dropped. That happens at the latest after the first quick retries.
 async fn keep_opening(
     shared: Arc<Shared>,
     service: Arc<DiskService>,
@@ -475,11 +487,13 @@ async fn keep_opening(
     mut hold: Option<mpsc::Sender<()>>,
 ) {
     let mut tries = 0;
-    let mut said = String::new();
+    let mut last_reported = String::new();
     while shared.map().disks.contains_key(&disk)
         && let Err(error) = open(&shared, &service, disk, &mut hold).await
     {
         tries += 1;
+
+        // `KeepDisk` says why a lost disk must not be emptied and reused yet.
         let kept = error.downcast_ref::<KeepDisk>().copied();
         let is_needed = matches!(kept, Some(KeepDisk::Needed { .. }));
 
@@ -494,12 +508,12 @@ async fn keep_opening(
             true => describe_needed_disk(&error),
             false => format!("{error:#}; the daemon retries automatically"),
         };
-        if why != said {
+        if why != last_reported {
             match kept {
                 Some(KeepDisk::Unconfirmed) => tracing::info!(%disk, why, "a lost disk is not reused yet"),
                 _ => report_open_failure(&shared, disk, &error, &why).await,
             }
-            said = why;
+            last_reported = why;
         }
         hold = None;
         sleep(Duration::from_nanos(OPEN_RETRY_DELAY.0)).await;
@@ -634,6 +648,8 @@ pub async fn open_disks(
         shared.events.record(DiskEvent::Skipped { disk: disk.id, path: disk.path.display().to_string() })
     });
 
+    // Wait until each disk has been attached or has given up for now. Nothing is sent: `recv` returns when all senders are
+    // dropped.
     let (hold, mut holds) = mpsc::channel(1);
     let mut disks = service.local.lock().await;
     listed.iter().for_each(|disk| disks.start_opening(shared, service, disk.id, hold.clone()));
@@ -641,8 +657,8 @@ pub async fn open_disks(
     holds.recv().await;
 
     // Report this host's disks as missing if they are in the cluster map but not in `disks.json`.
-    let first = bootstrap.map_or(&[][..], |b| &b.disks);
-    let is_unknown = |known: &&Disk| !listed.iter().chain(first).any(|local| local.id == known.id);
+    let first_disks = bootstrap.map_or(&[][..], |b| &b.disks);
+    let is_unknown = |known: &&Disk| !listed.iter().chain(first_disks).any(|local| local.id == known.id);
     let serves = |known: &&Disk| !matches!(known.state, DiskState::Failed | DiskState::Missing);
     for disk in map.disks_of(shared.host).filter(is_unknown).filter(serves) {
         let why = format!(

@@ -194,6 +194,8 @@ impl DiskSpec {
         DiskRefused { path: self.path.clone(), reason: reason.into() }
     }
 
+    /// Opens and locks the device or file, and checks that it can become a disk. Existing data is refused unless `wipe` is
+    /// set. Returns `None` for a file that is still to be created.
     fn lock_and_check(&self, wipe: bool) -> Result<Option<(OpenDisk, Content)>, RefusedReason> {
         let disk = match OpenDisk::open(&self.path).map_err(|error| error.kind) {
             Ok(disk) => disk,

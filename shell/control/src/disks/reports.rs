@@ -47,6 +47,9 @@ impl DiskReports {
 }
 
 /// Reports disk changes. Never returns.
+///
+/// Each round compares the engine's view of this host's disks with the map, and proposes the differences. It then reports
+/// the damage that waits in `pending`, and the state of the copies.
 pub async fn report(shared: Arc<Shared>, pending: Arc<DiskReports>) -> anyhow::Result<()> {
     loop {
         let _ = tokio::time::timeout(POLL_INTERVAL, pending.disk_health_changed.notified()).await;

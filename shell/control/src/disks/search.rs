@@ -65,6 +65,8 @@ impl DiskSearch {
     /// An old image of the disk is emptied when it is opened, and the real disk is then outdated. It is therefore
     /// taken only at the hint, and only if the `heard` hosts have all data. An image that was made since the last opening
     /// differs from the disk only by its medium or its generation, and is never taken.
+    ///
+    /// The hint is the path at which the disk was last seen.
     pub(crate) async fn find(
         &self,
         map: &ClusterMap,
@@ -90,6 +92,7 @@ impl DiskSearch {
                 return Ok(Found::at(&disk.path, content));
             }
 
+            // Search the other devices. If none has the disk, probe a hanging hint again, or judge what the hint holds.
             let at_hint = match (&self.search(listed, is_current).await?[..], at_hint) {
                 ([(found, content)], _) => return Ok(Found::at(found, content)),
                 ([(first, _), (second, _), ..], _) => anyhow::bail!(
@@ -161,6 +164,10 @@ impl DiskSearch {
 
 /// Decides about the content at a disk's hint, after no device was found to hold the disk's current state. Returns the
 /// hint if it may be opened anyway. Otherwise fails with advice for the operator.
+///
+/// The hint is the path at which the disk was last seen. The first three cases find this disk there: reverted to an
+/// earlier state, copied to another medium, or as an image from before an earlier opening. Only the last may be opened,
+/// which empties it, and only if the `heard` hosts have all data.
 fn judge_hint(
     map: &ClusterMap,
     heard: &BTreeSet<HostId>,

@@ -73,12 +73,15 @@ async fn read(path: &str) -> Option<Smart> {
 }
 
 /// Returns `None` if the drive gives no verdict on its health.
+///
+/// `answer` is the JSON output of `smartctl`, which has different fields for NVMe, ATA and SCSI drives.
 fn parse(answer: &Value) -> Option<Smart> {
     let short = |text: &Value| Some(text.as_str()?.chars().take(MAX_TEXT_CHARS).collect::<String>());
     let has_passed = answer["smart_status"]["passed"].as_bool()?;
     let nvme = &answer["nvme_smart_health_information_log"];
     let attributes = || answer["ata_smart_attributes"]["table"].as_array().into_iter().flatten();
 
+    // Heat is reported apart from the other warnings, because it is no defect of the drive.
     let (hot, failed): (Vec<_>, Vec<_>) = attributes()
         .filter(|it| it["when_failed"] == "now")
         .filter_map(|it| short(&it["name"]))
@@ -98,6 +101,7 @@ fn parse(answer: &Value) -> Option<Smart> {
         None => failed.into_iter().chain(["failure predicted".into()]).collect(),
     };
 
+    // ATA drives state the percentage of their endurance that is left, and the others the percentage that is used.
     let left = attributes()
         .find(|it| ATA_ENDURANCE.iter().any(|name| it["name"] == *name))
         .and_then(|it| it["value"].as_u64());

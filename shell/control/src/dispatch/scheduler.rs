@@ -21,6 +21,7 @@ const RETRY_SECONDS: u64 = 60;
 
 /// Takes scheduled snapshots until the host stops.
 pub async fn take_snapshots(shared: Arc<Shared>) -> anyhow::Result<()> {
+    // After a failed snapshot, its VM or volume is skipped until the time noted here.
     let mut paused: BTreeMap<Subject, Instant> = BTreeMap::new();
     loop {
         sleep(TICK_INTERVAL).await;
@@ -29,6 +30,7 @@ pub async fn take_snapshots(shared: Arc<Shared>) -> anyhow::Result<()> {
             continue;
         }
 
+        // The local map may be stale, so decide again with the newest one.
         let map = shared.wait_for_newest_map().await;
         let mut due = due_snapshots(&map, shared.host, unix_seconds());
         due.retain(|subject| !paused.contains_key(subject));

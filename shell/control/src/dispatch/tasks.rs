@@ -24,6 +24,8 @@ pub fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
     }
 }
 
+/// Does the `work` of a task that is assigned to this host, and reports its end to the control plane. The work yields a
+/// result text, which is empty if there is nothing to report. Cluster tests and imports are not run from here.
 async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, work: TaskWork) {
     let shared = &services.shared;
     let logs_success = matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_));

@@ -352,6 +352,8 @@ impl Events {
         }
     }
 
+    /// Logs an event from a segment's replication. Events that tend to repeat are grouped by topic, and their repetitions
+    /// are summarised.
     fn replication(&self, segment: SegmentId, event: &ReplicationEvent) {
         let level = match event {
             ReplicationEvent::Phase { .. } => return,
@@ -372,6 +374,7 @@ impl Events {
             _ => EventLevel::Warning,
         };
 
+        // An activation ends the segment's repetitions, so log their summaries first.
         if matches!(event, ReplicationEvent::Activated { .. }) {
             let summaries = self.repeats().end(Instant::now(), segment);
             self.append_all(summaries);
@@ -390,6 +393,7 @@ impl Events {
         };
         let logged = with_change(self.describe(logged), event, |host| self.host_name(host));
 
+        // The routine steps of all planned moves share one topic, whatever their segment.
         let is_moving = self.map.as_ref().is_some_and(|map| map.borrow().balancing.contains_key(&segment));
         if self.repeats().is_step_of_move(Instant::now(), segment, is_moving, event) {
             return self.append_unless_repeated(None, Topic::Moves, logged);

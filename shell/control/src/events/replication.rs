@@ -3,6 +3,7 @@
 use holdfast_replication::ReplicationEvent as E;
 use holdfast_types::{HostId, ReplicaRef};
 
+/// Returns the text of a replication event for the event log, with host names in place of IDs.
 pub(super) fn report(event: &E, name_of: impl Fn(HostId) -> String) -> String {
     let on = |replica: &ReplicaRef| name_of(replica.host);
     match event {

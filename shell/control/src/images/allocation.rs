@@ -58,6 +58,8 @@ pub async fn space_for_files(
     measure(shared, map, &files).await.map_err(|why| ApiError::new(ErrorKind::Invalid, why))
 }
 
+/// Returns the space that the imports need in their volumes. A run is a range of a source that holds data. The sources are
+/// searched for zeros only if the first estimate does not fit.
 async fn measure(shared: &Shared, map: &ClusterMap, imports: &[Import<'_>]) -> Result<SpaceNeed, String> {
     let mut allocated = Vec::new();
     for import in imports {

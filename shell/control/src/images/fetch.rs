@@ -115,6 +115,8 @@ async fn fetch_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Prefix
     Err(ApiError::new(ErrorKind::Refused, format!("{}: too many redirects", without_secrets(url))))
 }
 
+/// Sends one request for `url`, and returns up to `most` bytes from the start of its content. Unless `may_be_local` is
+/// set, a redirect is returned and not followed, so that the caller can check its address.
 async fn request_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Answer, ApiError> {
     let mut curl = curl(url, may_be_local).await?;
     if !may_be_local {
@@ -128,11 +130,13 @@ async fn request_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Answ
     let mut child =
         child.map_err(|e| failed(format!("cannot run curl: {e}")).hint("apt-get install curl"))?;
 
+    const HEADER_BYTES: u64 = 64 << 10;
     let mut said = Vec::new();
     if let Some(stdout) = child.stdout.take() {
-        stdout.take(most + (64 << 10)).read_to_end(&mut said).await.map_err(|e| failed(e.to_string()))?;
+        stdout.take(most + HEADER_BYTES).read_to_end(&mut said).await.map_err(|e| failed(e.to_string()))?;
     }
 
+    // Skip the headers of each response. The last response gives the length and the status.
     let mut length = None;
     let mut content = said.as_slice();
     let mut is_redirect = false;
@@ -246,6 +250,7 @@ pub(super) async fn fetch(
     file: &Path,
     mut tell: impl FnMut(Progress),
 ) -> Result<(), String> {
+    // Ask for one byte first, to learn the length and the URL after all redirects.
     let Prefix { url: target, length, .. } =
         fetch_prefix(url, may_be_local, 1).await.map_err(|e| e.to_string())?;
     check_space(file, length.unwrap_or(0)).await?;
@@ -263,6 +268,7 @@ pub(super) async fn fetch(
         .await;
     let mut child = child.map_err(|e| e.to_string())?;
 
+    // Report the progress until curl exits.
     let url = without_secrets(url);
     let total_bytes = length.unwrap_or(0);
     loop {

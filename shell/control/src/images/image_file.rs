@@ -109,6 +109,8 @@ impl ImageFile {
     ///
     /// A stated `format` is never questioned, because a raw disk may hold anything. `caller` has named the path on this
     /// host. It is `None` for an upload or a download, which may not refer to other files.
+    ///
+    /// Holdfast reads VMware's VMDK format itself, and leaves all other formats to `qemu-img`.
     pub(crate) async fn probe(
         shared: &Shared,
         path: &str,
@@ -138,6 +140,8 @@ impl ImageFile {
         };
         let files = Files::list(Arc::new(folder)).await?;
 
+        // A `.lck` entry is the lock of a running VM. A file that is only named like a VMDK, and a flat file, which holds
+        // a VMDK's raw data, go to `qemu-img` after all.
         if files.get(&format!("{name}.lck")).is_some() {
             return Err(refused(path, DiskError::InUse));
         } else if format.is_some_and(|format| format != VMDK) {
@@ -160,6 +164,8 @@ impl ImageFile {
         Ok(Self::of_disk(disk, VMDK, Some(file)))
     }
 
+    /// Asks `qemu-img` for the format and the size of `file`, and refuses an image that is not complete in itself.
+    /// `stated` is the format that the user has given, if any.
     async fn probe_with_qemu(
         shared: &Shared,
         path: &str,
@@ -174,6 +180,7 @@ impl ImageFile {
         let Info { virtual_size: size, format, backing_filename, format_specific } =
             query_info(shared, &medium, stated).await?;
         check_format(path, &format)?;
+
         // An untrusted image could use such a reference to read any file on this host.
         if let Some(other) = backing_filename.or(format_specific.data.data_file) {
             return Err(invalid(format!("{path} depends on another file: {other}")).hint(format!(
@@ -184,6 +191,7 @@ impl ImageFile {
         } else if format == VMDK {
             return Err(refused(path, DiskError::Part));
         }
+
         // A fixed VHD is a raw disk with a footer, so only its name tells that the footer is lost.
         let is_fixed_vhd = stated.is_none() && format == RAW && path.to_ascii_lowercase().ends_with(".vhd");
         file.check_length(path, if is_fixed_vhd { VHD } else { &format }).await?;

@@ -113,6 +113,7 @@ fn volumes_to_fill(
         return Ok(vec![(target(volume), Content::Foreign { source, checksum })]);
     }
 
+    // Otherwise the task creates a VM. Its blank and cloned disks need no filling.
     let vm = map.vms.values().find(|vm| vm.creation_task == Some(task)).ok_or(DELETED)?;
     let mut all = Vec::new();
     for disk in &vm.spec.disks {
@@ -131,6 +132,7 @@ fn volumes_to_fill(
         all.push((target(volume), content));
     }
 
+    // A cloned UEFI volume also holds the state of the original's TPM, which must be erased.
     let is_clone = |id| map.lineages.get(&id).is_some_and(|it| it.origin.is_some());
     let uefi = vm.spec.uefi_variables.and_then(|id| map.volumes.get(&id));
     let cloned = uefi.filter(|volume| is_clone(volume.id) && volume.size >= TPM_AREA.end);

@@ -109,6 +109,8 @@ pub(super) async fn query(
     source: &Medium,
     format: Option<&str>,
 ) -> Result<Vec<u8>, String> {
+    // Any format but raw needs a parser, which a hostile image could exploit. The parser therefore runs confined, and
+    // reads the image from a server through its standard input, descriptor 0.
     let (mut command, argument, server) = match format {
         Some(RAW) => (trusted(shared, PROGRAM), source.argument(), None),
         _ => {
@@ -145,6 +147,8 @@ pub(super) async fn convert(
     target: &Medium,
     tell: impl Fn(f64),
 ) -> Result<(), String> {
+    // Any format but raw needs a parser, which runs confined. It reaches the source and the target only through two
+    // servers, on its descriptors 0 and 3.
     let (mut command, arguments, servers) = match format {
         RAW => (trusted(shared, PROGRAM), [source.argument(), target.argument()], Vec::new()),
         _ => {
@@ -160,9 +164,11 @@ pub(super) async fn convert(
         }
     };
 
+    // `-p` prints the progress, `-n` uses the existing target, and `-W` allows writes out of order.
     command.args(["convert", "-p", "-n", "--target-is-zero", "-W", "-O", RAW, "-f", format]).args(arguments);
     let mut child = spawn(command).await?;
 
+    // Each progress report ends with a carriage return. Any other output is an error message.
     let mut complaint = None;
     if let Some(stdout) = child.stdout.take() {
         let mut parts = BufReader::new(stdout.take(MESSAGE_BYTES)).split(b'\r');
@@ -210,6 +216,9 @@ fn trusted(shared: &Shared, program: &str) -> Command {
 }
 
 /// Returns a command that runs its further arguments with as few rights as the daemon can arrange.
+///
+/// As root, it leaves the host's network and IPC namespaces, drops all capabilities, and changes to the user `PARSER_ID`,
+/// as far as the system allows. Its memory and the files that it may read are limited for any user.
 async fn confined() -> Result<Command, String> {
     const NAMESPACES: [&str; 2] = ["--net", "--ipc"];
     let mut command = piped("setpriv");

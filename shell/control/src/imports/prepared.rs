@@ -108,6 +108,8 @@ impl<'a> Described<'a> {
     }
 
     /// Plans the VM and opens its disks. `row` gets all that is known, even if the VM is then refused.
+    ///
+    /// `row` is the VM's entry in the report of the import.
     pub async fn prepare(self, map: &ClusterMap, row: &mut ImportedVm) -> Result<Prepared, ApiError> {
         row.source_networks = self.description.interfaces.iter().map(|it| it.network.clone()).collect();
         let plan = self.plan(map, row)?;
@@ -118,6 +120,7 @@ impl<'a> Described<'a> {
             return Err(error.clone());
         }
 
+        // Give each disk its source file and its real size, which must agree with the descriptor.
         let disks = self.open_disks().await?;
         for (opened, disk) in disks.images.into_iter().zip(&mut request.disks) {
             let Some((name, image)) = opened else { continue };
@@ -163,6 +166,9 @@ impl<'a> Described<'a> {
     }
 
     /// Gives `row` the hardware and the advice even while a name or a network is still to be chosen.
+    ///
+    /// Maps the source's description of the VM to Holdfast's settings, with the choices of the request. `row` is the VM's
+    /// entry in the report of the import.
     fn plan(&self, map: &ClusterMap, row: &mut ImportedVm) -> Result<Plan, ApiError> {
         let request = &self.source.request;
         let mut choices = Choices {

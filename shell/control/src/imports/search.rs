@@ -38,9 +38,14 @@ pub struct Candidate {
 type Located = (String, Result<String, ApiError>);
 
 /// Returns the selected VMs, sorted by the paths of their descriptors.
+///
+/// A descriptor is a file that describes VMs, and a key identifies a VM within the source. A descriptor that cannot be
+/// read becomes a candidate with an error.
 pub async fn search(source: &Source) -> Result<Vec<Candidate>, ApiError> {
     let request = &source.request;
     let mut all = Vec::new();
+
+    // The request may name only networks that some VM uses. An unreadable VM might use any, and so clears this list.
     let mut unknown_networks = Vec::from_iter(request.networks.keys());
     let mut has_interfaces = false;
 
@@ -134,6 +139,8 @@ pub(super) async fn read(source: &Source, path: &str) -> Result<(Option<Package>
     }
 }
 
+/// Returns the files in the source that describe VMs, each with its key, which is its path relative to the source. A
+/// subfolder that cannot be listed is returned with its error.
 async fn descriptors(source: &Source) -> Result<Vec<Located>, ApiError> {
     let (root, is_folder) = match source.request.xml {
         Some(_) => (source.path(), false),
@@ -143,15 +150,16 @@ async fn descriptors(source: &Source) -> Result<Vec<Located>, ApiError> {
         return Ok(vec![(split(&root).1.to_owned(), Ok(root))]);
     }
 
-    let mut open = VecDeque::from([(String::new(), root)]);
+    // This queue has the folders that are still to be listed, each with the prefix for its keys.
+    let mut unlisted = VecDeque::from([(String::new(), root)]);
     if let Some(esxi) = source.esxi.as_ref().filter(|esxi| esxi.login.address.path.is_empty()) {
         let names = esxi.datastores().await?;
-        open = names.iter().map(|name| (format!("{name}/"), format!("{DATASTORES}/{name}"))).collect();
+        unlisted = names.iter().map(|name| (format!("{name}/"), format!("{DATASTORES}/{name}"))).collect();
     }
 
     let mut found = Vec::new();
     let mut seen = BTreeSet::new();
-    while let Some((prefix, path)) = open.pop_front() {
+    while let Some((prefix, path)) = unlisted.pop_front() {
         let listed = async {
             let (real, _) = source.resolve(&path).await?;
             let is_new = seen.insert(real.clone());
@@ -173,14 +181,14 @@ async fn descriptors(source: &Source) -> Result<Vec<Located>, ApiError> {
             let key = format!("{prefix}{}", entry.name);
             let path = format!("{}/{}", real.trim_end_matches('/'), entry.name);
             if entry.is_folder {
-                open.push_back((format!("{key}/"), path));
+                unlisted.push_back((format!("{key}/"), path));
             } else if has_extension(&entry.name, &DESCRIPTORS) {
                 found.push((key, Ok(path)));
             }
         }
 
         check_count(found.len(), MAX_VMS, "virtual machines")?;
-        check_count(seen.len() + open.len(), MAX_FOLDERS, "folders")?;
+        check_count(seen.len() + unlisted.len(), MAX_FOLDERS, "folders")?;
     }
 
     found.sort_by(|a, b| a.0.cmp(&b.0));
@@ -217,6 +225,8 @@ impl Candidate {
     }
 }
 
+/// Returns the VMs that the request's `only` and `except` select, and applies its `name`. Fails if the request names a VM
+/// that the source lacks.
 fn select(request: &ImportVms, mut all: Vec<Candidate>) -> Result<Vec<Candidate>, ApiError> {
     if all.is_empty() {
         return Err(invalid(format!("{} has no OVA, OVF or VMX file", request.source))

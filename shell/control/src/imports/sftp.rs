@@ -104,6 +104,9 @@ impl Session {
     }
 
     /// Reads exactly `length` bytes. All pieces are requested at once, so that the connection stays busy.
+    ///
+    /// A piece is a range of at most `PIECE_BYTES`. If the server returns only a part of one, the next round asks for the
+    /// rest.
     pub(super) fn read(&mut self, path: &str, offset: u64, length: usize) -> Result<Vec<u8>, Fault> {
         let handle = self.open(path)?;
         let mut data = vec![0; length];

@@ -114,6 +114,9 @@ impl RpcClient {
             RpcKind::Consensus => CONSENSUS_TIMEOUT,
             RpcKind::Host => HOST_TIMEOUT,
         };
+
+        // The three results are those of the timeout, the reply channel and the request. An empty reply means that the
+        // peer is busy.
         match tokio::time::timeout(limit, wait).await {
             Ok(Ok(Ok(reply))) if reply.is_empty() => {
                 Err(fault(TransportFault::NoAnswer { why: "it has too many requests in progress".into() }))
@@ -153,6 +156,9 @@ impl Transport for RpcClient {
 
 /// Connects to a peer on the first request, then sends requests and delivers replies. Returns when the
 /// connection closes or the route changes, which fails all pending requests.
+///
+/// The peer may be reached at its `known` address, or at an `other` one. Each request carries a number, which its reply
+/// repeats, so replies may arrive in any order.
 async fn run_peer(
     identity: Identity,
     to: HostId,
@@ -243,6 +249,9 @@ fn fail_queued(first: Request, mut requests: mpsc::Receiver<Request>, error: &Co
 }
 
 /// Serves requests on an incoming control connection until it closes.
+///
+/// A request's header has its number in 8 bytes, and then its kind. The reply repeats the number, and is empty if the
+/// request is refused. Each request runs in a task of its own.
 pub(super) async fn serve(from: HostId, stream: HostStream, control: Control, work: mpsc::Sender<PeerWork>) {
     let (read, write) = stream.into_split();
     let mut reader = FrameReader::new(read);

@@ -125,6 +125,8 @@ pub(crate) fn has_current_keys(shared: &Shared) -> bool {
 }
 
 /// Updates and saves the roster whenever the members in the map change. Runs until the host stops.
+///
+/// The roster lists the members' addresses and keys. It decides which peers may connect, and is saved as `members.json`.
 pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = recent_maps(&shared).await?;
     // Treat an unreadable file as empty, so that it is rewritten.
@@ -286,6 +288,8 @@ mod tests {
     use holdfast_cluster::{NewHost, apply};
     use holdfast_types::ClusterId;
 
+    /// The cluster has the hosts 1 to 3, of which 1 and 2 have run. The key of host n consists of the byte n. A forged
+    /// roster omits host 1, and gives the hosts 2 to 4 a key of nines.
     #[test]
     fn another_hosts_roster_adds_members_but_cannot_lock_out_those_that_have_run() {
         let new =
@@ -316,7 +320,8 @@ mod tests {
         let keys: Vec<u8> =
             keeping_known_members(newer, &roster(&map), &map).members.values().map(|m| m.key.0[0]).collect();
 
-        // Host 3 has not run yet, so it may have repeated its join with a new key.
+        // Hosts 1 and 2 keep their keys, and host 4 is added. Host 3 has not run yet, so it may have repeated its join
+        // with a new key.
         assert_eq!(keys, [1, 2, 9, 9]);
     }
 }

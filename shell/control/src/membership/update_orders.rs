@@ -23,6 +23,8 @@ const STATE: &str = "/run/holdfast-update";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs for as long as the daemon does.
+///
+/// It executes the steps of a cluster update that the map orders for this host, and reports the result of each.
 pub async fn follow(shared: Arc<Shared>) -> anyhow::Result<()> {
     let is_packaged = !shared.options.is_demo && unit::is_inside();
 
@@ -37,6 +39,8 @@ pub async fn follow(shared: Arc<Shared>) -> anyhow::Result<()> {
         maps.wait_for(|map| map.update_order(host).is_some()).await?;
         let Some(order) = shared.map().update_order(host) else { continue };
 
+        // The outcome is `None` while the step is still under way. A demo only pretends: its reboot is done once the
+        // daemon has restarted.
         let outcome = if is_packaged {
             advance(&shared, order).await
         } else if shared.is_demo() {

@@ -63,9 +63,9 @@ pub fn problems(
     preparing: Vec<(HostId, String)>,
 ) -> Vec<Problem> {
     let voters = shared.control.metrics().voters;
-    let said = shared.peers.heartbeats().statuses();
-    let own = shared.control.write_stall_reason().map(|why| (shared.host, Some(why)));
-    let others = said.iter().filter(|(host, said)| said.write_stalled && **host != shared.host);
+    let statuses = shared.peers.heartbeats().statuses();
+    let own_stall = shared.control.write_stall_reason().map(|why| (shared.host, Some(why)));
+    let others = statuses.iter().filter(|(host, status)| status.write_stalled && **host != shared.host);
     let hosts = findings.alarms.hosts();
     let room = findings.alarms.space_history();
 
@@ -76,8 +76,8 @@ pub fn problems(
         segments: Cow::Borrowed(segments),
         voters: &voters,
         isolation: alone.map(|alone| isolation_reason(shared, alone)),
-        write_failures: own.into_iter().chain(others.map(|(host, _)| (*host, None))).collect(),
-        slow_to_write: said
+        write_failures: own_stall.into_iter().chain(others.map(|(host, _)| (*host, None))).collect(),
+        slow_to_write: statuses
             .iter()
             .filter(|(_, s)| s.slow && !s.write_stalled)
             .map(|(host, _)| *host)
@@ -87,9 +87,9 @@ pub fn problems(
         devices: findings.network_check.storage_devices(),
         preparing,
         // A daemon sends no heartbeats until it has reached a majority.
-        clients: said
+        clients: statuses
             .iter()
-            .map(|(host, said)| (*host, said.clients.clone()))
+            .map(|(host, status)| (*host, status.clients.clone()))
             .chain([(shared.host, findings.clients.borrow().clone())])
             .collect(),
         format_support: shared.peers.heartbeats().format_support(),
@@ -104,8 +104,8 @@ pub fn problems(
     }
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
 
-    let untold = findings.alarms.delivery_errors();
-    problems.extend(untold.into_iter().map(|(target, why)| {
+    let delivery_errors = findings.alarms.delivery_errors();
+    problems.extend(delivery_errors.into_iter().map(|(target, why)| {
         let what = format!("cannot notify alarm target {target}: {why}");
         Problem::new(Code::NotificationsFailing, Subject::new(ObjectType::Alarm, target), what)
     }));

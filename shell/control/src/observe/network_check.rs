@@ -110,6 +110,8 @@ fn probe_key(authority: &Authority) -> Key {
     Key::new(pin::sha256(authority.secret_for("network probes").as_bytes()))
 }
 
+/// Runs this host's part of the network check: it pings the other hosts, and regularly looks at its own networks. The key
+/// of the pings derives from the cluster's certificate authority, and changes when that is replaced.
 async fn probe(shared: &Shared, vms: &LocalVms, findings: &Findings, listeners: &Listeners) {
     let mut keyed_for = shared.identity.pin();
     let key = match shared.with_dir(|dir| Authority::load(&dir.identity())).await {
@@ -191,6 +193,8 @@ fn alarmed(map: &ClusterMap) -> Vec<Problem> {
     active.filter(|alarm| alarm.code.is_from_network_check()).map(Alarm::last_problem).collect()
 }
 
+/// Runs one round of the network check on the leader. The hosts are asked to listen, then to send probe frames, and
+/// finally to report what has arrived. A random key identifies the round's frames.
 async fn round(shared: &Shared, findings: &Findings) {
     let peers = &shared.peers;
     let map = shared.map();
@@ -223,6 +227,8 @@ async fn round(shared: &Shared, findings: &Findings) {
     findings.network_check.judge().conclude(&topology, reports, &alarmed(&shared.map()));
 }
 
+/// Returns the results of the network check, with a row for each host. A row has the state of the storage network and of
+/// each guest network.
 pub(crate) fn table(shared: &Shared, findings: &Findings) -> NetworkCheck {
     let map = view::observed_map(shared);
     let mut faults = findings.problems(shared, &map, None);
@@ -241,6 +247,8 @@ pub(crate) fn table(shared: &Shared, findings: &Findings) -> NetworkCheck {
         let lacks = |network: &Network| {
             map.capabilities(member.id).is_some_and(|it| it.lacks_network(network).is_some())
         };
+
+        // A fault that the heartbeats show on one of the host's paths takes precedence over the probes' result.
         let mut of_heartbeats = faults.iter().filter(|fault| !fault.code.is_from_network_check());
         let path = of_heartbeats.find(|fault| fault.subject.hosts().any(|end| end == member.id));
         HostNetworks {

@@ -79,6 +79,8 @@ pub(crate) fn condition(shared: &Shared, listeners: &Listeners, attempts: &Attem
     }
 }
 
+/// Returns the state of this host that the map lacks: its VMs, tasks, client sessions, resyncs and disks in preparation.
+/// Sessions and resyncs are left out if the data threads do not answer.
 pub(crate) async fn report(shared: &Shared, vms: &LocalVms, service: &DiskService) -> HostReport {
     let preparing = preparing::local_disks(shared, service).await;
     let vms = vms.report().await;

@@ -40,20 +40,25 @@ pub(crate) async fn execute(shared: &Arc<Shared>, volume: VolumeId, task: TaskId
     }
 }
 
+/// Copies the blocks that a clone still reads from its origin into the clone, and then records that it no longer needs the
+/// origin.
 async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result<(), ApiError> {
     let map = shared.wait_for_newest_map().await;
     shared.data.input(Input::Map(map.clone()));
     let segments = map.segments_to_flatten(volume).map_err(rejected)?;
+
+    // The final command carries the number of salvages, so that it is refused if one happens meanwhile.
     let salvages = map.lineages.get(&volume).ok_or_else(deleted)?.salvages;
     let inherited_bytes = segments.last().map_or(0, |last| u64::from(last.index + 1) * SEGMENT_BYTES);
 
     check_no_lost_disk(&map, volume)?;
     check_nothing_lost(shared, SnapshotId::live(volume)).await?;
 
+    // Find for each segment the bytes to copy, and the extents that the copying would newly allocate.
     let measure = |segment| async move {
         let plan = plan(shared, segment).await?;
-        let own = blocks(shared, segment, SnapshotQuery::Own).await?;
-        Ok::<_, ApiError>((plan.bytes_to_copy(), (segment, plan.new_extents(&own))))
+        let own_blocks = blocks(shared, segment, SnapshotQuery::Own).await?;
+        Ok::<_, ApiError>((plan.bytes_to_copy(), (segment, plan.new_extents(&own_blocks))))
     };
     let measured = stream::iter(segments.clone()).map(measure).buffered(CONCURRENT_SEGMENTS);
     let (to_copy, new_extents): (Vec<u64>, Vec<(SegmentId, Vec<ExtentIndex>)>) =

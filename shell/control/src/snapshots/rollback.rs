@@ -21,6 +21,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// Fails if the rollback of a running VM may lack space, so that the VM is not stopped in vain.
+///
+/// If there is room for the whole volumes, nothing needs to be measured. Otherwise it takes a temporary snapshot, and
+/// estimates the need from the differences between that and the `wanted` snapshots.
 pub async fn check_before_stop(
     shared: Arc<Shared>,
     subject: Subject,
@@ -47,6 +50,7 @@ pub async fn check_before_stop(
     };
     let need = estimate.await;
 
+    // Delete the temporary snapshot even if the estimate has failed.
     shared
         .control
         .propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: taken }))

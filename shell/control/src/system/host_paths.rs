@@ -153,7 +153,11 @@ pub(crate) fn resolve(path: &str, place: Option<&Place>) -> Result<(String, bool
     describe().map_err(|error| path_job::unreadable(path, error))
 }
 
+/// Opens a file or block device for reading, or a folder if `is_folder` is set. With a `place`, which is an allowed folder
+/// and the rest of the path, the path must not lead out of that folder.
 fn open_path(path: &str, place: Option<&Place>, is_folder: bool) -> Result<File, ApiError> {
+    // Returns `None` if the path leads out of the folder, which `openat2` reports as `EXDEV`. The path is first only
+    // resolved, and is really opened once its type is known.
     let open = || {
         // `O_PATH` has no effect on a pipe or a device. Opening a watchdog would arm it.
         let flags = OFlags::PATH | OFlags::CLOEXEC;

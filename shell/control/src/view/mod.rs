@@ -156,6 +156,8 @@ pub fn disk(map: &ClusterMap, disk: &holdfast_cluster::Disk) -> disks::Disk {
     disk_with(map, disk, &OnceCell::new())
 }
 
+/// Returns a disk as the API shows it. `unmovable` caches the copies that evacuations cannot move, so that a list of disks
+/// computes them at most once.
 fn disk_with(
     map: &ClusterMap,
     disk: &holdfast_cluster::Disk,
@@ -270,6 +272,7 @@ pub fn volume(map: &ClusterMap, volume: &holdfast_cluster::Volume) -> volumes::V
     volume_with_health(map, volume, UnhealthySegments::of_volume(map, volume.id).health())
 }
 
+/// Returns a volume as the API shows it, with the `health` that the caller has computed.
 fn volume_with_health(
     map: &ClusterMap,
     volume: &holdfast_cluster::Volume,

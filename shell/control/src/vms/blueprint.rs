@@ -121,6 +121,7 @@ impl Blueprint {
         Some(blueprint)
     }
 
+    /// Returns the settings and the identity of a VM from which it can be created again. The list of disks stays empty.
     pub(crate) fn without_disks(vm: &Vm) -> Blueprint {
         // These patterns have no `..`, so that the author of a new field must choose whether backups keep it.
         let Vm {
@@ -267,6 +268,8 @@ impl Blueprint {
         identity: Identity,
     ) -> Result<(NewVm, Vec<Option<u16>>), ApiError> {
         let is_new = identity == Identity::New;
+
+        // Parses a hexadecimal ID or address of the original. Returns `None` if the VM gets a new identity.
         let kept =
             |text: &str| u128::from_str_radix(&text.replace(['-', ':'], ""), 16).ok().filter(|_| !is_new);
 
@@ -314,6 +317,7 @@ impl Blueprint {
             ..NewVm::default()
         };
 
+        // A VM with a new identity also gets the cloud-init data for a first boot.
         let disks = self.disks.iter().zip(sources).map(|(&Disk { role, slot, bus, read_only }, source)| {
             let slot = (role != DiskRole::Uefi).then_some(slot);
             (NewDisk { role, slot, bus, read_only, ..source.clone() }, None)

@@ -65,6 +65,9 @@ pub(super) fn contact(shared: &Shared) -> Contact {
     Contact { voter_sets: shared.control.voter_sets(), heard }
 }
 
+/// A lease is the time for which a guest may run without its host hearing from the cluster. A grant is a map that a
+/// majority has confirmed, and counts from the time at which it was asked for. A stop request extends the leases before
+/// the daemon exits.
 async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receiver<StopRequest>) {
     let mut leases = Leases::new(shared.host);
     let mut watchdog = Watchdog::new(shared.dir.vms(), shared.host);
@@ -103,6 +106,7 @@ async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receive
             });
         }
 
+        // The watchdog has now been sent the extended leases. Dropping the sender lets a waiting stop go on.
         drop(stopping.take());
         tokio::select! {
             Some(Ok((asked_at, Some(map)))) = grants.join_next() => leases.grant(asked_at, &map),

@@ -192,6 +192,8 @@ pub(crate) async fn receive(shared: &Shared, vms: &LocalVms, Accepted { host, st
 
 /// Collects the streams of a migration. The call with the first stream returns the transfer. The calls with later streams
 /// pass them to that call, and return `None`.
+///
+/// This runs on the target host, and a stream is a connection that carries a part of the guest's memory.
 async fn gather(
     shared: &Shared,
     vms: &LocalVms,
@@ -210,6 +212,7 @@ async fn gather(
         map.host_name(from)
     );
 
+    // If a first call is already collecting the streams for this process, pass this one to it.
     gathering.lock().retain(|_, first| !first.is_closed());
     if let Some(first) = gathering.lock().get(&id) {
         _ = first.try_send(stream);
@@ -222,6 +225,7 @@ async fn gather(
     let (sender, mut later) = mpsc::channel(1);
     gathering.lock().insert(id, sender);
 
+    // The source announces the number of its streams, and is told the speed of this host's link, or 0 if that is unknown.
     remote::confirm(&mut stream).await?;
     let count = stream.read_u8().await?;
     ensure!((1..=THREADS).contains(&count), "{} announced {count} streams", map.host_name(from));

@@ -304,6 +304,8 @@ pub async fn run(
     let mut maps = shared.control.map();
     loop {
         let map = maps.borrow_and_update().clone();
+
+        // Compare this host's capabilities with those in the map, and report them if they differ.
         let known = map.hosts.get(&shared.host).and_then(|host| host.capabilities.as_ref());
         let addresses = addresses.borrow().clone();
         let facts = host_capabilities(&shared, &vms, &driver.processes.host(), &resets, addresses, &map);

@@ -143,6 +143,9 @@ pub async fn preview(shared: &Shared, order: ShutdownOrder) -> ShutdownStatus {
 }
 
 /// Returns the status of a running shutdown. `clients` has an entry for each host that has answered.
+///
+/// `left` is the time until the shutdown's deadline. `participant` is this host's part in it, which knows the hosts'
+/// reports. The timetable says when each guest is asked to shut down, and when it is forced off.
 fn describe(
     map: &ClusterMap,
     (order, left): (ShutdownOrder, holdfast_types::Duration),
@@ -154,6 +157,7 @@ fn describe(
     let forced =
         BTreeSet::from_iter(participant.iter().flat_map(|it| it.reports()).flat_map(|(_, it)| &it.forced));
 
+    // List the VMs that still have a process, and those that this shutdown has ended.
     let mut vms = Vec::from_iter(map.real_vms().filter_map(|vm| {
         let ended = vm
             .ended
@@ -210,6 +214,9 @@ pub(crate) async fn client_volumes(shared: &Shared) -> Option<BTreeSet<VolumeId>
 }
 
 /// Returns when the daemon must stop, because the cluster shuts down.
+///
+/// Each round asks the `Participant` state machine what to do, saves its memory, stops the guests that are due, and
+/// exchanges reports with the other hosts.
 pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
     let local = &vms.shutdown;
     let mut proposals = JoinSet::new();
@@ -232,6 +239,8 @@ pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
             )
         };
 
+        // When the cluster resumes after a shutdown, the leader logs the hosts that were awaited in the previous round and
+        // are still away.
         let missing = std::mem::replace(&mut missing, awaited);
         let has_resumed = before == Activity::AwaitingHosts && activity == Activity::Idle;
         before = activity;
@@ -240,6 +249,7 @@ pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
             shared.events.record(ClusterAction::Resumed { missing });
         }
 
+        // Run at most one save and one proposal at a time. `try_join_next` removes one that has finished.
         saves.try_join_next();
         if saved != memory && saves.is_empty() {
             let dir = shared.dir.clone();

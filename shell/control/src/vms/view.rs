@@ -23,6 +23,8 @@ use std::collections::BTreeMap;
 /// Process reports by host. A host that did not answer is missing, and the state of its VMs is unknown.
 pub type Reports = BTreeMap<HostId, Vec<ProcessReport>>;
 
+/// Returns a VM as the API shows it. It combines the map with the hosts' `reports` on their VM processes. A device is
+/// attaching while the map has it but the process does not.
 pub fn vm(
     map: &ClusterMap,
     hosts: &HostIndex,
@@ -168,6 +170,8 @@ fn interface(interface: &Interface, said: &[GuestInterface]) -> VmInterface {
     }
 }
 
+/// Returns the state of a VM for the API, with an explanation if it needs one. The map decides for a VM without a process.
+/// Otherwise the report of the VM's host does, if that host answers.
 fn state(
     map: &ClusterMap,
     hosts: &HostIndex,
@@ -243,6 +247,7 @@ fn outlook_on_silent_host(
     clock: UnixSeconds,
     has_majority: bool,
 ) -> String {
+    // Such a VM waits for its host, and is not restarted elsewhere.
     let stays = !vm.spec.settings.high_availability
         && vm.wanted == DesiredState::Running
         && !map.is_expelled(host_id);

@@ -51,6 +51,9 @@ impl ScrubCounters {
 }
 
 /// Scrubs segments as they become due. Runs until the host stops.
+///
+/// A scrub compares the copies of a segment that this host owns. Each segment is due once in every period, and a period of
+/// zero turns scrubbing off.
 pub async fn run(shared: Arc<Shared>, scrubbed: Arc<ScrubCounters>) -> anyhow::Result<()> {
     let every = shared.options.scrub_every.as_secs();
     if every == 0 {
@@ -58,6 +61,8 @@ pub async fn run(shared: Arc<Shared>, scrubbed: Arc<ScrubCounters>) -> anyhow::R
     }
 
     let look_every = (shared.options.scrub_every / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+
+    // All segments that were due up to this time have been scrubbed. It is saved, so that a restart skips none.
     let mut through = match shared.with_dir(|dir| dir.load_scrub()).await {
         Ok(kept) => kept.map_or_else(unix_seconds, |kept| UnixSeconds(kept.through_unix_seconds)),
         Err(error) => {

@@ -37,6 +37,9 @@ struct Watched {
 }
 
 /// Watches the guests of the host whose VMs have their directories in `folder`.
+///
+/// The daemon connects and sends the guests' leases, and a guest whose lease has ended is frozen. Returns when no guest is
+/// left and the daemon has disconnected, or has not connected within `START_TIMEOUT`.
 pub fn run(folder: &Path) -> io::Result<()> {
     let lock = File::open(folder)?;
     lock.try_lock().map_err(|_| io::Error::other(format!("{} has a watchdog already", folder.display())))?;
@@ -66,6 +69,7 @@ pub fn run(folder: &Path) -> io::Result<()> {
             Err(RecvTimeoutError::Disconnected) => return Err(io::Error::other("its listener has ended")),
         }
 
+        // Forget the guests that have exited, which makes their pidfd readable.
         guests.retain(|_, guest| !is_readable(&guest.pidfd, 0));
         for (process, guest) in guests.iter_mut().filter(|(_, guest)| guest.deadline.has_passed(boot_time()))
         {

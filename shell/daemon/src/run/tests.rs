@@ -33,6 +33,7 @@ fn create(name: &str, size: u64) -> CreateVolume {
     CreateVolume { name: name.into(), size, ..CreateVolume::default() }
 }
 
+/// The API must work alike over the Unix socket and over TLS. The test host is `first`, in the cluster `lab`.
 #[tokio::test]
 async fn every_kind_of_call_answers_the_same_over_both_sockets() {
     let served = TestHost::start().await;
@@ -41,6 +42,7 @@ async fn every_kind_of_call_answers_the_same_over_both_sockets() {
         assert_eq!(client.ask(&HOST, "first").await.unwrap().api, Some(served.address));
         assert_eq!(client.all_pages(&POOLS, ()).await.unwrap()[0].name, "default");
 
+        // Create, list and delete an object.
         let request =
             AddNetwork { name: name.into(), bridge: Some("absent0".into()), ..AddNetwork::default() };
         assert_eq!(client.send(&ADD_NETWORK, (), &request).await.unwrap().bridge, "absent0");
@@ -48,10 +50,12 @@ async fn every_kind_of_call_answers_the_same_over_both_sockets() {
         client.ask(&DELETE_NETWORK, name).await.unwrap();
         assert!(client.all_pages(&NETWORKS, ()).await.unwrap().is_empty());
 
+        // These calls have empty responses. A CHAP secret needs at least 12 characters.
         let chap = SetChap { user: "u".into(), secret: "s".repeat(12), disconnect: false };
         client.send(&SET_CHAP, (), &chap).await.unwrap();
         client.ask(&CLEAR_CHAP, ()).await.unwrap();
 
+        // Errors arrive intact from a query, a deletion and a console. There is no task 77, and no VM `nobody`.
         assert_eq!(
             client.query(&TASK, 77_u64, &Wait::default()).await.unwrap_err().kind,
             ErrorKind::NotFound
@@ -66,6 +70,7 @@ async fn every_kind_of_call_answers_the_same_over_both_sockets() {
             Some(ErrorKind::NotFound)
         );
 
+        // A watch streams the existing objects, and then says that it is current.
         let mut changes = client.lines(&WATCH, (), &Empty {}).await.unwrap();
         assert!(matches!(changes.next().await, Some(Ok(WatchEvent::Set { .. }))));
         while !matches!(changes.next().await.unwrap().unwrap(), WatchEvent::Current { .. }) {}
@@ -83,6 +88,8 @@ async fn errors_keep_their_kind_message_and_hint_on_the_way() {
     assert_eq!(error.kind, ErrorKind::Refused);
 }
 
+/// A client without the admin token is refused. Only a join is open to it, because the request carries the secret of a
+/// join token.
 #[tokio::test]
 async fn without_the_token_nothing_but_join_is_answered() {
     let served = TestHost::start().await;
@@ -106,6 +113,7 @@ async fn without_the_token_nothing_but_join_is_answered() {
         ..JoinRequest::default()
     };
 
+    // A host that supports only a newer format than the cluster's is refused.
     let format = holdfast_cluster::Format::KNOWN.0;
     let too_new = JoinRequest { name: "too-new".into(), formats: vec![format + 1], ..request.clone() };
     assert_eq!(nobody.send(&JOIN, (), &too_new).await.unwrap_err().kind, ErrorKind::Refused);
@@ -114,6 +122,7 @@ async fn without_the_token_nothing_but_join_is_answered() {
     let request = JoinRequest { formats: (0..=format).collect(), ..request };
     assert_eq!(nobody.send(&JOIN, (), &request).await.unwrap().host, 2);
 
+    // The token works only once, and an invented secret does not work at all.
     let request = JoinRequest { name: "third".into(), address: "127.0.0.3".into(), ..request };
     assert_eq!(nobody.send(&JOIN, (), &request).await.unwrap_err().kind, ErrorKind::TokenUsed);
     let request = JoinRequest { secret: Secret::generate().to_hex(), ..request };
@@ -413,6 +422,7 @@ async fn a_browser_gets_events_and_many_requests_over_one_connection() {
     drop(endless);
 }
 
+/// The test plays a browser that opens a login link for a viewer, and then uses the web console.
 #[tokio::test]
 async fn a_login_link_gives_one_browser_a_session_cookie() {
     let served = TestHost::start().await;
@@ -431,6 +441,8 @@ async fn a_login_link_gives_one_browser_a_session_cookie() {
         .send(&CREATE_LOGIN_LINK, (), &CreateLoginLink { role: Some(Role::Viewer) })
         .await
         .unwrap();
+
+    // The link sets the cookie and redirects (303). Its second use is unauthorized (401).
     let login = format!("GET /login?{}", link.url.split_once('?').unwrap().1);
     let answer = ask(&login, "").await;
     let cookie = answer.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap();
@@ -438,6 +450,7 @@ async fn a_login_link_gives_one_browser_a_session_cookie() {
     assert!(cookie.ends_with("Secure; HttpOnly; SameSite=Strict"), "{cookie}");
     assert!(ask(&login, "").await.starts_with("HTTP/1.1 401"));
 
+    // The cookie identifies a viewer. A change needs the console's own origin, and then still fails for lack of the role.
     let cookie = format!("cookie: {}\r\n", cookie.split_once(';').unwrap().0);
     let me = ask("GET /v1/me", &cookie).await;
     assert!(me.contains("\"actor\":\"console (local-admin") && me.contains("\"role\":\"viewer\""), "{me}");
@@ -450,6 +463,7 @@ async fn a_login_link_gives_one_browser_a_session_cookie() {
             .contains("__Host-holdfast=; Path=/; Max-Age=0")
     );
 
+    // Pages have the security headers, and the files of an earlier build are not found.
     let page = ask("GET /vms/web", "").await;
     assert!(
         page.contains("content-security-policy: default-src 'self'")

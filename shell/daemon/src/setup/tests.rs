@@ -31,6 +31,7 @@ async fn join_with(options: &SetupOptions, token: &JoinToken) -> Result<Joined, 
     join(options, token, false, &mut |_, _| {}).await
 }
 
+/// `options` and `init_in` set up the host `alpha` at 127.200.0.1, in the cluster `lab`.
 #[test]
 fn init_leaves_everything_that_the_first_run_needs() {
     let folder = tempfile::tempdir().unwrap();
@@ -46,6 +47,7 @@ fn init_leaves_everything_that_the_first_run_needs() {
     let identity = Identity::load(&dir.identity()).unwrap();
     assert_eq!((identity.host(), identity.cluster()), (HostId(1), done.cluster));
 
+    // Both tokens pin this cluster's certificate authority.
     let pin = identity.pin();
     assert_eq!(dir.load_admin_token().unwrap().pin, pin);
     assert_eq!((done.token.pin, done.token.address), (pin, config.api_address()));
@@ -64,6 +66,7 @@ fn init_leaves_everything_that_the_first_run_needs() {
         }
     );
 
+    // Only the owner may read the directory and the admin token.
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
     assert_eq!(fs::metadata(dir.admin_token_file()).unwrap().permissions().mode() & 0o777, 0o600);
 }
@@ -120,10 +123,12 @@ fn disks_that_cannot_be_used_say_why_and_what_next() {
         assert_eq!(error.exit_code(), 1);
     }
 
+    // An existing file must have the stated size.
     let spec = DiskSpec { path: path("large").into(), size: Some(3 << 30) };
     let error = spec.claim(false).unwrap_err().to_string();
     assert!(error.contains("exists with 2 GiB, not 3 GiB"), "{error}");
 
+    // The text after a colon is a size, but the colons in a device's path must not yield one.
     assert_eq!("x:1M".parse::<DiskSpec>(), Err(DiskSpecError::TooSmall("1 MiB".into())));
     assert!(matches!("x:1Z".parse::<DiskSpec>(), Err(DiskSpecError::Size(_))));
     assert_eq!(":1G".parse::<DiskSpec>(), Err(DiskSpecError::NoPath));
@@ -156,6 +161,8 @@ fn a_taken_port_is_refused() {
     assert!(matches!(refused, Err(SetupError::PortTaken { .. })));
 }
 
+/// A second host, which `options` names `alpha`, joins the running host's cluster `lab`. A third one then tries the same
+/// token.
 #[tokio::test]
 async fn a_host_joins_with_a_token_once() {
     let first = TestHost::start().await;

@@ -51,6 +51,8 @@ async fn retry<T>(request: impl AsyncFn() -> Result<T, ApiError>) -> T {
 }
 
 impl Host {
+    /// Starts a one-host cluster in `dir`, with a volume and a stopped VM for the requests to act on. Also obtains the
+    /// credentials of three callers: an admin, a viewer and a console session.
     pub(super) async fn start(dir: PathBuf) -> Self {
         // The process ID keeps the address apart from those of other clusters on this host.
         let [_, high, middle, low] = std::process::id().to_be_bytes();
@@ -110,6 +112,7 @@ impl Host {
         let request = CreateLoginLink { role: Some(Role::Viewer) };
         let link = client.send(&CREATE_LOGIN_LINK, (), &request).await.expect("a login link");
 
+        // Open the login link to get the session's cookie.
         let mut host = Self { tls: client, credentials: Default::default(), connection: None };
         let login = Request::get(link.url).body(Full::default()).expect("a request");
         let login = host.connect().await.send_request(login).await.expect("the host responds");
@@ -122,6 +125,8 @@ impl Host {
     }
 
     /// Sends a request and checks the response. Returns true if the request succeeded.
+    ///
+    /// `caller` selects the credentials that are added to the request.
     pub(super) async fn serve(&mut self, caller: u8, request: Request<Bytes>) -> bool {
         let Some(mut request) = make_harmless(caller, request) else { return false };
         // A logout with the cookie would end the session for all later inputs.
@@ -140,6 +145,7 @@ impl Host {
         let method = request.method().clone();
         let path = request.uri().path().to_owned();
 
+        // Try the kept connection first.
         let ready = connection.ready().await;
         let response = match ready {
             Ok(()) => connection.try_send_request(request.clone().map(Full::new)).await.ok(),
@@ -156,6 +162,8 @@ impl Host {
 
         super::check_authorisation(caller, &method, &path, &response);
         let succeeded = response.status().is_success();
+
+        // Keep the connection for the next request if it is still usable.
         if super::check(&method, response).await {
             self.connection = Some(connection);
         }

@@ -7,11 +7,14 @@ use serde_json::{Value, json};
 
 /// Returns valid requests for every endpoint, once with only the required fields and once with all. Callers
 /// without the right try each endpoint too.
+///
+/// A request is a caller and a text: the method and the path, any header lines, a blank line, and the body.
 pub fn seeds() -> Vec<Vec<u8>> {
     let document = holdfast_server::openapi::document("0");
     let mut requests = Vec::new();
 
     for (path, operations) in fields(&document["paths"]) {
+        // Replace each placeholder of the path, such as `{name}`, with a sample value.
         let fill = |part: &str| match part.strip_prefix('{') {
             Some(name) => text(&sample(name.trim_end_matches('}')).unwrap_or(json!(1))),
             None => part.to_owned(),
@@ -30,6 +33,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             let others = [ANONYMOUS].into_iter().chain((method != "get").then_some(VIEWER));
             requests.extend(others.map(|caller| (caller, format!("{start}\n\n{}", body(false)))));
 
+            // Add one request for each query parameter and each header.
             for parameter in operation["parameters"].as_array().into_iter().flatten() {
                 let name = text(&parameter["name"]);
                 let value = text(&example(&document, &name, &parameter["schema"], true));

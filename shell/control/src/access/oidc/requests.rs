@@ -118,9 +118,11 @@ impl Metadata {
         ];
         let mut curl = Curl::default();
 
+        // Send the client's secret with HTTP Basic authentication, unless the provider lists only other methods.
         let methods = self.token_endpoint_auth_methods_supported.as_ref();
         if methods.is_none_or(|all| all.iter().any(|it| it == "client_secret_basic")) {
-            // Section 2.3.1: both parts are form-encoded first.
+            // RFC 6749, section 2.3.1: both parts are form-encoded first. That gives `id=secret`, but curl needs
+            // `id:secret`.
             curl.set("user", &encoded(&[(&provider.client_id, secret)]).replace('=', ":"));
         } else {
             form.extend([("client_id", provider.client_id.as_str()), ("client_secret", secret)]);

@@ -124,6 +124,9 @@ impl NewNames {
 /// Returns the commands of an adoption, and what it leaves out. `request` has the choices of the restore.
 ///
 /// A repeated adoption adds only the missing policies.
+///
+/// In an adoption, this cluster takes over the backups and the policies that another cluster, the site, has in `target`. A
+/// part is one of the site's VMs or volumes with its latest backup.
 pub fn plan(
     map: &ClusterMap,
     target: &str,
@@ -163,6 +166,7 @@ pub fn plan(
             .hint("run `holdfast backup restore --all` first"));
     }
 
+    // Compare the whole site with what is here: some objects came from other backups, and some were not restored.
     let whole = RestoreSite { except: Vec::new(), ..request.clone() };
     let with_step = |step| Vec::from_iter(parts.iter().filter(|part| step_for(map, part, &whole) == step));
     let names =
@@ -178,6 +182,8 @@ pub fn plan(
             .hint("remove them and repeat `holdfast backup restore --all`, or use `force`"));
     }
 
+    // The site and its predecessors become this cluster's predecessors. Each has the time, in seconds, from which its
+    // backups are rejected.
     let mut predecessors = super::stored(map, target).predecessors;
     predecessors.extend(stored.predecessors);
     predecessors.insert(stored.cluster, request.before_ms.map_or(u64::MAX, |ms| ms / 1000));
@@ -224,6 +230,9 @@ fn take_back(map: &ClusterMap, target: &str, other: Chosen, number: u64) -> (Vec
 }
 
 /// Returns the command that adds one of the site's policies, and notes the outcome in `adoption`.
+///
+/// A policy of the same name in this cluster stays as it is. Unless `is_forced` is set, it is an error if that policy
+/// misses something that the site's policy would back up.
 fn adopt_policy(
     map: &ClusterMap,
     mut policy: BackupPolicy,
@@ -241,9 +250,10 @@ fn adopt_policy(
         }
     };
 
-    if let Some(own) = map.backup_policies.get(&name) {
+    if let Some(existing) = map.backup_policies.get(&name) {
         let is_dropped = |subject: &Subject| {
-            policy.covers(map, *subject) && !(own.target == policy.target && own.covers(map, *subject))
+            policy.covers(map, *subject)
+                && !(existing.target == policy.target && existing.covers(map, *subject))
         };
         let all =
             map.vms.keys().copied().map(Subject::Vm).chain(map.volumes.keys().copied().map(Subject::Volume));

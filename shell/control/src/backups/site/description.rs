@@ -57,6 +57,8 @@ impl Object {
 }
 
 impl Site {
+    /// Returns the description of this cluster that is stored in `target`, from which another cluster can restore the
+    /// site.
     pub fn of(map: &ClusterMap, target: &str) -> Self {
         // The patterns of a description have no `..`, so that the author of a new field must choose whether it is
         // described.
@@ -143,6 +145,9 @@ impl Site {
 }
 
 /// Describes the VMs of a cluster, and then its volumes.
+///
+/// An object's owners are the names under which repositories file its backups: its own, and those that it has inherited
+/// from the objects from which it was restored.
 fn objects(map: &ClusterMap) -> Vec<Object> {
     let ClusterMap { vms, volumes, snapshot_schedules, heirs, images, tasks, .. } = map;
     let mut inherited = BTreeMap::<Subject, Vec<String>>::new();
@@ -173,6 +178,7 @@ fn objects(map: &ClusterMap) -> Vec<Object> {
         }
     });
 
+    // Note which VM uses each volume. Leave out the volumes of images and of the tasks' temporary objects.
     let users: BTreeMap<_, _> =
         vms.values().flat_map(|vm| vm.spec.volumes().map(|id| (id, &vm.name))).collect();
     let temporary = tasks.values().flat_map(|task| &task.temporary).flat_map(|it| map.volumes_of(*it));
@@ -211,6 +217,8 @@ pub(super) struct Chosen {
 impl Chosen {
     /// Chooses the `wanted` cluster. The default is the only other cluster without a successor, or else this one.
     pub fn among(map: &ClusterMap, sites: Vec<StoredSite>, wanted: Option<&str>) -> Result<Self, ApiError> {
+        // Each entry pairs the parsed description, which may be an error, with its stored form. The closures take an
+        // index.
         let read = |stored: StoredSite| (serde_json::from_str::<Site>(&stored.text), stored);
         let mut all: Vec<_> = sites.into_iter().map(read).collect();
 
@@ -229,6 +237,7 @@ impl Chosen {
             format!("{} (ID {cluster:.8}, changed {changed})", name(at))
         };
 
+        // Exactly one cluster must fit. `others` describes all of them until the chosen one is removed below.
         let mut others = Vec::from_iter((0..all.len()).map(describe));
         let at = match Vec::from_iter((0..all.len()).filter(fits))[..] {
             [at] => at,

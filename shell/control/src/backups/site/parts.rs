@@ -80,6 +80,9 @@ impl Part {
 }
 
 /// Returns the objects that existed, and the deleted ones that have backups.
+///
+/// It pairs each object in the site's description with its latest backup. An owner is the name under which the repository
+/// files an object's backups, and an object may have inherited several.
 pub(super) fn pair(chosen: &Chosen, mut backups: Vec<LatestBackup>) -> (Vec<Part>, Vec<Part>) {
     // A VM is the same machine in the site's predecessors, even if it was restored singly.
     let key = |owner: &String| match subject_type_of(owner) {
@@ -93,20 +96,22 @@ pub(super) fn pair(chosen: &Chosen, mut backups: Vec<LatestBackup>) -> (Vec<Part
 
     backups.retain(|it| !chosen.stored.has_rejected(&it.backup));
     backups.sort_by_key(|it| it.backup.sequence);
-    let mut left: BTreeMap<_, _> = backups.into_iter().map(|it| (key(&it.backup.owner), it)).collect();
+    let mut unmatched: BTreeMap<_, _> = backups.into_iter().map(|it| (key(&it.backup.owner), it)).collect();
 
     let mut alive = Vec::new();
     let mut deleted = Vec::new();
     for object in &chosen.site.objects {
-        let own = object.owners.iter().filter_map(|owner| left.remove(&key(owner)));
-        let mut part = Part::new(object.clone(), own.max_by_key(|it| it.backup.sequence));
+        let its_backups = object.owners.iter().filter_map(|owner| unmatched.remove(&key(owner)));
+        let mut part = Part::new(object.clone(), its_backups.max_by_key(|it| it.backup.sequence));
         if !part.backup().is_some_and(is_newer) {
             part.take_last_settings();
         }
         alive.push(part);
     }
 
-    for latest in left.into_values().filter(|it| chosen.includes(cluster_of(&it.backup.owner))) {
+    // The description lacks the objects of the remaining backups. They were deleted, unless they are newer than the
+    // description or the site had never restored them.
+    for latest in unmatched.into_values().filter(|it| chosen.includes(cluster_of(&it.backup.owner))) {
         let Backup { owner, name, .. } = latest.backup.clone();
         let existed = is_newer(&latest.backup) || chosen.site.left_behind.contains(&owner);
         let object =

@@ -31,6 +31,8 @@ impl DescribedPeople {
         Self { users: users.collect(), provider_grants: provided.map(|it| Grant::clone(it)).collect() }
     }
 
+    /// Plans to add the site's users, and the roles that it granted through login providers. Existing users stay as they
+    /// are.
     pub fn plan(&self, planner: &mut Planner<'_>) {
         let command = |command| Command::Access(AccessCommand::People(command));
         let mut added = Vec::new();
@@ -60,11 +62,14 @@ impl DescribedPeople {
             ));
         }
 
+        // Add a missing grant only while its provider has no client secret, and so lets nobody log in.
         for grant in &self.provider_grants {
             let map = &planner.map;
             let what = planner.map.people.describe(grant);
             let provider = grant.grantee.provider().and_then(|name| map.login_providers.get(name));
-            match provider.filter(|_| map.people.grant_like(grant).is_none()).map(|it| it.client_secret.is_none()) {
+            let is_missing = map.people.grant_like(grant).is_none();
+            let lacks_secret = provider.filter(|_| is_missing).map(|it| it.client_secret.is_none());
+            match lacks_secret {
                 Some(true) => _ = planner.set_once(what, command(PeopleCommand::AddGrant(grant.clone()))),
                 Some(false) => planner.warn(format!(
                     "The site had {what}. The provider is in use here, so grant that yourself with `holdfast grant add`."

@@ -72,6 +72,8 @@ pub(super) fn step_for(map: &ClusterMap, part: &Part, request: &RestoreSite) -> 
 }
 
 impl Plan {
+    /// Plans the restore of a site, which is a whole cluster as `target` describes it. A part is one of the site's VMs or
+    /// volumes with its latest backup. Problems become obstacles or warnings in the plan.
     pub fn new(
         map: &ClusterMap,
         target: &str,
@@ -100,6 +102,7 @@ impl Plan {
             planner.refuse(format!("The site has no virtual machine or volume {name} to leave out."));
         }
 
+        // Warn of objects that were restored from this site earlier, but match none of the parts.
         let known: BTreeSet<Subject> = parts.iter().filter_map(|part| part.here).collect();
         for (_, heir) in map.heirs.iter().filter(|(owner, _)| cluster_of(owner) == chosen.stored.cluster) {
             if let Some(name) = map
@@ -184,6 +187,7 @@ impl Planner<'_> {
         self.totals.warnings.entry(warning.into()).or_default().push(name.into());
     }
 
+    /// Notes in the plan which cluster it restores, and reports the problems of the backup target.
     fn check_source(&mut self, Chosen { stored, site, others }: &Chosen, unreadable: &[String]) {
         let shown = &mut self.plan.shown;
         shown.cluster = site.name.clone();
@@ -219,9 +223,12 @@ impl Planner<'_> {
         }
     }
 
+    /// Adds one of the site's VMs or volumes to the plan. `step` says what the restore does with it.
     fn add(&mut self, part: Part, step: SiteStep) {
         let Object { subject_type, name, priority, ran, disk_of, .. } = part.object.clone();
         let backup = part.backup();
+
+        // If the object was restored earlier, this is the time of the backup that it came from.
         let restored_from = heir_of(&self.map, &part).map(|heir| heir.content.0);
 
         match step {
@@ -236,6 +243,7 @@ impl Planner<'_> {
             _ => {}
         }
 
+        // A VM whose disk returns as a separate volume is held back from starting.
         if let Some(vm) =
             disk_of.filter(|_| step == SiteStep::Restore || part.here.and(restored_from).is_some())
         {
@@ -269,6 +277,8 @@ impl Planner<'_> {
             return Ok(());
         };
 
+        // Pair each new disk with its position in the backup, if the backup has its content. For a VM, also count its
+        // memory.
         let disks: Vec<(&NewDisk, Option<u16>)> = match &new {
             Restored::Volume(disk, position) => vec![(disk, Some(*position))],
             Restored::Vm(vm, positions, ..) => {
@@ -286,6 +296,7 @@ impl Planner<'_> {
             }
         };
 
+        // Warn of the disks that the VM had at the site, but that its backup lacks.
         for (name, _) in part.object.disks.iter().filter(|(_, identity)| !old.identities.contains(identity)) {
             let what = if old.excluded.contains(name) {
                 "were excluded from their VMs' backups, so those VMs get empty ones"
@@ -295,6 +306,7 @@ impl Planner<'_> {
             self.warn_of(name, format!("These disks {what}"));
         }
 
+        // Add the data to the pool's totals for one copy and for all copies.
         for (disk, position) in disks.iter().filter_map(|(disk, at)| Some((disk, usize::from((*at)?)))) {
             let data = latest.data_bytes.get(position).map_or(disk.size, |bytes| disk.size.min(*bytes));
             let (one, all) = self.totals.bytes.entry(disk.pool.clone()).or_default();
@@ -311,9 +323,12 @@ impl Planner<'_> {
         if disks.iter().any(|(disk, at)| at.is_some() && self.map.room_by_host(&disk.pool).is_empty()) {
             return Ok(());
         }
+
+        // Try the restore on a copy of the map.
         after_restore(&self.map, self.target, new).map(drop)
     }
 
+    /// Turns the totals of all objects into obstacles and warnings, and returns the plan.
     fn finish(mut self) -> Plan {
         let Totals { obstacles, warnings, bytes, memory_mib, differing } = std::mem::take(&mut self.totals);
 

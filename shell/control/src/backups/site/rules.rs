@@ -72,6 +72,7 @@ impl StoredRule {
             Vec::from_iter(self.hosts.iter().filter(|host| map.host_named(host).is_none()).cloned());
         let hosts = BTreeSet::from_iter(self.hosts.iter().filter_map(|host| Some(map.host_named(host)?.id)));
 
+        // `demand` words the rule for the warning below. VMs that must be kept apart need a host each.
         let (kind, demand, fits) = match self.kind {
             api::RuleKind::Apart => {
                 (RuleKind::Apart, "apart".into(), self.vms.len() <= map.working_hosts().count())
@@ -81,6 +82,8 @@ impl StoredRule {
                 (RuleKind::OnlyOn(hosts), format!("on {}", some_names(&self.hosts)), true)
             }
         };
+
+        // A rule identifies its VMs by their history IDs, which the description has in hexadecimal.
         let vms = self.vms.values().filter_map(|history| u128::from_str_radix(history, 16).ok()).collect();
         let rule = Rule { kind, vms, is_strict: self.strict };
 
@@ -91,6 +94,7 @@ impl StoredRule {
             return;
         }
 
+        // Try the command on a copy of the map first.
         let command = Command::Placement(PlacementCommand::AddRule { name: name.clone(), rule: rule.into() });
         if fits && apply(&mut map.clone(), command.clone()).is_ok() {
             if planner.set_once(format!("rule {name}"), command) && !missing.is_empty() {

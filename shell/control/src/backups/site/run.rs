@@ -51,6 +51,8 @@ struct Run<'a> {
 }
 
 impl Repository<'_> {
+    /// Executes the `task` that restores a whole site: first its settings, then its VMs and volumes. `request` is the
+    /// operator's request as JSON. A failure of one of them does not stop the others, but fails the task at the end.
     pub(in crate::backups) async fn restore_site(
         &self,
         task: TaskId,
@@ -122,10 +124,14 @@ impl Run<'_> {
         result.map_err(|error| ApiError::new(ErrorKind::Refused, error.to_string()))
     }
 
+    /// Restores the site's VMs and volumes, each in a task of its own on a free host, and starts the VMs. Returns when all
+    /// of these tasks have ended.
     async fn restore_all(&mut self, parts: Vec<Part>) -> Result<(), ApiError> {
         let Repository { shared, name, .. } = self.repository;
         let total_bytes = parts.iter().map(Part::data_bytes).fold(0, u64::saturating_add);
 
+        // Sort the parts: one that is not here must wait, one whose restore runs already is followed, and the rest are
+        // done.
         let mut waiting = VecDeque::new();
         for part in parts {
             match part.here.map(|subject| filling_task(&shared.map(), subject)) {
@@ -135,6 +141,7 @@ impl Run<'_> {
             }
         }
 
+        // Find the hosts that cannot open the backup target, and so cannot restore anything.
         let unable = if waiting.is_empty() {
             BTreeMap::new()
         } else {
@@ -163,6 +170,7 @@ impl Run<'_> {
                 return Ok(());
             }
 
+            // Begin the next restore if a host is free. Otherwise wait for the map to change.
             match self.free_host(&map, &unable).and_then(|host| Some((host, waiting.pop_front()?))) {
                 Some((host, part)) => match self.begin(&map, host, &part).await {
                     Ok(Some(task)) => _ = self.running.insert(task, part),
@@ -182,6 +190,7 @@ impl Run<'_> {
         unstarted.sort_by_key(|(vm, _)| stages.get(vm));
 
         for (vm, object) in unstarted {
+            // Hold the VM back if it starts after one that is still being restored, or that is held back itself.
             let begun = self.running.values().map(|part| &part.object);
             let mut is_held =
                 begun.chain(self.unstarted.iter().map(|(_, it)| it)).any(|it| object.waits_for(it));

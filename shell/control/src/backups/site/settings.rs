@@ -59,6 +59,7 @@ struct OtherTarget {
 }
 
 impl Settings {
+    /// Returns the cluster's settings for the description in `target`. Secrets are left out.
     pub fn of(map: &ClusterMap, target: &str) -> Self {
         let pools = map.pools.values().map(|pool| {
             let holdfast_cluster::Pool { name, reclaim_after_seconds, is_balancing_paused: _ } = pool;
@@ -117,6 +118,7 @@ impl Settings {
         self.warn_of_manual_steps(planner);
     }
 
+    /// Plans to create the site's networks, except those that exist here or that the request replaces with others.
     fn plan_networks(&self, planner: &mut Planner<'_>) {
         let replacements = &planner.request.networks;
         for old in self.networks.iter().filter(|old| !replacements.contains_key(&old.name)) {
@@ -132,6 +134,7 @@ impl Settings {
             planner.set(format!("network {name} {}", place(old)), create_command(old.clone()));
         }
 
+        // Check each replacement: the old network must exist, and two separate networks should not become one unnoticed.
         let names: Vec<String> =
             self.networks.iter().map(|it| it.name.clone()).chain([USER_NETWORK.into()]).collect();
         for (old, new) in replacements {

@@ -204,6 +204,8 @@ fn users_return_with_their_roles_but_without_their_passwords() {
     );
 }
 
+/// A site has the user `eve` and the rule `shop`, besides the network and the pool in `STORED`. A second restore must not
+/// bring back what an operator has removed since the first, unless the request says `afresh`.
 #[test]
 fn a_repeated_restore_leaves_out_removed_users_and_rules_and_names_those_that_differ() {
     use holdfast_cluster::{BackupCommand, Command, SiteCommand, apply};
@@ -219,6 +221,7 @@ fn a_repeated_restore_leaves_out_removed_users_and_rules_and_names_those_that_di
         Plan::new(map, "offsite", inventory, &request, &Devices([].into())).unwrap()
     };
 
+    // `restored` gets all settings. `emptied` only records that they were restored, as if they had been removed since.
     let mut emptied = ClusterMap { cluster: holdfast_types::ClusterId(1), ..ClusterMap::default() };
     let first = plan(&emptied, &text, false);
     let mut restored = emptied.clone();
@@ -228,11 +231,13 @@ fn a_repeated_restore_leaves_out_removed_users_and_rules_and_names_those_that_di
         apply(&mut emptied, Command::Backup(BackupCommand::Site(record))).unwrap();
     }
 
+    // The network and the pool return, because the data needs them. The user and the rule are only named.
     let again = plan(&emptied, &text, false).shown;
     assert_eq!(again.settings, ["network lan on uplink eth7 with VLAN 20", "pool fast"]);
     assert!(again.warnings.concat().contains("`afresh`: rule shop, user eve."), "{:?}", again.warnings);
     assert_eq!(plan(&emptied, &text, true).shown.settings, first.shown.settings);
 
+    // Where the settings still exist, each one that differs from the site's gets a warning: here, the user and the rule.
     let differences =
         |text: &str| plan(&restored, text, false).shown.warnings.concat().matches("at the site:").count();
     assert_eq!(differences(&text), 0);

@@ -34,6 +34,9 @@ pub(super) struct LogReader {
 
 impl Files {
     /// Opens the log directory and also returns the newest `keep` events.
+    ///
+    /// Each file is named after the sequence number of its first event, its start. Reading all files yields the next
+    /// sequence number, and the amount of damage.
     pub(super) fn open(folder: &Path, keep: usize) -> Result<(Self, VecDeque<Event>), EventLogError> {
         fs::create_dir_all(folder).map_err(|e| error(folder, e))?;
         let starts = starts(folder)?;

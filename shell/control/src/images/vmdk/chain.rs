@@ -99,6 +99,9 @@ impl Files {
     }
 
     /// Returns the layers of a disk from the base upwards, and all their files.
+    ///
+    /// Each VMware snapshot adds a layer, whose descriptor names its parent. `name` is the top layer. Here, an extent is a
+    /// part of a layer that one file holds. A CID is the ID of a layer's content.
     pub(super) async fn chain(
         &self,
         name: &str,
@@ -136,6 +139,9 @@ impl Files {
     /// Fails if `name` is a part of another disk, or has a snapshot.
     ///
     /// With a `cid`, a snapshot whose descriptor names other content is harmless. Backup programs leave those behind.
+    ///
+    /// It reads the other descriptors in the folder, and looks for one that names `name` as its data file or as its
+    /// parent. `cid` is the ID of the content of `name`.
     pub(in crate::images) async fn check_neighbours(
         &self,
         name: &str,
@@ -203,6 +209,8 @@ impl Files {
             return Err(refuse(DiskError::Part));
         }
 
+        // A large file cannot be a plain descriptor, so its first sector is enough. A file without a sparse header must be
+        // the descriptor itself.
         let head = self.read(file, 0..if is_large { SECTOR } else { file.length }).await?;
         if !SparseHeader::has_magic(&head) {
             let parsed = match ForeignFile::detect(&head) {
@@ -214,6 +222,7 @@ impl Files {
             return parsed.map_err(refuse);
         }
 
+        // A sparse file's header says where its descriptor is. Without one, the file is only a part of a disk.
         let text = self.read(file, SparseHeader::parse(&head).map_err(refuse)?.descriptor).await?;
         let mut descriptor = match Descriptor::parse(&text) {
             Err(DiskError::NotVmdk) => return Err(refuse(DiskError::Part)),
@@ -229,6 +238,9 @@ impl Files {
     }
 
     /// Opens the extents of the descriptor in the file `by`.
+    ///
+    /// Here, an extent is a consecutive part of a VMDK. It is all zeros, a plain range of a flat file, or a sparse file
+    /// with tables. `used` collects the files, and limits the cost of a hostile descriptor.
     async fn layer(
         &self,
         by: &Entry,

@@ -48,6 +48,8 @@ impl Extent {
         let start = self.range.start;
         let size = self.range.end - self.range.start;
         let mut bytes = 0;
+
+        // Notes a range with data, which is given relative to the start of this extent.
         let mut note = |part: Range<u64>| {
             let part = overlap(&part, &(0..size));
             if !part.is_empty() {
@@ -182,6 +184,8 @@ impl Sparse {
         Ok(listed)
     }
 
+    /// The file stores its data in units called grains, which its tables locate. A piece is a range of the extent with the
+    /// way in which it is stored, and a place is a range of the file.
     async fn read(&self, files: &Files, range: Range<u64>, data: &mut [u8]) -> Result<(), ApiError> {
         let mut wanted = Vec::new();
         for (table, part) in self.tables(range.clone()) {
@@ -197,6 +201,7 @@ impl Sparse {
             }
         }
 
+        // Read neighbouring places together, several batches at a time.
         let reads = batches(wanted).into_iter().map(|(place, pieces)| async move {
             files.read(&self.file, place.clone()).await.map(|bytes| (place.start, bytes, pieces))
         });

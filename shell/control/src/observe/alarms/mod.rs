@@ -139,30 +139,34 @@ pub async fn run(shared: Arc<Shared>, findings: Arc<Findings>) -> anyhow::Result
 }
 
 impl Notifier {
+    /// Normally the leader records the alarms in the map's registry, and notifies the targets. While the registry cannot
+    /// be changed, one host keeps alarms of its own in `self.own` and sends those instead.
     async fn tick(&mut self) {
         let shared = self.shared.clone();
         let findings = self.findings.clone();
-        let alone = view::Connectivity::now(&shared);
+        let connectivity = view::Connectivity::now(&shared);
         let now = unix_seconds();
         let map = shared.map();
-        let said = shared.peers.heartbeats().statuses();
+        let statuses = shared.peers.heartbeats().statuses();
         let has_leader =
-            shared.control.is_leader() || said.values().any(|it| it.lead.is_some() && !it.write_stalled);
+            shared.control.is_leader() || statuses.values().any(|it| it.lead.is_some() && !it.write_stalled);
         let is_overdue = self.registry_worked_at.elapsed() >= NO_QUORUM_GRACE;
 
         // After a power cut, a host may never have had a majority.
-        if alone.lost_majority() || !has_leader {
+        if connectivity.lost_majority() || !has_leader {
             self.debouncer = Debouncer::default();
             let is_stuck = |host| {
-                said.get(host).is_some_and(|it| it.service.fault == Some(HostFault::ControlThreadStuck))
+                statuses.get(host).is_some_and(|it| it.service.fault == Some(HostFault::ControlThreadStuck))
             };
-            let heard = map.hosts.keys().find(|host| !alone.silent.contains(host) && !is_stuck(*host));
+
+            // The working host with the lowest ID speaks for its partition, once the grace period is over.
+            let heard = map.hosts.keys().find(|host| !connectivity.silent.contains(host) && !is_stuck(*host));
             let speaks = heard == Some(&shared.host) && is_overdue;
             let has_own_alarms = speaks || self.own.registry().active().next().is_some();
             // Without a majority, no alarm records when a problem began, so every host keeps checking for problems.
             if has_own_alarms || health::first_seen(&findings).is_due(now) {
-                let map = view::map_with_silent_down(&shared, &alone);
-                let problems = findings.problems(&shared, &map, Some(&alone));
+                let map = view::map_with_silent_down(&shared, &connectivity);
+                let problems = findings.problems(&shared, &map, Some(&connectivity));
                 if has_own_alarms {
                     self.tick_own(problems, false, now).await;
                 }
@@ -184,20 +188,21 @@ impl Notifier {
             return;
         }
 
+        // The rest is the leader's work: record the changes of the alarms, then send the messages that are due.
         self.poll_hosts().await;
         let problems = self.problems(&map);
-        let book = map.alarms.clone().unwrap_or_default();
-        if let Some(change) = self.debouncer.evaluate(now, &problems, &book) {
+        let registry = map.alarms.clone().unwrap_or_default();
+        if let Some(change) = self.debouncer.evaluate(now, &problems, &registry) {
             self.has_failed = !self.propose(change.clone()).await;
             if self.has_failed {
                 return;
             }
-            log(&shared, &book, &change);
+            log(&shared, &registry, &change);
         }
 
-        let book = shared.map().alarms.clone().unwrap_or_default();
-        for message in due_messages(&book, now) {
-            if let Some(told) = self.notify_targets(&book, &message).await {
+        let registry = shared.map().alarms.clone().unwrap_or_default();
+        for message in due_messages(&registry, now) {
+            if let Some(told) = self.notify_targets(&registry, &message).await {
                 self.propose(told).await;
             }
         }

@@ -24,6 +24,8 @@ pub async fn check_installed(program: &str) -> Result<(), ApiError> {
 }
 
 /// Sends a message to one target. Returns the reason if delivery fails.
+///
+/// Every method uses curl: each case sets its options, and returns the text to send.
 pub async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Result<(), String> {
     let map = shared.map();
     let registry = map.alarms.clone().unwrap_or_default();

@@ -32,6 +32,8 @@ struct Delivery {
     told: BTreeSet<String>,
 }
 
+/// A witness keeps a copy of the journal of another host's guard, and a notice reports a problem in it. A host has several
+/// witnesses. All but the first wait a while, and send nothing if another one has delivered the notice.
 pub(super) async fn deliver(shared: &Shared, witnessed: &Witnesses) {
     // The notices about a silent guard all have the same keys. Two of them may wait for a target that is down, so the
     // start time tells them apart.
@@ -68,6 +70,7 @@ pub(super) async fn deliver(shared: &Shared, witnessed: &Witnesses) {
             let is_done = has_delivered(shared, witnesses, host, &notice).await
                 || alarms::send_notice(shared, &targets, &notice.problem, &mut delivery.told).await;
 
+            // After `MAX_TRIES`, it is enough that one target has the notice.
             delivery.next_try = Instant::now() + RETRY_DELAY;
             delivery.tries = delivery.tries + 1;
             if is_done || delivery.tries >= MAX_TRIES && !delivery.told.is_empty() {

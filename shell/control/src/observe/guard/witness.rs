@@ -67,6 +67,8 @@ impl Witnesses {
     }
 }
 
+/// Regularly fetches the new entries in the guard's journal of each host that this host witnesses, and passes them to that
+/// host's `Witness`. A page is one reply's batch of entries. Never returns.
 pub(super) async fn fetch(shared: &Shared, witnessed: &Witnesses) {
     let mut ticks = interval(FETCH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -96,6 +98,7 @@ pub(super) async fn fetch(shared: &Shared, witnessed: &Witnesses) {
                 watched.witness.rename(&member.name);
             }
 
+            // A full page suggests that more entries wait, so fetch again at once.
             let new = watched.witness.observe(boot_time(), unix_seconds(), map.guard(*host).is_some(), reply);
             if new.len() + 1 >= PAGE_ENTRIES {
                 ticks.reset_immediately();
@@ -107,17 +110,22 @@ pub(super) async fn fetch(shared: &Shared, witnessed: &Witnesses) {
 }
 
 /// Follows the changes of the cluster's members. Returns each host with the first entry to ask for.
+///
+/// This host witnesses some other hosts, which means that it keeps copies of their guards' journals. Its rank is its
+/// position among a host's witnesses. From rank `WITNESSES` on, it only stands in for an absent one.
 async fn choose_hosts(shared: &Shared, witnessed: &Witnesses, map: &ClusterMap) -> BTreeMap<HostId, u64> {
     let members = view::hosts_with_liveness(map);
     let rank = |host| witnesses_of(host, &members).iter().position(|host_id| *host_id == shared.host);
     let hosts = BTreeMap::from_iter(members.iter().filter_map(|(host, _)| Some((*host, rank(*host)?))));
 
+    // Forget a host that is no longer assigned, unless work for it remains.
     witnessed.lock().retain(|host, watched| {
         hosts.contains_key(host)
             || !watched.unsaved.is_empty()
             || watched.witness.is_busy() && map.hosts.contains_key(host)
     });
 
+    // Load the saved state for each newly assigned host.
     for (host, rank) in hosts {
         if !witnessed.lock().contains_key(&host) {
             let loaded = shared.with_dir(move |dir| JournalCopy::new(dir.path(), host).load()).await;
@@ -140,10 +148,13 @@ async fn choose_hosts(shared: &Shared, witnessed: &Witnesses, map: &ClusterMap) 
     witnessed.lock().iter().map(|(host, it)| (*host, it.witness.wanted())).collect()
 }
 
+/// Regularly saves this host's copies of other hosts' journals, with the state of each witness. Never returns.
 pub(super) async fn store(shared: &Shared, witnessed: &Witnesses) {
     loop {
         sleep(TICK_INTERVAL).await;
         let map = shared.map();
+
+        // Collect the copies that have changed, so that the lock is not held during the writes.
         let work = Vec::from_iter(witnessed.lock().iter().filter_map(|(host, watched)| {
             let name = map.hosts.get(host).map(|member| &member.name).or(watched.saved_name.as_ref());
             let is_renamed = watched.saved_name.is_some() && watched.saved_name.as_ref() != name;
@@ -165,6 +176,7 @@ pub(super) async fn store(shared: &Shared, witnessed: &Witnesses) {
             let stored =
                 blocking(move || copy.store(&name, &entries, &memory).map(|()| (name, memory))).await;
 
+            // More entries may have arrived during the write, so remove only those that were stored.
             witnessed.lock().entry(host).and_modify(|watched| match stored {
                 Ok((name, memory)) => {
                     watched.unsaved.drain(..count.min(watched.unsaved.len()));

@@ -111,6 +111,8 @@ fn block_findings(map: &ClusterMap, segment: SegmentKey, report: &Comparison) ->
     let start = u64::from(segment.segment.index) * SEGMENT_BYTES;
     let mut findings = Vec::new();
     for difference in &report.differences {
+        // `wrong` lists the wrong copies if they can be told. Otherwise a copy counts as right if it agrees with the
+        // majority.
         let wrong = difference.wrong_copies();
         let place = difference
             .snapshots
@@ -204,6 +206,9 @@ fn in_snapshots(map: &ClusterMap, volume: VolumeId, range: &RangeInclusive<Snaps
 
 /// Checks the segments of a volume, or `only` those with these ascending indexes. Returns the report as JSON, or an error
 /// message.
+///
+/// Each segment's owner compares its copies. A segment stays at the front of the queue, and is checked again, while it is
+/// worth waiting for a skipped copy or for its activation.
 pub(crate) async fn volume(
     shared: &Shared,
     id: VolumeId,
@@ -218,10 +223,12 @@ pub(crate) async fn volume(
 
     let total = segments.len() as u32;
     let mut report = CheckReport { volume: volume.name.clone(), segments: total, ..Default::default() };
+
+    // These are the hosts whose copies were not compared, and those whose copies are outside S.
     let mut skipped = BTreeSet::new();
     let mut behind = BTreeSet::new();
-    let mut until = None;
-    let mut earlier = Vec::new();
+    let mut wait_deadline = None;
+    let mut earlier_findings = Vec::new();
     let mut owners = Owners::new(shared);
 
     while let Some(info) = segments.front() {
@@ -232,12 +239,12 @@ pub(crate) async fn volume(
         owners.check_empty_ahead(&segments).await;
         let Some(mut checked) = owners.check(info.key).await? else {
             report.segments -= 1;
-            add_findings(&mut report, std::mem::take(&mut earlier));
+            add_findings(&mut report, std::mem::take(&mut earlier_findings));
             segments.pop_front();
             continue;
         };
 
-        checked.findings = merge(std::mem::take(&mut earlier), checked.findings);
+        checked.findings = merge(std::mem::take(&mut earlier_findings), checked.findings);
         // Fetch the latest map the first time that a host's copy is skipped, to decide whether to wait for
         // it. The local map may still show the host as down, although the user has already seen it come back.
         let map = match checked.skipped.is_subset(&skipped) {
@@ -250,15 +257,16 @@ pub(crate) async fn volume(
         let is_stuck = checked.skipped.is_empty() && current.active.epoch < info.granted.epoch;
         let deadline = || Instant::now() + WAIT_FOR_COPIES;
         let is_worth_waiting = is_stuck || !worth_waiting(&map, &checked.skipped).is_empty();
-        if is_worth_waiting && Instant::now() < *until.get_or_insert_with(deadline) {
-            earlier = checked.findings;
+        if is_worth_waiting && Instant::now() < *wait_deadline.get_or_insert_with(deadline) {
+            earlier_findings = checked.findings;
             sleep(RETRY_DELAY).await;
             continue;
         }
         if !is_worth_waiting {
-            until = deadline_after_progress(until, Instant::now());
+            wait_deadline = deadline_after_progress(wait_deadline, Instant::now());
         }
 
+        // A segment whose copies could not be compared gets a finding, and does not count as checked.
         let is_unchecked = current.active.set.iter().all(|copy| checked.skipped.contains(&copy.host));
         if is_stuck || is_unchecked {
             let problem = if is_stuck { NOT_ACTIVE } else { NOT_CHECKED };
@@ -266,6 +274,7 @@ pub(crate) async fn volume(
             checked.findings.splice(..0, segment_findings(current, volume.size, problem));
         }
 
+        // Report a difference that the map still records, even if this check has left nothing unrepaired.
         let is_in_doubt = |map: &ClusterMap| map.differences.contains_key(&info.key.segment);
         if checked.findings.iter().all(|it| it.repaired)
             && is_in_doubt(&map)
@@ -367,6 +376,7 @@ mod tests {
     use super::*;
     use holdfast_types::{KeyHash, ProcessIncarnation};
 
+    /// Returns a map with one host in each of these states. The hosts are numbered from 1, and named `n1`, `n2` and so on.
     fn map(states: &[HostState]) -> ClusterMap {
         let mut map = ClusterMap::default();
         for (i, state) in states.iter().enumerate() {
