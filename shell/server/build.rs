@@ -10,6 +10,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
+/// Compresses the web console's files, and generates `console.rs`, which embeds them. A hash of all files becomes part of
+/// their URLs, so that each build has its own.
 fn main() -> io::Result<()> {
     let console = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../console");
     let out =
@@ -23,6 +25,7 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed={}", console.join("index.html").display());
     paths.sort();
 
+    // The page preloads the modules that `main.js` imports.
     let mut first_view = BTreeSet::new();
     collect_imports(&console.join("dist/main.js"), &mut first_view)?;
 

@@ -32,6 +32,9 @@ pub(super) fn target_for(target: &Target, operation: &Operation) -> Target {
 }
 
 /// Executes an operation under the lock that it needs.
+///
+/// The lock is on the repository, whose packs are the files with the backups' data. The patience is the time for which the
+/// operation waits for the lock.
 pub(super) fn run(
     repository: &Repository,
     operation: Operation,
@@ -43,6 +46,7 @@ pub(super) fn run(
     {
         return Ok(serde_json::json!(manifest));
     }
+
     let (access, patience) = match operation {
         // These operations need no lock, because they read no packs. Pruning does read packs, but takes its lock itself,
         // because it may first have to free space for the lock.
@@ -57,10 +61,14 @@ pub(super) fn run(
         Operation::Verify { .. } | Operation::Check { .. } => (Access::Read, LONG_PATIENCE),
         _ => (Access::Read, SHORT_PATIENCE),
     };
-    let mut waiting = Some(operation);
+
+    // Only a failure to get the lock may be retried. The operation's own result is therefore wrapped in `Ok`, which
+    // `patiently` does not retry.
+    let mut unstarted = Some(operation);
     patiently(patience, || {
-        let result = repository.locked(access, || execute(repository, waiting.take().expect("it runs once")));
-        if waiting.is_some() { result.map(Ok) } else { Ok(result) }
+        let result =
+            repository.locked(access, || execute(repository, unstarted.take().expect("it runs once")));
+        if unstarted.is_some() { result.map(Ok) } else { Ok(result) }
     })?
 }
 

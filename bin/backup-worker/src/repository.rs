@@ -78,6 +78,7 @@ pub(super) fn run(
     }))
 }
 
+/// Executes an operation, and returns its result as JSON. An operation without a result returns `null`.
 fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error> {
     match operation {
         Operation::Connect { .. } => return Ok(json!((&repository.id, repository.list_readable()?.0))),

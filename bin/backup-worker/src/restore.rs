@@ -10,6 +10,11 @@ use std::time::{Duration, Instant};
 /// Time between two reports of the restore's position. Each report changes the cluster map.
 const POINT_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Copies disks of a backup into volumes, and returns the final progress. Each item of `disks` is a disk's position in the
+/// backup, with the NBD export of its volume.
+///
+/// The restore resumes at `state.point`, and reports its progress so that a later attempt can resume too. A piece is a
+/// range of a disk with its data.
 pub(super) fn run(
     repository: &Repository,
     backup: &str,
@@ -21,7 +26,7 @@ pub(super) fn run(
     let sizes: Vec<u64> = sizes.collect::<Result<_, Error>>()?;
 
     let mut point = state.point.clone();
-    let mut due = Instant::now();
+    let mut next_report = Instant::now();
     // If the daemon is gone, the closed input ends this process.
     let report = |point: &RestorePoint| _ = send(&Report::Restored(point.clone()));
 
@@ -37,6 +42,7 @@ pub(super) fn run(
                 })?;
             }
 
+            // Collect the ranges that the repository has lost, and those that the backup lacked from the start.
             let end = piece.range.end;
             let mut lost = piece.lost.clone();
             lost.extend(
@@ -50,9 +56,9 @@ pub(super) fn run(
             point.offset = end;
             lost.into_iter().for_each(|range| point.lose(range));
 
-            if Instant::now() >= due {
+            if Instant::now() >= next_report {
                 report(&point);
-                due = Instant::now() + POINT_INTERVAL;
+                next_report = Instant::now() + POINT_INTERVAL;
             }
             report_progress(sizes[..point.disk].iter().sum::<u64>() + end, sizes.iter().sum());
             Ok(())

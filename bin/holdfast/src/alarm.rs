@@ -60,6 +60,7 @@ impl Alarm {
                 output::table(COLUMNS, rows(&alarms), "No alarms.")
             }
 
+            // The argument is either an alarm code, which is explained, or the ID of an alarm.
             Alarm::Show { alarm } => match Code::named(&alarm) {
                 Some(code) => {
                     let entry = code.entry();

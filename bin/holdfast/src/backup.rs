@@ -296,6 +296,7 @@ async fn create(client: &Client, name: &str, target: TargetOption, json: bool) -
     output::done(json, &done, &text)
 }
 
+/// Verifies the given backup. Without one, verifies each selected target, which then chooses a backup itself.
 async fn verify(
     client: &Client,
     backup: Option<String>,
@@ -309,7 +310,7 @@ async fn verify(
         None => target.all(client).await?.into_iter().map(|target| (target, None)).collect(),
     };
 
-    let mut all = Vec::new();
+    let mut reports = Vec::new();
     let mut lines = Vec::new();
     for (target, backup) in chosen {
         let task = client.send(&VERIFY_BACKUP, &target, &VerifyBackup { backup }).await?;
@@ -327,10 +328,10 @@ async fn verify(
                  has none or --check-limit leaves no room."
             ),
         });
-        all.extend(done);
+        reports.extend(done);
     }
 
-    output::done(json, &all, &lines.join("\n"))
+    output::done(json, &reports, &lines.join("\n"))
 }
 
 async fn check(client: &Client, target: TargetOption, accept_loss: bool, json: bool) -> Result<(), Failure> {

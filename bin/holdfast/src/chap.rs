@@ -47,12 +47,12 @@ const MAX_READ: u64 = 4096;
 
 impl Chap {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let mut replaced = String::new();
+        let mut replaced_user_note = String::new();
         let (done, text) = match self {
             Chap::Set { user, secret_file, disconnect } => {
                 let chap = SetChap { user, secret: secret(secret_file)?, disconnect };
                 if let Some(old) = context.ask(&CHAP, ())?.user.filter(|old| *old != chap.user) {
-                    replaced = format!(" User {} can no longer log in.", output::printable(&old));
+                    replaced_user_note = format!(" User {} can no longer log in.", output::printable(&old));
                 }
 
                 let done = context.send(&SET_CHAP, (), &chap)?;
@@ -79,7 +79,7 @@ impl Chap {
             }
         };
 
-        output::done(context.json(), &done, &format!("{text}{replaced}"))
+        output::done(context.json(), &done, &format!("{text}{replaced_user_note}"))
     }
 }
 

@@ -33,6 +33,9 @@ fn time_or_day(text: &str) -> Result<u64, String> {
 }
 
 /// Returns the analyser's exit code. `arguments` were parsed as [`for_cluster`] says.
+///
+/// Collects the logs of all hosts and the cluster's conclusion about the incident, and passes them to the analyser
+/// program.
 pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failure> {
     let [at_ms, since_ms, until_ms] =
         ["at", "since", "until"].map(|name| arguments.get_one::<u64>(name).copied());
@@ -57,6 +60,7 @@ pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failur
 
         progress(&format!("Collecting the logs of {} hosts", hosts.len()));
         while let Some((done, (name, bundle))) = answers.next().await {
+            // A host that fails is added without logs, and its error is kept for later.
             logs.add(name, bundle.map_err(|error| errors.push(error)).ok()).map_err(Failure::Runtime)?;
             progress(&format!("Collecting the logs: {} of {} hosts", done + 1, hosts.len()));
         }

@@ -252,6 +252,7 @@ fn text(disk: &disks::Disk, names: &HostNames) -> String {
             ("temperature", output::or_dash(smart.celsius.map(|celsius| format!("{celsius} °C")))),
             (
                 "smart",
+                // Warnings are shown even if the SMART data is outdated.
                 match (smart.warnings.is_empty(), smart.outdated) {
                     (false, _) => smart.warnings.join(", "),
                     (true, true) => "no longer readable".into(),

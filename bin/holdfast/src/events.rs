@@ -43,6 +43,7 @@ pub struct Events {
 }
 
 impl Events {
+    /// Prints the matching events. With `--follow`, keeps printing new events until the host ends the stream.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let about = self
             .vm
@@ -50,13 +51,13 @@ impl Events {
             .map(|vm| format!("vm:{vm}"))
             .or(self.volume.map(|name| format!("volume:{name}")));
         // A host that has left the cluster has only its ID.
-        let find =
+        let host_id_of =
             |host: String| host.parse().or_else(|_| context.ask(&HOST, &host).map(|detail| detail.host.id));
         let query = EventQuery {
             after: None,
             since_ms: self.since,
             last: Some(self.last),
-            host: self.recorded_by.map(find).transpose()?,
+            host: self.recorded_by.map(host_id_of).transpose()?,
             about,
         };
 

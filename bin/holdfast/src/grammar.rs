@@ -103,8 +103,8 @@ pub fn suggestion(root: &Command, error: &clap::Error, words: &[String]) -> Opti
         SYNONYMS.iter().filter(|(foreign, _)| foreign.contains(&wrong)).flat_map(|(_, ours)| *ours);
     let mut meant =
         Vec::from_iter(synonyms.filter(|name| names.contains(name)).map(|name| format!("`{path} {name}`")));
-    let owners = visible(noun).filter(|child| child.find_subcommand(wrong).is_some());
-    meant.extend(owners.map(|owner| format!("`{path} {} {wrong}`", owner.get_name())));
+    let commands_with_verb = visible(noun).filter(|child| child.find_subcommand(wrong).is_some());
+    meant.extend(commands_with_verb.map(|owner| format!("`{path} {} {wrong}`", owner.get_name())));
     if meant.is_empty() {
         let is_visible = |name: &&str| noun.find_subcommand(name).is_some_and(|it| !it.is_hide_set());
         let similar = detail(error, ContextKind::SuggestedSubcommand).filter(is_visible);

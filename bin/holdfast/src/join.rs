@@ -46,11 +46,11 @@ impl Join {
         let bar = output::progress(0, context.json());
         bar.set_message("reserving disk space");
         let done = context.block_on(async {
-            let mut hear = |done, total| {
+            let mut show_progress = |done, total| {
                 bar.set_length(total);
                 bar.set_position(done);
             };
-            Ok(setup::join(&options, &self.token, self.tie_breaker, &mut hear).await?)
+            Ok(setup::join(&options, &self.token, self.tie_breaker, &mut show_progress).await?)
         });
         bar.finish_and_clear();
         let done = done?;

@@ -33,25 +33,27 @@ pub fn run(
     let client = context.client()?;
     let on = switch == Switch::On;
     let names = context.host_names()?;
-    let mut now = context.dry_run(dry_run).send(&MAINTAIN, host, &SetMaintenance { on, return_vms })?;
+    let mut status = context.dry_run(dry_run).send(&MAINTAIN, host, &SetMaintenance { on, return_vms })?;
+
     if return_vms {
-        return await_return(context, now, dry_run, &names);
+        return await_return(context, status, dry_run, &names);
     }
     if !on || dry_run {
-        return print_result(&now, on, dry_run, context.json(), &names);
+        return print_result(&status, on, dry_run, context.json(), &names);
     }
+
     context.block_on(async {
-        let bar = output::progress(now.vms.len() as u64, context.json());
+        let bar = output::progress(status.vms.len() as u64, context.json());
         // Wait until all VMs that can migrate have left the host. A VM with `reason` set cannot migrate and
         // needs an operator.
-        while now.vms.iter().any(|vm| vm.reason.is_none()) {
-            let left = now.vms.iter().filter(|vm| vm.reason.is_none()).map(|vm| vm.vm.as_str());
+        while status.vms.iter().any(|vm| vm.reason.is_none()) {
+            let left = status.vms.iter().filter(|vm| vm.reason.is_none()).map(|vm| vm.vm.as_str());
             bar.set_message(format!("migrating {}", left.collect::<Vec<_>>().join(", ")));
             sleep(POLL_INTERVAL).await;
-            now = client.ask(&MAINTENANCE, host).await?;
+            status = client.ask(&MAINTENANCE, host).await?;
         }
         bar.finish_and_clear();
-        print_result(&now, on, dry_run, context.json(), &names)
+        print_result(&status, on, dry_run, context.json(), &names)
     })
 }
 
@@ -99,6 +101,8 @@ pub fn remark(vm: &VmRelocation) -> String {
     vm.reason.clone().or(breach).unwrap_or_default()
 }
 
+/// Prints the outcome of a change of maintenance mode. `on` is true if the host enters it. `status.vms` has the VMs that
+/// are still on the host.
 fn print_result(
     status: &Maintenance,
     on: bool,

@@ -71,11 +71,14 @@ fn unknown_word<'a>(mut command: &Command, arguments: &'a str) -> Option<&'a str
     None
 }
 
+/// Checks that every `holdfast` command line in the sources and the manual uses only existing subcommands and options.
 #[test]
 fn mentioned_commands_and_options_exist() {
     let mut grammar = crate::grammar::tree();
     // Add the global options and `--help` to every subcommand.
     grammar.build();
+
+    // First prove that `unknown_word` finds mistakes, and ignores the words after a pipe.
     assert_eq!(unknown_word(&grammar, "alarm target ring"), Some("ring"));
     assert_eq!(unknown_word(&grammar, "vm rm web --really"), Some("--really"));
     assert_eq!(unknown_word(&grammar, "--dir one vm rm web --yes --json | jq --tab"), None);
@@ -93,9 +96,10 @@ fn mentioned_commands_and_options_exist() {
         ("docs/manual", "md"),
     ] {
         let mut checked = 0;
+        // Markdown and the script `x` also have commands in lines of code, outside backticks.
+        let has_code_lines = matches!(extension, "md" | "");
         for file in files(&root.join(place), extension) {
-            for mention in mentions(&std::fs::read_to_string(&file).unwrap(), matches!(extension, "md" | ""))
-            {
+            for mention in mentions(&std::fs::read_to_string(&file).unwrap(), has_code_lines) {
                 checked += 1;
                 if let Some(word) = unknown_word(&grammar, &mention) {
                     wrong.push(format!("{}: {word:?} in `holdfast {}`", file.display(), mention.trim()));

@@ -167,15 +167,16 @@ fn state_text(plan: &Rebalancing) -> String {
     ))
 }
 
+/// Formats a rebalancing plan as a table of the pool's disks and a table of the next moves.
 fn plan_text(plan: &Rebalancing, names: &HostNames) -> String {
-    let id = |d: &DiskFill| d.id.chars().take(8).collect::<String>();
+    let short_id = |d: &DiskFill| d.id.chars().take(8).collect::<String>();
     let used = |d: &DiskFill| format!("{:.0}%", 100.0 * d.used as f64 / d.size.max(1) as f64);
-    let disk = |d: &DiskFill| [id(d), names.of(d.host), show(d.size), used(d), d.path.clone()];
-    let disks = plan.disks.iter().map(disk).collect();
+    let disk_row = |d: &DiskFill| [short_id(d), names.of(d.host), show(d.size), used(d), d.path.clone()];
+    let disks = plan.disks.iter().map(disk_row).collect();
     let disks = output::table_text(["DISK", "HOST", "SIZE", "USED", "PATH"], disks);
 
-    let place = |d: &DiskFill| format!("{} on {}", id(d), names.of(d.host));
-    let copy = |copy_move: &CopyMove| {
+    let place = |d: &DiskFill| format!("{} on {}", short_id(d), names.of(d.host));
+    let move_row = |copy_move: &CopyMove| {
         let state = if copy_move.running { "moving" } else { "planned" };
         let why = format!("{} used, target {}", used(&copy_move.from), used(&copy_move.to));
         let segment = copy_move.segment.to_string();
@@ -194,7 +195,7 @@ fn plan_text(plan: &Rebalancing, names: &HostNames) -> String {
         true => "No copy would move.".to_owned(),
         false => {
             let head = ["VOLUME", "SEGMENT", "FROM", "TO", "AT MOST", "STATE", "WHY"];
-            let table = output::table_text(head, plan.moves.iter().map(copy).collect());
+            let table = output::table_text(head, plan.moves.iter().map(move_row).collect());
             format!(
                 "{table}\n\nThese are the next moves. Up to about {} would move in all.",
                 show(plan.excess)

@@ -23,6 +23,10 @@ impl Asker {
         self.ask_on(question, stdin().is_terminal().then(|| stdin().lock()), stderr())
     }
 
+    /// Asks the user to confirm a harmful request, and fails unless they do. `--yes` skips the question.
+    ///
+    /// Without a terminal, a disruptive request proceeds and an irreversible one is refused. On a terminal, an
+    /// irreversible request needs the object's name as the answer.
     fn ask_on(
         &self,
         question: &Question,

@@ -55,6 +55,8 @@ fn survivor(text: &str) -> Result<(String, RaftPosition), String> {
 }
 
 impl Recover {
+    /// Makes this stopped host the whole control plane, after the cluster has lost its majority. The other survivors then
+    /// join it with `--follow` and the printed ticket. If no host is named as lost or surviving, only shows the state.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let stopped = StoppedHost::open(context.local_dir()?.path())?;
         let dir = context.dir().path().display().to_string();

@@ -121,6 +121,7 @@ impl Rule {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Rule::Add(Add { name, apart, together, only_on: hosts, vms, strict, dry_run }) => {
+                // The kind of the rule follows from the option that lists its VMs.
                 let (kind, vms) = match (apart.is_empty(), together.is_empty()) {
                     (false, _) => (RuleKind::Apart, apart),
                     (_, false) => (RuleKind::Together, together),

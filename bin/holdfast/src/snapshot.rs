@@ -150,6 +150,8 @@ pub struct Rollback {
 }
 
 impl Rollback {
+    /// Rolls a VM or a volume back to a snapshot, and waits for the task. `restart` allows stopping a running VM for it.
+    /// `partial` allows leaving out disks that are detached or missing.
     pub fn run(
         self,
         context: &Context,
@@ -170,6 +172,7 @@ impl Rollback {
                 .await
                 .map_err(|failure| failure.hint("remove the cause, then run the rollback again"))?;
 
+            // The rollback has saved the previous state as the newest snapshot of the kind `Rollback`.
             let all = snapshots_after_task(&client, subject_type, &name).await?;
             let previous = all.iter().rfind(|snapshot| snapshot.kind == snapshots::SnapshotKind::Rollback);
             let kept = previous.map(|kept| format!(" Its previous state is snapshot {}.", kept.name));

@@ -62,6 +62,8 @@ impl Task {
 
             Task::Wait { id } => {
                 let client = context.client()?;
+
+                // An import and a cluster test have reports of their own.
                 if context.block_on(async { Ok(poll(&client, id).await?) })?.is_import {
                     return context.block_on(crate::vm::import::wait(context, &client, id));
                 }

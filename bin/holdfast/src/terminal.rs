@@ -66,13 +66,13 @@ pub fn ask_secret(prompt: &str) -> Result<Option<String>, Failure> {
 /// on success.
 pub async fn attach(console: Console) -> Result<(), Failure> {
     let raw = ModeGuard::enter(Termios::make_raw)?;
-    let (mut shown, mut typed) = tokio::io::split(console);
+    let (mut from_console, mut to_console) = tokio::io::split(console);
 
     let showing = async {
         let mut out = tokio::io::stdout();
         let mut piece = vec![0; 16 << 10];
         let mut filter = filter::Filter::default();
-        while let Ok(count @ 1..) = shown.read(&mut piece).await {
+        while let Ok(count @ 1..) = from_console.read(&mut piece).await {
             out.write_all(&filter.pass(&piece[..count])).await?;
             out.flush().await?;
         }
@@ -84,10 +84,10 @@ pub async fn attach(console: Console) -> Result<(), Failure> {
         let mut piece = vec![0; 1024];
         while let Ok(count @ 1..) = input.read(&mut piece).await {
             let keys = &piece[..count];
-            let left = keys.iter().position(|key| *key == DETACH_KEY);
-            typed.write_all(&keys[..left.unwrap_or(count)]).await?;
-            typed.flush().await?;
-            if left.is_some() {
+            let detach_at = keys.iter().position(|key| *key == DETACH_KEY);
+            to_console.write_all(&keys[..detach_at.unwrap_or(count)]).await?;
+            to_console.flush().await?;
+            if detach_at.is_some() {
                 return io::Result::Ok(());
             }
         }

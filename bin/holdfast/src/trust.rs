@@ -65,8 +65,8 @@ impl Trust {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Trust::Show { local: true } => {
-                let own = setup::fingerprints(&context.local_dir()?)?;
-                output::done(context.json(), &own, &own_text(&own))
+                let fingerprints = setup::fingerprints(&context.local_dir()?)?;
+                output::done(context.json(), &fingerprints, &own_text(&fingerprints))
             }
 
             Trust::Show { local: false } => {
@@ -90,10 +90,13 @@ impl Trust {
             Trust::Rejoin { token } => {
                 let dir = context.local_dir()?;
                 context.block_on(async { Ok(setup::rejoin(&dir, &token).await?) })?;
-                let own = setup::fingerprints(&dir)?;
-                let text =
-                    format!("This host has a new key.\n{}\n\n{}", own_text(&own), start_advice(context));
-                output::done(context.json(), &own, &text)
+                let fingerprints = setup::fingerprints(&dir)?;
+                let text = format!(
+                    "This host has a new key.\n{}\n\n{}",
+                    own_text(&fingerprints),
+                    start_advice(context)
+                );
+                output::done(context.json(), &fingerprints, &text)
             }
         }
     }

@@ -442,6 +442,7 @@ fn pending_text(next: Option<impl serde::Serialize>) -> String {
     next.map(|next| format!(", {} at the next start", output::api_name(&next))).unwrap_or_default()
 }
 
+/// Formats a VM for `vm show`, with a labelled row for each setting, disk and network interface.
 fn text(vm: &vms::Vm) -> String {
     let mut rows = vec![("name", format!("{} (ID {})", vm.name, vm.id)), ("state", state_text(vm.state))];
     rows.extend(vm.reason.clone().map(|reason| ("reason", reason)));
@@ -462,7 +463,7 @@ fn text(vm: &vms::Vm) -> String {
         vm.pending_config.as_ref().map(|next| ("pending", settings::pending_text(&vm.settings, next))),
     );
 
-    let change = |attaching, detaching| match (attaching, detaching) {
+    let plug_state_text = |attaching, detaching| match (attaching, detaching) {
         (_, true) => ", detaching (waiting for the guest)",
         (true, _) => ", attaching (once the VM runs, and its QEMU and network answer)",
         _ => "",
@@ -477,7 +478,7 @@ fn text(vm: &vms::Vm) -> String {
                 "volume {}, {}{read_only}{bus}{pending}{}",
                 disk.volume,
                 show(disk.size),
-                change(disk.attaching, disk.detaching)
+                plug_state_text(disk.attaching, disk.detaching)
             ),
         )
     }));
@@ -503,7 +504,7 @@ fn text(vm: &vms::Vm) -> String {
                         ", {frames} frames dropped ({})",
                         output::printable(rule)
                     ))),
-                change(interface.attaching, interface.detaching)
+                plug_state_text(interface.attaching, interface.detaching)
             ),
         )
     }));

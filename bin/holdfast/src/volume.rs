@@ -250,6 +250,8 @@ impl Volume {
 
             Volume::Snapshot(command) => command.run(context),
             Volume::SnapshotSchedule(command) => command.run(context),
+
+            // A volume needs neither `restart` nor `partial`, which are options for VMs.
             Volume::Rollback(rollback) => rollback.run(context, SubjectType::Volume, (false, false)),
             Volume::Clone(clone) => {
                 let (name, request) = clone.into_request(false);
@@ -263,6 +265,8 @@ impl Volume {
                 let text =
                     format!("The other copies of volume {name} are being rebuilt from those on {keep}.");
                 let request = ResolveVolume { keep };
+
+                // Try the request first, and show the differences before any copy is overwritten.
                 context.dry_run(true).send(&RESOLVE_VOLUME, &name, &request)?;
                 check::differences(context, &name)?;
                 let done = context.send(&RESOLVE_VOLUME, &name, &request)?;

@@ -40,6 +40,8 @@ fn fails(dir: &Path, line: &str) -> (i32, String) {
     (output.status.code().unwrap(), err.trim_end().to_owned())
 }
 
+/// Runs commands against a fake daemon that replays the section "tables" of `responses.txt`. Their output must match the
+/// stored snapshot.
 #[test]
 fn tables_match_their_snapshot() {
     let cluster = Cluster::recorded("tables");
@@ -126,6 +128,7 @@ fn tables_match_their_snapshot() {
     }
     insta::assert_snapshot!(text);
 
+    // The commands must also have sent their arguments. Sizes are in bytes, so `4 << 30` is 4G, and 7200 seconds are 2h.
     for (request, field, value) in [
         ("POST /v1/volumes", "size", json!(4_u64 << 30)),
         ("POST /v1/volumes/demo/resize", "size", json!(8_u64 << 30)),
@@ -138,6 +141,8 @@ fn tables_match_their_snapshot() {
     ] {
         assert_eq!(cluster.sent(request, field), [value], "{request}");
     }
+
+    // Maintenance was switched on and then off. Rebalancing was paused and then resumed.
     assert_eq!(cluster.sent("PUT /v1/hosts/beta/maintenance", "on"), [true, false]);
     assert_eq!(cluster.sent("PUT /v1/pools/default/rebalancing", "paused"), [true, false]);
 }
@@ -222,6 +227,8 @@ fn an_alarm_target_is_never_replaced_and_a_change_names_the_removed_recipients()
     assert!(cluster.ok("alarm target show ops").contains(" b@x\n"));
 }
 
+/// Runs wrong commands against a fake daemon that replays the section "bad input" of `responses.txt`. Each must exit with
+/// 1 (failure) or 2 (usage error), and the messages must match the stored snapshot.
 #[test]
 fn bad_input_is_answered_with_one_line_and_a_code() {
     let cluster = Cluster::recorded("bad input");

@@ -301,6 +301,8 @@ impl Client {
 
     /// Sends a request and returns the response with its body unread. An error response becomes an
     /// `ApiError`.
+    ///
+    /// `content` is a raw upload, which replaces the request's JSON body.
     async fn request(
         &self,
         request: Encoded,

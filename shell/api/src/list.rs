@@ -64,25 +64,29 @@ struct Entry<T> {
 
 impl ListQuery {
     /// Returns the requested page of `all`. `key` identifies each item and defines the default order.
+    ///
+    /// The items are filtered, sorted, and cut to those after the cursor `self.after`. A `-` before the name of the sort
+    /// field reverses the order.
     pub fn page<T: Serialize>(
         &self,
         all: Vec<T>,
         revision: u64,
         key: impl Fn(&T) -> String,
     ) -> Result<List<T>, ApiError> {
-        let (by, descends) = match self.sort.as_deref().map(|by| (by, by.strip_prefix('-'))) {
-            None => (None, false),
-            Some((_, Some(by))) => (Some(by), true),
-            Some((by, None)) => (Some(by), false),
-        };
+        let (sort_field, descends) =
+            match self.sort.as_deref().map(|sort_field| (sort_field, sort_field.strip_prefix('-'))) {
+                None => (None, false),
+                Some((_, Some(sort_field))) => (Some(sort_field), true),
+                Some((sort_field, None)) => (Some(sort_field), false),
+            };
 
         let mut entries = Vec::new();
         for item in all {
             let mut sort = Value::Null;
-            if by.is_some() || self.q.is_some() || !self.fields.is_empty() {
+            if sort_field.is_some() || self.q.is_some() || !self.fields.is_empty() {
                 // Items contain only plain fields, so serialisation cannot fail.
                 let value = serde_json::to_value(&item).unwrap_or_default();
-                sort = by.map_or(Ok(Value::Null), |by| field(&value, by).cloned())?;
+                sort = sort_field.map_or(Ok(Value::Null), |sort_field| field(&value, sort_field).cloned())?;
                 if !self.matches(&value)? {
                     continue;
                 }
@@ -91,22 +95,24 @@ impl ListQuery {
             entries.push(Entry { item, sort, key });
         }
 
-        let place = |(a, a_key): (&Value, &str), (b, b_key): (&Value, &str)| {
+        let order = |(a, a_key): (&Value, &str), (b, b_key): (&Value, &str)| {
             let by_value = compare(a, b);
             (if descends { by_value.reverse() } else { by_value }).then_with(|| a_key.cmp(b_key))
         };
-        entries.sort_by(|a, b| place((&a.sort, &a.key), (&b.sort, &b.key)));
+        entries.sort_by(|a, b| order((&a.sort, &a.key), (&b.sort, &b.key)));
         let total = entries.len() as u64;
 
         if let Some(after) = &self.after {
-            let (sort, key) = read_cursor(after, by.is_some())?;
-            entries.retain(|entry| place((&entry.sort, &entry.key), (&sort, &key)) == Ordering::Greater);
+            let (sort, key) = read_cursor(after, sort_field.is_some())?;
+            entries.retain(|entry| order((&entry.sort, &entry.key), (&sort, &key)) == Ordering::Greater);
         }
 
         let limit = self.limit.unwrap_or(MAX_LIMIT);
         let has_more = entries.len() > limit;
         entries.truncate(limit);
-        let next = entries.last().filter(|_| has_more).map(|last| match by {
+
+        // The cursor of the next page is the last item's key, with its sort value if the list is sorted by a field.
+        let next = entries.last().filter(|_| has_more).map(|last| match sort_field {
             Some(_) => serde_json::json!([last.sort, last.key]).to_string(),
             None => last.key.clone(),
         });

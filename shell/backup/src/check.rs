@@ -17,6 +17,9 @@ impl Repository {
     /// Checks that every backup is complete. `progress` receives the finished and the total bytes.
     ///
     /// Backups may run meanwhile, but no pruning.
+    ///
+    /// A pack is a file with the backups' data. `reading` selects the packs whose content is read too. Each backup is a
+    /// restic snapshot.
     pub fn check(
         &self,
         reading: Reading,
@@ -32,6 +35,7 @@ impl Repository {
             let mut survey = Survey::new(self, &tick)?.for_reading();
             survey.review_bad_packs()?;
 
+            // Order the packs by the first bits of their IDs, and select those to read in this run.
             let mut packs = survey.present_packs();
             packs.retain(|id, _| !self.bad_packs.contains(id));
             let mut packs: Vec<_> =
@@ -49,6 +53,8 @@ impl Repository {
             let Snapshots { readable, wrong, .. } = self.snapshots()?.complete()?;
             survey.refresh()?;
 
+            // Separate the incomplete backups from other damaged snapshots. Those that will be stored again are no
+            // finding.
             let mut backups = Vec::new();
             let mut others = wrong;
             for snapshot in incomplete(&mut survey, readable)? {

@@ -197,10 +197,14 @@ impl<'a> Chunks<'a> {
     }
 
     /// Returns the content of each chunk, or `None` if no copy is intact. Fails only if the storage is unavailable.
+    ///
+    /// A chunk is a unit of stored data, and a pack is a file with many chunks. Several packs may have a copy of the same
+    /// chunk. A position is an index into `ids`.
     pub(crate) fn read(&self, ids: &[Id]) -> Result<Vec<Option<Vec<u8>>>> {
         let first_copy = |(position, id)| Some((position, *self.copies(id).first()?));
         let mut found = vec![None; ids.len()];
 
+        // Download one range of a pack, and decode the wanted chunks in it.
         let fetch = |Request { pack, start, end, chunks }| {
             let is_elsewhere = |(position, _): &(usize, Place)| {
                 self.copies(&ids[*position]).iter().any(|(other, _)| *other != pack)
@@ -219,6 +223,7 @@ impl<'a> Chunks<'a> {
             Ok(chunks.into_iter().filter_map(decode).collect::<Vec<_>>())
         };
 
+        // Fetch the first copy of each chunk.
         in_order(
             requests(ids.iter().enumerate().filter_map(first_copy).collect()),
             PARALLEL_REQUESTS,

@@ -31,6 +31,8 @@ pub(crate) fn unlock(location: &str, gate: &Arc<Gate>, target: &Target) -> Resul
     Err(errors.into_iter().min_by_key(rank).unwrap_or_else(gone))
 }
 
+/// Opens the repository with one of its key files, which has the given ID and size. Also returns the decrypted master key,
+/// with which a later call can skip the slow key derivation.
 fn try_key(storage: &Arc<Storage>, (id, size): (Id, u32), target: &Target) -> Result<Opened> {
     let wrong = || {
         let advice = "put a copy of that file back, or check the password";
@@ -59,6 +61,7 @@ fn try_key(storage: &Arc<Storage>, (id, size): (Id, u32), target: &Target) -> Re
         })
     };
 
+    // An earlier call's master key is reused only if it came from the same file and password.
     let source = layout::hash(&[&file[..], target.password.as_bytes()].concat()).to_hex().to_string();
     let known = target.options.unlocked.as_ref().filter(|known| known.source == source);
     let credentials = known

@@ -180,6 +180,10 @@ impl DiskPlan {
 }
 
 /// Returns the plan of each disk.
+///
+/// A disk is stored as files called parts, in folders called groups. The plan says which parts are reused, which are
+/// holes, and which must be read. `parent` is the previous backup, and `checkpoints` come from interrupted attempts at
+/// this one.
 pub(crate) fn plan(
     trees: &Trees<'_>,
     request: &NewBackup,
@@ -187,8 +191,11 @@ pub(crate) fn plan(
     checkpoints: &[SnapshotFile],
 ) -> Result<Vec<DiskPlan>> {
     let mut plans: Vec<DiskPlan> = request.disks.iter().map(|disk| DiskPlan::new(disk.size)).collect();
+
+    // The top is a snapshot's folder for this backup. A snapshot whose top is unreadable is skipped.
     let top_of = |snapshot: &SnapshotFile| trees.repository.bypass(trees.top(snapshot.tree, &request.name));
 
+    // Reuse the parent's parts, except those that have changed since. A disk without a list of changes reuses nothing.
     if let Some(top) = parent.and_then(top_of)
         && let Some(manifest) = trees.repository.bypass(trees.manifest(&top))
     {
@@ -199,12 +206,14 @@ pub(crate) fn plan(
         }
     }
 
+    // Reuse the parts that earlier attempts have stored.
     for top in checkpoints.iter().filter_map(top_of) {
         for (index, plan) in plans.iter_mut().enumerate() {
             plan.adopt(trees, &top, index);
         }
     }
 
+    // Find the holes, which need no reading.
     for (disk, plan) in request.disks.iter().zip(&mut plans) {
         (0..layout::group_count(disk.size)).try_for_each(|group| plan.find_holes(disk, group))?;
         plan.list_first_empty_group();

@@ -124,6 +124,7 @@ impl Rclone {
         })
     }
 
+    /// Starts rclone as a restic server, and connects to it with HTTP/2 over its standard input and output.
     fn spawn(remote: Remote) -> io::Result<Self> {
         // Only the most detailed log has the server's reason for a failed download.
         let mut command = remote.command(&["serve", "restic", "--stdio", "-vv"], &[""]);
@@ -136,6 +137,7 @@ impl Rclone {
         // The command holds the child's end of the socket, which would hide the child's exit.
         drop(command);
 
+        // A thread keeps the latest complaint from rclone's log.
         let log = Arc::new(Mutex::new(String::new()));
         let stderr = process.0.stderr.take().expect("the standard error is piped");
         let latest = log.clone();
@@ -192,6 +194,7 @@ impl Rclone {
         Error::new(ErrorKind::Storage, format!("{method} {path} failed at {location}: {cause}; {advice}"))
     }
 
+    /// Sends one HTTP/2 request to rclone, and returns the status and the body. The body of a failure is not read.
     async fn exchange(
         &self,
         request: &Request<'_>,

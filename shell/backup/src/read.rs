@@ -74,6 +74,7 @@ impl Repository {
         expected: Option<Vec<Arc<dyn DiskReader>>>,
         progress: impl Fn(u64, u64),
     ) -> std::result::Result<(), Error> {
+        // Look the backup up in the storage itself, because a cached copy could hide damage.
         self.operation(|| self.find_with(id, None))?;
 
         self.operation(|| {
@@ -90,6 +91,7 @@ impl Repository {
                 return Err(Error::damaged("the file `zeros` has other content"));
             }
 
+            // Read each disk range by range. Each range must be intact, and equal to the expected data if that is given.
             let total = disks.iter().map(|disk| disk.size).sum();
             let mut done = 0;
             for (index, disk) in disks.iter().enumerate() {

@@ -242,6 +242,9 @@ fn all_lost(range: Range<u64>) -> Piece {
 }
 
 /// Joins the chunks of a part. Unless they have a fixed size, those between two lost ones have no known offset.
+///
+/// A part is the stored file for `range` of a disk. A lost chunk is `None`, and becomes zeros and a lost range in the
+/// result. `fixed` is the repository's chunk size, if it has one.
 fn assemble(range: Range<u64>, mut chunks: Vec<Option<Vec<u8>>>, fixed: Option<usize>) -> Piece {
     let length = (range.end - range.start) as usize;
 
@@ -257,7 +260,7 @@ fn assemble(range: Range<u64>, mut chunks: Vec<Option<Vec<u8>>>, fixed: Option<u
         chunks.drain(first..last);
     }
 
-    let mut missing = length.saturating_sub(chunks.iter().flatten().map(Vec::len).sum());
+    let mut missing_bytes = length.saturating_sub(chunks.iter().flatten().map(Vec::len).sum());
     let mut data = Vec::with_capacity(length);
     let mut lost = Vec::new();
     for chunk in chunks {
@@ -267,10 +270,10 @@ fn assemble(range: Range<u64>, mut chunks: Vec<Option<Vec<u8>>>, fixed: Option<u
         }
 
         let start = range.start + data.len() as u64;
-        let bytes = fixed.unwrap_or(missing).min(missing);
+        let bytes = fixed.unwrap_or(missing_bytes).min(missing_bytes);
         append(&mut lost, start..start + bytes as u64);
         data.resize(data.len() + bytes, 0);
-        missing -= bytes;
+        missing_bytes -= bytes;
     }
 
     if data.len() == length { Piece { range, data: Some(data), lost } } else { all_lost(range) }

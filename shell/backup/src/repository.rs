@@ -113,6 +113,8 @@ impl Repository {
         contain_panics(|| Self::connect(target, false))
     }
 
+    /// Opens the target's repository, or creates it if `is_new`. Fails if the location has another repository than the
+    /// target has recorded.
     fn connect(target: &Target, is_new: bool) -> Result<Self> {
         if target.password.is_empty() {
             return Err(Error::new(ErrorKind::Invalid, "the repository's password must not be empty"));
@@ -210,6 +212,9 @@ impl Repository {
     }
 
     /// Reads all snapshot files.
+    ///
+    /// Each restic snapshot is readable, wrong (it cannot be decoded), or withheld (the storage refuses to send it). A
+    /// file is identified by its ID and size.
     pub(crate) fn snapshots(&self) -> Result<Snapshots> {
         let chunks = Chunks::without_index(self)?;
         let mut all = Snapshots::default();

@@ -91,6 +91,7 @@ impl Rest {
         self.call(method, path, range, body)?.ok_or_else(|| self.failure(method, path, "not found"))
     }
 
+    /// Sends one HTTP request with curl, and returns the status and the body. `range` is an offset and a length.
     fn exchange(
         &self,
         method: &Method,
@@ -99,7 +100,8 @@ impl Rest {
         body: &[Bytes],
     ) -> io::Result<(StatusCode, Bytes)> {
         let mut curl = Command::new("curl");
-        // `-q` ignores `.curlrc`, and must come first.
+        // `-q` ignores `.curlrc`, and must come first. `-gsS` turns off URL patterns and the progress meter, but keeps
+        // errors. `-K` reads further options from an inherited file.
         curl.args([
             "-q",
             "-gsS",
@@ -115,6 +117,8 @@ impl Rest {
                 &format!("{offset}-{}", (u64::from(offset) + u64::from(length)).saturating_sub(1)),
             ]);
         }
+
+        // `-T` uploads the body from an anonymous file, which is curl's standard input.
         if !body.is_empty() {
             curl.args(["-T", "/proc/self/fd/0"]).stdin(anonymous_file(body, MemfdFlags::CLOEXEC)?);
         }

@@ -93,13 +93,16 @@ impl Repository {
     }
 
     /// Stores a description, unless its cluster's latest description has the same text. Deletes expired descriptions.
+    ///
+    /// A description records a cluster's configuration for a restore of the whole site. It is stored as a restic snapshot,
+    /// whose tag `text` has the hash of its text.
     pub fn store_site(&self, site: &StoredSite) -> std::result::Result<(), Error> {
         self.operation(|| {
             let snapshots = self.snapshots_to_change()?.readable;
             let hash = layout::hash(site.text.as_bytes()).to_hex();
-            let mut own = sites(&snapshots);
-            own.retain(|(old, _)| old.cluster == site.cluster);
-            let is_unchanged = own.first().is_some_and(|(old, latest)| {
+            let mut earlier = sites(&snapshots);
+            earlier.retain(|(old, _)| old.cluster == site.cluster);
+            let is_unchanged = earlier.first().is_some_and(|(old, latest)| {
                 old.adoption == site.adoption && layout::tag(latest, "text") == Some(&hash)
             });
             if is_unchanged {
@@ -118,11 +121,14 @@ impl Repository {
             ];
             self.write_site(site.text.clone(), time, layout::tags(layout::SITE, &values))?;
 
+            // Delete the expired descriptions, if this target allows deletions.
             if self.gate.check_may_delete().is_err() {
                 return Ok(());
             }
-            let kept = kept_sites(&Vec::from_iter(own.iter().map(|(old, _)| old.created)));
-            self.remove_snapshots(own.iter().zip(kept).filter(|(_, kept)| !kept).map(|((_, old), _)| old.id))
+            let kept = kept_sites(&Vec::from_iter(earlier.iter().map(|(old, _)| old.created)));
+            self.remove_snapshots(
+                earlier.iter().zip(kept).filter(|(_, kept)| !kept).map(|((_, old), _)| old.id),
+            )
         })
     }
 
@@ -155,6 +161,9 @@ impl Repository {
 
     /// Returns the latest descriptions and backups from before a time, in seconds since 1970. A backup in `avoided` is
     /// taken only if its owner has no other.
+    ///
+    /// A description (site) records a cluster's configuration, and is stored as a restic snapshot like a backup. A
+    /// backup's owner is the VM or volume that it was made of.
     pub fn inventory(
         &self,
         before: u64,
@@ -165,18 +174,19 @@ impl Repository {
             let mut reader = None;
             let mut unreadable: Vec<_> = all.wrong.iter().chain(all.withheld.keys()).copied().collect();
 
-            let mut found = BTreeMap::new();
+            // Take the latest readable description of each cluster. `sites` returns the newest first.
+            let mut site_by_cluster = BTreeMap::new();
             let mut last_adoption = 0;
             for (site, snapshot) in sites(&all.readable) {
                 last_adoption = site.adoption.max(last_adoption);
-                if site.created >= before || found.contains_key(&site.cluster) {
+                if site.created >= before || site_by_cluster.contains_key(&site.cluster) {
                     continue;
                 }
 
                 // The listing has dropped the copy of the text.
                 let whole = self.explain(self.opened()?.get_file(&snapshot.id));
                 match whole.and_then(|whole| self.text_of(&whole, layout::SITE, FILE, &mut reader)) {
-                    Ok(text) => _ = found.insert(site.cluster.clone(), StoredSite { text, ..site }),
+                    Ok(text) => _ = site_by_cluster.insert(site.cluster.clone(), StoredSite { text, ..site }),
                     Err(error) if error.kind == ErrorKind::Damaged => unreadable.push(*snapshot.id),
                     Err(error) => return Err(error),
                 }
@@ -186,12 +196,14 @@ impl Repository {
             let mut backups = all.backups();
             backups.retain(|backup| backup.created < before);
             backups.sort_by_key(|backup| !avoided.contains(&backup.id));
-            let rejections = |backup: &_| found.values().filter(|site| site.has_rejected(backup)).count();
+            let rejections =
+                |backup: &_| site_by_cluster.values().filter(|site| site.has_rejected(backup)).count();
             let latest: BTreeMap<_, _> = backups
                 .into_iter()
                 .map(|backup| ((backup.owner.clone(), rejections(&backup)), backup))
                 .collect();
 
+            // Add each backup's manifest, and the data size of each disk, which the tag `data` joins with `+`.
             let by_id: BTreeMap<_, _> =
                 all.readable.iter().map(|snapshot| (snapshot.id.to_hex().to_string(), snapshot)).collect();
             let backups = latest.into_values().map(|backup| {
@@ -206,7 +218,7 @@ impl Repository {
             });
 
             Ok(Inventory {
-                sites: found.into_values().collect(),
+                sites: site_by_cluster.into_values().collect(),
                 last_adoption,
                 backups: backups.collect(),
                 unreadable: unreadable.iter().map(|id| file_name(FileType::Snapshot, id)).collect(),

@@ -75,6 +75,9 @@ impl Storage {
     /// Reads like [`Files::read`]. A file is damaged if a folder reports a bad sector twice. A pack is also damaged if
     /// the listing lacks it or shows it too short: only the index leads to packs, and pruning removes a pack from the
     /// index long before it deletes it. Every other failure may pass, and proves nothing about the file.
+    ///
+    /// A pack is a file with the backups' data. A failure is returned as damage only if that is proven, and otherwise as a
+    /// failure of the storage.
     pub(crate) fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
         let read = || self.files.read(kind, id, range);
         let is_unreadable = |error: &Error| error.kind == ErrorKind::Damaged;

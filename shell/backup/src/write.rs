@@ -80,6 +80,11 @@ impl Repository {
         self.operation(|| self.locked(crate::Access::Add, || self.store(request, &progress)))
     }
 
+    /// Stores a backup as a restic snapshot. `progress` receives the finished and the total bytes.
+    ///
+    /// A disk is stored as files called parts, and a place identifies one part. Parts are reused from the parent, which is
+    /// the previous backup, and from checkpoints, which are incomplete snapshots of this backup. The others are read in
+    /// rounds.
     fn store(&self, request: NewBackup, progress: &dyn Fn(u64, u64)) -> Result<(Backup, Statistics)> {
         let (created, manifest) = check(&request)?;
         let checkpoint_tags = checkpoint_tags(&request);
@@ -102,9 +107,10 @@ impl Repository {
             tick();
         };
 
+        // Load the repository's index, and drop the parent and the checkpoints that cannot be built upon.
         let mut survey = Survey::for_backup(self, &tick)?;
         let (mut trees, unusable) = self.examine_bases(&mut survey, parent, &checkpoints)?;
-        let mut loaded = Instant::now();
+        let mut index_loaded_at = Instant::now();
         let parent = parent.filter(|parent| !unusable.contains(&parent.id));
         checkpoints.retain(|checkpoint| !unusable.contains(&checkpoint.id));
 
@@ -125,20 +131,22 @@ impl Repository {
         for (number, places) in (1..).zip(rounds.take(early_rounds)) {
             checkpoints.push(run.round(&trees, Some(places), &[])?.id);
             // The last round needs the checkpoints' chunks in its index.
-            if number == early_rounds || loaded.elapsed() > INDEX_AGE_MAX {
+            if number == early_rounds || index_loaded_at.elapsed() > INDEX_AGE_MAX {
                 drop(trees);
                 survey.refresh()?;
                 trees = Trees { repository: self, index: survey.index()? };
-                loaded = Instant::now();
+                index_loaded_at = Instant::now();
             }
         }
 
+        // The last round writes all files, and reuses what the parent and the checkpoints have.
         let parent = parent.map(|parent| parent.id);
         let parents: Vec<SnapshotId> = parent.into_iter().chain(checkpoints.iter().copied()).collect();
         let last = run.round(&trees, None, &parents)?;
         checkpoints.push(last.id);
         run.job.check_complete(&last)?;
 
+        // Publish the backup only if a fresh index shows that the repository has all its data.
         drop(trees);
         survey.refresh()?;
         let (states, index) = survey.examine(&[last.tree])?;
@@ -207,6 +215,9 @@ impl Repository {
 
 impl Run<'_> {
     /// Saves a checkpoint with the given parts, or with all files for `None`.
+    ///
+    /// A checkpoint is a restic snapshot that is tagged as incomplete, and a part is a file with a range of a disk.
+    /// Unchanged files are reused from `parents`.
     fn round(
         &mut self,
         trees: &Trees<'_>,
@@ -230,6 +241,8 @@ impl Run<'_> {
         let paths = [Path::new("/").join(&self.job.request.name)];
         let (reads, lengths) = mpsc::channel();
         let source = Source { job: self.job.clone(), only: only.map(<[Place]>::to_vec), reads };
+
+        // The archiver runs in a thread, and sends the length of each read so that this thread can report progress.
         let result = std::thread::scope(|scope| {
             let archiver = scope.spawn(move || trees.index.archive(&options, &source, snapshot, &paths));
             for length in lengths {
@@ -318,12 +331,15 @@ impl ReadSource for Source {
         Ok(None)
     }
 
+    /// Returns the folders and files of the snapshot in order. Each disk has a folder, with folders called groups, which
+    /// hold the data in files called parts.
     fn entries(&self) -> Self::Iter {
         let job = self.job.clone();
         let reads = self.reads.clone();
         let top = PathBuf::from(&job.request.name);
         let first = [folder(top.clone())];
 
+        // A checkpoint has only the given parts. A whole backup has all parts, and then the manifest and a file of zeros.
         let mut last = Vec::new();
         let places: Box<dyn Iterator<Item = Place> + Send> = match self.only.clone() {
             Some(places) => Box::new(places.into_iter()),
@@ -344,6 +360,8 @@ impl ReadSource for Source {
             let disk_path = top.join(layout::disk_name(disk));
             let before = previous.replace((disk, group));
             let new_disk = before.is_none_or(|(other, _)| other != disk).then(|| folder(disk_path.clone()));
+
+            // An empty group refers to a shared folder, and lists no parts.
             if job.plan[disk].is_shared(group) {
                 return [new_disk, Some(shared_group(disk_path, group)), None].into_iter().flatten();
             }

@@ -646,16 +646,18 @@ fn exercise(target: &Target) {
     assert_eq!(repository.list().unwrap(), [second]);
 }
 
+/// Uses a real `sshd` behind a relay. The empty files that a broken connection could leave must not count as damage, and
+/// pruning must remove them. Wrong keys must be refused.
 #[test]
 fn backups_work_over_sftp_and_an_interrupted_upload_is_no_damage() {
     let folder = TempDir::new().unwrap();
-    let far_port = free_port();
+    let sshd_port = free_port();
     // The connection may break before any packet. That would leave the files that the server has opened but not yet
     // filled, so the relay collects their paths.
     let root = folder.path().join("repository");
     let (begun, debris) = std::sync::mpsc::channel();
     let watched = ["snapshots", "index", "unfinished"].map(|name| root.join(name));
-    let port = servers::relay(far_port, move |_| {
+    let port = servers::relay(sshd_port, move |_| {
         let files = watched.iter().flat_map(fs::read_dir).flatten().flatten();
         files
             .filter(|file| file.metadata().is_ok_and(|it| it.len() == 0))
@@ -663,6 +665,8 @@ fn backups_work_over_sftp_and_an_interrupted_upload_is_no_damage() {
         None
     });
 
+    // Create keys for the server (host), the authorised user and a stranger. Each `.known` file names its key as the
+    // server's.
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     for key in ["host", "user", "stranger"] {
         run(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f", &path(key)]));
@@ -671,7 +675,7 @@ fn backups_work_over_sftp_and_an_interrupted_upload_is_no_damage() {
     }
 
     let config = format!(
-        "ListenAddress 127.0.0.1:{far_port}\nHostKey {}\nAuthorizedKeysFile {}\nStrictModes no\nPidFile none\n\
+        "ListenAddress 127.0.0.1:{sshd_port}\nHostKey {}\nAuthorizedKeysFile {}\nStrictModes no\nPidFile none\n\
          UsePAM yes\nLogLevel FATAL\nSubsystem sftp internal-sftp\nForceCommand internal-sftp\n",
         path("host"),
         path("user.pub")
@@ -680,7 +684,7 @@ fn backups_work_over_sftp_and_an_interrupted_upload_is_no_damage() {
     // The server needs this folder only when it runs as root, who may create it.
     _ = fs::create_dir_all("/run/sshd");
     let _server =
-        Server::start(Command::new("/usr/sbin/sshd").args(["-De", "-f", &path("config")]), far_port);
+        Server::start(Command::new("/usr/sbin/sshd").args(["-De", "-f", &path("config")]), sshd_port);
 
     let user = run(Command::new("id").arg("-un"));
     let location = format!("sftp:{}@127.0.0.1:{port}:{}", user.trim(), path("repository"));
@@ -688,6 +692,7 @@ fn backups_work_over_sftp_and_an_interrupted_upload_is_no_damage() {
         |key, known| target(&location, &[("key-file", &path(key)), ("known-hosts-file", &path(known))]);
     exercise(&login("user", "host.known"));
 
+    // Recreate the empty files that the relay saw, and add an empty data file, as interrupted uploads would leave them.
     let mut debris: Vec<PathBuf> = debris.try_iter().collect();
     assert!(!debris.is_empty());
     fs::create_dir_all(root.join("data/00")).unwrap();
@@ -700,6 +705,7 @@ fn backups_work_over_sftp_and_an_interrupted_upload_is_no_damage() {
     assert!(debris.iter().all(|path| !path.exists()));
     run(restic(path("repository")).args(["check", "--read-data"]));
 
+    // The server refuses the stranger's key, and the client refuses a server with an unexpected key.
     for (key, known, cause) in
         [("stranger", "host.known", "authenticate"), ("user", "stranger.known", "key mismatch")]
     {
@@ -707,6 +713,7 @@ fn backups_work_over_sftp_and_an_interrupted_upload_is_no_damage() {
         assert!(error.kind == ErrorKind::Storage && error.message.contains(cause), "{error}");
     }
 
+    // The check of the server's key cannot be turned off.
     let key = path("user");
     let unchecked = [("key-file", &*key), ("known-hosts-file", "")];
     assert_eq!(Repository::open(&target(&location, &unchecked)).unwrap_err().kind, ErrorKind::Invalid);

@@ -165,6 +165,8 @@ struct Attempt {
 }
 
 impl Attempt {
+    /// Sets up TLS, checks that the peer's key belongs to the wanted member of the cluster, and then sends `hello`.
+    /// Returns the stream if the peer welcomes this host.
     async fn handshake(
         self,
         identity: &Identity,

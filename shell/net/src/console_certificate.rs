@@ -76,6 +76,7 @@ pub fn validate(
     let fields: Option<Vec<_>> = given.iter().map(|der| x509::fields(der)).collect();
     let fields = fields.ok_or(CertificateError::BadChain)?;
 
+    // The server's certificate is the one that matches the key. It must be valid for the name.
     let signer = signer(&key)?;
     let has_key = |der: &CertificateDer<'static>| {
         CertifiedKey::new(vec![der.clone()], signer.clone()).keys_match().is_ok()
@@ -108,6 +109,7 @@ pub fn validate(
         next = (0..given.len()).find(|i| fields[*i].subject == fields[index].issuer && !is_in(&chain, *i));
     }
 
+    // Every given certificate must be part of the chain.
     match (0..given.len()).find(|index| !is_in(&chain, *index)) {
         Some(index) => Err(CertificateError::Unrelated { position: index + 1 }),
         None => Ok(Validated { name, chain, key, valid_from, expires }),

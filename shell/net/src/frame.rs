@@ -79,6 +79,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Returns the next frame, or `None` if the peer closed the connection between frames. After an error the
     /// stream is unusable. Cancel safe.
+    ///
+    /// A frame consists of two lengths, a header and a payload. Each state has two arms: one reads the missing bytes, and
+    /// the other advances once they are complete.
     pub async fn read(&mut self) -> Result<Option<Frame>, FrameError> {
         loop {
             match &mut self.state {

@@ -107,6 +107,7 @@ impl Identity {
         let authority = read_certificate(&folder.join("ca.pem"))?;
         let (certificate, key) = read_pair(folder)?;
 
+        // The certificate names the cluster and the host. The authority must belong to the same cluster.
         let path = folder.join("host.pem");
         let names = dns_names(&certificate);
         let (cluster, host) = names
@@ -118,6 +119,7 @@ impl Identity {
             return Err(IdentityError::OtherCluster { path, certificate: cluster, authority: a });
         }
 
+        // Both directions of TLS share the current key and the members, so that later changes reach both.
         let tls = |source| IdentityError::Tls { folder: folder.into(), source };
         let provider = Arc::new(peer_provider());
         let certified = certified_key(&provider, certificate, &authority, &key).map_err(tls)?;

@@ -134,6 +134,8 @@ impl Drop for Handshakes {
     }
 }
 
+/// Accepts connections from peers, and runs each handshake in a task. This host serves requests for a relay itself, and
+/// passes other connections to `sender`. Failed handshakes are counted in `refusals`.
 async fn accept_loop(
     socket: TcpListener,
     identity: Identity,
@@ -151,6 +153,7 @@ async fn accept_loop(
             }
         };
 
+        // At the limit, the oldest handshake makes room, so that idle connections cannot lock peers out.
         running.0.retain(|h| !h.is_finished());
         if running.0.len() >= MAX_HANDSHAKES
             && let Some(oldest) = running.0.pop_front()
@@ -177,6 +180,8 @@ async fn accept_loop(
             });
             match result.await {
                 Ok(Ok(())) => {}
+
+                // Without the roster of members, this host cannot judge the peer, so the refusal is not counted.
                 Ok(Err(RefusalReason::NotAMember)) if is_starting => {}
                 Ok(Err(refusal)) => refusals.count(refusal, from),
                 Err(_) => refusals.count(RefusalReason::TooSlow, from),
@@ -186,6 +191,8 @@ async fn accept_loop(
     }
 }
 
+/// Authenticates an incoming connection. The certificate must name a host of this cluster, the peer's hello must name the
+/// same host, and the roster of members must have its key.
 async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, RefusalReason> {
     static HANDSHAKES: AtomicU64 = AtomicU64::new(0);
     let number = HANDSHAKES.fetch_add(1, Ordering::Relaxed);
@@ -227,6 +234,7 @@ async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, R
         }
     };
 
+    // A refused peer gets the answer too, so that it can report the reason.
     stream.write_all(&answer.encode()).await.map_err(|e| refusal(&e))?;
     stream.flush().await.map_err(|e| refusal(&e))?;
 

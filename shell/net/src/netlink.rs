@@ -104,6 +104,8 @@ fn ask(protocol: Option<Protocol>, kind: u16, flags: i32, body: &[u8]) -> Result
     request.extend(body);
     rustix::net::send(&socket, &request, SendFlags::empty())?;
 
+    // A datagram may hold several messages. Each header has the length at offset 0 and the type at offset 4. A final
+    // message begins with zero or a negated errno.
     let mut answers = Vec::new();
     let mut buffer = [0; BUFFER_BYTES];
     loop {
@@ -120,6 +122,7 @@ fn ask(protocol: Option<Protocol>, kind: u16, flags: i32, body: &[u8]) -> Result
             rest = rest.get(length.next_multiple_of(ALIGNMENT)..).unwrap_or_default();
         }
 
+        // Only the answer to a dump continues in further datagrams.
         if flags & libc::NLM_F_DUMP == 0 {
             return Ok(answers);
         }

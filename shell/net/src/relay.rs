@@ -49,14 +49,17 @@ pub struct Dialled {
 
 /// Connects to host `to`, directly or through a relay as needed. `address` is the host's own address, with
 /// the port for `purpose`.
+///
+/// Heartbeats determine the known path. If that path fails, the other one is tried, and such a connection is called a
+/// detour.
 pub async fn dial(
     identity: &Identity,
     to: HostId,
     address: SocketAddr,
     purpose: Purpose,
 ) -> Result<Dialled, ConnectError> {
-    let known = identity.paths().get(to);
-    if known == Some(PeerPath::Relayed) {
+    let known_path = identity.paths().get(to);
+    if known_path == Some(PeerPath::Relayed) {
         return match dial_relayed(identity, to, address, purpose).await {
             Err(error @ ConnectError::NoRelay { .. }) => {
                 let stream = connect(identity, to, address, purpose, ProcessIncarnation(0))
@@ -76,11 +79,11 @@ pub async fn dial(
     let is_path_failure = match &error {
         // If heartbeats pass, so do large packets. The handshake is then late because a host is busy, and
         // more handshakes would make that worse.
-        ConnectError::TimedOut { stage: ConnectStage::Handshake, .. } => known.is_none(),
+        ConnectError::TimedOut { stage: ConnectStage::Handshake, .. } => known_path.is_none(),
         ConnectError::TimedOut { .. } | ConnectError::Network { .. } => true,
         // After a refusal, try a relay only if heartbeats reach the host. Its daemon is then running, so
         // something on the path must have refused the connection.
-        ConnectError::Refused { .. } => known.is_some(),
+        ConnectError::Refused { .. } => known_path.is_some(),
         ConnectError::NotThePeer { .. } | ConnectError::PeerRefuses { .. } | ConnectError::NoRelay { .. } => {
             false
         }
@@ -97,18 +100,25 @@ pub async fn dial(
 
 /// Waits until a connection should be replaced, because the path has changed or its relay is lost. Poll this
 /// for the lifetime of the connection. Cancel safe.
+///
+/// A detour is a connection that uses another path than the heartbeats do. It is outdated once the preferred path works,
+/// which is probed with growing pauses.
 pub async fn outdated(identity: &Identity, route: Route, to: HostId, address: SocketAddr, purpose: Purpose) {
     let paths = identity.paths();
     let path_changed = async {
         if !route.is_detour {
             return paths.path_changed(route.path(), to).await;
         }
+
+        // While this guard lives, the host is listed as reached through a relay.
         let _detour = route.relay.map(|_| paths.detour(to));
 
         let mut pause = PROBE_MIN_DELAY;
         loop {
             sleep(pause).await;
             pause = (pause * 2).min(PROBE_MAX_DELAY);
+
+            // Compare the connection's path with that of the heartbeats, and probe the path that is not in use.
             let works = match (route.path(), paths.get(to)) {
                 (PeerPath::Relayed, _) => {
                     connect(identity, to, address, purpose, ProcessIncarnation(0)).await.is_ok()
@@ -131,6 +141,8 @@ pub async fn outdated(identity: &Identity, route: Route, to: HostId, address: So
 }
 
 /// Connects to host `to` through the first relay that succeeds.
+///
+/// The attempts overlap: the next relay is tried when an attempt fails, or after `RELAY_HEAD_START`.
 pub async fn dial_relayed(
     identity: &Identity,
     to: HostId,
@@ -154,6 +166,8 @@ pub async fn dial_relayed(
             ended = attempts.join_next() => ended,
             () = sleep(RELAY_HEAD_START), if candidates.len() > 0 => continue,
         };
+
+        // No attempt is running, and no relay is left.
         let Some(ended) = ended else { break };
 
         match ended {

@@ -108,18 +108,19 @@ fn encode_disks(encoder: &mut DescriptorEncoder<'_>, status: &EngineStatus, shar
     // Count unresponsive disks from both the cluster map and the engine. A disk that hangs during opening
     // appears only in the map.
     let map = shared.map();
-    let known = map.disks_of(shared.host).filter(|d| d.state == DiskState::Silent).map(|d| d.id);
-    let seen = status.disks.iter().filter(|(_, _, usage)| usage.is_silent).map(|(disk, _, _)| *disk);
-    let silent = known.chain(seen).collect::<BTreeSet<_>>().len() as u64;
+    let silent_in_map = map.disks_of(shared.host).filter(|d| d.state == DiskState::Silent).map(|d| d.id);
+    let silent_in_engine =
+        status.disks.iter().filter(|(_, _, usage)| usage.is_silent).map(|(disk, _, _)| *disk);
+    let silent = silent_in_map.chain(silent_in_engine).collect::<BTreeSet<_>>().len() as u64;
     gauge(encoder, "disks_silent", "Disks on this host that do not answer requests", None, silent)?;
 
     let slow = status.disks.iter().filter(|(_, _, usage)| usage.is_slow).count() as u64;
     gauge(encoder, "disks_slow", "Disks on this host that are slow", None, slow)?;
 
-    let lacks = |o: &OwnerStatus| o.copies.iter().any(|c| c.full && c.role == CopyRole::InSet);
-    let without = status.owned.iter().filter(|(_, o)| lacks(o)).count() as u64;
+    let has_full_copy = |o: &OwnerStatus| o.copies.iter().any(|c| c.full && c.role == CopyRole::InSet);
+    let without_room = status.owned.iter().filter(|(_, o)| has_full_copy(o)).count() as u64;
     let help = "Segments owned here that refuse new data because the disk of one of their copies is full";
-    gauge(encoder, "segments_without_room", help, None, without)
+    gauge(encoder, "segments_without_room", help, None, without_room)
 }
 
 /// Encodes the active alarms and their count per severity. All hosts report the same values.
@@ -224,6 +225,7 @@ impl Collector for HostMetrics {
             self.services.shared.control.queued_requests() as u64,
         )?;
 
+        // The remaining metrics come from the engine's latest status, if there is one.
         let last = self.last.lock();
         let Some(status) = last.as_ref() else { return Ok(()) };
         let out = &mut encoder;

@@ -139,9 +139,12 @@ impl LoginName {
 }
 
 /// Authenticates the caller by token or session cookie. Each endpoint checks the caller's role itself.
+///
+/// The result is stored in the request's extensions, even if it is an error. So is the `Lifetime`, which tells later
+/// whether the caller's access is still valid.
 async fn identify(State(access): State<Access>, mut request: Request, next: Next) -> Response {
     let from = request.extensions().get::<ClientAddress>().map(|from| from.0);
-    let mut opened = None;
+    let mut lifetime = None;
     let caller = match access {
         Access::Socket => {
             let mut caller = Caller::at_socket();
@@ -158,16 +161,17 @@ async fn identify(State(access): State<Access>, mut request: Request, next: Next
                     given.and_then(|v| v.strip_prefix("Bearer ")).unwrap_or_default(),
                 ),
             };
-            opened = caller.as_ref().ok().map(|caller| Lifetime::new(&accepted, caller, key));
+            lifetime = caller.as_ref().ok().map(|caller| Lifetime::new(&accepted, caller, key));
             caller.map(|caller| Caller { from, ..caller })
         }
     };
 
+    // The connection remembers its last authenticated caller.
     if let (Ok(caller), Some(last)) = (&caller, request.extensions().get::<LastCaller>()) {
-        last.set(caller, opened.clone());
+        last.set(caller, lifetime.clone());
     }
     request.extensions_mut().insert(caller);
-    request.extensions_mut().insert(opened);
+    request.extensions_mut().insert(lifetime);
 
     let mut response = next.run(request).await;
     // Disable content type sniffing and referrers in browsers for every response.

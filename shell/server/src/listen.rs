@@ -32,6 +32,7 @@ pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
         async move { http::serve_tls(bound.await, tls, router).await }
     };
 
+    // If the API has another address, joining hosts get a listener that serves only them.
     let joins = async {
         if config.api_address() != config.join_address() {
             serve_tls(config.join_address(), http::only_joins(router.clone())).await;

@@ -92,6 +92,8 @@ impl Operation {
         format!("{}{}", self.method_name(), camel_case(self.path.trim_start_matches("/v1/")))
     }
 
+    /// Returns the operation's OpenAPI parameters: the `{names}` in its path, the properties of the schema `query`, and
+    /// the common options that it supports.
     fn parameters(&self, query: &Value) -> Vec<Value> {
         let names = self.path.split('{').skip(1).filter_map(|part| part.split('}').next());
         let kind = if self.has_numeric_params {

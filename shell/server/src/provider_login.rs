@@ -137,6 +137,10 @@ impl Visit {
         })
     }
 
+    /// Begins an OpenID Connect login by redirecting the browser to the provider. `goal` says what follows the login.
+    ///
+    /// The host stores nothing. It signs the login's data as `state`, and derives the nonce and the PKCE verifier from
+    /// that.
     async fn start(self, goal: Goal) -> Result<Response, ApiError> {
         let metadata = self.client.metadata().await.map_err(|error| self.failed(error))?;
         let provider = &self.client.provider;
@@ -171,6 +175,8 @@ impl Visit {
         ))
     }
 
+    /// Completes an OpenID Connect login when the provider sends the browser back. Exchanges the answer's code for the
+    /// person's identity, and starts a session or shows a personal token.
     async fn finish(self, answer: Return) -> Result<Response, ApiError> {
         let Self { host, client, key, .. } = &self;
         let provider = &self.client.provider;
@@ -178,7 +184,7 @@ impl Visit {
             refusal(format!("this login began in another browser, or more than {LOGIN_MINUTES} minutes ago"))
         })?;
 
-        // RFC 9207.
+        // An answer that names its issuer must name this provider (RFC 9207).
         if answer.iss.is_some_and(|issuer| issuer != provider.issuer) {
             return Err(refusal(format!("the answer does not come from {}", provider.name)));
         }

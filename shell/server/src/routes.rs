@@ -169,6 +169,10 @@ impl Routes {
     }
 }
 
+/// Admits a request and runs its handler, which replies once, receives an upload, streams items or opens a WebSocket.
+///
+/// The ticket counts the request against its token's quota. A token has a limited number of turns, in which its queries
+/// run.
 async fn serve(
     operation: &Operation,
     handler: &Handler,
@@ -186,12 +190,15 @@ async fn serve(
     // A request that waits for a task would only keep the token's other queries waiting.
     let needs_turn = operation.role == Some(Role::Viewer) && operation.path != TASK.path;
 
+    // An upload is streamed to its handler, so take its body out before the request is read.
     let content = match handler {
         Handler::Receive(_) => std::mem::take(request.body_mut()),
         _ => Body::empty(),
     };
     let request = RawRequest::read(operation, request).await?;
 
+    // The caller's access is confirmed again before the first change. For a limited role, `vm` is the VM whose tags admit
+    // the request.
     let host = host.with_request(request.caller.clone(), operation.role.map(stored_role));
     host.require_confirmation(
         operation.role.and(request.head.extensions.get::<Option<Lifetime>>().cloned().flatten()),
@@ -249,6 +256,8 @@ impl RawRequest {
     /// Checks the caller's role, and only then reads the body.
     pub(crate) async fn read(operation: &Operation, request: Request) -> Result<Self, ApiError> {
         let (mut head, body) = request.into_parts();
+
+        // An endpoint without a role is open to unauthenticated callers.
         let mut caller = match (operation.role, head.extensions.remove::<Result<Caller, ApiError>>()) {
             (None, identified) => identified.and_then(Result::ok).unwrap_or_default(),
             (Some(_), None) => {
@@ -392,6 +401,9 @@ impl Reply {
 }
 
 /// Executes a request with an idempotency key, or returns the stored response to an earlier attempt.
+///
+/// `key` is the hash of the idempotency key, and `request` identifies the request's content. `work` runs only for the
+/// first attempt.
 async fn execute_once(
     operation: &Operation,
     host: &Context,
@@ -409,7 +421,11 @@ async fn execute_once(
         }
         IdempotencyLookup::New { attempt } => attempt,
     };
+
     let reply = work.await;
+
+    // Store the response for repeated requests, unless it holds a secret. A retryable error stores nothing, so that a
+    // later attempt runs again.
     let stored_error =
         |error: &ApiError| Some((error.kind.status(), serde_json::to_vec(error).unwrap_or_default()));
     let stored = match &reply {

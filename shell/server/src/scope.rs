@@ -128,20 +128,23 @@ impl Context {
         Ok(vm)
     }
 
+    /// Checks that a caller whose role is limited to tags may reach the objects in a request's path. `scope` says what the
+    /// path's parameters name. Returns the VM whose tags admit the request, if the path names a VM or a backup.
     async fn admit_path(&self, scope: Scope, path: &[String]) -> Result<Option<VmId>, ApiError> {
         if matches!(scope, Scope::Open | Scope::Filtered) {
             return Ok(None);
         }
 
+        // Without a majority, waiting for the newest map is pointless.
         let is_alone = Connectivity::now(&self.shared).lost_majority();
         let map = &*if is_alone { self.shared.map() } else { self.newest_map().await };
-        let volume =
+        let require_volume =
             |name| self.require(map, (ObjectType::Volume, name), |it| it.has_named(ObjectType::Volume, name));
 
         match (scope, path) {
             (Scope::Vm, [vm, ..]) => return Ok(Some(self.find_vm(map, vm)?.id)),
-            (Scope::VmDisk, [vm, disk]) => self.find_vm(map, vm).and_then(|_| volume(disk))?,
-            (Scope::Volume, [name]) => volume(name)?,
+            (Scope::VmDisk, [vm, disk]) => self.find_vm(map, vm).and_then(|_| require_volume(disk))?,
+            (Scope::Volume, [name]) => require_volume(name)?,
             (Scope::Task, [id]) => {
                 self.require(map, (ObjectType::Task, id), |it| id.parse().is_ok_and(|id| it.has_task(id)))?
             }

@@ -112,6 +112,8 @@ impl Context {
             Person::Provided { subject, .. } => Some(subject.clone()),
             Person::Local { .. } => None,
         };
+
+        // The session lives in a signed cookie of limited size, so drop the groups that have no grant.
         let person = people.without_idle_groups(person);
         let session = Session::new(Holder::Person { person, held, is_read_only });
         let text = session.signed(&accepted.session_key());
@@ -120,6 +122,7 @@ impl Context {
             return Err(ApiError::new(ErrorKind::Refused, what).hint("ask an admin to use fewer groups"));
         }
 
+        // Authenticate the new session to get the caller for the event log.
         let caller = Caller { from, ..authenticate(accepted, &text, || ())? };
         self.shared.events.audit_login(&caller, PeopleAction::LoggedIn { user, subject, is_read_only });
         Ok(SignedSession { text, until: session.until, is_read_only })
@@ -127,6 +130,9 @@ impl Context {
 }
 
 /// Validates a signed session and returns the caller.
+///
+/// A session comes from a login link, which a token created, or from a person's login. `on_forgery` is called if the
+/// signature is wrong.
 fn authenticate(
     accepted: &AcceptedTokens,
     signed: &str,
@@ -148,6 +154,7 @@ fn authenticate(
     let common = Caller { session_until: Some(until), session_id: Some(id), ..Caller::default() };
     let caller = match holder {
         Holder::Link(ConsoleUser { who, token, role }) => {
+            // The token behind the link must still exist, with at least the session's role.
             if token.as_ref().is_some_and(|id| accepted.role_of(id).is_none_or(|now| now < role)) {
                 return over("the token that started this session is no longer valid");
             }
@@ -156,6 +163,8 @@ fn authenticate(
         }
         Holder::Person { person, held, is_read_only } => {
             let people = accepted.people()?;
+
+            // `held` summarises the grants at the login. The session ends if the person has lost any of them.
             let person = people.person_in_session(&person, id);
             let Some(held) = people.held_by(&person).filter(|_| people.still_holds(&person, held)) else {
                 return over("this session has ended, because your password, roles or account have changed");

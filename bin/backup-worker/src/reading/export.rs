@@ -16,6 +16,8 @@ pub(super) fn name(disk: usize) -> String {
 }
 
 /// Answers a client until it disconnects.
+///
+/// Each disk of the backup is a read-only NBD export, whose volume ID is the disk's position in the backup.
 pub(super) fn serve(disks: &Disks<'_>, mut client: &UnixStream) -> io::Result<()> {
     let export = |(disk, size)| (name(disk), Export { volume: VolumeId(disk as _), size, unique_id: 0 });
     let exports = Exports { volumes: disks.sizes().enumerate().map(export).collect(), ..Exports::default() };
@@ -48,6 +50,7 @@ pub(super) fn serve(disks: &Disks<'_>, mut client: &UnixStream) -> io::Result<()
             }
         }
 
+        // Read from the client only when the session has no more outputs.
         if out.is_empty() {
             match client.read(&mut buffer)? {
                 0 => return Ok(()),

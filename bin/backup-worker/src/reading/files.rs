@@ -73,21 +73,25 @@ impl<'a, 'r> Browser<'a, 'r> {
         Ok(Self { disks, client, fish, layout: Layout::of(disks.manifest), mounts: Mounts::new() })
     }
 
+    /// Tells the client the backup's file systems, and mounts them read-only in the `guestfish` appliance. A `chosen`
+    /// device is mounted alone, as the root. Otherwise the guest's own mount points are used.
     fn mount(&mut self, chosen: Option<String>) -> Result<(), Fault> {
         self.mounts.clear();
         self.fish.ask("umount-all", &[])?;
 
-        let mut all = pairs(&self.fish.ask("list-filesystems", &[])?);
-        all.retain(|(_, format)| !["swap", "unknown"].contains(&format.as_str()));
-        for (device, format) in all.iter().cloned() {
+        let mut filesystems = pairs(&self.fish.ask("list-filesystems", &[])?);
+        filesystems.retain(|(_, format)| !["swap", "unknown"].contains(&format.as_str()));
+        for (device, format) in filesystems.iter().cloned() {
             send(self.client, &FileReply::Filesystem(Filesystem { device, format }))?;
         }
 
-        let alone = |device| Mounts::from([("/".into(), Ok(device))]);
-        let mounts = match (chosen, &all[..]) {
+        let as_root = |device| Mounts::from([("/".into(), Ok(device))]);
+        let mounts = match (chosen, &filesystems[..]) {
             (_, []) => return Err(Fault::Refused("the backup has no file system that guestfish knows; `holdfast backup nbd` serves its raw disks".into())),
-            (Some(device), _) => alone(device),
-            (None, [(device, _)]) => Fault::optional(self.guest_mounts())?.unwrap_or_else(|| alone(device.clone())),
+            (Some(device), _) => as_root(device),
+
+            // A single file system may hold no operating system, and then becomes the root.
+            (None, [(device, _)]) => Fault::optional(self.guest_mounts())?.unwrap_or_else(|| as_root(device.clone())),
             (None, _) => self.guest_mounts()?,
         };
 
@@ -176,6 +180,8 @@ impl<'a, 'r> Browser<'a, 'r> {
     }
 
     /// Returns an entry, and the bytes that it occupies on its disk.
+    ///
+    /// `command` is the `guestfish` command that prints the `stat` fields of `path`.
     fn entry(&mut self, command: &str, path: &str) -> Result<(FileEntry, u64), Fault> {
         let fields = pairs(&self.fish.ask(command, &[&inside(path)])?);
         let number = |name: &str| -> u64 {

@@ -68,6 +68,8 @@ pub(super) struct Guestfish {
 
 impl Guestfish {
     /// Starts the program. Returns it with the listener on which its appliance expects an NBD server.
+    ///
+    /// The appliance is the small VM in which `guestfish` mounts the file systems.
     pub(super) fn start() -> Result<(Self, UnixListener), Fault> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         if !std::env::split_paths(&path).any(|folder| folder.join(PROGRAM).exists()) {
@@ -81,6 +83,8 @@ impl Guestfish {
         let socket = format!("{folder}/nbd");
         DirBuilder::new().mode(0o700).create(&folder)?;
 
+        // The cleaner waits until its input closes. It then kills its process group, which `guestfish` joins, and deletes
+        // the folder.
         let mut cleaner = Command::new("sh");
         cleaner.args(["-c", CLEAN_UP, &folder]).current_dir("/").process_group(0);
         let cleaner = cleaner.stdin(Stdio::piped()).stdout(Stdio::null()).spawn()?;
@@ -96,6 +100,7 @@ impl Guestfish {
         command.envs(["TMPDIR", "XDG_RUNTIME_DIR", "HOME"].map(|name| (name, &folder)));
         command.envs([("LIBGUESTFS_BACKEND", "direct"), ("LIBGUESTFS_CACHEDIR", "/var/tmp")]);
 
+        // One socket pair carries the commands and their output, and the other carries the error messages.
         let (connection, far) = UnixStream::pair()?;
         let (complaints, errors) = UnixStream::pair()?;
         connection.set_read_timeout(Some(SILENCE_TIMEOUT))?;

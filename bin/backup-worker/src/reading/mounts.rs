@@ -75,6 +75,10 @@ impl Layout {
         mounts
     }
 
+    /// Returns the `guestfish` appliance's device for a line of the guest's fstab, or the reason why it has none.
+    ///
+    /// `devices` maps the guest's kernel names of disks, such as `vda`, to the backup's disks. `guessed` has the mount
+    /// points and devices that `guestfish` proposes.
     fn device(
         &self,
         line: &Line,
@@ -92,6 +96,7 @@ impl Layout {
             return Err("that is not a disk or a partition of the backup".into());
         }
 
+        // For a source without a kernel name, such as a UUID, take the device that `guestfish` proposes.
         let Some((name, partition)) = kernel_name(&line.source) else {
             let found = guessed.iter().rfind(|(path, _)| mount_point(path) == line.path);
             let (_, device) = found.ok_or("the backup has no such file system")?;
@@ -106,14 +111,15 @@ impl Layout {
             return if is_guess { Err(UNCERTAIN.into()) } else { Ok(device.clone()) };
         };
 
+        // Translate the guest's name of the disk into the appliance's name.
         let disk = devices.get(name).ok_or(UNCERTAIN)?;
-        let (name, _) = self
+        let (appliance_name, _) = self
             .attached()
             .find(|(_, attached_disk)| *attached_disk == disk)
             .ok_or_else(|| format!("its disk {disk} is excluded from the backup"))?;
         Ok(match line.options.split(',').find_map(|option| option.strip_prefix("subvol=")) {
-            Some(subvolume) => format!("{SUBVOLUME}/dev/{name}{partition}/{subvolume}"),
-            None => format!("/dev/{name}{partition}"),
+            Some(subvolume) => format!("{SUBVOLUME}/dev/{appliance_name}{partition}/{subvolume}"),
+            None => format!("/dev/{appliance_name}{partition}"),
         })
     }
 

@@ -44,6 +44,8 @@ pub struct Files {
 }
 
 impl Files {
+    /// Lists a path inside a backup, or copies it if `--to` is given. The host reads the files with an appliance, which is
+    /// a small VM. Fails after the output if any entry was unreadable.
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
         let backup = self.target.find_to_read(client, &self.backup, None).await?;
         let path = format!("/{}", self.path.trim_matches('/'));
@@ -59,6 +61,7 @@ impl Files {
         let Response { filesystems, failure, .. } =
             session.ask(FileRequest::Mount { filesystem: self.filesystem }).await?;
 
+        // If the backup has several file systems, a refusal says how to choose another one.
         let choices: Vec<String> =
             filesystems.iter().map(|it| format!("{} ({})", it.device, it.format)).collect();
         let choices = output::printable(&format!("--filesystem chooses one of {}", choices.join(", ")));
@@ -66,7 +69,9 @@ impl Files {
             0 | 1 => ApiError::new(ErrorKind::Refused, message),
             _ => ApiError::new(ErrorKind::Refused, message).hint(&choices),
         };
-        failure.map_or(Ok(()), |message| Err(refused(message)))?;
+        if let Some(message) = failure {
+            return Err(refused(message).into());
+        }
 
         let listing = session.ask(FileRequest::List { path: path.clone() }).await?;
         progress.finish_and_clear();
@@ -77,6 +82,7 @@ impl Files {
         let unreadable = match destination {
             Some(destination) => destination.fill(&mut session, &path, listing, json).await?.print(json)?,
             None => {
+                // `listing.own` describes the path itself. A folder shows its entries, and anything else shows itself.
                 let own = listing.own.filter(|own| own.kind != FileKind::Folder);
                 let entries = own.map_or(listing.entries, |own| vec![own]);
                 if json {
@@ -161,6 +167,8 @@ impl Session {
         self.exchange(request, &mut |_| Ok(())).await
     }
 
+    /// Sends a request, and collects the replies until the last one. A file's content goes to `take` as pieces of data and
+    /// holes.
     async fn exchange(
         &mut self,
         request: FileRequest,
@@ -175,6 +183,8 @@ impl Session {
 
             match serde_json::from_str(&line).map_err(|error| lost(error.into()))? {
                 FileReply::Filesystem(filesystem) => response.filesystems.push(filesystem),
+
+                // The first entry describes the requested path itself. The others are its children.
                 FileReply::Entry(entry) if response.own.is_none() => response.own = Some(entry),
                 FileReply::Entry(entry) => response.entries.push(entry),
                 FileReply::Mounted(mount) => response.origins.push(mount),
@@ -183,6 +193,8 @@ impl Session {
                 FileReply::Data { bytes } if bytes > MESSAGE_BYTES_MAX => {
                     return Err(lost(io::ErrorKind::InvalidData.into()));
                 }
+
+                // The raw bytes follow the line that announces them.
                 FileReply::Data { bytes } => {
                     let mut data = vec![0; bytes];
                     self.0.read_exact(&mut data).await.map_err(lost)?;

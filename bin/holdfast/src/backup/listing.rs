@@ -18,6 +18,8 @@ pub async fn backups(client: &Client, targets: &[String]) -> Result<Vec<Backup>,
         .iter()
         .map(|target| async move { (target, client.all_pages(&BACKUPS, target).await) })
         .collect();
+
+    // A target stays in this map until it lists its backups. `None` means that it has not answered yet.
     let mut unlisted: BTreeMap<&String, Option<ApiError>> =
         targets.iter().map(|target| (target, None)).collect();
 

@@ -31,6 +31,8 @@ pub struct Nbd {
 }
 
 impl Nbd {
+    /// Serves a backup's disks on a local NBD socket until a signal arrives. Each local connection is relayed to the host
+    /// through the API.
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
         let backup = self.target.find_to_read(client, &self.backup, None).await?;
         let path = (backup.target.clone(), backup.id.clone());
@@ -40,7 +42,7 @@ impl Nbd {
         drop(client.socket(&BACKUP_NBD, path.clone()).await?);
 
         let watch = |kind| signal(kind).map_err(Failure::Runtime);
-        let mut ends =
+        let mut stop_signals =
             [watch(SignalKind::interrupt())?, watch(SignalKind::terminate())?, watch(SignalKind::hangup())?];
         let listener = listen(&self.socket).map_err(failed)?;
 
@@ -53,13 +55,13 @@ impl Nbd {
             output::done(json, &json!({ "backup": backup, "socket": socket }), &text)?;
 
             loop {
-                let (mut near, _) = listener.accept().await.map_err(failed)?;
+                let (mut local, _) = listener.accept().await.map_err(failed)?;
                 let client = client.clone();
                 let path = path.clone();
                 tokio::spawn(async move {
                     match client.socket(&BACKUP_NBD, path).await {
                         // The NBD client reports a broken connection.
-                        Ok(mut far) => _ = tokio::io::copy_bidirectional(&mut near, &mut far).await,
+                        Ok(mut remote) => _ = tokio::io::copy_bidirectional(&mut local, &mut remote).await,
                         Err(error) => _ = Failure::from(error).report(json),
                     }
                 });
@@ -68,7 +70,7 @@ impl Nbd {
 
         let result = tokio::select! {
             result = serve => result,
-            _ = futures::future::select_all(ends.iter_mut().map(|end| Box::pin(end.recv()))) => Ok(()),
+            _ = futures::future::select_all(stop_signals.iter_mut().map(|end| Box::pin(end.recv()))) => Ok(()),
         };
         result.and(std::fs::remove_file(&self.socket).map_err(failed))
     }

@@ -83,9 +83,13 @@ fn omissions(report: &RestoreReport, name: &str) -> Vec<String> {
 }
 
 impl Restore {
+    /// Restores a backup, and waits for the task. If no backup is named, restores the whole site, which is everything that
+    /// a cluster has backed up.
     pub(super) async fn run(self, context: &Context, client: &Client) -> Result<(), Failure> {
         let json = context.json();
         let Self { name, pool, copies, disk, in_place, new_identity, accept_loss, force, .. } = self;
+
+        // `--network` takes at most one plain name, and any number of `OLD=NEW` pairs.
         let (mut plain, networks) = value::separate(self.network, "network", 1)?;
         let network = plain.pop();
 

@@ -191,7 +191,7 @@ async fn follow(client: &Client, id: u64, quiet: bool) -> Result<(Task, SiteRepo
     }
 
     let bar = output::progress(0, quiet);
-    let mut shown = 0;
+    let mut last_restored = 0;
     loop {
         let task = task::poll(client, id).await?;
         let report: SiteReport =
@@ -202,8 +202,8 @@ async fn follow(client: &Client, id: u64, quiet: bool) -> Result<(Task, SiteRepo
         }
 
         let count = format!("{} of {} restored", report.restored, report.total);
-        let has_advanced = report.restored != shown;
-        shown = report.restored;
+        let has_advanced = report.restored != last_restored;
+        last_restored = report.restored;
         if has_advanced && bar.is_hidden() && !quiet {
             output::line(&count)?;
         }

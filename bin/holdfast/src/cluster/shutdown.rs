@@ -84,6 +84,9 @@ fn outcome(last: &ShutdownStatus) -> &'static str {
 }
 
 /// Prints each step to standard error, until the daemon has stopped.
+///
+/// `last` is the latest known status. The daemon is expected to fall silent when the hosts stop, so silence then means
+/// success.
 async fn follow(
     context: &Context,
     client: &Client,
@@ -103,6 +106,8 @@ async fn follow(
         match timeout(POLL_TIMEOUT, client.ask(&SHUTDOWN, ())).await {
             Ok(Ok(status)) => match status.state {
                 ShutdownState::StoppingVms | ShutdownState::StoppingHosts => last = status,
+
+                // The daemon has already left the shutdown's last step.
                 _ if last.state == ShutdownState::StoppingHosts => return Ok(last),
                 // A daemon that has restarted gets the order again from the others.
                 ShutdownState::AwaitingHosts => {}
@@ -111,6 +116,8 @@ async fn follow(
                     return Err(error.hint("the VMs start again; `holdfast events` has the details").into());
                 }
             },
+
+            // The daemon does not answer. That is the expected end only in these cases; otherwise the loop asks again.
             _ if last.state == ShutdownState::StoppingHosts || context.has_halted_with_cluster() => {
                 return Ok(ShutdownStatus { state: ShutdownState::StoppingHosts, ..last });
             }

@@ -142,16 +142,19 @@ pub fn confirm_upgrade(context: &Context, dry_run: bool) -> Result<(), Failure> 
 }
 
 /// Prints each step to standard error, until the update no longer runs.
+///
+/// `last` is the latest known status. The update restarts the host that answers, so silence is tolerated up to
+/// `SILENCE_LIMIT`.
 async fn follow(client: &Client, mut last: UpdateStatus, quiet: bool) -> Result<UpdateStatus, ApiError> {
     let began = Instant::now();
-    let mut told = Vec::new();
+    let mut previous_lines = Vec::new();
     let mut silent_since = None;
 
     while last.state == UpdateState::Running {
         let silence =
             silent_since.map(|_| "The host that this command asks does not answer; waiting".to_owned());
         let lines = Vec::from_iter(progress(&last).chain(silence));
-        for line in lines.iter().filter(|line| !quiet && !told.contains(*line)) {
+        for line in lines.iter().filter(|line| !quiet && !previous_lines.contains(*line)) {
             // A closed stream must not end the wait.
             _ = writeln!(
                 std::io::stderr(),
@@ -160,7 +163,7 @@ async fn follow(client: &Client, mut last: UpdateStatus, quiet: bool) -> Result<
                 output::printable(line)
             );
         }
-        told = lines;
+        previous_lines = lines;
 
         sleep(POLL_INTERVAL).await;
         match timeout(POLL_TIMEOUT, client.ask(&UPDATE, ())).await {
@@ -172,6 +175,8 @@ async fn follow(client: &Client, mut last: UpdateStatus, quiet: bool) -> Result<
             Ok(Err(error)) if matches!(error.kind, ErrorKind::Unauthorized | ErrorKind::Forbidden) => {
                 return Err(error.hint(STATUS_HINT));
             }
+
+            // A timeout, another error and an outdated status all count as silence.
             _ => {
                 if silent_since.get_or_insert_with(Instant::now).elapsed() >= SILENCE_LIMIT {
                     return Err(

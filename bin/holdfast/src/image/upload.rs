@@ -90,6 +90,8 @@ impl Transfer<'_> {
             && self.progressed.elapsed() < Duration::from_millis(self.upload.idle_timeout_ms)
     }
 
+    /// Sends the part of the file that the host has not received yet, and finishes the upload. Fails if the transfer makes
+    /// no progress for `STALL_TIMEOUT`.
     async fn attempt(&mut self) -> Result<Task, Failure> {
         let client = self.client;
         let id = self.upload.id.clone();
@@ -112,6 +114,7 @@ impl Transfer<'_> {
         let query = UploadOffset { offset: received };
         let mut sending = std::pin::pin!(client.upload(&WRITE_UPLOAD, &id, &query, content.boxed()));
 
+        // Drive the request, and move the progress bar whenever the stream reports a position.
         loop {
             let position = tokio::select! {
                 biased;

@@ -47,16 +47,18 @@ impl Check {
     }
 }
 
+/// Formats a network check as a matrix with a row for each host and a column for each network. Notes on the states and the
+/// faults follow it.
 fn text(check: &NetworkCheck) -> String {
-    let word = |result: &NetworkResult| {
+    let cell_text = |result: &NetworkResult| {
         result.code.map_or_else(|| output::api_name(&result.state), |code| output::api_name(&code))
     };
 
     // A wide matrix is split into several tables of at most `MAX_COLUMNS` results per host.
     let titles = Vec::from_iter(["STORAGE"].into_iter().chain(check.networks.iter().map(String::as_str)));
-    let mut parts = Vec::from_iter(titles.chunks(MAX_COLUMNS).enumerate().map(|(page, titles)| {
+    let mut parts = Vec::from_iter(titles.chunks(MAX_COLUMNS).enumerate().map(|(table_index, titles)| {
         let row = |host: &HostNetworks| {
-            let cells = host.results().skip(page * MAX_COLUMNS).take(MAX_COLUMNS).map(word);
+            let cells = host.results().skip(table_index * MAX_COLUMNS).take(MAX_COLUMNS).map(cell_text);
             Vec::from_iter([host.name.clone()].into_iter().chain(cells))
         };
         output::matrix_text(&[&["HOST"], titles].concat(), &Vec::from_iter(check.hosts.iter().map(row)))

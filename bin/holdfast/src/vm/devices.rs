@@ -48,6 +48,8 @@ pub struct Set {
 }
 
 impl Set {
+    /// Changes a VM's settings and its number of copies. These are two requests, and each is sent only if it changes
+    /// something.
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
         let request = ChangeVm {
             settings: self.settings.patch(),
@@ -62,6 +64,8 @@ impl Set {
         };
 
         let name = self.name;
+
+        // If both requests are needed, try the second one first, so that its refusal leaves the settings unchanged.
         if let Some(copies) = self.copies.filter(|_| request != ChangeVm::default()) {
             context.dry_run(true).send(&SET_VM_COPIES, &name, &SetCopies { copies, lower: true })?;
         }
@@ -80,7 +84,9 @@ impl Set {
             .then(|| context.send(&CHANGE_VM, &name, &request))
             .transpose()?;
         let set = |copies| volume::set_copies(context, SubjectType::Vm, &name, copies);
-        match (vm, self.copies.map(set).transpose()?.zip(self.copies)) {
+        let copies_change = self.copies.map(set).transpose()?.zip(self.copies);
+
+        match (vm, copies_change) {
             (Some(changed), _) => {
                 let removed = crate::lists::removed_text("tags", &old_tags, &changed.vm.tags)
                     + &crate::lists::removed_text("predecessors", &old_after, &changed.vm.start_order.after)

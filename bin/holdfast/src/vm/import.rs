@@ -93,7 +93,9 @@ fn local_xml(path: &Path) -> io::Result<Option<String>> {
 }
 
 impl Import {
+    /// Builds the import request from the options. Asks for a password if an ESXi login has no other credentials.
     fn into_request(self) -> Result<ImportVms, Failure> {
+        // Both options take plain names and `OLD=NEW` pairs. `--name` takes at most one plain name.
         let (interface_networks, networks) = separate(self.network, "network", usize::MAX)?;
         let (mut name, names) = separate(self.name, "name", 1)?;
 
@@ -127,6 +129,7 @@ impl Import {
         })
     }
 
+    /// Starts an import or its plan, and waits for it. The first Ctrl-C cancels the task, and a second one stops waiting.
     pub(super) async fn run(self, context: &Context, client: &Client) -> Result<(), Failure> {
         let is_plan = self.dry_run;
         let route = if is_plan { &PLAN_IMPORT } else { &IMPORT_VMS };
@@ -171,7 +174,7 @@ fn tell(context: &Context, text: &str) {
 /// Shows the progress of an import or of its plan until it ends.
 async fn follow(context: &Context, client: &Client, id: u64) -> Result<Task, Failure> {
     let bar = output::progress(0, context.json());
-    let mut told = BTreeSet::new();
+    let mut announced_vms = BTreeSet::new();
     let mut interruption = None;
     loop {
         let task = task::poll(client, id).await?;
@@ -180,23 +183,26 @@ async fn follow(context: &Context, client: &Client, id: u64) -> Result<Task, Fai
         }
 
         // The report may be out of reach while the task runs, and only the task decides about the end.
-        let Ok(news) = client.ask(&IMPORT_REPORT, id).await else { continue };
-        if news.interruption != interruption {
-            interruption = news.interruption;
+        let Ok(live_report) = client.ask(&IMPORT_REPORT, id).await else { continue };
+        if live_report.interruption != interruption {
+            interruption = live_report.interruption;
             bar.suspend(|| tell(context, interruption.as_deref().unwrap_or("The import no longer waits.")));
         }
 
-        let vms = news.vms;
+        let vms = live_report.vms;
         for (position, vm) in vms.iter().enumerate() {
             let step =
                 format!("{} of {}, {}: {}", position + 1, vms.len(), report::label(vm), report::state(vm));
             let has_copied = matches!(vm.state, ImportState::Imported | ImportState::Failed);
+
+            // The current VM drives the progress bar. In an import of several VMs, each one that has ended is announced
+            // once.
             if matches!(vm.state, ImportState::Checking | ImportState::Copying) {
                 let progress = vm.progress.unwrap_or_default();
                 bar.set_message(output::printable(&step));
                 bar.set_length(progress.total_bytes);
                 bar.set_position(progress.done_bytes);
-            } else if has_copied && vms.len() > 1 && told.insert(position) {
+            } else if has_copied && vms.len() > 1 && announced_vms.insert(position) {
                 bar.suspend(|| tell(context, &step));
             }
         }

@@ -32,25 +32,27 @@ pub struct Rebalance {
 }
 
 impl Rebalance {
+    /// Cancels the requested moves of VMs, switches automatic rebalancing, or else rebalances once and waits for the
+    /// moves.
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let names = context.host_names()?;
-        let asked = context.dry_run(self.dry_run);
+        let requester = context.dry_run(self.dry_run);
         let is = if self.dry_run { "would be" } else { "is" };
-        let switch = |balance: &VmBalance| if balance.automatic { "on" } else { "off" };
+        let on_or_off = |balance: &VmBalance| if balance.automatic { "on" } else { "off" };
 
         let (balance, mut lines) = if self.cancel {
-            let balance = asked.ask(&CANCEL_REBALANCE, ())?;
+            let balance = requester.ask(&CANCEL_REBALANCE, ())?;
             let said =
-                format!("The requests to move VMs end. Automatic rebalancing is {}.", switch(&balance));
+                format!("The requests to move VMs end. Automatic rebalancing is {}.", on_or_off(&balance));
             (balance, vec![said])
         } else if self.automatic || self.no_automatic {
             let balance =
-                asked.send(&CHANGE_VM_BALANCE, (), &ChangeVmBalance { automatic: self.automatic })?;
-            let said = format!("Automatic rebalancing {is} {}.", switch(&balance));
+                requester.send(&CHANGE_VM_BALANCE, (), &ChangeVmBalance { automatic: self.automatic })?;
+            let said = format!("Automatic rebalancing {is} {}.", on_or_off(&balance));
             let plan = self.automatic.then(|| text(&balance, &names));
             (balance, plan.into_iter().chain([said]).collect())
         } else {
-            let mut balance = asked.ask(&REBALANCE_VMS, ())?;
+            let mut balance = requester.ask(&REBALANCE_VMS, ())?;
             if !self.dry_run && !balance.moves.is_empty() && balance.waiting_reason.is_none() {
                 if !context.json() {
                     output::line(&moves_table(&balance, &names))?;
@@ -58,7 +60,7 @@ impl Rebalance {
                 balance = follow(context)?;
             }
             let lines =
-                vec![text(&balance, &names), format!("Automatic rebalancing is {}.", switch(&balance))];
+                vec![text(&balance, &names), format!("Automatic rebalancing is {}.", on_or_off(&balance))];
             (balance, lines)
         };
 

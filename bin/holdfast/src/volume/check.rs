@@ -61,11 +61,12 @@ pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
     }
 }
 
+/// Formats the result of comparing a volume's copies, with a table of the differences.
 fn text(report: &CheckReport, names: &HostNames) -> String {
     let mut text = format!("Compared {} segments, {} of each copy.", report.segments, show(report.bytes));
     report.skipped.iter().for_each(|s| text.push_str(&format!("\n  not compared: {}", output::printable(s))));
 
-    let unsettled = match report.busy_blocks {
+    let busy_note = match report.busy_blocks {
         0 => None,
         1 => Some(format!("1 block was {TOO_BUSY}")),
         n => Some(format!("{n} blocks were {TOO_BUSY}")),
@@ -73,7 +74,7 @@ fn text(report: &CheckReport, names: &HostNames) -> String {
 
     if report.findings.is_empty() {
         text.push_str("\nNo differences");
-        text.push_str(&unsettled.map_or_else(|| ".".to_owned(), |u| format!("; {u}")));
+        text.push_str(&busy_note.map_or_else(|| ".".to_owned(), |u| format!("; {u}")));
         return text;
     }
 
@@ -95,6 +96,6 @@ fn text(report: &CheckReport, names: &HostNames) -> String {
     if report.omitted_blocks > 0 {
         text.push_str(&format!("\n{} more blocks differ and are not listed.", report.omitted_blocks));
     }
-    unsettled.iter().for_each(|u| text.push_str(&format!("\n{u}")));
+    busy_note.iter().for_each(|u| text.push_str(&format!("\n{u}")));
     text
 }

@@ -35,9 +35,14 @@ impl Survey<'_> {
     }
 
     /// Returns the index file and the pack of each index entry that does not match its pack.
+    ///
+    /// A pack is a file with many chunks of data (blobs). An index entry claims a pack's size and the places of its
+    /// chunks. Places are verified only for contested chunks.
     fn failed_claims(&self) -> Result<BTreeSet<(Id, Id)>> {
         // Short hashes save memory. Their key is random, so nobody can forge a collision.
         let hasher = RandomState::new();
+
+        // Collect each claim as a pair of hashes: that of the chunk, and that of its place.
         let mut claims = Vec::new();
         self.each_entry(|_, pack| {
             claims.extend(pack.blobs.iter().map(|blob| {
@@ -56,6 +61,7 @@ impl Survey<'_> {
         let contested: BTreeSet<u64> =
             claims.windows(2).filter(|pair| pair[0].0 == pair[1].0).map(|pair| pair[0].0).collect();
 
+        // Compare the entries with the packs. Missing packs and those known to be bad are skipped.
         let chunks = Chunks::without_index(self.repository)?;
         let mut failed = BTreeSet::new();
         self.each_entry(|file, mut pack| {

@@ -148,6 +148,10 @@ impl<'a> Survey<'a> {
     }
 
     /// Loads the given index files, and skips those that are not intact.
+    ///
+    /// An index file lists packs, which are the files with the backups' data. It is intact if its ID is the hash of its
+    /// content. If the storage refuses to send one, that is an error unless the survey collects such refusals in
+    /// `withheld`.
     fn load(&mut self, files: &Sizes) -> Result<()> {
         let repository = self.repository;
         let mut fetched = IndexFiles::new();
@@ -175,6 +179,7 @@ impl<'a> Survey<'a> {
                 .collect()
         };
 
+        // Record the packs that each file offers, and those that it marks for deletion.
         for (id, content) in fetched {
             if let Ok(file) = opened.get_file::<IndexFile>(&id.into()) {
                 let offered = sizes(&file.packs);
@@ -239,6 +244,9 @@ impl<'a> Survey<'a> {
     }
 
     /// Indexes the packs that `roots` need, except the packs in `tried`. Returns true if the index has grown.
+    ///
+    /// `roots` are the top folders of snapshots. A pack is a file with their data, and a spare is a pack that exists but
+    /// is in no intact index entry.
     fn recover(&mut self, index: &Indexed, roots: &[TreeId], tried: &mut BTreeSet<Id>) -> Result<bool> {
         let offered = self.listings.values().flat_map(|file| &file.offered);
         let offered: BTreeSet<&Id> =
@@ -252,6 +260,7 @@ impl<'a> Survey<'a> {
             return Ok(false);
         }
 
+        // Index all spares temporarily, to learn which of them the snapshots need. Reading those exposes the bad ones.
         let spare = self.indexed(view::reindex(self.repository, IndexFiles::new(), spares.clone())?)?;
         let (_, needed) = Walk::new(self, index, Some(&spare)).run(roots)?;
         for id in &needed {
@@ -263,6 +272,7 @@ impl<'a> Survey<'a> {
             return Ok(false);
         }
 
+        // Save index files for the sound ones. A survey that only reads keeps them in memory if saving fails.
         let rebuilt = view::reindex(self.repository, IndexFiles::new(), spares)?;
         if let Err(error) = self.save(rebuilt.clone()) {
             self.unsaved.as_mut().ok_or(error)?.extend(rebuilt);

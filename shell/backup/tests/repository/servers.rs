@@ -65,6 +65,8 @@ fn serve(folder: &TempDir) -> (Server, Target, Arc<Mutex<Traffic>>) {
     (server, target(format!("rest:http://127.0.0.1:{port}"), &[]), traffic)
 }
 
+/// Lets a server refuse one kind of file at a time. Each operation that needs those files must report a failure of the
+/// storage, record no damage, and change nothing.
 #[test]
 fn no_operation_takes_a_refused_download_for_damage() {
     let (folder, local) = new_repository();
@@ -75,6 +77,7 @@ fn no_operation_takes_a_refused_download_for_damage() {
     let id = &backup.id;
     let before = files_in(folder.path());
 
+    // Each operation is listed with its name and the kinds of files that it cannot do without.
     let all = "config snapshots index data";
     let content = "config snapshots data";
     type Operation<'a> = &'a dyn Fn() -> Result<(), Error>;
@@ -102,17 +105,22 @@ fn no_operation_takes_a_refused_download_for_damage() {
         }
     }
 
+    // A restore succeeds even without the index files.
     traffic.lock().refusal = Some(("index", "404 Not Found"));
     assert_restores(&repository, &backup, 0, &image);
 
+    // The empty prefix refuses every download. Measuring needs none.
     traffic.lock().refusal = Some(("", "503 Slow Down"));
     assert!(repository.list().unwrap_err().message.contains("503 Service Unavailable"));
     repository.measure().unwrap();
 
+    // None of these refusals was recorded as damage, and no file has changed.
     assert_eq!((repository.bypassed_damage(), repository.bad_packs.ids().len()), (None, 0));
     assert_eq!(files_in(folder.path()), before);
 }
 
+/// Uses a repository through a server with a local cache, while `other_host` writes to its folder directly. The history is
+/// the index and snapshot files of earlier backups, and a pack is a file with their data.
 #[test]
 fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     let (folder, other_host) = new_repository();
@@ -122,6 +130,7 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     target.cache = cache.path().to_str().map(String::from);
     let repository = Repository::open(&target).unwrap();
 
+    // The snapshot files of these three backups will later be corrupted, truncated and deleted.
     let [rotten, short, gone] = [1, 2, 3].map(|created| back_up(&other_host, request(created, &[&image])));
     let history = ["index", "snapshots"].map(|name| files_in(&folder.path().join(name))).concat();
     let old_packs = files_in(&folder.path().join("data"));
@@ -130,6 +139,7 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
         all.iter().filter(|path| history.contains(&folder.path().join(path))).count()
     };
 
+    // The first backup downloads the history into the cache. Later operations download none of it.
     let parent = back_up(&repository, request(4, &[&image]));
     assert_eq!(old_downloads(), history.len());
     let last = back_up(&repository, incremental(&parent, &image, &[]));
@@ -137,9 +147,11 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     assert_restores(&repository, &last, 0, &image);
     assert_eq!(old_downloads(), 0);
 
+    // Corrupt copies in the cache are no damage of the repository. All four remaining backups are listed.
     files_in(cache.path()).iter().for_each(|copy| flip_a_byte(copy));
     assert_eq!((repository.list().unwrap().len(), repository.bypassed_damage()), (4, None));
 
+    // The listing notices a truncated and a deleted file, although the cache has copies of them.
     let name = |backup: &Backup| format!("snapshots/{}", backup.id);
     let path = |backup| folder.path().join(name(backup));
     fs::write(path(&short), "short").unwrap();
@@ -150,6 +162,9 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
 
     // This restore copies all index files into the cache again.
     assert_restores(&repository, &last, 0, &image);
+
+    // Corrupt a snapshot file and an index file on the server. A restore and a check that reads nothing use the cached
+    // copies, but a verification finds the damage.
     [&path(&rotten), &history[0]].into_iter().for_each(|file| flip_a_byte(file));
     assert_restores(&repository, &rotten, 0, &image);
     assert_eq!(repository.verify(&rotten.id, None, |_, _| {}).unwrap_err().kind, ErrorKind::Damaged);
@@ -164,6 +179,8 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     let pack = pack.file_name().unwrap().to_str().unwrap();
     flip_a_byte(&folder.path().join(format!("data/{pack:.2}/{pack}")));
 
+    // Check both halves of the data. The second check must have found all three corrupt files, and pruning must refuse to
+    // run.
     let [_, found] = [0, 1].map(|number| repository.check(slice(number, 2), |_, _| {}).unwrap());
     assert!(found.snapshots == [name(&rotten)] && history[0].ends_with(&found.files[0]), "{found:?}");
     assert!(found.bad_packs.contains(pack), "{found:?}");
@@ -221,6 +238,9 @@ fn with_history(vms: u64, nights: u64) -> (TempDir, Repository) {
 }
 
 /// Returns the downloads of a backup, the check and the pruning in each of the nights that follow a history.
+///
+/// The history has a backup of each of the `vms` from each earlier night. The daily check reads one of `slices` shares of
+/// the data. The result has three counts for each night.
 fn count_downloads(vms: u64, nights: std::ops::Range<u64>, slices: u64, keep_unused: Duration) -> Vec<usize> {
     let (folder, other_host) = with_history(vms, nights.start);
     let cache = TempDir::new().unwrap();
@@ -243,6 +263,7 @@ fn count_downloads(vms: u64, nights: std::ops::Range<u64>, slices: u64, keep_unu
         back_up(&repository, nightly(0, night));
         all.push(count("one backup"));
 
+        // Another host backs up the remaining VMs, and forgets the oldest night.
         (1..vms).for_each(|vm| _ = back_up(&other_host, nightly(vm, night)));
         let oldest = other_host.list().unwrap().into_iter().take(vms as usize).map(|backup| backup.id);
         other_host.forget(&Vec::from_iter(oldest)).unwrap();
@@ -255,6 +276,7 @@ fn count_downloads(vms: u64, nights: std::ops::Range<u64>, slices: u64, keep_unu
         all.push(count("the pruning"));
     }
 
+    // The repository must still be sound after all these nights.
     let found = other_host.check(Reading::Everything, |_, _| {}).unwrap();
     assert_eq!(Findings { read_bytes: 0, ..found }, Findings::default());
     all
@@ -311,6 +333,8 @@ fn limited_checks_together_read_every_pack_once() {
     }
 }
 
+/// Lets the server refuse (withhold) the index file or the snapshot file of the first backup. Backups and restores must
+/// work without it. Checks and pruning need every file, so they must report a failure of the storage.
 #[test]
 fn one_withheld_file_stops_only_checks_and_pruning() {
     let (folder, local) = new_repository();
@@ -321,10 +345,11 @@ fn one_withheld_file_stops_only_checks_and_pruning() {
     target.cache = cache.path().to_str().map(String::from);
     let repository = Repository::open(&target).unwrap();
     let refuse = |start| traffic.lock().refusal = Some((start, "403 Forbidden"));
-    let files = ["index", "snapshots"].map(|kind| files_in(&folder.path().join(kind)).remove(0));
+    let [index_file, snapshot_file] =
+        ["index", "snapshots"].map(|kind| files_in(&folder.path().join(kind)).remove(0));
 
     // The cache has a copy of the parent's snapshot file in the second round, but not in the third.
-    for file in [&files[0], &files[1], &files[1]] {
+    for file in [&index_file, &snapshot_file, &snapshot_file] {
         refuse(&*file.strip_prefix(folder.path()).unwrap().display().to_string().leak());
         let next = back_up(&repository, incremental(&first, &image, &[]));
         assert_restores(&repository, &next, 0, &image);
@@ -332,6 +357,7 @@ fn one_withheld_file_stops_only_checks_and_pruning() {
         assert_eq!(repository.prune_now().unwrap_err().kind, ErrorKind::Storage);
     }
 
+    // The three new backups are listed, and the first is reported as withheld. Forgetting it lets the check pass again.
     let (readable, withheld) = repository.list_readable().unwrap();
     assert!(readable.len() == 3 && withheld.keys().eq([&first.id]));
     repository.forget(&[&first.id]).unwrap();

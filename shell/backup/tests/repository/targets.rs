@@ -75,6 +75,8 @@ fn backups_work_over_rest() {
 }
 
 /// Starts SeaweedFS, and returns it with its S3 endpoint.
+///
+/// Returns `None` and records the test as skipped if the program `weed` is not installed.
 fn start_s3(folder: &Path) -> Option<(Server, String)> {
     if Command::new("weed").arg("version").output().is_err() {
         let line = "backups over S3: install micromamba, or put SeaweedFS's program weed on the PATH\n";
@@ -107,6 +109,8 @@ fn start_s3(folder: &Path) -> Option<(Server, String)> {
     ))
 }
 
+/// Uses a real S3 server with two buckets: `plain` for normal use, and `locked` with Object Lock, which keeps old versions
+/// of files. The intruder has the backup user's credentials.
 #[test]
 fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
     let folder = TempDir::new().unwrap();
@@ -124,11 +128,13 @@ fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
         target(format!("s3:{endpoint}/{bucket}/a"), &[("access-key", "backup-user"), ("secret-key", secret)])
     };
 
+    // All operations work in a plain bucket. The error for a wrong secret must not reveal that secret.
     s3("PUT", "plain", &["-f"]);
     exercise(&login("plain", "backup-secret"));
     let error = Repository::open(&login("plain", "hunter2-hunter2")).unwrap_err();
     assert!(error.kind == ErrorKind::Storage && !error.message.contains("hunter2"), "{error}");
 
+    // A relay throttles the downloads of some files, which must count as a failure of the storage.
     for files in ["config", "snapshots/"] {
         let port = servers::relay(endpoint.rsplit(':').next().unwrap().parse().unwrap(), move |line| {
             line.starts_with(&format!("GET /plain/a/{files}")).then_some("503 Slow Down")
@@ -141,6 +147,7 @@ fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
         assert!(error.kind == ErrorKind::Storage && error.message.contains("status code: 503"), "{error}");
     }
 
+    // Store a backup in a bucket that keeps each version for a day.
     let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
         <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
     s3("PUT", "locked", &["-fH", "x-amz-bucket-object-lock-enabled: true"]);
@@ -151,6 +158,7 @@ fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
     locked.options.is_append_only = true;
     let backup = back_up(&Repository::create(&locked).unwrap(), request(1, &[&image]));
 
+    // Note the time before the attack, and wait for the next second.
     let now = || run(Command::new("date").args(["-u", "+%FT%TZ"]));
     let before = now();
     wait_until(|| now() != before);

@@ -34,8 +34,11 @@ fn free_address() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }
 
+/// Runs this test a second time under `systemd-socket-activate`, which passes it two listening sockets. That child finds
+/// one by name and the other by address, and then answers "taken over".
 #[test]
 fn sockets_of_systemd_are_taken_over_by_name_and_by_address() {
+    // Only the child has this variable.
     if let Ok(address) = std::env::var(INSIDE) {
         return inside(address.parse().unwrap());
     }
@@ -57,6 +60,7 @@ fn sockets_of_systemd_are_taken_over_by_name_and_by_address() {
         .expect("systemd-socket-activate is part of the package systemd");
     let _child = Killed(child);
 
+    // The first connection makes systemd start the child.
     let deadline = Instant::now() + Duration::from_secs(60);
     let mut stream = loop {
         match TcpStream::connect(second) {

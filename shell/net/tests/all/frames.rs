@@ -36,6 +36,8 @@ proptest! {
             writer.queue(Bytes::from(header.clone()), payload).unwrap();
         }
 
+        // Poll the writer and the reader in turn. Each future is dropped after one poll, which cancels it. The bound only
+        // prevents a hang.
         let mut got = Vec::new();
         let mut cx = Context::from_waker(Waker::noop());
         for _ in 0..1_000_000 {

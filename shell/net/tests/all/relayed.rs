@@ -47,6 +47,7 @@ fn set_roster(host: &Host, hosts: &[Host], addresses: &BTreeMap<HostId, SocketAd
     host.identity.members().set(Roster { version: 1, next_host: 9, members });
 }
 
+/// Host 1 connects to host 2, and host 3 is the relay. `relays()` counts the connections that a host forwards.
 #[tokio::test]
 async fn a_relay_forwards_frames_in_both_directions() {
     let hosts = cluster(3).await;
@@ -77,6 +78,7 @@ async fn a_relay_forwards_frames_in_both_directions() {
         tokio::join!(say(write_one), say(write_two), hear(read_one), hear(read_two));
     assert_eq!((at_one.payload, at_two.payload), (payload.clone(), payload.clone()));
 
+    // Once both ends have closed, the relay must drop the connection.
     drop((w1, w2));
     let ended = async {
         while three.identity.paths().relays() > 0 {
@@ -93,12 +95,14 @@ async fn a_relay_sees_only_encrypted_bytes() {
     let hosts = cluster(3).await;
     let [one, two, three] = &hosts[..] else { unreachable!() };
 
+    // Only host 3, the relay, is told that host 2 is at the tap's address.
     let tap = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut addresses: BTreeMap<HostId, SocketAddr> =
         hosts.iter().map(|n| (n.identity.host(), n.listener.address())).collect();
     let target = addresses.insert(HostId(2), tap.local_addr().unwrap()).unwrap();
     set_roster(three, &hosts, &addresses);
 
+    // The tap forwards both directions, and records what the relay sends to host 2.
     let mut seen: Vec<u8> = Vec::new();
     let forward = async {
         let (mut from_relay, mut to_relay) = tap.accept().await.unwrap().0.into_split();
@@ -174,13 +178,15 @@ async fn still_waits(future: &mut (impl Future<Output = ()> + Unpin)) -> bool {
     tokio::time::timeout(Duration::from_millis(50), future).await.is_err()
 }
 
+/// Host 1 dials host 2, and host 3 is the relay. `paths.set` simulates what host 1 learns from heartbeats, where `None`
+/// means that none arrive. A detour is a connection that falls back to another path.
 #[tokio::test]
 async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
     let hosts = cluster(3).await;
     let [one, two, _] = &hosts[..] else { unreachable!() };
     let paths = one.identity.paths();
-    let at = two.listener.address();
-    let taken = async |address: SocketAddr| {
+    let address_of_two = two.listener.address();
+    let path_taken = async |address: SocketAddr| {
         let Dialled { route, .. } = dial(&one.identity, HostId(2), address, Purpose::Control).await.unwrap();
         route.path()
     };
@@ -193,13 +199,13 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
     };
 
     let test = async {
-        assert_eq!(taken(at).await, PeerPath::Direct);
+        assert_eq!(path_taken(address_of_two).await, PeerPath::Direct);
         paths.set(HostId(2), Some(PeerPath::Relayed));
-        assert_eq!(taken(at).await, PeerPath::Relayed);
+        assert_eq!(path_taken(address_of_two).await, PeerPath::Relayed);
         assert_eq!(paths.relayed(), [HostId(2)]);
 
         // A direct connection is reported as outdated after the path changes.
-        let is_outdated = |route| outdated(&one.identity, route, HostId(2), at, Purpose::Control);
+        let is_outdated = |route| outdated(&one.identity, route, HostId(2), address_of_two, Purpose::Control);
         is_outdated(Route::default()).await;
 
         // A relayed connection is outdated once its relay becomes unreachable.
@@ -231,15 +237,15 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
         }
         assert!(paths.relayed().is_empty());
 
-        // The direct path to `at` works, so a connection that fell back to a relay must become outdated
-        // within a second. This case occurs shortly after a daemon starts.
+        // The direct path to host 2 works, so a connection that fell back to a relay must become outdated within a second.
+        // This case occurs shortly after a daemon starts.
         let detour = is_outdated(Route { relay: Some(HostId(3)), is_detour: true });
         tokio::time::timeout(Duration::from_secs(1), detour).await.expect("it looks soon");
 
         // If heartbeats do not reach the host, the first `dial` still falls back to a relay. The second must
         // fail, because these fallbacks are rate-limited.
         paths.set(HostId(2), None);
-        assert_eq!(taken(nowhere).await, PeerPath::Relayed);
+        assert_eq!(path_taken(nowhere).await, PeerPath::Relayed);
         let again = dial(&one.identity, HostId(2), nowhere, Purpose::Control).await.err().unwrap();
         assert!(matches!(again, ConnectError::TimedOut { .. }), "{again:?}");
     };

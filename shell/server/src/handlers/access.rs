@@ -82,6 +82,8 @@ impl Context {
     }
 
     /// Replaces the admin token on every host.
+    ///
+    /// With `request.all`, also revokes all named API tokens. Returns the revoked tokens and those that remain valid.
     async fn rotate_admin_token(self, request: RotateTokens) -> Result<Rotation, ApiError> {
         let shared = &self.shared;
         let pin = holdfast_control::access::trust::pin(shared).await;
@@ -131,15 +133,16 @@ impl Context {
 
         let map = self.shared.map();
         let host = self.shared.host;
-        let run = map.hosts.get(&host).map(|n| n.incarnation);
+        let incarnation = map.hosts.get(&host).map(|n| n.incarnation);
         let request = IdempotentRequest {
-            daemon: run.map(|run| (host, run)),
+            daemon: incarnation.map(|incarnation| (host, incarnation)),
             request_hash: asked,
             attempt,
             began: unix_seconds(),
             ..IdempotentRequest::default()
         };
 
+        // The control plane accepts only the first attempt with a key.
         let rejection = match self
             .propose(Command::Access(AccessCommand::BeginRequest { key, request: request.into() }))
             .await
@@ -148,6 +151,7 @@ impl Context {
             Err(error) => error,
         };
 
+        // If the map has this key, an earlier attempt caused the rejection. Answer according to its state.
         let map = self.newest_map().await;
         let Some(request) = map.requests.get(&key) else { return Err(rejection) };
         if request.request_hash != asked {

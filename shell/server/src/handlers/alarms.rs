@@ -41,19 +41,20 @@ fn parse_via(via: Via) -> Result<DeliveryMethod, ApiError> {
     let invalid = |field: &str, what: String, next: &str| {
         Err(ApiError::new(ErrorKind::Invalid, what).hint(next.to_owned()).field(field))
     };
-    let begins = |url: &str, with: [&str; 2]| {
+    let has_scheme = |url: &str, with: [&str; 2]| {
         with.iter().any(|with| url.strip_prefix(with).is_some_and(|rest| !rest.is_empty()))
     };
-    let is_plain = |text: &str| !text.is_empty() && text.contains('@') && !text.contains(char::is_whitespace);
+    let is_mail_address =
+        |text: &str| !text.is_empty() && text.contains('@') && !text.contains(char::is_whitespace);
 
     match via {
-        Via::Mail { server, .. } if !begins(&server, ["smtp://", "smtps://"]) => invalid(
+        Via::Mail { server, .. } if !has_scheme(&server, ["smtp://", "smtps://"]) => invalid(
             "via.mail.server",
             format!("invalid mail server {server:?}"),
             "use a URL such as smtp://mail.example.org:587",
         ),
         Via::Mail { from, to, .. }
-            if to.is_empty() || !is_plain(&from) || !to.iter().all(|to| is_plain(to)) =>
+            if to.is_empty() || !is_mail_address(&from) || !to.iter().all(|to| is_mail_address(to)) =>
         {
             invalid(
                 "via.mail.to",
@@ -65,7 +66,7 @@ fn parse_via(via: Via) -> Result<DeliveryMethod, ApiError> {
             Ok(DeliveryMethod::Mail { server, user, password, from, to })
         }
         Via::Webhook { url, .. } | Via::Chat { url } | Via::Alertmanager { url }
-            if !begins(&url, ["http://", "https://"]) =>
+            if !has_scheme(&url, ["http://", "https://"]) =>
         {
             invalid(
                 "via",

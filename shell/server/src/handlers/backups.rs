@@ -95,6 +95,8 @@ impl Context {
         self.show_new_task(id).await
     }
 
+    /// Adds a backup target. Creates its repository if the request says so or has no password; a generated password is
+    /// returned. Otherwise opens the existing repository.
     async fn add_backup_target(self, request: AddBackupTarget) -> Result<NewBackupTarget, ApiError> {
         let AddBackupTarget { name, location, password, create, credentials, .. } = request;
         let began = std::time::Instant::now();
@@ -129,6 +131,8 @@ impl Context {
             ..Default::default()
         };
 
+        // `last_sequence` is the number of the repository's latest backup. The trial below uses 0, because it is not known
+        // yet.
         let add = |new: &cluster::BackupTarget, last_sequence| {
             Command::Backup(BackupCommand::AddTarget {
                 name: name.clone(),
@@ -164,6 +168,7 @@ impl Context {
         })
     }
 
+    /// Starts the task that restores a backup as a new VM or volume, or over the original if `request.in_place` is set.
     async fn restore(
         &self,
         target: String,
@@ -194,6 +199,8 @@ impl Context {
         };
         let command = BackupCommand::Restore { target: target.clone(), backup, new, accept_loss, task, now };
 
+        // Unless forced, refuse a restore after which the policies would delete backups of the VM. That check needs the
+        // resulting map.
         if !request.force {
             let mut after = ClusterMap::clone(&map);
             // The proposal explains a rejection.

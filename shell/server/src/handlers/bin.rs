@@ -93,6 +93,9 @@ impl Context {
     }
 
     /// Returns the former entry, with the object's new name.
+    ///
+    /// Restores a VM or a volume from the recycle bin. With `new_identity`, a VM gets a new UUID and new MAC addresses. A
+    /// successor is an existing VM that continues the deleted VM's history.
     async fn restore_from_bin(self, entry: String, request: RestoreFromBin) -> Result<BinEntry, ApiError> {
         let map = self.newest_map().await;
         let entry = find(&self, &map, &entry)?;
@@ -120,6 +123,8 @@ impl Context {
         }
 
         self.propose(Command::Bin(command)).await?;
+
+        // Wait until this host's map has the restored object.
         self.newest_map().await;
         self.audit(SnapshotAction::RestoredFromBin { object: entry.subject_type.named(&name) });
         Ok(BinEntry { name, ..entry })

@@ -83,6 +83,8 @@ impl Context {
         created
     }
 
+    /// Starts the task that creates a clone of `vm`. `origins` has the snapshot from which each disk is cloned. The
+    /// blueprint is the VM's configuration for those snapshots.
     async fn create_vm_from(
         &self,
         vm: &Vm,

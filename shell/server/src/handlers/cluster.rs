@@ -45,25 +45,28 @@ impl Context {
             false if shared.control.write_stall_reason().is_some() => Some(shared.map()),
             false => shared.control.linearizable_map().await,
         };
-        let (map, alone) = match fresh {
+
+        // Without a fresh map, use the local one and show silent hosts as down. `isolation` then says which hosts this one
+        // reaches.
+        let (map, isolation) = match fresh {
             Some(map) => (map, None),
             None => {
-                let alone = view::Connectivity::now(shared);
-                (view::map_with_silent_down(shared, &alone), Some(alone))
+                let isolation = view::Connectivity::now(shared);
+                (view::map_with_silent_down(shared, &isolation), Some(isolation))
             }
         };
 
-        let preparing = if alone.is_none() { self.preparing_first_disks(&map).await } else { Vec::new() };
+        let preparing = if isolation.is_none() { self.preparing_first_disks(&map).await } else { Vec::new() };
         let segments = SegmentHealth::new(&map);
         let problems =
-            health::problems(shared, &self.services.findings, &map, &segments, alone.as_ref(), preparing);
+            health::problems(shared, &self.services.findings, &map, &segments, isolation.as_ref(), preparing);
 
         let mut status = view::status(
             &map,
             &segments,
             shared.control.leader(),
             &shared.control.metrics().voters,
-            alone.as_ref(),
+            isolation.as_ref(),
             shared.host,
             problems,
         );

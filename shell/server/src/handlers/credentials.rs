@@ -46,6 +46,7 @@ impl Context {
         let name = request.user.trim().to_ascii_lowercase();
         let user = self.check_password(&name, request.password, "password").await.map_err(unauthorized)?;
 
+        // Ask for a majority only if the login has all its factors. Otherwise it fails below, and asks for the code.
         let code = request.code.filter(|code| !code.is_empty());
         let is_complete = user.totp.is_none() || code.is_some();
         let has_majority = is_complete && self.confirmed_map().await.is_ok();
@@ -88,6 +89,8 @@ impl Context {
         }
     }
 
+    /// Checks the one-time code or recovery code that a user has typed, and marks it as used. A step is the number of the
+    /// period for which an authenticator's code is valid.
     async fn spend_code(
         &self,
         user: &User,
@@ -103,9 +106,12 @@ impl Context {
                 .hint("use your authenticator app, or run `holdfast web-console` on a host"));
         }
 
+        // Wrong authenticator codes are rate-limited. The attempt is charged now, and refunded if the code is right.
         let budget = (!is_recovery).then_some(Budget::Codes(user.id));
         self.charge(budget.as_slice(), Some(user), "a recovery code works at once")?;
 
+        // Without a majority, the map cannot record a used step. This host then remembers it, until it is more than two
+        // steps away.
         let is_new_here = |code: &OneTimeCode| {
             let OneTimeCode::Step(step) = *code else { return true };
             let mut steps = self.server.unrecorded_steps.0.lock();

@@ -43,6 +43,7 @@ impl Context {
         })
     }
 
+    /// Collects the logs of all hosts, and runs the analyser program on them. A host runs one diagnosis at a time.
     async fn diagnose(&self, query: IncidentQuery) -> Result<Diagnosis, ApiError> {
         let failed = |why: String| ApiError::new(ErrorKind::Internal, format!("the diagnosis failed: {why}"));
         let _turn = timeout_at(Instant::now() + RUN_TIMEOUT, DIAGNOSING.lock()).await.map_err(|_| {
@@ -62,6 +63,7 @@ impl Context {
             self.clone().why_cluster(ClusterWhyQuery { at_ms: query.at_ms, ..Default::default() }).await?;
         logs.conclude(&conclusion).map_err(|error| failed(error.to_string()))?;
 
+        // A host that fails or is late is added without logs. A refusal is returned only if no host has sent any.
         let mut refusal = None;
         while let Some((name, answer)) = answers.next().await {
             let bundle = match answer {

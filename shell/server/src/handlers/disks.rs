@@ -82,6 +82,8 @@ impl Context {
         Ok(())
     }
 
+    /// Formats a device or file of this host, and adds it to a pool. If it already holds a disk of this cluster, that disk
+    /// is taken back instead, unless `wipe` is set.
     async fn add_disk(self, request: AddDisk) -> Result<Disk, ApiError> {
         self.shared.check_membership()?;
         let shared = &self.shared;
@@ -107,6 +109,7 @@ impl Context {
             return Err(ApiError::not_found(ObjectType::Pool, &pool));
         }
 
+        // A host prepares one disk at a time. The announcement lets requests for new volumes wait for it.
         let _turn = timeout(TURN_WAIT, self.services.disks.turn_to_add.lock()).await.map_err(|_| {
             ApiError::new(ErrorKind::Conflict, "this host is still preparing another disk")
                 .hint("`holdfast disk ls` names it; check that its device or share answers, and try again")
@@ -115,6 +118,7 @@ impl Context {
             Arc::new(PreparingDisk { host: shared.host, path: spec.path.clone(), pool: pool.clone() });
         self.services.disks.adding.announce(&adding);
 
+        // Claim the device first, and erase it only if the cluster does not need its content.
         let claimed = on_disk_thread(move || spec.claim(wipe)).await?;
         let map = self.confirmed_map().await?;
         if let Some(id) = claimed.formatted_as() {
@@ -183,6 +187,7 @@ impl Context {
             .map_err(|e| refused(format!("{e:#}")))?;
         self.audit(ClusterAction::DiskAdded { disk: id, path: path.display().to_string() });
 
+        // Each opening gives the disk a new boot nonce, so a changed one proves that it was opened again.
         let is_opened = |map: &Arc<ClusterMap>| {
             map.disks.get(&id).is_some_and(|now| now.serves() && now.boot_nonce != known.boot_nonce)
         };

@@ -29,6 +29,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
 impl Context {
     /// Returns the events after the cursor `read_to`. For hosts that are not in the cursor, skips events
     /// before `since_ms`.
+    ///
+    /// The cursor holds the last event that was read from each host. A follower is a client that streams events.
+    /// `since_ms` is 0 for other clients, whose own limit is `query.since_ms`.
     async fn events_after(&self, read_to: &EventCursor, query: &EventQuery, since_ms: u64) -> Events {
         let map = view::observed_map(&self.shared);
         let hosts = map.hosts.keys().copied().filter(|host| query.host.is_none_or(|only| host.0 == only));
@@ -48,6 +51,7 @@ impl Context {
             self.shared.peers.ask_hosts(&map, hosts.collect(), REPLY_TIMEOUT, request, |it| it).await;
         let silent = silent.iter().map(|host| host.0).collect();
 
+        // The cursor advances over all received events, including those that are filtered out below.
         let mut items: Vec<Event> = answered.into_values().flatten().collect();
         let mut next = read_to.clone();
         items.iter().for_each(|event| next.advance(event));
@@ -58,6 +62,7 @@ impl Context {
         });
         items.retain(|event| wanted.selects(event));
 
+        // Keep only the newest `query.last` events.
         items.sort_by_key(|event| (event.time_ms, event.host, event.seq));
         let surplus = items.len().saturating_sub(query.last.unwrap_or(usize::MAX));
         items.drain(..surplus);

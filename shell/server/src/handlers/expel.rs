@@ -32,6 +32,9 @@ fn command(host: HostId, accept_loss: bool) -> Command {
 }
 
 /// Predicts the effects. Fails if they include a loss that the caller has not accepted.
+///
+/// The expulsion of `host` is applied to a copy of the map, with losses accepted. Only the losses that it adds are
+/// counted.
 fn predict(map: &ClusterMap, host: HostId, accept_loss: bool) -> Result<Expulsion, ApiError> {
     let mut after = map.clone();
     apply(&mut after, command(host, true)).map_err(rejected)?;
@@ -47,6 +50,7 @@ fn predict(map: &ClusterMap, host: HostId, accept_loss: bool) -> Result<Expulsio
         )));
     }
 
+    // Blocked volumes lose no data, but cannot be written without this host.
     let blocked = volumes_blocked_without(map, host);
     let blocked = blocked.iter().filter_map(|volume| Some(map.volumes.get(volume)?.name.clone()));
     let running = map.real_vms().filter(|vm| vm.wanted == DesiredState::Running);

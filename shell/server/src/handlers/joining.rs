@@ -87,6 +87,8 @@ impl Context {
         )))
     }
 
+    /// Admits a host that presents a join token, and returns its certificate with the cluster's secrets and members. In a
+    /// rejoin, an existing member registers a new key instead.
     async fn join(self, request: JoinRequest) -> Result<JoinAnswer, ApiError> {
         let shared = &self.shared;
         let bad =
@@ -144,6 +146,7 @@ impl Context {
             Some(_) => self.audit(AccessAction::HostRejoined { name: before.host_name(host) }),
         }
 
+        // A new host may raise the default number of copies. Outgrown volumes are those that now have fewer.
         let after = self.newest_map().await;
         let outgrown = after.outgrown_volumes(&before).count();
         if outgrown > 0 {

@@ -24,8 +24,10 @@ pub(super) fn leaving(leaves: PlannedMigration) -> VmRelocation {
     VmRelocation { vm: leaves.name, to, task: None, reason: leaves.to.err(), breaks_rule: leaves.breaks }
 }
 
+/// Describes a host's maintenance: the VMs that must still leave it or will return, and what stopping the host would
+/// block.
 fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance {
-    let on_its_way = |vm: &Vm| {
+    let as_migrating = |vm: &Vm| {
         let target = vm.migration.filter(|_| vm.run.is_some_and(|run| run.host == host))?;
         Some(VmRelocation {
             vm: vm.name.clone(),
@@ -40,11 +42,14 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
         let why = "its migration failed and is retried every minute; `holdfast task ls` shows the error";
         (has_failed && has_just_failed(vm, unix_seconds())).then(|| why.to_owned())
     };
-    let waits = evacuation(map, host).into_iter().map(|planned| {
+
+    // For a VM that still waits, a recent failure of its migration replaces the planned destination.
+    let waiting_vms = evacuation(map, host).into_iter().map(|planned| {
         let failure = map.vms.get(&planned.vm).and_then(|vm| failure(vm));
         leaving(PlannedMigration { to: planned.to.and_then(|to| failure.map_or(Ok(to), Err)), ..planned })
     });
 
+    // Split the volumes that need this host into those with a single copy and the others.
     let blocked = volumes_blocked_without(map, host);
     let names = |is_single: bool| {
         let volumes = blocked.iter().filter_map(|id| map.volumes.get(id));
@@ -54,7 +59,7 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
     Maintenance {
         host: host.0,
         since_ms: map.maintenance_since(host).map(|since| since.as_millis()),
-        vms: map.vms.values().filter_map(|vm| on_its_way(vm)).chain(waits).collect(),
+        vms: map.vms.values().filter_map(|vm| as_migrating(vm)).chain(waiting_vms).collect(),
         returning: map
             .real_vms()
             .filter(|vm| vm.recalled_to() == Some(host))

@@ -70,6 +70,8 @@ async fn preview(map: Arc<ClusterMap>) -> Result<VmBalance, ApiError> {
     planned.map_err(|error| ApiError::new(ErrorKind::Internal, format!("the planning failed: {error}")))
 }
 
+/// Returns the next moves that would balance the VMs, with each host's memory before and after them. The plan is an
+/// iterator, and `plan.memory()` includes the moves taken so far.
 fn balance(map: &ClusterMap) -> VmBalance {
     let mut plan = Plan::new(map, true);
     let before = Vec::from_iter(plan.memory());
@@ -78,6 +80,7 @@ fn balance(map: &ClusterMap) -> VmBalance {
         |it: Move| VmMove { vm: it.name, from: it.from.0, to: it.to.0, reason: it.purpose.to_string() };
     let moves = plan.by_ref().take(MAX_SHOWN).map(listed).collect();
 
+    // The plan counts in MiB, and the API in bytes.
     let hosts = before.into_iter().zip(plan.memory()).map(|((host, assigned, usable), (_, planned, _))| {
         HostMemory { host: host.0, usable: usable << 20, assigned: assigned << 20, planned: planned << 20 }
     });

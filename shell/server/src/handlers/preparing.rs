@@ -61,9 +61,9 @@ impl Context {
         }
 
         let asked = Instant::now();
-        let mut before = None;
+        let mut previous_list = None;
         loop {
-            let last = Instant::now() >= asked + WAIT_FOR_DISKS;
+            let is_last_attempt = Instant::now() >= asked + WAIT_FOR_DISKS;
             self.confirm_caller().await?;
             let answer = self.shared.control.propose(command.clone()).await;
             if !answer.as_ref().is_err_and(lacks_disks) {
@@ -74,12 +74,12 @@ impl Context {
             // reason to give up, because a disk may have become ready just after the proposal. Only equal
             // lists before and after a proposal prove that nothing changed.
             let mut listed = self.being_prepared(pool).await;
-            while before.as_ref() == Some(&listed) && Instant::now() < listed.deadline(asked) {
+            while previous_list.as_ref() == Some(&listed) && Instant::now() < listed.deadline(asked) {
                 sleep(POLL_INTERVAL).await;
                 listed = self.being_prepared(pool).await;
             }
 
-            if last || before.as_ref() == Some(&listed) {
+            if is_last_attempt || previous_list.as_ref() == Some(&listed) {
                 let refused = answer.map_err(api_error);
                 return match listed.disks.is_empty() {
                     true => refused,
@@ -88,7 +88,7 @@ impl Context {
                     }),
                 };
             }
-            before = Some(listed);
+            previous_list = Some(listed);
         }
     }
 

@@ -72,6 +72,9 @@ fn buses(manifest: &Manifest, subject: Subject, volumes: &[(VolumeId, u16)]) -> 
 }
 
 /// Returns the object to overwrite, and its volumes with the positions of their disks in the backup.
+///
+/// The description is the backup's record of its VM or volume, and the blueprint is the VM's configuration in it.
+/// `fitting` checks that a volume can take a disk of the backup.
 fn overwritten(
     map: &ClusterMap,
     manifest: &Manifest,
@@ -103,6 +106,7 @@ fn overwritten(
         return Ok((Subject::Volume(volume), vec![(fitting(map, volume, disk)?, position)]));
     };
 
+    // Otherwise the whole VM is overwritten. It must be the VM that was backed up, even if it was renamed.
     let same = map.vms.values().find(|vm| blueprint.is_of(vm)).map(|vm| &vm.name);
     let name = request.name.as_ref().or(same).unwrap_or(&description.name);
     let vm = map.vm_named(name).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
@@ -117,6 +121,7 @@ fn overwritten(
         return Err(conflict(format!("virtual machine {name} is running"), "shut it down first"));
     }
 
+    // Pair each disk of the backup with the volume from which it was made.
     let pair = |(disk, position): (&Disk, u16)| {
         let identity = description.identities.get(usize::from(position)).ok_or_else(unknown)?;
         let volume = map.identified_disk(vm, identity).ok_or_else(|| {
@@ -128,6 +133,8 @@ fn overwritten(
 }
 
 impl Context {
+    /// Starts the task that overwrites the disks of an existing VM or volume with a backup. A damaged backup needs
+    /// `accept_loss`, and volumes with clients need `force`.
     pub(super) async fn restore_in_place(
         &self,
         target: String,

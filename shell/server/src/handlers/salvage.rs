@@ -77,6 +77,11 @@ impl Context {
         self.salvage(&map, volumes).await
     }
 
+    /// Makes volumes usable again by giving up the data that no current copy has, and reports the losses. A dry run only
+    /// reports.
+    ///
+    /// A stray copy is one that a recovery of the control plane has forgotten. A volume is mixed if its segments may now
+    /// be from different times.
     async fn salvage(&self, map: &ClusterMap, volumes: BTreeSet<VolumeId>) -> Result<Salvaged, ApiError> {
         // A refusal for one volume must come before the others are changed.
         let volumes = try_out(map, volumes)?;

@@ -97,6 +97,8 @@ fn volume_name(map: &ClusterMap, volume: VolumeId) -> String {
 
 /// Works like [`find_snapshot`], but never leaves out a disk unless `partial` allows it. A clone can use a disk that
 /// was detached since. A rollback cannot, because the volume may have other users now.
+///
+/// Returns the IDs of the snapshot's parts, one for each disk.
 pub(super) fn find_whole_snapshot(
     map: &ClusterMap,
     subject: Subject,
@@ -120,6 +122,7 @@ pub(super) fn find_whole_snapshot(
         }
     }
 
+    // Even with `partial`, at least one disk must remain.
     if faults.is_empty() || partial && !ids.is_empty() {
         return Ok(ids);
     }
@@ -136,6 +139,8 @@ pub(super) fn find_whole_snapshot(
     }))
 }
 
+/// Lists the snapshots of a VM or a volume. A VM's snapshot has one ID for each disk. `usage` has the space of each ID, if
+/// it was measured.
 fn list(
     map: &ClusterMap,
     subject: Subject,
@@ -156,6 +161,7 @@ fn list(
         map.left_out(subject, ids).into_iter().filter(is_wanted).map(name).collect()
     };
 
+    // Collect the names of the clones of each snapshot.
     let mut clones: BTreeMap<SnapshotId, Vec<String>> = BTreeMap::new();
     for (clone, origin) in map.clones().filter(|(_, origin)| volumes.contains(&origin.volume)) {
         clones.entry(origin).or_default().extend(map.export_name(clone));
@@ -181,6 +187,7 @@ fn list(
         usage: sum(&ids),
     });
 
+    // The current data of a volume is measured under a special snapshot ID.
     let live: Vec<_> = map.volumes_of(subject).into_iter().map(SnapshotId::live).collect();
     let schedule = map.snapshot_schedules.get(&subject).map(|schedule| api_schedule(schedule));
     SnapshotList { items: items.collect(), current: sum(&live), schedule }
@@ -283,6 +290,8 @@ impl Context {
         Ok(api::ScheduleChange { losses: loss.into_iter().collect() })
     }
 
+    /// Starts the task that rolls a VM or a volume back to the snapshot `name`. With `request.restart`, a running VM is
+    /// stopped first and started afterwards.
     pub(super) async fn begin_rollback(
         &self,
         subject: Subject,
@@ -299,6 +308,7 @@ impl Context {
             SnapshotCommand::Rollback { subject, snapshots: snapshots.clone(), task, now: unix_seconds() };
         let mut commands = vec![SingleCommand::Snapshot(begin)];
 
+        // Nothing may use the volumes during the rollback. `run_of` returns the running process of a VM, with its host.
         match (subject, run_of(&map, subject)) {
             (_, Some(run)) if !map.is_responsive(run.host) => {
                 let what = format!(
@@ -324,6 +334,8 @@ impl Context {
                 // The event names the author of the stop, even if this daemon ends before the rollback begins.
                 let vms = Vec::from_iter(map.vms.get(&vm).map(|vm| &**vm));
                 self.request_power(&vms, VmAction::Stop).await?;
+
+                // `run_after` returns the process if it still runs after the timeout.
                 if self.caller().dry_run {
                     self.wait_for_exit(vm, "stopped for a rollback").await?;
                 } else if self.run_after(vm, STOP_TIMEOUT).await.is_some() {

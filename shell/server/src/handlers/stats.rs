@@ -50,6 +50,8 @@ fn steps(hours: u16, now_ms: u64) -> StatsRequest {
 }
 
 impl Context {
+    /// Returns the charts of a host, a volume or a VM, or of the whole cluster without an `object`. The hosts return sums
+    /// for each time step, which are added up here.
     async fn charts(&self, object: Option<&str>, query: StatsQuery) -> Result<Stats, ApiError> {
         let hours = query.hours.unwrap_or(holdfast_control::defaults::STATS_HOURS);
         if !(1..=MAX_HOURS).contains(&hours) {
@@ -60,11 +62,11 @@ impl Context {
         let map = view::observed_map(&self.shared);
         let named = object.map(|text| self.find_named(&map, text)).transpose()?;
         let mut asked = steps(hours, unix_ms());
-        let mut only = None;
+        let mut only_host = None;
         let mut cpus = 0;
         match named {
             None => {}
-            Some(Named::Host(host)) => only = Some(host),
+            Some(Named::Host(host)) => only_host = Some(host),
             Some(Named::Volume(volume)) => asked.volumes = Some(vec![volume.id.0]),
             Some(Named::Vm(vm)) => {
                 asked.volumes = Some(vm.spec.disks.iter().map(|disk| disk.volume.0).collect());
@@ -73,16 +75,21 @@ impl Context {
             }
         }
 
-        let hosts = map.hosts.keys().copied().filter(|host| only.is_none_or(|only| *host == only)).collect();
-        let read = |steps: Option<Vec<Sums>>| steps.filter(|steps| steps.len() == asked.steps);
+        let hosts = map
+            .hosts
+            .keys()
+            .copied()
+            .filter(|host| only_host.is_none_or(|only_host| *host == only_host))
+            .collect();
+        let if_complete = |steps: Option<Vec<Sums>>| steps.filter(|steps| steps.len() == asked.steps);
         let request = |_| GetStats { asked: asked.clone() };
         let Answers { answered, silent } =
-            self.shared.peers.ask_hosts(&map, hosts, REPLY_TIMEOUT, request, read).await;
+            self.shared.peers.ask_hosts(&map, hosts, REPLY_TIMEOUT, request, if_complete).await;
         let silent: Vec<u16> = silent.iter().map(|host| host.0).collect();
 
-        let mut told = answered.into_values();
-        let mut sums = told.next().unwrap_or_else(|| vec![Sums::default(); asked.steps]);
-        for other in told {
+        let mut answers = answered.into_values();
+        let mut sums = answers.next().unwrap_or_else(|| vec![Sums::default(); asked.steps]);
+        for other in answers {
             sums.iter_mut().zip(&other).for_each(|(sum, other)| sum.add_workload(other));
         }
         if !silent.is_empty() {
@@ -91,7 +98,7 @@ impl Context {
             sums.iter_mut().filter(|sum| sum.is_idle()).for_each(|sum| sum.minutes = 0);
         }
 
-        let mut charts = match (only, asked.vm) {
+        let mut charts = match (only_host, asked.vm) {
             (Some(_), _) => host_charts(&sums),
             (_, Some(_)) => vm_charts(&sums, cpus),
             _ => Vec::new(),

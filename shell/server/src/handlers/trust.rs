@@ -40,6 +40,8 @@ impl Context {
         Ok(status(&map, self.shared.identity.pin()))
     }
 
+    /// Begins a trust reset, which ends all tokens and replaces the cluster's keys. Returns what the operator must review.
+    /// Only a local caller may do this; `from` is the address of a remote one.
     async fn reset_trust(self, request: ResetTrust) -> Result<TrustReport, ApiError> {
         if self.caller().from.is_some() && !self.caller().dry_run {
             let what = "a trust reset ends this token, and the old authority cannot prove who answers";
@@ -63,6 +65,8 @@ impl Context {
 
         let begin = TrustCommand::Begin {
             now: unix_seconds(),
+
+            // The hash of a discarded secret replaces that of the admin token, so that no token matches.
             no_token: TokenHash(Secret::generate().hash()),
             without,
             voters: self.settled_voters().await?,
@@ -138,6 +142,8 @@ fn item(kind: &str, name: &str, created: Option<UnixSeconds>) -> ReviewItem {
     ReviewItem { kind: kind.into(), name: name.into(), created_ms: created.map(UnixSeconds::as_millis) }
 }
 
+/// Returns the objects that an intruder may have added since `since_ms`, for review after a trust reset. Objects without a
+/// date and those that give access are always included.
 fn added_since(map: &ClusterMap, since_ms: u64) -> Vec<ReviewItem> {
     let hosts = map.hosts.values().filter(|host| !map.is_expelled(host.id));
     let mut all =

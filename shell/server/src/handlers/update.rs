@@ -93,6 +93,7 @@ impl Context {
         Ok(UpgradeStatus { state: UpgradeState::Confirmed, format, missing_abilities: Vec::new(), ..before })
     }
 
+    /// Begins a rolling update of the named hosts, or of all members if none is named. A dry run returns a preview.
     async fn update_cluster(self, request: UpdateCluster) -> Result<UpdateStatus, ApiError> {
         let boot_seconds = request.boot_timeout_seconds.unwrap_or(defaults::REBOOT_SECONDS);
         if !BOOT_SECONDS.contains(&boot_seconds) {
@@ -113,6 +114,7 @@ impl Context {
             }
         }
 
+        // Hosts in maintenance are updated only if the request names them.
         let includes_maintenance = !hosts.is_empty();
         if hosts.is_empty() {
             hosts.extend(map.members().map(|host| host.id));

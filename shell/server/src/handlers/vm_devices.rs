@@ -107,6 +107,7 @@ fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
 }
 
 impl Context {
+    /// Changes a VM's name, labels, start order and settings in one command, and logs an event for each kind of change.
     async fn change(&self, name: &str, request: ChangeVm) -> Result<ChangedVm, ApiError> {
         let map = self.newest_map().await;
         let ChangeVm {
@@ -121,6 +122,7 @@ impl Context {
             note,
         } = request;
 
+        // A tag that is to be removed must exist.
         let current = self.find_vm(&map, name)?;
         let old_tags = Vec::from_iter(current.labels.tags.iter().cloned());
         if let Some(tag) = EditedList::new(&old_tags, tags.clone(), &add_tags, &remove_tags).absent {
@@ -143,9 +145,11 @@ impl Context {
         super::vm_defaults::check_firmware(current.settings_at_start(), &settings)?;
         super::vm_defaults::check_nothing_is_dropped(current.settings_at_start(), &settings)?;
 
-        let mut given = stated(&settings);
+        // Describe the given settings for the event log.
+        let mut settings_text = stated(&settings);
         if upgrade_hardware {
-            given += if given.is_empty() { "the newest hardware" } else { ", the newest hardware" };
+            settings_text +=
+                if settings_text.is_empty() { "the newest hardware" } else { ", the newest hardware" };
         }
 
         let vm = current.id;
@@ -153,6 +157,8 @@ impl Context {
         let mut change =
             VmChange { upgrade_hardware, name: new_name, labels, now: unix_seconds(), ..settings.into() };
         change.start_order = self.start_order_change(&map, current, start_order.clone())?.into();
+
+        // A VM that changes to UEFI needs a volume for its variables, which is placed like its first disk.
         if change.settings.uefi == Some(true) && current.spec.uefi_variables.is_none() {
             let disk =
                 current.spec.volumes().find_map(|id| map.volumes.get(&id)).ok_or_else(unexpected_result)?;
@@ -166,6 +172,8 @@ impl Context {
         let after = self.newest_map().await;
         let changed = after.vms.get(&vm).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
         let name = &changed.name;
+
+        // A dry run reports what the VM would lose with its new tags.
         let losses = match self.caller().dry_run && changed.labels.tags != current.labels.tags {
             true => losses::between(&self.shared, &map, &after).await,
             false => Vec::new(),
@@ -176,10 +184,12 @@ impl Context {
             || changed.spec != current.spec
             || changed.pending_config != current.pending_config
         {
-            self.audit(VmEvent::Changed { settings: given }.of(name));
+            self.audit(VmEvent::Changed { settings: settings_text }.of(name));
         }
 
         let vm = self.show_vm(&after, name).await?;
+
+        // Readiness matters only to VMs that start after this one. Warn if the caller probably meant a predecessor.
         let sets_readiness = start_order.ready.is_some() || start_order.ready_delay_seconds.is_some();
         if sets_readiness && vm.start_order.is_ready.is_none() && !vm.start_order.after.is_empty() {
             warnings.push(format!(
@@ -207,6 +217,7 @@ impl Context {
         }
 
         if changed.start_order != current.start_order {
+            // The event shows the resulting list of predecessors instead of the request's additions and removals.
             let now_after = (changed.start_order.after != current.start_order.after)
                 .then(|| predecessor_names(after, changed));
             self.audit(
@@ -288,6 +299,7 @@ impl Context {
         self.show_vm(&map, name).await
     }
 
+    /// Attaches an existing volume to a VM, or creates one if the request has a size. Waits until the disk is attached.
     async fn add_disk_to_vm(&self, name: &str, request: AddVmDisk) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;
@@ -314,6 +326,7 @@ impl Context {
             self.check_unused(volume, "force").await?;
         }
 
+        // A new volume takes its default pool and copies from the VM's first disk.
         let first =
             self.find_vm(&map, name)?.spec.disks.first().and_then(|disk| map.volumes.get(&disk.volume));
         let related = first.map(|first| (first.pool.clone(), first.copies));
@@ -349,6 +362,8 @@ impl Context {
         Ok(vm)
     }
 
+    /// Changes the network interface with the MAC address `change.mac`, and waits until the VM uses the change. After a
+    /// timeout it fails, but the change stays stored.
     async fn change_interface(&self, name: &str, change: InterfaceChange) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let mac = mac_text(change.mac);
@@ -419,17 +434,19 @@ impl Context {
         let map = self.newest_map().await;
         let current = self.find_vm(&map, name)?;
         let vm = current.id;
-        let fixed = fixed_model(current, device);
+
+        // Some buses and models cannot be unplugged from a running VM, so there is nothing to wait for.
+        let non_removable_model = fixed_model(current, device);
 
         self.propose(Command::Vm(VmCommand::RemoveDevice { vm, device })).await?;
 
         let mut maps = self.shared.control.map();
         let has = |map: &ClusterMap| map.vms.get(&vm).is_some_and(|vm| vm.has_device(device));
-        let limit = if fixed.is_some() { Duration::ZERO } else { DETACH_TIMEOUT };
+        let limit = if non_removable_model.is_some() { Duration::ZERO } else { DETACH_TIMEOUT };
         let is_gone = timeout(limit, maps.wait_for(|map| !has(map))).await.is_ok();
         let shown = self.audit_and_show(name, event).await?;
 
-        let (why, when) = match fixed {
+        let (why, when) = match non_removable_model {
             _ if is_gone => return Ok(shown),
             None => (
                 format!("the guest of {name} has not released {what} yet"),

@@ -111,6 +111,8 @@ impl Context {
     }
 
     /// Works like [`Self::create_vm`]. An `import` has opened the sources of the disks already.
+    ///
+    /// With an `owner`, the VM lasts only as long as that task. Returns the task that fills the disks.
     pub(super) async fn create_vm_with(
         &self,
         request: CreateVm,
@@ -134,6 +136,8 @@ impl Context {
             .map(|given| first_boot(given, interfaces.first().map(|first| first.network.as_str())))
             .transpose()?;
 
+        // List the requested disks, and then the internal ones for cloud-init and UEFI. The second value is the boot rank,
+        // which those lack.
         let mut sources = RequestSources::new(&self.shared, &self.services.offers, self.caller());
         sources.opened = import.map(|it| &it.images);
         let imported_from = import.map(|it| it.origin);
@@ -173,6 +177,8 @@ impl Context {
             .map_err(|error| ApiError::new(ErrorKind::Invalid, error.to_string()))?;
 
         let created = self.propose_vm(new, owner, request.overcommit, &pool).await?;
+
+        // A dry run also checks that the data of the source files would fit.
         if self.caller().dry_run {
             let map = self.newest_map().await;
             let need =
@@ -210,6 +216,9 @@ impl Context {
     }
 
     /// Returns the disks that a request asks for, with their boot ranks. `template` has their pool, copies and default bus.
+    ///
+    /// A slot is a disk's position in the VM, and `key` returns the name by which `sources` knows the disk in a slot. The
+    /// disk from `request.image` comes first.
     async fn new_disks(
         &self,
         map: &ClusterMap,
@@ -227,6 +236,8 @@ impl Context {
                 slot: Some(0),
                 ..template.clone()
             };
+
+            // The disk is a clone of the image if that is possible and allowed, and otherwise a full copy.
             let origin = if request.full_copy { None } else { self.image_origin(image, &disk).await? };
             let content = Some(origin.map_or(DiskContent::Image(volume), DiskContent::Clone));
             disks.push((NewDisk { content, ..disk }, None));
@@ -258,6 +269,8 @@ impl Context {
             .hint("try again in a moment"))
     }
 
+    /// Stops a VM and moves it to the recycle bin, or deletes it permanently with `now`. `force` allows this for a VM that
+    /// runs or whose disks have clients.
     async fn remove_vm(&self, name: &str, DeleteVm { force, now }: DeleteVm) -> Result<Deleted, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?;
@@ -279,12 +292,13 @@ impl Context {
             self.check_no_clients(&map, &vm.spec.own_volumes().collect::<Vec<_>>(), "force").await?;
         }
 
-        let want = SingleCommand::Vm(VmCommand::SetDesiredState {
+        // The VM's process must have ended before its disks are deleted.
+        let stop = SingleCommand::Vm(VmCommand::SetDesiredState {
             vm: id,
             wanted: DesiredState::Stopped,
             now: unix_seconds(),
         });
-        self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), want).await?;
+        self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), stop).await?;
         self.wait_for_exit(id, "deleted by force").await?;
 
         self.propose_one(delete).await?;
@@ -406,6 +420,8 @@ impl Context {
         vms.into_iter().map(|vm| view::vm(map, &hosts, vm, &reports, clock, has_majority)).collect()
     }
 
+    /// Starts the migration of a VM to the requested host, or to an automatically chosen one. Its followers, which rules
+    /// keep together with it, migrate too. Returns the task of the named VM.
     pub(super) async fn migrate(&self, name: &str, request: MigrateVm) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?;
@@ -453,6 +469,8 @@ impl Context {
         for vm in group {
             let mut command =
                 migration::command(&map, vm, to, unix_seconds()).ok_or_else(|| does_not_run(&vm.name))?;
+
+            // Record the caller as the author of the task.
             if let Command::Vm(VmCommand::Migrate { task, .. }) = &mut command {
                 *task = local_task(task.host, Some(self.caller()), &map, task.description.clone()).into();
             }
@@ -521,6 +539,8 @@ fn does_not_run(name: &str) -> ApiError {
         .hint(format!("`holdfast vm start {name}` starts it"))
 }
 
+/// Checks the cloud-init settings of a new VM, and converts them. `network` is that of the VM's first interface, and
+/// `USER_NETWORK` is the NAT network.
 fn first_boot(given: CloudInit, network: Option<&str>) -> Result<FirstBoot, ApiError> {
     check_cloud_init(&given)?;
     let CloudInit { user, ssh_keys, password_hash, user_data, ip, gateway, name_servers } = given;

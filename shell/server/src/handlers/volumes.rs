@@ -183,6 +183,7 @@ impl Context {
         map.volumes.get(&volume).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
     }
 
+    /// Sets the number of copies of a volume, or of a VM's volumes. Returns the volumes that have changed.
     async fn set_copies(
         self,
         of: SubjectType,
@@ -196,6 +197,8 @@ impl Context {
             SubjectType::Vm => find_subject(&before, of, &name)?,
         };
 
+        // Find the volumes that would lose copies. A recent check must have read the copies that may stay, because the
+        // dropped ones can no longer repair them.
         let command = Command::Volume(VolumeCommand::SetCopies { subject, copies, may_lower: lower });
         let mut planned = ClusterMap::clone(&before);
         holdfast_cluster::apply(&mut planned, command.clone()).map_err(rejected)?;

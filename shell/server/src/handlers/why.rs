@@ -103,6 +103,8 @@ impl Context {
         known
     }
 
+    /// Explains what happened to a VM, host or volume, from the events of all hosts and the relevant problems. `at_ms` is
+    /// the time that the caller asks about. `think` runs the analysis off the request's thread.
     async fn account(
         &self,
         object: Object,
@@ -117,10 +119,10 @@ impl Context {
 
         let visible = self.visible(&map);
         // Events refer to a VM by name, and that name may once have belonged to a VM that the caller may not see.
-        let own = LogQuery { vms: visible.only_vms(), ..LogQuery::default() };
+        let visible_vms = LogQuery { vms: visible.only_vms(), ..LogQuery::default() };
         events
             .values_mut()
-            .for_each(|all| all.retain(|it| !it.subjects.contains_key("vm") || own.selects(it)));
+            .for_each(|all| all.retain(|it| !it.subjects.contains_key("vm") || visible_vms.selects(it)));
 
         let answering = events.keys().copied().collect();
         let mut problems = self.known_problems(&map);
@@ -136,8 +138,11 @@ impl Context {
             stops: stops.clone().filter(|it| it.problem.subject.hosts().eq([*host_id])).cloned().collect(),
         };
 
+        // `asked` is the host that serves this request, with the present time.
         let asked = (self.shared.host.0, unix_ms());
         let hosts = map.hosts.keys().map(host).collect();
+
+        // Keep the problems that concern the object and that the caller may see.
         problems.retain(|known| is_relevant(&known.problem));
         problems.retain(|it| {
             it.alarm.map_or(visible.is_concerned_by(&it.problem.subject), |id| visible.has_alarm(id))
@@ -155,6 +160,7 @@ impl Context {
         think(move || account(&facts)).await
     }
 
+    /// Finds the VM, host or volume that `text` names, and returns its present state for an explanation.
     async fn find_object(&self, text: &str) -> Result<Object, ApiError> {
         let map = view::observed_map(&self.shared);
         match self.find_named(&map, text)? {
@@ -164,6 +170,8 @@ impl Context {
                     volumes.filter_map(|id| Some((id.0, map.volumes.get(&id)?.name.clone()))).collect();
 
                 let vm = self.show_vm(&map, &vm.name).await?;
+
+                // Turn the state's name in the API into plain words.
                 let state = serde_json::to_value(vm.state).ok();
                 let state = state.and_then(|word| Some(word.as_str()?.replace('-', " ")));
                 let state = state.unwrap_or_default();
@@ -186,10 +194,10 @@ impl Context {
                 copies.sort_unstable();
                 copies.dedup();
 
-                let waits = found.volume.health == Health::Stalled;
+                let has_stalled = found.volume.health == Health::Stalled;
                 let name = found.volume.name;
                 let id = found.volume.id;
-                Ok(Object::Volume(VolumeNow { name, id, copies, is_stalled: waits }))
+                Ok(Object::Volume(VolumeNow { name, id, copies, is_stalled: has_stalled }))
             }
         }
     }

@@ -52,6 +52,8 @@ async fn a_console_carries_bytes_both_ways_over_the_unix_socket() {
     assert_echoes(&mut Client::unix(&path).socket(&VM_CONSOLE, "web").await.unwrap()).await;
 }
 
+/// The client opens a console with the token `own`, and the server echoes its input. `other` belongs to somebody else, and
+/// `admin` is the cluster's admin token.
 #[tokio::test]
 async fn a_console_needs_a_token_and_closes_only_when_that_token_ends() {
     let folder = tempfile::tempdir().unwrap();
@@ -65,6 +67,7 @@ async fn a_console_needs_a_token_and_closes_only_when_that_token_ends() {
     let client = Client::tls(listener.local_addr().unwrap(), own);
     tokio::spawn(serve_tls(listener, tls, echo_router(Access::Token(accepted.clone()))));
 
+    // The server does not know the client's token yet.
     assert_eq!(client.socket(&VM_CONSOLE, "web").await.err().map(|e| e.kind), Some(ErrorKind::Unauthorized));
 
     let named = |name: &str, token: AdminToken| NamedToken {
@@ -78,9 +81,11 @@ async fn a_console_needs_a_token_and_closes_only_when_that_token_ends() {
     let mut console = client.socket(&VM_CONSOLE, "web").await.unwrap();
     assert_echoes(&mut console).await;
 
+    // Revoking the other token leaves the console open.
     accepted.set_named_tokens(vec![named("own", own)]);
     assert_echoes(&mut console).await;
 
+    // Revoking the client's token closes it, which ends the read.
     accepted.set_named_tokens(Vec::new());
     timeout(Duration::from_secs(60), console.read_to_end(&mut Vec::new()))
         .await

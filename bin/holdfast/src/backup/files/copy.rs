@@ -89,6 +89,8 @@ impl Destination {
     }
 
     /// Copies the guest's path `top`, whose listing is given.
+    ///
+    /// `listing.own` describes `top` itself. Its copy gets the destination's name, and only its owner may access it.
     pub(super) async fn fill(
         self,
         session: &mut Session,
@@ -96,29 +98,32 @@ impl Destination {
         mut listing: Response,
         quiet: bool,
     ) -> Result<Report, Failure> {
-        let own = listing.own.take().filter(|own| matches!(own.kind, FileKind::File | FileKind::Folder));
-        let own = own.ok_or_else(|| {
+        let top_entry = listing
+            .own
+            .take()
+            .filter(|top_entry| matches!(top_entry.kind, FileKind::File | FileKind::Folder));
+        let top_entry = top_entry.ok_or_else(|| {
             ApiError::new(ErrorKind::Refused, format!("{top} is neither a regular file nor a folder"))
         })?;
-        let own = FileEntry { name: self.name, mode: own.mode & OWNER_MODE, ..own };
+        let top_entry = FileEntry { name: self.name, mode: top_entry.mode & OWNER_MODE, ..top_entry };
 
         let origins = std::mem::take(&mut listing.origins);
         let mut copier = Copier {
             session,
             top,
             report: Report { to: self.path.display().to_string(), origins, ..Report::default() },
-            progress: output::progress(content_bytes(&own), quiet),
+            progress: output::progress(content_bytes(&top_entry), quiet),
         };
 
-        match own.kind {
-            FileKind::Folder => copier.folder(&self.folder, &own, top, listing, 0).await?,
-            _ => copier.file(&self.folder, &own, top).await?,
+        match top_entry.kind {
+            FileKind::Folder => copier.folder(&self.folder, &top_entry, top, listing, 0).await?,
+            _ => copier.file(&self.folder, &top_entry, top).await?,
         }
 
         // If other users can enter the folder, the guest's owner ID would give the copy to an unrelated local account.
         let is_private =
             self.folder.metadata().is_ok_and(|it| it.uid() == geteuid().as_raw() && it.mode() & 0o077 == 0);
-        copier.finish(&self.folder, &own, top, is_private);
+        copier.finish(&self.folder, &top_entry, top, is_private);
 
         copier.progress.finish_and_clear();
         fs::syncfs(&self.folder).map_err(|e| unwritable(&self.path, e))?;
@@ -154,19 +159,22 @@ impl Report {
 }
 
 impl Copier<'_> {
+    /// Copies the guest's folder at `path` with its content into the local folder `parent`. `entry_of_folder` describes
+    /// the folder itself, and `listing` has its children.
     async fn folder(
         &mut self,
         parent: &File,
-        own: &FileEntry,
+        entry_of_folder: &FileEntry,
         path: &str,
         listing: Response,
         depth: usize,
     ) -> Result<(), Failure> {
-        let name = local_name(&own.name);
+        let name = local_name(&entry_of_folder.name);
         let local = self.local_path(path);
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let folder = fs::mkdirat(parent, &name, Mode::from_raw_mode((own.mode & KEPT_MODE) | OWNER_MODE))
-            .and_then(|()| fs::openat(parent, &name, flags, Mode::empty()));
+        let folder =
+            fs::mkdirat(parent, &name, Mode::from_raw_mode((entry_of_folder.mode & KEPT_MODE) | OWNER_MODE))
+                .and_then(|()| fs::openat(parent, &name, flags, Mode::empty()));
         let folder = File::from(folder.map_err(|e| unwritable(&local, e))?);
 
         self.report.unreadable.extend(listing.unreadable);
@@ -190,6 +198,8 @@ impl Copier<'_> {
                 {
                     self.omit(&entry, path, source.to_string());
                 }
+
+                // An entry that was skipped returns the reason. A copied one may get its original owner.
                 other => match other? {
                     Some(reason) => self.omit(&entry, path, reason),
                     None => self.finish(&folder, &entry, &path, true),
@@ -197,7 +207,7 @@ impl Copier<'_> {
             }
         }
 
-        set_time(&folder, own).map_err(|e| unwritable(&local, e))
+        set_time(&folder, entry_of_folder).map_err(|e| unwritable(&local, e))
     }
 
     fn omit(&mut self, entry: &FileEntry, path: String, reason: String) {
@@ -259,6 +269,8 @@ impl Copier<'_> {
         Ok(None)
     }
 
+    /// Copies the guest's file at `path` into `folder`. The copy has a temporary name until it is complete. A file that
+    /// cannot be read is reported, and is no error.
     async fn file(&mut self, folder: &File, entry: &FileEntry, path: &str) -> Result<(), Failure> {
         let partial = partial_name();
         let local = self.local_path(path);
@@ -282,12 +294,14 @@ impl Copier<'_> {
             Ok(())
         };
 
+        // `make_room` returns a reason if the local file system cannot hold the file. That counts as a failed read.
         let response = match make_room(&file, entry.size) {
             Ok(None) => self.session.exchange(FileRequest::Read { path: path.into() }, &mut write).await,
             Ok(failure) => Ok(Response { failure, ..Response::default() }),
             Err(error) => Err(unwritable(&local, error)),
         };
 
+        // Give a complete copy its final name, without replacing an existing file.
         let result = response.and_then(|response| {
             if let Some(reason) = response.failure {
                 self.report.unreadable.push(Omission { path: path.into(), reason });

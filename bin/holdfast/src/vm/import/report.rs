@@ -106,8 +106,8 @@ fn grouped<K: PartialEq, V: PartialEq>(pairs: impl Iterator<Item = (K, V)>) -> V
 /// Lists each line once, below the names of the VMs that it concerns.
 fn section(title: &str, vms: &[ImportedVm], lines: fn(&ImportedVm) -> Vec<String>) -> Option<String> {
     // Find the VMs that each line concerns, then group the lines that concern the same VMs.
-    let open = vms.iter().enumerate().filter(|(_, vm)| vm.state != ImportState::AlreadyImported);
-    let by_line = grouped(open.flat_map(|(at, vm)| lines(vm).into_iter().map(move |line| (line, at))));
+    let pending = vms.iter().enumerate().filter(|(_, vm)| vm.state != ImportState::AlreadyImported);
+    let by_line = grouped(pending.flat_map(|(at, vm)| lines(vm).into_iter().map(move |line| (line, at))));
     let mut groups = grouped(by_line.into_iter().map(|(line, concerned)| (concerned, line)));
     groups.sort_by_key(|(concerned, _)| std::cmp::Reverse(concerned.len()));
 
@@ -117,17 +117,19 @@ fn section(title: &str, vms: &[ImportedVm], lines: fn(&ImportedVm) -> Vec<String
             let chosen = (0..vms.len()).filter(|at| concerned.contains(at) == are_concerned);
             Vec::from_iter(chosen.map(|at| label(&vms[at]))).join(", ")
         };
-        let are_all = |windows| {
+        let are_all_with_windows_set_to = |windows| {
             let is_such =
                 |at: &usize| vms[*at].vm.as_ref().is_some_and(|vm| vm.settings.windows == Some(windows));
             concerned.len() > 2 && (0..vms.len()).filter(is_such).eq(concerned.iter().copied())
         };
 
+        // Choose a short heading by the number of VMs that are not concerned. "All but" is used if the concerned VMs are
+        // more than three times as many.
         match vms.len() - concerned.len() {
             0 if vms.len() == 1 => {}
             0 => text.push("  All:".into()),
-            _ if are_all(true) => text.push("  All with Windows:".into()),
-            _ if are_all(false) => text.push("  All without Windows:".into()),
+            _ if are_all_with_windows_set_to(true) => text.push("  All with Windows:".into()),
+            _ if are_all_with_windows_set_to(false) => text.push("  All without Windows:".into()),
             others if others * 3 < concerned.len() => text.push(format!("  All but {}:", names(false))),
             _ => text.push(format!("  {}:", names(true))),
         }

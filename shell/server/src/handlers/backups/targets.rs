@@ -45,6 +45,8 @@ impl Context {
         tokio::join!(open_elsewhere(&self.shared, name, within), tokio::time::timeout(within, reserve)).0
     }
 
+    /// Changes a backup target, if its repository opens with the new settings. An omitted setting keeps its value. A limit
+    /// of zero and an empty credential are removed.
     async fn change_backup_target(
         self,
         name: String,
@@ -81,6 +83,7 @@ impl Context {
         let losses = self.change_backups(command).await?;
         self.audit(BackupAction::TargetChanged { name: name.clone(), location: new.location.clone() });
 
+        // Find the hosts that cannot open the target. The repository is not new.
         let failed_hosts = match self.caller().dry_run {
             true => BTreeMap::new(),
             false => self.survey_backup_target(&name, &new, false, began).await,

@@ -17,10 +17,12 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(120);
 const SNAPSHOT: &str = "before-test-data";
 
 impl Test {
+    /// Starts a test VM, migrates it through the hosts that have QEMU, and rolls it back to a snapshot. Each step adds a
+    /// finding to the cluster test's report.
     pub(super) async fn check_guest(&mut self) {
         let map = self.begin("starting a virtual machine").await;
         let image = self.guest.image.clone();
-        let (first, model) = match in_time(self.start()).await {
+        let (first_host, model) = match in_time(self.start()).await {
             Ok(started) => started,
             Err(finding) => {
                 self.add("vm", &image, finding);
@@ -37,27 +39,27 @@ impl Test {
         self.add(
             "vm",
             &image,
-            Finding::ok(format!("runs on {} as {model}, and reads its disk", map.host_name(first))),
+            Finding::ok(format!("runs on {} as {model}, and reads its disk", map.host_name(first_host))),
         );
 
         // Migrate the VM to each other host in turn, and then back to the first.
         let others = map.working_hosts().filter(|member| {
-            member.id != first && member.capabilities.as_ref().is_none_or(|host| !host.qemu.is_empty())
+            member.id != first_host && member.capabilities.as_ref().is_none_or(|host| !host.qemu.is_empty())
         });
-        let mut from = first;
-        for to in Vec::from_iter(others.map(|member| member.id).chain([first])) {
+        let mut from = first_host;
+        for to in Vec::from_iter(others.map(|member| member.id).chain([first_host])) {
             if from == to {
                 continue;
             }
             let way = format!("{} to {}", map.host_name(from), map.host_name(to));
             let map = self.begin(&format!("migrating from {way}")).await;
-            let vendors = map
+            let differing_vendors = map
                 .capabilities(from)
                 .zip(map.capabilities(to))
                 .filter(|(a, b)| a.kvm && b.kvm && a.cpu.vendor != b.cpu.vendor);
             let finding = if map.is_in_maintenance(to) {
                 Finding::new(Skipped, "the host is in maintenance", "repeat the test afterwards")
-            } else if vendors.is_some() {
+            } else if differing_vendors.is_some() {
                 Finding::new(
                     Skipped,
                     "no guest migrates between vendors of CPUs",
@@ -137,6 +139,7 @@ impl Test {
         };
         self.finish(self.host.clone().create_vm(request, Some(self.task)).await?).await?;
 
+        // The guest counts as booting once it has read `BOOT_BYTES` from its first disk.
         let deadline = Instant::now() + BOOT_TIMEOUT;
         loop {
             let host = self.wait_until_running().await?;

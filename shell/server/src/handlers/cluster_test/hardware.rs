@@ -28,11 +28,13 @@ const COUNTERS_TIMEOUT: Duration = Duration::from_secs(10);
 const NETWORK_WAIT: Duration = Duration::from_secs(45);
 
 impl Test {
+    /// Adds findings to the cluster test's report: on KVM for each working host, and on the clock for each member. A host
+    /// that does not answer gets the finding "silent".
     pub(super) async fn check_hosts(&mut self) {
         let map = self.begin("checking KVM and the clocks").await;
-        let hosts = alarms::ask_hosts(&self.host.shared, &map).await.answered;
+        let answers = alarms::ask_hosts(&self.host.shared, &map).await.answered;
         let mut problems =
-            holdfast_health::host_problems(&map, &Vec::from_iter(hosts.values().cloned()), unix_seconds());
+            holdfast_health::host_problems(&map, &Vec::from_iter(answers.values().cloned()), unix_seconds());
         problems.extend(holdfast_health::unfit_hosts(&map));
 
         let problem = |member: &Host, codes: &[Code]| {
@@ -44,21 +46,22 @@ impl Test {
             self.add(
                 "kvm",
                 &member.name,
-                if hosts.contains_key(&member.id) { judge_kvm(member, found) } else { Finding::silent() },
+                if answers.contains_key(&member.id) { judge_kvm(member, found) } else { Finding::silent() },
             );
         }
 
         for member in map.members() {
-            let finding =
-                match (hosts.get(&member.id), problem(member, &[Code::ClockSkew, Code::ClockUnsynchronised]))
-                {
-                    (None, _) => Finding::silent(),
-                    (_, Some(problem)) => Finding::of_problem(
-                        if problem.code == Code::ClockSkew { Failed } else { Warning },
-                        problem,
-                    ),
-                    (Some(host), None) => Finding::ok(format!("{:+} ms", host.clock_ms)),
-                };
+            let finding = match (
+                answers.get(&member.id),
+                problem(member, &[Code::ClockSkew, Code::ClockUnsynchronised]),
+            ) {
+                (None, _) => Finding::silent(),
+                (_, Some(problem)) => Finding::of_problem(
+                    if problem.code == Code::ClockSkew { Failed } else { Warning },
+                    problem,
+                ),
+                (Some(host), None) => Finding::ok(format!("{:+} ms", host.clock_ms)),
+            };
             self.add("clock", &member.name, finding);
         }
     }
@@ -76,6 +79,7 @@ impl Test {
             .answered
     }
 
+    /// Writes test data to each pool, and judges each disk by the mean time of its flushes meanwhile.
     pub(super) async fn check_disks(&mut self) {
         let map = self.begin("measuring the disks").await;
         let hosts = BTreeSet::from_iter(map.members().map(|host| host.id));
@@ -96,9 +100,10 @@ impl Test {
             };
 
             // Each pair holds the number of flushes and their total time.
-            let mean = |(then, now): ((u64, u64), (u64, u64))| {
-                now.1.checked_sub(then.1)?.checked_div(now.0.checked_sub(then.0)?)
-            };
+            let mean =
+                |((count_before, time_before), (count_after, time_after)): ((u64, u64), (u64, u64))| {
+                    time_after.checked_sub(time_before)?.checked_div(count_after.checked_sub(count_before)?)
+                };
 
             let finding = match after.contains_key(&disk.host) {
                 true => judge_disk(&map, disk, flushes_in(&before).zip(flushes_in(&after)).and_then(mean)),
@@ -110,11 +115,11 @@ impl Test {
 
     /// Creates small volumes until each disk that takes new data has a copy, and writes to them.
     async fn write_to_pool(&self, map: &ClusterMap, pool: &str) -> Result<(), Finding> {
-        let mut left = Vec::from_iter(disks_for_new_data(map, pool));
+        let mut uncovered_disks = Vec::from_iter(disks_for_new_data(map, pool));
         let copies = copies_in(map, pool);
         let mut volumes = Vec::new();
 
-        for number in 1..=left.len() * VOLUMES_PER_DISK {
+        for number in 1..=uncovered_disks.len() * VOLUMES_PER_DISK {
             let name = format!("{}-{pool}-{number}", self.name());
             let volume =
                 NewDisk { name, size: EXTENT_BYTES as u64, copies, pool: pool.into(), ..NewDisk::default() }
@@ -125,15 +130,16 @@ impl Test {
                 .await?;
             let volume = created.into_volume()?;
 
+            // Write to the new volume only if it has a copy on a disk that had none so far.
             let map = self.host.newest_map().await;
-            let before = left.len();
-            left.retain(|disk| {
+            let before = uncovered_disks.len();
+            uncovered_disks.retain(|disk| {
                 map.segments_of(volume).all(|it| it.members.iter().all(|copy| copy.disk != disk.id))
             });
-            if left.len() < before {
+            if uncovered_disks.len() < before {
                 volumes.push(volume);
             }
-            if left.is_empty() {
+            if uncovered_disks.is_empty() {
                 break;
             }
         }
@@ -226,6 +232,8 @@ fn judge_kvm(host_id: &Host, problem: Option<&Problem>) -> Finding {
     }
 }
 
+/// Returns the most serious finding about a disk. `flush_micros` is its mean flush time during the test, or `None` if it
+/// flushed nothing.
 fn judge_disk(map: &ClusterMap, disk: &Disk, flush_micros: Option<u64>) -> Finding {
     let Some(micros) = flush_micros else {
         return match disk.serves() {

@@ -28,14 +28,16 @@ pub(super) fn routes(routes: Routes) -> Routes {
 }
 
 impl Context {
+    /// Starts the task that imports VMs, or that only plans the import if `is_plan`. If this host already runs the same
+    /// request, returns that task.
     async fn import_vms(self, request: ImportVms, is_plan: bool) -> Result<Task, ApiError> {
         let map = self.confirmed_map().await?;
 
-        let own = digest(&(request.without_secrets(), is_plan));
+        let request_digest = digest(&(request.without_secrets(), is_plan));
         // A client that has lost its connection repeats the request.
         let running = map.tasks.values().find(|task| {
             self.services.executes(task)
-                && matches!(task.work, TaskWork::Import { digest, .. } if digest == own)
+                && matches!(task.work, TaskWork::Import { digest, .. } if digest == request_digest)
         });
         if let Some(task) = running {
             return self.show_new_task(task.id).await;
@@ -46,14 +48,15 @@ impl Context {
         let verb = if is_plan { "plan the import of" } else { "import" };
         let what = format!("{verb} {}", printable(&source.request.source));
 
-        let request = new_uuid();
+        let import_id = new_uuid();
         let task = self.new_task(&map, what.clone()).into();
-        let work = TaskWork::Import { request, digest: own };
+        let work = TaskWork::Import { request: import_id, digest: request_digest };
         let begin = TaskCommand::Begin { task, work: work.clone(), now: unix_seconds() };
-        self.services.imports.add(request, &report);
+        self.services.imports.add(import_id, &report);
 
         let host = self.clone();
-        // The task must run even if this request is never answered.
+        // The task must run even if this request is never answered. Its executor therefore starts before the proposal, and
+        // waits until the task appears.
         tokio::spawn(async move {
             let Some(task) = host.task_with(&work).await else { return };
             host.audit(ClusterAction::ImportStarted { task: task.0, work: what });

@@ -46,7 +46,10 @@ impl Import {
         shared.tasks.end(task);
     }
 
+    /// Imports or plans each VM of the source in turn, and publishes its row of the report. A VM that fails does not stop
+    /// the others. It fails an import at the end, but not a plan.
     async fn all_vms(&self) -> Result<(), String> {
+        // A failed search is stored in the report, and also becomes the task's error.
         let candidates = search(&self.source)
             .await
             .map_err(|error| self.report.lock().error.insert(shown(error)).to_string())?;
@@ -82,6 +85,8 @@ impl Import {
         }
     }
 
+    /// Checks one VM and imports it, while it updates the VM's `row` at `position` in the report. A plan stops before the
+    /// copy, and adds the VM to `map` instead.
     async fn one_vm(
         &self,
         position: usize,
@@ -117,14 +122,17 @@ impl Import {
         }
 
         row.state = ImportState::Copying;
-        let verified = vm.checksum_bytes();
+
+        // `row.read_bytes` is the total to read. The checksums took one part of it, and the copy's progress is scaled to
+        // the rest.
+        let verified_bytes = vm.checksum_bytes();
         self.copy(&vm, |progress| {
             let share = progress.map_or(0.0, |it| it.done_bytes as f64 / it.total_bytes.max(1) as f64);
             self.publish(
                 position,
                 row,
                 progress,
-                verified + ((row.read_bytes - verified) as f64 * share) as u64,
+                verified_bytes + ((row.read_bytes - verified_bytes) as f64 * share) as u64,
             );
         })
         .await?;
@@ -143,25 +151,29 @@ impl Import {
     /// Creates the VM, and waits until its disks are filled.
     async fn copy(&self, vm: &Prepared, tell: impl Fn(Option<Progress>)) -> Result<(), ApiError> {
         let shared = &self.host.shared;
-        // The outer `None` means that the VM does not exist.
-        let filling = |map: Arc<ClusterMap>| {
+        // The result is `None` if the VM does not exist, `Some(None)` if it is complete, and otherwise the task that fills
+        // its disks.
+        let creation_task_in = |map: Arc<ClusterMap>| {
             map.vms.values().find(|it| it.imported_from == Some(vm.origin)).map(|it| it.creation_task)
         };
 
         tell(None);
+
+        // After an unknown outcome, the map tells whether the VM was created. If it was not, try again.
         let task = loop {
             match self.host.create_vm_with(vm.request.clone(), None, Some(vm)).await {
                 Err(error) if matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Unknown) => {}
                 created => break TaskId(created.map_err(with_import_hint)?.id),
             }
             let map = shared.wait_for_newest_map().await;
-            match filling(map) {
+            match creation_task_in(map) {
                 Some(Some(task)) => break task,
                 Some(None) => return Ok(()),
                 None => tokio::time::sleep(PROGRESS_INTERVAL).await,
             }
         };
 
+        // Report the progress until the task ends.
         let error = loop {
             match timeout(PROGRESS_INTERVAL, self.host.end_of_task(task)).await {
                 Ok(error) => break error,
@@ -169,7 +181,8 @@ impl Import {
             }
         };
 
-        filling(shared.map()).map(drop).ok_or_else(|| {
+        // A failed creation deletes the VM, so the copy has succeeded if the VM exists.
+        creation_task_in(shared.map()).map(drop).ok_or_else(|| {
             ApiError::new(
                 ErrorKind::Refused,
                 error.unwrap_or_else(|| "it was deleted during the copy".into()),
