@@ -66,6 +66,7 @@ impl Browser {
             _profile: profile,
         };
 
+        // Open a blank tab through the DevTools protocol, attach to it, and subscribe to its events.
         let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
         let attach = json!({"targetId": target["targetId"], "flatten": true});
         let session = browser.call("Target.attachToTarget", attach);

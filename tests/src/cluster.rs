@@ -187,6 +187,9 @@ impl Cluster {
     }
 
     /// A host without a disk `size` joins as a tie-breaker.
+    ///
+    /// Creates the next host, lets it found or join the cluster, starts its daemon, and returns its number. Its disk file
+    /// is put into `disk_dir`, or else into its own folder.
     fn set_up_host(&mut self, size: Option<&str>, disk_dir: Option<&Path>) -> usize {
         let host = self.hosts.len() + 1;
         let dir = self.folder.as_ref().expect("taken in drop only").path().join(format!("host{host}"));
@@ -210,14 +213,15 @@ impl Cluster {
         let program = self.program.clone();
         self.hosts.push(Host { dir, address, disk, program, daemon: None });
 
+        // Run `init` or `join` on the new host.
         let name = format!("host-{host}");
-        let mut made = [&verb[..], &["--addr", &reached_at, &spec, "--host-name", &name]].concat();
+        let mut arguments = [&verb[..], &["--addr", &reached_at, &spec, "--host-name", &name]].concat();
         let management = format!("192.0.2.{host}");
         if self.management {
             self.namespaces().ip(host, &["address", "add", &management, "dev", "lo"]);
-            made.extend(["--management-addr", &management]);
+            arguments.extend(["--management-addr", &management]);
         }
-        let made = self.json(host, &made);
+        let made = self.json(host, &arguments);
 
         if host == 1 {
             self.init_token = Some(text(&made["token"]["token"]));

@@ -71,27 +71,34 @@ impl Guest {
         Guest::start_with(command, host, folder)
     }
 
+    /// Boots the test guest with `command`, a QEMU command line. Its first serial port carries the test's input and
+    /// output, and its second one the kernel's log. One network card leads to the test machine. The other leads to a
+    /// second guest through a socket in `folder`, on which the guest of host 1 listens.
     fn start_with(mut command: Command, host: usize, folder: &Path) -> Guest {
-        let made = target_dir().join("guest");
+        let guest_files = target_dir().join("guest");
         assert!(
-            made.join("initramfs").exists(),
+            guest_files.join("initramfs").exists(),
             "run `tests/fixtures/guest/make.sh {}` first",
-            made.display()
+            guest_files.display()
         );
         let link = format!(
             "stream,id=link,server={},addr.type=unix,addr.path={}",
             if host == 1 { "on" } else { "off" },
             folder.join("link").display()
         );
-        let mac = format!("virtio-net-pci,netdev=link,mac=52:54:00:00:00:0{host}");
+        let link_card = format!("virtio-net-pci,netdev=link,mac=52:54:00:00:00:0{host}");
 
         command.args(["-machine", "q35,accel=tcg", "-nodefaults", "-display", "none", "-no-reboot"]);
-        command.arg("-kernel").arg(made.join("vmlinuz")).arg("-initrd").arg(made.join("initramfs"));
+        command
+            .arg("-kernel")
+            .arg(guest_files.join("vmlinuz"))
+            .arg("-initrd")
+            .arg(guest_files.join("initramfs"));
         let options = format!("console=ttyS1 panic=-1 {}", kernel_options());
         command.args(["-append", &options, "-serial", "stdio", "-serial"]);
         command.arg(format!("file:{}", folder.join(format!("kernel{host}.log")).display()));
         command.args(["-netdev", "user,id=host", "-device", "virtio-net-pci,netdev=host"]);
-        command.args(["-netdev", &link, "-device", &mac]);
+        command.args(["-netdev", &link, "-device", &link_card]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
 
         let mut qemu = command.spawn().expect("qemu-system-x86_64 runs (package qemu-system-x86)");

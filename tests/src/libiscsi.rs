@@ -255,6 +255,9 @@ impl Session {
 
     /// Runs a workload and returns the latency of each request.
     /// The accessed range begins at byte `start`. Each call uses other random offsets.
+    ///
+    /// Each of the `load.depth` slots holds one request in flight. Every pass collects the finished requests and refills
+    /// their slots, until the time is over and all are done.
     pub fn run(&mut self, load: Load, start: u64) -> Result<Vec<Duration>, String> {
         self.allocate_slots(load.depth)?;
         self.data = vec![0xa5; load.bytes as usize];
@@ -341,6 +344,7 @@ impl Session {
         assert!(cdb.len() <= 16, "a task has no room for this command");
         self.allocate_slots(1)?;
 
+        // These are libiscsi's numbers for the direction: 0 for no data, 1 for reading and 2 for writing.
         let direction;
         (direction, self.data) = match transfer {
             Transfer::None => (0, Vec::new()),
@@ -461,6 +465,8 @@ impl Session {
         }
     }
 
+    /// Queues a READ(16) or WRITE(16) of `load.bytes` at sector `lba`, whose completion is reported in `slot`. The first
+    /// zero in each call is the LUN. The other five are the command's protection field, cache flags and group number.
     fn submit(&mut self, load: Load, lba: u64, slot: usize) -> Result<Task, String> {
         self.slots[slot] = Slot::InFlight { start: Instant::now() };
         let private = std::ptr::from_mut(&mut self.slots[slot]).cast::<c_void>();

@@ -76,6 +76,8 @@ impl SystemdHost {
         SystemdHost::boot(host, folder)
     }
 
+    /// Boots a container that runs systemd as the host `host_id`, and waits until it is up. It has its root in `folder`, a
+    /// control group of its own, and the host's network namespace.
     fn boot(host_id: usize, folder: PathBuf) -> SystemdHost {
         let name = namespaces::name(host_id);
         let group = own_group().join(format!("holdfast-test-{}-{name}", std::process::id()));
@@ -97,6 +99,7 @@ impl SystemdHost {
         // The daemon creates taps and their filters in that namespace.
         command.arg("--capability=CAP_NET_ADMIN").env("SYSTEMD_NSPAWN_API_VFS_WRITABLE", "network");
 
+        // Assemble its file system from this machine's `/usr` and the programs under test.
         command.arg("--directory").arg(folder.join("root"));
         command.arg(format!("--overlay-ro=/usr:{}:/usr", folder.join("usr").display()));
         command.arg(format!("--bind-ro={}:/usr/bin/holdfast", binary().display()));

@@ -278,13 +278,15 @@ impl Worker {
         }
     }
 
+    /// Writes and verifies random blocks until the test stops it or a request fails. Returns the versions that each block
+    /// may hold afterwards.
     fn run(mut self) -> BTreeMap<u64, ExpectedVersions> {
         let mut count = 0u64;
         while !self.shared.stop.load(Ordering::Relaxed) {
             let block = self.any_block();
             count += 1;
             let start = Instant::now();
-            let worked = if count.is_multiple_of(READ_EVERY) {
+            let outcome = if count.is_multiple_of(READ_EVERY) {
                 self.read(block)
             } else if self.plan.blocks_per_write == 1 || self.random.is_multiple_of(SINGLE_EVERY) {
                 self.write(block, 1)
@@ -292,7 +294,7 @@ impl Worker {
                 self.write_sequential()
             };
 
-            if let Err(failure) = worked {
+            if let Err(failure) = outcome {
                 match failure {
                     Failure::Abandoned => {}
                     Failure::WrongData(wrong) => {

@@ -68,6 +68,8 @@ pub(crate) fn incident_time(facts: &AccountFacts, period: Period) -> Option<u64>
     roots(facts, &faults(facts, &outages::find(facts), period)).first().map(|fault| fault.since_ms)
 }
 
+/// Explains the faults of the whole cluster in `period`. Each root, which is a fault that follows from no other, gets an
+/// account of its own. The accounts are then merged into one.
 pub(crate) fn account(facts: &AccountFacts, period: Period) -> Explanation {
     let outages = outages::find(facts);
     let all = faults(facts, &outages, period);
@@ -135,6 +137,9 @@ fn faults<'a>(facts: &'a AccountFacts, outages: &'a [Outage<'a>], period: Period
 }
 
 /// Returns the faults that follow from no other, the most important first. Each is as severe as its worst effect.
+///
+/// The kind of a fault (its `Class`) decides before its rank does, but no kind counts for more than the best one among the
+/// acute faults.
 fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
     let severity = |root: &Fault| {
         all.iter().filter(|it| root.explains(facts, it)).map(|it| it.severity).fold(root.severity, Ord::max)
@@ -152,12 +157,15 @@ fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
         Vec::from_iter(all.iter().filter(|it| it.is_incident()).filter(is_root).filter(is_relevant));
     roots.sort_by_cached_key(|root| root.rank(facts, severity(root)));
 
+    // A fault is acute if it is recent, or if it is critical, still open and no break-in.
     let is_acute = |root: &Fault| {
         root.is_recent(facts)
             || root.ended_ms.is_none() && severity(root) == Severity::Critical && !root.is_break_in()
     };
-    if let Some(best) = roots.iter().filter(|root| is_acute(root)).map(|root| root.class(facts)).min() {
-        roots.sort_by_key(|root| root.class(facts).max(best));
+    if let Some(best_acute_class) =
+        roots.iter().filter(|root| is_acute(root)).map(|root| root.class(facts)).min()
+    {
+        roots.sort_by_key(|root| root.class(facts).max(best_acute_class));
     }
 
     // Other faults must not push an open break-in off the list.
@@ -238,6 +246,8 @@ impl<'a> Fault<'a> {
         }
     }
 
+    /// Returns the fault that a logged event reports, if any. Such a fault has no duration: it begins and ends at the time
+    /// of the event.
     fn of_event(facts: &AccountFacts, event: &'a Record) -> Option<Self> {
         let (code, subject, severity) = match &event.clue {
             Clue::Fault { code, subject } => (*code, subject.clone(), Severity::Warning),
@@ -368,10 +378,15 @@ impl<'a> Fault<'a> {
     }
 
     /// Returns true if `effect` follows from this fault.
+    ///
+    /// That needs four things: this fault can account for the effect's severity and duration, both concern a common host
+    /// (or one names no host), this fault did not begin clearly later, and its code is a known cause of the effect's code.
     fn explains(&self, facts: &AccountFacts, effect: &Fault) -> bool {
         if matches!(effect.sign, Sign::NoMajority(_)) {
             return matches!(self.sign, Sign::Outage(outage) if outage.covers(effect.since_ms));
         }
+
+        // This fault is outlasted if it has ended while the effect goes on.
         let is_outlasted = self.ended_ms.is_some() && effect.ended_ms.is_none();
         let began_within = effect.since_ms <= self.end_ms().saturating_add(SKEW_TOLERANCE_MS);
 
@@ -420,6 +435,8 @@ impl<'a> Fault<'a> {
             }
     }
 
+    /// Explains this fault alone, according to the sign by which it is known. Those of `all` faults that this one replaces
+    /// in the list contribute their advice or their reason.
     fn account(&self, facts: &AccountFacts, all: &[Fault]) -> Explanation {
         let mut replaced = all.iter().filter(|other| self.replaces(other));
         let (headline, claim, advice) = match self.sign {
@@ -471,6 +488,7 @@ impl<'a> Fault<'a> {
             }
         };
 
+        // A symptom says what happened but not why, so it does not count as a cause.
         let is_known = !self.is_symptom() && self.severity > Severity::Info;
         Explanation {
             verdict: if is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },

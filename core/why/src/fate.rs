@@ -59,23 +59,25 @@ pub(crate) fn fate(facts: &AccountFacts, host_id: u16, around_ms: u64) -> Fate {
         };
     }
 
+    // The other hosts recorded when its heartbeats ceased. The latest of these times is when it was last heard.
     let silences = silences(facts, host_id, around_ms);
-    let heard = silences.iter().map(|(_, silence)| silence.since_ms).max();
+    let last_heard_ms = silences.iter().map(|(_, silence)| silence.since_ms).max();
     let claims = silence_claim(&facts.name(host_id), &silences).into_iter().collect();
     let mut fate = Fate { claims, ..Fate::default() };
 
     let host = facts.host(host_id);
     let Some((host, recorded)) = host.and_then(|host| Some((host, host.recorded.as_ref()?))) else {
-        fate.explain_unreachable(facts, host_id, heard, around_ms);
+        fate.explain_unreachable(facts, host_id, last_heard_ms, around_ms);
         return fate;
     };
 
-    let lost_ms = heard.unwrap_or(around_ms);
-    let has_it =
+    // The host's flight recorder either has a gap at that time, ran through it, or has nothing about it.
+    let lost_ms = last_heard_ms.unwrap_or(around_ms);
+    let covers_loss =
         |stretch: &RecordedPeriod| stretch.from_ms <= lost_ms && stretch.to_ms > lost_ms + SKEW_TOLERANCE_MS;
-    match gap(recorded, heard, around_ms) {
+    match gap(recorded, last_heard_ms, around_ms) {
         Some((before, after)) => fate.explain_gap(facts, host, before, after),
-        None if recorded.stretches.iter().any(has_it) => {
+        None if recorded.stretches.iter().any(covers_loss) => {
             fate.explain_still_running(facts, host, recorded, lost_ms)
         }
         None => fate.explain_unrecorded(&host.name, lost_ms),
@@ -276,6 +278,9 @@ impl Fate {
     }
 
     /// Handles a host whose recording stopped and later resumed.
+    ///
+    /// `before` and `after` are the recorded periods on both sides of the gap. The cause follows from whether the host
+    /// booted in between, logged a clean stop, or has a kernel message about a crash or a lack of memory.
     fn explain_gap(
         &mut self,
         facts: &AccountFacts,
@@ -323,6 +328,7 @@ impl Fate {
                 });
                 (Cause::Reset, format!("was reset or lost power at {at}"))
             }
+            // The same daemon process resumed, so it had only stood still.
             (false, None, _, _) if after.started_ms == before.started_ms => {
                 standstill(facts, host_id, end, after.from_ms, &mut evidence)
             }
@@ -376,6 +382,7 @@ impl Fate {
             );
         }
 
+        // Look for evidence that it was cut off: links that lost their carrier, and peers that it no longer heard.
         let near = |at: u64| at.abs_diff(lost_ms) <= LOST_WITHIN_MS;
         let links = recorded.links.iter().filter(|link| !link.up && near(link.at_ms));
         let links = links.map(|link| {
@@ -398,6 +405,7 @@ impl Fate {
             return self.conclude(name, (Cause::CutOff, text), evidence);
         }
 
+        // Its own records contradict what the other hosts saw, so the cause stays open.
         self.text = format!("was unreachable for the other hosts at {}", format_utc(lost_ms));
         let evidence = vec![host.recorder_evidence(
             lost_ms,

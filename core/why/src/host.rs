@@ -82,6 +82,8 @@ pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Ex
     }
 
     let fate = fate(facts, number, event.at_ms);
+
+    // Describe the host's present state. If its daemon came back, name the most recent start.
     let now = match start.and(facts.before(u64::MAX, u64::MAX, is_start)) {
         Some(start) => format!("its daemon has been running since {}", format_utc(start.at_ms)),
         None if host.is_up => "it is up now".into(),
@@ -100,8 +102,9 @@ pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Ex
         None => "it is still down".into(),
     };
 
-    let is_told = |other: &Record| other.liveness_of(number).is_some();
-    let lost = facts.before(event.at_ms, LIVENESS_LOOKBACK_MS, is_told);
+    // The timeline also shows the last report about the host's liveness up to the event.
+    let is_liveness_report = |other: &Record| other.liveness_of(number).is_some();
+    let lost = facts.before(event.at_ms, LIVENESS_LOOKBACK_MS, is_liveness_report);
     let mut timeline = fate.claims.clone();
     timeline.extend(lost.into_iter().chain([event]).chain(start).map(|event| facts.claim(event)));
 

@@ -102,6 +102,8 @@ fn downtimes(host: u16, events: &[&Record]) -> Vec<Range<u64>> {
     times
 }
 
+/// An outage begins with a stop, or when most witnesses are accusers. It ends with the next start, or when that majority
+/// is gone.
 fn of_host<'a>(
     host: &HostRecords,
     witnesses: &BTreeMap<u16, Vec<Range<u64>>>,
@@ -124,6 +126,7 @@ fn of_host<'a>(
         outages.push(Outage { host: host_id, kind, event, ended_ms });
     };
 
+    // `death` is the event with which the accusers became a majority. `stop` is a clean stop that awaits its start.
     let mut death = None::<&Record>;
     let mut stop = None;
     let starts = BTreeSet::from_iter(events.iter().filter(|it| it.is_start_of(host_id)).map(|it| it.at_ms));
@@ -134,7 +137,7 @@ fn of_host<'a>(
 
     for &event in events {
         let now = event.at_ms;
-        let is_over = match event.clue {
+        let ends_death = match event.clue {
             _ if event.is_stop_of(host_id) => {
                 should_run = false;
                 stop = Some(event);
@@ -166,7 +169,9 @@ fn of_host<'a>(
             _ => false,
         };
 
-        if let Some(death) = death.take_if(|_| is_over).filter(|death| now - death.at_ms >= MIN_OUTAGE_MS) {
+        // Record a death that has just ended, unless it was too short to count.
+        if let Some(death) = death.take_if(|_| ends_death).filter(|death| now - death.at_ms >= MIN_OUTAGE_MS)
+        {
             let has_passed = now - death.at_ms < PASSING_MS;
             add(if has_passed { Kind::Passing } else { Kind::Failure }, death, Some(now));
         }

@@ -30,6 +30,8 @@ pub(crate) fn incident_time(facts: &AccountFacts, vm: &VmNow) -> Option<u64> {
     last(facts, vm).map(|event| event.at_ms)
 }
 
+/// Explains the last incident of a VM. The headline then also tells whether the VM waited for its start or was held up,
+/// and begins with its present state if that is not settled.
 pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
     let name = &vm.name;
     let incident = last(facts, vm).and_then(|event| explain(facts, name, event));
@@ -205,6 +207,8 @@ fn started(facts: &AccountFacts, name: &str, start: &Record) -> Explanation {
             )
     };
 
+    // If the VM had ended shortly before, that end is the incident. Without a request to start it, the restart is inserted
+    // before the headline's full stop.
     if let Some(end) = facts.before(start.at_ms, u64::MAX, is_end).filter(is_related)
         && let Some(mut account) = explain(facts, name, end)
     {
@@ -220,6 +224,7 @@ fn started(facts: &AccountFacts, name: &str, start: &Record) -> Explanation {
         return account;
     }
 
+    // Otherwise look for the command that started it.
     let is_command = |event: &Record| {
         is_request(event)
             || matches!(event.of_vm(name), Some(VmEvent::Created { .. } | VmEvent::Cloned { .. }))
@@ -248,6 +253,7 @@ fn ended(facts: &AccountFacts, name: &str, end: &Record, exit: Exit, pid: Option
     let rebooted = explain_last_boot(facts, end.host, began.map_or(0, |event| event.at_ms), end.at_ms)
         .filter(|_| was_found_dead);
 
+    // If the process was lost with its host, the host's fate is the reason. Otherwise the process ended on a running host.
     let (why, fate) =
         match rebooted.or_else(|| (exit == Exit::Lost).then(|| fate(facts, end.host, end.at_ms))) {
             Some(fate) => (format!("its host, {}, {}", facts.name(end.host), fate.text), fate),
@@ -285,7 +291,9 @@ fn why_ended(
     missing: &mut Vec<MissingEvidence>,
 ) -> String {
     let host = facts.name(end.host);
-    let mut is_command = |request| {
+
+    // Tells whether an operator made this power request shortly before the end, and adds that request to the evidence.
+    let mut cite_command = |request| {
         let is_request = |event: &Record| event.of_vm(name) == Some(&VmEvent::PowerRequested { request });
         let command = facts.before(end.at_ms, COMMAND_MS, is_request);
         evidence.extend(command.map(|event| event.evidence(facts)));
@@ -297,8 +305,8 @@ fn why_ended(
         Exit::WithCluster => "its guest was shut down with the whole cluster".into(),
         Exit::ForcedOff => "it was forced off to keep the deadline of the cluster's shutdown".into(),
         Exit::Refused => format!("{host} could not start it ({})", end.reason),
-        Exit::ShutDown if is_command(PowerRequest::ShutDown) => "its guest was shut down by command".into(),
-        Exit::ShutDown if is_command(PowerRequest::Restart) => "it was restarted by command".into(),
+        Exit::ShutDown if cite_command(PowerRequest::ShutDown) => "its guest was shut down by command".into(),
+        Exit::ShutDown if cite_command(PowerRequest::Restart) => "it was restarted by command".into(),
         Exit::ShutDown => "its guest shut down by itself".into(),
         Exit::Crashed => match oom_evidence(facts.host(end.host), end, pid) {
             Some(said) => {
@@ -312,7 +320,7 @@ fn why_ended(
                 format!("its QEMU on {host} was killed or crashed ({})", end.reason)
             }
         },
-        _ if is_command(PowerRequest::Stop) => "it was stopped by command".into(),
+        _ if cite_command(PowerRequest::Stop) => "it was stopped by command".into(),
         _ => format!("{host} ended it ({})", end.reason),
     }
 }

@@ -161,18 +161,22 @@ fn hosts(facts: &AccountFacts, volume: &VolumeNow, last: &Record, account: &mut 
     let times = [last.at_ms, began.at_ms, began.at_ms.saturating_sub(DETECTION_MS)];
 
     for host in hosts {
-        let is_told = |event: &Record| event.liveness_of(host).is_some();
-        let is_own = |event: &Record| event.is_start_of(host) || event.is_stop_of(host);
+        let is_liveness_report = |event: &Record| event.liveness_of(host).is_some();
+        let is_start_or_stop = |event: &Record| event.is_start_of(host) || event.is_stop_of(host);
         // Use the host's last known state before the stall, however old it is.
-        let last_state = |at_ms| facts.before(at_ms, u64::MAX, |event| is_told(event) || is_own(event));
+        let last_state = |at_ms| {
+            facts.before(at_ms, u64::MAX, |event| is_liveness_report(event) || is_start_or_stop(event))
+        };
         let is_away = |event: &&Record| event.is_death_of(host) || event.is_stop_of(host);
 
-        let later = || {
+        // A host counts if it was away at one of `times`, or was declared dead during the stall or just after it.
+        let away_during_stall = || {
             facts.after(began.at_ms, last.at_ms - began.at_ms + DETECTION_MS, |event| {
-                is_told(event) && is_away(&event)
+                is_liveness_report(event) && is_away(&event)
             })
         };
-        let Some(event) = times.into_iter().filter_map(last_state).find(is_away).or_else(later) else {
+        let Some(event) = times.into_iter().filter_map(last_state).find(is_away).or_else(away_during_stall)
+        else {
             continue;
         };
 

@@ -97,6 +97,8 @@ fn check(object: Object, hosts: Vec<HostRecords>, verdict: Verdict, headline: &s
     account
 }
 
+/// Host 1 (kvm1) falls silent at second 7, and kvm2 restarts its VM `web` at second 19. Each case gives host 1 other
+/// flight recorder data, from which the account must tell what happened to that host.
 #[test]
 fn why_explains_a_vm_whose_host_was_lost() {
     let recorded = |stretches: &[RecordedPeriod]| RecorderHistory {
@@ -107,13 +109,16 @@ fn why_explains_a_vm_whose_host_was_lost() {
     let killed = KernelMessage::new(at(7), "Out of memory: Killed process 99 (holdfast) total-vm:1".into());
     let no_carrier = LinkChange { at_ms: at(7), name: "eth0".into(), up: false };
     let heard_none = Silence { host: 2, since_ms: at(7), until_ms: None };
+
+    // `stretch` takes the boot's number, the daemon's start time, and the first and last recorded second. So a new first
+    // number is a reboot, and a new second number is a new daemon.
     let before = stretch(1, 0, 0, 7);
-    let boot = stretch(2, 0, 80, 600);
+    let after_reboot = stretch(2, 0, 80, 600);
 
     let cases: Vec<(RecorderHistory, Verdict, &str)> = vec![
-        (recorded(&[before, boot]), Verdict::CauseFound, "was reset or lost power at"),
+        (recorded(&[before, after_reboot]), Verdict::CauseFound, "was reset or lost power at"),
         (
-            RecorderHistory { kernel: vec![panic], ..recorded(&[before, boot]) },
+            RecorderHistory { kernel: vec![panic], ..recorded(&[before, after_reboot]) },
             Verdict::CauseFound,
             "went down at 2027-01-15 03:12:07 UTC because its kernel crashed",
         ),
@@ -148,8 +153,8 @@ fn why_explains_a_vm_whose_host_was_lost() {
         ),
     ];
 
-    for (of_1, verdict, fate) in cases {
-        let account = checked_account(web("running", None), hosts(takeover(), of_1));
+    for (history_of_host_1, verdict, fate) in cases {
+        let account = checked_account(web("running", None), hosts(takeover(), history_of_host_1));
         let start =
             "Virtual machine web was restarted on kvm2 at 2027-01-15 03:12:19 UTC, because its host, kvm1, ";
         assert!(
@@ -158,6 +163,7 @@ fn why_explains_a_vm_whose_host_was_lost() {
             account.headline
         );
         assert_eq!(account.verdict, verdict, "{}", account.headline);
+        // Only in the inconclusive case do the host's own records contradict its peers.
         assert_eq!(account.contradictions.is_empty(), verdict == Verdict::CauseFound);
     }
 }
@@ -199,10 +205,13 @@ fn why_does_not_guess_about_a_silent_host() {
     assert_eq!(missing, ["the event log and the flight recorder of kvm1, which does not answer"]);
 }
 
+/// The QEMU process of VM `web`, with PID 4711, ends on kvm1 at second 19. Each case has the logged events, a kernel
+/// message of kvm1, and the expected reason. The kill of another PID must not be blamed.
 #[test]
 fn why_explains_a_vm_that_ended_on_a_running_host() {
     let no_memory = KernelMessage::new(at(18), "Out of memory: Killed process 4711 (qemu-system-x86)".into());
-    let other = KernelMessage::new(at(18), "Out of memory: Killed process 4712 (qemu-system-x86)".into());
+    let other_process_killed =
+        KernelMessage::new(at(18), "Out of memory: Killed process 4712 (qemu-system-x86)".into());
     let command = |wanted| of_web(3, 10, VmEvent::PowerRequested { request: wanted });
 
     let cases = [
@@ -213,7 +222,7 @@ fn why_explains_a_vm_that_ended_on_a_running_host() {
         ),
         (
             vec![ended(Exit::Crashed, "signal 9")],
-            Some(other),
+            Some(other_process_killed),
             "its QEMU on kvm1 was killed or crashed (signal 9)",
         ),
         (vec![ended(Exit::Panicked, "")], None, "its guest kernel panicked"),
@@ -241,6 +250,7 @@ fn why_explains_a_vm_that_ended_on_a_running_host() {
         let headline = format!("Virtual machine web ended at 2027-01-15 03:12:19 UTC: {why}.");
         check(web("stopped", None), hosts(events.clone(), of_1.clone()), Verdict::CauseFound, &headline);
 
+        // If the VM starts again at second 24, the reason stays and the headline mentions the start.
         let again = of_web(2, 24, STARTED);
         let headline =
             format!("{}; it was started again at 2027-01-15 03:12:24 UTC.", headline.trim_end_matches('.'));
@@ -297,6 +307,8 @@ fn a_process_that_is_found_dead_after_a_power_cut_did_not_crash() {
     }
 }
 
+/// Checks the headline for three VMs: one that migrated, one that waits for a host, and one without any event. `of_web`
+/// and `event` take the host that logged an event and its second.
 #[test]
 fn why_explains_a_migrated_pending_or_unknown_vm() {
     let moved =
@@ -320,6 +332,7 @@ fn why_explains_a_migrated_pending_or_unknown_vm() {
         );
     }
 
+    // A pending VM gets its present state before its last incident.
     let headline = "Virtual machine web is pending now: no host has room. It ended at 2027-01-15 03:12:19 UTC: its guest kernel panicked.";
     let events = vec![ended(Exit::Panicked, "")];
     check(
@@ -368,11 +381,13 @@ fn why_explains_the_absence_of_a_host() {
     check(host(true), hosts(vec![first], RecorderHistory::default()), Verdict::CauseFound, headline);
 }
 
+/// Volume `demo` has ID 3, and copies on disk `aa` of host 1 and disk `bb` of host 2. Its requests stall from second 10 to
+/// second 95. The account must name a cause only if an event shows one. `event` takes the logging host and the second.
 #[test]
 fn why_explains_a_volume_whose_requests_waited() {
-    let volume = |waits| {
+    let volume = |is_still_stalled| {
         let copies = vec![(1, "aa".into()), (2, "bb".into())];
-        Object::Volume(VolumeNow { name: "demo".into(), id: 3, copies, is_stalled: waits })
+        Object::Volume(VolumeNow { name: "demo".into(), id: 3, copies, is_stalled: is_still_stalled })
     };
     let segment = |volume| SegmentId { volume: VolumeId(volume), index: 0 };
     let stall = |volume| {
@@ -389,10 +404,10 @@ fn why_explains_a_volume_whose_requests_waited() {
     let silent =
         event(1, 12, Clue::Stall(StallEvent::DiskSilent { disk: "aa".into(), report: String::new() }));
     let dead = event(2, 12, DEAD);
-    let other = event(2, 99, stall(33));
+    let stall_of_other_volume = event(2, 99, stall(33));
 
     let headline = "Requests to volume demo waited from 2027-01-15 03:12:10 UTC until 2027-01-15 03:13:35 UTC: the cause is not recorded.";
-    let events = vec![stalled.clone(), resumed.clone(), other];
+    let events = vec![stalled.clone(), resumed.clone(), stall_of_other_volume];
     check(
         volume(false),
         hosts(events.clone(), RecorderHistory::default()),
@@ -412,11 +427,14 @@ fn why_explains_a_volume_whose_requests_waited() {
     let headline = "No request to volume demo is known to have waited, but disk aa of kvm1 stopped answering at 2027-01-15 03:12:12 UTC.";
     check(volume(false), hosts(vec![silent], RecorderHistory::default()), Verdict::CauseFound, headline);
 
+    // Host 1 was reset: its first boot is recorded until second 7, and its second boot from second 80.
     let reset = RecorderHistory {
         stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
         ..RecorderHistory::default()
     };
     let headline = "Requests to volume demo have been waiting since 2027-01-15 03:12:10 UTC: kvm1 was reset or lost power at 2027-01-15 03:12:07 UTC.";
+
+    // It is blamed whether it was declared dead after the report of the stall at second 20, or before it.
     for dead in [Record { at_ms: at(21), ..dead.clone() }, dead] {
         check(volume(true), hosts(vec![stalled.clone(), dead], reset.clone()), Verdict::CauseFound, headline);
     }

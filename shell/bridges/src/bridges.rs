@@ -149,6 +149,8 @@ impl Bridges {
         self.status.send_replace(Some(status.clone())) != Some(status)
     }
 
+    /// Provides the bridges of the `needed` networks, repairs the ports of all taps, and returns which networks are
+    /// usable. The lock is released between the steps, so that taps can be connected meanwhile.
     async fn try_reconcile(&self, owner: &str, needed: &[HostNetwork]) -> io::Result<BridgeStatus> {
         let mut state = self.state.lock().await;
         state.touched.clear();
@@ -175,6 +177,8 @@ impl Bridges {
 
         for name in names {
             let mut state = self.state.lock().await;
+
+            // The survey is out of date for a tap that was changed since this pass began.
             let is_current = !state.touched.contains(name);
             // Each further port would wait for the same program.
             if is_current

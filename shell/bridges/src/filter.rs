@@ -197,6 +197,8 @@ fn wrong_vlan_received(vlans: &Vlans) -> Vec<Rule> {
     not_priority.map(|when| (format!("@ll,96,16 {TAGS} {when}"), "vlan")).into()
 }
 
+/// Returns the frames that a guest must not send through `port`, each as an nftables condition with a name for the reason.
+/// In nftables, `@ll,OFFSET,LENGTH` reads bits of the Ethernet frame.
 fn forbidden(port: &Port, survey: &Survey) -> Vec<Rule> {
     let mac = mac_text(port.mac);
     let type_offset = type_position(&port.vlans);
@@ -222,6 +224,7 @@ fn forbidden(port: &Port, survey: &Survey) -> Vec<Rule> {
         rules.push(("@ll,0,8 & 1 == 1 fib daddr type local".into(), "host"));
     }
 
+    // Forbid whatever the port's settings do not allow. DHCP uses the UDP ports 67 and 68, and DHCPv6 uses 546 and 547.
     for allowance in Allowance::ALL.into_iter().filter(|allowance| !port.settings.allowed.contains(allowance))
     {
         let conditions = match allowance {

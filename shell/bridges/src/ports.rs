@@ -77,6 +77,8 @@ fn is_attached(port: &Port, tap: &Link, switch: Switch, survey: &Survey) -> bool
     }
 }
 
+/// Moves a guest's tap to the bridge of `port`. The tap is taken down and off its former bridge first, and comes up only
+/// after its filter is loaded, so that no frame passes unfiltered.
 async fn attach(
     port: &Port,
     tap: &Link,
@@ -104,6 +106,8 @@ async fn attach(
     let mtu = survey.link(&port.bridge).unwrap_or(tap).mtu.to_string();
     links::set(name, &["address", &mac, "mtu", &mtu]).await?;
 
+    // Open vSwitch in user space reads frames before any filter does, so it gets a relay (a veth pair) in place of the
+    // tap.
     let relay = (switch == Switch::OpenVswitch { is_in_user_space: true }).then_some(&relay);
     if let Some(relay) = relay {
         relay.create(&mac, &mtu).await?;

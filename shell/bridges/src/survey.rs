@@ -97,6 +97,9 @@ impl Survey {
     }
 
     /// Returns the kind of a bridge that can carry `vlans`.
+    ///
+    /// Otherwise returns why the bridge is unusable. The error is marked as silent if Open vSwitch did not answer, so that
+    /// the bridge may well exist.
     pub(crate) fn switch(&self, bridge: &str, vlans: &Vlans) -> Result<Switch, Unusable> {
         let lacks = |reason| Err(Unusable { reason, is_silent: false });
         let silent = |error| {
@@ -120,6 +123,7 @@ impl Survey {
             };
         }
 
+        // It is no Linux bridge, so ask the database of Open vSwitch.
         let may_be_open_vswitch =
             link.map_or(self.expects_open_vswitch && !is_created, Link::may_be_open_vswitch);
         match (self.database.as_ref().map(|all| all.is_in_user_space(bridge)), self.unserved.get(bridge)) {

@@ -65,6 +65,9 @@ fn vlan_device(bridge: &str) -> String {
 }
 
 /// Returns the steps to execute for a network's bridge, and the reason if the network cannot be provided.
+///
+/// `uplink` is the device that connects the bridge to the outside. Devices that Holdfast manages are marked with `owner`
+/// as their alias.
 fn plan(links: &[Link], owner: &str, network: &HostNetwork, uplink: &str) -> (Vec<Step>, Option<String>) {
     let find = |name: &str| links.iter().find(|link| link.name == name);
     let bridge = &network.bridge;
@@ -85,6 +88,7 @@ fn plan(links: &[Link], owner: &str, network: &HostNetwork, uplink: &str) -> (Ve
         ));
     }
 
+    // The bridge's port is the uplink itself, or a VLAN device on it. An uplink that has become unsuitable is released.
     let port = if vlan.is_some() { vlan_device(bridge) } else { uplink.to_owned() };
     if let Some(why) = device_conflict(device, bridge).filter(|_| vlan.is_none()) {
         let is_ours = device.master.as_ref() == Some(bridge);

@@ -88,6 +88,9 @@ fn run_sampler<S: SampleSource>(
 }
 
 /// Writes samples until the channel closes. Logs once when writing starts to fail and once when it recovers.
+///
+/// Each sample goes to the ring file at `path` and to the archive. `known` receives the number of the first kernel message
+/// that the file lacks.
 fn run_writer(path: &Path, samples: &Receiver<Vec<Record>>, known: &SyncSender<u64>) {
     let open = || -> io::Result<RingFile> {
         let (ring, next_message) = RingFile::open(path)?;

@@ -163,6 +163,8 @@ impl<S: SampleSource> Sampler<S> {
         messages.into_iter().map(note).chain(left_out).collect()
     }
 
+    /// Samples the host's processor, memory and free space at the uptime `up_ms`. The kernel's counters only grow, so each
+    /// share is their increase since the previous sample, in thousandths.
     fn vitals(&mut self, up_ms: u64) -> Vitals {
         let files = &mut self.files;
         let now = Counters {
@@ -179,8 +181,8 @@ impl<S: SampleSource> Sampler<S> {
         let memory_free_mib = mib_of("MemAvailable");
         let swap_used_mib = mib_of("SwapTotal").saturating_sub(mib_of("SwapFree"));
 
-        let room = self.folder.as_ref().and_then(|folder| fstatvfs(folder).ok());
-        let room = room.map_or(0, |room| (room.f_bavail * room.f_frsize) >> 20);
+        let file_system = self.folder.as_ref().and_then(|folder| fstatvfs(folder).ok());
+        let room = file_system.map_or(0, |stats| (stats.f_bavail * stats.f_frsize) >> 20);
 
         let before = std::mem::replace(&mut self.before, now);
         let now = &self.before;
@@ -209,7 +211,11 @@ impl<S: SampleSource> Sampler<S> {
     }
 
     /// Returns the activity of the block devices that were not idle.
+    ///
+    /// The activity is the increase of the kernel's totals since the previous call, so a new device is reported from its
+    /// second sample on.
     fn disks(&mut self) -> Vec<DiskUse> {
+        // `data_disks` caches the paths of Holdfast's disks and the names of their devices.
         let paths = self.source.disks();
         if paths != self.data_disks.0 {
             let devices = paths.iter().filter_map(|path| device_of(path)).collect();

@@ -53,6 +53,9 @@ pub struct Sums {
 }
 
 /// Returns the totals of each requested step.
+///
+/// A step is one of `asked.steps` equal intervals from `asked.from_ms` on. Per-minute records count only if their minute
+/// had ended by `asked.noted_ms`.
 pub fn stats(records: impl Iterator<Item = Record>, asked: &StatsRequest) -> Vec<Sums> {
     let mut steps = vec![Sums::default(); asked.steps];
     let mut last_minute = 0;
@@ -77,6 +80,7 @@ pub fn stats(records: impl Iterator<Item = Record>, asked: &StatsRequest) -> Vec
             RecordData::Vitals(vitals) => step.add_vitals(&vitals),
             RecordData::Disks(disks) => step.add_disks(&disks),
             RecordData::Volumes { minute, uses } => {
+                // A minute may be spread over several records, but is counted once.
                 step.minutes += u64::from(minute != last_minute);
                 last_minute = minute;
                 step.add_volumes(&uses, asked);
@@ -156,6 +160,8 @@ mod tests {
 
     const MINUTE: u64 = 30_000_000;
 
+    /// Asks for three steps of one minute, for volumes 1 and 3 and for VM 2. Each note is a record with its second. The
+    /// third step stays empty, because its minute ends after `noted_ms`, and second 900 is out of range.
     #[test]
     fn each_step_holds_its_own_activity_within_the_requested_range() {
         let volume = |volume, reads| VolumeUse { volume, io: Io { reads, ..Io::default() } };
@@ -189,6 +195,8 @@ mod tests {
 
         let sums = stats(records.into_iter(), &asked);
 
+        // The first minute sums two samples (100 + 300), only Holdfast's own disk, and the reads of the two volumes (10 +
+        // 5).
         let first = Sums {
             seconds: 2,
             busy: 400,

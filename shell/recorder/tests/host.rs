@@ -42,6 +42,8 @@ fn wait_for_samples(file: &Path, count: usize) -> Vec<Record> {
     recorded(file).0
 }
 
+/// Records on a file system that simulates power cuts, with `backing` as its durable content. Every second of samples that
+/// was durable before a cut must still be there after it. `recorded` returns a file's records and its number of samples.
 #[test]
 fn a_power_cut_loses_only_the_second_that_was_being_written() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
@@ -79,6 +81,8 @@ fn a_power_cut_loses_only_the_second_that_was_being_written() {
     }
 }
 
+/// Two recorders use the same file one after the other, as after a restart of the daemon. The second must append to the
+/// records of the first, and must not repeat a kernel message.
 #[test]
 fn a_host_is_recorded_also_by_the_next_daemon_and_the_file_keeps_its_size() {
     let folder = tempfile::tempdir().expect("there is room");
@@ -95,6 +99,7 @@ fn a_host_is_recorded_also_by_the_next_daemon_and_the_file_keeps_its_size() {
     assert_eq!(after[..before.len()], before, "what was recorded stays");
     assert_eq!(std::fs::metadata(&file).expect("it is there").len(), size);
 
+    // A run of the daemon is identified by the host's boot and the daemon's start time.
     let run_of = |record: &Record| match &record.data {
         RecordData::Vitals(vitals) => Some((vitals.boot, vitals.started_ms)),
         _ => None,

@@ -38,6 +38,7 @@ impl Site {
             ..Options::new(count)
         };
 
+        // Each host's disk lies on a file system that can simulate a power cut.
         let mut disks = Vec::new();
         for host in 1..=count {
             let [disk, backing] =
@@ -47,6 +48,7 @@ impl Site {
             options.disk_dirs.push(disk);
         }
 
+        // Start the cluster, and connect each host's Open vSwitch to a shared network for the guests.
         let site = Site { cluster: Cluster::with(options), disks };
         site.cluster.namespaces().plug(&Vec::from_iter(site.hosts()), "guests");
         for host in site.hosts() {

@@ -142,6 +142,9 @@ impl Story {
         self.narrator.quote(&self.site.wait_alarm(DESK, "switch-port-raised", "cron.sh"));
     }
 
+    /// Replays the storage outage of the incident of 2016: cuts all hosts off from each other, and later heals the
+    /// network. Adds to the result table whether a host, daemon or VM ended. Each row has its subject, the result of 2016,
+    /// today's result, and whether that passes.
     fn fail_the_storage_network(&mut self) {
         self.guests.iter_mut().for_each(Guest::look);
         let generations = self.guests.each_ref().map(Guest::generation);

@@ -134,6 +134,8 @@ impl Drive {
 
         self.size = self.size.max(end);
         self.writes += 1;
+
+        // A durable write supersedes the cached versions of a sector. Any other write becomes its newest cached version.
         for sector in first..last {
             let at = ((sector - first) * SECTOR) as usize;
             let data = whole.slice(at..at + SECTOR as usize);
@@ -213,6 +215,7 @@ impl Drive {
             }
         }
 
+        // Each sector of a torn write survives by a coin toss, which depends only on the seed, the write and the sector.
         let survives = |sector: u64, write: u64| match fates.get(&write) {
             Some(Fate::Keep) => true,
             Some(Fate::Tear) => mix(seed ^ mix(write) ^ mix(sector.rotate_left(32))) & 1 == 1,

@@ -128,6 +128,7 @@ fn durable_orders_of_both_backends_survive_and_others_do_not() {
                 "the lock holds on this file system too"
             );
 
+            // Write 100 blocks, of which block N is filled with the byte N + 1. The 50 even ones are durable.
             (0..100).for_each(|token| disks.submit(slot, write(token, token % 2 == 0)));
             assert!(finish(&mut disks).await.iter().all(|d| d.result.is_ok()));
             assert_eq!(rig.power.status().durable_writes, 50, "{backend:?}: each asked once, by its flag");
@@ -139,6 +140,8 @@ fn durable_orders_of_both_backends_survive_and_others_do_not() {
             let read = finish(&mut disks).await.remove(0).result.unwrap();
             assert_eq!(read, [[1; BLOCK], [2; BLOCK]].concat());
 
+            // Cut the power with seed 3. Only the 50 other writes are at stake, and every durable block must be on the
+            // disk.
             let report = rig.power.cut(3).unwrap();
             assert_eq!(report.kept + report.dropped + report.torn, 50);
             let left = std::fs::read(rig.backing.join("disk")).unwrap();
@@ -146,6 +149,7 @@ fn durable_orders_of_both_backends_survive_and_others_do_not() {
                 assert_eq!(left[token * BLOCK..(token + 1) * BLOCK], [token as u8 + 1; BLOCK]);
             }
 
+            // Without power, a write fails with EIO (5).
             disks.submit(slot, write(0, true));
             assert_eq!(finish(&mut disks).await[0].result, Err(DiskFault::Io(5)));
         });
@@ -218,6 +222,8 @@ fn send_command(stream: &UnixStream, line: &str) -> String {
     answer.trim().into()
 }
 
+/// Drives the power-cut program through its control socket. The first process is killed and leaves a stale mount. The
+/// second must take that mount over with its data, and flush and unmount on `STOP`.
 #[test]
 fn the_binary_obeys_its_socket_and_takes_over_from_a_killed_one() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -236,10 +242,13 @@ fn the_binary_obeys_its_socket_and_takes_over_from_a_killed_one() {
     assert_eq!(send_command(&stream, "STATUS"), "status powered=true cached=4096 durable_writes=0 flushes=0");
     file.sync_data().unwrap();
 
+    // Bad commands are refused. A cut with seed 5 finds no cached write, because the file was just flushed.
     assert!(send_command(&stream, "JUMP").starts_with("error"));
     assert!(send_command(&stream, "CUT x").starts_with("error"));
     assert_eq!(send_command(&stream, "CUT 5"), "cut kept=0 dropped=0 torn=0");
     assert_eq!(send_command(&stream, "POWER"), "powered");
+
+    // Dropping `running` kills the process.
     drop((running, stream));
 
     std::fs::remove_file(&socket).unwrap();

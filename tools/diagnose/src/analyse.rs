@@ -69,6 +69,9 @@ pub enum AnalyseError {
 }
 
 /// Reads the bundles and builds the report.
+///
+/// It scans every file, derives facts from the matching lines, and keeps those in the requested time window. It then
+/// selects the moment of the incident, links that moment's facts by possible cause and effect, and ranks the causes.
 pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> Result<Report, AnalyseError> {
     let book = Rulebook::read(options.rules.as_deref())?;
     let rules = &book.rules;
@@ -84,6 +87,7 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     files.sort_by(|a, b| a.path.cmp(&b.path));
     drop_duplicate_files(&mut files, &mut notices);
 
+    // Gather the notices, which tell what could not be read, and make them safe to print.
     for file in &files {
         for (kind, detail) in &file.notices {
             notices.push(Notice { path: file.path.to_string(), kind: *kind, detail: detail.clone() });
@@ -102,6 +106,7 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     notices.sort();
     require_evidence(&files, &notices)?;
 
+    // `settled` knows each file's host, time zone and clock offset. `all` holds the facts.
     let (settled, mut all, boots) = derive_facts(rules, &files, options);
     // The operator may have added a silent host's bundle by hand.
     notices.retain(|it| it.kind != NoticeKind::SilentHost || !settled.file_host.contains(&it.path));
@@ -251,6 +256,8 @@ const MAX_MOMENTS: usize = 2000;
 const MAX_MISSING: usize = 40;
 
 impl Builder<'_> {
+    /// Assembles the report from the ranked `causes`, the `edges` from cause to effect between facts, and the `notices`
+    /// about the input. The incident lasts from the first to the last impact, which is a fact that users felt.
     fn report(&self, causes: &[Cause], edges: &[Edge], notices: &[Notice]) -> Report {
         let quotes = self.selection.quotes(causes, self.facts);
         let impacts: Vec<&Fact> =
@@ -258,7 +265,7 @@ impl Builder<'_> {
         let incident_start = impacts.iter().filter_map(|f| f.start).min();
         let incident_end = impacts.iter().filter_map(|f| f.end).max();
 
-        let said: Vec<NoticeOut> = notices
+        let notices_out: Vec<NoticeOut> = notices
             .iter()
             .map(|n| NoticeOut {
                 path: n.path.clone(),
@@ -266,7 +273,7 @@ impl Builder<'_> {
                 detail: n.detail.clone(),
             })
             .collect();
-        let unread = said.iter().filter(|n| n.is_unread()).count() as u64;
+        let unread = notices_out.iter().filter(|n| n.is_unread()).count() as u64;
         let (verdict, headline) = self.verdict(causes, &quotes, unread);
 
         Report {
@@ -298,7 +305,7 @@ impl Builder<'_> {
             contradictions: self.contradictions(causes),
             missing_evidence: self.missing(causes, edges, &quotes, notices),
             recommendations: self.recommendations(causes),
-            notices: said,
+            notices: notices_out,
             lines: quotes.lines,
             other_moments: quotes.other_moments,
             recurring: quotes.recurring,
@@ -428,6 +435,8 @@ impl Builder<'_> {
         list.iter().map(|i| self.facts[*i].id.clone()).collect()
     }
 
+    /// Converts a cause into its form in the report, in which facts are named by their IDs instead of their indices.
+    /// Weaknesses of the setup are listed only for a cause that explains some damage.
     fn cause(&self, rank: usize, cause: &Cause) -> CauseOut {
         let chain = cause
             .chain
@@ -446,11 +455,11 @@ impl Builder<'_> {
 
         let states = self.facts.iter().filter(|f| f.role == FactRole::State && !cause.explains.is_empty());
         // Group the weaknesses (`State` facts) by title, so that each is listed once with all its hosts.
-        let mut single: BTreeMap<[&str; 2], Vec<&str>> = BTreeMap::new();
+        let mut weak_points: BTreeMap<[&str; 2], Vec<&str>> = BTreeMap::new();
         for state in states {
-            single.entry([&state.title, &state.title_zh]).or_default().push(&state.host);
+            weak_points.entry([&state.title, &state.title_zh]).or_default().push(&state.host);
         }
-        let single = single.iter().map(|([en, zh], hosts)| {
+        let weak_points = weak_points.iter().map(|([en, zh], hosts)| {
             let of = |title: &str| format!("{title} ({})", hosts.join(", "));
             Localised::both(of(en), of(zh))
         });
@@ -470,7 +479,7 @@ impl Builder<'_> {
             contradicts: self.ids(&cause.contradicts),
             is_break_in: cause.is_break_in,
             consequence_of: cause.consequence_of.clone(),
-            single_points_of_failure: single.collect(),
+            single_points_of_failure: weak_points.collect(),
             prevented_by: Localised::new(&cause.prevented_by, &[]),
         }
     }
@@ -504,6 +513,8 @@ impl Builder<'_> {
         out
     }
 
+    /// Returns the doubts that the report must show: a requested time without logs, whatever speaks against the main
+    /// cause, fence messages that disagree with their timeouts, and machines that share a name.
     fn contradictions(&self, causes: &[Cause]) -> Vec<Contradiction> {
         let mut out = Vec::new();
         if let Some(text) =
@@ -512,22 +523,22 @@ impl Builder<'_> {
             out.push(Contradiction { text, facts: vec![] });
         }
 
-        if let Some(first) = main_cause(causes) {
-            if !first.contradicts.is_empty() {
-                let text = Localised::new("facts that speak against {cause}", &[("cause", &first.id)]);
-                out.push(Contradiction { text, facts: self.ids(&first.contradicts) });
+        if let Some(main) = main_cause(causes) {
+            if !main.contradicts.is_empty() {
+                let text = Localised::new("facts that speak against {cause}", &[("cause", &main.id)]);
+                out.push(Contradiction { text, facts: self.ids(&main.contradicts) });
             }
-            if !first.unexplained.is_empty() {
+            if !main.unexplained.is_empty() {
                 let text =
-                    Localised::new("no way leads from {cause} to these impacts", &[("cause", &first.id)]);
-                out.push(Contradiction { text, facts: self.ids(&first.unexplained) });
+                    Localised::new("no way leads from {cause} to these impacts", &[("cause", &main.id)]);
+                out.push(Contradiction { text, facts: self.ids(&main.unexplained) });
             }
-            if first.thin_evidence {
+            if main.thin_evidence {
                 let text = Localised::new(
                     "{cause} rests on facts of one kind alone, and others than it may be behind them",
-                    &[("cause", &first.id)],
+                    &[("cause", &main.id)],
                 );
-                out.push(Contradiction { text, facts: self.ids(&first.roots) });
+                out.push(Contradiction { text, facts: self.ids(&main.roots) });
             }
         }
 

@@ -120,6 +120,7 @@ impl Annotator {
     pub fn reason<'m>(&self, message: &'m str) -> Option<(&'m str, &Reason)> {
         let Tables { errno, signal, exit_code, sense_key } = &self.tables;
 
+        // First look for the text of an errno, such as "No such device". The longest match wins.
         let lower = message.to_ascii_lowercase();
         let by_text = errno.iter().filter_map(|entry| {
             let text = entry.text.as_ref()?;
@@ -128,6 +129,7 @@ impl Annotator {
             is_whole.then(|| (&message[at..at + text.len()], entry))
         });
 
+        // Otherwise take the first code in the message that a table knows, by its number or by its symbolic name.
         by_text.max_by_key(|(words, _)| words.len()).or_else(|| {
             self.code.captures_iter(message).find_map(|found| {
                 let numbered = [

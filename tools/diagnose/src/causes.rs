@@ -110,6 +110,9 @@ pub fn graph(knowledge: &Knowledge, facts: &[Fact], uncertainty: i64) -> Vec<Edg
     edges
 }
 
+/// Returns the edge from the fact at `from` to the fact at `to`, if `rule` lets the first cause the second. `index` is the
+/// rule's position, and `uncertainty` that of the hosts' clocks. The returned number is the distance in microseconds, or 0
+/// if time does not matter or is unknown.
 fn edge(
     rule: &EdgeRule,
     index: usize,
@@ -123,8 +126,11 @@ fn edge(
     if rule.scope == Scope::Host && cause.host != effect.host {
         return None;
     }
-    let decided = |f: &Fact| f.host == effect.host && rule.unless_here.iter().any(|p| id_matches(p, &f.rule));
-    if !rule.unless_here.is_empty() && facts.iter().any(decided) {
+
+    // Certain facts on the effect's host rule this edge out.
+    let rules_out =
+        |f: &Fact| f.host == effect.host && rule.unless_here.iter().any(|p| id_matches(p, &f.rule));
+    if !rule.unless_here.is_empty() && facts.iter().any(rules_out) {
         return None;
     }
 
@@ -179,6 +185,9 @@ fn reach(
     let mut seen: BTreeSet<usize> = roots.iter().copied().collect();
     let mut level: Vec<usize> = roots.to_vec();
     let mut used: Vec<Edge> = Vec::new();
+
+    // Search breadth first. `next` holds the best edge to each fact of the next level, and `order` the order of their
+    // discovery.
     while !level.is_empty() {
         let mut next: BTreeMap<usize, &Edge> = BTreeMap::new();
         let mut order = Vec::new();
@@ -292,6 +301,9 @@ pub fn reachable_from(from: impl Iterator<Item = usize>, next: &Neighbours) -> B
 }
 
 /// Ranks the causes that the facts support.
+///
+/// Each cause rule whose root facts are present gets a score from 0 to 1. The score grows with the share of the damage
+/// that `edges` lead to from these roots.
 pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause> {
     let mut out_of: BTreeMap<usize, Vec<&Edge>> = BTreeMap::new();
     for edge in edges {
@@ -302,12 +314,12 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
     let mut found: Vec<(Cause, BTreeSet<usize>)> = Vec::new();
     for rule in &knowledge.causes {
         let Some(roots) = roots_of(rule, facts) else { continue };
-        let (seen, tree) = reach(facts, &out_of, &roots);
+        let (reached, tree) = reach(facts, &out_of, &roots);
         // Select the damage that this cause has to explain. If errors stand in for user-visible impacts
         // (`unfelt`), exclude the cause's own roots, so that it does not explain itself.
         let due = impacts.iter().copied().filter(|i| !(unfelt && roots.contains(i)));
         let total: f64 = due.clone().map(|i| weight(&facts[i])).sum();
-        let explains: Vec<usize> = due.filter(|i| seen.contains(i)).collect();
+        let explains: Vec<usize> = due.filter(|i| reached.contains(i)).collect();
         if explains.is_empty() && !is_self_evident(rule, &roots, facts) {
             continue;
         }
@@ -323,12 +335,15 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
         let supports = pick(&rule.supports);
         let contradicts = pick(&rule.contradicts);
 
+        // Coverage decides 60 % of the rule's base score. Up to three kinds of supporting fact add a little, and each kind
+        // of contradicting fact costs much.
         let kinds =
             |list: &[usize]| list.iter().map(|i| facts[*i].rule.as_str()).collect::<BTreeSet<_>>().len();
         let mut score = rule.base * (0.4 + 0.6 * coverage);
         score += 0.03 * kinds(&supports).min(3) as f64 - 0.2 * kinds(&contradicts) as f64;
 
-        let steps = tree.iter().filter(|e| seen.contains(&e.to)).flat_map(|e| [e.from, e.to]);
+        // If the evidence is thin, only 15 % of the score above the cap counts.
+        let steps = tree.iter().filter(|e| reached.contains(&e.to)).flat_map(|e| [e.from, e.to]);
         let rests_on: BTreeSet<usize> = roots.iter().chain(&supports).copied().chain(steps).collect();
         let thin = is_thin(&rests_on, facts);
         let score = score.clamp(0.0, 0.99);
@@ -338,9 +353,10 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
             score
         };
 
-        let damage = seen.iter().copied().filter(|i| is_lasting_damage(&facts[*i]) && !roots.contains(i));
+        // The report shows only the edges that lead to explained impacts or to lasting damage.
+        let damage = reached.iter().copied().filter(|i| is_lasting_damage(&facts[*i]) && !roots.contains(i));
         let ends: Vec<usize> = explains.iter().copied().chain(damage).collect();
-        let leaves = impacts.iter().copied().filter(|i| !seen.contains(i)).collect();
+        let unreached_impacts = impacts.iter().copied().filter(|i| !reached.contains(i)).collect();
         let missing = rule.missing.iter().filter(|m| pick(&m.unless).is_empty()).cloned().collect();
         let recommend = rule.recommend.iter().filter(|r| applies(r, &roots, facts)).cloned().collect();
 
@@ -353,7 +369,7 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
             chain: edges_leading_to(&tree, &ends),
             roots,
             explains,
-            unexplained: leaves,
+            unexplained: unreached_impacts,
             supports,
             contradicts,
             thin_evidence: thin,
@@ -364,7 +380,7 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
             recommend,
             missing,
         };
-        found.push((cause, seen));
+        found.push((cause, reached));
     }
     drop_redundant_causes(&mut found, facts);
     order(found)
@@ -457,6 +473,8 @@ fn widest_group(roots: &[usize], facts: &[Fact], within: i64) -> Vec<usize> {
 
 /// Sorts the causes by score, drops those that score too low, and assigns confidence labels. A cause that
 /// follows from another cause has its score halved and goes last.
+///
+/// Each cause comes with the set of facts that its roots lead to.
 fn order(mut found: Vec<(Cause, BTreeSet<usize>)>) -> Vec<Cause> {
     let count = found.len();
     for lower in 0..count {
@@ -467,9 +485,11 @@ fn order(mut found: Vec<(Cause, BTreeSet<usize>)>) -> Vec<Cause> {
             // (`down`), and none leads the other way (`up`).
             let down = below.roots.iter().any(|r| seen.contains(r) && !above.roots.contains(r));
             let up = above.roots.iter().any(|r| below_seen.contains(r) && !below.roots.contains(r));
-            let shares =
+
+            // It also follows if its roots are a proper subset of those of `above`, and it scores no higher.
+            let has_subset_of_roots =
                 below.roots.iter().all(|r| above.roots.contains(r)) && above.roots.len() > below.roots.len();
-            let precedes = down && !up || shares && above.score >= below.score;
+            let precedes = down && !up || has_subset_of_roots && above.score >= below.score;
             // A cause that explains no damage may only outrank another cause that explains none.
             let may_outrank = !above.explains.is_empty() || below.explains.is_empty();
             above.score > MIN_SCORE && may_outrank && precedes

@@ -68,7 +68,9 @@ fn guard_state() -> Option<PathBuf> {
     std::env::var_os(holdfast_grammar::guard::STATE_VARIABLE).map(PathBuf::from)
 }
 
+/// Runs `collect`: checks the options, and writes this host's logs as a bundle to a file or to standard output.
 fn run_collect(matches: &ArgMatches) -> ExitCode {
+    // The first of these options is `--dir`, which `collect` defines for itself.
     if let Err(e) = refuse_connect_options(matches, &CONNECT_OPTIONS[1..]) {
         return fail(&e);
     }
@@ -78,7 +80,7 @@ fn run_collect(matches: &ArgMatches) -> ExitCode {
     };
 
     let data = matches.get_one::<PathBuf>("dir").map(PathBuf::as_path);
-    for (option, folder, next) in [
+    for (option, folder, hint) in [
         ("--root", Some(root.as_path()), "it is the root of the tree to read"),
         ("--dir", data, "it is the folder that `holdfast host run --dir` got"),
     ] {
@@ -86,7 +88,7 @@ fn run_collect(matches: &ArgMatches) -> ExitCode {
         if let Some(folder) = folder
             && let Err(e) = std::fs::read_dir(folder)
         {
-            return fail(&format!("cannot read {option} {}: {e}; {next}", folder.display()));
+            return fail(&format!("cannot read {option} {}: {e}; {hint}", folder.display()));
         }
     }
 
@@ -232,6 +234,8 @@ fn analyse_and_print(matches: &ArgMatches, bundles: &[PathBuf]) -> ExitCode {
     ExitCode::from(u8::from(report.summary.verdict != Verdict::CauseFound))
 }
 
+/// Prints or writes the report in the format that the options select. JSON is never translated. The last argument of
+/// `terminal::render` tells whether to include the details.
 fn output(matches: &ArgMatches, report: &Report, lang: Lang) -> Result<(), String> {
     let json = || serde_json::to_string_pretty(report).map(|t| t + "\n").map_err(|e| e.to_string());
 

@@ -22,6 +22,8 @@ pub fn shared_events(
     files: &[FileReport],
     settled: &Resolver,
 ) -> BTreeMap<String, Vec<(String, i64)>> {
+    // Collect the times of each event by host. A rule names an event by a number that all hosts log (`pair`), or by the
+    // two hosts that it concerns (`between`).
     let mut seen: BTreeMap<String, BTreeMap<String, Vec<i64>>> = BTreeMap::new();
     for (index, file) in files.iter().enumerate() {
         for episode in &file.episodes {
@@ -76,6 +78,7 @@ pub fn fit(hosts: &mut BTreeMap<String, BundleHost>, shared: &BTreeMap<String, V
         return;
     };
 
+    // For each other host, collect how much later than the reference it logged each shared event.
     let mut differences: BTreeMap<String, Vec<i64>> = BTreeMap::new();
     for seen in shared.values() {
         let Some((_, base)) = seen.iter().find(|(h, _)| *h == reference) else { continue };
@@ -86,27 +89,29 @@ pub fn fit(hosts: &mut BTreeMap<String, BundleHost>, shared: &BTreeMap<String, V
         }
     }
 
-    for (name, mut all) in differences {
-        all.sort_unstable();
-        let median = all[all.len() / 2];
-        let spread = all[all.len() * 9 / 10] - all[all.len() / 10];
+    for (name, mut offsets) in differences {
+        offsets.sort_unstable();
+
+        // The spread is the distance between the 10th and the 90th percentile, which ignores outliers.
+        let median = offsets[offsets.len() / 2];
+        let spread = offsets[offsets.len() * 9 / 10] - offsets[offsets.len() / 10];
 
         let Some(host) = hosts.get_mut(&name) else { continue };
         host.uncertainty = (spread / 2).max(MICROS);
 
         // Correct the clock only if the offset is large, and several events agree on it.
-        if median.abs() > 2 * MICROS && all.len() >= 2 && median.abs() > 2 * spread {
+        if median.abs() > 2 * MICROS && offsets.len() >= 2 && median.abs() > 2 * spread {
             host.clock_offset = median;
             host.clock_evidence = format!(
                 "{:+.1} s against {reference}, from {} events that both saw; corrected",
                 median as f64 / MICROS as f64,
-                all.len()
+                offsets.len()
             );
         } else {
             host.clock_evidence = format!(
                 "agrees with {reference} within {:.0} s ({} events)",
                 host.uncertainty as f64 / MICROS as f64,
-                all.len()
+                offsets.len()
             );
         }
     }

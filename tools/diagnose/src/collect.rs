@@ -212,6 +212,8 @@ enum Content {
     Output(Vec<u8>),
 }
 
+/// Lists the files to collect: the fixed trees below `root`, the guard's journal, parts of the daemon's data folder, and
+/// the logs. Each gets its usual path in the bundle, wherever it really is. Omissions are noted in `done`.
 fn list_sources(Sources { root, data, guard }: Sources<'_>, done: &mut Collected) -> Vec<Item> {
     // Follow only the links that lead to a collected tree, which the administrator has made. Anybody may have made the
     // links inside the tree.
@@ -247,6 +249,7 @@ fn list_sources(Sources { root, data, guard }: Sources<'_>, done: &mut Collected
 
 /// Lists a file or a tree, which has the path `name` in the bundle.
 fn list(path: &Path, name: &str, depth: usize, done: &mut Collected) -> Vec<Item> {
+    // The outer error is a failure to read. The inner error is the reason for leaving the file out on purpose.
     let mut listed = || -> io::Result<Result<Vec<Item>, String>> {
         let meta = fs::symlink_metadata(path)?;
         let own_name = file_name(name);
@@ -285,6 +288,8 @@ fn list(path: &Path, name: &str, depth: usize, done: &mut Collected) -> Vec<Item
 }
 
 /// Runs the commands side by side, so that all of them together take one timeout at most.
+///
+/// Returns their output without secrets. Failures and truncations are noted in `done`.
 fn run_commands(limit: Option<&Limit>, done: &mut Collected) -> Vec<Item> {
     let journal_options = limit.map(Limit::journal_options).unwrap_or_default();
     let run = |(name, command): (&str, &[&str])| {
@@ -301,13 +306,15 @@ fn run_commands(limit: Option<&Limit>, done: &mut Collected) -> Vec<Item> {
 
     let mut items = Vec::new();
     for ((name, command), answer) in COMMANDS.into_iter().zip(answers) {
-        let said = command.join(" ");
+        let command_line = command.join(" ");
         match answer.unwrap_or_else(|_| Err(io::Error::other("its thread has failed"))) {
             Ok(answer) => {
-                done.refused.extend(answer.failed.iter().map(|why| format!("{said}: {why}")));
-                done.left_out.extend(answer.truncated.iter().map(|why| format!("{said}: {why}")));
+                done.refused.extend(answer.failed.iter().map(|why| format!("{command_line}: {why}")));
+                done.left_out.extend(answer.truncated.iter().map(|why| format!("{command_line}: {why}")));
                 let clean =
                     if name == JOURNAL { redact::journal(&answer.bytes) } else { redact(&answer.bytes) };
+
+                // Empty output is kept only if the command succeeded, because then it is the real answer.
                 if !clean.is_empty() || answer.failed.is_none() && answer.truncated.is_none() {
                     let name = format!("commands/{name}");
                     let bytes = clean.len() as u64;
@@ -315,9 +322,9 @@ fn run_commands(limit: Option<&Limit>, done: &mut Collected) -> Vec<Item> {
                 }
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                done.left_out.push(format!("{said}: not installed"))
+                done.left_out.push(format!("{command_line}: not installed"))
             }
-            Err(e) => done.refused.push(format!("{said}: {e}")),
+            Err(e) => done.refused.push(format!("{command_line}: {e}")),
         }
     }
     items
@@ -332,6 +339,8 @@ struct Bundle<'a, W: Write> {
 }
 
 impl<W: Write> Bundle<'_, W> {
+    /// Adds a command's output, a link or a file to the bundle. An item that does not fit or cannot be read is only noted,
+    /// so an error means that the bundle could not be written.
     fn add(&mut self, item: &Item) -> io::Result<()> {
         let refusal = self.limit.as_mut().and_then(|limit| limit.begin(item).err());
         if let Some(why) = refusal.or((self.done.bytes >= MAX_TOTAL).then_some(FULL)) {
@@ -386,6 +395,8 @@ impl<W: Write> Bundle<'_, W> {
                 .collect());
         }
 
+        // Of a plain file, take at most `most` bytes before the offset `end`. Login records are binary and stay
+        // unredacted.
         let (end, most) = self
             .limit
             .as_ref()

@@ -132,6 +132,9 @@ fn logged_boots(
             settled.instant(index, &host, *at).filter(|at| *at >= logged).map(|at| at - uptime)
         });
         let at = started.filter(|s| *s < logged - SAME_BOOT).unwrap_or(logged);
+
+        // Find the last line before the boot. Only a log that also has messages of programs would have shown an orderly
+        // shutdown.
         let before = episode.before.as_ref().and_then(|l| {
             settled.instant(index, &host, l.at).filter(|b| *b <= at + 5 * MICROS).map(|b| (b, Proof::from(l)))
         });
@@ -271,27 +274,31 @@ pub fn from_boots(boots: &[Boot]) -> Vec<Fact> {
     out
 }
 
+/// Returns a fact for each group of unclean boots in which at least two hosts stopped at about the same time. A host's
+/// stop is its last line before the boot, or else the boot itself.
 fn simultaneous_resets(boots: &[Boot]) -> Vec<Fact> {
     let unclean: Vec<&Boot> = boots.iter().filter(|b| b.clean == Some(false)).collect();
-    let stop = |b: &Boot| b.before.as_ref().map_or(b.at, |(t, _)| *t);
+    let stop_time = |b: &Boot| b.before.as_ref().map_or(b.at, |(t, _)| *t);
 
     let mut out: Vec<Fact> = Vec::new();
-    let mut used = 0;
+    let mut first_ungrouped = 0;
     for (i, first) in unclean.iter().enumerate() {
-        if i < used {
+        if i < first_ungrouped {
             continue;
         }
 
-        let group: Vec<&&Boot> =
-            unclean[i..].iter().take_while(|b| stop(b) - stop(first) <= SIMULTANEOUS_WINDOW).collect();
+        let group: Vec<&&Boot> = unclean[i..]
+            .iter()
+            .take_while(|b| stop_time(b) - stop_time(first) <= SIMULTANEOUS_WINDOW)
+            .collect();
         let hosts: BTreeSet<&str> = group.iter().map(|b| b.host.as_str()).collect();
         if hosts.len() < 2 {
             continue;
         }
 
-        used = i + group.len();
-        let from = group.iter().map(|b| stop(b)).min().unwrap_or(first.at);
-        let to = group.iter().map(|b| stop(b)).max().unwrap_or(first.at);
+        first_ungrouped = i + group.len();
+        let from = group.iter().map(|b| stop_time(b)).min().unwrap_or(first.at);
+        let to = group.iter().map(|b| stop_time(b)).max().unwrap_or(first.at);
         let names = hosts.iter().copied().collect::<Vec<_>>().join(", ");
         out.push(
             Draft {
@@ -318,6 +325,7 @@ fn simultaneous_resets(boots: &[Boot]) -> Vec<Fact> {
     out
 }
 
+/// Returns a fact for each host that booted three times within 30 minutes without an orderly shutdown.
 fn boot_loops(boots: &[Boot]) -> Vec<Fact> {
     const LOOP: usize = 3;
     const WITHIN: i64 = 1800 * MICROS;
@@ -424,30 +432,33 @@ fn is_continuous_log(file: &FileReport) -> bool {
 }
 
 /// Finds the periods in which all logs of a host are silent.
+///
+/// A gap counts only if it has no boot in it, is unusual for the log, and no other log of the host has lines in it.
 fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fact> {
-    let mut spans: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    // Group by host the files that are long enough to judge and have wall-clock times.
+    let mut logs_by_host: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, file) in files.iter().enumerate() {
         if file.lines > 200
             && matches!(file.span, Some((LogTime::Utc(_) | LogTime::Local(_) | LogTime::Yearless(_), _)))
         {
-            spans.entry(&settled.file_host[index]).or_default().push(index);
+            logs_by_host.entry(&settled.file_host[index]).or_default().push(index);
         }
     }
 
     let mut out = Vec::new();
-    for (host, indexes) in spans {
+    for (host, indexes) in logs_by_host {
         let length = |i: usize| files[i].span.map_or(0, |(a, b)| b.micros() - a.micros());
         // Look for gaps in the host's busiest system log. `rate` is the mean interval between lines, so the
         // smallest value wins.
         let rate = |i: &usize| length(*i) / files[*i].lines.max(1) as i64;
-        let talkers = indexes.iter().filter(|i| is_continuous_log(&files[**i]));
-        let Some(best) = talkers.min_by_key(|i| (rate(i), **i)) else { continue };
+        let continuous_logs = indexes.iter().filter(|i| is_continuous_log(&files[**i]));
+        let Some(busiest) = continuous_logs.min_by_key(|i| (rate(i), **i)) else { continue };
 
-        let gaps: Vec<(&Gap, i64, i64)> = files[*best]
+        let gaps: Vec<(&Gap, i64, i64)> = files[*busiest]
             .gaps
             .iter()
             .filter_map(|g| {
-                let instant = |at| settled.instant(*best, host, at);
+                let instant = |at| settled.instant(*busiest, host, at);
                 Some((g, instant(g.from)?, instant(g.to)?))
             })
             .filter(|(_, from, to)| {
@@ -463,17 +474,17 @@ fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fac
             // with only cron's hourly line has many one-hour gaps.
             let alike = gaps.iter().filter(|(_, f, t)| (t - f) * 2 > silence).count() - 1;
             let is_unusual = silence >= MIN_SILENCE
-                && silence > 20 * rate(best)
-                && silence < length(*best) / MIN_SPAN_RATIO
+                && silence > 20 * rate(busiest)
+                && silence < length(*busiest) / MIN_SPAN_RATIO
                 && alike < SIMILAR_GAPS;
             let is_covered_elsewhere =
-                indexes.iter().any(|i| i != best && covers(files, settled, *i, host, from, to));
+                indexes.iter().any(|i| i != busiest && covers(files, settled, *i, host, from, to));
             if !is_unusual || is_covered_elsewhere {
                 continue;
             }
 
             let proof = Proof {
-                file: files[*best].path.to_string(),
+                file: files[*busiest].path.to_string(),
                 line: gap.line,
                 offset: gap.offset,
                 text: format!("<first line after {} s of silence>", silence / MICROS),

@@ -34,17 +34,22 @@ pub fn read(path: &Path) -> std::io::Result<Explanation> {
 }
 
 /// Makes the conclusion the report's headline, if it has an incident and the other logs explain no newer one.
+///
+/// The conclusion is the cluster's own explanation, as `holdfast why` gives it. It replaces what the report derived from
+/// Holdfast's logs.
 pub fn lead_with(report: &mut Report, conclusion: Explanation) {
     let Some(at_ms) = conclusion.at_ms else { return excuse_absences(report) };
 
-    let own = report.facts.iter().filter(|fact| id_matches("holdfast.*", &fact.rule));
-    let own = BTreeSet::from_iter(own.map(|fact| &fact.id));
-    let are_own = |facts: &[String]| !facts.is_empty() && facts.iter().all(|id| own.contains(id));
+    let holdfast_facts = report.facts.iter().filter(|fact| id_matches("holdfast.*", &fact.rule));
+    let holdfast_facts = BTreeSet::from_iter(holdfast_facts.map(|fact| &fact.id));
+    let are_from_holdfast =
+        |facts: &[String]| !facts.is_empty() && facts.iter().all(|id| holdfast_facts.contains(id));
     let summary = &mut report.summary;
     let headline = conclusion.headline.trim_end_matches('.').to_owned();
 
     // If the other logs show a newer incident, that one keeps the headline, and the conclusion becomes context.
-    let other = report.causes.iter().find(|it| Some(it.rank) == summary.main_cause && !are_own(&it.roots));
+    let other =
+        report.causes.iter().find(|it| Some(it.rank) == summary.main_cause && !are_from_holdfast(&it.roots));
     let roots = report.facts.iter().filter(|fact| other.is_some_and(|cause| cause.roots.contains(&fact.id)));
     let began_ms = roots.filter_map(|fact| u64::try_from(fact.start_micros? / 1000).ok()).min();
     if began_ms > Some(at_ms.saturating_add(NEWER_MS)) {
@@ -61,11 +66,11 @@ pub fn lead_with(report: &mut Report, conclusion: Explanation) {
     summary.outcome = None;
 
     // The conclusion replaces all that was derived from Holdfast's own facts alone.
-    report.causes.retain(|cause| !are_own(&cause.roots));
+    report.causes.retain(|cause| !are_from_holdfast(&cause.roots));
     report.causes.iter_mut().zip(1..).for_each(|(cause, rank)| cause.rank = rank);
-    report.contradictions.retain(|doubt| !are_own(&doubt.facts));
-    report.missing_evidence.retain(|missing| !are_own(&missing.facts));
-    report.recommendations.retain(|advice| !are_own(&advice.facts));
+    report.contradictions.retain(|doubt| !are_from_holdfast(&doubt.facts));
+    report.missing_evidence.retain(|missing| !are_from_holdfast(&missing.facts));
+    report.recommendations.retain(|advice| !are_from_holdfast(&advice.facts));
 
     let advice = conclusion.advice.iter().map(|text| RecommendationOut {
         urgency: Localised::new("now", &[]),

@@ -79,6 +79,8 @@ pub struct Fact {
 /// Turns the episodes (runs of lines that match one rule) of all files into facts. Episodes of the same event
 /// are merged into one fact.
 pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Resolver) -> Vec<Fact> {
+    // Group the facts by rule, host and the values of the rule's key fields. Each fact comes with its series, which is its
+    // log's name without the rotation suffix.
     let mut groups: BTreeMap<(usize, String, String), Vec<(String, Fact)>> = BTreeMap::new();
     for (index, file) in files.iter().enumerate() {
         let (series, _) = rotation(&file.path);
@@ -124,6 +126,7 @@ pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Resolver) 
         }
     }
 
+    // Merge the facts of each group that are close in time, and drop those with fewer lines than their rule demands.
     let mut out = Vec::new();
     for ((rule, _, _), facts) in groups {
         let gap = rules.rules[rule].gap_seconds * 1_000_000;

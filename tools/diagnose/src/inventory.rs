@@ -87,6 +87,7 @@ pub struct Inventory<'a> {
 impl Inventory<'_> {
     /// Returns true if the bundle has a log for the host and time of a fact.
     pub fn has(&self, log: Log, fact: &Fact) -> bool {
+        // A log is recognised by a part of its path, or by the programs that write it.
         let (paths, programs): (&[&str], &[&str]) = match log {
             Log::Kernel => (&["kern.log", "dmesg"], &["kernel"]),
             Log::System => (&["journalctl"], &["systemd"]),

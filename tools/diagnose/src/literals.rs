@@ -70,6 +70,9 @@ fn weight(byte: u8) -> u32 {
 
 impl Literals {
     /// Builds the search tables. A literal shorter than [`SHORTEST`] bytes is never found.
+    ///
+    /// A gram is a short run of bytes. Each literal is entered under `STRIDE` consecutive grams from its rarest part, so
+    /// that a search need only look at every `STRIDE`th position. A bitmap marks the hashes of all grams.
     pub fn new(literals: &[String]) -> Literals {
         let mut known = [0u64; (1 << HASH_BITS) / 64];
         let mut entries = Vec::new();
@@ -96,6 +99,7 @@ impl Literals {
         });
         let before = before.collect();
 
+        // Entries with the same hash form a bucket. Note where each bucket begins, and where the last one ends.
         let first = |n: &usize| *n == 0 || hash(entries[n - 1].gram) != hash(entries[*n].gram);
         let begins = (0..entries.len()).filter(first).chain([entries.len()]).map(|n| n as u16).collect();
 

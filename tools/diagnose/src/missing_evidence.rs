@@ -102,6 +102,8 @@ pub(crate) fn for_unexplained(
 /// Follows the edges backwards from each problem that no cause explains. Returns the indices of the facts at
 /// which these chains start.
 fn unexplained_roots(facts: &[Fact], causes: &[Cause], edges: &[Edge]) -> BTreeSet<usize> {
+    // `down` leads from a fact to its effects, and `up` to its causes. Whatever a cause names is explained, with all its
+    // effects.
     let (down, up) = neighbours(edges);
     let named = causes.iter().flat_map(|c| {
         let steps = c.chain.iter().flat_map(|e| [e.from, e.to]);
@@ -115,12 +117,14 @@ fn unexplained_roots(facts: &[Fact], causes: &[Cause], edges: &[Edge]) -> BTreeS
     let told: BTreeSet<_> = explained.iter().filter_map(|i| line(*i)).collect();
     explained.extend((0..facts.len()).filter(|i| line(*i).is_some_and(|l| told.contains(&l))));
 
+    // Find the open problems. If nothing has failed and no cause is known, mere warning signs count too.
     let is_calm = causes.is_empty() && !facts.iter().any(|f| needs_explanation(f.severity, f.role));
     let asks =
         |f: &Fact| needs_explanation(f.severity, f.role) || is_calm && is_warning_sign(f.severity, f.role);
     let open: BTreeSet<usize> =
         (0..facts.len()).filter(|i| asks(&facts[*i]) && !explained.contains(i)).collect();
 
+    // A head is a fact before an open problem that reports trouble and has no cause itself.
     let before = reachable_from(open.iter().copied(), &up);
     let is_head = |i: &usize| {
         !up.contains_key(i)

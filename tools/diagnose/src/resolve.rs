@@ -111,6 +111,8 @@ impl Resolver {
         self.boots.get(host)?.range(..instant.unwrap_or(i64::MAX)).next_back().copied()
     }
 
+    /// Decides which host each file belongs to, and fills `file_host` and `hosts`. A root is the directory in a bundle
+    /// that corresponds to a machine's `/`.
     fn find_hosts(&mut self, files: &[FileReport]) {
         // Find the host name for each root directory. Prefer its `etc/hostname`, then the most frequent host
         // name in its log lines (`votes`), then a guess from its path.
@@ -129,11 +131,11 @@ impl Resolver {
                 .and_then(|v| v.iter().max_by_key(|(_, n)| **n))
                 .map(|(h, _)| (*h).to_owned());
             let content = file.content.as_deref().filter(|_| file.path.ends_with("etc/hostname"));
-            let own = content
+            let configured_name = content
                 .map(|c| holdfast_evidence::text::printable(c.trim_ascii(), 64))
                 .filter(|n| !n.is_empty() && n.len() < 64);
 
-            let name = own
+            let name = configured_name
                 .or(named)
                 .or_else(|| host_from_path(&file.path))
                 .unwrap_or_else(|| UNKNOWN_HOST.to_owned());
@@ -147,6 +149,8 @@ impl Resolver {
             by_name.entry(name.clone()).or_default().insert((*root).to_owned());
         }
 
+        // Several roots may have the same name. If they are one machine, each Holdfast host on it becomes `NAME/hostN`. If
+        // they are different machines, each becomes `NAME@ROOT`.
         let mut hosts: BTreeMap<&str, String> = BTreeMap::new();
         for (name, roots) in by_name.iter().filter(|(_, roots)| roots.len() > 1) {
             if are_same_host(files, roots) {
@@ -161,6 +165,7 @@ impl Resolver {
             }
         }
 
+        // Register each file's host, and every other host that its lines name.
         for file in files {
             let name = &root_name[file.root.as_str()];
             let below = &file.path[file.root.len().min(file.path.len())..];
@@ -179,6 +184,7 @@ impl Resolver {
             }
         }
 
+        // Drop the placeholder for an unknown host if no file needs it.
         if self.hosts.len() > 1
             && files.iter().all(|f| root_name[f.root.as_str()] != UNKNOWN_HOST || f.hosts.is_empty())
         {
@@ -189,6 +195,8 @@ impl Resolver {
         }
     }
 
+    /// Sets each host's time zone and the evidence for it. Log lines that show the zone win over `etc/timezone`. A host
+    /// with neither gets the zone of the other hosts, if they all agree.
     fn find_zones(&mut self, files: &[FileReport]) {
         let mut found: BTreeMap<String, (Offset, String, Option<Line>)> = BTreeMap::new();
         for (index, file) in files.iter().enumerate() {
@@ -224,6 +232,9 @@ impl Resolver {
         }
     }
 
+    /// Finds the year of each log whose timestamps omit it, as those of syslog do. It is the latest year that lets the log
+    /// end before a limit. The limit comes from the log's next rotation, a log with years, the requested `date` or the
+    /// file's modification time, in this order.
     fn find_years(&mut self, files: &[FileReport], date: Option<i64>) {
         self.year = vec![2000; files.len()];
 
@@ -237,6 +248,8 @@ impl Resolver {
                 Some((_, LogTime::Local(m))) => m,
                 _ => continue,
             };
+
+            // The key "\0", which no root can have, stands for the whole bundle.
             for key in [file.root.as_str(), "\u{0}"] {
                 let entry = explicit.entry(key).or_insert((last, &file.path));
                 if last > entry.0 {
@@ -245,6 +258,7 @@ impl Resolver {
             }
         }
 
+        // Group the rotations of each log that lacks years.
         let mut series: BTreeMap<String, Vec<(u64, usize)>> = BTreeMap::new();
         for (index, file) in files.iter().enumerate() {
             if matches!(file.span, Some((LogTime::Yearless(_), _))) {
@@ -292,6 +306,8 @@ impl Resolver {
         }
     }
 
+    /// Dates the logs that have only kernel uptimes, such as the output of dmesg. A base is the wall-clock time at which a
+    /// boot began. It is learnt from lines that have both times, or from the name of a crash dump's directory.
     fn find_kernel_bases(&mut self, files: &[FileReport]) {
         let mut bases: BTreeMap<String, BTreeSet<i64>> = BTreeMap::new();
         self.kernel_base = vec![BTreeMap::new(); files.len()];

@@ -249,6 +249,9 @@ impl RuleSet {
         RuleSet::new(rules)
     }
 
+    /// Indexes the rules for scanning. A literal is a fixed text that a line must contain before a rule's pattern is
+    /// tried. `owners` lists the rules of each literal; the first literals belong to the scanner itself and start without
+    /// any.
     fn new(rules: Vec<Rule>) -> Result<RuleSet, RuleError> {
         let mut patterns = Vec::new();
         let vocabulary = Vocabulary::read()?;

@@ -166,6 +166,7 @@ struct Scanner<'r> {
 }
 
 impl<'r> Scanner<'r> {
+    /// Creates a scanner with an empty report for one file. `asked` is the time that the operator asked about, if any.
     fn new(rules: &'r RuleSet, source: &Source<'_>, kind: FileKind, asked: Option<i64>) -> Scanner<'r> {
         let (root, _) = split_root(&source.path);
         Scanner {
@@ -293,17 +294,20 @@ impl<'r> Scanner<'r> {
         }
     }
 
+    /// Scans a text file block by block, and notes what could not be read. In a long file, further threads search the
+    /// coming blocks for the rules' literals. Some files, such as configuration, are also kept whole for the rules that
+    /// judge a file's content.
     fn read_text(&mut self, body: &mut dyn std::io::Read, threads: usize) {
         let rules = self.rules;
         let path = &self.report.path;
-        let keep = self.report.kind != FileKind::Log || is_kept(path) || rules.needs_content(path);
-        let mut elf = false;
+        let keeps_content = self.report.kind != FileKind::Log || is_kept(path) || rules.needs_content(path);
+        let mut is_elf = false;
         let mut found = Vec::new();
 
         let end = std::thread::scope(|scope| {
             let mut ahead: Option<SearchPool> = None;
             let end = for_each_block(body, |block| {
-                if block.offset == 0 && self.is_binary(block.bytes, &mut elf) {
+                if block.offset == 0 && self.is_binary(block.bytes, &mut is_elf) {
                     return ControlFlow::Break(());
                 }
                 self.has_inner_times |= block.offset == 0 && walk::has_inner_times(block.bytes);
@@ -316,7 +320,7 @@ impl<'r> Scanner<'r> {
                 }
 
                 self.report.nul.feed(block.offset, block.bytes);
-                if keep && self.kept.len() < MAX_KEPT {
+                if keeps_content && self.kept.len() < MAX_KEPT {
                     let room = MAX_KEPT - self.kept.len();
                     self.kept.extend_from_slice(&block.bytes[..block.bytes.len().min(room)]);
                 }
@@ -333,6 +337,7 @@ impl<'r> Scanner<'r> {
                 ControlFlow::Continue(())
             });
 
+            // Process the blocks that the other threads still hold.
             while let Some(searched) = ahead.as_mut().and_then(SearchPool::next) {
                 self.block(searched.block(), searched.candidates());
             }
@@ -343,7 +348,7 @@ impl<'r> Scanner<'r> {
         self.report.bytes = end.bytes;
         self.report.nul.file_len = end.bytes;
 
-        if self.binary && !elf {
+        if self.binary && !is_elf {
             self.notice(NoticeKind::Binary, "not text; not read as a log");
         }
         if end.cut_lines > 0 {
@@ -357,7 +362,7 @@ impl<'r> Scanner<'r> {
             self.notice(kind, &format!("{e}; what came before it was read"));
         }
 
-        if keep && !self.binary {
+        if keeps_content && !self.binary {
             let kept = std::mem::take(&mut self.kept);
             self.file_rules(&kept);
             self.report_collect_omissions(&kept);
@@ -386,6 +391,8 @@ impl<'r> Scanner<'r> {
         false
     }
 
+    /// Splits a block into lines and scans each. `candidates` are the places in the block where a rule's literal occurs,
+    /// in ascending order. Each line gets those within it as its `hits`.
     fn block(&mut self, block: Block<'_>, candidates: &[Candidate]) {
         let rules = self.rules;
         let mut candidates = candidates.iter().peekable();
@@ -414,6 +421,7 @@ impl<'r> Scanner<'r> {
                 self.line(line, place, &hits);
             }
 
+            // Skip the NULs. Only a real newline advances the line number.
             let nuls = block.bytes[end..newline].iter().take_while(|b| **b == 0).count();
             start = end + nuls;
             if start == newline {
@@ -424,6 +432,8 @@ impl<'r> Scanner<'r> {
         self.report.lines = number - 1;
     }
 
+    /// Scans one line. Journal entries in JSON, on one line or spread over several (`pretty`), have their own parsers. Any
+    /// other line updates the current time and host, and is then matched against the rules in `hits`.
     fn line(&mut self, line: &[u8], (number, offset): (u64, u64), hits: &Hits) {
         if let Some(pretty) = self.pretty.take() {
             return self.pretty_line(pretty, line, (number, offset));
@@ -458,6 +468,9 @@ impl<'r> Scanner<'r> {
     }
 
     /// Matches a line against the candidate rules in `hits`, and counts it towards its kind.
+    ///
+    /// A kind is a group of lines with the same shape, from which the report can quote even if no rule matches. The line's
+    /// PID is followed too, to detect restarts of daemons.
     fn match_line(
         &mut self,
         line: &[u8],
@@ -547,6 +560,8 @@ impl<'r> Scanner<'r> {
         true
     }
 
+    /// Returns true if `line` matches the rule with the index `rule`, and records it in an episode. An episode is a run of
+    /// close lines with the same rule, host and values of the rule's key fields.
     fn try_rule(&mut self, rule: usize, line: &[u8], number: u64, offset: u64) -> bool {
         let Some(captures) = self.rules.matches(rule, line) else { return false };
         let definition = &self.rules.rules[rule];
@@ -578,6 +593,7 @@ impl<'r> Scanner<'r> {
             }
         }
 
+        // Begin a new episode. Beyond the limit the line still matches but is not recorded, which is noted once.
         let episodes = self.per_rule.entry(rule).or_default();
         *episodes += 1;
         if *episodes > MAX_KEYED_EPISODES {
@@ -624,6 +640,7 @@ impl<'r> Scanner<'r> {
         Some(Line { place, at: *at, text: printable(text, MAX_TEXT) })
     }
 
+    /// Completes the report at the end of the file, and adds the notices about the file as a whole.
     fn finish(mut self) -> FileReport {
         self.count_host();
         self.trim_gaps();

@@ -28,6 +28,8 @@ pub struct Findings<'a> {
 }
 
 impl Findings<'_> {
+    /// Returns the verdict and headline for a report without a main cause. The strongest statement that holds wins: a
+    /// program's own reason, repeating complaints, errors, warnings, or nothing new.
     pub fn verdict(&self) -> (Verdict, Localised) {
         let Quotes { lines, is_incident, .. } = self.quotes;
         // A usual error beside a new warning does not make that warning a failure.
@@ -173,6 +175,7 @@ pub fn outcome(cause: &Cause, facts: &[Fact]) -> Option<Localised> {
         format!("{}: ", last.host)
     };
 
+    // The two titles differ by language, so each language's template is filled separately.
     let words = Localised::new("{effect}, {s} s after {sign}", &[("s", &seconds)]);
     let fill = |text: &str, effect: &str, sign: &str| {
         let (before, rest) = text.split_once("{effect}")?;

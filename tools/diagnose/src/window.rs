@@ -87,9 +87,11 @@ impl Window {
             return Err(AnalyseError::NoSuchHost { name: name.clone(), hosts });
         }
 
+        // Local times in the options are in the zone of the requested host, or else of the first file's host.
         let zone_of = host.clone().or_else(|| settled.file_host.first().cloned()).unwrap_or_default();
         let zone = settled.hosts.get(&zone_of).map_or(Offset::UTC, |h| h.zone);
 
+        // Find the first and the last time in the logs, of the requested host if there is one.
         let mut logs: Option<(i64, i64)> = None;
         for (index, file) in files.iter().enumerate() {
             let owner = &settled.file_host[index];

@@ -120,6 +120,8 @@ pub fn parse(bytes: &[u8], system: bool) -> Crontab {
 
 type Entry = (String, Option<String>, String);
 
+/// Parses a crontab line into its schedule, user and command. Only a `system` crontab has the user. Returns `None` for a
+/// blank line, a comment or an assignment. An error comes with its offset in the line.
 fn parse_line(line: &[u8], system: bool) -> Result<Option<Entry>, (CronErrorKind, usize)> {
     let start = line.iter().position(|b| !matches!(b, b' ' | b'\t' | b'\r')).unwrap_or(line.len());
     if start == line.len() || line[start] == b'#' {
@@ -155,6 +157,7 @@ fn parse_line(line: &[u8], system: bool) -> Result<Option<Entry>, (CronErrorKind
             return Err((CronErrorKind::TimeSpecifier, at));
         }
     } else {
+        // Each time field has the error to report, its lowest and highest value, and the names that it accepts.
         const FIELDS: [(CronErrorKind, u32, u32, &[&str]); 5] = [
             (CronErrorKind::Minute, 0, 59, &[]),
             (CronErrorKind::Hour, 0, 23, &[]),

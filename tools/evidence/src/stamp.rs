@@ -159,7 +159,10 @@ pub fn cjk(text: &[u8]) -> Option<(Stamp, usize)> {
 }
 
 /// Parses `2016-01-07 18:13:11`, `2016-01-07T18:13:11.123456+08:00` or `2016/01/07 18:13:11`.
+///
+/// Returns the timestamp and the number of bytes that it takes.
 pub fn iso(text: &[u8]) -> Option<(Stamp, usize)> {
+    // Check the length and the separators of `YYYY-MM-DD hh:mm:ss`, which are at the offsets 4, 7 and 10.
     if text.len() < 19
         || !matches!(text[4], b'-' | b'/')
         || text[7] != text[4]
@@ -180,6 +183,7 @@ pub fn iso(text: &[u8]) -> Option<(Stamp, usize)> {
         return None;
     }
 
+    // A UTC offset or a Unix time may follow.
     let mut end = 11 + len;
     let mut offset = None;
     let mut epoch = None;

@@ -31,6 +31,9 @@ pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Encoding) {
 }
 
 /// Decodes bytes for a report, makes control characters visible, and truncates to `max` characters.
+///
+/// A run of NULs becomes one marker with its length, a tab becomes a space, and any other control character becomes a
+/// middle dot.
 pub fn printable(bytes: &[u8], max: usize) -> String {
     let (text, _) = decode(bytes);
     let mut out = String::with_capacity(text.len().min(max + 3));

@@ -129,6 +129,8 @@ impl HostProbes {
 
     /// Examines the devices and maintains the taps. Awaits `authors`, the guard's record of who brought links up, only if
     /// a port may have been brought up.
+    ///
+    /// A probe tap is a device through which this host tests a guest network. A step that fails is logged once by `note`.
     pub async fn look(&self, situation: Situation, authors: impl Future<Output = Vec<RaisedLink>>) {
         let Situation { now, clock, networks, used, has_peers, alarmed_devices } = situation;
         let mut looks = self.looks.lock().await;
@@ -149,6 +151,8 @@ impl HostProbes {
             looks.survey.holder_of(self.address.ip()).map(|link| link.name.clone()).unwrap_or_default();
         self.pinger.lock().describe(storage.clone(), looks.address.rival());
 
+        // Find the faults of the devices below each root: the bridge of a guest network, or the device with the storage
+        // address.
         looks.devices.observe(now, clock, looks.survey.devices());
         let raised = if looks.devices.needs_authors() { authors.await } else { Vec::new() };
         let mut roots =
@@ -163,6 +167,7 @@ impl HostProbes {
             faults.push(DeviceFault { code: Code::SwitchUnresponsive, device: bridge, scopes, text: reason });
         }
 
+        // A network that is missing is a fault only if running VMs use it.
         let missing = status.iter().filter(|it| it.switch_fault.is_none()).flat_map(|it| &it.missing);
         for (id, reason) in missing.filter(|(id, _)| used.contains(id)) {
             let Some(device) = networks.get(id).map(|it| it.bridge.clone()) else { continue };
@@ -180,6 +185,7 @@ impl HostProbes {
             .map(|(id, _)| *id)
             .collect();
 
+        // Remove the probe taps that are no longer needed, and maintain one for each network that this host provides.
         let Some(status) = status.filter(|_| !self.address.ip().is_loopback()) else { return };
         let mut kept = self
             .taps

@@ -29,6 +29,9 @@ pub fn ping_socket(address: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// Pings the `peers` and answers them for ever.
+///
+/// Each round sends its pings in short bursts, and then receives until the round ends. After `MAX_DATAGRAMS` it only
+/// waits, so that a flood cannot keep it busy.
 pub(crate) async fn run(
     socket: UdpSocket,
     address: SocketAddr,

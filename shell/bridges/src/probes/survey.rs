@@ -92,6 +92,8 @@ impl Survey {
         all.filter(|link| may_be_uplink(link)).map(|link| link.mtu).min()
     }
 
+    /// Returns the host's network devices by name, from both the kernel and Open vSwitch. The `lower` set of a device
+    /// names the devices through which it reaches the network, such as the members of a bond.
     pub fn devices(&self) -> BTreeMap<String, Device> {
         let master =
             |link: &Link| self.link(link.master.as_deref().filter(|name| !DATAPATHS.contains(name))?);
@@ -108,6 +110,7 @@ impl Survey {
             }
         }
 
+        // An Open vSwitch port with several interfaces is a bond.
         for SwitchPort { name, bridge, interfaces } in &self.ports {
             for interface in interfaces {
                 let device = devices.entry(interface.name.clone()).or_default();

@@ -67,6 +67,8 @@ impl Taps {
             self.0.lock().insert(id, Tap { wire, mac, mtu: None, round: None });
             return Ok(());
         };
+
+        // The tap is open. Its MTU is noted only when the device has settled and is as large as the bridge's.
         let mtu = survey.link(&network.bridge).unwrap_or(link).mtu;
         // A bridge takes the MTU of its smallest port. The tap must not keep that MTU low when an operator raises the
         // uplink's MTU.
@@ -74,6 +76,8 @@ impl Taps {
         if let Some(tap) = self.0.lock().get_mut(&id) {
             tap.mtu = u16::try_from(mtu).ok().filter(|_| link.has_settled() && link.mtu >= mtu);
         }
+
+        // Raise the MTU of the tap, and of the inner (`i`) and outer (`o`) end of its relay if it has one.
         for part in ["i", "o", ""].iter().filter_map(|end| survey.link(&format!("{name}{end}"))) {
             if part.mtu < needed {
                 holdfast_subprocess::run(

@@ -49,6 +49,8 @@ proptest! {
         let mut next = 0;
         let mut ring = file.open();
 
+        // Each second appends `count` records, whose size `length` sets. It ends with a flush, or with a power cut if
+        // `is_cut`.
         for (count, length, is_cut) in seconds {
             let flushed = file.numbers().last().copied();
             let before = next;
@@ -60,6 +62,7 @@ proptest! {
                 continue;
             }
 
+            // The cut fills every written block with garbage. The newest flushed record must remain, also after reopening.
             let torn = |write: &Write| Write { offset: write.offset, bytes: vec![garbage; BLOCK_BYTES] };
             file.write(&writes.iter().map(torn).collect::<Vec<_>>());
             prop_assert_eq!(file.numbers().last().copied(), flushed);

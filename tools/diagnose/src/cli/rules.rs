@@ -14,6 +14,7 @@ use crate::rulebook::{Rulebook, lint_findings};
 use crate::rules::RuleSet;
 use crate::words::chinese;
 
+/// Runs the `rule` command, which lists the rules, shows one of them, or checks them all.
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     let book = match Rulebook::read(matches.get_one::<PathBuf>("rules").map(PathBuf::as_path)) {
         Ok(book) => book,
@@ -47,6 +48,8 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     }
 }
 
+/// Prints the rule, computed fact or cause with this `id`. A rule with a `path` matches whole files by what they hold, and
+/// any other rule matches log lines by a pattern.
 fn explain(rules: &RuleSet, knowledge: &Knowledge, id: &str) -> ExitCode {
     if let Some(index) = rules.index(id) {
         let rule = &rules.rules[index];

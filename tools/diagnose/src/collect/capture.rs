@@ -33,10 +33,10 @@ pub(super) fn run_command(command: &[&str], most: u64, time: Duration) -> io::Re
         .stderr(Stdio::piped())
         .spawn()?;
 
-    let said = chunks(child.stdout.take());
+    let stdout_chunks = chunks(child.stdout.take());
     let complaint = child.stderr.take();
     let deadline = Instant::now() + time;
-    let left = || deadline.saturating_duration_since(Instant::now());
+    let time_left = || deadline.saturating_duration_since(Instant::now());
 
     let (first_error, errors) = mpsc::channel();
     // The thread reads on to the end, so that the command does not block on a full pipe.
@@ -46,10 +46,11 @@ pub(super) fn run_command(command: &[&str], most: u64, time: Duration) -> io::Re
         all.for_each(drop);
     });
 
+    // Read the output until it ends, exceeds the limit, or the time is up.
     let mut answer = CommandOutput::default();
     while answer.bytes.len() as u64 <= most
-        && !left().is_zero()
-        && let Ok(chunk) = said.recv_timeout(left())
+        && !time_left().is_zero()
+        && let Ok(chunk) = stdout_chunks.recv_timeout(time_left())
     {
         answer.bytes.extend(chunk);
     }
@@ -58,25 +59,28 @@ pub(super) fn run_command(command: &[&str], most: u64, time: Duration) -> io::Re
         answer.bytes.truncate(most as usize);
         answer.truncated = Some(format!("longer than {most} bytes; the rest was cut"));
     }
-    if answer.truncated.is_some() || left().is_zero() {
+    if answer.truncated.is_some() || time_left().is_zero() {
         child.kill()?;
     }
 
     // A command that waits for a dead disk survives SIGKILL, so it is abandoned at the deadline.
     let (exited, status) = mpsc::channel();
     std::thread::spawn(move || exited.send(child.wait()));
-    match status.recv_timeout(left()).ok().filter(|_| !left().is_zero()).transpose()? {
+    match status.recv_timeout(time_left()).ok().filter(|_| !time_left().is_zero()).transpose()? {
         None => {
             answer.failed =
                 Some(format!("stopped after {} s; what it had said by then was taken", time.as_secs()))
         }
         Some(status) if !status.success() && answer.truncated.is_none() => {
-            let complaint = errors.recv_timeout(left()).unwrap_or_default();
-            let word =
+            let complaint = errors.recv_timeout(time_left()).unwrap_or_default();
+            let first_error_line =
                 complaint.split(|b| *b == b'\n').find(|l| !l.trim_ascii().is_empty()).unwrap_or_default();
-            let word = printable(word.trim_ascii(), 200);
-            answer.failed =
-                Some(if word.is_empty() { status.to_string() } else { format!("{status}: {word}") });
+            let first_error_line = printable(first_error_line.trim_ascii(), 200);
+            answer.failed = Some(if first_error_line.is_empty() {
+                status.to_string()
+            } else {
+                format!("{status}: {first_error_line}")
+            });
         }
         Some(_) => {}
     }

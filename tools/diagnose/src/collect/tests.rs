@@ -61,6 +61,8 @@ fn write_killed_host_dir(data: &Path, host: u32) {
     }
 }
 
+/// Collects host `n7`, whose data folder is first in the usual place and then given as an option. The bundle must hold its
+/// events but not the secret "do-not-tell" from that folder, and must suffice to find the cause.
 #[test]
 fn the_events_of_a_killed_host_are_in_the_bundle_and_nothing_else_of_its_data_folder() {
     let dir = tempfile::tempdir().unwrap();
@@ -97,6 +99,8 @@ fn the_events_of_a_killed_host_are_in_the_bundle_and_nothing_else_of_its_data_fo
     }
 }
 
+/// Two Holdfast hosts run on the machine `n7`, and each makes a bundle. The machine's kernel panic must be reported once,
+/// under `n7`, and each host's own events under a name of its own.
 #[test]
 fn bundles_of_several_hosts_on_one_machine_are_one_host_and_a_name_for_each_host() {
     let dir = tempfile::tempdir().unwrap();

@@ -21,6 +21,9 @@ struct Extracted {
 
 /// Extracts an archive or compressed file. Each extracted file has its secrets redacted and is recompressed
 /// with gzip.
+///
+/// `shown` is the file's name in the notes that go into `done`. `mtime` is used for members without a time of their own.
+/// All members together may take `MAX_FILE` bytes.
 pub(super) fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected) -> Vec<Leaf> {
     let found =
         Mutex::new(Extracted { leaves: Vec::new(), left_out: Vec::new(), remaining: MAX_FILE as usize });

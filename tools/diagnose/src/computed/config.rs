@@ -73,6 +73,7 @@ pub(super) fn crontab_facts(file: &FileReport, host: &str) -> Option<Fact> {
 
 /// Returns a fact for each row of `df` or `df -i` that shows 100 %.
 pub(super) fn full_file_systems(file: &FileReport, host: &str) -> Vec<Fact> {
+    // The output of `df` has no timestamps. Restore the order of its lines from the samples that the scan kept.
     let samples = file.kinds.iter().filter(|_| file.span.is_none()).flat_map(|kind| &kind.samples);
     let lines = BTreeMap::from_iter(samples.map(|sample| (sample.line.place.line, &sample.line)));
 
@@ -83,6 +84,7 @@ pub(super) fn full_file_systems(file: &FileReport, host: &str) -> Vec<Fact> {
                 && !["/dev/loop", "/dev/sr"].iter().any(|it| device.starts_with(it))
     };
 
+    // The latest header row tells whether the rows count inodes or bytes. Rows before any header are ignored.
     let mut out = Vec::new();
     let mut counts_inodes = None;
     for line in lines.into_values() {

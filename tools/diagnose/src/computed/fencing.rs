@@ -98,18 +98,21 @@ impl<'a> Reset<'a> {
         Some(self.peers_lost?.start? + 2 * (self.threshold + 2) * MICROS)
     }
 
+    /// Decides whether OCFS2 reset the host because its disk heartbeat timed out or because it lost quorum. The order of
+    /// the two log messages decides if both exist, and the timers decide if neither does. Returns `None` if it cannot be
+    /// told.
     fn judge(&self) -> Option<Fact> {
-        let due_first = match (self.disk_due(), self.quorum_due()) {
+        let is_disk_due_first = match (self.disk_due(), self.quorum_due()) {
             (Some(d), Some(q)) if (d - q).abs() > SLACK => Some(d < q),
             _ => None,
         };
 
         if let (Some(disk), Some(quorum)) = (self.disk_line, self.quorum_line) {
-            let by_line = is_first(disk, quorum)?;
+            let is_disk_line_first = is_first(disk, quorum)?;
             return Some(self.fact(
-                by_line,
+                is_disk_line_first,
                 "its line is the first of the two",
-                due_first.map(|t| t == by_line),
+                is_disk_due_first.map(|t| t == is_disk_line_first),
             ));
         }
 
@@ -120,14 +123,14 @@ impl<'a> Reset<'a> {
         // The log has neither the disk timeout message nor the quorum message. Blame the timer (disk or
         // quorum) that expired first between the host's last log line and its next boot.
         let if_plausible = |due: Option<i64>| due.filter(|d| *d >= self.at.0 - SLACK && *d <= self.at.1);
-        let by_time = match (if_plausible(self.disk_due()), if_plausible(self.quorum_due())) {
-            (Some(_), Some(_)) => due_first?,
+        let is_disk_to_blame = match (if_plausible(self.disk_due()), if_plausible(self.quorum_due())) {
+            (Some(_), Some(_)) => is_disk_due_first?,
             (Some(_), None) => true,
             (None, Some(_)) => false,
             (None, None) => return None,
         };
         Some(self.fact(
-            by_time,
+            is_disk_to_blame,
             "no line of it reached the log, and of the two timers only this one fits or is first",
             None,
         ))
@@ -138,6 +141,8 @@ impl<'a> Reset<'a> {
     /// be compared.
     fn fact(&self, disk: bool, why: &str, agrees: Option<bool>) -> Fact {
         let threshold = self.threshold;
+
+        // Returns the seconds from a loss until the host's last line, and from that loss until its timer was due.
         let after = |lost: Option<&Fact>, due: Option<i64>| -> Option<(i64, i64)> {
             Some(((self.at.0 - lost?.start?) / MICROS, (due? - lost?.start?) / MICROS))
         };

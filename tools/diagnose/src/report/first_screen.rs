@@ -77,6 +77,8 @@ fn break_in(report: &Report, cause: &CauseOut, lang: Lang) -> String {
     )
 }
 
+/// Returns the top of the first screen: the opening sentences, the evidence for the cluster's own conclusion, and the
+/// hosts and files that could not be read.
 fn head(report: &Report, lang: Lang) -> String {
     let mut out = String::new();
     let mut sentences = sentences(report, lang);
@@ -162,6 +164,8 @@ fn quote(line: &Quote) -> String {
     }
 }
 
+/// Returns the end of the first screen: weak points, contradictions, missing evidence, the next steps and the scope.
+/// Without any advice, it tells how to get the first missing evidence.
 fn foot(report: &Report, lang: Lang) -> String {
     let mut out = String::new();
     let weak =

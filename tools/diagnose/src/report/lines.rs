@@ -68,6 +68,8 @@ pub fn is_quoted(line: &Quote) -> bool {
     line.title.is_none() || !(line.message.starts_with('<') && line.message.ends_with('>'))
 }
 
+/// Formats the quoted log lines in sections with headings. `ranks` holds the ranks of the lines to show, each with whether
+/// its text may take more than one row. With `has_mechanisms`, a line also says why it follows from its cause.
 fn layout(report: &Report, lang: Lang, ranks: &Shown, has_mechanisms: bool) -> String {
     let shown = Vec::from_iter(report.lines.iter().filter(|line| ranks.contains_key(&line.rank)));
 
@@ -83,13 +85,18 @@ fn layout(report: &Report, lang: Lang, ranks: &Shown, has_mechanisms: bool) -> S
     explained.truncate(MAX_REASONS);
 
     let mut out = String::new();
-    let mut is_first = true;
+    let mut awaits_first_dated = true;
     for section in shown.chunk_by(|a, b| section(a) == section(b)) {
         let has_hosts = section.iter().any(|line| line.host != section[0].host);
         let is_dated = section[0].at.is_some();
         out += if out.is_empty() { "" } else { "\n" };
-        paragraph(&mut out, "", 2, &heading(report, section[0], has_hosts, is_dated && is_first, lang));
-        is_first &= !is_dated;
+        paragraph(
+            &mut out,
+            "",
+            2,
+            &heading(report, section[0], has_hosts, is_dated && awaits_first_dated, lang),
+        );
+        awaits_first_dated &= !is_dated;
 
         let runs = section.chunk_by(|line, next| continues(line, next));
         for (run, line) in runs.flat_map(|run| run.iter().map(move |line| (run, line))) {
@@ -107,6 +114,7 @@ fn layout(report: &Report, lang: Lang, ranks: &Shown, has_mechanisms: bool) -> S
                 (!ranks[&line.rank]).then(|| COLUMNS.saturating_sub(margin.len() + 2 + columns(&cited)));
             row(&mut out, &margin, &text(line, has_hosts, one_row, lang), &cited);
 
+            // Below the line, explain its error code and how to check it.
             let indent = " ".repeat(margin.len() + 2);
             if let Some(reason) =
                 line.annotation.reason.as_ref().filter(|_| explained.iter().any(|it| it.rank == line.rank))
@@ -219,6 +227,7 @@ fn text(line: &Quote, has_hosts: bool, one_row: Option<usize>, lang: Lang) -> St
         return format!("{host}{speaker}{}{notes}", message(limit));
     };
 
+    // A line with a title quotes its message only if enough columns remain.
     let title = title.to_string();
     let title = format!("{}{title}{notes}", if title.starts_with(&host) { "" } else { &host });
     match one_row.map_or(limit, |row| row.saturating_sub(columns(&title) + ": \"\"".len())) {

@@ -40,6 +40,8 @@ const NOT_NAMES: [&str; 17] = [
 ];
 
 /// Returns the pack, with as many of the most important lines as fit.
+///
+/// The pack is a short text for a ticket, in which stand-ins replace all names and addresses.
 pub fn render(report: &Report) -> Result<String, regex::Error> {
     let mut names = StandIns::new(report)?;
     let mut section = |title: &str, entries: Vec<String>| {
@@ -123,6 +125,8 @@ impl StandIns {
                 .chain(&report.recurring)
                 .chain(report.other_moments.iter().flat_map(|it| &it.lines)),
         );
+
+        // Learn the names that the lines mention. The word "by" introduces a user only if a UID follows.
         for found in lines
             .iter()
             .filter(|line| !line.message.starts_with('#'))
@@ -138,6 +142,7 @@ impl StandIns {
             }
         }
 
+        // Add the short name of every host that any part of the report names.
         let peers = report
             .facts
             .iter()
@@ -176,6 +181,7 @@ impl StandIns {
         let StandIns { token, names, given } = self;
         let text = String::from_utf8_lossy(&redact(text.as_bytes())).into_owned();
         let text = token.replace_all(text.trim_end(), |found: &Captures<'_>| {
+            // A stand-in such as `<host2>` is numbered within its class. The same name always gets the same number.
             let mut stand_in = |class: &'static str, real: &str| {
                 let next = given.keys().filter(|(known, _)| *known == class).count() + 1;
                 format!("<{class}{}>", given.entry((class, real.to_lowercase())).or_insert(next))

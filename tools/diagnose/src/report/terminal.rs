@@ -52,6 +52,8 @@ fn cited(line: &Quote) -> String {
     )
 }
 
+/// Appends the sections that follow the first screen, from the selected lines to the first 50 notices. Writing to a
+/// `String` cannot fail, so the results are ignored.
 fn render_details(out: &mut String, report: &Report, lang: Lang) {
     if !report.lines.is_empty() {
         let _ =

@@ -112,6 +112,9 @@ impl Kinds {
         Kinds { asked, ..Kinds::default() }
     }
 
+    /// Counts a line towards its kind, and creates the kind if it is new. Lines are of one kind if they have the same
+    /// host, program, severity and hash of the message's shape. A sample is a line that is kept for quoting, and is built
+    /// only when needed.
     pub fn count(
         &mut self,
         path: &Arc<str>,
@@ -221,6 +224,8 @@ impl Kind {
         }
     }
 
+    /// Warnings and errors may exceed their own allowance by drawing on a pool for the whole file, whose use `shared`
+    /// counts. `asked` is the time that the operator asked about.
     fn add(
         &mut self,
         here: (LogTime, u64),

@@ -57,6 +57,8 @@ pub(super) struct Restarts {
 }
 
 impl Restarts {
+    /// Notes that process `pid` logged a line, and detects restarts. A restart is a new process of a program that begins
+    /// to log just after a long-lived one has fallen silent. It is withdrawn if the old process logs again.
     pub fn follow(&mut self, path: &Arc<str>, host: &str, now: LogTime, line: &Parsed<'_>, pid: u32) {
         let key = hash(line.program) ^ hash(host.as_bytes()).rotate_left(17);
         if self.programs.len() >= MAX_PROGRAMS && !self.programs.contains_key(&key) {

@@ -108,36 +108,39 @@ fn bad_inputs_give_a_notice_and_no_panic() {
     assert_eq!(scan_text("etc/crontab", &[0u8; 512]).nul.total, 512);
 }
 
+/// The XorDDoS malware installs an init script with a random name of ten letters. The rule must find it by its content,
+/// with any line ending, and cite its `chkconfig` line and its command.
 #[test]
 fn a_random_init_script_is_found_by_what_it_holds_and_never_by_its_name() {
-    let scan_script = |name: &str, chkconfig: &str, described: &str, run: &str, end: &str| {
+    let scan_script = |name: &str, chkconfig: &str, described: &str, run: &str, line_ending: &str| {
         let lines =
             ["#!/bin/sh", chkconfig, &format!("# description: {described}"), "### BEGIN INIT INFO", run];
-        scan_text(&format!("h/{name}"), lines.join(end).as_bytes())
+        scan_text(&format!("h/{name}"), lines.join(line_ending).as_bytes())
     };
-    let theirs = "# chkconfig: 12345 90 90";
+    let malware_chkconfig = "# chkconfig: 12345 90 90";
     let binary = "\t/usr/bin/qwhzxkvbnm";
 
-    for (name, end) in [
+    for (name, line_ending) in [
         ("etc/init.d/qwhzxkvbnm", "\n"),
         ("etc/rc.d/init.d/qwhzxkvbnm", "\n\n"),
         ("logdir/etc/init.d/qwhzxkvbnm", "\r\n"),
     ] {
-        let report = scan_script(name, theirs, "qwhzxkvbnm", binary, end);
+        let report = scan_script(name, malware_chkconfig, "qwhzxkvbnm", binary, line_ending);
         assert_eq!(ids(&report), [("malware.init-script".to_owned(), 1)], "{name}");
         let first = &report.episodes[0].first;
         let last = &report.episodes[0].last;
-        assert_eq!((first.text.as_str(), last.text.as_str()), (theirs, " /usr/bin/qwhzxkvbnm"));
-        assert_eq!((first.place.line, last.place.line), if end == "\n\n" { (3, 9) } else { (2, 5) });
+        assert_eq!((first.text.as_str(), last.text.as_str()), (malware_chkconfig, " /usr/bin/qwhzxkvbnm"));
+        assert_eq!((first.place.line, last.place.line), if line_ending == "\n\n" { (3, 9) } else { (2, 5) });
     }
 
+    // Each of these scripts differs from the malware's in its content or its path, and must not match.
     for (name, chkconfig, described, run) in [
         ("etc/init.d/qwhzxkvbnm", "# chkconfig: 2345 64 36", "qwhzxkvbnm", binary),
-        ("etc/init.d/qwhzxkvbnm", theirs, "the queue of work", binary),
-        ("etc/init.d/qwhzxkvbnm", theirs, "qwhzxkvbnm", "\tdaemon /usr/bin/qwhzxkvbnm"),
-        ("etc/init.d/qwhzxkvbnm", theirs, "postgresql", "\t/usr/bin/postgresql"),
-        ("etc/init.d/postgres-x", theirs, "qwhzxkvbnm", binary),
-        ("etc/default/qwhzxkvbnm", theirs, "qwhzxkvbnm", binary),
+        ("etc/init.d/qwhzxkvbnm", malware_chkconfig, "the queue of work", binary),
+        ("etc/init.d/qwhzxkvbnm", malware_chkconfig, "qwhzxkvbnm", "\tdaemon /usr/bin/qwhzxkvbnm"),
+        ("etc/init.d/qwhzxkvbnm", malware_chkconfig, "postgresql", "\t/usr/bin/postgresql"),
+        ("etc/init.d/postgres-x", malware_chkconfig, "qwhzxkvbnm", binary),
+        ("etc/default/qwhzxkvbnm", malware_chkconfig, "qwhzxkvbnm", binary),
     ] {
         assert_eq!(
             ids(&scan_script(name, chkconfig, described, run, "\n")),
@@ -198,6 +201,8 @@ fn a_line_of_four_gigabytes_is_cut_and_the_line_after_it_is_read() {
     assert_eq!(report.notices.iter().map(|n| n.0).collect::<Vec<_>>(), [NoticeKind::LongLine]);
 }
 
+/// A long file is searched by several threads, which must not change the report. The log has some lines that match rules
+/// among many that do not, and is scanned with 1, 2 and 9 threads.
 #[test]
 fn a_long_file_gives_the_same_on_one_core_and_on_several() {
     let rules = &RuleSet::read(Vec::new()).unwrap();
@@ -239,6 +244,8 @@ fn a_long_file_gives_the_same_on_one_core_and_on_several() {
 /// - a line that spans two blocks, and a line longer than a block
 fn long_log() -> Vec<u8> {
     let mut text = Vec::new();
+
+    // `below` draws a number below `n` from a linear congruential generator, so the log is the same in every run.
     let mut seed = 7u64;
     let mut below = |n: u64| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

@@ -64,6 +64,7 @@ impl Scanner<'_> {
             },
         };
 
+        // A line that shows its time zone votes for that zone. The first such line is kept as evidence.
         if let Some(zone) = zone_of(record) {
             let place = Place { file: Arc::clone(&self.report.path), line: number, offset };
             let first_vote = || (0, Line { place, at, text: printable(line, MAX_TEXT) });
@@ -76,6 +77,7 @@ impl Scanner<'_> {
             self.report.host = holdfast_evidence::format::event_host(record.message);
         }
 
+        // Count the line for its host. The storage daemon lich names no host, so its lines reset the current one.
         if !record.host.is_empty() && record.host.len() < 64 {
             if record.host != self.host.as_bytes() {
                 self.count_host();
@@ -153,6 +155,9 @@ impl Scanner<'_> {
     }
 
     /// Detects clock steps by comparing the wall clock with the kernel uptime, if the line has both.
+    ///
+    /// The difference of the two, `base`, is the time of the boot. It stays constant unless the clock is set. The function
+    /// also keeps pairs of both times in `uptimes`, to date lines that have only an uptime.
     pub(super) fn watch_clock(
         &mut self,
         at: LogTime,
@@ -177,6 +182,7 @@ impl Scanner<'_> {
         self.backlog = (0..BURST).contains(&passed) && (waited || counted > 30 * MICROS);
         self.last_both = Some((at.micros(), uptime));
 
+        // Report a step if the base moved by over 30 s within one boot, unless a backlog explains it.
         if let Some((last_base, last_uptime)) = self.clock_base {
             let moved = base - last_base;
             let same_boot = uptime >= last_uptime && uptime > 60 * MICROS;

@@ -166,6 +166,9 @@ pub fn weigh(input: Input<'_>) -> Vec<Candidate<'_>> {
 }
 
 /// Returns the candidates among the lines of a file.
+///
+/// A candidate is a line that the report may quote. Its weight is scaled by its novelty, which is 0 for a routine kind of
+/// line and 1 for a new one. All lines count as new in a file that the operator chose, or if the input is only an excerpt.
 fn of_file<'a>(
     input: Input<'a>,
     baseline: &Baseline,
@@ -191,6 +194,8 @@ fn of_file<'a>(
         for (index, sample) in kind.samples.iter().enumerate() {
             let [from, to] = [(sample.line.at, sample.line.place.line), sample.last]
                 .map(|at| input.locate(file, &host, at).1);
+
+            // A later sample of a routine kind matters only in a burst or at the asked time.
             if is_routine
                 && index > 0
                 && !is_burst(kind, sample)
@@ -200,18 +205,21 @@ fn of_file<'a>(
             }
 
             let line = Candidate { is_chosen, ..of_line(input, file, &host, kind, sample) };
+
+            // One candidate without weight stands for all lines of a routine kind.
             if is_routine && index == 0 {
                 lines.push(Candidate { to: last, count: kind.count, weight: 0.0, ..line.clone() });
             }
 
-            let least = if is_burst(kind, sample) {
+            let least_novelty = if is_burst(kind, sample) {
                 BURST_NOVELTY
             } else {
                 line.least_novelty(input, kind.occasions)
             };
-            let own = if is_routine { 0.0 } else { novelty(line.axis) * if index == 0 { 1.0 } else { 0.7 } };
-            if !is_routine || least > 0.0 {
-                lines.push(Candidate { weight: line.weight * own.max(least), ..line });
+            let own_novelty =
+                if is_routine { 0.0 } else { novelty(line.axis) * if index == 0 { 1.0 } else { 0.7 } };
+            if !is_routine || least_novelty > 0.0 {
+                lines.push(Candidate { weight: line.weight * own_novelty.max(least_novelty), ..line });
             }
         }
     }
@@ -245,6 +253,9 @@ fn chosen_files(files: &[FileReport], gathered: &BTreeSet<&str>) -> BTreeSet<usi
     Some(BTreeSet::from_iter(notes)).filter(|notes| notes.len() <= MAX_CHOSEN_FILES).unwrap_or_default()
 }
 
+/// Returns a sampled line as a candidate for quoting, with a weight that says how much it tells. A plain line weighs 1,
+/// and a line that reports a program's stop weighs most. A flood of errors, a known error code, and being a subsystem's
+/// line each raise the weight.
 fn of_line<'a>(
     input: Input<'a>,
     file: usize,
@@ -311,12 +322,15 @@ pub fn fact_weight(fact: &Fact) -> f64 {
 }
 
 /// Returns a candidate for each fact. A fact that is only context has no weight, and appears only in a chain.
+///
+/// `lines` are the candidates among the plain lines, and `chosen` holds the files that the operator chose.
 fn of_facts<'a>(
     input: Input<'a>,
     lines: &[Candidate<'a>],
     baseline: &Baseline,
     chosen: &BTreeSet<usize>,
 ) -> Vec<Candidate<'a>> {
+    // Index the files by path, and the sampled lines and the times of the rules' matches by file and line number.
     let files = BTreeMap::from_iter(input.files.iter().enumerate().map(|(index, file)| (&*file.path, index)));
     let sampled = BTreeMap::from_iter(lines.iter().map(|line| ((line.file, line.line()), line)));
     let mut logged = BTreeMap::new();
@@ -327,7 +341,7 @@ fn of_facts<'a>(
     }
 
     let mut out = Vec::new();
-    let mut rules = BTreeMap::new();
+    let mut extents_by_rule = BTreeMap::new();
     for fact in input.facts {
         let Some((proof, &file)) = fact.evidence.first().and_then(|it| Some((it, files.get(&*it.file)?)))
         else {
@@ -345,7 +359,7 @@ fn of_facts<'a>(
         let speaker = record.map(|record| String::from_utf8_lossy(record.program).into_owned());
 
         let to = fact.end.unwrap_or(from);
-        join(&mut rules, (&fact.rule, &fact.host, axis), Extent { from, to, occasions: 1 });
+        join(&mut extents_by_rule, (&fact.rule, &fact.host, axis), Extent { from, to, occasions: 1 });
         out.push(Candidate {
             file,
             host: fact.host.clone(),
@@ -363,10 +377,11 @@ fn of_facts<'a>(
         });
     }
 
+    // Scale each weight by how new the fact's rule is on its host. Errors keep a minimum even if they are routine.
     let is_excerpt = input.is_excerpt();
     for candidate in out.iter_mut().filter(|candidate| !candidate.is_chosen && !is_excerpt) {
         let Some(fact) = candidate.fact() else { continue };
-        let extent = rules[&(&fact.rule, &fact.host, candidate.axis)];
+        let extent = extents_by_rule[&(&fact.rule, &fact.host, candidate.axis)];
         let novelty = baseline
             .novelty(candidate.file, candidate.axis, extent)
             .max(candidate.least_novelty(input, extent.occasions));
@@ -391,24 +406,28 @@ fn of_facts<'a>(
 fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
     let (boots, shutdowns) = boots_and_shutdowns(input);
     for (key @ (axis, host), times) in &boots {
-        let own = candidates.iter_mut().filter(|it| it.axis == *axis && it.host == *host && !it.is_chosen);
-        let mut own = Vec::from_iter(own.filter(|it| it.weight > 0.0));
+        let on_host =
+            candidates.iter_mut().filter(|it| it.axis == *axis && it.host == *host && !it.is_chosen);
+        let mut on_host = Vec::from_iter(on_host.filter(|it| it.weight > 0.0));
 
+        // A boot's period reaches from the shutdown before it, if any, to the end of the start-up. It is a range of
+        // indices into `on_host`.
         let period = |boot: &i64| {
-            let asked = |within: i64| {
+            let shutdown_within = |within: i64| {
                 *shutdowns.get(key).and_then(|all| all.range(boot - within..=*boot).next()).unwrap_or(boot)
             };
             let (from, to) = match axis {
-                Axis::Lines(_) => (asked(SHUTDOWN_LINES), end_of_run(&own, *boot)),
-                _ => (asked(SHUTDOWN_TIME) - 2 * MICROS, boot + BOOT_TIME),
+                Axis::Lines(_) => (shutdown_within(SHUTDOWN_LINES), end_of_run(&on_host, *boot)),
+                _ => (shutdown_within(SHUTDOWN_TIME) - 2 * MICROS, boot + BOOT_TIME),
             };
-            (*boot, own.partition_point(|it| it.from < from)..own.partition_point(|it| it.from <= to))
+            (*boot, on_host.partition_point(|it| it.from < from)..on_host.partition_point(|it| it.from <= to))
         };
         let periods = Vec::from_iter(times.iter().map(period));
 
+        // Note in which boots each sort of line occurs. A line that occurs in several is usual.
         let mut boots_with = BTreeMap::<_, BTreeSet<i64>>::new();
         for (boot, lines) in &periods {
-            for candidate in &own[lines.clone()] {
+            for candidate in &on_host[lines.clone()] {
                 boots_with.entry(candidate.likeness()).or_default().insert(*boot);
             }
         }
@@ -417,9 +436,9 @@ fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
             let is_stop = |it: &&&mut Candidate<'_>| {
                 it.from >= boot && input.book.rules.vocabulary.reports_stop(it.message)
             };
-            let stops = BTreeSet::from_iter(own[lines.clone()].iter().filter(is_stop).map(|it| it.from));
+            let stops = BTreeSet::from_iter(on_host[lines.clone()].iter().filter(is_stop).map(|it| it.from));
 
-            for candidate in &mut own[lines] {
+            for candidate in &mut on_host[lines] {
                 let is_fatal = candidate.severity >= Severity::Error
                     && stops.range(candidate.from..=candidate.from + LAST_WORDS).next().is_some();
                 let is_usual = boots_with[&candidate.likeness()].len() > 1;

@@ -14,6 +14,8 @@ const HOUR: i64 = DAY / 24;
 
 impl Selection<'_> {
     /// Returns the history of a complaint, or `None` if it occurred on no other day.
+    ///
+    /// A complaint is a line that reports a warning or worse. Its history is a phrase such as "also on 3 other days".
     pub(super) fn history(&self, line: &Candidate<'_>) -> Option<Localised> {
         if line.axis != Axis::Clock || line.severity == Severity::Info {
             return None;
@@ -36,6 +38,8 @@ impl Selection<'_> {
 
         let mut days = BTreeSet::from_iter(others.iter().flat_map(|(from, to)| day(*from)..=day(*to)));
         days.remove(&day(line.from));
+
+        // The hour is the same if every other occasion is short and begins within an hour of this line's time of day.
         let is_same_hour = others
             .iter()
             .all(|(from, to)| to - from < DAY / 2 && (from - line.from + HOUR).rem_euclid(DAY) <= 2 * HOUR);

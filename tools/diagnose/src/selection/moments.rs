@@ -91,12 +91,16 @@ fn rank(moments: &mut [Moment]) {
     moments.sort_by(|a, b| b.score.total_cmp(&a.score));
 }
 
+/// Chooses the moments that the report quotes. A moment is a group of candidate lines that are close together. Up to three
+/// parts are quoted: the moments at the asked time (or a whole excerpt), the best other moment with its neighbours, and
+/// the files that the operator chose. A few of the remaining moments are only listed.
 pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
     let weighty = (0..candidates.len()).filter(|index| candidates[*index].weight > 0.0);
     let (chosen, mut rest): (Vec<usize>, Vec<usize>) =
         weighty.partition(|index| candidates[*index].is_chosen);
     let mut choice = Choice { at: input.window.at, ..Choice::default() };
 
+    // Removes the candidates of a period from `rest`, and groups them into moments.
     let mut take = |from: i64, to: i64, axis: Axis| {
         let inside = rest.extract_if(.., |index| {
             let candidate = &candidates[*index];
@@ -167,6 +171,7 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
     choice.parts.iter_mut().for_each(|part| rank(part));
     choice.parts.sort_by(|a, b| b[0].score.total_cmp(&a[0].score));
 
+    // List another moment only if its heaviest line differs from those already shown.
     let mut seen = BTreeSet::from_iter(choice.parts.iter().map(|part| part[0].peak(candidates).likeness()));
     moments.retain(|moment| moment.score >= MIN_SCORE && seen.insert(moment.peak(candidates).likeness()));
     moments.truncate(MAX_OTHERS);

@@ -69,6 +69,9 @@ pub struct Baseline {
 }
 
 impl Baseline {
+    /// Measures when each kind of line occurs, and which period each file is compared with. Together they tell whether a
+    /// line is new. An extent is a first and a last position on an axis, which is the clock, the uptime or the line
+    /// numbers.
     pub fn new(input: Input<'_>) -> Baseline {
         let mut kinds = BTreeMap::new();
         let mut files = BTreeMap::new();
@@ -85,6 +88,7 @@ impl Baseline {
             }
         }
 
+        // Merge the extents of the files per log with its rotations, and per axis.
         let mut logs = BTreeMap::new();
         let mut all = BTreeMap::new();
         let log_of = |(file, axis): (usize, Axis)| (rotation(&input.files[file].path).0, axis);

@@ -54,6 +54,8 @@ impl Selection<'_> {
         let by_fact = BTreeMap::from_iter(by_fact);
         let chain = steps.iter().filter_map(|(fact, edge)| Some((*by_fact.get(&facts[*fact].id)?, *edge)));
 
+        // Quote the chain from cause to effect first, and then the other candidates by rank. A line that repeats a quoted
+        // one only adds its host to that quote.
         let mut lines = Vec::<Quote>::new();
         let mut quoted = Vec::<usize>::new();
         let mut ranked = self.ranked();
@@ -80,6 +82,7 @@ impl Selection<'_> {
             }
         }
 
+        // It counts as an incident if the operator pointed at it, or if a quoted line shows a real failure.
         let words = &self.input.book.rules.vocabulary;
         let is_stop = |it: &Candidate<'_>| {
             it.fact().is_some() && it.severity >= Severity::Error || words.reports_stop(it.message)
@@ -97,6 +100,7 @@ impl Selection<'_> {
         order.iter().for_each(|(candidate, quote)| _ = parts.entry(part(candidate)).or_insert(quote.rank));
         order.sort_by_key(|(it, quote)| (parts[&part(it)], quote.micros, it.file, it.line()));
 
+        // Another moment shows up to three different lines, each with at least a third of its peak's weight.
         let other = |moment: &Moment| {
             let mut seen = BTreeSet::new();
             let kinds = moment
@@ -206,6 +210,8 @@ impl Selection<'_> {
             .collect()
     }
 
+    /// Converts a candidate into a quote, whose rank and mechanism the caller sets. `names` gives the names behind
+    /// addresses. A message that says how long something has lasted is dated by when that began.
     fn quote(&self, candidate: &Candidate<'_>, names: &BTreeMap<String, String>) -> Quote {
         let message = text_of(candidate).into_owned();
         let mut annotation = self.input.book.annotator.annotate(&message);

@@ -43,15 +43,19 @@ impl Selection<'_> {
     }
 
     /// Returns true if the headline may name this cause, because no unexplained line of the moment speaks against it.
+    ///
+    /// The cause's story consists of the facts that are connected to its roots or support it. The moment's complaints are
+    /// split into those that the story explains and the open ones. The cause fails if an open one is heavier, if it is a
+    /// bystander, if it is itself an effect, or if another complaint is nearer to the asked time.
     fn may_lead(&self, cause: &Cause, facts: &[Fact], edges: &[Edge]) -> bool {
         let story = connected(edges, cause.roots.iter().copied());
         let story = BTreeSet::from_iter(story.iter().chain(&cause.supports).map(|fact| &facts[*fact].id));
-        let is_own = |it: &Candidate<'_>| it.fact().is_some_and(|fact| story.contains(&fact.id));
-        let own = Vec::from_iter(self.candidates.iter().filter(|it| is_own(it)));
+        let is_in_story = |it: &Candidate<'_>| it.fact().is_some_and(|fact| story.contains(&fact.id));
+        let story_lines = Vec::from_iter(self.candidates.iter().filter(|it| is_in_story(it)));
         let roots = || cause.roots.iter().map(|root| &facts[*root]);
 
         // Positions on different axes cannot be compared. A standing condition holds at the asked time too.
-        let axes = BTreeSet::from_iter(own.iter().map(|it| it.axis));
+        let axes = BTreeSet::from_iter(story_lines.iter().map(|it| it.axis));
         let is_standing = roots().all(|root| root.standing);
         let is_comparable =
             |it: &Candidate<'_>| axes.contains(&it.axis) || is_standing && it.is_asked_complaint(self.input);
@@ -76,11 +80,13 @@ impl Selection<'_> {
             fault.severity > Severity::Info && is_near(fault, line) && is_related && reaches
         };
 
-        let (explained, open): (Vec<_>, Vec<_>) =
-            complaints.partition(|line| is_own(line) || own.iter().any(|fault| explains(fault, line)));
+        let (explained, open): (Vec<_>, Vec<_>) = complaints
+            .partition(|line| is_in_story(line) || story_lines.iter().any(|fault| explains(fault, line)));
 
-        let heaviest =
-            own.iter().filter_map(|it| Some(fact_weight(it.fact()?) * self.nearness(it))).fold(0.0, f64::max);
+        let heaviest = story_lines
+            .iter()
+            .filter_map(|it| Some(fact_weight(it.fact()?) * self.nearness(it)))
+            .fold(0.0, f64::max);
         let is_outweighed = open.iter().any(|it| it.weight * self.nearness(it) > heaviest);
 
         // A single kind of line, or an ordinary act such as a reboot, is too weak a cause if another program has
@@ -91,18 +97,23 @@ impl Selection<'_> {
             |lines: &[&Candidate<'_>]| lines.iter().any(|it| self.reports_stop(it) && !self.is_picked(it));
         let is_bystander = is_weak && has_stop(&open) && !has_stop(&explained);
 
-        let first = own.iter().find(|it| it.severity >= Severity::Error).filter(|_| cause.may_be_effect);
+        // A cause that may be a mere effect is one if a foreign fault precedes its first error.
+        let first =
+            story_lines.iter().find(|it| it.severity >= Severity::Error).filter(|_| cause.may_be_effect);
         let is_effect = first.is_some_and(|first| {
-            explained.iter().chain(&open).any(|it| !is_own(it) && self.is_fault_before(it, first))
+            explained.iter().chain(&open).any(|it| !is_in_story(it) && self.is_fault_before(it, first))
         });
 
         // The operator probably asks about the complaint that is nearest to the time.
-        let is_late =
-            self.input.window.at.is_some_and(|at| own.iter().all(|it| it.from > at + ASKED_PRECISION));
+        let is_late = self
+            .input
+            .window
+            .at
+            .is_some_and(|at| story_lines.iter().all(|it| it.from > at + ASKED_PRECISION));
         let mut rivals = open.iter().filter(|it| is_act || self.is_new_error(it));
         let is_remote = (is_weak || is_late)
             && !is_standing
-            && rivals.any(|it| self.is_nearer(it, &own, ASKED_PRECISION));
+            && rivals.any(|it| self.is_nearer(it, &story_lines, ASKED_PRECISION));
 
         !(is_outweighed || is_bystander || is_effect || is_remote)
     }
@@ -141,7 +152,8 @@ impl Selection<'_> {
         let (top, top_quote) = lines.first()?;
         let all = || lines.iter().map(|(it, _)| *it);
 
-        let states = |it: &Candidate<'_>, quote: &Quote| {
+        // Tells whether a complaint states a reason, and no unrelated new error is nearer.
+        let states_reason = |it: &Candidate<'_>, quote: &Quote| {
             let is_rival = |other| {
                 !is_about(other, it)
                     && self.is_nearer(other, &[it, top], CRASH_TIME)
@@ -150,7 +162,8 @@ impl Selection<'_> {
             quote.annotation.stated_reason.is_some() && self.is_complaint(it) && !all().any(is_rival)
         };
 
-        let ends = |line: &Candidate<'_>, stop: &Candidate<'_>| {
+        // Tells whether `line` is the last complaint of its program before `stop`.
+        let is_last_before = |line: &Candidate<'_>, stop: &Candidate<'_>| {
             let is_later_complaint = |it| {
                 precedes(line, it)
                     && precedes(it, stop)
@@ -167,19 +180,20 @@ impl Selection<'_> {
 
         // A complaint that came on other days without the stop does not explain the stop.
         let is_usual = |quote: &Quote| quote.history.is_some() && quote.history != top_quote.history;
-        if let Some((_, last_words)) =
-            lines.iter().find(|(it, quote)| ends(it, top) && !is_usual(quote) && states(it, quote))
+        if let Some((_, last_words)) = lines
+            .iter()
+            .find(|(it, quote)| is_last_before(it, top) && !is_usual(quote) && states_reason(it, quote))
         {
             return Some(last_words.rank);
         }
 
-        let has_stopped = self.reports_stop(top) || all().any(|stop| ends(top, stop));
+        let has_stopped = self.reports_stop(top) || all().any(|stop| is_last_before(top, stop));
         // A long log has harmless errors with an errno near any time, so only a stop makes its reason count.
         let matters = top.is_chosen || self.input.is_excerpt();
         // An error that follows another one may only be its consequence.
         let follows = all().any(|it| precedes(it, top) && self.is_new_error(it));
         let is_failure = has_stopped || matters && top.severity >= Severity::Error && !follows;
-        (is_failure && top_quote.history.is_none() && states(top, top_quote)).then_some(top_quote.rank)
+        (is_failure && top_quote.history.is_none() && states_reason(top, top_quote)).then_some(top_quote.rank)
     }
 
     /// Returns true if a person has picked the line as a part of the incident.

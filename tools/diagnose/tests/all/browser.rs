@@ -52,6 +52,8 @@ const out=document.createElement("pre");out.id="verdict";out.textContent=JSON.st
 document.body.replaceChildren(out);
 </script></body>"##;
 
+/// Opens the HTML report of a simulated incident in a browser. The injected script `READER` operates the page, and writes
+/// a verdict as JSON: `bad` lists what failed, and `seen` has flags and counts for what it exercised.
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn every_claim_on_the_page_is_one_click_from_its_line() {

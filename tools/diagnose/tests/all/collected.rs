@@ -62,6 +62,9 @@ fn collected(files: &[(&str, &[u8])]) -> (Vec<(String, String, Vec<u8>)>, Collec
     (members(&out), done)
 }
 
+/// Puts the password "hunter2" into plain, compressed and archived logs. Each file must be redacted or left out with a
+/// reason, and only the binary login record `wtmp` is copied unchanged. A member of the bundle has its name in `.0` and
+/// its content in `.2`.
 #[test]
 fn no_secret_leaves_a_host_in_a_packed_log() {
     let line = b"Mar  3 10:00:00 n7 app: password=hunter2 for a\nMar  3 10:00:01 n7 app: kept\n";
@@ -194,6 +197,8 @@ fn live(args: &[&str], folder: &Path) -> Output {
     command.output().expect("it runs")
 }
 
+/// Runs `--live` with fake programs: `journalctl` never ends, `dmesg` fails, and `ip` is missing. The report must have the
+/// newest journal entry and a notice for each program.
 #[test]
 fn live_mode_keeps_the_newest_journal_entries_reports_failures_and_cleans_up() {
     let dir = tempfile::tempdir().expect("a folder");

@@ -95,6 +95,8 @@ fn a_boot_in_both_the_log_and_the_login_records_counts_once() {
     assert!(report.facts.iter().all(|f| f.rule != "host.reset"));
 }
 
+/// A sosreport is a support archive with a host's logs and the answers of commands. Its files must be attributed to one
+/// host, and a link to a file must not count that file twice.
 #[test]
 fn a_sosreport_is_one_host_with_its_logs_its_answers_and_its_name() {
     let dir = tempfile::tempdir().expect("a folder");

@@ -50,6 +50,8 @@ fn fenced(first: &str, second: &str, sorry_at: &str) -> Report {
     report(&[ALIVE, DISK_LOST, &peers_lost("10:00:30"), first, second, &sorry(sorry_at), BOOT].concat())
 }
 
+/// OCFS2 resets a host when its disk heartbeat times out or when it loses quorum. Here the log has both messages, and the
+/// earlier one must be blamed. The limits of 60 s and 66 s follow from a heartbeat threshold of 31.
 #[test]
 fn the_earlier_fence_message_decides_and_matches_the_timeouts() {
     let disk = fenced(&disk_line("10:01:00", 60_000), &quorum_line("10:01:01"), "10:01:01");

@@ -169,6 +169,8 @@ fn a_gap_in_a_continuous_log_counts_as_host_silence() {
     assert_eq!(silences(&[("syslog", &hung), ("messages", &rest)]), []);
 }
 
+/// Package managers log in bursts that are months apart, here 150 entries on each of three days. Such a gap must not be
+/// reported as a hung host, whether a log is alone or among the others.
 #[test]
 fn gaps_in_package_manager_logs_are_not_host_silence() {
     let bursts = |line: &dyn Fn(&str, u32) -> String| {

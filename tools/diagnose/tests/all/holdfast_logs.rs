@@ -79,8 +79,11 @@ fn a_refused_disk_is_read_from_a_log_as_text_and_as_json() {
     }
 }
 
+/// Two hosts that declare each other dead within 100 ms were both running, so the network was partitioned. If 30 s lie
+/// between, or both declare a third host dead, a host was away instead.
 #[test]
 fn hosts_that_declare_each_other_dead_at_once_have_lost_their_network() {
+    // Returns the event log in which `host` declares the host `dead` dead and then reports a wait.
     let events = |host: u32, dead: u32, after_ms: u64| {
         let at = 1_795_559_990_000 + after_ms;
         let subjects = [

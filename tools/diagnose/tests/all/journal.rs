@@ -92,6 +92,8 @@ fn entries_of_a_pretty_journal_are_cited_where_their_messages_stand_and_bytes_ar
     assert_eq!(evidence.text, "n1 kernel: Kernel panic - not syncing: x");
 }
 
+/// Converts the example line of each rule into the journal's formats, which must match the same rules as the syslog line.
+/// Every second export has its message as a binary field.
 #[test]
 fn every_rule_finds_its_example_in_all_forms() {
     let rules = &Rulebook::read(None).expect("the rules").rules;
@@ -103,6 +105,8 @@ fn every_rule_finds_its_example_in_all_forms() {
         }
 
         let word = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+
+        // A syslog timestamp has 15 characters.
         let at = &rule.example[..15];
         let host = word(record.host);
         let program = word(record.program);
@@ -131,6 +135,7 @@ fn every_rule_finds_its_example_in_all_forms() {
         compared += 1;
     }
 
+    // Examples without a host or program are skipped, so check that enough remained.
     assert!(compared > 60, "{compared}");
 }
 

@@ -13,6 +13,9 @@ fn report(before: &str, nuls: usize, after: &str) -> Report {
     syslog([before.as_bytes(), &vec![0; nuls], after.as_bytes()].concat())
 }
 
+/// A crash leaves a torn line and a run of NULs in a log, followed by the next boot. The run must be measured exactly, and
+/// must not disturb the numbers and offsets of later lines. The boot comes 300 s after the torn line, and the panic is its
+/// third line.
 #[test]
 fn the_boot_after_nuls_of_any_number_is_found_and_the_nuls_are_counted() {
     // Include lengths near the reader's 256 KiB buffer size and far above it.

@@ -21,6 +21,7 @@ fn stamped(host: &str, lines: &[&str]) -> String {
     lines.iter().map(|l| format!("Mar  3 {} {host} {}\n", &l[..8], &l[9..])).collect()
 }
 
+/// Each case is the ID of a cause and a few log lines of one host. That cause must rank first.
 #[test]
 fn the_cause_is_found_in_the_log_of_one_host() {
     let cases: &[(&str, &[&str])] = &[

@@ -23,6 +23,7 @@ pub(super) fn bracketed(line: &[u8]) -> Option<Record<'_>> {
             message,
         };
 
+        // A first word that a tag follows is the host name of journalctl's form.
         let (first, after) = word(message);
         if !first.ends_with(b":") && (after.starts_with(b"kernel: ") || has_pid_tag(after)) {
             syslog::host_and_tag(&mut out, message);
@@ -30,6 +31,7 @@ pub(super) fn bracketed(line: &[u8]) -> Option<Record<'_>> {
         return Some(out);
     }
 
+    // The brackets hold a date. Only the kernel's log has it in the form of ctime.
     let close = memchr::memchr(b']', &line[..line.len().min(64)])?;
     let inner = &line[1..close];
     let rest = skip_spaces(&line[close + 1..]);
@@ -96,6 +98,8 @@ pub(super) fn ceph_container(line: &[u8]) -> Option<Record<'_>> {
     numeric(line.strip_prefix(b"debug ")?)
 }
 
+/// Parses the `rest` of a line after an ISO timestamp, and recognises the program by its layout. Only the storage daemon
+/// lich adds a Unix time to the timestamp. Open vSwitch continues with `|`, and libvirt with `:`.
 fn after_iso(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
     if stamp.epoch.is_some() {
         let mut out = record(stamp, skip_spaces(rest));
@@ -119,6 +123,7 @@ fn after_iso(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
                 return record(stamp, message);
             }
 
+            // Ceph writes a thread ID in hexadecimal, and then a numeric level.
             if first.len() >= 8
                 && first.iter().all(u8::is_ascii_hexdigit)
                 && after.first().is_some_and(|b| b.is_ascii_digit() || *b == b'-')

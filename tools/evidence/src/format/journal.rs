@@ -208,6 +208,10 @@ impl JournalExport {
     ///
     /// The piece starts at byte `offset`, in line `line`. The caller may have skipped the rest of an overlong
     /// line since the previous piece. Skipped bytes count towards the length of the current binary field.
+    ///
+    /// In the journal's export format, a text field is a line `NAME=value`. A binary field is a line with its name, a
+    /// length of 8 bytes, the data and a newline. Each state consumes one of these parts and yields the number of bytes
+    /// that it took.
     pub fn feed(&mut self, piece: &[u8], offset: u64, mut line: u64, mut on: impl FnMut(Part<'_>)) {
         let skipped = offset.saturating_sub(self.at);
         if skipped > 0 {

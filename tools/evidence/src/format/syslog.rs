@@ -117,6 +117,8 @@ pub(super) fn translated(line: &[u8]) -> Option<Record<'_>> {
     after_stamp(stamp, &line[len..])
 }
 
+/// Parses the `rest` of a syslog line after its timestamp. That is normally ` host program[pid]: message`, but the
+/// exceptions are tried first.
 fn after_stamp(stamp: stamp::Stamp, rest: &[u8]) -> Option<Record<'_>> {
     let rest = rest.strip_prefix(b" ")?;
     let mut out = record(stamp, rest);
@@ -163,6 +165,8 @@ pub(super) fn host_and_tag<'a>(out: &mut Record<'a>, rest: &'a [u8]) {
 /// Splits `program[pid]: message`. Moves a leading kernel uptime from the message to `uptime`.
 pub(super) fn split_tag<'a>(out: &mut Record<'a>, text: &'a [u8]) {
     out.message = text;
+
+    // The program's name ends at the first colon, bracket or space within 80 bytes. That character tells the form.
     let limit = text.len().min(80);
     let mut end = 0;
     while end < limit && !matches!(text[end], b':' | b'[' | b' ') {

@@ -9,6 +9,8 @@ fn shown(line: &[u8]) -> String {
     format!("{when}|{}|{}|{:?}|{:?}|{}", s(r.host), s(r.program), r.pid, r.uptime, s(r.message))
 }
 
+/// Each line is parsed and shown as `time|host|program|PID|uptime in microseconds|message`. The format has no year, which
+/// is shown as 0000.
 #[test]
 fn rfc_3164_lines_with_all_their_quirks_are_read() {
     for (line, expected) in [
@@ -84,6 +86,8 @@ fn rfc_5424_lines_are_read_past_their_structured_data() {
     assert_eq!(shown(b"<165>1 2026-10-11T22:14:15Z - - - - - text"), "2026-10-11 22:14:15|||None|None|text");
 }
 
+/// Each line is in another program's format, and is shown as `time|host|program|PID|uptime in microseconds|message`. A
+/// missing year is shown as 0000, and a missing time as `-`.
 #[test]
 fn the_files_of_daemons_are_read() {
     for (line, expected) in [

@@ -116,6 +116,9 @@ fn peek<'a>(mut body: Box<dyn Read + 'a>) -> (Vec<u8>, Box<dyn Read + 'a>, Optio
 
 /// Unpacks `body` through all levels of compression and archives. Passes each resulting plain file to
 /// `Worker::leaf`.
+///
+/// The format is recognised by the first bytes. `depth` counts the levels around `body`, and `guard` stops a stream that
+/// expands too much.
 pub(super) fn open(
     worker: &Worker<'_>,
     path: &str,
@@ -255,6 +258,8 @@ impl<R: Read> Read for Utf16<R> {
     }
 }
 
+/// Reads the members of a tar archive that lies within `depth` other layers. A small member is buffered and handed to the
+/// pool of workers, and a large one is streamed here. Reading ends at damage or at the limit on the number of files.
 fn tar(worker: &Worker<'_>, path: &str, body: Box<dyn Read + '_>, depth: u32) {
     let folder = archive_dir(path).to_owned();
     let mut archive = ::tar::Archive::new(body);

@@ -33,6 +33,9 @@ pub struct BlockEnd {
 }
 
 /// Passes the blocks of a stream to `consume` until the stream ends or `consume` breaks.
+///
+/// A block consists of whole lines. The start of an unfinished line stays in the buffer for the next block, and a line
+/// longer than the buffer is truncated.
 pub fn for_each_block(
     body: &mut dyn Read,
     mut consume: impl FnMut(Block<'_>) -> ControlFlow<()>,
@@ -54,7 +57,7 @@ pub fn for_each_block(
             }
         };
         end.bytes += n as u64;
-        let fresh = filled;
+        let new_bytes_from = filled;
         filled += n;
 
         if passing_over {
@@ -81,28 +84,29 @@ pub fn for_each_block(
             }
         }
 
-        let whole = memchr::memrchr(b'\n', &buffer[fresh..filled]).map_or(0, |at| fresh + at + 1);
+        let whole_lines_end =
+            memchr::memrchr(b'\n', &buffer[new_bytes_from..filled]).map_or(0, |at| new_bytes_from + at + 1);
         let ended = n == 0;
-        let mut take = whole;
+        let mut block_len = whole_lines_end;
         if ended {
-            take = filled;
-        } else if whole == 0 && filled == BUFFER {
+            block_len = filled;
+        } else if whole_lines_end == 0 && filled == BUFFER {
             // A single line fills the buffer. End the block after its last NUL, or else truncate the line.
             let nul = memchr::memrchr(0, &buffer[..filled]);
-            take = nul.map_or(filled, |at| at + 1);
+            block_len = nul.map_or(filled, |at| at + 1);
             passing_over = nul.is_none();
             end.cut_lines += u64::from(passing_over);
         }
 
-        if take > 0 {
-            let bytes = &buffer[..take];
+        if block_len > 0 {
+            let bytes = &buffer[..block_len];
             if consume(Block { bytes, offset, first_line: line }).is_break() {
                 break;
             }
             line += memchr::memchr_iter(b'\n', bytes).count() as u64;
-            buffer.copy_within(take..filled, 0);
-            filled -= take;
-            offset += take as u64;
+            buffer.copy_within(block_len..filled, 0);
+            filled -= block_len;
+            offset += block_len as u64;
         }
 
         if ended {

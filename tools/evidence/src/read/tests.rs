@@ -48,6 +48,8 @@ fn tar_of(members: &[(&str, &[u8])]) -> Vec<u8> {
     out.into_inner().unwrap()
 }
 
+/// Packs the same text in every supported format, partly in nested archives. Each copy must come out unchanged, under a
+/// path in which archives are folders and compression suffixes are gone.
 #[test]
 fn archives_in_archives_in_every_format_give_the_same_lines() {
     let dir = tempfile::tempdir().unwrap();

@@ -45,6 +45,8 @@ impl<R: Read> Frames<R> {
 }
 
 impl<R: Read> Read for Frames<R> {
+    /// Reads across all frames of the stream. Each pass returns decoded bytes, verifies the checksum of a finished frame,
+    /// or decodes one more block.
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if out.is_empty() {
             return Ok(0);

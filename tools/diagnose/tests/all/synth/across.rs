@@ -10,6 +10,8 @@ use super::World;
 ///
 /// Sources: Linux 5.10 arch/x86/mm/fault.c, arch/x86/kernel/dumpstack.c, kernel/panic.c, kernel/hung_task.c
 /// and net/sunrpc/clnt.c (a mount with timeo=600,retrans=2 logs after 180 s); kexec-tools vmcore-dmesg.
+///
+/// Times are seconds from the panic. Each line comes with the rule that must match it, or an empty name if none has to.
 pub(super) fn nfs_server_panics(world: &mut World) {
     let failed = world.below(world.hosts.len() as u64) as usize;
     let cpu = world.below(16);
@@ -51,6 +53,9 @@ pub(super) fn nfs_server_panics(world: &mut World) {
 /// constants.c, block/blk-core.c, drivers/target/target_core_tmr.c and target_core_transport.c (a failed read
 /// of the backing disk returns "not ready, logical unit communication failure"), fs/xfs/xfs_log.c and
 /// xfs_fsops.c.
+///
+/// Times are seconds from the second fault. Each line comes with the rule that must match it, or an empty name if none has
+/// to.
 pub(super) fn controller_faults(world: &mut World) {
     let target = world.below(world.hosts.len() as u64) as usize;
     let card = "megaraid_sas 0000:18:00.0";

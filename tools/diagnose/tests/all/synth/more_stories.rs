@@ -42,6 +42,8 @@ fn member_left(w: &mut World, host: usize, at: i64) {
 }
 
 /// Simulates a failing memory module. After hours of corrected errors, an uncorrected error halts the CPU.
+///
+/// Times are seconds from the halt. The last argument of each line is the rule that must match it.
 pub(super) fn memory_dies(world: &mut World) {
     let host = world.below(world.hosts.len() as u64) as usize;
     let mut at = -5 * 3600;
@@ -74,6 +76,7 @@ pub(super) fn memory_dies(world: &mut World) {
         world.kernel(host, boot + delay, text, "kernel.mce");
     }
 
+    // The peers lose the host, and Pacemaker's designated controller (`dc`) fences it.
     member_left(world, host, 4);
     let peers = world.peers(host);
     let victim = world.hosts[host].clone();
@@ -85,6 +88,8 @@ pub(super) fn memory_dies(world: &mut World) {
 
 /// Simulates the failure of the only Fibre Channel fabric. Every host loses its storage paths and its sanlock
 /// lease, and is then reset by its watchdog.
+///
+/// Each line has its second after the failure, its text, and the rule that must match it, if any.
 pub(super) fn fabric_lost(world: &mut World) {
     for host in 0..world.hosts.len() {
         let n = host % 4;
@@ -154,6 +159,9 @@ pub(super) fn fabric_lost(world: &mut World) {
 
 /// Simulates an LVM thin pool that fills up. Writes block for a minute and then fail, and the file systems on
 /// the pool become read-only.
+///
+/// Each line has its second relative to the moment when the pool is full, its text, and the rule that must match it, if
+/// any.
 pub(super) fn thin_pool_full(world: &mut World) {
     let host = world.below(world.hosts.len() as u64) as usize;
     for (at, percent) in [(-7200, "80.02"), (-4500, "85.01"), (-2400, "90.04"), (-900, "95.00")] {
@@ -229,6 +237,8 @@ pub(super) fn fencing_stuck(w: &mut World) {
 /// Sources: Linux 5.10 drivers/ata/libata-eh.c, libata-core.c, drivers/scsi/sd.c and scsi_logging.c,
 /// block/blk-core.c, drivers/md/raid1.c, fs/ext4/super.c and namei.c; mdadm 4.1 Monitor.c; smartmontools 7.2
 /// smartd.cpp.
+///
+/// Times are seconds from the failure of the second disk. Each line comes with the rule that must match it, if any.
 pub(super) fn raid_dies(world: &mut World) {
     let host = world.below(world.hosts.len() as u64) as usize;
     let sector = 19_501_240 + 8 * world.below(1000);
@@ -269,6 +279,7 @@ pub(super) fn raid_dies(world: &mut World) {
         "md.degraded",
     );
 
+    // Five hours after sdb, the remaining disk sda fails too.
     for round in 0..3 {
         unreadable(world, host, round * 4, ("ata1", "0:0:0:0", "sda"), sector + 8 * round as u64);
         world.kernel(
@@ -322,6 +333,8 @@ fn unreadable(world: &mut World, host: usize, at: i64, (port, scsi, dev): (&str,
 /// Sources: Linux 5.10 net/sched/sch_generic.c and drivers/net/ethernet/intel/i40e/i40e_main.c; corosync 3.1
 /// exec/totemsrp.c and vsf_quorum.c; kronosnet libknet/links.c and host.c; pacemaker 2.1 (files as in the
 /// module documentation).
+///
+/// Each line has its second after the hang, its text, and the rule that must match it, if any.
 pub(super) fn card_hangs(world: &mut World) {
     let host = world.below(world.hosts.len() as u64) as usize;
     let queue = world.below(8);
@@ -346,6 +359,7 @@ pub(super) fn card_hangs(world: &mut World) {
         }
     }
 
+    // The peers lose the host, and Pacemaker's designated controller (`dc`) fences it.
     isolate_host(world, host, 2);
     let dc = world.peers(host)[0];
     let victim = world.hosts[host].clone();
@@ -356,6 +370,9 @@ pub(super) fn card_hangs(world: &mut World) {
 }
 
 /// Logs Corosync's messages about the isolation of `host`, both on that host and on its peers.
+///
+/// The isolation begins at second `at`. Corosync numbers the hosts from 1. The last argument of each line is the rule that
+/// must match it, if any.
 fn isolate_host(world: &mut World, host: usize, at: i64) {
     for other in world.peers(host) {
         let me = host + 1;
@@ -405,6 +422,8 @@ fn isolate_host(world: &mut World, host: usize, at: i64) {
 /// Sources: Linux 5.10 drivers/net/ethernet/broadcom/tg3.c, net/bridge/br_stp.c and
 /// drivers/watchdog/watchdog_dev.c; pve-cluster 8 pmxcfs quorum.c and dcdb.c; pve-ha-manager 4
 /// watchdog-mux.c, PVE/HA/LRM.pm, NodeStatus.pm and Manager.pm; corosync as for `card_hangs`.
+///
+/// Each line has its second after the loss of the link, its text, and the rule that must match it, if any.
 pub(super) fn ha_link_lost(world: &mut World) {
     let host = world.below(world.hosts.len() as u64) as usize;
     world.kernel(host, 0, "tg3 0000:02:00.0 eno1: Link is down", "net.link-down");
@@ -467,6 +486,8 @@ pub(super) fn ha_link_lost(world: &mut World) {
 /// Sources: Linux 5.10 arch/x86/mm/fault.c, drivers/scsi/scsi_transport_iscsi.c and scsi_lib.c,
 /// fs/ext4/super.c; systemd 247 src/core/service.c and job.c; tgt 1.0.79 scripts/tgtd.service; open-iscsi 2.1
 /// usr/initiator.c and usr/io.c.
+///
+/// Each line has its second after the first crash, its text, and the rule that must match it, if any.
 pub(super) fn target_crashes(world: &mut World) {
     let target = world.below(world.hosts.len() as u64) as usize;
     for round in 0..3i64 {

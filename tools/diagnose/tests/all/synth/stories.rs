@@ -172,6 +172,7 @@ pub const STORIES: [Story; 28] = [
     },
 ];
 
+/// Each line has its second in the incident, its text, and the rule that must match it, if any.
 fn incident(world: &mut World, malware: bool) {
     let all = world.hosts.len();
     let source = world.below(all as u64) as usize;
@@ -292,6 +293,9 @@ fn disk_timeout(w: &mut World) {
     w.cluster_fact("hosts.reset-together");
 }
 
+/// Simulates two DRBD hosts without fencing (STONITH) that lose their connection. The second becomes primary too, and they
+/// find their data diverged when they meet again. Each line has its host, its second, its text, and the rule that must
+/// match it.
 fn split_brain(world: &mut World) {
     world.log(
         0,

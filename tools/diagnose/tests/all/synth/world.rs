@@ -84,6 +84,8 @@ impl World {
         let zone = ZONES[world.below(5) as usize];
         world.zones = vec![zone; count];
 
+        // Draw the incident's time (`t0`), each clock's error of up to a second (`skew`), and each host's last boot, 3 to
+        // 202 days earlier (`born`).
         let day = days_from_civil(2014, 1, 1) + world.below(4000) as i64;
         world.t0 = day * 86_400 + world.below(86_400) as i64;
         world.skew = (0..count).map(|_| world.below(3) as i64 - 1).collect();
@@ -247,6 +249,9 @@ impl World {
     }
 
     /// Writes the bundle.
+    ///
+    /// Each host gets a folder with its logs, the files that the story added, and its name and time zone. Harmless lines
+    /// are mixed in first.
     pub fn write(&mut self, folder: &Path) -> io::Result<()> {
         self.noise();
         self.decoys();
@@ -265,13 +270,13 @@ impl World {
                 self.write_log(&root, file, &lines)?;
             }
 
-            let own: Vec<(String, Vec<u8>)> = self
+            let story_files: Vec<(String, Vec<u8>)> = self
                 .files
                 .iter()
                 .filter(|((h, _), _)| *h == host)
                 .map(|((_, p), b)| (p.clone(), b.clone()))
                 .collect();
-            for (path, bytes) in own {
+            for (path, bytes) in story_files {
                 let target = root.join(&path);
                 if let Some(parent) = target.parent() {
                     fs::create_dir_all(parent)?;
