@@ -33,7 +33,7 @@ impl Debouncer {
         &mut self,
         now: UnixSeconds,
         problems: &[Problem],
-        book: &AlarmRegistry,
+        registry: &AlarmRegistry,
     ) -> Option<AlarmChange> {
         // Clamp timestamps in the future, which appear when the clock is set back.
         let times = self
@@ -45,7 +45,9 @@ impl Debouncer {
 
         // Iterate in reverse, so that the first of several problems with the same key wins.
         let by_key: BTreeMap<_, _> = problems.iter().rev().map(|problem| (problem.key(), problem)).collect();
-        let active: Vec<&Alarm> = book.active().collect();
+
+        // Update or end each active alarm. A worse problem counts at once, and other changes after a delay.
+        let active: Vec<&Alarm> = registry.active().collect();
         let mut changed = Vec::new();
         let mut ended = Vec::new();
         for alarm in &active {
@@ -79,11 +81,11 @@ impl Debouncer {
         // Raise an alarm for each new problem that has lasted for the hold time of its code.
         let known: BTreeSet<_> = active.iter().map(|alarm| alarm.key()).collect();
         let new = problems.iter().filter(|problem| !known.contains(&problem.key()));
-        let before = core::mem::take(&mut self.first_seen);
+        let earlier_first_seen = core::mem::take(&mut self.first_seen);
         let mut raised = Vec::new();
         for problem in new {
             let key = (problem.code, problem.subject.clone());
-            let begun = before.get(&key).copied().unwrap_or(now);
+            let begun = earlier_first_seen.get(&key).copied().unwrap_or(now);
             if now.0 >= begun.0 + problem.code.entry().hold_seconds && raised.len() < MAX_PER_CHANGE {
                 let since_ms = problem.since_ms.unwrap_or(begun.as_millis()).min(begun.as_millis());
                 raised.push(Problem { since_ms: Some(since_ms), ..problem.clone() });
@@ -91,6 +93,7 @@ impl Debouncer {
             self.first_seen.insert(key, begun);
         }
 
+        // Forget the times of the alarms that are no longer active.
         let ids: BTreeSet<u64> = active.iter().map(|alarm| alarm.id).collect();
         self.last_seen.retain(|id, _| ids.contains(id));
         self.last_updated.retain(|id, _| ids.contains(id));

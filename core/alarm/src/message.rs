@@ -102,20 +102,23 @@ fn has_lasted_until(alarm: &Alarm, now: UnixSeconds, seconds: u64) -> bool {
 }
 
 /// Returns the notifications that are due at `now`.
-pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
+///
+/// There are up to three: for new or worsened alarms, for reminders of critical ones, and for alarms that have ended. New
+/// and ended alarms first wait for `COLLECT_SECONDS`, so that one incident makes one message.
+pub fn due_messages(registry: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
     let may_be_told = |alarm: &&Alarm| {
         alarm.severity >= Severity::Warning
             && alarm.acknowledged_by.is_empty()
-            && book.muted_until(alarm, now).is_none()
-            && !is_known_relapse(book, alarm, now)
+            && registry.muted_until(alarm, now).is_none()
+            && !is_known_relapse(registry, alarm, now)
     };
     // Use the absolute difference, because a wrong clock may have left a timestamp in the future.
-    let is_collected = |since: UnixSeconds| now.0.abs_diff(since.0) >= COLLECT_SECONDS;
+    let has_waited = |since: UnixSeconds| now.0.abs_diff(since.0) >= COLLECT_SECONDS;
 
     // Set aside the alarms that follow from a known or a new cause. They get no message of their own.
-    let causes = KnownCauses::new(book, now);
+    let causes = KnownCauses::new(registry, now);
     let (mut effects, uncovered): (Vec<&Alarm>, Vec<&Alarm>) =
-        book.active().filter(may_be_told).partition(|alarm| causes.cover(alarm));
+        registry.active().filter(may_be_told).partition(|alarm| causes.cover(alarm));
     let (known, mut new): (Vec<&Alarm>, Vec<&Alarm>) =
         uncovered.into_iter().partition(|alarm| alarm.was_sent() && alarm.worsened.is_none());
     let new_causes = Vec::from_iter(new.iter().copied().filter(can_explain));
@@ -123,6 +126,7 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
         !alarm.was_sent() && new_causes.iter().any(|cause| stands_for(*cause, *alarm))
     }));
 
+    // Each message lists its alarms, most severe first, and the effects that they explain.
     let mut messages = Vec::new();
     let mut add = |about, alarms: Vec<&Alarm>, effects: &[&Alarm]| {
         let mut alarms: Vec<Alarm> = alarms.into_iter().cloned().collect();
@@ -132,14 +136,16 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
         messages.push(Message { kind: about, alarms, effects });
     };
 
+    // Report the new alarms together. The guard's alarms have a waiting time of their own.
     let is_urgent =
         |alarm: &Alarm| alarm.code.is_from_guard() && now.0.abs_diff(alarm.raised.0) >= GUARD_COLLECT_SECONDS;
-    if new.iter().any(|alarm| is_collected(alarm.raised)) {
+    if new.iter().any(|alarm| has_waited(alarm.raised)) {
         add(MessageKind::Raised, new, &effects);
     } else if new.iter().any(|alarm| is_urgent(alarm)) {
         add(MessageKind::Raised, new.into_iter().filter(|alarm| alarm.code.is_from_guard()).collect(), &[]);
     }
 
+    // Remind the operators of the critical alarms that they already know.
     let is_due =
         |alarm: &&Alarm| alarm.severity == Severity::Critical && now.0 >= alarm.notified.0 + REMIND_SECONDS;
     let again: Vec<&Alarm> = known.into_iter().filter(is_due).collect();
@@ -147,12 +153,13 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
         add(MessageKind::Reminder, again, &effects);
     }
 
-    let ended = book.alarms.values().map(|alarm| &**alarm);
+    // Report the end of the alarms that were sent, once the last of these ends has waited.
+    let ended = registry.alarms.values().map(|alarm| &**alarm);
     let ended: Vec<&Alarm> = ended
-        .filter(|a| a.ended.is_some() && a.was_sent() && !a.end_notified && is_calm(book, a, now))
+        .filter(|a| a.ended.is_some() && a.was_sent() && !a.end_notified && is_calm(registry, a, now))
         .collect();
     let last = ended.iter().filter_map(|alarm| alarm.ended).max();
-    if last.is_some_and(is_collected) {
+    if last.is_some_and(has_waited) {
         add(MessageKind::Ended, ended, &[]);
     }
     messages

@@ -305,6 +305,7 @@ impl AlarmRegistry {
                 }
             },
             AlarmChange::Mute(mute) => {
+                // A retried mute has no ID yet, so compare the mutes without their IDs.
                 let is_same = |known: &Growing<Mute>| Mute { id: 0, ..Mute::clone(known) } == mute;
                 if self.mutes.values().any(is_same) {
                     return Ok(false);
@@ -337,6 +338,8 @@ impl AlarmRegistry {
         }
     }
 
+    /// Ends, updates and raises alarms as one evaluation of the cluster's health demands, and prunes the registry.
+    /// `changed` and `ended` hold alarm IDs. Returns true if the registry changed.
     fn apply_evaluation(
         &mut self,
         raised: Vec<Problem>,

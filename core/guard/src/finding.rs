@@ -269,6 +269,9 @@ impl Finding {
 }
 
 /// Returns the findings that are more severe than a note, in the form that the cluster stores.
+///
+/// The most severe and newest findings are listed in full, up to a limit per path and in total. The others are `unlisted`:
+/// only their IDs are kept.
 pub fn summarise(findings: &[Finding], not_checked: Vec<String>) -> GuardSummary {
     let mut open = Vec::from_iter(findings.iter().filter(|finding| finding.fact.level > Level::Note));
     open.sort_by_key(|finding| Reverse((finding.fact.level, finding.since)));

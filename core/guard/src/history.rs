@@ -137,6 +137,9 @@ impl FileHistory {
     }
 
     /// Adds a version, unless the file is as it was last recorded.
+    ///
+    /// An unchanged file only updates its last version. Each version keeps the file's facts in two groups: `stock` for
+    /// those that a package explains, and `facts` for the rest.
     pub fn record(&mut self, Change { at, source, file, facts, writers }: Change<'_>) {
         let Writers { mut authors, is_partial, collided, is_indirect } = writers;
 
@@ -159,6 +162,7 @@ impl FileHistory {
         let stock = stock.iter().map(|fact| fact.fingerprint.clone()).collect();
         let facts = facts.iter().map(|fact| (fact.fingerprint.clone(), fact.code)).collect();
 
+        // Skip a file that has never existed, update the last version of an unchanged file, or else add a version.
         match self.0.last_mut() {
             None if file.is_none() => {}
             Some(last) if last.file.as_ref() == file => {

@@ -235,6 +235,9 @@ impl JournalPolicy {
     }
 
     /// Returns a record for each acceptance that has come or gone, however the list was changed.
+    ///
+    /// An acceptance is the decision that a finding is harmless. Its key is a hash that includes its version and time, so
+    /// a renewed acceptance appears as a withdrawal and a new record.
     pub fn follow_acceptances(&mut self, at: UnixSeconds, accepted: &Accepted) -> Vec<Record> {
         let present = BTreeMap::from_iter(accepted.iter().map(|(fact, acceptance)| {
             let covers = Fingerprint::of_all(&acceptance.covers);

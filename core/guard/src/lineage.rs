@@ -106,9 +106,14 @@ pub struct ProcessTable {
 
 impl ProcessTable {
     /// Applies a record. Records must arrive in the order of their times.
+    ///
+    /// A record is a process event from the kernel. An entry's `replaced` is the time when its ID last passed from another
+    /// process or program, to which a file event that is read later may still belong.
     pub fn apply(&mut self, at: Time, event: ProcessEvent) {
         match event {
             ProcessEvent::Forked { pid, parent } if pid != parent => {
+                // The child runs its parent's program. An earlier holder of the ID matters only if it exited after the
+                // time up to which all changes have their authors.
                 let before = self.entries.remove(&pid);
                 let replaced = before.filter(|entry| entry.exited >= Some(self.settled)).map(|_| at);
                 if let Some(execution) = self.execution(parent) {
@@ -117,22 +122,27 @@ impl ProcessTable {
             }
             ProcessEvent::Forked { .. } => {}
             ProcessEvent::Executed { pid, name } => {
+                // The entry's execution has this ID only if the process has executed a program before.
                 let before = self.entries.remove(&pid);
                 let replaced = before
                     .as_ref()
                     .and_then(|entry| if entry.execution.pid == pid { Some(at) } else { entry.replaced });
 
+                let started_ms = at.0 / 1_000_000;
                 let execution =
-                    Rc::new(Execution::new(pid, name, at.0 / 1_000_000, before.map(|entry| entry.execution)));
+                    Rc::new(Execution::new(pid, name, started_ms, before.map(|entry| entry.execution)));
                 self.entries.insert(pid, Entry { execution, exited: None, replaced });
             }
             ProcessEvent::Mapped { pid, path } => {
+                // The first file that a process maps is its program.
                 if let Some(entry) = self.entries.get(&pid) {
                     entry.execution.program.get_or_init(|| path);
                 }
             }
             ProcessEvent::Exited { pid, tid } => {
                 self.local_threads.remove(&tid);
+
+                // Only the exit of the main thread, whose ID is that of the process, counts.
                 if let Some(entry) = self.entries.get_mut(&pid).filter(|_| pid == tid) {
                     entry.exited = Some(at);
                 }

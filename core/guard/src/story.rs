@@ -52,7 +52,7 @@ pub fn stories(findings: &[Finding]) -> Vec<(Option<Actor>, Vec<&Finding>)> {
 }
 
 /// Raises findings to critical if one stranger has added both a way to log in and code that runs. A login is not a
-/// stranger if earlier work with its key was accepted on this host.
+/// stranger if earlier work with its key was accepted on this host. A deed is a finding's index with its author and time.
 pub(crate) fn rank_stories(findings: &mut [Finding], accepted: &Accepted) {
     use FindingCode::{
         AccessUnexplained, AutostartUnexplained, ListenerUnexplained, ProcessUnexplained, ProgramChanged,
@@ -76,6 +76,7 @@ pub(crate) fn rank_stories(findings: &mut [Finding], accepted: &Accepted) {
     let access = deeds(&[AccessUnexplained]);
     let code = deeds(&[AutostartUnexplained, ProgramChanged, ListenerUnexplained, ProcessUnexplained]);
 
+    // Raise each deed for which the same author has a deed of the other kind at about the same time.
     for (deeds, others, what) in [(&access, &code, "code that runs"), (&code, &access, "a way in")] {
         for (index, actor, since) in deeds {
             let other = others

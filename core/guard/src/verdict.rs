@@ -252,6 +252,8 @@ impl Judge<'_> {
         !file.was_shipped(fact) && self.acceptances(fact).all(has_returned)
     }
 
+    /// Merges one or more facts about a file into one finding. `origin` is the version of the file that introduced them,
+    /// and supplies the authors and the time.
     fn finding(
         file: &ExaminedFile,
         mut facts: Vec<Fact>,
@@ -262,6 +264,7 @@ impl Judge<'_> {
         let mut fact = facts.remove(0);
         let mut details = Vec::new();
 
+        // The first fact stands for the finding. `covers` lists the fingerprints only if several facts are merged.
         if facts.is_empty() {
             covers.clear();
         } else {
@@ -282,12 +285,12 @@ impl Judge<'_> {
         let source = origin.map(|origin| origin.source);
         let advice = Self::advice(file, &fact, source, can_restore);
         // The author may only have brought back a stranger's line, for example by undoing a quarantine.
-        let before = file
+        let earlier_versions = file
             .history
             .versions()
             .iter()
             .take_while(|earlier| origin.is_some_and(|origin| earlier.number < origin.number));
-        let first = before
+        let first = earlier_versions
             .into_iter()
             .find(|earlier| earlier.facts.contains_key(covers.first().unwrap_or(&fact.fingerprint)));
         details.extend(first.map(|first| {
@@ -377,6 +380,7 @@ impl Judge<'_> {
     /// Returns a finding for each interface that a scheduled job has recently raised or lowered. It ends by itself,
     /// because an acceptance would also cover an intruder who returns.
     fn link_findings(&self) -> impl Iterator<Item = Finding> {
+        // Keep one change for each job, interface and direction, unless it was accepted.
         let mut by_fact: BTreeMap<Fingerprint, &LinkChange> = BTreeMap::new();
         let is_recent = |change: &&LinkChange| self.now.0 < change.last.0 + LINK_FINDING_SECONDS;
         for change in

@@ -184,6 +184,8 @@ impl Witness {
         Vec::new()
     }
 
+    /// Checks a page, a batch of consecutive entries from the watched host's journal, and announces the acceptances and
+    /// approvals in it. Returns its new entries, or none if the journal was rewritten or has used up its budget of bytes.
     fn take(&mut self, now: Time, at: UnixSeconds, mut page: Vec<Entry>) -> Vec<Entry> {
         let is_last = page.len() < PAGE_ENTRIES;
 
@@ -209,6 +211,7 @@ impl Witness {
             page.remove(0);
         }
 
+        // The budget limits how much the watched host can send. Announce only the beginning of an overrun.
         if !page.is_empty() && self.budget.is_spent(now) {
             if self.overrun.replace(now).is_none() {
                 self.announce(self.overrun());
@@ -217,6 +220,7 @@ impl Witness {
         }
         self.budget.spend(now, page.iter().map(|entry| entry.record.bytes()).sum());
 
+        // Group the new acceptances by their approval. Old entries are no news while the witness is catching up.
         let mut accepted = BTreeMap::<_, Vec<_>>::new();
         for entry in &page {
             let memory = &mut self.memory;
@@ -427,7 +431,8 @@ pub fn overrulings(before: &AlarmRegistry, after: &AlarmRegistry) -> Vec<(Proble
         |target: &NotificationTarget| NotificationTarget { min_severity: Severity::Info, ..target.clone() };
     let targets = || before.targets.values().map(|target| unfiltered(target));
 
-    let lost = before.targets.values().filter_map(|old| {
+    // A target that was removed, replaced or restricted is told at its old address.
+    let weakened_targets = before.targets.values().filter_map(|old| {
         let what = match after.targets.get(&old.name) {
             None => "was removed".to_string(),
             Some(new) if new.kind != old.kind => "was replaced".to_string(),
@@ -441,6 +446,7 @@ pub fn overrulings(before: &AlarmRegistry, after: &AlarmRegistry) -> Vec<(Proble
         Some((problem, [unfiltered(old)].into()))
     });
 
+    // Find the new mutes that can match an alarm of the guard.
     let muted = after.mutes.values().filter(|mute| {
         !before.mutes.contains_key(&mute.id)
             && mute.code.is_none_or(Code::is_from_guard)
@@ -453,6 +459,7 @@ pub fn overrulings(before: &AlarmRegistry, after: &AlarmRegistry) -> Vec<(Proble
         )
     });
 
+    // Find the guard's alarms that were just acknowledged, and either were never sent or report a rewritten journal.
     let acknowledged = after.alarms.values().filter(|alarm| {
         let is_new = before.alarms.get(&alarm.id).is_none_or(|old| old.acknowledged_by.is_empty());
         let hides = alarm.notified.0 == 0 || alarm.subject.id.starts_with(REWRITTEN);
@@ -465,5 +472,5 @@ pub fn overrulings(before: &AlarmRegistry, after: &AlarmRegistry) -> Vec<(Proble
         )
     });
 
-    lost.chain(muted.chain(acknowledged).map(|problem| (problem, targets().collect()))).collect()
+    weakened_targets.chain(muted.chain(acknowledged).map(|problem| (problem, targets().collect()))).collect()
 }

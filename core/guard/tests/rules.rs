@@ -254,6 +254,9 @@ fn only_a_burst_from_the_same_address_makes_a_login_suspicious() {
     assert_eq!(logins_after_failures(&attempts), [(&attempt(30, "a", Some("root")), 20)]);
 }
 
+/// An operator has approved the changes of one command, process 2, for 60 s from second 10. The approval must cover only
+/// what that command does itself, and only on its own host. `start` takes a time, a process ID, the parent's ID and a
+/// name. Process 1 is cron.
 #[test]
 fn an_approved_command_covers_neither_a_server_that_it_started_nor_a_crowd_with_a_stranger() {
     let mut table = table();
@@ -268,9 +271,10 @@ fn an_approved_command_covers_neither_a_server_that_it_started_nor_a_crowd_with_
     let covers =
         |is_own, second, author: &Author| Window { approval, is_own }.covers(UnixSeconds(second), author);
 
-    let own = start(&mut table, at(6), 3, 2, "sed");
+    // A child of the command is covered, but not on another host, before the approval begins, or after it ends.
+    let child = start(&mut table, at(6), 3, 2, "sed");
     assert_eq!(
-        [(true, 10), (false, 10), (true, 9), (true, 71)].map(|(is_own, at)| covers(is_own, at, &own)),
+        [(true, 10), (false, 10), (true, 9), (true, 71)].map(|(is_own, at)| covers(is_own, at, &child)),
         [true, false, false, false]
     );
 

@@ -194,8 +194,11 @@ fn an_ordinary_user_cannot_crowd_root_out_of_the_journal() {
     );
 }
 
+/// Each case gives a host's packet counters as a function of the time in seconds. The meter must report a steady high rate
+/// after 60 s, but not the traffic that a host sends in normal work.
 #[test]
 fn a_rate_is_a_flood_after_a_minute_and_storage_or_routing_is_none() {
+    // Sample every 5 s for ten minutes, and return the second and the type of the first flood.
     let first_flood = |sent: fn(u64) -> SentCounters| {
         let mut meter = FloodMeter::default();
         (0..600)
@@ -213,6 +216,7 @@ fn a_rate_is_a_flood_after_a_minute_and_storage_or_routing_is_none() {
         }
     }
 
+    // Storage traffic is heavy, but TCP explains all of it.
     fn storage(second: u64) -> SentCounters {
         SentCounters { tcp_segments: 900_000 * second, udp_datagrams: 0, ..udp(90_000 * second) }
     }
@@ -226,6 +230,7 @@ fn a_rate_is_a_flood_after_a_minute_and_storage_or_routing_is_none() {
         "loopback"
     );
 
+    // Forwarding explains the 100,000 packets per second that exceed the storage traffic.
     assert_eq!(
         first_flood(|seconds| SentCounters {
             transmits: 190_000 * seconds,
@@ -234,6 +239,9 @@ fn a_rate_is_a_flood_after_a_minute_and_storage_or_routing_is_none() {
         }),
         None
     );
+
+    // No protocol explains 20,000 packets per second, so they come from a raw socket. Linux 6.1 has no `transmits`
+    // counter.
     assert_eq!(
         first_flood(|seconds| SentCounters { transmits: 110_000 * seconds, ..storage(seconds) }),
         Some((60, Flood::Raw))

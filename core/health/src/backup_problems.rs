@@ -7,6 +7,7 @@ use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{self as cluster, BackupTarget, ClusterMap, UnixSeconds};
 use holdfast_types::Growing;
 
+/// Returns the problems of snapshots and backups, beginning with overdue snapshots and interrupted rollbacks.
 pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
     let problem = |code, subject, what| {
         let kind =

@@ -114,10 +114,13 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
             .map(|problem| &problem.subject.id),
     );
 
+    // Group the frozen VMs, and those that are down but should run, by problem and host.
     let graph = StartGraph::new(map);
     let mut groups: BTreeMap<(Code, Option<HostId>), Vec<&Vm>> = BTreeMap::new();
     for vm in map.real_vms() {
         let host = vm.run.map(|run| run.host);
+
+        // Consult the report of the VM's host, or all reports if the VM has no host.
         let mut reports = facts
             .clients
             .range(host.unwrap_or(HostId(0))..=host.unwrap_or(HostId(u16::MAX)))
@@ -135,6 +138,7 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
         }
     }
 
+    // Report each group once, and say so if a placement rule prevents a failover.
     let hosts = core::cell::LazyCell::new(|| HostIndex::new(map));
     for ((code, host), vms) in groups {
         let mut problem = describe(map, code, host, &vms);
@@ -150,15 +154,18 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
     found
 }
 
+/// Returns one problem for VMs of the same host that are frozen or down, as `code` says. `host` is `None` for VMs that
+/// have no host yet.
 fn describe(map: &ClusterMap, code: Code, host: Option<HostId>, vms: &[&Vm]) -> Problem {
     let names = name_list("virtual machine", vms.iter().map(|vm| vm.name.as_str()).collect());
     let is = if vms.len() == 1 { "is" } else { "are" };
 
+    // The failover is unconfirmed if a VM could leave its silent host once an operator confirms that the host is off.
     let could_move = |host_id, vm: &Vm| {
         (vm.spec.settings.high_availability || map.is_expelled(host_id))
             && needs_confirmation(map, host_id, vm)
     };
-    let unconfirmed = host.filter(|host_id| {
+    let unconfirmed_host = host.filter(|host_id| {
         code == Code::VmDown && !map.is_responsive(*host_id) && vms.iter().any(|vm| could_move(*host_id, vm))
     });
 
@@ -168,17 +175,17 @@ fn describe(map: &ClusterMap, code: Code, host: Option<HostId>, vms: &[&Vm]) -> 
         Some((host_id, host)) if map.is_responsive(host_id) => {
             format!("{names} should run on {host}, but {is} not running")
         }
-        Some((_, host)) if unconfirmed.is_some() => {
+        Some((_, host)) if unconfirmed_host.is_some() => {
             format!("{names} {is} waiting for {host}, or for an operator")
         }
         Some((_, host)) => format!("{names} {is} waiting for {host}"),
     };
 
     let subject = host.map_or_else(Subject::cluster, |host_id| Subject::new(ObjectType::Host, host_id));
-    let code = if unconfirmed.is_some() { Code::FailoverUnconfirmed } else { code };
+    let code = if unconfirmed_host.is_some() { Code::FailoverUnconfirmed } else { code };
     let problem = Problem::new(code, subject, what).affecting(vms.len());
 
-    let Some(host) = unconfirmed.map(|host_id| map.host_name(host_id)) else { return problem };
+    let Some(host) = unconfirmed_host.map(|host_id| map.host_name(host_id)) else { return problem };
     problem.advice(format!(
         "restart that host's daemon, or power the host off and run `holdfast host confirm-off {host}`"
     ))

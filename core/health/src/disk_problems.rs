@@ -20,8 +20,10 @@ const JOURNAL_FULL_PERCENT: u64 = 95;
 /// The share of a host's memory that its VMs leave to the daemon.
 const MEMORY_WARNING_PERCENT: u64 = 10;
 
+/// Returns the problems of all disks: a bad state, slowness, lack of space, heat, unreadable SMART data, a full journal,
+/// too many copies on a host, and signs of a coming failure.
 pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
-    let state = map.disks.values().filter_map(|disk| {
+    let bad_state = map.disks.values().filter_map(|disk| {
         let (code, what) = match disk.state {
             DiskState::Ok => return None,
             _ if map.is_expelled(disk.host) => return None,
@@ -59,7 +61,7 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
         }
     });
 
-    let short = map
+    let low_on_space = map
         .disks
         .values()
         .filter(|disk| !disk.reclaimable.is_empty())
@@ -78,9 +80,9 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
     let unread =
         unread.map(|disk| problem(map, Code::SmartUnreadable, disk, "no longer answers smartctl".into()));
 
-    state
+    bad_state
         .chain(slow)
-        .chain(short)
+        .chain(low_on_space)
         .chain(hot)
         .chain(unread)
         .chain(map.disks.values().filter_map(|disk| full_journal(map, disk)))
@@ -191,6 +193,8 @@ fn failing(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
 /// Returns the problems for damage that no copy can repair. They need operator action.
 pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
     let mut found = Vec::new();
+
+    // Report the segments without a usable copy. A stray copy is one that a recovery of the control plane has forgotten.
     for (volume, count) in segments_to_salvage(map) {
         let Some(name) = map.volumes.get(&volume).map(|v| &v.name) else { continue };
         let segments = if count == 1 { "segment has" } else { "segments have" };
@@ -199,9 +203,9 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
             .segments_of(volume)
             .filter(|info| map.needs_salvage(info) && map.best_stray_copy(info).is_none())
             .peekable();
-        let are_found = without_stray.peek().is_none();
+        let all_have_stray_copy = without_stray.peek().is_none();
         let (why, loss) = match without_stray.any(|info| map.best_outdated_copy(info).is_some()) {
-            _ if are_found => (
+            _ if all_have_stray_copy => (
                 "no usable copy, except for copies that a recovery had forgotten",
                 "it takes the newest of those copies, which may lack the latest writes, so start all hosts first",
             ),
@@ -222,6 +226,7 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
         );
     }
 
+    // Report the volumes with unreadable blocks.
     let volumes: BTreeSet<_> = map.unreadable_segments.iter().map(|segment| segment.volume).collect();
     for volume in volumes.iter().filter_map(|volume| map.volumes.get(volume)) {
         let name = &volume.name;
@@ -241,6 +246,7 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
         );
     }
 
+    // Report the volumes whose copies disagree.
     let volumes: BTreeSet<_> = map.differences.keys().map(|segment| segment.volume).collect();
     for name in volumes.iter().filter_map(|volume| map.volumes.get(volume)).map(|v| &v.name) {
         let what = format!(
@@ -307,7 +313,7 @@ fn figures(waiting: &Waiting) -> String {
 /// Summarises the copies for which no new disk was found. Returns at most two problems: one for lost copies,
 /// and one for copies on full disks.
 pub fn unplaced_problems(map: &ClusterMap, unplaced: &[Unplaced]) -> Vec<Problem> {
-    let (short, gone): (Vec<&Unplaced>, Vec<&Unplaced>) =
+    let (on_full_disks, gone): (Vec<&Unplaced>, Vec<&Unplaced>) =
         unplaced.iter().partition(|u| u.reason == ReplacementReason::NoRoom);
     let pools = |copies: &[&Unplaced]| {
         let pools: BTreeSet<&str> = copies.iter().map(|u| u.pool.as_str()).collect();
@@ -339,14 +345,16 @@ pub fn unplaced_problems(map: &ClusterMap, unplaced: &[Unplaced]) -> Vec<Problem
     }
 
     let delete = "delete snapshots, volumes or entries of the bin, or ";
-    match short.len() {
+    match on_full_disks.len() {
         0 => {}
-        1 => {
-            add("1 copy is not in sync, its disk is full, and no other disk has space".into(), &short, delete)
-        }
+        1 => add(
+            "1 copy is not in sync, its disk is full, and no other disk has space".into(),
+            &on_full_disks,
+            delete,
+        ),
         count => add(
             format!("{count} copies are not in sync, their disks are full, and no other disk has space"),
-            &short,
+            &on_full_disks,
             delete,
         ),
     }

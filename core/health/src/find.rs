@@ -219,11 +219,13 @@ fn control(me: HostId, alone: &Isolation) -> Problem {
     }
 }
 
+/// Returns the problem of a host that is expelled, stopped, down, faulty or crashing, with advice that fits its situation.
 fn host(map: &ClusterMap, host: &holdfast_cluster::Host) -> Option<Problem> {
     if host.is_expelled {
         return Some(expelled(map, host));
     }
 
+    // Leave out a failure to write the control plane database, which is reported separately.
     let HostService { fault, crashes, .. } = host.service;
     let (code, what) = match (host.state, fault.filter(|fault| *fault != HostFault::CannotWrite)) {
         (HostState::Stopping, _) => (Code::HostStopping, "is stopping".into()),

@@ -27,6 +27,8 @@ fn witnessed(map: &ClusterMap) -> impl Iterator<Item = (HostId, &GuardFinding)> 
     all.filter(|(host, _)| map.hosts.contains_key(host)).map(|(host, finding)| (*host, finding))
 }
 
+/// Returns one problem for each open finding of the guards and their witnesses, however many hosts have it. A host with
+/// too many findings to list gets a problem of its own.
 pub(crate) fn guard_findings(map: &ClusterMap) -> Vec<Problem> {
     let mut by_id: BTreeMap<&str, Vec<(HostId, &GuardFinding)>> = BTreeMap::new();
     for (host_id, summary) in map.guards() {
@@ -99,6 +101,8 @@ mod tests {
         (HostId(id), Host { guard: Some(summary.into()), ..Host::new(HostId(id), new) })
     }
 
+    /// Three hosts have the finding "a", and only host 1 has "b". The problem for "a" must lead with host 2, where it is
+    /// most severe. The alarm for "b" must stay when host 1 can no longer list it.
     #[test]
     fn each_finding_is_one_problem_however_many_hosts_have_it() {
         let finding = |(id, severity): &(&str, Severity)| GuardFinding {

@@ -56,8 +56,10 @@ pub fn hosts(map: &ClusterMap, hosts: &[HostFacts], now: UnixSeconds) -> Vec<Pro
         Problem::new(Code::ClockSkew, subject(host.host), what)
     });
 
-    let ends = hosts.iter().filter(|host| host.certificate_ends.0 < now.0 + CERTIFICATE_WARNING_SECONDS).map(
-        |host| {
+    let certificates = hosts
+        .iter()
+        .filter(|host| host.certificate_ends.0 < now.0 + CERTIFICATE_WARNING_SECONDS)
+        .map(|host| {
             let what = match host.certificate_ends.0.checked_sub(now.0) {
                 Some(left) => {
                     format!("the certificate of {} expires {}", map.host_name(host.host), in_days(left))
@@ -65,8 +67,7 @@ pub fn hosts(map: &ClusterMap, hosts: &[HostFacts], now: UnixSeconds) -> Vec<Pro
                 None => format!("the certificate of {} has expired", map.host_name(host.host)),
             };
             Problem::new(Code::CertificateExpiring, subject(host.host), what)
-        },
-    );
+        });
 
     let listeners = hosts.iter().filter_map(|host| {
         let what = format!("{} cannot listen on {}", map.host_name(host.host), host.listen_error.as_ref()?);
@@ -99,7 +100,7 @@ pub fn hosts(map: &ClusterMap, hosts: &[HostFacts], now: UnixSeconds) -> Vec<Pro
         Some(Problem::new(Code::LoginsFailing, subject(host.host), what))
     });
 
-    clocks.chain(logins).chain(drifting).chain(threads).chain(ends).chain(listeners).collect()
+    clocks.chain(logins).chain(drifting).chain(threads).chain(certificates).chain(listeners).collect()
 }
 
 /// Reports a certificate that expires soon. A short-lived certificate is reported in the last quarter of its life.
@@ -194,6 +195,8 @@ mod tests {
     use holdfast_cluster::{Disk, DiskState, Host, NewHost};
     use holdfast_types::DiskIncarnation;
 
+    /// The helper `host` takes a host's ID, its clock offset in milliseconds, and the days until its certificate expires.
+    /// A clock is wrong if it is far from the median of all clocks.
     #[test]
     fn a_wrong_clock_and_an_expiring_certificate_are_reported() {
         let host = |host_id, clock_ms, days| HostFacts {
@@ -239,6 +242,8 @@ mod tests {
         assert_eq!(summaries(&[host(1, 0, 0), host(2, 0, 1)]), ends);
     }
 
+    /// A disk of 1000 GiB has 600 GiB left and fills steadily. It must be reported only after six hours of samples, so
+    /// that a short burst, such as one large copy, raises no alarm.
     #[test]
     fn a_filling_disk_is_reported_a_week_ahead_but_one_large_copy_is_not() {
         let disk = |free| Disk {

@@ -34,17 +34,20 @@ pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let flapping =
         alarms().filter(|alarm| alarm.code == Code::LinkFlapping && is_storage_link(&alarm.subject));
     let causes = Vec::from_iter(causes.chain(flapping.map(|alarm| &alarm.subject)));
-    let is_named = |a, b| causes.iter().any(|cause| cause.hosts().all(|member| member == a || member == b));
+    let is_explained =
+        |a, b| causes.iter().any(|cause| cause.hosts().all(|member| member == a || member == b));
 
+    // Group the losses by pair of hosts. Each loss begins with its sender and its receiver.
     let is_up = |member| {
         facts.map.hosts.get(member).is_some_and(|member| member.state != holdfast_cluster::HostState::Down)
     };
     let mut lossy: BTreeMap<_, Vec<Loss>> = BTreeMap::new();
-    for loss in facts.lossy.iter().filter(|(from, to, _)| is_up(to) && !is_named(*from, *to)) {
+    for loss in facts.lossy.iter().filter(|(from, to, _)| is_up(to) && !is_explained(*from, *to)) {
         lossy.entry(pair(loss.0, loss.1)).or_default().push(*loss);
     }
 
-    let silent = facts.broken.iter().filter(|(a, b)| !lossy.contains_key(&(*a, *b)) && !is_named(*a, *b));
+    // Report the broken paths that neither packet loss nor an alarm explains.
+    let silent = facts.broken.iter().filter(|(a, b)| !lossy.contains_key(&(*a, *b)) && !is_explained(*a, *b));
     let mut found = Vec::from_iter(silent.map(|(a, b)| {
         let [first, second] = [a, b].map(|host| facts.map.host_name(*host));
         let what = format!(

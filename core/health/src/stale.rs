@@ -10,6 +10,8 @@ use holdfast_types::{HostId, Size, SnapshotId, SnapshotNumber, VolumeId};
 
 type StaleVolumes = BTreeMap<VolumeId, StaleVolume>;
 
+/// Returns one problem for all volumes whose I/O waits, because the available copies lack the latest writes. The advice
+/// depends on whether the current copies have been given up.
 pub(crate) fn stale_problem(map: &ClusterMap, stale: &StaleVolumes) -> Option<Problem> {
     let volumes = names(map, stale, |_| true)?;
     let current = BTreeSet::from_iter(stale.values().flat_map(|it| it.current_hosts.iter().copied()));

@@ -45,23 +45,30 @@ impl AddressWatch {
     }
 
     /// Returns the frame that asks for this host's address.
+    ///
+    /// It is an ARP probe for IPv4, and a neighbour solicitation for IPv6. Both leave the sender's IP address zero.
     pub fn probe(&self, mac: Mac) -> Vec<u8> {
         let ether_type = self.ether_type().to_be_bytes();
         match self.address {
             IpAddr::V4(address) => {
                 // The fields are: Ethernet, IPv4, the lengths of their addresses, and the operation "request".
                 let request = [0, 1, 8, 0, 6, 4, 0, 1];
+
+                // The frame is broadcast. The ten zeros are the sender's IP address and the target's MAC address.
                 [&[0xff; 6][..], &mac, &ether_type, &request, &mac, &[0; 10], &address.octets()].concat()
             }
             IpAddr::V6(address) => {
                 // The solicitation goes to the target's solicited-node multicast group.
                 let target @ [.., a, b, c] = address.octets();
                 let group = [0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c];
+
+                // The header holds version 6, a payload length of 24, the protocol, and a hop limit of 255.
                 let header = [0x60, 0, 0, 0, 0, 24, ICMPV6, 255];
                 let [high, low] =
                     checksum(&[&group[..], &[0, 24, 0, ICMPV6, SOLICITATION, 0], &target].concat());
                 let message = [SOLICITATION, 0, high, low, 0, 0, 0, 0];
 
+                // The frame goes to the group's multicast MAC address. The 16 zeros are the source address.
                 [
                     &[0x33, 0x33, 0xff, a, b, c][..],
                     &mac,

@@ -144,6 +144,9 @@ impl Probes {
         }
     }
 
+    /// Records one round of probes on a guest network from each host's report. A direction is a pair of sender and
+    /// receiver, and a streak counts the rounds in which it has failed. A host's evidence counts the rounds in which it
+    /// was tested both ways.
     pub fn record(&mut self, reports: &BTreeMap<HostId, &TapReport>) {
         self.mtus.extend(reports.iter().map(|(host, report)| (*host, report.mtu)));
 
@@ -173,6 +176,7 @@ impl Probes {
             }
         }
 
+        // Begin or extend a streak for each missed probe. The 0 resets its count of untested rounds.
         for (to, report) in reports {
             let missed = report.missed.iter().flatten();
             for (vlan, from, lost) in

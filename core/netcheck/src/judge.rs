@@ -106,6 +106,7 @@ impl Judge {
         reports: BTreeMap<HostId, HostReport>,
         alarms: &[Problem],
     ) {
+        // A host's presence rises with each round in which it reports, and falls with each that it misses.
         self.rounds += 1;
         self.presence.retain(|host, _| topology.hosts.contains_key(host));
         for host in topology.hosts.keys() {
@@ -124,6 +125,7 @@ impl Judge {
         }
         self.reports = reports;
 
+        // Find the faults that the probes show. The subjects of known faults are the suspects in a tie.
         let known = Vec::from_iter(
             self.problems().chain(alarms).filter(|it| is_probed(it.code)).map(|it| &it.subject),
         );
@@ -132,6 +134,7 @@ impl Judge {
             storage::faults(topology, &self.reports, &of_storage.flat_map(|it| it.hosts()).collect());
         faults.extend(self.guest_faults(topology, &known));
 
+        // Add the faults that the hosts have found on their own devices.
         for (host, fault) in
             self.reports.iter().flat_map(|(host, report)| report.faults.iter().map(|fault| (*host, fault)))
         {
@@ -211,6 +214,8 @@ impl Judge {
         alarm.subject.hosts().all(is_present) && networks.all(is_tested)
     }
 
+    /// Returns the faults that the probes show on the guest networks. `known` holds the subjects of earlier faults. A
+    /// culprit is the host to blame, or `None` if no single host explains the loss.
     fn guest_faults(&self, topology: &Topology, known: &[&Subject]) -> Vec<Fault> {
         let mut suspects = self.suspects(topology, known);
 
@@ -244,6 +249,8 @@ impl Judge {
                 known.contains(&&Subject::link(host_id, device)) && !has_passed(host_id)
             });
             let is_whole = is_known || culprit.is_some() && found.len() == on_device;
+
+            // Report one fault for the whole device, or else one for each network.
             for group in found.chunks(if is_whole { on_device } else { 1 }) {
                 let (id, network, finding) = &group[0];
 

@@ -10,6 +10,8 @@ use alloc::{format, vec::Vec};
 use holdfast_alarm::{Code, ObjectType, Subject};
 use holdfast_types::HostId;
 
+/// Returns the faults of the storage network: duplicate addresses, one-way paths, and paths that lose large packets. The
+/// `suspects` are the hosts to blame if the evidence is tied.
 pub(crate) fn faults(
     topology: &Topology,
     reports: &BTreeMap<HostId, HostReport>,
@@ -21,6 +23,7 @@ pub(crate) fn faults(
         None => topology.host(host),
     };
 
+    // A rival is another machine that answers for a host's address.
     let rivals = BTreeMap::from_iter(reports.values().flat_map(|report| report.rivals.iter().copied()));
     let mut faults = Vec::from_iter(rivals.iter().map(|(host, mac)| {
         let mac = mac.map(|byte| format!("{byte:02x}")).join(":");
@@ -45,6 +48,7 @@ pub(crate) fn faults(
         return faults;
     }
 
+    // Report one fault for each blamed host and kind of loss, with the figures of its first path.
     let tested = reports.iter().flat_map(|(from, report)| report.reaches.iter().map(|to| (*from, *to)));
     let failing = paths.iter().map(|(direction, path)| (*direction, path.streak)).collect();
     for ((culprit, lost), directions) in blame(&Vec::from_iter(tested), &failing, suspects) {

@@ -38,6 +38,8 @@ impl World {
     }
 
     /// Runs rounds on the guest network. `wire` takes sender, receiver and frame, and returns the frames that arrive.
+    ///
+    /// The guest network has the ID 7 and an MTU of 1500. Returns the faults after the last round.
     fn probe_with(
         &mut self,
         rounds: u32,
@@ -52,6 +54,7 @@ impl World {
                 .judge
                 .plan(&self.topology, &self.pingers.keys().map(|host| (*host, [7].into())).collect());
 
+            // Send the frames. Consecutive pairs of frames go to each peer in turn.
             let mut queues: BTreeMap<HostId, Vec<_>> = BTreeMap::new();
             for (from, order) in &orders {
                 let receivers = order[&7].peers.iter().flat_map(|peer| [peer; 2]).cycle();
@@ -61,6 +64,7 @@ impl World {
                 }
             }
 
+            // Let each host report what it has received.
             let reports = orders.iter().map(|(host, order)| {
                 let taps = [(7, prober(*host).report(&order[&7], queues.entry(*host).or_default()))].into();
                 (*host, HostReport { taps, ..HostReport::default() })

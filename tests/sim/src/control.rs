@@ -142,6 +142,7 @@ impl World {
                 self.watch_reservations(command)?;
             }
 
+            // The answer may be lost although the command was applied.
             answer = CallReply::Result(result);
             if self.control.flaky && self.rng.one_in(4) || is_of_procedure && self.loses_message() {
                 answer = CallReply::Unknown;
@@ -154,12 +155,15 @@ impl World {
     }
 
     /// Delivers a control plane reply to the caller.
+    ///
+    /// The reply is dropped if the calling daemon has died since. `call.then` says who waits for it.
     pub(crate) fn handle_call_reply(&mut self, call: Call, answer: CallReply) -> Result<(), Failure> {
         let host = call.host;
         if self.hosts[&host].run != call.process || self.hosts[&host].process.is_none() {
             return Ok(());
         }
 
+        // Engines and procedures handle an unknown outcome themselves. Any other call is retried.
         let result = match (answer, &call.then) {
             (CallReply::Unknown, OnReply::Proposed(number)) => {
                 let input = Input::Proposed { number: *number, result: SegmentCommandResult::Unknown };
@@ -234,20 +238,20 @@ impl World {
         self.queue.after(DIRECT_EVERY, Event::RunDirector);
         let now = self.queue.now();
         let hosts: Vec<HostId> = self.hosts.keys().copied().collect();
-        let answers: Vec<HostId> = hosts.iter().copied().filter(|n| self.reaches_control(*n)).collect();
-        for host in &answers {
+        let reachable: Vec<HostId> = hosts.iter().copied().filter(|n| self.reaches_control(*n)).collect();
+        for host in &reachable {
             self.control.answered.insert(*host, now);
         }
 
-        if answers.is_empty() {
+        if reachable.is_empty() {
             // No host reaches a majority, so there is no leader. Restart every host's failure timeout, as a
             // newly elected leader does.
             self.control.answered.extend(hosts.iter().map(|n| (*n, now)));
             return;
         }
 
-        self.report_disks(&answers);
-        let seen = hosts.into_iter().map(|host| (host, self.seen(host, &answers))).collect();
+        self.report_disks(&reachable);
+        let seen = hosts.into_iter().map(|host| (host, self.seen(host, &reachable))).collect();
         let map = self.map();
         self.control.leader.observe_map(now, &map);
         let decision = self.control.leader.decide(now, UnixSeconds(now.0 / 1_000_000_000), &map, &seen);
@@ -259,6 +263,7 @@ impl World {
         let Ok(result) = result else { return self.note(|| format!("director: {result:?}")) };
         self.note(|| format!("director: {:?} -> {result:?}", decision.commands));
 
+        // Count the replaced copies by reason, for the run's statistics.
         let replaced = decision.outcome(&result).replaced;
         self.watch.replaced += replaced.len() as u64;
         self.watch.evacuated +=

@@ -154,6 +154,9 @@ impl World {
         guest.session.iter().try_for_each(|session| self.close_session(session))
     }
 
+    /// Connects a guest of the write flood, or fills its queue with requests. The volume is divided into equal ranges
+    /// called slots, and a slot's number is also its request's cookie. A guest with a `next` slot is sequential, and any
+    /// other is random.
     fn step_guest(&mut self, guest: &mut Guest) -> Result<(), Failure> {
         if guest.session.take_if(|session| !self.is_connected(session)).is_some() {
             guest.disconnected();
@@ -175,6 +178,8 @@ impl World {
             }
 
             guest.next = guest.next.map(|_| (slot + 1) % SLOTS);
+
+            // A write fills its slot with one byte. One request in 16 has no byte, and is a read.
             let byte = (!self.rng.one_in(16)).then(|| 1 + self.rng.below(255) as u8);
             // A write that leaves out the slot's first block begins no stream.
             let skipped = if guest.next.is_some() { 0 } else { BLOCK_BYTES as u64 };

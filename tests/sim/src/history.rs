@@ -207,25 +207,29 @@ impl History {
     }
 }
 
+/// Checks that the operations on one cell are linearizable: some order of them explains every reply. It first simplifies
+/// the history, so that the search for that order stays small.
 fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
-    let shown = |o: &Operation| match o.action {
+    let observed_value = |o: &Operation| match o.action {
         Action::Read(value) => value,
         Action::CompareAndWrite { expect, done: Some(true), .. } => Some(expect),
         _ => None,
     };
-    let seen: BTreeSet<Value> = operations.iter().filter_map(shown).collect();
+    let seen: BTreeSet<Value> = operations.iter().filter_map(observed_value).collect();
 
     // Count the COMPARE AND WRITEs that miscompared. A miscompare does not reveal the value that it saw, so
     // every write then counts as possibly observed.
     let unequal = |o: &Operation| matches!(o.action, Action::CompareAndWrite { done: Some(false), .. });
     let miscompares = operations.iter().filter(|o| unequal(o)).count();
 
+    // Values that no operation has seen or expected cannot be told apart, so they all get one name.
     let expected = |o: &Operation| match o.action {
         Action::CompareAndWrite { expect, .. } => Some(expect),
         Action::Read(_) | Action::Write(_) => None,
     };
-    let told: BTreeSet<Value> = seen.iter().copied().chain(operations.iter().filter_map(expected)).collect();
-    let name = |value: Value| if told.contains(&value) { value } else { UNOBSERVED };
+    let distinguished: BTreeSet<Value> =
+        seen.iter().copied().chain(operations.iter().filter_map(expected)).collect();
+    let name = |value: Value| if distinguished.contains(&value) { value } else { UNOBSERVED };
     let named = |action: Action| match action {
         Action::Write(value) => Action::Write(name(value)),
         Action::CompareAndWrite { expect, write, done } => {
@@ -252,6 +256,7 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
     };
     let mut matters = |o: &Operation| !o.refused && (o.answered.is_some() || may_matter(o) && !is_surplus(o));
 
+    // Put the start and the end of each operation on one timeline. A superseded operation can have no later effect.
     let mut moments: BTreeMap<u64, (usize, Moment)> = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate().filter(|(_, o)| matters(o)) {
         moments.insert(operation.sent, (index, Moment::Sent));
@@ -268,6 +273,9 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
 
 /// Replays the `moments` in order, and fails at the first reply that no order of the operations explains.
 /// `initial` is the cell's first value. `named` replaces the unobserved values in an action by [`UNOBSERVED`].
+///
+/// An explanation is a possible value of the cell, with the set of open operations that have already taken effect. The
+/// last argument of `violation` is true if the search gave up.
 fn search_orders(
     cell: usize,
     operations: &[Operation],
@@ -341,7 +349,7 @@ fn reachable_states(
     from: BTreeSet<Explanation>,
     open: &BTreeMap<usize, Open>,
 ) -> Option<BTreeSet<Explanation>> {
-    let settled = |(value, mut done): Explanation| {
+    let apply_reads = |(value, mut done): Explanation| {
         for Open { action, bit, .. } in open.values() {
             let shows = match action {
                 Action::Read(read) => *read == Some(value),
@@ -353,7 +361,7 @@ fn reachable_states(
         (value, done)
     };
 
-    let mut all: BTreeSet<Explanation> = from.into_iter().map(settled).collect();
+    let mut all: BTreeSet<Explanation> = from.into_iter().map(apply_reads).collect();
     let mut todo: Vec<Explanation> = all.iter().copied().collect();
     while let Some((value, done)) = todo.pop() {
         let may_happen = |o: &&Open| done & o.bit == 0 && done & o.after == o.after;
@@ -368,7 +376,7 @@ fn reachable_states(
                 Action::Read(_) | Action::CompareAndWrite { .. } => continue,
             };
 
-            let after = settled((written, done | bit));
+            let after = apply_reads((written, done | bit));
             if all.insert(after) {
                 todo.push(after);
             }

@@ -176,6 +176,8 @@ impl Iscsi {
         said
     }
 
+    /// Handles one PDU from the target, and adds any answer to `send`. The byte offsets are those of the header in RFC
+    /// 7143: 16 is the task tag, 20 the target's transfer tag, and 24 the status number.
     fn handle_pdu(&mut self, header: &[u8], data: &Bytes, send: &mut Vec<Bytes>) -> Option<ServerMessage> {
         let word = |at: usize| (&header[at..at + 4]).get_u32();
         let opcode = header[0] & 0x3f;
@@ -185,6 +187,7 @@ impl Iscsi {
             self.last_stat_sn = word(24);
         }
 
+        // Byte 36 is the status class of a login. After a login, a first command (TEST UNIT READY) must be answered.
         match opcode {
             LOGIN_RESPONSE if header[36] != 0 => Some(ServerMessage::NoExport),
             LOGIN_RESPONSE => {
@@ -195,9 +198,12 @@ impl Iscsi {
             SCSI_RESPONSE => Some(self.reply(tag, status, data)),
             DATA_IN => {
                 self.reads.get_mut(&tag)?.extend_from_slice(data);
+
+                // The lowest flag says that this PDU also carries the status.
                 (header[1] & 1 == 1).then(|| self.reply(tag, status, &Bytes::new()))
             }
             NOP_IN => {
+                // A ping with a transfer tag demands an answer.
                 if word(20) != NO_TAG {
                     let mut answer = [0; HEADER_LEN];
                     answer[0] = NOP_OUT;
@@ -208,6 +214,8 @@ impl Iscsi {
                 }
                 None
             }
+
+            // The responses 0 and 1 mean "function complete" and "task does not exist".
             TASK_MANAGEMENT_RESPONSE if header[2] <= 1 => {
                 Some(ServerMessage::Aborted(u64::from(tag & !ABORTS)))
             }

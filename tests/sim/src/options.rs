@@ -247,20 +247,22 @@ impl Options {
     /// Returns the options for a long run with all checks, which often has floods or full disks.
     fn large(seed: u64) -> Self {
         let mut options = Self::mixed_without_shards(seed);
+
+        // Two generators keep the draws for further faults apart from those for shards and disks.
         let mut rng = Rng(!seed);
-        let mut later = Rng(seed.rotate_left(32));
+        let mut fault_rng = Rng(seed.rotate_left(32));
 
         let may_lose_data = options.has_any(&[FaultKind::Blackout, FaultKind::LastCopy]);
         let takes_flood = !options.may_lack_space() && !options.one_checksum && !may_lose_data;
-        if takes_flood && later.one_in(2) {
+        if takes_flood && fault_rng.one_in(2) {
             options.faults.insert(FaultKind::Flood);
         }
         let is_damaged = options.faults.contains(&FaultKind::BitFlip) && !options.one_checksum;
-        if is_damaged && later.one_in(2) {
+        if is_damaged && fault_rng.one_in(2) {
             options.faults.insert(FaultKind::DroppedWrite);
         }
         let loses_a_disk = options.has_any(&[FaultKind::Gone, FaultKind::Lost, FaultKind::Fail]);
-        if !may_lose_data && !loses_a_disk && later.one_in(3) {
+        if !may_lose_data && !loses_a_disk && fault_rng.one_in(3) {
             options.faults.insert(FaultKind::Copies);
         }
 
@@ -271,6 +273,7 @@ impl Options {
             options.faults.insert(FaultKind::Reservations);
         }
 
+        // A fifth of the runs keep a single shard.
         if rng.one_in(5) {
             return options;
         }
@@ -309,6 +312,8 @@ impl Options {
         ];
         let harmless = harmless.filter(|kind| !undrawn.contains(kind));
 
+        // Enable a quarter of the harmless faults, and one group of destructive ones. A draw beyond the groups means
+        // crashes.
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();
         faults.extend(DESTRUCTIVE.get(rng.below(9) as usize).copied().unwrap_or(&[Crash]));
         // Decide this without a draw, so that the seeds in failed_seeds.txt keep their runs.

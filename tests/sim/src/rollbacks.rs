@@ -230,6 +230,9 @@ impl World {
     }
 
     /// Continues to list the extents that differ. Returns the inputs for the task's host.
+    ///
+    /// The task first reads the volume's current values. It then asks each segment for the extents that have changed since
+    /// the wanted snapshot, and answers the procedure with their byte ranges once all have replied.
     fn list_changes(&mut self, task: &mut Task) -> Result<Vec<Input>, Failure> {
         let map = self.local_map(task.procedure.host);
         let volume = task.wanted.volume;
@@ -272,6 +275,9 @@ impl World {
     }
 
     /// Writes the cells that differ, and then reads all cells back. Returns the task's error if it has failed.
+    ///
+    /// `bytes` have just arrived on the task's NBD session. A cell is a small range of the volume whose value the history
+    /// tracks, and a read's cookie is its cell's number.
     fn copy(&mut self, task: &mut Task, bytes: &[u8]) -> Result<Option<&'static str>, Failure> {
         let Stage::Copying(copying) = &mut task.stage else { return Ok(None) };
         if !self.is_connected(&copying.session) {
@@ -311,6 +317,8 @@ impl World {
                     ));
                 }
             }
+
+            // Once no write is outstanding, begin the verifying reads.
             if copying.writes.is_empty() {
                 send.extend(copying.session.read_all(&self.layout));
             }

@@ -76,6 +76,8 @@ impl Snapshots {
 }
 
 impl World {
+    /// Schedules the next turn, and advances the snapshot work that is under way. While faults are active, it may then
+    /// begin to read, take or delete a snapshot.
     pub(crate) fn step_snapshots(&mut self) -> Result<(), Failure> {
         let pause = Duration::from_millis(1 + self.rng.below(MAX_PAUSE_MS));
         self.queue.after(pause, Event::SnapshotTurn);
@@ -92,6 +94,8 @@ impl World {
         if !self.faults.active {
             return Ok(());
         }
+
+        // The numbers only weight the actions.
         let any = self.any_snapshot();
         match (self.rng.below(12), any) {
             (0..=5, Some(id)) if self.snapshots.reading.is_none() => {
@@ -260,6 +264,8 @@ impl World {
                 ServerMessage::Reply { cookie, error: 0, data } => {
                     reading.values.extend([(cookie, value_of(&data)?)])
                 }
+
+                // A read may fail if the snapshot was deleted meanwhile, or a fault has destroyed the cell.
                 ServerMessage::Reply { cookie, .. } if !is_listed || self.is_destroyed(cookie as usize) => {
                     has_ended = true
                 }

@@ -106,14 +106,16 @@ impl World {
     }
 
     /// Reports changes in disk health, free space and damage for the hosts that can reach the control plane.
-    pub(crate) fn report_disks(&mut self, answers: &[HostId]) {
+    pub(crate) fn report_disks(&mut self, reachable: &[HostId]) {
         let now = self.queue.now();
         if now.since(self.control.last_disk_report) < REPORT_INTERVAL {
             return;
         }
         self.control.last_disk_report = now;
 
-        let shards = answers.iter().flat_map(|n| &self.hosts[n].process).flat_map(|process| &process.shards);
+        // Apply the engines' reports on their copies and on the sizes of their segments.
+        let shards =
+            reachable.iter().flat_map(|n| &self.hosts[n].process).flat_map(|process| &process.shards);
         let engines = shards.filter(|shard| shard.paused.is_none()).map(|shard| &shard.engine);
         let disks: BTreeSet<DiskId> =
             engines.clone().flat_map(Engine::disk_usage).map(|(disk, ..)| disk).collect();
@@ -126,6 +128,7 @@ impl World {
         }
         self.report_checks();
 
+        // Report each property of a disk that differs from its entry in the map.
         for disk in disks {
             let Some((incarnation, usage)) = self.usage(disk) else { continue };
             let known = |w: &World| {

@@ -22,6 +22,9 @@ const SPACE_SAMPLE_ONE_IN: u64 = 31;
 
 impl World {
     /// Processes one event.
+    ///
+    /// An event's `process` is the number of the daemon run that it was meant for. The event is dropped if the host has
+    /// started another run since.
     pub(crate) fn handle_event(&mut self, event: Event) -> Result<(), Failure> {
         self.watch.event(self.queue.now())?;
         self.show_map_to_oracle();
@@ -238,11 +241,14 @@ impl World {
         }
     }
 
+    /// Carries out one order of the engine on the shard `at`, as the daemon would, with the simulated disks, network and
+    /// control plane.
     fn execute_output(&mut self, at: ShardRef, output: Output) -> Result<(), Failure> {
         let host = at.host;
         match output {
             Output::Disk { disk, order } => self.submit_to_disk(host, disk, order),
             Output::Send { to, frame, .. } => {
+                // In the first format, the released version must be able to read every frame.
                 if self.control.map.format == holdfast_cluster::Format::FIRST {
                     crate::released::assert_frame_is_read(&frame);
                 }

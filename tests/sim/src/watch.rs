@@ -178,12 +178,16 @@ impl World {
         match event {
             ReplicationEvent::Activated { epoch, .. } => {
                 self.watch.activations += 1;
+
+                // For the statistics, count an owner that has moved to another shard of the same daemon run.
                 let run = self.hosts[&host].process.as_ref().and_then(|p| p.incarnation);
                 let mut earlier = self.watch.activated.range((segment, Epoch(0))..(segment, *epoch));
                 let has_moved = earlier.next_back().is_some_and(|(_, (before, of_run))| {
                     before.host == host && *of_run == run && *before != at
                 });
                 self.watch.shards.moves += u64::from(has_moved);
+
+                // Only one shard of one daemon run may ever activate an epoch.
                 let first = *self.watch.activated.entry((segment, *epoch)).or_insert((at, run));
                 if first != (at, run) {
                     return fail(Checker::OneOwner, format!("{event}, as before {first:?}"));

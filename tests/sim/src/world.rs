@@ -153,6 +153,7 @@ impl World {
         // runs have a host that is declared down but still serves reads.
         self.control.down_after = Duration::from_millis(200 + self.rng.below(1000));
 
+        // `extents` gives the capacity of a disk size, and `holding` finds the smallest size with a given capacity.
         let config = self.engine_config();
         let extents =
             |size: &u64| holdfast_store::layout(*size, &config.store).map_or(0, |l| l.extent_count());
@@ -253,6 +254,8 @@ impl World {
         }
     }
 
+    /// Starts all hosts, creates the volume, its clients and whatever the enabled faults need, and waits until every
+    /// segment is active.
     fn set_up(&mut self) -> Result<(), Failure> {
         let hosts: Vec<HostId> = self.hosts.keys().copied().collect();
         hosts.iter().for_each(|n| self.start(*n));
@@ -261,11 +264,12 @@ impl World {
             |w: &World| w.hosts.values().flat_map(|n| n.disks.values()).all(|d| d.format.is_none());
         self.run_until(SET_UP_WITHIN, "every disk is formatted", formatted)?;
 
-        let spare = self.options.has_any(&[FaultKind::Gone, FaultKind::Lost, FaultKind::Fail]);
-        let five = self.options.hosts == 5 && !spare && self.rng.one_in(2);
+        // A run that loses a disk or host for good needs spare hosts, so it never uses five copies.
+        let needs_spare = self.options.has_any(&[FaultKind::Gone, FaultKind::Lost, FaultKind::Fail]);
+        let has_five_copies = self.options.hosts == 5 && !needs_spare && self.rng.one_in(2);
         let most = if self.options.has_any(&[FaultKind::LastCopy]) {
             2
-        } else if five {
+        } else if has_five_copies {
             5
         } else {
             3

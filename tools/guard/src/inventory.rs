@@ -82,6 +82,8 @@ pub struct Inventory {
 }
 
 impl Memory {
+    /// Returns what the inventory has found apart from changed files: unsafe folders, links and devices, and packages that
+    /// no source of apt offers.
     pub fn conditions(&self) -> impl Iterator<Item = Condition> {
         let condition = |path: &str, code, level, text: String, remedy: &str| {
             let fact = Fact::new(code, Fingerprint::of(&[path.as_bytes(), text.as_bytes()]), level, text);
@@ -119,6 +121,7 @@ impl Memory {
 
 /// Takes the inventory of the tree at `real_root` with this many threads.
 pub fn take(root: &Root, real_root: &Path, database: &Database, last: &Memory, threads: usize) -> Inventory {
+    // Trust the batches that were intact last time, unless everything is due to be hashed again.
     let is_fresh = now().0.abs_diff(last.hashed.0) < REHASH_SECONDS;
     let known = if is_fresh { &last.intact } else { &BTreeMap::new() };
 
@@ -137,6 +140,7 @@ pub fn take(root: &Root, real_root: &Path, database: &Database, last: &Memory, t
         part
     };
 
+    // This thread first walks the tree, and then joins the others in verifying the batches.
     let mut inventory = Inventory::default();
     std::thread::scope(|scope| {
         let helpers = Vec::from_iter(
@@ -225,6 +229,9 @@ impl Inventory {
     }
 
     /// Notes the suspects and oddities in one folder, and adds its subfolders to `waiting`. `owner` owns the tree.
+    ///
+    /// A suspect is a file that needs a closer look. An oddity is an unsafe folder, link or device, and is reported as it
+    /// is. A file is loose if ordinary users may change it.
     fn visit_folder(
         &mut self,
         root: &Root,
@@ -266,6 +273,8 @@ impl Inventory {
                         let file = Path::new(&file).join(std::ffi::OsStr::from_bytes(name.to_bytes()));
                         rustix::fs::lgetxattr(file, programs::CAPABILITIES, &mut [0_u8; 0]).is_ok()
                     };
+
+                    // The bits 0o6000 are set-user-ID and set-group-ID.
                     let is_executable = about.st_mode & 0o111 != 0;
                     is_executable && (about.st_mode & 0o6000 != 0 || has_capabilities())
                         || programs::needs_look(database, &path, is_executable, is_loose)
@@ -342,6 +351,7 @@ fn foreign_mounts(real_root: &Path) -> BTreeMap<HostPath, Option<String>> {
     let mut mounts = BTreeMap::new();
     for line in crate::path::escape(&std::fs::read("/proc/self/mountinfo").unwrap_or_default()).split(r"\x0a")
     {
+        // Fields 4 and 5 are the mount point and its options. The type follows the separator "-".
         let fields = Vec::from_iter(line.split(' '));
         let (Some([point, options]), Some(kind)) = (
             fields.get(4..6).and_then(<[_]>::first_chunk),

@@ -118,6 +118,7 @@ pub fn difference(
         }
     };
 
+    // A missing file counts as empty text. `None` means that the file exists, but its content is unknown.
     let text = |file: Option<&FileState>, content: Option<&[u8]>| {
         file.map_or(Some(String::new()), |_| Some(String::from_utf8_lossy(content?).into_owned()))
     };

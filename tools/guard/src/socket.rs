@@ -112,6 +112,8 @@ impl Published {
         Ok(())
     }
 
+    /// Reads one JSON request, and answers it from the published state. It closes the connection without an answer if the
+    /// guard has not confirmed that state recently.
     fn answer(&self, mut stream: UnixStream) -> io::Result<()> {
         let mut line = String::new();
         stream.set_read_timeout(Some(TIMEOUT))?;

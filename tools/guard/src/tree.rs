@@ -406,6 +406,8 @@ impl Root {
         })
     }
 
+    /// Reads an open file, and returns its attributes and hashes with the content that fits the limit. Root's files are
+    /// hashed up to a larger size. A file that is too large to hash is identified by its metadata.
     fn read_state(&self, file: &File, about: &Metadata) -> io::Result<(FileState, Vec<u8>)> {
         let limit = if about.uid() == 0 && about.size() <= MAX_HASHED_BYTES {
             MAX_HASHED_BYTES
@@ -417,6 +419,8 @@ impl Root {
         let mut size = 0;
         let mut md5 = Md5::default();
         let mut hash = Sha256::default();
+
+        // Read one byte more than the limit, to notice a file that exceeds it.
         self.feed(file, limit + 1, |chunk| {
             size += chunk.len() as u64;
             bytes.extend(if size <= MAX_CONTENT_BYTES { chunk } else { &[] });

@@ -94,6 +94,8 @@ impl Checks {
         Ok(())
     }
 
+    /// Checks after each tick that a host which serves nothing is soon marked as down, that a QEMU process soon obeys a
+    /// stop request, and that no two processes of one VM can send.
     pub fn check(
         &mut self,
         now: Time,
@@ -102,12 +104,13 @@ impl Checks {
     ) -> Result<(), Failure> {
         let mut senders = BTreeMap::new();
         for (host_id, host) in hosts {
-            let has = |fault| {
+            // A daemon that is absent or in a crash loop counts as having every fault.
+            let has_fault = |fault| {
                 host.daemon.as_ref().is_none_or(|daemon| daemon.has(fault)) || now < host.crashes_until
             };
 
             let is_unnoticed = host.has_control
-                && has(HostFault::DataThreadStuck)
+                && has_fault(HostFault::DataThreadStuck)
                 && map.hosts[host_id].state.is_responsive();
             let unnoticed = self.unnoticed.entry(*host_id).or_default();
             unnoticed.0 = if is_unnoticed { unnoticed.0 + super::TICK.0 } else { 0 };
@@ -116,8 +119,9 @@ impl Checks {
             }
 
             for (id, qemu) in host.processes.iter().filter(|(_, qemu)| qemu.life.is_alive()) {
+                // A doomed process was asked to stop. Its time runs only while its host can act on that.
                 if let Some(waited) = self.doomed.get_mut(id) {
-                    waited.0 = if host.has_control && !has(HostFault::ControlThreadStuck) {
+                    waited.0 = if host.has_control && !has_fault(HostFault::ControlThreadStuck) {
                         waited.0 + super::TICK.0
                     } else {
                         0

@@ -9,6 +9,8 @@ use holdfast_procedures::stop::PlannedStop;
 use holdfast_types::{Duration, HostId, Time, VmId};
 
 impl Simulation {
+    /// Sometimes injects one fault or operator action on a random host and VM. `cluster.within(n)` draws a time within the
+    /// next n seconds.
     pub(super) fn inject_faults(&mut self) -> Result<(), Failure> {
         let cluster = &mut self.cluster;
         // Migrations are short, so faults are more frequent during them.
@@ -25,6 +27,7 @@ impl Simulation {
         let Some(host) = self.hosts.get_mut(&host_id) else { return Ok(()) };
         let qemu = host.processes.values_mut().find(|qemu| qemu.vm == vm && qemu.life.is_alive());
 
+        // The numbers only weight the cases. Each arm returns its description for the trace.
         let choice = cluster.rng.below(30);
         let want = |wanted| Command::Vm(VmCommand::SetDesiredState { vm, wanted, now: clock });
         let what = match (choice, qemu) {

@@ -188,6 +188,8 @@ impl Host {
         self.daemon.is_none() && self.processes.values().all(|qemu| !qemu.life.is_alive())
     }
 
+    /// Runs the host for one tick. It starts a missing daemon if the control plane is reachable, runs the daemon's threads
+    /// that are not stuck, and then acts as the watchdog.
     pub fn tick(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
         let now = cluster.now;
         if self.daemon.is_none() && self.has_control {
@@ -214,6 +216,7 @@ impl Host {
             self.daemon = Some(daemon);
         }
 
+        // The watchdog freezes each guest whose deadline has passed, even without a daemon.
         for qemu in self.processes.values_mut() {
             cluster.counts.freezes += u64::from(qemu.can_send() && qemu.deadline.has_passed(now));
             qemu.is_frozen = qemu.deadline.has_passed(now);
@@ -221,6 +224,7 @@ impl Host {
         Ok(())
     }
 
+    /// Reports the host's resets and its start to the control plane, and creates a daemon with the current map.
     fn start_daemon(&mut self, cluster: &mut Cluster) {
         let now = cluster.now;
         let host = self.host;
@@ -292,6 +296,7 @@ impl Host {
             }
         }
 
+        // A true result of `renew` asks for a fresh map from the majority, which grants the leases for a second attempt.
         if age.is_multiple_of(RENEW_INTERVAL.0) {
             if daemon.leases.renew(now, &daemon.map, &daemon.contact(now)) && self.has_control {
                 daemon.map = cluster.map.clone();
@@ -307,6 +312,8 @@ impl Host {
         }
     }
 
+    /// Executes the agent's steps that are due, and then plans new ones if it is time. Each waiting step keeps its due
+    /// time and the map that it was planned from.
     fn run_agent(&mut self, cluster: &mut Cluster, daemon: &mut Daemon) -> Result<(), Failure> {
         let now = cluster.now;
         let host = self.host;
@@ -331,6 +338,7 @@ impl Host {
             };
             let processes: Vec<LocalProcess> = self.processes.values().map(observe).collect();
             for step in daemon.agent.plan(now, &daemon.map, &processes, &daemon.contact(now)) {
+                // Delay a quarter of the steps, but never a pause.
                 let at = if cluster.rng.one_in(4) && step.action != Action::Pause {
                     cluster.within(2)
                 } else {
@@ -379,6 +387,7 @@ impl Host {
         step: &Step,
         planned: &ClusterMap,
     ) -> Result<Option<Outcome>, Failure> {
+        // A step that reports something, or lets a guest run again, first needs the control plane.
         let mut explained = step.clone();
         daemon.participant.explain(step.process, &mut explained.action);
         let command = explained.command(self.host, cluster.clock());
@@ -393,6 +402,7 @@ impl Host {
             }
         }
 
+        // Apply the step to its QEMU process. While faults are active, some actions fail at random.
         let fails = cluster.has_faults && cluster.rng.one_in(8);
         match (&step.action, self.processes.get_mut(&step.process), step.vm) {
             (Action::Start | Action::Forget | Action::Grow(_) | Action::SetClock, ..) if fails => {

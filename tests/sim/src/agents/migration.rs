@@ -59,7 +59,7 @@ impl Simulation {
 }
 
 impl Transfer {
-    /// Returns false when the task has ended.
+    /// Runs the migration task for one tick. Returns false when the task has ended.
     fn advance(&mut self, cluster: &mut Cluster, hosts: &mut BTreeMap<HostId, Host>) -> bool {
         let is_connected = self.carry_memory(cluster.now, hosts);
         let source = self.migration.source;
@@ -69,6 +69,7 @@ impl Transfer {
             return false;
         };
 
+        // A failed migration lasts until its host can report the failure to the control plane.
         if let Some(error) = &self.failure {
             if host.has_control {
                 let task = self.migration.target.task;
@@ -113,6 +114,8 @@ impl Transfer {
             return false;
         };
 
+        // When the bulk of the memory is copied, the source pauses. After the rest, the target holds the guest's memory,
+        // paused.
         let flows = is_connected && source.answers();
         let memory = source.memory;
         self.stream = match self.stream {
@@ -147,6 +150,8 @@ impl Transfer {
 }
 
 impl Stream {
+    /// Performs an action of the migration on the QEMU process `source`. Returns `None` while the answer must wait.
+    /// `is_connected` is true if the target is reachable.
     fn act(
         &mut self,
         cluster: &mut Cluster,
@@ -160,6 +165,7 @@ impl Stream {
         let fails = cluster.has_faults && cluster.rng.one_in(50);
         let qemu = host.processes.get_mut(&source).filter(|qemu| qemu.life.is_alive());
 
+        // Answer the queries and waits here. For a command, only take out its reply handle.
         let reply = match action {
             IsHeldPaused(reply) => return Some(reply.with(is_held)),
             AwaitUnresponsive(reply) => return qemu?.is_unresponsive(cluster.now).then(|| reply.done()),
@@ -172,6 +178,7 @@ impl Stream {
             AllowDowntime { reply, .. } => reply,
         };
 
+        // Execute the command.
         let failed = |why: &str| Some(reply.with_result(Err(why)));
         match (action, qemu) {
             (_, None) => return failed("QEMU has exited"),

@@ -165,6 +165,8 @@ impl Cluster {
 }
 
 impl Simulation {
+    /// Creates a cluster with its VMs. The seed's remainders choose the number of hosts, the use of placement rules, and
+    /// the rate of faults. `echo` prints the trace during the run.
     fn new(seed: u64, echo: bool) -> Self {
         let mut cluster = Cluster {
             now: Time(1),
@@ -214,6 +216,7 @@ impl Simulation {
         }
     }
 
+    /// Runs with random faults and operator actions, then heals everything and checks that the cluster settles in time.
     fn run(&mut self) -> Result<(), Failure> {
         while self.cluster.now < Time(FAULTS_FOR.0) {
             self.inject_faults()?;
@@ -240,13 +243,14 @@ impl Simulation {
             self.cluster.release_placement();
         }
 
+        // Tick until the cluster has settled. A failed check counts only after the deadline.
         let until = self.cluster.now + SETTLED_WITHIN;
-        let moves = self.cluster.counts.moves;
+        let moves_before = self.cluster.counts.moves;
         loop {
             self.tick()?;
             let settled = checks::settled(&self.cluster.map, &self.hosts);
             match settled
-                .and_then(|()| self.cluster.check_moves_have_ended(self.cluster.counts.moves - moves))
+                .and_then(|()| self.cluster.check_moves_have_ended(self.cluster.counts.moves - moves_before))
             {
                 Err(_) if self.cluster.now < until => {}
                 result => return result,
@@ -254,6 +258,8 @@ impl Simulation {
         }
     }
 
+    /// Advances the simulation by one tick: the heartbeats, the leader, each host, the running procedures, and finally the
+    /// checks.
     fn tick(&mut self) -> Result<(), Failure> {
         self.cluster.now += TICK;
         let now = self.cluster.now;
@@ -264,7 +270,7 @@ impl Simulation {
         let leads =
             |side| 2 * voters.iter().filter(|voter| sides[voter] == Some(side)).count() > voters.len();
         let has_majority = leads(true) || leads(false);
-        let counted = self.majority.tick(now, has_majority, has_majority);
+        let majority_time = self.majority.tick(now, has_majority, has_majority);
 
         // Exchange heartbeats within each side. A heartbeat tells which hosts its sender's map counts as down.
         let maps =
@@ -285,7 +291,7 @@ impl Simulation {
         }
 
         if has_majority {
-            self.lead(counted)?;
+            self.lead(majority_time)?;
         } else if self.hosts.values().all(|host| host.daemon.is_none()) {
             self.leader = new_leader();
         }
@@ -306,7 +312,8 @@ impl Simulation {
         self.cluster.checks.check(now, &self.cluster.map, &self.hosts)
     }
 
-    /// `counted` is the reading of the majority's clock.
+    /// Runs the leader once, checks its decision, and proposes its commands. `counted` is the reading of the majority's
+    /// clock.
     fn lead(&mut self, counted: Time) -> Result<(), Failure> {
         let Cluster { now, map, .. } = &self.cluster;
         let observe = |(host_id, host): (&HostId, &Host)| {

@@ -24,6 +24,8 @@ pub(super) struct Blow {
 }
 
 impl Simulation {
+    /// Rarely plans a fault that hits all hosts, once or three times in a row, and applies what is due. A blow is the part
+    /// of such a fault that hits one host, at slightly different times for each.
     pub(super) fn inject_shared_faults(&mut self) {
         let cluster = &mut self.cluster;
         if self.blows.is_empty() && cluster.rng.one_in(2500) {
@@ -62,6 +64,8 @@ impl Simulation {
         }
     }
 
+    /// Sometimes acts as an operator who changes what the leases depend on: the voters, the takeover time, a VM's high
+    /// availability, or the status of a host.
     pub(super) fn change_leases(&mut self) {
         let cluster = &mut self.cluster;
         if !cluster.rng.one_in(150) {
@@ -72,12 +76,14 @@ impl Simulation {
         let vm = VmId(1 + cluster.rng.below(VMS.into()));
         let now = cluster.clock();
 
+        // Only one host may leave for good. It must be down and have no vote, and the map must be right about every host.
         let has_majority = self.hosts.values().any(|host| host.has_control);
         let is_whole = self.hosts.values().all(|host| !host.is_gone);
         let is_down = |host_id: &HostId| !cluster.map.hosts[host_id].state.is_responsive();
         let is_noticed = self.hosts.iter().all(|(host_id, host)| host.has_control != is_down(host_id));
         let may_leave = is_whole && is_noticed && is_down(&host_id) && !cluster.voters.contains(&host_id);
 
+        // The numbers only weight the actions.
         let command = match cluster.rng.below(12) {
             0 if !has_majority && is_whole && self.hosts.len() == 2 => return self.recover_without(host_id),
             _ if !has_majority => return,

@@ -31,6 +31,8 @@ impl Simulation {
         Vec::from_iter(self.hosts.keys().copied()).into_iter().try_for_each(|host| self.play_round(host))
     }
 
+    /// Runs one round of the cluster shutdown on a host, unless its daemon is absent or stuck. Fails if the host halts
+    /// with a running guest, or misses the deadline.
     fn play_round(&mut self, id: HostId) -> Result<(), Failure> {
         let now = self.cluster.now;
         let cluster = &mut self.cluster;
@@ -53,6 +55,7 @@ impl Simulation {
         let round = daemon.participant.plan(now, &facts);
         host.shutdown_memory.clone_from(daemon.participant.memory());
 
+        // A forced guest stops at once. A guest that is only asked obeys in half of the rounds.
         for (process, qemu) in &mut host.processes {
             if round.force.contains(process) {
                 qemu.stop(now);
@@ -104,6 +107,7 @@ impl Simulation {
             }
         }
 
+        // Put the daemon back, unless the host has halted.
         self.hosts
             .entry(id)
             .and_modify(|host| host.daemon = (activity != Activity::Halting).then_some(daemon));

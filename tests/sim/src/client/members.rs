@@ -102,6 +102,9 @@ impl World {
     }
 
     /// Checks a reply to a member. Returns true if the checks for all clients do not apply to it.
+    ///
+    /// A member is a client of the shared volume with SCSI reservations. The oracle is the model of those reservations,
+    /// and a ticket is a request's entry in the history of one cell.
     pub(super) fn member_replied(
         &mut self,
         client: usize,
@@ -120,6 +123,7 @@ impl World {
             .answered(now, (connection, cookie), (error, data), &mut self.history)
             .map_err(|detail| Failure::new(Checker::Reservations, detail))?;
 
+        // Leave reads and writes to the general checks, unless a reservation has refused or aborted them.
         let is_nbd = member.kind == FrontEndKind::Nbd;
         let is_conflict = error == if is_nbd { NOT_PERMITTED } else { CONFLICT };
         if !request.tickets.is_empty() && !is_conflict && error != TASK_ABORTED {
@@ -130,6 +134,8 @@ impl World {
         }
 
         self.note(|| format!("client {client} gets {cookie}: {error:#x} {data:x?}"));
+
+        // A refused request within one extent had no effect. Any other may have had some, but can have no more.
         for ticket in &request.tickets {
             match is_conflict && request.whole {
                 true => self.history.refused(*ticket),

@@ -260,8 +260,8 @@ impl World {
         }
 
         let is_guest = self.clients[client].is_guest();
-        let most = self.max_pause_us(client);
-        let again = Duration::from_micros(500 + self.rng.below(most.max(1)));
+        let max_pause_us = self.max_pause_us(client);
+        let again = Duration::from_micros(500 + self.rng.below(max_pause_us.max(1)));
         self.queue.after(again, Event::ClientTurn { client });
 
         if is_guest && !self.has_volume(&self.clients[client]) && self.rng.one_in(GUEST_ENDS_ONE_IN) {
@@ -282,6 +282,7 @@ impl World {
             return Ok(());
         }
 
+        // Connect, sometimes to another host than the client's own, or else send a request if there is room for one.
         let this = &self.clients[client];
         let depth = if is_guest { GUEST_DEPTH } else { DEPTH };
         match this.connection {
@@ -373,12 +374,16 @@ impl World {
         self.clients[client].volume as usize * self.layout.len() + cell
     }
 
+    /// Sends a random request that suits the client's role and protocol. A cell is a small range of the volume whose value
+    /// the history tracks.
     fn random_request(&mut self, client: usize) {
         if self.clients[client].role == ClientRole::Member {
             return self.member_request(client);
         }
 
         let first = self.rng.below(self.layout.len() as u64) as usize;
+
+        // An iSCSI client mostly reads a cell, and then uses the known value in a COMPARE AND WRITE.
         if self.clients[client].kind == FrontEndKind::Iscsi {
             if self.clients[client].port.is_some() && self.rng.one_in(2) {
                 return self.request(client, Verb::Write, first, 1, false);
@@ -399,11 +404,12 @@ impl World {
             return self.change_range(client, (first % self.layout.sparse_len(), other), 0);
         }
 
-        let boots = self.clients[client].next_boot_cell;
-        if self.clients[client].is_guest() && boots < self.layout.len() {
-            let count = self.layout.contiguous(boots, MAX_REQUEST_CELLS);
+        // A guest first reads all cells in order, as if it were booting.
+        let boot_cell = self.clients[client].next_boot_cell;
+        if self.clients[client].is_guest() && boot_cell < self.layout.len() {
+            let count = self.layout.contiguous(boot_cell, MAX_REQUEST_CELLS);
             self.clients[client].next_boot_cell += count;
-            return self.request(client, Verb::Read, boots, count, false);
+            return self.request(client, Verb::Read, boot_cell, count, false);
         }
 
         let most = 1 + self.rng.below(MAX_REQUEST_CELLS);
@@ -423,15 +429,18 @@ impl World {
         let (offset, size) = self.layout.cell(first);
         let len = (count * size) as u32;
         let writes = matches!(verb, Verb::Write | Verb::WriteZeroes);
-        let named: Vec<usize> = (first..first + count).map(|cell| self.history_cell(client, cell)).collect();
-        if writes && self.clients[client].is_guest() && self.clients[client].is_writing(&named) {
+        let history_cells: Vec<usize> =
+            (first..first + count).map(|cell| self.history_cell(client, cell)).collect();
+        if writes && self.clients[client].is_guest() && self.clients[client].is_writing(&history_cells) {
             return;
         }
 
         let stake = if verb == Verb::Flush { None } else { self.vm_access(client, writes, offset, len) };
+
+        // Record the operation on each cell in the history. Every written cell gets a value that is unique in the run.
         let mut data = Vec::new();
         let mut tickets = Vec::new();
-        for cell in named {
+        for cell in history_cells {
             let action = match verb {
                 Verb::Flush => break,
                 Verb::Read => Action::Read(None),
@@ -446,6 +455,7 @@ impl World {
             tickets.push(self.history.sent(client, cell, action, last));
         }
 
+        // Encode the request, and remember it under its cookie until the reply arrives.
         let sent = self.queue.now();
         let this = &mut self.clients[client];
         let Some(connection) = this.connection else { return };
@@ -512,8 +522,8 @@ impl World {
     fn change_range(&mut self, client: usize, (one, other): (usize, usize), value: Value) {
         let (offset, len, cells) = self.layout.between(one, other);
         let sent = self.queue.now();
-        let named: Vec<usize> = cells.iter().map(|cell| self.history_cell(client, *cell)).collect();
-        if self.clients[client].is_guest() && self.clients[client].is_writing(&named) {
+        let history_cells: Vec<usize> = cells.iter().map(|cell| self.history_cell(client, *cell)).collect();
+        if self.clients[client].is_guest() && self.clients[client].is_writing(&history_cells) {
             return;
         }
 
@@ -530,9 +540,10 @@ impl World {
             nbd.command(Verb::Write, cookie, offset, len, &data)
         };
 
+        // Record a write of each cell in the history, and remember the request until its reply arrives.
         let whole = is_in_one_extent(offset, len);
         let ticket = |cell: &usize| self.history.sent(client, *cell, Action::Write(value), false);
-        let tickets = named.iter().map(ticket).collect();
+        let tickets = history_cells.iter().map(ticket).collect();
         let size = SECTOR_BYTES;
         let writes = true;
         let request = Request { tickets, sent, whole, size, cell: None, writes, bytes: bytes.clone(), stake };
@@ -596,6 +607,8 @@ impl World {
         self.queue.at(at, event);
     }
 
+    /// Passes bytes from a host to the client of that connection, and handles the messages in them. Bytes on a connection
+    /// that the client has left are ignored.
     pub(crate) fn client_bytes(&mut self, connection: ConnectionId, bytes: &[u8]) -> Result<(), Failure> {
         let Some((client, host)) = self.connections.get(&connection).copied() else { return Ok(()) };
         if self.clients[client].connection != Some(connection) {

@@ -33,6 +33,8 @@ pub(crate) fn value_of(cell: &[u8]) -> Result<Value, Failure> {
 }
 
 impl World {
+    /// Checks the reply to the request `cookie`, and records its outcome in the history, where the request has one ticket
+    /// for each cell. Fails on an error that the run's situation does not explain.
     pub(super) fn replied(
         &mut self,
         client: usize,
@@ -50,6 +52,8 @@ impl World {
         if self.member_replied(client, cookie, &request, (error, data))? {
             return Ok(());
         }
+
+        // A request that has a cell and a value to write is a COMPARE AND WRITE.
         if let Some((cell, Some(write))) = request.cell
             && (error == 0 || error == MISCOMPARE)
         {
@@ -74,6 +78,8 @@ impl World {
             return Ok(());
         }
 
+        // A write may be refused while a VM or a rollback holds the volume. A bystander is another client of the VM's
+        // disk.
         let is_bystander = self.clients[client].role == ClientRole::Bystander;
         let is_held = is_bystander || self.rollbacks.may_refuse(self.clients[client].volume, request.sent);
         if error == NOT_PERMITTED && is_held && request.writes {
@@ -98,6 +104,7 @@ impl World {
             return Err(fail(format!("error {error}")));
         }
 
+        // The request has succeeded. Remember the value of a single cell for a later COMPARE AND WRITE.
         if let Some(stake) = &request.stake {
             self.served(client, stake)?;
         }

@@ -106,6 +106,8 @@ impl World {
 
         let mut running = Running::new(procedure);
         let mut timer = None;
+
+        // The host's control thread calls `step` for each answer or wake-up, until the procedure has an outcome.
         let step = move |world: &mut World, answer| {
             let mut outputs = Vec::new();
             if let Some(outcome) =

@@ -53,6 +53,8 @@ impl<'a> Schema<'a> {
         self.resolve(kind, Scope { package: "", argument: None })
     }
 
+    /// Returns the shape in which the Rust type named `kind` is encoded. `scope` supplies the package for looking up
+    /// names, and the argument of the generic parameter `B`.
     fn resolve(&self, kind: &str, scope: Scope<'_>) -> Shape {
         if let Some(array) = enclosed(kind, "[", "]") {
             let (element, length) = array.rsplit_once("; ").expect("an array has a length");
@@ -83,6 +85,9 @@ impl<'a> Schema<'a> {
             "B" => scope.argument.expect("only a generic type mentions its parameter").clone(),
             "KeyHash" => self.resolve("[u8; 32]", scope),
             "Segments" => self.resolve("BTreeMap<SegmentId, SegmentInfo>", scope),
+
+            // These types check their content, so each comes with the encoding of a valid value: 1,000,000, or the text
+            // "7".
             "Rate" => Shape::Checked(Box::new(Shape::Varint), varint(1_000_000)),
             "VlanSet" => Shape::Checked(Box::new(Shape::Text), b"\x017".into()),
             _ => self.defined(name, scope.package, arguments.first()),

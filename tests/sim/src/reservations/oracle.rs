@@ -209,6 +209,9 @@ impl Oracle {
     }
 
     /// Checks a reply. The error says what the model expects.
+    ///
+    /// The model keeps every state that the reservations have had, and refers to them by index. A reply is correct if a
+    /// state that the command may have met explains it.
     pub(crate) fn answered(
         &mut self,
         now: Time,
@@ -219,6 +222,7 @@ impl Oracle {
         let Some(open) = self.open.remove(&id) else { return Ok(()) };
         let is_prompt = now.since(open.sent) < PROMPT;
         let is_explained = match (open.kind, open.applied) {
+            // The command has produced this state, so it must report success.
             (_, Some(state)) => {
                 self.counts.changes += 1;
                 self.reported = self.reported.max(state);

@@ -87,15 +87,20 @@ impl Unit {
     }
 
     /// Returns the next state, and the initiators whose commands are aborted.
+    ///
+    /// It models the SCSI reservation commands. The key 0 means "not registered". `Reserve6` and `Release6` are the older
+    /// commands, which reserve the unit without keys.
     pub(crate) fn after(&self, sender: usize, change: Change) -> Result<(Unit, Vec<usize>), Refusal> {
         let mut next = self.clone();
-        let own = self.key(sender);
-        let is_own = |key| key == own && key != 0;
+        let sender_key = self.key(sender);
+        let is_own = |key| key == sender_key && key != 0;
         let is_held = |kind| self.holds(sender) && self.reservation.is_some_and(|(held, _)| held == kind);
 
         let mut aborted = Vec::new();
         match change {
-            Change::Register { key, new_key } if self.reserve6.is_none() && key.unwrap_or(own) == own => {
+            Change::Register { key, new_key }
+                if self.reserve6.is_none() && key.unwrap_or(sender_key) == sender_key =>
+            {
                 next.generation += 1;
                 next.keys.insert(sender, new_key);
                 next.keys.retain(|_, key| *key != 0);

@@ -76,6 +76,8 @@ impl World {
         Ok(())
     }
 
+    /// Moves a client's session and its socket to another shard of the same host. The socket counts as moving until that
+    /// shard has adopted the session. If the message is lost, the client is disconnected.
     pub(crate) fn transfer_session(
         &mut self,
         from: ShardRef,

@@ -3,6 +3,8 @@
 use crate::common::{assert_happened, seeds};
 use holdfast_sim::agents::{Counts, run};
 
+/// Each run checks by itself that no VM has two active guests, and panics otherwise. The assertions here only prove that
+/// the runs have reached each interesting situation often enough.
 #[test]
 fn each_vm_has_one_guest_through_failures_and_migrations() {
     let run =

@@ -52,6 +52,8 @@ fn lose_first_segment(world: &mut World) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The first segment loses both copies and is rebuilt without its data. Reads of a cell must then fail until the cell is
+/// written again. The test rewrites cells 0 and 1, so exactly these must stay readable.
 #[test]
 fn lost_blocks_fail_until_they_are_written_even_after_a_resync_and_a_power_cut() -> Result<(), Failure> {
     // This kind of fault gives the volume two copies. No random faults are injected.

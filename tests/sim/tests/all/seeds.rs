@@ -532,14 +532,15 @@ fn a_lost_copy_waits_while_no_disk_has_room_for_it() {
             world.watch.think_us = 25 * THINK_US;
             world.run_for(Duration::from_secs(4))?;
 
+            // Crash a host that holds a copy of the first segment, is not its owner, and holds no other copy.
             let owner = world.owner_of(first_segment(world));
             let key = first_segment(world);
             let members: Vec<HostId> =
                 world.map().segments[&key.segment].members.iter().map(|m| m.host).collect();
-            let others = |w: &World, host| {
+            let copies_on = |w: &World, host| {
                 w.map().segments.values().filter(|s| s.members.iter().any(|m| m.host == host)).count()
             };
-            let lost = members.iter().copied().find(|n| *n != owner && others(world, *n) == 1);
+            let lost = members.iter().copied().find(|n| *n != owner && copies_on(world, *n) == 1);
             let lost = lost.expect("one that carries nothing else");
 
             world.crash(lost, Cut::LoseAll);

@@ -96,6 +96,8 @@ fn a_rebuild_pauses_while_its_disk_is_nearly_full() {
     });
 }
 
+/// One of six hosts loses a disk with copies of many small volumes. No host may take part in more than four rebuilds at
+/// once, yet at least seven must run in parallel at some point.
 #[test]
 fn all_disks_share_a_rebuild_within_their_limits() {
     play(0..1, Options { hosts: 6, ..with(FaultKind::Gone) }, |world| {
@@ -114,6 +116,8 @@ fn all_disks_share_a_rebuild_within_their_limits() {
         let most = std::cell::Cell::new(0);
         world.run_until(LIMIT, "every copy is rebuilt", |w| {
             let map = w.map();
+
+            // Each running rebuild has two ends: the segment's owner, and the host of the new copy.
             let mut ends = Vec::new();
             for info in map.unsettled_segments() {
                 let new =
@@ -278,6 +282,8 @@ fn a_lost_disk_returns_after_a_power_cut_during_its_reformatting() {
     });
 }
 
+/// Two hosts hold the copies. The copy on `other` falls behind, and its only source, on `survivor`, is lost in the middle
+/// of the resync. The operator salvages the half-updated copy, which must then keep every new write.
 #[test]
 fn a_copy_that_is_salvaged_during_its_resync_keeps_all_later_writes() {
     let survivor = HostId(1);
@@ -287,6 +293,7 @@ fn a_copy_that_is_salvaged_during_its_resync_keeps_all_later_writes() {
         let volume = first_segment(world).key.segment.volume;
         each(world, Verb::Write, 0..12)?;
 
+        // Write so much while `other` is down that the log no longer suffices for its resync.
         world.crash(other, Cut::KeepAll);
         run_until_set_has(world, 1)?;
         outrun_the_log(world)?;
@@ -299,6 +306,7 @@ fn a_copy_that_is_salvaged_during_its_resync_keeps_all_later_writes() {
         })?;
         world.run_for(Duration::from_micros(300 * seed))?;
 
+        // The source crashes at a point that varies with the seed, which leaves a mix of old and new data.
         world.crash(survivor, Cut::KeepAll);
         world.run_until(LIMIT, "the stale copy reports", |w| !w.map().stale_volumes().is_empty())?;
         world.run_for(IDLE)?;
@@ -310,6 +318,7 @@ fn a_copy_that_is_salvaged_during_its_resync_keeps_all_later_writes() {
             world.control.apply(command).expect("the operator may accept the loss");
         }
 
+        // Half of the runs also cut the power of the salvaged copy.
         if seed % 2 == 1 {
             world.run_for(Duration::from_millis(seed))?;
             world.crash(other, Cut::Torn);

@@ -69,6 +69,7 @@ fn nothing_is_read_for_a_new_process_before_every_later_owner_knows_of_it() {
             let owner = world.owner_of(segment);
             let others: Vec<HostId> = world.hosts.keys().copied().filter(|n| *n != owner).collect();
 
+            // The old process runs on another host, which learns late that a new one has started on the owner's host.
             world.start_machine_on(others[0]);
             world.run_for(Duration::from_millis(400))?;
 
@@ -79,6 +80,7 @@ fn nothing_is_read_for_a_new_process_before_every_later_owner_knows_of_it() {
                 |w: &World| w.hosts[&owner].process.as_ref().is_some_and(|p| p.map_version() >= version);
             world.run_until(Duration::from_secs(1), "the new process may begin", knows)?;
 
+            // Isolate the owner until it is replaced. `finish` then checks the history for stale reads.
             others.iter().for_each(|n| world.cut(owner, *n));
             let replaced = |w: &World| w.owner_of(segment) != owner;
             world.run_until(Duration::from_secs(30), "another host takes over", replaced)?;

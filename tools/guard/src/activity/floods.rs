@@ -95,6 +95,7 @@ fn busiest_holder(flood: Flood) -> Option<u32> {
     busy.max().filter(|(ticks, _)| *ticks >= MIN_SENDER_TICKS).map(|(_, pid)| pid)
 }
 
+/// Reads the kernel's totals of sent packets from /proc, for IPv4 and IPv6 together.
 fn counters() -> io::Result<SentCounters> {
     let v4 = fs::read_to_string("/proc/self/net/snmp")?;
     let v6 = fs::read_to_string("/proc/self/net/snmp6").unwrap_or_default();

@@ -88,6 +88,8 @@ impl Activity {
     }
 }
 
+/// Samples the outbound traffic, and looks for running processes that nothing explains. `last` is the previous survey,
+/// whose suspects, ages and hashes carry over.
 pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
     let mut activity = Activity { floods: std::mem::take(&mut last.floods), ..Activity::default() };
     if let Err(error) = activity.floods.sample() {
@@ -118,6 +120,8 @@ pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
             quarantine: None,
         };
 
+        // Skip a new process that a running installation may explain. An interpreter counts only if it takes its input
+        // from the network, or listens without an explanation.
         if request.is_installing && !is_known(stat.id) && programs.may_be_installed(&program, &process) {
             continue;
         } else if origin == Origin::Interpreter {
@@ -144,6 +148,8 @@ pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
                 activity.note_crowd(uid);
                 continue;
             }
+
+            // Identify the program by its hash instead of its path.
             process
                 .program
                 .clone_from(&seen.hash.get_or_insert_with(|| (program.file, programs.hash(&program, uid))).1);

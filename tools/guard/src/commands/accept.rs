@@ -7,6 +7,8 @@ use crate::output;
 use crate::state::State;
 use serde_json::json;
 
+/// Runs `guard accept`: records the named findings as harmless, or withdraws that with `--undo`. It accepts all of them or
+/// none.
 pub fn run(options: &Options<'_>) -> Result<(), Error> {
     let state = options.history()?;
     let lock = || state.lock().map_err(|error| state.error(error));

@@ -24,6 +24,8 @@ struct Entry {
     diff: Vec<String>,
 }
 
+/// Runs `guard changes`: prints the changes at or below a path, from this host's history or from its copy of another
+/// host's journal.
 pub fn run(options: &Options<'_>) -> Result<(), Error> {
     let only = options.host_path();
     let folder = only.clone().unwrap_or(HostPath::new("/"));
@@ -80,6 +82,8 @@ fn witnessed(options: &Options<'_>, host: &str) -> Result<Vec<Entry>, Error> {
     };
 
     let mut entries = Vec::new();
+
+    // List each entry, with a warning wherever the chain of entries breaks. `read` returns the number of damaged lines.
     let mut last = None;
     let damaged = copy.read(|entry| {
         let Record { at, path, text, .. } = entry.record.clone();
@@ -115,6 +119,8 @@ fn witnessed(options: &Options<'_>, host: &str) -> Result<Vec<Entry>, Error> {
     Ok(entries)
 }
 
+/// Returns this host's recorded changes, unsorted: the versions of the files in `folder`, the changes of interfaces, the
+/// changes of packages, and the acceptances.
 fn entries(state: &State, folder: &HostPath, options: &Options<'_>) -> std::io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     for path in state.paths()?.into_iter().filter(|path| path.is_within(folder)) {

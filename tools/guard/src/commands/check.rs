@@ -14,6 +14,8 @@ use std::process::ExitCode;
 
 const MAX_HOST_NAME_BYTES: usize = 64;
 
+/// Runs `guard check`: examines the host once, and prints the findings and the `limits` that kept something from being
+/// checked. The exit code is 1 if any finding is more than a note.
 pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
     let (state, limits) = match options.history() {
         Ok(state) => (Some(state.clone()), limits(&state)),
@@ -48,6 +50,7 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
         print_not_checked(&not_checked);
     }
 
+    // A clean result is not reliable while packages are being installed.
     match findings.iter().any(|finding| finding.fact.level > Level::Note) {
         false if host.is_installing() => Err(Error::Installing),
         has_findings => Ok(ExitCode::from(u8::from(has_findings))),

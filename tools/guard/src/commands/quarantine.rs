@@ -21,6 +21,8 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
     }
 }
 
+/// Shows the plan for the finding `id`: the processes to freeze, and the files or lines to remove. Carries it out only
+/// with `--yes`.
 fn begin(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
     let mut host = options.host(Some(state))?;
     super::examine(&mut host);
@@ -71,6 +73,7 @@ fn begin(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
     Ok(())
 }
 
+/// Takes back the last quarantine of the finding `id`, and reports which files and processes have returned.
 fn undo(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
     let host = options.host(Some(state))?;
     let _lock = state.lock().map_err(|error| state.error(error))?;

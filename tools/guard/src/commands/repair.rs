@@ -93,6 +93,8 @@ fn repair_files(mut host: Host, state: &State) -> (Vec<Repaired>, Vec<String>) {
     (repaired, failures)
 }
 
+/// Replaces a damaged file with a stored version, without the lines that have open findings. It refuses with a `Doubt`
+/// whenever the result could be wrong, or could grant access.
 fn repair(host: &mut Host, state: &State, path: &HostPath, file: &ExaminedFile) -> Result<Repaired, Error> {
     let doubt = |doubt| Error::NotRepaired { path: path.clone(), doubt };
     let place = host.homes().place(path).ok_or(doubt(Doubt::UnknownKind))?;
@@ -103,6 +105,7 @@ fn repair(host: &mut Host, state: &State, path: &HostPath, file: &ExaminedFile) 
     // Without the acceptances, every job of the operator would be left out.
     state.accepted().map_err(|error| state.error(error))?;
 
+    // Choose the version to go back to, and load its content.
     let about = host.tree().metadata(path).map_err(|source| Error::Read { path: path.clone(), source })?;
     let changed = UnixSeconds(about.map_or(0, |about| about.ctime() as u64));
     let present = read(host, path)?.and_then(|file| file.content).unwrap_or_default();

@@ -27,6 +27,8 @@ pub enum Kept {
     File(String),
 }
 
+/// Runs `guard restore`: chooses the requested version of a file or else a good one, shows the difference, and replaces
+/// the file after a confirmation.
 pub fn run(options: &Options<'_>) -> Result<(), Error> {
     let state = options.history()?;
     let path = options.host_path().unwrap_or(HostPath::new("/"));
@@ -169,6 +171,7 @@ pub fn replace(
     read_unchanged(host)?;
     host.tree().replace(path, attributes, new).map_err(failed)?;
 
+    // Read the file back, and record it as a new version.
     let restored = read(host, path)?.filter(|file| file.content.as_deref() == Some(new));
     host.record(
         path,

@@ -49,6 +49,8 @@ pub struct Exposure {
     pub not_checked: Vec<String>,
 }
 
+/// Looks for easy ways into the host: weak passwords, password logins over ssh, suspicious logins, and services on public
+/// addresses. `last` is what the previous survey has remembered.
 pub fn survey(root: &Root, request: &Request, last: Memory) -> Exposure {
     let mut exposure = Exposure { memory: last, ..Exposure::default() };
     let hashes = passwords::hashes(root).unwrap_or_else(|error| {
@@ -57,6 +59,7 @@ pub fn survey(root: &Root, request: &Request, last: Memory) -> Exposure {
     });
     exposure.add_passwords(root, &hashes);
 
+    // The argument of `takes_password` is true to ask about root, and false to ask about any user from the internet.
     let sshd = sshd::Config::read(root);
     if let Some(file) =
         sshd.iter().filter(|sshd| sshd.takes_password(true)).find_map(|sshd| sshd.permitting_file.as_ref())

@@ -71,6 +71,8 @@ fn is_weak(root: &Root, account: &Account, hash: &str) -> bool {
 }
 
 impl Exposure {
+    /// Reports each account whose password is empty or easy to guess. Guessing is slow, so the verdict on each hash is
+    /// remembered, and one survey tries only a few new hashes.
     pub(super) fn add_passwords(&mut self, root: &Root, hashes: &[(Account, String)]) {
         let known = std::mem::take(&mut self.memory.weak);
         let mut tried = 0;

@@ -60,6 +60,8 @@ impl Config {
         Some(config)
     }
 
+    /// Reads a configuration file of sshd and the files that it includes, and collects the options that matter for
+    /// password logins. `block` is the index of the `Match` block in force, if any.
     fn include(&mut self, root: &Root, path: &HostPath, mut block: Option<usize>) {
         self.files += 1;
         let content = if self.files > MAX_FILES {
@@ -69,6 +71,7 @@ impl Config {
         };
 
         for (keyword, value) in lines_of(&content).map(|line| ssh::option(&line)) {
+            // ChallengeResponseAuthentication is the old name of KbdInteractiveAuthentication.
             let keyword = keyword.replace("challengeresponse", "kbdinteractive");
             if keyword == "match" && self.blocks.len() < MAX_OPTIONS {
                 block = Some(self.blocks.len());
@@ -83,6 +86,8 @@ impl Config {
                     } else {
                         root.list(&folder).unwrap_or_default()
                     };
+
+                    // As in a shell, a wildcard does not match a leading dot.
                     files.retain(|file| {
                         matches_name(name, file.split().1)
                             && (name.starts_with('.') || !file.split().1.starts_with('.'))
@@ -111,6 +116,8 @@ impl Config {
     }
 
     /// Returns true if a password is enough for root from some address, or else for some user from the internet.
+    ///
+    /// A block is a `Match` section of sshd's configuration. `is_root` chooses between the two questions.
     pub fn takes_password(&self, is_root: bool) -> bool {
         // `None` means that the block applies to some connections.
         let applies = |block: usize| match Vec::from_iter(self.blocks[block].split(' '))[..] {

@@ -126,6 +126,8 @@ fn is_nis(line: &Line) -> bool {
     line.text.starts_with(['+', '-'])
 }
 
+/// Returns the effects of /etc/passwd, that is, the lines that give an account unusual rights, a password or a suspicious
+/// shell.
 pub fn passwd(source: &Source<'_>) -> Vec<Effect> {
     let mut effects = Vec::new();
     for line in entries(source.content) {
@@ -148,6 +150,7 @@ pub fn passwd(source: &Source<'_>) -> Vec<Effect> {
             effects.push(effect("has its password in /etc/passwd, or needs none", password));
         }
 
+        // Record a missing shell as a harmless (stock) effect, so that the history shows if the account later gets one.
         let locked = Effect { is_stock: true, ..effect("has no shell", "") };
         let was_locked = source.history.has_stock(&fingerprint(source.path, &locked.identity));
         if !account.has_shell() {
@@ -189,6 +192,8 @@ pub fn shadow(source: &Source<'_>) -> Vec<Effect> {
     entries(source.content).filter(|line| !is_nis(line)).filter_map(effect).collect()
 }
 
+/// Returns the effects of /etc/group or /etc/gshadow: each member and each password of a privileged group. The third field
+/// of /etc/group is the group's ID.
 pub fn group(source: &Source<'_>) -> Vec<Effect> {
     let mut effects = Vec::new();
     let is_shadow = source.path.split().1 == "gshadow";

@@ -13,6 +13,8 @@ const HARMLESS_VARIABLES: [&str; 8] =
     ["MAILTO", "MAILFROM", "CONTENT_TYPE", "CONTENT_TRANSFER_ENCODING", "LANG", "LC_ALL", "TZ", "CRON_TZ"];
 
 /// Returns the syntax error and the effects of a crontab. `owner` is the user of a crontab without a user column.
+///
+/// An effect is a line that makes cron do something: a job, a variable that is not harmless, or a malformed line.
 pub fn effects(owner: Option<&str>, content: &[u8]) -> Vec<Effect> {
     let table = crontab::parse(content, owner.is_none());
     let lines = Vec::from_iter(content.split(|byte| *byte == b'\n').map(trim));
@@ -47,6 +49,7 @@ pub fn effects(owner: Option<&str>, content: &[u8]) -> Vec<Effect> {
         }
     }
 
+    // Report the first syntax error ahead of the effects.
     let error = error.map(|(number, why)| {
         let identity = [b"invalid\n", lines.get(number as usize - 1).copied().unwrap_or_default()].concat();
         let error = effect(number, &identity, format!("{why}; cron probably ignores the whole file"));
@@ -115,6 +118,9 @@ mod tests {
         effects(None, content.as_bytes())
     }
 
+    /// Each case is a cron command, the level of its finding, and the name that the description must use. Arguments may
+    /// hold secrets, so "secret" must never appear. A job is critical if, for example, it runs code from /tmp or from a
+    /// download.
     #[test]
     fn a_job_is_described_by_its_program_and_never_by_its_arguments() {
         for (command, level, program) in [

@@ -82,6 +82,7 @@ fn loosened(
     now: &FileState,
     history: &FileHistory,
 ) -> Option<Fact> {
+    // The bits 0o020 and 0o002 let the group and all others write, and 0o004 lets all others read.
     let in_home = host.homes.of(path).is_some_and(|home| home.as_str() != "/");
     let is_loose = |file: &FileState| match place.grammar {
         Grammar::SystemCrontab => file.mode & 0o022 != 0 || file.uid != 0,
@@ -96,6 +97,8 @@ fn loosened(
 
     let is_public =
         |file: &FileState| ["/etc/shadow", "/etc/gshadow"].contains(&path.as_str()) && file.mode & 0o004 != 0;
+
+    // A property is new if the file has it now, and some earlier version with content lacked it.
     let is_new = |test: &dyn Fn(&FileState) -> bool| {
         test(now) && history.states().any(|state| state.size > 0 && !test(state))
     };

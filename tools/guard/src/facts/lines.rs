@@ -377,6 +377,7 @@ pub fn apt(source: &Source<'_>) -> Vec<Effect> {
         "dpkg::path",
     ];
 
+    // Look for a hook's name outside the quotes, which is every second piece of the line.
     let names_hook = |line: &Line| {
         has_any(&String::from_iter(line.text.split('"').step_by(2)).replace("Binary", ""), &hooks)
             || has_any(&line.text, &["invoke"])

@@ -163,6 +163,9 @@ fn readings(lines: impl Iterator<Item = Line>) -> Vec<(Line, bool)> {
 }
 
 /// Returns the facts about a file, or about its absence. `run_by` is a file whose effect runs or reads it.
+///
+/// It looks for damage, then judges the file as a program, and then judges its content. `reader` is the known place, such
+/// as a crontab, whose grammar applies to the file.
 pub fn of(
     host: Context<'_>,
     path: &HostPath,
@@ -236,14 +239,16 @@ pub fn is_explained_link(host: Context<'_>, path: &HostPath, file: &HostFile) ->
     is_target_packaged && !is_target_system_program && is_usual_link
 }
 
+/// Parses a file with the grammar of its place, and returns a fact for each effect, that is, each thing that the file runs
+/// or grants. An effect is stock if a package supplies it, and open if nothing explains it.
 fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
     let md5 = source.host.database.md5(source.path);
     let is_packaged = md5.is_some() && md5 == file.state.md5;
-    let mut own = effects(source, place, file);
+    let mut file_effects = effects(source, place, file);
 
     // An effect counts as stock if one of the file's templates has it too.
     let mut stock = BTreeSet::new();
-    if !is_packaged && file.target.is_none() && own.iter().any(|effect| !effect.is_stock) {
+    if !is_packaged && file.target.is_none() && file_effects.iter().any(|effect| !effect.is_stock) {
         for template in templates(source.host, source.path) {
             let content = template.content.as_deref().unwrap_or_default();
             let file = HostFile {
@@ -280,7 +285,7 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
         let remedy = (place.is_secret && is_open && !fact.code.is_damage()).then(|| REVOKE.into());
         Fact { quote, remedy, stands_alone, ..fact }
     };
-    own.drain(..).map(convert).collect()
+    file_effects.drain(..).map(convert).collect()
 }
 
 /// Returns the intact packaged files from which a script or an administrator may have copied this one.
@@ -408,6 +413,7 @@ fn fact(source: Source<'_>, code: FindingCode, effect: Effect, lookups: &mut usi
 fn followed(Source { host, path: by, .. }: Source<'_>, used: &Use) -> Option<HostPath> {
     let (Use::Read(word) | Use::Run(word) | Use::Named(word)) = used;
 
+    // Expand `~` to the home that holds the file, or to that of the account after which the file is named.
     let home = || {
         let owner = host.accounts.iter().find(|account| account.name == by.split().1);
         host.homes.of(by).or(owner.map(|owner| owner.home.clone()))
@@ -423,6 +429,8 @@ fn followed(Source { host, path: by, .. }: Source<'_>, used: &Use) -> Option<Hos
         return None;
     }
 
+    // A file that is read always counts. One that is run counts unless it is known not to be executable, and a mere
+    // argument only if it is executable.
     let about = host.tree.metadata(&path).ok().flatten();
     let is_executable = about.as_ref().map(|about| std::os::unix::fs::MetadataExt::mode(about) & 0o111 != 0);
     let is_followed = match used {
@@ -432,6 +440,7 @@ fn followed(Source { host, path: by, .. }: Source<'_>, used: &Use) -> Option<Hos
         Use::Named(_) => is_executable == Some(true),
     };
 
+    // Skip a link in a system folder that leads to a packaged program.
     let is_alternative = || {
         host.tree
             .target(&path)

@@ -54,6 +54,8 @@ fn profile_rules(source: &Source<'_>) -> BTreeSet<String> {
     rules
 }
 
+/// Returns the rules of a PAM file that could let someone in, and reports a password check that has disappeared. A rule is
+/// stock, and so no finding, if the installed PAM profiles generate it.
 pub fn effects(source: &Source<'_>) -> Vec<Effect> {
     let name = source.path.split().1;
     let mut effects = Vec::new();
@@ -67,6 +69,8 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
         let words = line.words();
         let rule = normal(&line.words());
         let step = words.first().map(|step| step.trim_start_matches('-').to_lowercase()).unwrap_or_default();
+
+        // Take the module's short name. A module with a path or an unusual name becomes "/", which no list contains.
         let module = words
             .iter()
             .find_map(|word| word.strip_suffix(".so"))

@@ -177,6 +177,7 @@ pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool)
         )
     };
 
+    // Judge the content. The territory is the set of folders that belong to the package manager.
     let package = database.package(path);
     let of_content = match database.shipped(path) {
         Some(Shipped::File(_)) if is_intact(path) && file.target.is_none() => None,
@@ -236,6 +237,8 @@ fn is_binary(file: &HostFile) -> bool {
     file.content.as_ref().is_none_or(|content| content.starts_with(b"\x7fELF"))
 }
 
+/// Returns the level and the description of a file that no package has shipped, or `None` if it is harmless. The territory
+/// is the set of folders that belong to the package manager.
 fn unpackaged(host: Context<'_>, path: &HostPath, file: &HostFile, is_code: bool) -> Option<(Level, String)> {
     let database = host.database;
     let (folder, name) = path.split();
@@ -244,6 +247,7 @@ fn unpackaged(host: Context<'_>, path: &HostPath, file: &HostFile, is_code: bool
         is_binary(file) || file.content.as_ref().is_some_and(|content| content.starts_with(b"#!"));
     let is_on_path = ["bin", "sbin"].contains(&folder.split().1) && host.homes.place(path).is_some();
 
+    // A file shadows a packaged program or library if it has the same name, in another folder that is searched.
     let has_library = || {
         ["x86_64", "aarch64"]
             .iter()
@@ -329,6 +333,7 @@ fn rights(
             .map_or(0, |about| std::os::unix::fs::MetadataExt::uid(&about))
     };
 
+    // The bit 0o4000 is set-user-ID, and 0o2000 is set-group-ID. Each matters only with an execute bit.
     let is_set_uid = state.mode & 0o4000 != 0 && state.mode & 0o111 != 0;
     let is_set_gid = state.mode & 0o2010 == 0o2010;
     let (level, text) = if is_set_uid && !is_known(&SET_UID_PROGRAMS) {

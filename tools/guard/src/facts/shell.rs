@@ -136,11 +136,13 @@ fn commands(line: &str) -> Vec<Vec<Use>> {
         let mut uses = Vec::new();
         let mut is_read = false;
         for word in text.split(['<', '>']).next().unwrap_or_default().split_whitespace() {
+            // Assignments, options, keywords and wrappers may precede the program.
             let is_prefix = word.contains('=')
                 || word.starts_with(|c: char| c == '-' || c.is_ascii_digit())
                 || KEYWORDS.contains(&word)
                 || WRAPPERS.contains(&base_name(word));
 
+            // Words after the program are its arguments. After an interpreter, the program is a script that is read.
             if !uses.is_empty() || word.contains('=') {
                 let value = word.rsplit('=').next().unwrap_or(word).to_owned();
                 if !uses.is_empty() {
@@ -175,6 +177,7 @@ pub fn uses(line: &str) -> Vec<Use> {
                 uses.push(Use::Read(format!("{}/*", path.trim_end_matches('/'))));
             }
             [first, ..] => {
+                // After a `cd`, a relative program or script lies in that folder.
                 uses.extend(folder.iter().filter_map(|folder| match first {
                     Use::Read(name) if !name.starts_with(['/', '~']) => {
                         Some(Use::Read(format!("{folder}/{name}")))
@@ -190,6 +193,7 @@ pub fn uses(line: &str) -> Vec<Use> {
         }
     }
 
+    // Keep only the full paths of files that have no variable in them.
     uses.retain(|used| {
         let (Use::Read(word) | Use::Run(word) | Use::Named(word)) = used;
         (word.starts_with('/') || word.starts_with("~/"))
@@ -278,6 +282,7 @@ pub fn simple_commands(line: &str) -> Option<Vec<Vec<String>>> {
     let mut chars = line.chars().peekable();
 
     while let Some(character) = chars.next() {
+        // `quote` is the quote character that is open, and `word` is the unfinished word.
         match (quote, character) {
             (Some(open), _) if character == open => quote = None,
             (Some('\''), _) => word.get_or_insert_default().push(character),
@@ -294,6 +299,8 @@ pub fn simple_commands(line: &str) -> Option<Vec<Vec<String>>> {
                 return None;
             }
             (_, '\\') => word.get_or_insert_default().extend([character, chars.next()?]),
+
+            // An opening quote begins a word, even if the word stays empty.
             (None, '\'' | '"') => (quote, _) = (Some(character), word.get_or_insert_default()),
             (None, '#') if word.is_none() => break,
             (None, ' ' | '\t' | ';') => {

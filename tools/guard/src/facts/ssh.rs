@@ -20,6 +20,8 @@ pub fn option(line: &Line) -> (String, String) {
     (keyword.to_ascii_lowercase(), Vec::from_iter(words).join(" "))
 }
 
+/// Returns the options of sshd's configuration that grant access or run a command, each with the files that it reads or
+/// runs. The usual key files and the standard SFTP server are left out.
 pub fn server(source: &Source<'_>) -> Vec<Effect> {
     let effect = |line: Line| {
         let (keyword, value) = option(&line);
@@ -29,7 +31,7 @@ pub fn server(source: &Source<'_>) -> Vec<Effect> {
             uses: paths.into_iter().map(Use::Read).collect(),
             ..effect.clone()
         };
-        let files = || {
+        let unusual_files = || {
             value.split(' ').filter(|file| {
                 !["none", ".ssh/authorized_keys", ".ssh/authorized_keys2"]
                     .contains(&file.trim_start_matches("%h/"))
@@ -41,9 +43,9 @@ pub fn server(source: &Source<'_>) -> Vec<Effect> {
             "ignorerhosts" | "strictmodes" if is("no") => effect,
             "permituserenvironment" if !is("no") => effect,
             "authorizedkeysfile" | "authorizedprincipalsfile" | "trustedusercakeys"
-                if files().next().is_some() =>
+                if unusual_files().next().is_some() =>
             {
-                reading(files().flat_map(|file| for_each_account(source, file)).collect())
+                reading(unusual_files().flat_map(|file| for_each_account(source, file)).collect())
             }
             "include" if !is("/etc/ssh/sshd_config.d/*.conf") => {
                 reading(value.split(' ').map(str::to_owned).collect())

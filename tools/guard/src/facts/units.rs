@@ -27,11 +27,15 @@ fn setting(line: &Line) -> Option<(&str, &str)> {
     line.text.split_once('=').map(|(key, value)| (key.trim(), value.trim()))
 }
 
+/// Returns the settings of a systemd unit or drop-in that run code, widen its rights, or trigger another unit. The unit's
+/// user is part of their identity, so a command counts as new when its user changes.
 pub fn effects(source: &Source<'_>) -> Vec<Effect> {
     let lines = readings(lines_of(source.content).filter(|line| !line.text.starts_with(';')));
     let lines = Vec::from_iter(lines.into_iter().map(|(line, _)| line));
     let user = lines.iter().filter_map(setting).rfind(|(key, _)| *key == "User").map(|(_, user)| user);
     let name = source.path.split().1;
+
+    // Each description begins with the words that the file's place supplies.
     let runs = source.host.homes.place(source.path).map_or("", |place| place.text);
 
     let effect = |line: &Line| {
@@ -55,6 +59,7 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
             }
             _ if value.is_empty() => None,
             _ if key.starts_with("Exec") && key != "ExecPaths" => {
+                // Strip the prefixes with which systemd modifies a command.
                 let command = value.trim_start_matches(['@', '-', ':', '+', '!']).replace("%h", "~");
                 let (program, why) = shell::describe(&command);
                 saying(&format!("{program}{why}")).map(|effect| effect.running(&command))

@@ -319,6 +319,7 @@ impl Host {
         source: Source,
         writers: Writers,
     ) -> bool {
+        // `known` is the history and the facts in memory before this call.
         let known = self
             .files
             .get(path)
@@ -361,6 +362,7 @@ impl Host {
         );
         self.files.insert(path.clone(), examined);
 
+        // Queue the content for saving, unless it is already queued or stored.
         let lacks = |file: &&HostFile| {
             let mut waiting = self.unsaved.get(path).into_iter().flat_map(|unsaved| &unsaved.contents);
             file.content.is_some()

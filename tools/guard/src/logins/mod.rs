@@ -63,6 +63,8 @@ impl Logins {
     }
 }
 
+/// Finds out who has logged in. `entrance` holds the processes that admitted the login, nearest first. The kernel names
+/// the account of a console login. For ssh, it polls sshd's log until `deadline`.
 fn look_up(host: &Host, entrance: &[Process], deadline: Instant) -> io::Result<Login> {
     if let Some(console) = entrance.first().filter(|nearest| !nearest.is_sshd()) {
         let uid = proc::login_user(console.pid)
@@ -78,7 +80,7 @@ fn look_up(host: &Host, entrance: &[Process], deadline: Instant) -> io::Result<L
         })?;
 
         // Ignore the lines of an earlier process with the same ID. Allow some slack, because the times are rounded.
-        let own = lines.into_iter().flatten().filter(|(pid, at, _)| {
+        let matching_lines = lines.into_iter().flatten().filter(|(pid, at, _)| {
             let mut starts = entrance
                 .iter()
                 .filter(|process| process.pid == *pid)
@@ -86,7 +88,7 @@ fn look_up(host: &Host, entrance: &[Process], deadline: Instant) -> io::Result<L
             starts.any(|start| (start.saturating_sub(2)..start + LOGIN_SECONDS).contains(at))
         });
 
-        let mut logins = BTreeSet::from_iter(own.map(|(.., login)| login));
+        let mut logins = BTreeSet::from_iter(matching_lines.map(|(.., login)| login));
         match logins.pop_first() {
             Some(login) if logins.is_empty() => return Ok(login),
             Some(_) => {

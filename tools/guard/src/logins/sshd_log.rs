@@ -87,7 +87,8 @@ fn read<T>(
     Ok(found)
 }
 
-/// Runs this machine's journalctl, and never one from the examined tree.
+/// Returns what `take` extracts from sshd's messages in the systemd journal. `filter` holds further arguments for
+/// journalctl. Runs this machine's journalctl, and never one from the examined tree.
 fn from_journal<T>(
     root: &Root,
     real_root: &Path,

@@ -81,6 +81,9 @@ impl Ledger {
     }
 
     /// Records the new versions among all present packages, and forgets the packages that are gone.
+    ///
+    /// A seal holds a package's version and the hashes of its entries in dpkg's database. Every update but the first logs
+    /// what was installed, upgraded or purged.
     pub(super) fn update(&mut self, seals: BTreeMap<String, Seal>) {
         let is_first = self.packages.is_empty();
         let mut actions = BTreeMap::<&str, Vec<String>>::new();

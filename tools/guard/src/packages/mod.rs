@@ -193,6 +193,8 @@ impl Database {
         })
     }
 
+    /// Adds the files of one package to the database. `seal` holds the hashes that were recorded for this version of the
+    /// package. A script or checksum that the seal lacks counts as forged, and is reported.
     fn add(&mut self, root: &Root, package: &mut Package, seal: &mut Seal) {
         let conffiles = std::mem::take(&mut package.conffiles);
         let sums = md5sums(&self.read_sealed(root, package, "md5sums", seal));

@@ -36,6 +36,8 @@ impl Package {
     }
 }
 
+/// Parses dpkg's status file, which has one paragraph of `Name: value` lines for each package. A line that begins with a
+/// space continues the previous field.
 pub fn parse(content: &[u8]) -> Vec<Package> {
     let mut packages = Vec::new();
     let mut package = Package::default();

@@ -239,6 +239,9 @@ impl Homes {
     }
 
     /// Searches a folder and those below it.
+    ///
+    /// It finds the files in places, which are the paths that the guard watches, and enters only the folders that can lead
+    /// to one.
     pub fn search(&self, tree: &Tree, start: &HostPath) -> Found {
         let mut found = Found::default();
         let mut waiting = vec![start.clone()];
@@ -278,6 +281,9 @@ impl Homes {
     }
 
     /// Returns the paths in a folder that a pattern names or may match.
+    ///
+    /// It lists the folder only if a pattern has a wildcard at this depth. It also records the folder in `found`, with
+    /// whether watched files can lie directly in it.
     fn entries(
         &self,
         tree: &Tree,

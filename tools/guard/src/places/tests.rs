@@ -181,6 +181,7 @@ fn append(root: &Path, path: &str, text: &str) {
 
 /// Returns the findings above a note that one change causes after a baseline.
 fn findings_after(path: &str, text: &str) -> Vec<Finding> {
+    // Build a tree with one package, "a", and three accounts.
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().join("tree");
     let state = State::new(folder.path().join("state"));
@@ -198,6 +199,7 @@ fn findings_after(path: &str, text: &str) -> Vec<Finding> {
     append(&root, "/etc/passwd", "service:x:101:101::/srv/service:/bin/false");
     append(&root, "/etc/shadow", "root:*:1::::::");
 
+    // Record the baseline, which must be clean.
     state.create().unwrap();
     let mut host = Host::open(&root, Some(state.clone())).unwrap();
     host.refresh_packages();
@@ -206,6 +208,7 @@ fn findings_after(path: &str, text: &str) -> Vec<Finding> {
     host.save(|| true).unwrap();
     assert_eq!(host.findings(), []);
 
+    // Append the text, and examine the tree afresh.
     append(&root, path, text);
     let mut host = Host::open(&root, Some(state)).unwrap();
     host.refresh_packages();

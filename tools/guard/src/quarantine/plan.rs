@@ -139,6 +139,8 @@ impl Planner<'_> {
         self.plan.files.push(FileStep { path: path.to_string(), edit: None });
     }
 
+    /// Plans the quarantine of a finding about a process: freeze its processes, and move their program files where that is
+    /// allowed. An interpreter, and any program that an accepted process runs too, stays in place.
     fn add_process(&mut self) -> io::Result<()> {
         let host = self.host;
         let controller = self.plan.finding.owner;
@@ -166,9 +168,9 @@ impl Planner<'_> {
                 )
             })
         })?;
-        let [own, accepted] = job.finish(TIMEOUT, || {})?;
+        let [suspected, accepted] = job.finish(TIMEOUT, || {})?;
 
-        for (path, file) in own.difference(&accepted) {
+        for (path, file) in suspected.difference(&accepted) {
             if host.tree().metadata(path)?.is_some_and(|about| file_id(&about) == *file) {
                 if self.check_move(path, controller).is_err() {
                     continue;
@@ -183,6 +185,8 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Plans the quarantine of a file: take out the lines that the finding covers, or else move the whole file. It also
+    /// targets the programs that belong to the file.
     fn add_file(&mut self, path: &HostPath) -> io::Result<()> {
         let host = self.host;
         let finding = self.plan.finding.clone();
@@ -190,6 +194,8 @@ impl Planner<'_> {
             return refusal(format!("{path} does not exist"));
         };
 
+        // Follow the chain of files that run this one. `chosen_by` is the last ordinary user who controls one of them, or
+        // else root (0).
         let naming = successors(host.run_by(path), |by| host.run_by(by)).take(MAX_CHAIN);
         let chosen_by = naming.map(|by| self.controller(by)).filter(|uid| *uid != 0).last().unwrap_or(0);
 
@@ -201,6 +207,7 @@ impl Planner<'_> {
             .collect::<Option<Vec<u64>>>()
             .filter(|lines| !lines.is_empty());
 
+        // `lines` is `None` unless each covered fact has a line. `target` is set if the file is a link.
         match (lines, &file.target, &file.content) {
             (_, None, _) if examined.file.as_ref() != Some(&file.state) => {
                 refusal(format!("{path} has just changed; check again"))?
@@ -304,16 +311,18 @@ impl Planner<'_> {
 }
 
 impl Targets {
+    /// Returns the processes to freeze: the targets and their descendants. Refuses if a target must keep running. `step`
+    /// is called for each process, as a sign of progress.
     fn find(&self, programs: &Programs<'_>, step: impl Fn()) -> io::Result<Vec<ProcessId>> {
-        let own = Vec::from_iter(proc::ancestry(std::process::id()));
+        let own_ancestry = Vec::from_iter(proc::ancestry(std::process::id()));
         let protection = |stat: &proc::Stat| match stat.id.pid {
             1 => Some("it is the init process"),
             pid if programs.is_holdfast(pid) => Some("it is part of Holdfast"),
             pid if programs.of(pid).is_some_and(|it| programs.is_qemu(&it)) => {
                 Some("it is a virtual machine")
             }
-            _ if own.iter().any(|it| it.id == stat.id)
-                || own.first().is_some_and(|it| it.session == stat.session) =>
+            _ if own_ancestry.iter().any(|it| it.id == stat.id)
+                || own_ancestry.first().is_some_and(|it| it.session == stat.session) =>
             {
                 Some("it belongs to your own session; log in anew")
             }

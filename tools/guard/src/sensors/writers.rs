@@ -69,7 +69,10 @@ impl WriterSensor {
         read_group(&self.group)
     }
 
+    /// Records `author` as a writer of the file name in a fanotify event. A rename passes the writers of the old name on
+    /// to the new one, through the key `MovedBy`.
     pub fn note(&mut self, author: Author, RawEvent { mask, pid, objects }: RawEvent) {
+        // After lost events, or with too many unfinished renames, forget everything.
         if mask.contains(MaskFlags::FAN_Q_OVERFLOW) || self.renames.len() > GENERATION_ENTRIES {
             (self.generations, self.renames) = Default::default();
         }

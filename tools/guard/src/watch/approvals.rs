@@ -55,6 +55,8 @@ fn is_abandoned(approval: &Approval) -> bool {
 }
 
 impl Watch {
+    /// Reloads the approvals, with which operators announce changes on this host or in the cluster. `available` notes a
+    /// failure as a limit of the guard, or clears that note. `is_stale` causes the findings to be judged again.
     pub(super) fn refresh_approvals(&mut self) {
         // End the approvals whose `expect` command was killed.
         let own = self.state.approvals().and_then(|own| match own.iter().any(is_abandoned) {
@@ -78,6 +80,7 @@ impl Watch {
         self.approvals.own = own;
         self.approvals.shared = shared;
 
+        // The sensor for all writers runs only while there is an approval.
         if self.approvals.windows().is_empty() {
             self.writers = None;
             self.approvals.used = BTreeSet::new();

@@ -151,6 +151,8 @@ fn notify_ready() -> io::Result<()> {
 }
 
 impl Watch {
+    /// Starts the guard: opens the sensors, records every watched file, serves the findings on `socket`, and tells systemd
+    /// that it is ready.
     fn start(host: Host, state: State, socket: &Path) -> Watch {
         let mut watch = Watch::new(host, state, socket);
 
@@ -173,11 +175,12 @@ impl Watch {
             watch.read_events();
         }
 
+        // First record the files that have changed meanwhile, with their authors. Looking one tick ahead makes them due.
         let lock = watch.state.lock();
         watch.read_events();
-        let settled = clock() + TICK_INTERVAL;
-        for path in watch.pending.due(settled) {
-            watch.record_file(settled, &HostPath::new(path));
+        let next_tick = clock() + TICK_INTERVAL;
+        for path in watch.pending.due(next_tick) {
+            watch.record_file(next_tick, &HostPath::new(path));
         }
         watch.host.record_all(files);
 
@@ -305,16 +308,17 @@ impl Watch {
         let began = clock();
         let file_events = self.files.as_ref().map(FileSensor::read).unwrap_or_default();
         let link_events = self.links.as_ref().map(LinkSensor::read).unwrap_or_default();
-        let anywhere = self.writers.as_ref().map(WriterSensor::read).unwrap_or_default();
+        let writer_events = self.writers.as_ref().map(WriterSensor::read).unwrap_or_default();
         let now = clock();
 
         self.read_processes(now);
         if let Some(sensor) = &mut self.writers {
-            for event in anywhere {
+            for event in writer_events {
                 sensor.note(self.table.author(event.pid), event);
             }
         }
 
+        // Handle the file events. The canary is the guard's own test of its sensors, so its events are no changes.
         for event in file_events {
             match event {
                 FileEvent::Touched { path, .. } if self.canary.takes_event(&path) => {}
@@ -341,6 +345,7 @@ impl Watch {
             }
         }
 
+        // Every change before this call now has its author.
         self.link_authors.settle(began);
         self.table.settle(began);
     }
@@ -451,6 +456,8 @@ impl Watch {
         }
     }
 
+    /// Does the periodic work: reloads the operators' decisions, tests the sensors with the canary, forgets exited
+    /// processes, and runs the scans and surveys that are due. Touching a path queues it to be read again.
     fn tick(&mut self, now: Time) {
         self.searches_left = SEARCHES_PER_TICK;
         self.refresh_accepted();
@@ -473,6 +480,7 @@ impl Watch {
             now.since(*seen) < INSTALLER_TIME
         });
 
+        // The full scan finds the changes that the sensors have missed.
         if now >= self.next_scan {
             self.host.refresh_accounts();
             let files = self.search(&HostPath::new("/"));
@@ -492,6 +500,7 @@ impl Watch {
             self.is_stale = true;
         }
 
+        // Poll the symbolic links, whose targets may change without an event.
         if now >= self.next_poll {
             self.next_poll =
                 now + SHORT_SCAN_INTERVAL + Duration(POLL_TIME_PER_LINK.0 * self.symbolic_links.len() as u64);
@@ -545,6 +554,8 @@ impl Watch {
         self.mark(path, Role::File);
         let read_at = clock().max(now);
         let file = self.host.read(path);
+
+        // Read the events after the file, so that they include every writer of this content.
         self.read_events();
         let (Some(writers), Some(file)) = (self.pending.take(read_at, path.as_str()), file) else { return };
         let writers = self.complete(path, file.as_ref(), writers);
@@ -571,6 +582,7 @@ impl Watch {
             Source::Changed
         };
 
+        // Skip a new content without a known author if a running installation may explain it.
         let is_known = self
             .host
             .examined(path)
@@ -589,6 +601,7 @@ impl Watch {
             }
         }
 
+        // A new account brings a home folder with further files to watch.
         let has_new_homes = path.as_str() == "/etc/passwd" && self.host.refresh_accounts();
         self.is_stale |= self.host.record(path, file.as_ref(), source, writers);
         if has_new_homes {
@@ -620,6 +633,7 @@ impl Watch {
             self.record_file(now, &path);
         }
 
+        // Watch the files that the recorded files run or read.
         for path in if self.is_stale { self.host.follow() } else { Vec::new() } {
             self.mark(&path.split().0, Role::Folder);
             self.pending.touch(now, path.as_str());

@@ -133,6 +133,9 @@ impl Surveys {
 
         if self.exposure.is_none() && exposure.is_none() && now >= self.next_exposure {
             self.next_exposure = now + EXPOSURE_INTERVAL;
+
+            // Choose how many seconds of sshd's log to read: a long period at first, and later a short one if someone may
+            // have logged in.
             let may_have_logins =
                 !sees_connections || self.logs_read < Some(self.last_connection + LOGIN_TIME);
             let seconds = match self.logs_read.map(|at| now.since(at)) {
