@@ -55,6 +55,8 @@ fn a_daemon_keeps_its_backup_worker_through_an_upgrade_and_names_a_missing_one()
     assert!(said.contains("cannot start holdfast-backup-worker") && said.contains("install it"), "{said}");
 }
 
+/// A backup stores a volume in parts of 4 MiB. The second backup reads only the changed parts, even after a crash of all
+/// hosts. `fill` writes a numbered version of each 4 KiB block, and version 0 means zeros.
 #[test]
 fn only_changes_are_read_and_a_backup_outlives_its_cluster() {
     let (mut cluster, folder, password) = start(Options::new(3));
@@ -81,6 +83,7 @@ fn only_changes_are_read_and_a_backup_outlives_its_cluster() {
     cluster.assert_content(2, "old", &[(0..8192, 1), (8192..9000, 0)]);
     cluster.fill("old", 0..1, 3);
 
+    // The repository's password must appear in no listing, event or log.
     let secret = std::fs::read_to_string(&password).expect("the password");
     let shown =
         [cluster.run(1, "--json backup target ls"), cluster.run(1, "--json events"), cluster.log_tail(1)];
@@ -111,6 +114,9 @@ fn only_changes_are_read_and_a_backup_outlives_its_cluster() {
     other.assert_content(1, "found", &content);
 }
 
+/// A worker is the process that runs a backup or a restore. `stop_worker` suspends it once a condition holds, so that each
+/// interruption hits a known stage. The volume has 96 MiB of data, and `count` counts the files in a folder of the restic
+/// repository.
 #[test]
 fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
     let (mut cluster, folder, _) = start(Options::new(3));
@@ -214,6 +220,8 @@ fn ids(cluster: &Cluster) -> Vec<String> {
     backups(cluster).iter().map(|backup| backup["id"].as_str().expect("an ID")[..8].to_owned()).collect()
 }
 
+/// Each scheduled run keeps two backups. While the damage in the backup `bad` is unresolved, none may expire, so three
+/// remain. A pack is a data file of the restic repository.
 #[test]
 fn damage_pauses_retention_until_the_next_backup_has_healed_it() {
     let (mut cluster, folder, _) = start(Options::new(1));
@@ -238,6 +246,7 @@ fn damage_pauses_retention_until_the_next_backup_has_healed_it() {
     assert!(found.contains(&*name) && found.contains(&bad) && !found.contains(&good), "{found}");
     assert!(backups(&cluster).iter().map(|backup| backup["warning"].is_string()).eq([false, true]));
 
+    // Neither a restart nor the check of an undamaged backup ends the pause.
     cluster.kill(1);
     cluster.start_host(1);
     cluster.wait_healthy();
@@ -249,6 +258,7 @@ fn damage_pauses_retention_until_the_next_backup_has_healed_it() {
         assert!(cluster.run(1, command).contains("paused"), "{command}");
     }
 
+    // The third backup has stored the damaged data again, so this check passes and retention resumes.
     cluster.run(1, "backup verify");
     assert!(!cluster.run(1, "backup target ls").contains("paused"));
     run_schedule(&cluster, VOLUME, 2);
@@ -304,6 +314,8 @@ fn an_unmounted_share_gets_no_repository_and_a_second_one_gets_no_backup() {
     assert!(cluster.cli(1, &add).contains("found, with 1 backup."));
 }
 
+/// The host's clock jumps 30 days ahead, and later returns. The schedule must go on, and the deleted volume `gone` must
+/// stay in the bin. A restore must choose the backup that was made last, although an older one has a later date.
 #[test]
 fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin_alone() {
     let (mut cluster, folder, password) = start(Options { clocks: true, ..Options::new(1) });

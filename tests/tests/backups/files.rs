@@ -84,6 +84,8 @@ fn back_up_guest(cluster: &Cluster) {
     until("the policy has run", LIMIT, || cluster.json(1, &["backup", "ls"])[0].is_object());
 }
 
+/// `backup files` copies a folder out of a backup through the libguestfs appliance, a small VM. The script `GUEST` builds
+/// the hostile disks. The copy must report what it cannot read, and still deliver the rest.
 #[test]
 fn the_files_of_a_hostile_guest_are_copied_without_harm() {
     if shell(Path::new("/"), "command -v guestfish").is_err() {
@@ -118,7 +120,8 @@ fn the_files_of_a_hostile_guest_are_copied_without_harm() {
     assert_eq!(all("origins", "disk"), ["db", VOLUME]);
     assert_eq!((all("skipped", "path").len(), all("shortened", "name").len()), (3, 2), "{report}");
 
-    // The copy would not end within the test's time if the holes were read.
+    // Check the contents, the owner (71:72), the sparse file of 1 TiB, and the private mode of the destination. The copy
+    // would not end within the test's time if the holes were read.
     let look = "cmp guest/data/setuid to/data/sub/in; cd to; cat data/windows/я*.doc; stat -c %u:%g data data/setuid
         stat -c %s data/it*; head -c 6 data/it*; tail -c +$((2 ** 30 + 1)) data/it* | head -c 7; stat -c %a .";
     let found = shell(cluster.folder(), look).expect("the content is the same");
@@ -127,12 +130,14 @@ fn the_files_of_a_hostile_guest_are_copied_without_harm() {
         ["text", "text", "71:72", "71:72", "1099511627776", "start", "middle", "700"]
     );
 
+    // No copied file may be setuid, setgid or writable by others, so the first `find` prints nothing.
     let look = "cd to/data; find . -perm /6022 ! -type l; find * ! -name '*.doc' | LC_ALL=C sort";
     assert_eq!(
         Vec::from_iter(shell(cluster.folder(), look).expect("a listing").lines()),
         [r#"\x1b[2J"\x0a!id"#, "it's sparse", "scratch", "setuid", "sub", "sub/in", "windows"]
     );
 
+    // A second copy to the same destination is refused.
     assert!(
         String::from_utf8_lossy(&command.output().expect("it runs").stderr).contains("never overwritten")
     );

@@ -4,6 +4,9 @@ use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 
+/// A volume is backed up to the targets `nas` and `far`. A target's base is the snapshot of its last backup, from which
+/// the next one finds the changes. So there is one snapshot for each target, and one changed block costs each target a
+/// read of 4 MiB.
 #[test]
 fn each_target_has_its_own_policy_and_its_own_base() {
     let cluster = Cluster::start(1);
@@ -68,6 +71,8 @@ fn the_policies_of_deleted_vms_go_with_their_target(cluster: &Cluster) {
     assert!(!run("backup policy ls").contains("lean"));
 }
 
+/// Checks that a policy change which would delete backups in the target `far` counts them and asks for consent. `run_once`
+/// adds the policy and waits for its first backup, after which the next run is due at a whole day.
 fn a_shorter_retention_says_what_it_deletes(cluster: &Cluster) {
     let policy =
         |verb: &str, options: &str| cluster.run(1, &format!("backup policy {verb} demo-far {options}"));
@@ -104,6 +109,8 @@ fn a_shorter_retention_says_what_it_deletes(cluster: &Cluster) {
     std::fs::rename(&away, &far).expect("the target can be moved");
 }
 
+/// Checks that no command lets the backups of a deleted VM expire without a warning. The VM `db` has two backups when its
+/// policy is lowered to keep one, so bringing it back would delete some.
 fn a_deleted_vm_loses_nothing_in_silence(cluster: &Cluster) {
     let run = |command: &str| cluster.run(1, command);
     let refused = |command: &str| cluster.refused(1, &Vec::from_iter(command.split(' ')));

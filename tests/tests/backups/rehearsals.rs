@@ -19,6 +19,8 @@ fn wait_until_the_copy_is_gone(cluster: &Cluster) {
     }
 }
 
+/// A rehearsal boots a temporary copy of a backed-up VM. The first one passes, the second fails, and the third is
+/// interrupted, which counts as postponed. The copy must vanish each time.
 #[test]
 fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
     let mut cluster = Cluster::start(1);
@@ -35,6 +37,7 @@ fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
     assert_eq!(passed["confirmed"], true, "{passed}");
     wait_until_the_copy_is_gone(&cluster);
 
+    // Overwrite the boot block, so that the next backup cannot boot.
     cluster.fill("web", 0..1, 0);
     cluster.run(1, "backup create web");
     let said = cluster.refused(1, &["backup", "rehearse", "web", "--wait", "1s"]);

@@ -5,6 +5,8 @@ use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{succeed, until};
 use serde_json::json;
 
+/// The repository loses 1 MiB of a backup, at the offset of 32 MiB. A restore over the original volume fails until the
+/// loss is accepted. It must then outlast a power cut and a missing target, and report exactly that range.
 #[test]
 fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
     let mut cluster = Cluster::with(Options { volume: "64M".into(), ..Options::new(1) });
@@ -55,6 +57,9 @@ fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
     cluster.fill(VOLUME, 0..1, 3);
 }
 
+/// The VM `db` is deleted, and an unrelated volume takes the name of its disk `pgdata`. The restore must name that disk
+/// `pgdata-alt`, and the policy's exclusion must follow it. Each disk has its own pattern, and the unrelated volume keeps
+/// its zeros.
 #[test]
 fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten() {
     let cluster = Cluster::start(1);
@@ -91,6 +96,8 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
     }
 }
 
+/// The VM `fw` is deleted with its two networks and its CD-ROM image. A restore must name the missing networks, and refuse
+/// to put both interfaces on one network. The disk `cache` was not backed up, so it returns empty, in its old position.
 #[test]
 fn a_restore_names_all_that_is_missing_joins_no_networks_and_keeps_the_slots() {
     let cluster = Cluster::start(1);
@@ -140,6 +147,8 @@ fn a_restore_names_all_that_is_missing_joins_no_networks_and_keeps_the_slots() {
     assert!(run("backup policy ls").contains("cache"), "the empty disk stays excluded");
 }
 
+/// The VM `db` is backed up and then renamed to `erp`, so its backup is found under the new name. A clone and a restored
+/// copy get no tags while the original exists, and thus join no policy.
 #[test]
 fn backups_follow_a_renamed_vm_and_a_copy_inherits_no_tags() {
     let cluster = Cluster::start(1);
@@ -173,6 +182,8 @@ fn backups_follow_a_renamed_vm_and_a_copy_inherits_no_tags() {
     assert!(refused("vm rename db other").contains("in use"));
 }
 
+/// The same ESXi VM is imported twice, so both imports have the same UUID. The first is renamed to `pilot` and deleted,
+/// and the second is `web`. Their backups must stay apart, and `pilot` may return only with a new UUID.
 #[test]
 fn each_import_of_a_source_has_its_own_backups_and_gets_its_hardware_back() {
     let cluster = Cluster::start(1);
@@ -204,6 +215,7 @@ fn each_import_of_a_source_has_its_own_backups_and_gets_its_hardware_back() {
     run("backup restore pilot --as copy");
     assert_ne!(cluster.vm("copy")["uuid"], uuid);
 
+    // A restore in place refuses other firmware, but resets the disk's bus by itself.
     run("vm disk set web web --bus virtio");
     run("vm set web --uefi --memory 256M");
     let said = refused("backup restore web --in-place");

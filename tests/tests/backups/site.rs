@@ -34,6 +34,9 @@ fn wait_for_backups(cluster: &Cluster) {
 }
 
 /// Builds a site, backs it up and switches it off. Returns the cluster and its firewall.
+///
+/// The firewall is the VM `fw`, as the API describes it. `apps` is the number of further VMs, each with its own pattern on
+/// its disk.
 fn lose_site(apps: u64) -> (Cluster, Value) {
     let mut old = start(1);
     old.add_image();
@@ -61,6 +64,7 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
     );
     wait_for_backups(&old);
 
+    // These changes follow the backups. `backup describe` stores the cluster's current settings in the target.
     run("vm rm retired --yes");
     run("vm set fw --memory 160M --tag edge");
     run("vm set web --after fw");
@@ -102,6 +106,9 @@ fn switch(from: &mut Cluster, to: &mut Cluster) {
     to.wait_healthy();
 }
 
+/// `lose_site` builds the old cluster, with the VMs `fw`, `web` and some apps, and the volume `demo`. The new cluster
+/// restores them all. It may change the repository only after it has adopted the backups, which locks the other cluster
+/// out.
 #[test]
 fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     let vms =
@@ -132,6 +139,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert_eq!((&state()["error"], &state()["result"]["restored"]), (&Value::Null, &json!(vms + 1)));
     println!("figure: {vms} VMs were restored in {:.0?}, including a power cut", began.elapsed());
 
+    // The VM `web` has the highest priority, so its restore is the first task that follows.
     let first = list(&new, "task ls").into_iter().find(|it| it["id"].as_u64() > task["id"].as_u64());
     assert!(first.expect("a task")["description"].to_string().contains("as web"), "the priority decides");
     let all = list(&new, "vm ls");
@@ -169,6 +177,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     new.run(1, "backup adopt --yes");
     assert_eq!(list(&new, "backup policy ls")[0]["exclude_disks"], json!(["cache"]));
 
+    // The adopted policy keeps one backup of each VM. Only deleted VMs get no new one, and so keep their old one.
     wait_for_backups(&new);
     let mut kept = list(&new, "backup ls");
     kept.retain(|backup| backups_before.iter().any(|old| old["id"] == backup["id"]));
@@ -180,6 +189,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     );
     restic(&folder, "check --no-lock");
 
+    // The old site returns. Whichever cluster has adopted the backups last owns them.
     switch(&mut new, &mut old);
     assert!(old.refused(1, &["backup", "describe"]).contains("has adopted the backups"));
     old.run(1, "backup adopt --yes");

@@ -53,6 +53,8 @@ fn a_full_or_read_only_target_restores_and_pruning_frees_it() {
     cluster.assert_content(1, "pruned", &[(0..16, 1), (16..2048, 0)]);
 }
 
+/// The target is an append-only server (rclone). An attacker who has all of the cluster's passwords tries to delete,
+/// overwrite and displace the backups. The checksums in the file `sums` prove that no file has changed.
 #[test]
 fn the_secrets_of_the_cluster_destroy_no_backup_on_an_append_only_server() {
     let cluster = Cluster::start(1);
@@ -78,6 +80,7 @@ fn the_secrets_of_the_cluster_destroy_no_backup_on_an_append_only_server() {
     });
     assert!(refused(format!("backup rm {old} --yes")).contains("is append-only"));
 
+    // Even if the cluster is told that it may delete, the server refuses.
     shell(&cluster, "find vault -type f | xargs sha256sum >sums");
     cluster.run(1, "backup target set default --append-only false");
     assert!(refused(format!("backup rm {old} --yes")).contains("403"));

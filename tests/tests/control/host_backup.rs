@@ -20,12 +20,14 @@ fn follow(section: &str, cluster: &Cluster, host: usize) {
     succeed("sh", &["-ec", &format!("cd {}\n{script}", cluster.folder().display())]);
 }
 
+/// Host 2 loses its data directory, but not its data disk. `follow` runs the commands of a section of the manual. The disk
+/// must keep its identity, and the writes that came after the host's backup.
 #[test]
 fn a_host_restored_as_the_manual_says_returns_with_its_disk() {
     let disks = tempfile::TempDir::new_in(clusters_dir()).expect("a folder");
     let mut cluster = Cluster::with(Options { disk_dirs: vec![disks.path().into(); 3], ..Options::new(3) });
 
-    // The volume has three segments, so each disk holds the only copy of one.
+    // The volume has three segments, so each disk holds the only copy of one. `blocks` has the first block of each.
     cluster.cli(1, &["volume", "create", "single", "--size", "3G", "--copies", "1"]);
     let blocks = [0, 1 << 18, 2 << 18];
     let host = 2;

@@ -38,6 +38,8 @@ fn heartbeats_consensus_and_planning_continue_while_the_control_thread_is_blocke
     cluster.wait_healthy();
 }
 
+/// All flushes of the `victim` host's daemon hang, while one of its guests dies and another is told to start. Its
+/// heartbeats and its API must go on. The `witness` is a healthy host that takes the commands.
 #[test]
 fn a_host_stays_alive_and_answers_while_guests_start_and_stop_on_a_hung_data_directory() {
     let folder = tempfile::tempdir().expect("a temporary directory");

@@ -6,6 +6,8 @@ use holdfast_tests::wait::LIMIT;
 use holdfast_tests::wired::{drop_from, on_host, on_switch, three_hosts};
 use std::time::Instant;
 
+/// Each host gets one fault. Host 1 raises a device of the switch that must stay down, host 2 loses VLAN 31, and host 3
+/// gets too small an MTU. Each must cause one alarm, and show in the table of `network check`.
 #[test]
 fn each_network_fault_is_one_alarm_that_names_its_host_and_device() {
     isolated(|| {
@@ -38,6 +40,7 @@ fn each_network_fault_is_one_alarm_that_names_its_host_and_device() {
             assert!(table.contains(cells), "{said}");
         }
 
+        // Each host has one probe tap for each guest network, so two of three remain.
         let taps = |host| on_host(host, "ip tuntap list").matches("hfp-").count();
         cluster.cli(1, &["network", "rm", "edge", "--yes"]);
         until("the probe tap of a deleted network is gone", LIMIT, || (1..=3).all(|host| taps(host) == 2));

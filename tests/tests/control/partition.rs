@@ -88,7 +88,7 @@ fn check_relay(cut: Cut) {
 
     // The fault must last longer than the hosts need to declare each other dead.
     Writer::calmly(&writers, || Writer::wait_each(&writers, 200));
-    let third = 6 - owner - other;
+    let third = (1 + 2 + 3) - owner - other;
     assert!(cluster.metric(third, "holdfast_relays") > 0.0, "host {third} carries nothing");
 
     let low = owner.min(other);
@@ -171,18 +171,20 @@ fn count_lossy_paths(cluster: &Cluster, at: usize, says: &str) -> usize {
         .sum()
 }
 
+/// The path between the segment's `owner` and the host `other` loses packets, so their traffic must go through the `third`
+/// host. `relay(n)` waits until both relay to n hosts. Each direction counts as one lossy path.
 #[test]
 fn a_lossy_path_is_bypassed_if_another_is_clean() {
     isolated(|| {
         let cluster = start();
         let owner = cluster.owner(0);
         let other = owner % 3 + 1;
-        let third = 6 - owner - other;
+        let third = (1 + 2 + 3) - owner - other;
         let writers = writers(&cluster, &[other]);
         Writer::wait_each(&writers, 200);
 
         let waits = CpuWaits::record((1..=3).map(|n| cluster.pid(n)).collect());
-        let moment = Instant::now();
+        let loss_began = Instant::now();
         cluster.namespaces().cut(owner, &[other], Cut::Loss);
         cluster.namespaces().cut(other, &[owner], Cut::Loss);
 
@@ -194,12 +196,13 @@ fn a_lossy_path_is_bypassed_if_another_is_clean() {
             }
         };
         relay(1.0);
-        println!("loss between hosts {owner} and {other}: gone around after {:.3?}", moment.elapsed());
+        println!("loss between hosts {owner} and {other}: gone around after {:.3?}", loss_began.elapsed());
 
+        // Measure the writes in a period in which the relay is in use.
         Writer::wait_each(&writers, 200);
-        let around = Instant::now();
+        let relayed_since = Instant::now();
         Writer::wait_each(&writers, SMOOTH_WRITES);
-        let until_then = Instant::now();
+        let relayed_until = Instant::now();
 
         until("the third host's status tells of both directions", LIMIT, || {
             count_lossy_paths(&cluster, third, "is relayed through another host") == 2
@@ -230,8 +233,8 @@ fn a_lossy_path_is_bypassed_if_another_is_clean() {
 
         let reports = stop(writers);
         for (n, report) in &reports {
-            let smooth = report.longest_wait_between(around, until_then);
-            let before = report.longest_wait_between(moment, around);
+            let smooth = report.longest_wait_between(relayed_since, relayed_until);
+            let before = report.longest_wait_between(loss_began, relayed_since);
             let after = report.longest_wait_since(lossy_cable);
             println!(
                 "a writer through host {n}: longest stall {before:.3?} before, with a bad cable {after:.3?}"
@@ -301,6 +304,8 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_continue() {
     });
 }
 
+/// The leader can send, but receives no control traffic, so all other hosts seem dead to it. It must not act on that. Each
+/// decision of its director would be a `directed` event.
 #[test]
 fn a_leader_that_receives_no_heartbeats_hands_over_leadership_and_declares_nobody_dead() {
     isolated(|| {

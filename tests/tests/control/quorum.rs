@@ -44,6 +44,7 @@ fn two_of_three_stop(
     let pid = cluster.pid(third);
     gone.iter().for_each(|n| stop(cluster, *n));
 
+    // Begin one write in each session. None may complete while only one of three copies is reachable.
     let cookie =
         nbd.send(Command::Write, 0, BLOCK as u32, &content(0, 2)).expect("the socket takes the write");
     iscsi.begin("write -P 0x62 64k 4k");
@@ -67,6 +68,7 @@ fn two_of_three_stop(
     succeed("iscsi-inq", &[&cluster.iscsi(third)]);
     assert!(succeed("nbdinfo", &["--size", &cluster.nbd(third)]).contains("1073741824"));
 
+    // One returning host restores the quorum, so the waiting writes complete.
     resume(cluster, gone[0]);
     nbd.reply(cookie, 0).expect("the NBD write that waited ends well");
     iscsi.end(LIMIT).expect("the iSCSI write that waited ends well");

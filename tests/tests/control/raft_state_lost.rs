@@ -35,6 +35,8 @@ fn damage(path: &Path, n: usize) -> std::io::Result<()> {
     }
 }
 
+/// In each turn, both files of a host's control database are damaged in another way. The other two hosts have a majority,
+/// and must readmit it while a writer goes on.
 #[test]
 fn a_host_whose_control_database_is_damaged_or_gone_is_readmitted_with_its_copies() {
     let mut cluster = Cluster::start(3);
@@ -87,6 +89,7 @@ fn a_two_host_cluster_recovers_manually_when_one_host_lost_its_raft_state() {
         status["problems"].to_string().contains("holdfast recover")
     });
 
+    // `recover` prints a survivor's log position as term.index. Host 2 has an empty log, which is 0.0.
     cluster.kill(2);
     assert!(cluster.cli(2, &["recover"]).contains("survivor is 0.0"));
     cluster.kill(1);
@@ -134,6 +137,7 @@ fn an_older_copy_of_a_control_database_catches_up_and_is_named_by_the_leader() {
     cluster.start_host(host);
     cluster.wait_healthy();
 
+    // The host must learn of seven volumes: the initial one, the five that it has lost, and this one.
     create(&cluster, "after");
     until("it knows what there is", LIMIT, || {
         let volumes = cluster.try_json(host, &["volume", "ls"]).unwrap_or_default();
@@ -162,6 +166,7 @@ fn restore_leader(stop: impl Fn(&mut Cluster, usize)) {
         read(&files(&cluster, leader)) == read(&older)
     });
 
+    // With the cluster's initial volume, there are then six.
     for n in 0..5 {
         cluster.cli(leader, &["volume", "create", &format!("v{n}"), "--size", "64M"]);
     }

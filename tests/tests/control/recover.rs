@@ -30,6 +30,8 @@ fn problems(cluster: &Cluster, host: usize) -> String {
     cluster.try_json(host, &["status"]).unwrap_or_default()["problems"].to_string()
 }
 
+/// The second of two hosts is destroyed, so the other has no majority. `holdfast recover` works only while the daemon is
+/// stopped, and refuses wrong arguments. It needs no ticket here, because a ticket is for further survivors.
 #[test]
 fn the_survivor_of_two_hosts_recovers_and_gets_a_new_partner() {
     let mut cluster = Cluster::start(2);
@@ -100,6 +102,8 @@ fn the_survivor_of_two_hosts_recovers_and_gets_a_new_partner() {
     report.assert_intact(&cluster, &[1, 3]);
 }
 
+/// Three of five hosts are declared lost. One survivor runs `recover`, which prints a ticket with which the other follows
+/// it. A position is the term and the index at which a host's Raft log ends.
 #[test]
 fn two_of_five_hosts_recover_and_a_lost_one_reappears() {
     let mut options = Options::new(5);
@@ -136,6 +140,7 @@ fn two_of_five_hosts_recover_and_a_lost_one_reappears() {
     let ticket = done["ticket"].as_str().expect("a ticket").to_owned();
     assert!(cluster.refused(host, &["recover", "--follow", &ticket]).contains("use it on the other hosts"));
 
+    // A ticket is refused without its checksum, cut short, altered, or with the checksum of another cluster.
     let (body, _) = ticket.rsplit_once('-').expect("a ticket ends with its checksum");
     let ticket_of = |cluster: &str, body: &str| {
         format!("{body}-{:08x}", holdfast_checksum::crc32c(format!("{cluster} {body}").as_bytes()))
@@ -243,6 +248,8 @@ fn recovery_warns_of_lost_writes_and_then_serves_the_remaining_data() {
     assert_version(0, &client.read(0, BLOCK).expect("a read"), 8);
 }
 
+/// A volume is deleted and its space is freed. Then the cluster is recovered from an older control database, in which the
+/// volume still exists. It must not silently serve zeros: only a salvage by the operator accepts the loss.
 #[test]
 fn copies_that_were_freed_after_the_recovered_map_fail_the_check_and_wait_for_a_salvage() {
     let mut cluster = Cluster::start(2);
@@ -279,6 +286,9 @@ fn copies_that_were_freed_after_the_recovered_map_fail_the_check_and_wait_for_a_
     assert!(client.read(0, BLOCK).expect("a read") == [0; BLOCK]);
 }
 
+/// The only copy of a volume moves from the host `from` to the host `to`, and is written there. Then `to` recovers alone
+/// from an older control database, which places the copy on `from`. A salvage must find the moved copy with its later
+/// writes.
 #[test]
 fn a_copy_that_moved_after_the_recovered_map_returns_with_a_salvage() {
     let mut cluster = Cluster::with(Options { volume: "8M".into(), ..Options::new(2) });

@@ -68,6 +68,9 @@ impl SmallFolder {
     }
 }
 
+/// The data directory of the `victim` fills up, first on the leader and then on the next host. Its daemon and all writers
+/// must go on. The healthy host `asked` takes the commands, and creates the volume `without` while the victim cannot store
+/// that change.
 #[test]
 fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_there_is_room() {
     let powered = FaultyDisks::new();

@@ -5,6 +5,8 @@ use holdfast_tests::process::binary;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 
+/// The first update reboots the leader, which the test simulates by killing and starting its daemon. The second would
+/// reboot the host with a volume's only copy, so it waits until it is cancelled.
 #[test]
 fn an_update_outlives_its_leader_and_waits_rather_than_cut_off_a_volume() {
     let mut cluster = Cluster::start(3);

@@ -6,6 +6,8 @@ use holdfast_tests::pattern::content;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 
+/// The main volume has two copies, on the hosts `first` and `second`. The host `single` has the only copy of another
+/// volume, and is never `first`. So stopping `first` is harmless, but stopping `second` as well is not.
 #[test]
 fn the_advice_before_a_stop_names_only_volumes_that_would_wait_and_a_majority_at_risk() {
     let mut cluster = Cluster::with(Options { copies: Some(2), ..Options::new(3) });

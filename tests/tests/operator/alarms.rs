@@ -14,6 +14,9 @@ use std::time::Duration;
 /// batched for 10 s.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(150);
 
+/// The leader dies and returns. A mail server, a webhook and an Alertmanager must each learn of both events. The first
+/// mail is the test message, the second the alarm, and the third its resolution. The flag of `count_host_down_alerts`
+/// selects resolved alerts.
 #[test]
 fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
     let mut cluster = Cluster::start(3);

@@ -46,6 +46,8 @@ impl Script<'_> {
     }
 }
 
+/// Two scripts call the API, one with a viewer's token and one with an admin's. `request` takes a host, a method, a path
+/// and further arguments for curl. It returns the HTTP status and the body.
 #[test]
 fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     let cluster = Cluster::start(3);
@@ -107,6 +109,7 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     });
     assert_eq!((&ended["state"], &ended["result"]["findings"]), (&json!("done"), &json!([])), "{ended}");
 
+    // A list can be sorted and limited. Its total also counts the cluster's initial volume.
     let (_, list) = viewer.request(3, "GET", "/v1/volumes?sort=-size&limit=1&pool=default", &[]);
     assert_eq!((&list["items"][0]["name"], &list["total"]), (&json!("db"), &json!(2)), "{list}");
 

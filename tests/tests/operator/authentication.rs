@@ -102,6 +102,7 @@ fn a_peer_with_the_ca_key_but_no_member_key_is_refused_and_reported() {
     let folder = tempfile::tempdir().expect("a folder");
     let authority = authority(&cluster);
 
+    // Connects with a fresh certificate for `key` in the name of `host`, and returns the response to the hello.
     let as_host = |host, purpose, key: &HostKey| {
         let pem = authority.issue(HostId(host), key.public()).expect("a certificate");
         let path = PeerPath::Direct;
@@ -119,6 +120,7 @@ fn a_peer_with_the_ca_key_but_no_member_key_is_refused_and_reported() {
     let member_key = HostKey::load(&cluster.dir(2).join("identity").join("host.key")).expect("its key");
     assert_eq!(as_host(2, Purpose::Control, &member_key), HelloResponse::Welcome);
 
+    // Host 2 is a member, but has another key. Host 9 does not exist.
     let foreign_key = HostKey::generate().expect("a key");
     for purpose in Purpose::ALL {
         assert_eq!(as_host(2, purpose, &foreign_key), HelloResponse::NotAMember, "{purpose}");
@@ -179,6 +181,8 @@ fn a_remote_login_without_the_chap_secret_is_refused_and_reported() {
     isolated(listens_everywhere);
 }
 
+/// Checks that an iSCSI port that listens on all addresses admits nobody without the right CHAP secret. `size` asks for
+/// the volume's capacity with an account in the form `user%secret@`, and returns whether that worked and the output.
 fn listens_everywhere() {
     let mut cluster = Cluster::start(1);
     cluster.kill(1);

@@ -92,6 +92,8 @@ fn volume_creation_waits_for_a_disk_that_is_being_prepared() {
     }
 }
 
+/// A token admits one host. Afterwards it is refused, as are malformed tokens, and so is a join while the cluster is down.
+/// The numbers 11 to 13 are the last bytes of the new hosts' addresses.
 #[test]
 fn a_join_token_works_once_and_a_wrong_one_never() {
     let mut cluster = Cluster::start(1);
@@ -207,6 +209,8 @@ fn one_two_and_five_hosts_make_a_cluster() {
     }
 }
 
+/// The file `kept` is a copy of the admin token from before the rotation, and `made` is a join token from that time. Both
+/// must stop working. Host 3 is down during the rotation.
 #[test]
 fn rotation_invalidates_old_admin_and_join_tokens() {
     let mut cluster = Cluster::start(3);

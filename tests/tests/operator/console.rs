@@ -108,6 +108,8 @@ fn the_console_shows_what_happens_without_a_reload() {
     assert_same_origin(&browser, &cluster, 1);
 }
 
+/// A viewer's login link is used twice, and the viewer's session tries to make changes. A rotation of the admin token
+/// finally ends the session.
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn a_login_link_works_once_and_grants_only_its_role() {
@@ -133,15 +135,20 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     browser.wait_text(&["Not logged in", "has already been used"]);
 
     // Every host accepts the session cookie. Forged cookies and cross-origin requests are rejected.
-    let with = |cookie: &str| format!("Cookie: {COOKIE}={cookie}");
-    let [ours, forged] = [with(&cookie), with(&cookie.replacen('.', ".0", 1))];
+    let cookie_header = |cookie: &str| format!("Cookie: {COOKIE}={cookie}");
+    let [ours, forged] = [cookie_header(&cookie), cookie_header(&cookie.replacen('.', ".0", 1))];
     let origin = format!("Origin: https://{}:7402", cluster.address(2));
-    let thaw = ["-X", "POST", "-H", &ours, "-H"];
+    let post_with_header = ["-X", "POST", "-H", &ours, "-H"];
     assert_eq!(status(&cluster, 2, "/v1/volumes", &["-H", &ours]), "200");
     assert_eq!(status(&cluster, 2, "/v1/volumes", &["-H", &forged]), "401");
 
     assert_eq!(
-        status(&cluster, 2, "/v1/login-links", &[&thaw[..], &["Origin: https://elsewhere.example"]].concat()),
+        status(
+            &cluster,
+            2,
+            "/v1/login-links",
+            &[&post_with_header[..], &["Origin: https://elsewhere.example"]].concat()
+        ),
         "403"
     );
     assert_eq!(
@@ -149,7 +156,10 @@ fn a_login_link_works_once_and_grants_only_its_role() {
         "403"
     );
     // With the correct origin, the request is rejected because of the viewer role.
-    assert_eq!(status(&cluster, 2, "/v1/vms?dry_run=true", &[&thaw[..], &[&origin]].concat()), "403");
+    assert_eq!(
+        status(&cluster, 2, "/v1/vms?dry_run=true", &[&post_with_header[..], &[&origin]].concat()),
+        "403"
+    );
 
     cluster.wait_event("browser-refused", "invalid console session", "");
     cluster.wait_event("browser-refused", "a page from another site", "");
@@ -161,6 +171,8 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     until("the session is void", LIMIT, || status(&cluster, 2, "/v1/volumes", &["-H", &ours]) == "401");
 }
 
+/// The search finds a VM by its MAC address in another notation, and by an exact tag. The two VMs with the tag `prod` are
+/// then selected and started, so only `mail` stays stopped.
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn the_console_finds_vms_and_starts_the_selected_ones_with_one_request() {
@@ -276,6 +288,8 @@ fn the_console_undoes_writes_and_a_deletion() {
     assert_same_origin(&browser, &cluster, 1);
 }
 
+/// `Company` stands for a company's certificate authority, which issues a certificate that is valid since yesterday. The
+/// dialog is submitted first with the wrong private key, and then with the right one.
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn the_console_installs_and_removes_a_certificate() {
@@ -364,6 +378,8 @@ fn submit(browser: &mut Browser, script: &str, verb: &str) {
     until("the dialog closes", LIMIT, || browser.evaluate(is_open) == false);
 }
 
+/// Uploads an ISO and creates a Windows VM from it in the console, then checks that the VM has the dialog's choices. The
+/// file has only the signature of an ISO, `CD001` after the first 32 KiB.
 fn install_vm_from_uploaded_iso(browser: &mut Browser, cluster: &Cluster) {
     browser.open(&format!("https://{}:7402/images", cluster.address(1)));
     click(browser, "main", "Upload image…");
@@ -434,6 +450,8 @@ fn change_hardware(browser: &mut Browser, cluster: &Cluster) {
     assert_eq!(hardware, serde_json::json!([true, ["base"], ["cdrom", "disk"], "sata", "e1000e"]));
 }
 
+/// The password of the target `offsite` stays unconfirmed until the dialog's `Confirm` is pressed. Lowering that target's
+/// retention needs a typed confirmation, and must leave the policy of `nas` alone.
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn the_console_loses_neither_a_backup_password_nor_a_retention() {
@@ -514,6 +532,8 @@ pub(crate) fn enter(browser: &mut Browser, selector: &str, value: &str) {
     until(&format!("{selector} is set"), LIMIT, || browser.evaluate(&script) == 1);
 }
 
+/// A share has three ESXi VMs. `SRV-ERP` is refused until its network is mapped, `Busy` has the lock file of a running VM,
+/// and `Spare` is deselected. So only the first is imported, under the name `erp`.
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn the_console_imports_the_chosen_vms_with_their_new_names_and_networks() {

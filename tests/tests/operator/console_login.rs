@@ -92,6 +92,8 @@ fn assert_sees_only_the_office(carol: &mut Browser) {
     assert_eq!(carol.errors().iter().find(|said| said.contains("403") || said.contains("404")), None);
 }
 
+/// The admin creates the user Carol, with a role only for the tag `office`. She turns on one-time codes, each of which
+/// works once. She then logs in with the next period's code and with a recovery code, until the admin removes her.
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn a_colleague_logs_in_with_a_code_sees_only_her_vms_and_is_thrown_out() {

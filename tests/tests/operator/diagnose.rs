@@ -24,6 +24,8 @@ fn cluster_without_host_3() -> (Cluster, String) {
     (cluster, name)
 }
 
+/// Host 3 is dead, so the diagnosis has only the logs of the other two. It must name the silent host and find its death. A
+/// second run asks through host 2 for the details at that time.
 #[test]
 fn a_diagnosis_reads_the_hosts_that_answer_and_names_the_others() {
     let (cluster, dead) = cluster_without_host_3();
@@ -65,6 +67,8 @@ fn a_diagnosis_reads_the_hosts_that_answer_and_names_the_others() {
     assert!(text.contains("\"host-3 is dead (heartbeats)\""), "{output:?}");
 }
 
+/// A busy test machine can cause real faults, such as late heartbeats. `is_from_load` recognises these, and the test
+/// tolerates them. `console` fetches the diagnosis that the web console shows.
 #[test]
 fn an_orderly_restart_is_no_fault_but_a_suspended_daemon_and_a_killed_one_are() {
     let mut cluster = Cluster::start(3);

@@ -146,6 +146,8 @@ fn the_demo_cluster_starts_survives_faults_restarts_and_is_cleaned_up() {
     isolated(first_minutes);
 }
 
+/// Follows a newcomer through the demo cluster of `./x`: start it, run the commands that it prints, kill hosts, and stop
+/// and restart it. `home` is the host on which the demo's VM runs first, and `other` the one on which it restarts.
 fn first_minutes() {
     let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
     let dir = folder.path().join("cluster").to_string_lossy().into_owned();
@@ -198,6 +200,8 @@ fn commands_in(document: &'static str, heading: &str) -> Vec<&'static str> {
     section.lines().filter_map(|line| line.strip_prefix("    ")).collect()
 }
 
+/// Runs the example commands of the README and of the manual's page on diagnosis, in their order. Some commands are
+/// followed or preceded by extra checks, which need the demo in that state.
 #[test]
 fn the_commands_of_the_readme_work_as_printed() {
     isolated(|| {
@@ -308,6 +312,8 @@ fn the_demo_needs_its_backup_worker_only_at_the_first_backup_and_guards_no_machi
     });
 }
 
+/// A VM on a bridged network makes the demo add a bridge and firewall tables, and `./x down` must remove them all. `./x
+/// up` must refuse a demo whose marker file belongs to another user.
 #[test]
 fn the_demo_stays_with_its_owner_and_gives_the_machines_network_back() {
     isolated(|| {

@@ -96,6 +96,8 @@ fn token_file(cluster: &Cluster) -> String {
     cluster.dir(1).join("admin.token").display().to_string()
 }
 
+/// The hosts have management addresses in 192.0.2.0/24, which are absent at first. Storage must work without them. Once
+/// they exist, the console answers only there, and a host can move to another such address.
 #[test]
 fn the_console_has_its_own_network_and_storage_does_not_need_it() {
     isolated(|| {
@@ -217,6 +219,8 @@ fn a_daemon_waits_for_its_address_and_meanwhile_talks_to_nobody() {
     });
 }
 
+/// `Company` stands for a company's certificate authority. A login link answers with a redirect (303) once, and with 401
+/// afterwards. Curl reports the status 000 when the TLS handshake fails.
 #[test]
 fn every_host_serves_the_certificate_and_its_renewal() {
     let mut cluster = Cluster::start(2);
@@ -270,6 +274,8 @@ fn every_host_serves_the_certificate_and_its_renewal() {
     cluster.cli(3, &["certificate", "rm"]);
 }
 
+/// Each case has a DNS name, a chain file and a key file, with the reason for their refusal. `shown` collects all output,
+/// in which the private key may appear neither as PEM text nor as a list of bytes.
 #[test]
 fn bad_files_are_refused_and_the_key_is_never_shown() {
     let environment = vec![("HOLDFAST_LOG".into(), "debug".into())];
@@ -316,6 +322,7 @@ fn bad_files_are_refused_and_the_key_is_never_shown() {
         shown += &said;
     }
 
+    // One file with the key, a disordered chain and Windows line ends is accepted.
     let mixed = ["HF.Example.org.", "mixed.pem", "mixed.pem"];
     shown += &company.set(&cluster, mixed, &["--dry-run", "--json"]).unwrap();
     assert!(cluster.json(1, &["certificate", "show"])["certificate"].is_null());

@@ -37,6 +37,9 @@ fn expressions(of: &Value, into: &mut Vec<String>) {
     }
 }
 
+/// Runs a real Prometheus with the shipped configuration against three hosts. It must accept each query of the Grafana
+/// dashboard, and have each metric in them. `holdfast_alarm` exists only during an alarm, so the test raises one at the
+/// end.
 #[test]
 fn prometheus_has_the_alarms_and_all_that_the_dashboard_shows() {
     let cluster = Cluster::start(3);

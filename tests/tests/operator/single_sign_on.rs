@@ -99,6 +99,8 @@ fn assert_says(text: String, words: &str) {
     assert!(text.contains(words), "{words:?} is not in: {text}");
 }
 
+/// Alice has the ID `id-7` and 601 groups at an OpenID Connect provider. As `corp`, that provider has a grant which makes
+/// one of her groups operators. Added again as `other`, it gives her no role until a grant names her ID.
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn a_person_of_a_provider_has_only_the_roles_of_their_groups() {
@@ -148,6 +150,9 @@ fn a_person_of_a_provider_has_only_the_roles_of_their_groups() {
     assert!(site.me(1, &cookie)["role"].is_null(), "a new provider of that name revives no session");
 }
 
+/// A login through OpenID Connect begins on one host and may finish on another. `jar` and `thief` are the cookie files of
+/// two browsers. `way_back` begins a login and returns the URL to which the provider redirects. An empty response means
+/// success.
 #[test]
 fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
     let mut site = Site::new();
@@ -169,14 +174,18 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
     let jar = &company.path("jar");
     let thief = &company.path("thief");
     let back = site.way_back(jar);
-    let own = site.way_back(thief);
+    let thiefs_back = site.way_back(thief);
     until("the second host knows the grant", LIMIT, || {
         cluster.cli(2, &["grant", "ls"]).contains("Help Desk")
     });
 
+    // A thief can use neither the victim's URL, nor the victim's code within a login of their own.
     assert_says(site.curl(2, &["-b", thief, &back]), "another browser");
-    let stolen_code =
-        format!("{}&{}", back.split_once('&').expect("a code").0, own.split_once('&').expect("a state").1);
+    let stolen_code = format!(
+        "{}&{}",
+        back.split_once('&').expect("a code").0,
+        thiefs_back.split_once('&').expect("a state").1
+    );
     assert_says(site.curl(2, &["-b", thief, &stolen_code]), "invalid_grant");
 
     assert_eq!(site.curl(2, &["-b", jar, "-c", jar, &back]), "");
@@ -207,6 +216,7 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
     assert_eq!(site.curl(1, &["-b", jar, "-c", jar, &site.way_back(jar)]), "");
     assert_eq!(site.me(1, jar)["role"], "operator");
 
+    // The client secret, which contains `sesame`, must appear nowhere.
     let log = std::fs::read_to_string(cluster.log(1)).expect("a log");
     assert!(!format!("{shown}{log}{}", cluster.json(1, &["events", "--last", "1000"])).contains("sesame"));
 

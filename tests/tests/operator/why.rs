@@ -21,6 +21,8 @@ fn wait_headline(cluster: &Cluster, object: &str, words: &[&str]) -> Value {
     account
 }
 
+/// The host `home` loses its power, and its VM restarts on `other`. `holdfast why` can name the cause only when `home` is
+/// back, because the evidence is in its flight recorder.
 #[test]
 fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
     isolated(|| {

@@ -150,6 +150,8 @@ fn every_structure_on_a_disk_begins_as_documented() {
     }
 }
 
+/// An extent page is the metadata of one extent on disk. Each case sets all bits of one field, and names that field as the
+/// document's diagram does. `compare` checks that the bytes change where the diagram says.
 #[test]
 fn the_extent_page_is_as_documented() {
     let empty = || {
@@ -200,6 +202,8 @@ fn the_extent_page_is_as_documented() {
     compare(&fields(&section(&document(), "### Extent page"), 0), &encoded(&empty(), 0), cases);
 }
 
+/// Each case sets all bits of one field of the batch header, and `compare` checks that the bytes change where the
+/// document's diagram says. A drawn field is a tuple of its offset, its length and its name.
 #[test]
 fn the_journal_batch_is_as_documented() {
     const ALL: u64 = u64::MAX;
@@ -228,6 +232,7 @@ fn the_journal_batch_is_as_documented() {
     compare(&drawn, &base, cases);
     assert!(text.contains(&format!("At {BATCH_HEADER_BYTES} the entries begin")));
 
+    // One block of entries makes the header two blocks long.
     let long = batch(NewBatch { entries: vec![7; BLOCK_BYTES], ..empty() }, zero);
     assert_eq!(long[48..52], long[68..72], "the batch has no echoes");
     assert_eq!((&long[56..60], long.len()), (&[2, 0, 0, 0][..], 2 * BLOCK_BYTES));
@@ -270,6 +275,9 @@ fn write_of_one_block() -> RecordBody {
     RecordBody::Write(WriteData { range, data: Default::default(), checksums: vec![0].into() })
 }
 
+/// Compares encoded journal entries with the document's diagram and its table of kinds. A drawn field is a tuple of its
+/// offset, its length and its name. An entry begins with its length in four bytes, its kind and its flags, and the
+/// segment's key follows.
 #[test]
 fn the_journals_entries_are_as_documented() {
     let text = section(&document(), "### Journal batch");
@@ -359,6 +367,9 @@ fn a_disk_is_divided_as_documented() {
     assert_eq!(drawn, coded, "left: docs/formats.md, right: the code");
 }
 
+/// Changes one field of the hello at a time, and checks that exactly the bytes of that field in the document's diagram
+/// differ. A drawn field is a tuple of its offset, its length and its name. Byte 6 has the purpose in a hello, and the
+/// code in a response.
 #[test]
 fn the_handshake_between_hosts_is_as_documented() {
     use holdfast_net::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose, WIRE_VERSION};

@@ -124,6 +124,8 @@ const FAILURES: [(&str, bool); 14] = [
     ("a refusal after the stop", false),
 ];
 
+/// Makes the current test fail in the way that `how` names. This lets another test check which failures the harness counts
+/// as mere timeouts.
 fn fail(how: &str) {
     match how {
         "a wait" => until("nothing", Duration::ZERO, || false),

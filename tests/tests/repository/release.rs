@@ -12,6 +12,9 @@ const SETUP: &str = r#"
         '[ -z "$SEED" ] || echo FAILED seed 1' 'echo figure: 7200 processor seconds' '[ $1 != "$FAILS" ]' >x
     chmod +x x; git add .; git commit -qm First"#;
 
+/// Runs the release script repeatedly in a scratch repository with fake checks. Each step has the shell commands that
+/// precede the run, the checks that the run must call, and whether it passes. `FAILS` makes a check fail, and a commit's
+/// `Affects` trailer names the checks to repeat.
 #[test]
 fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -225,7 +225,7 @@ fn packages_depend_only_on_lower_layers() {
     for manifest in files(&["Cargo.toml"]) {
         let Some(name) = manifest.text.lines().find_map(|l| l.strip_prefix("name = ")) else { continue };
         let name = name.trim_matches('"');
-        let Some(own) = layer.get(name) else {
+        let Some(own_layer) = layer.get(name) else {
             broken.push(format!("{}: {name} has no layer; give it one in this test", manifest.path));
             continue;
         };
@@ -236,8 +236,9 @@ fn packages_depend_only_on_lower_layers() {
             }
             let used = line.split(['.', ' ', '=']).next().unwrap_or_default();
             // Dev-dependencies are exempt.
-            let judged = section == "[dependencies]" && used.starts_with("holdfast-") && used != name;
-            if judged && layer.get(used).is_none_or(|f| f >= own) {
+            let is_internal_dependency =
+                section == "[dependencies]" && used.starts_with("holdfast-") && used != name;
+            if is_internal_dependency && layer.get(used).is_none_or(|used_layer| used_layer >= own_layer) {
                 broken.push(format!(
                     "{}: {name} depends on {used}, which is not on a lower layer",
                     manifest.path
@@ -313,6 +314,8 @@ fn no_struct_in_the_shell_has_many_fields_that_other_modules_change() {
                 .any(|open| kind.contains(open))
                 || changed_by_file.iter().any(|(other, changed)| changed.contains(name) && is_sibling(other))
         };
+
+        // An unindented closing brace ends an item. Its visible fields are the lines of the form `pub name: Type`.
         for item in code(source).split(|(_, line)| *line == "}") {
             let fields = item
                 .iter()

@@ -26,6 +26,8 @@ fn others(host: usize) -> [usize; 2] {
     [host % 3 + 1, (host + 1) % 3 + 1]
 }
 
+/// The leader `bad` is compromised, and its intruder has its admin token and a planted API token. The operator expels it
+/// from the host `desk`. Both tokens must stop working, while a writer on `desk` sees no error.
 #[test]
 fn an_expelled_leader_loses_all_access_and_no_write_fails() {
     let mut cluster = Cluster::start(3);

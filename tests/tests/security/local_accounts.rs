@@ -69,6 +69,8 @@ fn a_local_account_gets_volumes_and_metrics_only_if_it_is_listed() {
     assert!(cluster.try_cli(1, &["config", "check"]).is_err_and(|said| said.contains("no-such-account")));
 }
 
+/// The host admits local NBD clients by the account that owns their socket. The account `nobody` must be refused on each
+/// of the host's addresses.
 #[test]
 fn a_local_account_cannot_hide_behind_another_address_or_a_closed_socket() {
     isolated(|| {
@@ -98,6 +100,7 @@ fn a_local_account_cannot_hide_behind_another_address_or_a_closed_socket() {
         let answer = as_nobody(&["/usr/bin/python3", "-c", LIST_THROUGH_DEVICE]).expect("the host answers");
         assert!(answer.contains("no known owner"), "{answer}");
 
+        // While the daemon is paused, `nobody` sends a write and closes its socket, whose owner is then unknown.
         let refused = "holdfast_connections_refused_total";
         let expected = cluster.metric(1, refused) + hosts.len() as f64;
         cluster.signal(1, Signal::Stop);

@@ -36,6 +36,9 @@ fn assert_refused(result: Result<String, String>, words: &str) {
     assert!(result.as_ref().is_err_and(|said| said.contains(words)), "{result:?}");
 }
 
+/// A request with an API token may name only paths below `open`, while the local socket may name any. `~` stands for the
+/// cluster's folder. `open.key` only begins like the allowed folder, `open/up` is a link out of it, and everybody can
+/// write to `open/all`.
 #[test]
 fn a_token_names_only_paths_below_the_allowed_folders() {
     let mut cluster = Cluster::start(1);
@@ -121,6 +124,9 @@ fn a_link_in_a_backup_repository_is_not_followed() {
     assert_eq!(shell(&cluster, "ls private"), "");
 }
 
+/// Wrapper scripts stand in for the programs that the daemon runs. One replaces the checked image `upload` with `swapped`,
+/// which refers to the file `other`. The wrapper of `qemu-img` fails if it runs as root or without a memory limit. The
+/// content of `other` must never reach a volume.
 #[test]
 fn an_image_that_changes_after_its_check_reads_no_other_file_and_is_not_parsed_as_root() {
     let mut cluster = Cluster::start(1);
@@ -211,6 +217,8 @@ fn a_daemon_can_be_restarted_while_an_import_and_a_new_disk_wait_for_a_share() {
     cluster.start_host(1);
 }
 
+/// `hostile` is an image whose backing file is `/etc/passwd`. `setup.iso` has the signature of an ISO after its first 32
+/// KiB. A VM can be created from it only after the operator has declared it a disk.
 #[test]
 fn an_upload_is_checked_like_any_file_and_an_iso_never_becomes_a_hard_disk() {
     let cluster = Cluster::start(1);

@@ -65,6 +65,8 @@ fn add_with_totp(cluster: &Cluster, name: &str) -> (Value, String) {
     (secret, recovery)
 }
 
+/// The user Bob logs in with the command line. `ends` logs him in again, makes a change, and checks that this ends his
+/// session and closes its open stream. Grant 2 is the one that made him an admin.
 #[test]
 fn sessions_end_with_their_grant_user_password_or_logout() {
     let cluster = Cluster::start(1);

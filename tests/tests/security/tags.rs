@@ -140,6 +140,9 @@ fn log_in(cluster: &Cluster, user: &str) -> (Client, String) {
     (Client::new(cluster, 1, format!("Authorization: Bearer {token}")), token)
 }
 
+/// Alice is an admin only for the tag `office`, which the VM `mine` has. The foreign VM and its objects have `FOREIGN` in
+/// their names. Every operation of the OpenAPI document is aimed at them, and must neither change nor reveal them. The
+/// same operations must work on her own VM.
 #[test]
 fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
     let cluster = Cluster::start(1);
@@ -226,6 +229,10 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
 }
 
 /// Aims an operation at the foreign VM.
+///
+/// The answer must reveal nothing. A request that names a foreign object must get the same 404 as one for an object that
+/// does not exist (`absent`). If both requests are equal, the operation names no object, and must list only the user's
+/// own.
 fn attack(cluster: &Cluster, user: &Client, operation: &Operation, foreign: &Objects) {
     let vm = "nothing".to_owned();
     let number = "9999".to_owned();
@@ -268,6 +275,8 @@ fn attack(cluster: &Cluster, user: &Client, operation: &Operation, foreign: &Obj
 }
 
 /// Tries to reach other objects through the user's own VM.
+///
+/// `namesake` is a deleted foreign VM that had the same name. Each case begins with the HTTP status that must refuse it.
 fn escalate(user: &Client, own: &Objects, foreign: &Objects, namesake: &Objects) {
     let restore = |of: &Objects| format!("/v1/backup-targets/nas/backups/{}/restore", of.backup);
     for (status, method, path, body) in [

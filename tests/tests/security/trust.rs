@@ -99,6 +99,9 @@ fn assert_trusted(cluster: &Cluster, hosts: &[usize]) {
     }
 }
 
+/// Host 2 is compromised and expelled, and `trust reset` then replaces all keys and tokens. `thieves` are stolen and
+/// forged host identities. None of them, and no earlier token or open connection, may work afterwards. The expelled host
+/// must learn none of the new secrets.
 #[tokio::test]
 async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fails() {
     let mut cluster = Cluster::start(3);
@@ -218,6 +221,8 @@ fn a_reset_finishes_by_itself_after_all_hosts_were_killed_in_its_middle() {
     }
 }
 
+/// Host 3 is down during a `trust reset`, so it is locked out and its `old` identity is refused for good. It rejoins with
+/// a join token. Its disk keeps its incarnation, which shows that it was not emptied.
 #[tokio::test]
 async fn a_host_that_was_down_loses_its_key_and_rejoins_with_its_data() {
     let mut cluster = Cluster::start(3);
@@ -266,6 +271,8 @@ fn a_rejoin_keeps_a_key_that_the_majority_needs() {
     until("the majority is back", LIMIT, || cluster.try_cli(3, &["join-token", "create"]).is_ok());
 }
 
+/// Host 3 is locked out, and then runs `recover` on its own. This makes it a fork: a second cluster whose data may
+/// diverge. It may rejoin only after the real cluster has declared its copies lost.
 #[test]
 fn a_host_that_ran_in_a_fork_rejoins_only_without_its_copies() {
     let mut cluster = Cluster::start(3);

@@ -283,6 +283,8 @@ fn start_and_read_log(cluster: &mut Cluster, host: usize) -> String {
     })
 }
 
+/// Applies `damage` to a stopped host and starts it again. Checks that the host refuses its disk with an explanation that
+/// contains all `words`, and that the cluster goes on.
 fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
     let mut cluster = Cluster::start(3);
     let host = 3;

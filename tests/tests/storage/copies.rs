@@ -5,6 +5,9 @@ use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::writer::{WritePlan, Writer};
 
+/// A single host has the volume `demo`, and the volume `base` with a snapshot and a clone. Two hosts join, and the volumes
+/// get three copies, so they survive the death of the first host. Then `demo` returns to one copy, which must be on a
+/// living host.
 #[test]
 fn a_volume_that_began_on_one_host_becomes_safe_under_writes_and_can_give_its_copies_up_again() {
     let mut cluster = Cluster::start(1);

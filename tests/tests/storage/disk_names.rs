@@ -53,6 +53,8 @@ fn disks_that_swap_their_names_are_found() {
     assert_eq!((cluster.events("disk-moved").len(), cluster.events("disk-refused").len()), (2, 0));
 }
 
+/// The disk's file is moved, and `disk add` takes it back with its data. Then the disk appears as a loop device. The
+/// daemon must find it there by itself, but only after the test has given up its exclusive claim.
 #[test]
 fn a_missing_disk_is_taken_back_from_a_file_and_found_on_any_device_that_is_not_claimed() {
     let mut cluster = Cluster::start(1);
@@ -251,6 +253,9 @@ fn a_locked_device_is_awaited_only_while_udev_is_at_work() {
     assert_eq!(said.matches("is in use").count(), 1, "{said}");
 }
 
+/// A disk is overwritten with an earlier image of itself, which has version 1 of the data instead of version 2. The host
+/// must refuse it. A single host may take it back and serves version 1, while three hosts rebuild version 2 from the other
+/// copies.
 #[test]
 fn an_image_that_is_written_back_over_the_disk_serves_only_if_no_other_copy_is_left() {
     for hosts in [1, 3] {

@@ -55,6 +55,9 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
+/// `child` is a clone of `demo`, and `grandchild` a clone of the snapshot `child@early`. The deleted `demo` keeps its
+/// space until both are flattened. `held_by` returns the held bytes and their holder. `far` is a range in the second
+/// segment.
 #[test]
 fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     let mut cluster = Cluster::with(Options { volume: "2G".into(), ..Options::new(3) });
@@ -117,6 +120,7 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     cluster.assert_content(3, "grandchild", &early);
     cluster.assert_content(3, "child", &[(0..8, 2), (8..16, 0), (16..EXTENT_BLOCKS, 1), (far, 1)]);
 
+    // The guest has returned the last version of each block that it wrote. Check them in ranges of equal versions.
     let blocks: Vec<_> =
         (EXTENT_BLOCKS..BLOCKS).map(|block| (block, *versions.get(&block).unwrap_or(&1))).collect();
     let runs =

@@ -28,6 +28,8 @@ fn assert_serves(cluster: &Cluster, version: u64) {
     succeed("iscsi-inq", &[&cluster.iscsi(1)]);
 }
 
+/// Sends 20 kB of pseudo-random bytes to each port, 40 times. The valid prefixes are an iSCSI login (port 3260), an NBD
+/// option (10809), a TLS handshake (7400 to 7402) and an HTTP request.
 #[test]
 fn garbage_on_every_port_ends_that_connection_and_nothing_else() {
     let mut cluster = Cluster::start(3);

@@ -91,6 +91,9 @@ fn written(guest: &mut Guest) -> u64 {
     guest.run("cat /written").trim().parse().unwrap_or(0)
 }
 
+/// Two guests stand for servers that share an OCFS2 file system on one volume, and each keeps appending numbered lines to
+/// its own file. The storage network then fails completely for a while. Their I/O must only wait, so that neither fences
+/// itself or loses a line.
 #[test]
 fn hosts_that_share_a_file_system_survive_a_storage_network_outage() {
     isolated(|| {
@@ -137,6 +140,7 @@ fn hosts_that_share_a_file_system_survive_a_storage_network_outage() {
             guest.run("touch /stop; until [ -e /stopped ]; do sleep 0.1; done");
         }
 
+        // Each guest reads the other's file, and counts its lines if their numbers have no gap.
         let counts = [1, 2].map(|host| written(&mut guests[host - 1].1));
         for (host, count) in [(1, counts[0]), (2, counts[1])] {
             let (_, other) = &mut guests[2 - host];

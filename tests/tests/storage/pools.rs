@@ -12,6 +12,8 @@ fn in_pool(cluster: &Cluster, kind: &str) -> Vec<Value> {
     all.as_array().into_iter().flatten().filter(|it| it["pool"] == "fast").cloned().collect()
 }
 
+/// The pool `fast` gets one disk, and then a volume, a restored backup, an image, a new VM and an imported VM. None may
+/// land in the default pool. The pool's deletion is refused until all of them, the entry in the bin and the disk are gone.
 #[test]
 fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
     let cluster = Cluster::start(2);

@@ -54,6 +54,9 @@ fn wipe(cluster: &Cluster) {
 
 /// Cuts the power during writes, once for each seed in `cuts`. Returns evidence of a lost acknowledged write,
 /// if any: a wrong block or a rejected disk. Panics on any other failure.
+///
+/// `backend` names the daemon's I/O backend. If `lies` is true, a preloaded library makes the daemon's flushes
+/// ineffective.
 fn lost_by_power_cuts(backend: &str, cuts: RangeInclusive<u64>, lies: bool) -> Option<String> {
     let powered = FaultyDisks::new();
     let mut options = powered.options();

@@ -13,6 +13,8 @@ use std::time::Duration;
 /// would answer much sooner.
 const MIN_BLOCKED: Duration = Duration::from_millis(300);
 
+/// With the setting `reads = "quorum"`, the owner may not answer a read on the strength of its lease alone. So a read must
+/// block while the other two hosts are frozen, and complete when they resume.
 #[test]
 fn a_read_waits_for_a_write_quorum_although_the_lease_is_fresh() {
     let mut cluster = Cluster::start(3);

@@ -79,6 +79,8 @@ fn a_lost_host_is_replaced_under_writes_and_frees_its_copy_if_it_returns() {
     cluster.assert_copies_equal();
 }
 
+/// The host `lost` loses its disk, and gets a new one at the same path. Both disks are then listed: the old one as missing
+/// and without copies, and the new one with the rebuilt copy.
 #[test]
 fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
     let mut cluster = cluster(3);
@@ -108,6 +110,8 @@ fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
     let old = disks(&cluster, lost)[0]["id"].clone();
     cluster.cli(lost, &["disk", "add", &format!("{}:1G", path(&cluster, lost))]);
     let added = Instant::now();
+
+    // Returns the state and the number of copies of the old disk (true) or of the new one (false).
     let state = |c: &Cluster, is_old: bool| {
         let all = disks(c, lost);
         let disk = all.into_iter().find(|d| (d["id"] == old) == is_old).expect("both are listed");
@@ -383,6 +387,8 @@ fn a_disk_that_only_the_map_lists_is_reported_as_missing() {
     assert_eq!(state(&cluster), None);
 }
 
+/// Three of five hosts, the `carriers`, hold the volume's copies. Two of them die at once, so writes stall although the
+/// control plane has its majority. They resume only when the operator has declared both lost and salvaged the volume.
 #[test]
 fn the_last_of_three_hosts_continues_after_the_operator_declares_two_lost() {
     let mut cluster = Cluster::start(5);
@@ -409,7 +415,8 @@ fn the_last_of_three_hosts_continues_after_the_operator_declares_two_lost() {
 
     // Start a second writer, which must stall until the volume is salvaged. It uses blocks that the first
     // writer did not touch.
-    let waits = Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, others[1]) });
+    let stalled_writer =
+        Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, others[1]) });
 
     cluster.cli(asked, &["host", "lost", "--yes", &first]);
     let said = cluster.refused(asked, &["host", "lost", "--yes", &second]);
@@ -422,11 +429,11 @@ fn the_last_of_three_hosts_continues_after_the_operator_declares_two_lost() {
         cluster.query_any(&["status"])["problems"].to_string().contains("holdfast volume salvage demo")
     });
     assert!(cluster.refused(asked, &["volume", "salvage", VOLUME]).contains("--yes"));
-    assert_eq!(waits.done(), 0, "nothing went on by itself");
+    assert_eq!(stalled_writer.done(), 0, "nothing went on by itself");
 
     cluster.cli(asked, &["volume", "salvage", VOLUME, "--yes"]);
     let salvaged = Instant::now();
-    waits.wait_more(500, LIMIT);
+    stalled_writer.wait_more(500, LIMIT);
     println!("from `volume salvage` to 500 answers to a writer: {:.1?}", salvaged.elapsed());
     until("three copies are in sync, none of them on a lost host", LIMIT, || {
         let (hosts, in_sync) = cluster.copies();
@@ -439,12 +446,14 @@ fn the_last_of_three_hosts_continues_after_the_operator_declares_two_lost() {
     cluster.cli(asked, &["host", "rm", &first]);
     cluster.wait_healthy();
 
-    let after = waits.stop();
+    let after = stalled_writer.stop();
     after.assert_intact(&cluster, &[others[0], others[1], carriers[2]]);
     report.assert_intact(&cluster, &[others[0], carriers[1], carriers[2]]);
     cluster.assert_copies_equal();
 }
 
+/// The disks of hosts 2 and 3 vanish together. A salvage is refused while they may still be found. After the operator has
+/// declared both lost, the copy on host 1 must serve all earlier writes.
 #[test]
 fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served() {
     let mut cluster = Cluster::start(3);

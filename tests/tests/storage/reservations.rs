@@ -87,6 +87,9 @@ fn a_reset_on_another_host_ends_a_reserve_6(cluster: &Cluster) {
     assert_eq!(holder.write(0, 1), Good, "a logout ends the reservation too");
 }
 
+/// Two initiators register SCSI reservation keys on a volume: the survivor with 0xa, and the victim with 0xb. The survivor
+/// then preempts the victim. Checks that the commands show this, and that nothing takes the volume away before `volume
+/// unreserve`.
 fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster: &Cluster) {
     let cli = |line: &str| cluster.run(1, line);
     let refused = |line: &str| cluster.refused(1, &Vec::from_iter(line.split(' ')));
@@ -141,6 +144,7 @@ fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster
     assert_eq!(victim.write(0, 2), Conflict);
     assert_eq!(victim.keys(), [SURVIVOR], "a report needs no right to read");
 
+    // The survivor learns of the clearing through the unit attention 0x2a03, "reservations preempted".
     cli("volume unreserve shared --yes");
     assert!(shown("shared").is_null());
     assert_eq!((survivor.test_unit_ready(), victim.write(0, 2)), (Attention(0x2a03), Good));
@@ -148,6 +152,7 @@ fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster
     let actor = |kind| cluster.events(kind)[0]["actor"].as_str().expect("an actor").to_owned();
     assert_eq!(actor("volume-unreserved"), actor("volume-created"));
 
+    // The older command RESERVE(6) is shown and cleared in the same way.
     assert_eq!(victim.reserve_6(), Good);
     assert_eq!(shown("shared")["kind"], "legacy");
     cli("volume unreserve shared --yes");
@@ -161,6 +166,9 @@ fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster
 
 /// The victim's gateway wakes with an old map and a write. In the first round, the write is still in its socket. In
 /// the second, the gateway has accepted it, and finds the volume open to everybody again.
+///
+/// The survivor and the victim are two initiators with SCSI reservation keys. The victim's gateway is frozen while the
+/// survivor preempts it. So block 0 must keep the survivor's version 3, and never get the victim's version 2.
 fn a_frozen_gateway_lets_no_write_of_the_victim_land(cluster: &mut Cluster) {
     for is_accepted in [false, true] {
         let owner = cluster.owner(0);

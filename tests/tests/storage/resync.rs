@@ -180,6 +180,8 @@ fn a_check_finds_a_block_with_a_wrong_checksum_on_one_disk() {
     cluster.assert_copies_equal();
 }
 
+/// A page is the metadata of an extent on disk. The test puts an earlier state of the data and the pages back on one disk,
+/// as if that disk had lost writes. The host must notice it, and serve the block's newer version again.
 #[test]
 fn an_older_page_whose_checksum_matches_is_noticed_and_repaired() {
     let mut cluster = Cluster::start(3);

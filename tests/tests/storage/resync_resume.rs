@@ -33,6 +33,9 @@ fn wait_resync_progress(cluster: &Cluster, host: usize, at_least: u64) -> (u64, 
     })
 }
 
+/// The host `away` misses many writes. Its resync is interrupted twice: by its own death after a quarter, and by the
+/// owner's death after half. `first` and `second` are the extents done by then. The last attempt may copy only the rest,
+/// and what was in flight.
 #[test]
 fn a_resync_that_was_interrupted_continues_from_what_is_there() {
     let mut cluster = cluster();

@@ -90,6 +90,8 @@ fn a_block_that_no_copy_can_read_is_an_alarm_until_it_is_overwritten() {
     });
 }
 
+/// Host 2 is away while host 1 tries to flatten a clone. Then host 1 is lost, and the stale copies of host 2 are salvaged.
+/// These still need the clone's origin, so the flattening must have kept it.
 #[test]
 fn a_clone_that_was_flattened_while_a_host_was_away_keeps_its_data_in_a_salvage() {
     let mut cluster = Cluster::with(Options { volume: "2G".into(), copies: Some(2), ..Options::new(2) });
@@ -128,6 +130,8 @@ fn a_clone_that_was_flattened_while_a_host_was_away_keeps_its_data_in_a_salvage(
     assert!(plan["losses"].to_string().contains("snapshot demo@meanwhile may change"), "{plan}");
 }
 
+/// Host 2 is declared lost, and then host 1 dies with the only current copies. When host 2 returns, it must not empty its
+/// disk as a lost host normally does. The operator takes the disk back and salvages the data.
 #[test]
 fn a_lost_disk_keeps_its_data_if_the_other_host_has_died_without_a_quorum() {
     let mut cluster = Cluster::with(Options { copies: Some(2), ..Options::new(2) });
@@ -172,6 +176,9 @@ fn assert_unreadable(cluster: &Cluster, export: &str, block: u64) {
     assert_eq!(result.err().as_ref().and_then(refused_with), Some(EIO), "block {block} of {export}");
 }
 
+/// A volume with one copy has three segments, and the host of the last one is lost. `kept` and `lost` are the first blocks
+/// of the first and the last segment. After the salvage, the lost blocks must fail to read until they are written or
+/// discarded. `lost_from` builds the report of a loss from a block to the volume's end.
 #[test]
 fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     // The new host gets the last segment. That is short, because backups and rollbacks visit all its blocks.

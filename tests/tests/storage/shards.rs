@@ -19,6 +19,9 @@ fn add_disk(cluster: &Cluster, host: usize, pool: &str) {
 }
 
 /// Hosts 1 and 3 send to the second shard of host 2, so their connections must leave it.
+///
+/// Host 2 has the volume `paused` on its second shard, whose thread `data-1` the test stops. The volume `running` is on
+/// its first shard, and must stay usable.
 #[test]
 fn a_paused_shard_stops_only_its_own_volumes() {
     let cluster = Cluster::with(Options { shards: vec![1, 2, 1], ..Options::new(3) });
@@ -52,6 +55,8 @@ fn a_paused_shard_stops_only_its_own_volumes() {
     assert_eq!(cluster.open(2, "paused").read(0, BLOCK).expect("a read"), new);
 }
 
+/// Each host has two disks, and the volume has four segments, with a pattern at the start of each. Host 3 is killed under
+/// writes, and returns with four shards instead of two.
 #[test]
 fn a_volume_across_shards_and_its_clone_survive_a_kill_and_another_number_of_shards() {
     let mut cluster = Cluster::with(Options { shards: vec![2, 3, 2], ..Options::new(3) });

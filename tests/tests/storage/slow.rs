@@ -22,6 +22,8 @@ fn is_reported(cluster: &Cluster, victim: usize) -> bool {
     cluster.all_report_problem(&line)
 }
 
+/// The disk of the segment's owner (`victim`) gets a high latency. Every host must report it, and ownership must move, so
+/// that writes no longer wait for that disk.
 #[test]
 fn while_an_owners_disk_is_slow_other_hosts_serve() {
     let powered = FaultyDisks::new();
@@ -38,6 +40,7 @@ fn while_an_owners_disk_is_slow_other_hosts_serve() {
     until("another host owns the segment", LIMIT, || cluster.owner(0) != victim);
     let moved = moment.elapsed();
 
+    // Measure the writers while the disk is still slow, but its host no longer owns the segment.
     let begun = Instant::now();
     let before = writers.each_ref().map(|(_, writer)| writer.done());
     wait_more(MEASURED_REQUESTS);
@@ -105,6 +108,7 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
     let pid = cluster.pid(victim);
     flushes.slow_down(pid, ADDED_LATENCY);
 
+    // Creates and deletes a volume. Returns whether the creation succeeded, and how long it took.
     let change = || {
         let moment = Instant::now();
         // Tolerate a failed command, because there is briefly no leader while leadership moves.
@@ -132,6 +136,7 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
     until("every host names it", LIMIT, || cluster.all_report_problem(&line));
     cluster.wait_diagnosed(asked, &[&line]);
 
+    // Record the median duration of the successful changes among nine.
     let mut times: Vec<Duration> = (0..9).map(|_| change()).filter(|c| c.0).map(|c| c.1).collect();
     times.sort_unstable();
     assert_in_time(times.len() > 5, format!("changes fail: {times:?}"));
@@ -149,6 +154,8 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
     cluster.wait_event("leadership-transferred", "transferred leadership", "slow");
 }
 
+/// A discard of 200 MiB under a snapshot makes a slow disk preserve all old blocks. That work must not stall the writer of
+/// another volume, and the snapshot must keep its data.
 #[test]
 fn a_large_trim_under_a_snapshot_waits_instead_of_other_volumes() {
     const TRIMMED: u32 = 200 << 20;

@@ -54,18 +54,20 @@ impl Chain {
         (0..CHAIN_BLOCKS).map(version).collect()
     }
 
+    /// Starts a thread that sends numbered writes one at a time, and reads each one back. When its connection breaks, it
+    /// repeats the write through the next host. The thread returns the duration of its longest write.
     fn start(cluster: &Cluster) -> Chain {
         let acknowledged = Arc::new(AtomicU64::new(0));
         let stop = Arc::new(AtomicBool::new(false));
         let addresses: Vec<String> = (1..=3).map(|host| cluster.address(host).to_owned()).collect();
 
         let count = acknowledged.clone();
-        let ends = stop.clone();
+        let should_stop = stop.clone();
         let thread = std::thread::spawn(move || {
             let mut longest = Duration::ZERO;
-            for address in addresses.iter().cycle().take_while(|_| !ends.load(SeqCst)) {
+            for address in addresses.iter().cycle().take_while(|_| !should_stop.load(SeqCst)) {
                 let Ok(mut client) = Client::connect(address, VOLUME, LIMIT) else { continue };
-                while !ends.load(SeqCst) {
+                while !should_stop.load(SeqCst) {
                     let number = count.load(SeqCst) + 1;
                     let began = Instant::now();
                     let block = Self::block(number);
@@ -116,6 +118,8 @@ impl Chain {
     }
 }
 
+/// A `Chain` keeps writing numbered versions to a few blocks, and a state lists the version of each such block. Each round
+/// takes snapshots and clones, partly while the owner is dead. `expected` has the state that each of them must keep.
 #[test]
 fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
     let rounds: u64 =
@@ -128,7 +132,7 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
         let mut state = chain.snapshot(&cluster, 1, &format!("a{round}"));
         expected.push((format!("demo@a{round}"), state.clone()));
 
-        // Write to a clone, clone that, and delete the parent.
+        // Write to a clone, clone that, and delete the parent. The version is far above any that the chain writes.
         cluster.run(2, &format!("volume clone demo@a{round} parent"));
         state[0] = 1 << 40 | round;
         cluster.fill("parent", 0..1, state[0]);
@@ -188,6 +192,9 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
     assert!(found == Chain::state(count) || found == Chain::state(count + 1), "the volume itself is intact");
 }
 
+/// A snapshot of 512 blocks is followed by 104 written and 8 discarded blocks. The writes overwrite 12 of its blocks, so
+/// 20 are exclusive to the snapshot, and 492 stay shared. A rollback saves the previous state as a snapshot, so a second
+/// rollback can undo it.
 #[test]
 fn a_rollback_keeps_the_previous_state_and_sizes_add_up() {
     let cluster = start(Options { volume: "64M".into(), ..Options::new(3) });
@@ -309,6 +316,8 @@ fn the_bin_returns_a_volume_with_its_snapshots_and_a_schedule_keeps_the_latest()
     until("the space is free", LIMIT, || cluster.allocated(1) == 0);
 }
 
+/// A filler leaves about 200 MiB free. The test then rewrites 48 MiB again and again, with a snapshot of each complete
+/// version, until a write is refused. `version` and `first` are that write's version and first block.
 #[test]
 fn a_pool_that_fills_up_refuses_writes_and_harms_no_snapshot() {
     let cluster = start(Options { volume: "128M".into(), ..Options::new(3) });

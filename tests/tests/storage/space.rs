@@ -25,6 +25,9 @@ fn reported_free(cluster: &Cluster) -> u64 {
     cluster.json(1, &["disk", "ls"])[0]["free"].as_u64().expect("a size")
 }
 
+/// A ballast volume leaves less free space than a job of `JOB_EXTENTS` needs. A rollback, a restore and an image of that
+/// size must be refused without any change. Jobs of the same size run if their data is mostly zeros or unchanged. `touch`
+/// writes a little to each of a number of extents.
 #[test]
 fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_run() {
     let cluster = Cluster::with(Options { volume: "64M".into(), ..Options::new(1) });

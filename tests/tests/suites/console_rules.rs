@@ -117,6 +117,8 @@ fn accessibility_violations(browser: &mut Browser, axe: &str) -> Vec<Value> {
     found.as_array().expect("a list").clone()
 }
 
+/// Checks the numbered design rules of the web console in a real browser, and prints a figure for each. `axe` is the
+/// script of the accessibility checker axe-core. `here` is the host that serves the page at the end.
 #[test]
 #[ignore = "needs a browser and some minutes: ./x test console"]
 fn the_console_keeps_its_rules() {
@@ -327,7 +329,7 @@ fn check_host_failures(browser: &mut Browser, cluster: &mut Cluster) -> usize {
     println!("figure: rule 4, a volume was made, a machine stopped and an alarm muted without a mouse");
 
     // Without a majority, the page keeps working and reports the lost quorum.
-    let third = 6 - leader - here;
+    let third = (1 + 2 + 3) - leader - here;
     cluster.signal(third, Signal::Stop);
     let began = Instant::now();
     browser.wait_text(&["The control plane has no majority"]);

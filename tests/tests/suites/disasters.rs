@@ -155,6 +155,8 @@ fn disasters() {
     });
 }
 
+/// Runs each disaster against the watched VM. A disaster has a name, a closure that causes it, and a closure that reverts
+/// it after the downtime was measured. Both get the fixture and `home`, the host on which the VM runs.
 fn run_all(stage: &mut Fixture<'_>) {
     stage.disaster(
         "the daemon is killed, and starts again",

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 const MAX_BYTES: u64 = 60_000_000;
 
+/// The guard watches the real machine while a VM migrates and a volume is backed up, again and again. It must report
+/// nothing new, and stay within its limits of memory and processor time.
 #[test]
 #[ignore = "takes an hour: ./x test guard-soak"]
 fn migrations_and_backups_cause_no_finding() {
@@ -20,7 +22,7 @@ fn migrations_and_backups_cause_no_finding() {
     let mut guard = GuardedTree::of_host(&cluster, 1);
     guard.root = "/".into();
     guard.baseline();
-    let own = BTreeSet::from_iter(
+    let earlier_findings = BTreeSet::from_iter(
         guard.findings().into_iter().map(|it| it["id"].as_str().expect("an ID").to_owned()),
     );
     guard.watch();
@@ -41,6 +43,7 @@ fn migrations_and_backups_cause_no_finding() {
         std::thread::sleep(Duration::from_secs(20));
     }
 
+    // A tick of processor time is 10 ms, and `VmHWM` is the peak of the resident memory.
     let used = Duration::from_millis(10 * (cpu_ticks(guard.pid()) - ticks));
     let status = std::fs::read_to_string(format!("/proc/{}/status", guard.pid())).expect("the guard runs");
     let peak = status
@@ -62,7 +65,7 @@ fn migrations_and_backups_cause_no_finding() {
     let is_new = |line: &&str| {
         let is_finding = line.starts_with("warning ") || line.starts_with("critical ");
         is_finding
-            && !own.iter().any(|id| line.contains(id))
+            && !earlier_findings.iter().any(|id| line.contains(id))
             && !runners.iter().any(|path| line.contains(&format!(" {}: ", path.display())))
     };
 

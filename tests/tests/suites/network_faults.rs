@@ -201,6 +201,8 @@ fn the_members_of_a_kernel_bond_are_named() {
     });
 }
 
+/// Host 1 raises the internal port of Open vSwitch, host 2 loses its uplink, and the switch of host 3 hangs. Each fault
+/// must cause one alarm. Host 2 raises its port too, but gives it an address, so that is no fault.
 #[test]
 #[ignore = "takes minutes: ./x test networks"]
 fn a_raised_port_a_dead_uplink_and_a_hanging_switch_are_named() {

@@ -100,6 +100,9 @@ fn compare_speed(cluster: &Cluster, what: &str, is_fresh: bool) {
     println!("figure: longest write {what}: {:.0?}, with none: {:.0?}", longest[0], longest[1]);
 }
 
+/// Prints what snapshots cost in time, space and write speed. The volume `plain` has no snapshots, and serves for
+/// comparison. `scatter` writes a number of single blocks all over the volume, and `take` adds snapshots until there are
+/// that many.
 #[test]
 #[ignore = "measures: ./x test snapshots"]
 fn space_and_write_speed() {

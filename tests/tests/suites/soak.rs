@@ -129,6 +129,8 @@ impl Soak {
     }
 }
 
+/// Each round hangs a data directory and kills the leader, under a workload. Afterwards each verdict that a host was dead
+/// is judged. It is `starved` if the daemon lacked processor time, and `mistaken` if nothing excuses it.
 #[test]
 #[ignore = "takes an hour: ./x test soak"]
 fn no_running_host_is_declared_dead() {

@@ -34,6 +34,8 @@ fn use_through_every_host(cluster: &Cluster, round: usize) {
     }
 }
 
+/// Each step restarts one host with the old or the new program. The cluster map keeps its earlier format until the
+/// operator confirms the upgrade. If the format then changes, the old program must refuse to start.
 #[test]
 #[ignore = "needs the program of an earlier version: ./x test upgrade --from PROGRAM"]
 fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_prevents_a_downgrade() {
@@ -96,6 +98,7 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_preven
     report.assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
 
+    // Each call of `use_through_every_host` has created one volume through each of the three hosts.
     cluster.kill_all();
     for map in (1..=3).map(|n| stored_map(&cluster, n)) {
         let made = map.volumes.values().filter(|volume| volume.name.starts_with("made-")).count();

@@ -24,6 +24,8 @@ fn migrating_test(cluster: &Cluster) -> String {
     })
 }
 
+/// `holdfast cluster test` checks the cluster with temporary VMs. Each case has a check, a text in its result, and the
+/// expected number of such rows.
 #[test]
 fn a_cluster_passes_its_test_and_an_interrupted_test_leaves_nothing() {
     let mut cluster = Cluster::start(3);
@@ -46,6 +48,7 @@ fn a_cluster_passes_its_test_and_an_interrupted_test_leaves_nothing() {
     }
     assert_nothing_is_left(&cluster);
 
+    // A second run outlives its client and blocks other runs. Its daemon is then killed during a migration.
     let mut command = std::process::Command::new(holdfast_tests::process::binary());
     let client =
         holdfast_tests::process::ChildGuard::spawn_quiet(command.args(TEST).arg("--dir").arg(cluster.dir(2)));

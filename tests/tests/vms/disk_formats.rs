@@ -145,6 +145,8 @@ fn with_footer(stream: &[u8]) -> Vec<u8> {
     file
 }
 
+/// `assert_arrives` imports the first file, and compares the result with the content of the second. `plain.raw` is the
+/// reference disk, and `esx-000002.vmdk` the newest snapshot of an ESXi chain.
 #[test]
 fn every_form_of_vmdk_arrives_with_its_snapshots() {
     let site = Site::start();
@@ -174,6 +176,7 @@ fn every_form_of_vmdk_arrives_with_its_snapshots() {
     );
     site.assert_arrives("c.vmdk", "c.vmdk");
 
+    // This disk consists of 1,100 files. Each gives its second sector, and three sectors of zeros follow.
     let mut extents = String::new();
     let mut expected = Vec::new();
     for n in 0..1100 {
@@ -204,6 +207,8 @@ fn zeros_of_a_vmdk_take_no_space() {
     assert!(map.contains("\"data\": false") && !map.contains("\"data\": true"), "{map}");
 }
 
+/// The ESXi chain has the base disk `esx.vmdk` and the snapshots `esx-000001` and `esx-000002`. `assert_refused` takes a
+/// file and words of the expected refusal. An import must fail whenever it could yield outdated, damaged or foreign data.
 #[test]
 fn a_vmdk_that_would_be_a_wrong_disk_is_refused() {
     let site = Site::start();
@@ -220,6 +225,7 @@ fn a_vmdk_that_would_be_a_wrong_disk_is_refused() {
     site.assert_refused("esx-000002.vmdk", "unreadable.vmdk");
     site.shell("rm unreadable.vmdk");
 
+    // Each case edits one descriptor of the chain with sed. A CID is the ID by which a snapshot recognises its parent.
     for (edit, file, words) in [
         ("s/^CID=.*/CID=77/", "esx", "has changed since its snapshot"),
         ("s/RW 6152/RW 6144/", "esx", "expects"),
@@ -295,6 +301,8 @@ fn a_vmdk_that_would_be_a_wrong_disk_is_refused() {
     assert!(!site.passes_dry_run("setup.iso", Some("raw")));
 }
 
+/// Builds a disk in each format, and cuts its file at several lengths. A dry run may accept a cut file only if its content
+/// is still complete. `named` is the file to import, and `cut` the one that is shortened.
 #[test]
 fn a_dry_run_refuses_a_truncated_file_in_every_format() {
     let site = Site::start();
@@ -309,6 +317,9 @@ fn a_dry_run_refuses_a_truncated_file_in_every_format() {
     );
 
     site.write("c.vmdk", with_footer(&fs::read(site.path("b.vmdk")).unwrap()));
+
+    // A raw disk reveals its size only in its partition table. The type 0x83 is a Linux partition, and 0xee announces a
+    // GPT.
     for (name, kind) in [("mbr.raw", 0x83), ("gpt.raw", 0xee)] {
         let mut disk = Vec::new();
         append(&mut disk, &[&[0; 446], &words(&[0, kind, 1, SECTORS - 1]), &[0; 48], b"\x55\xaa"]);

@@ -31,6 +31,8 @@ fn assert_has(text: &str, parts: &[&str]) {
     assert_eq!(parts.iter().find(|part| !text.contains(**part)), None, "{text}");
 }
 
+/// The OVA has a system disk and two data disks, which begin with the words `tables` and `logs`. The first dry run fails
+/// because the OVA's network is not mapped. The booted guest must see VMware's devices, UUID and MAC address.
 #[test]
 fn a_guest_from_an_ova_boots_with_its_devices_its_identity_and_its_disks_in_order() {
     let cluster = start_cluster(1);
@@ -74,6 +76,8 @@ fn a_guest_from_an_ova_boots_with_its_devices_its_identity_and_its_disks_in_orde
     assert_has(&seen, &["tableslogs\r", uuid, "00:50:56:8a:01:02", "DRIVER=vmxnet3", "vmw_pvscsi"]);
 }
 
+/// `script` gives the import a terminal, and records its screen. The fake ESXi host stalls after 10 MiB, which is within
+/// the second VM. Ctrl-C (the byte 3) then cancels that one, and a later import fetches only it.
 #[test]
 fn a_terminal_hides_the_password_and_ctrl_c_keeps_only_the_finished_vms() {
     let cluster = start_cluster(1);

@@ -75,6 +75,8 @@ fn count(cluster: &Cluster, noun: &str) -> usize {
     cluster.json(1, &[noun, "ls"]).as_array().unwrap().len()
 }
 
+/// A folder has fourteen sources, of which only the first and the last are sound. `rows` lists each with its state and
+/// words of its refusal. Each of `vms` has a folder, a name and the number from which its UUID derives.
 #[test]
 fn a_folder_is_one_import_and_its_plan_refuses_the_same_vms() {
     let cluster = start_cluster(2);
@@ -159,6 +161,8 @@ fn a_folder_is_one_import_and_its_plan_refuses_the_same_vms() {
     );
 }
 
+/// Three pairs of VMs collide: in their UUID (the number in `vms`), their name and their MAC address. An import of the
+/// whole folder must refuse both of each pair.
 #[test]
 fn no_stale_copy_and_no_changed_source_passes_as_imported() {
     let cluster = start_cluster(1);
@@ -202,6 +206,7 @@ fn no_stale_copy_and_no_changed_source_passes_as_imported() {
     );
     fs::write(root.join("x.xml"), domain).unwrap();
 
+    // Each case changes the source with a shell command, imports a path, and expects a state and words of its reason.
     for (change, path, state, words) in [
         ("", "b/vm.vmx", "refused", "moved here already"),
         ("", "d/vm.vmx", "refused", "another name"),
@@ -247,6 +252,9 @@ fn eighty_vms_are_one_import_and_a_plan_adds_up_the_space() {
     assert_disk(&cluster, "vm-80", &many.join("80/vm-flat.vmdk"));
 }
 
+/// `halfway` starts an import from a fake ESXi host, which stalls after 32 of the disk's 48 MiB. The import is then
+/// cancelled, finds its VM running, or loses its daemon, and must leave nothing. A broken connection alone must only make
+/// it resume.
 #[test]
 fn an_import_over_ssh_resumes_and_an_unfinished_one_leaves_nothing() {
     let mut cluster = start_cluster(1);
@@ -284,6 +292,7 @@ fn an_import_over_ssh_resumes_and_an_unfinished_one_leaves_nothing() {
     let task = halfway(&cluster);
     assert_eq!(begin(&cluster, IMPORT, &request), task, "a repeated request finds its task");
 
+    // The password must be in neither the SSH client's arguments and environment, nor the log and the data directory.
     let client = format!("/proc/{}", succeed("pgrep", &["-f", &clients]).trim());
     let places = format!("{client}/cmdline {client}/environ {} .", cluster.log(1).display());
     assert_eq!(

@@ -64,6 +64,9 @@ fn the_old_process_of_a_vm_on_a_frozen_host_cannot_write() {
     assert!(cluster.is_running(home));
 }
 
+/// Follows one VM from its start to its deletion. The guest keeps writing a heartbeat to its disk, which `pulse` reads. A
+/// heartbeat has a count and a generation, which rises with each start of the VM. `home % 3 + 1` is another host than the
+/// VM's first.
 #[test]
 fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     let mut cluster = Cluster::start(3);
@@ -332,6 +335,8 @@ fn a_downloaded_image_is_verified_against_its_published_checksum() {
     assert!(said.expect_err("nobody writes to an image").contains("not permitted"));
 }
 
+/// A seed disk is a small FAT volume from which cloud-init reads a guest's user, key and network settings. The test copies
+/// it from the volume `web-seed`, and reads its files with `mtype`.
 #[test]
 fn a_vm_gets_a_cloud_init_seed_disk() {
     let cluster = Cluster::start(1);
@@ -353,8 +358,12 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
 
     let disk = cluster.folder().join("seed.img").to_string_lossy().into_owned();
     holdfast_tests::succeed("nbdcopy", &[&cluster.nbd(1).replace("demo", "web-seed"), &disk]);
-    let said = |name: &str| holdfast_tests::succeed("mtype", &["-i", &disk, &format!("::{name}")]);
-    assert!(said("user-data").contains(key) && said("meta-data").contains("web"), "{}", said("user-data"));
+    let seed_file = |name: &str| holdfast_tests::succeed("mtype", &["-i", &disk, &format!("::{name}")]);
+    assert!(
+        seed_file("user-data").contains(key) && seed_file("meta-data").contains("web"),
+        "{}",
+        seed_file("user-data")
+    );
     cluster.cli(1, &["vm", "rm", "web", "--yes"]);
 
     // cloud-init sets up a second interface only if it is told to.
@@ -366,7 +375,7 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
 
     holdfast_tests::succeed("nbdcopy", &[&cluster.nbd(1).replace("demo", "web-seed"), &disk]);
     let network: serde_json::Value =
-        serde_json::from_str(&said("network-config")).expect("it is written as JSON");
+        serde_json::from_str(&seed_file("network-config")).expect("it is written as JSON");
     let first = &network["ethernets"]["eth0"];
     assert_eq!(
         [&first["addresses"][0], &first["routes"][0]["via"], &first["nameservers"]["addresses"][0]],
@@ -424,6 +433,8 @@ fn a_libvirt_vm_is_imported_with_its_disks() {
     assert!(cluster.type_into("old-web", 1, "head -c 5 /dev/vdb\n").contains("ddddd"));
 }
 
+/// Each disk is stated to be raw, so its bytes must arrive unchanged although they resemble qcow2. The seventh disk is
+/// first in the boot order, so its volume `old-7` must become the VM's first disk.
 #[test]
 fn an_import_obeys_the_stated_format_and_boot_order_and_its_dry_run_refuses_the_same() {
     let cluster = Cluster::start(1);

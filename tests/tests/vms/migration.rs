@@ -29,6 +29,8 @@ fn wait_progress(pulse: &mut HeartbeatReader) -> GuestHeartbeat {
     last
 }
 
+/// `pulse` reads the heartbeat that the guest writes to its disk. Its generation would change if the guest booted again.
+/// The VM moves on request, then for a maintenance, and then back.
 #[test]
 fn a_vm_migrates_and_its_guest_does_not_notice() {
     let cluster = Cluster::start(3);
@@ -54,6 +56,7 @@ fn a_vm_migrates_and_its_guest_does_not_notice() {
     assert_eq!(after.generation, before.generation, "it did not boot");
     until("the old process is gone", LIMIT, || cluster.vm_pids(home).is_empty());
 
+    // The first number in the event's reason is the guest's pause in milliseconds.
     let events = cluster.json(home, &["events", "--recorded-by", &home.to_string()]);
     let moved = events.as_array().expect("a list").iter().find(|e| e["kind"] == "vm-migrated");
     let why = moved.expect("the host tells of it")["reason"].as_str().expect("a text").to_owned();

@@ -43,6 +43,8 @@ fn wait_reached(cluster: &Cluster, from: &str, to: &str) {
     });
 }
 
+/// Only hosts 1 and 2 have the bridge `br0`, so the two VMs must run there. The variables `web` and `db` are their hosts.
+/// The names of the VMs' tap devices begin with `hft`.
 #[test]
 fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm() {
     isolated(|| {
@@ -60,6 +62,7 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm
         assert_eq!(cluster.vm("web")["interfaces"][0]["network"], "lan");
         wait_reached(&cluster, "web", "db");
 
+        // The guest `db` forges its MAC address, so its frames must be dropped and reported.
         let began = std::time::SystemTime::now();
         cluster.type_into(
             "db",
@@ -211,6 +214,7 @@ fn an_isolated_host_silences_a_guest_before_its_replacement_sends_but_not_one_wi
         cluster.namespaces().cut(1, &[2, 3], Cut::All);
         let (host, new) = wait_for_sender(&cluster, &[2, 3], None);
 
+        // Counts the frames of the old guest, of the one without HA, and of the new guest.
         let count =
             || (frames(&cluster, 1, &old), frames(&cluster, 1, &pinned), frames(&cluster, host, &new));
         let before = count();
@@ -247,6 +251,9 @@ fn guest_vlans(ovs: &OpenVswitch) -> Vec<String> {
         .collect()
 }
 
+/// Two running guests move to the network `lan`, which is VLAN 20 on Open vSwitch. The port, the link state and the queues
+/// of `web` must survive a migration. `switches[home - 1]` is the switch of its first host, and `switches[2 - home]` the
+/// other one.
 #[test]
 fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration() {
     isolated(|| {

@@ -49,6 +49,8 @@ fn a_daemon_in_a_crash_loop_loses_its_vm_and_an_alarm_says_why() {
     });
 }
 
+/// The watchdog freezes a guest whose daemon is dead. With HA disarmed, no successor starts, so the same process continues
+/// when the daemon returns. With HA armed and the host isolated, the VM must fail over although its daemon restarts.
 #[test]
 fn a_guest_is_frozen_without_its_daemon_and_continues_unless_it_has_a_successor() {
     isolated(|| {

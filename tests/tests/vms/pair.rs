@@ -39,6 +39,8 @@ fn wait_for_guest(cluster: &Cluster, generation: u64) -> u64 {
     beats.wait_more(&first, 3).generation
 }
 
+/// Hosts 1 and 2 have the copies, and host 3 is a tie-breaker. Each round cuts the power of the VM's host. `3 - host` is
+/// the other of the two, on which the writer and the VM must go on.
 #[test]
 fn a_guest_and_a_writer_survive_the_loss_of_either_host() {
     let mut cluster = pair(Options::new(2));
@@ -75,6 +77,8 @@ fn a_guest_and_a_writer_survive_the_loss_of_either_host() {
     cluster.assert_copies_equal();
 }
 
+/// Hosts 1 and 2 have the copies, and host 3 is a tie-breaker. One writer runs through a cut between the two, two
+/// maintenances and the tie-breaker's death. A full host then replaces the tie-breaker.
 #[test]
 fn io_continues_through_a_cut_link_maintenance_and_the_growth_to_three_hosts() {
     isolated(|| {
@@ -153,6 +157,8 @@ fn a_read_waits_for_the_survivor_instead_of_getting_stale_data() {
     wait_for_health(&cluster);
 }
 
+/// The `survivor` takes version 2 of a block alone, and then fails too. The operator salvages the stale copy of `other`,
+/// which has version 1. When the survivor returns, its later write must not reappear.
 #[test]
 fn an_operator_accepts_the_loss_and_the_old_survivor_returns_without_its_writes() {
     let mut cluster = pair(Options::new(2));

@@ -12,6 +12,9 @@ fn assert_has(text: String, words: &str) {
     assert!(text.contains(words), "{text}");
 }
 
+/// The first rule keeps two VMs apart, and the second confines them to hosts 2 and 3. When the host `lost` fails, its VM
+/// waits as long as the first rule is strict. Otherwise it joins the other VM on `kept`, and moves back when its host
+/// returns.
 #[test]
 fn a_rule_yields_to_a_failure_and_is_mended_and_vms_return_after_maintenance() {
     let mut cluster = Cluster::start(3);

@@ -337,6 +337,9 @@ fn a_port_passes_no_more_than_its_rate_and_nothing_while_it_is_down() {
     });
 }
 
+/// `host.check` connects a guest's port to a bridge with the given VLANs, and checks which frames pass. The port must keep
+/// working when Open vSwitch restarts, loses its database, or has a hung database. If the switch hangs during a change of
+/// VLAN, the port must stay down.
 #[test]
 fn open_vswitch_gets_filtered_ports_that_outlast_its_restarts_and_hangs() {
     isolated(|| {
@@ -374,6 +377,8 @@ fn open_vswitch_gets_filtered_ports_that_outlast_its_restarts_and_hangs() {
     });
 }
 
+/// Runs in a VM with Debian's kernel. `host.check` connects a guest's port to a bridge, over an optional uplink, and
+/// checks which frames pass. The device `wire` serves in turn a bond, Open vSwitch, and a Linux bridge that filters VLANs.
 #[test]
 fn the_kernels_vlans_bonds_and_open_vswitch_pass_only_permitted_frames() {
     in_debian_kernel(|| {

@@ -31,6 +31,8 @@ fn problems(cluster: &Cluster, host: usize) -> Vec<Value> {
     list(cluster, host, &["status"], "/problems", "code")
 }
 
+/// The VMs `db` and `app` run on the host `last`, which boots last after a shutdown of the cluster. They must wait for it
+/// instead of failing over. `app` depends on `db`, so it ends first and starts second.
 #[test]
 fn the_vms_that_ran_return_to_their_hosts_although_these_boot_one_by_one() {
     let mut cluster = Cluster::with(Options { copies: Some(2), ..Options::new(3) });
@@ -82,6 +84,8 @@ fn the_vms_that_ran_return_to_their_hosts_although_these_boot_one_by_one() {
     cluster.wait_healthy();
 }
 
+/// The guest `web` obeys the power button, and `old` ignores it. The first shutdown is cancelled. The second forces `old`
+/// off, whose host `lost` then stays away. The third runs on the only remaining host.
 #[test]
 fn a_shutdown_can_be_cancelled_reports_what_went_wrong_and_needs_no_majority() {
     let mut cluster = Cluster::start(3);
@@ -121,7 +125,7 @@ fn a_shutdown_can_be_cancelled_reports_what_went_wrong_and_needs_no_majority() {
     assert!(problems(&cluster, home).contains(&"host-down".into()));
     cluster.wait_alarm(home, "vm-forced-off", "old");
 
-    let other = 6 - home - lost;
+    let other = (1 + 2 + 3) - home - lost;
     cluster.cut_power(other);
     shut_down(&cluster, home);
     assert!(cluster.wait_exit(home).success() && cluster.vm_pids(home).is_empty());

@@ -14,6 +14,8 @@ fn assert_starts_in_order(cluster: &Cluster) -> usize {
     cluster.wait_vm_runs("db", None)
 }
 
+/// `app` starts after `db`, despite its priority. `db` has no HA, so it waits for its own host (`last`), which returns
+/// last after a power cut. Finally the order is reversed, with a limit of 3 seconds that must expire.
 #[test]
 fn an_application_waits_for_its_database_after_a_power_cut_but_not_beyond_its_limit() {
     let mut cluster = Cluster::start(3);

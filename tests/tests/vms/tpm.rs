@@ -164,6 +164,8 @@ fn migrate_during_write(cluster: &Cluster, tpm: &mut Tpm, value: u8, at_pause: i
     })
 }
 
+/// The test acts as the guest, and keeps a number in the VM's TPM, which starts at 1. Each write uses the next number. An
+/// answered write must survive crashes and migrations, and so must the endorsement key, which identifies the TPM.
 #[test]
 fn a_tpm_answers_only_what_survives_its_host() {
     let (_folder, mut cluster, mut tpm) = cluster_with_tpm(3);
@@ -211,6 +213,8 @@ fn a_tpm_answers_only_what_survives_its_host() {
     assert_eq!((tpm.read(), tpm.endorsement_key()), (7, key));
 }
 
+/// The TPM hangs first because one of its processes is stopped, and then through a malformed command of the guest. Each
+/// migration must fail. The number 1, which the TPM stores from the start, must survive.
 #[test]
 fn a_tpm_that_hangs_is_reported_and_never_keeps_a_migrating_guest_paused() {
     let (_folder, mut cluster, mut tpm) = cluster_with_tpm(2);
@@ -248,6 +252,8 @@ fn a_tpm_that_hangs_is_reported_and_never_keeps_a_migrating_guest_paused() {
     assert_eq!(Tpm::of(&cluster, "web", None).boot().read(), 1);
 }
 
+/// The TPM stores a number: 1 in the snapshot, 2 in the backup and 3 afterwards. The endorsement key identifies a TPM. Its
+/// state lies in the VM's `-uefi` volume, in 1 MiB from the offset 1064K.
 #[test]
 fn a_tpm_returns_with_the_disks_and_only_a_clone_gets_a_new_one() {
     let (_folder, cluster, mut tpm) = cluster_with_tpm(1);

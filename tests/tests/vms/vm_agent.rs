@@ -42,6 +42,8 @@ fn pause(cluster: &mut Cluster) -> UnixStream {
     monitor
 }
 
+/// The guest starts without qemu-guest-agent, and gets it on an extra disk. The odd quotes in the typed commands keep
+/// their echo from matching the expected output. 10.0.2.15 is the address that QEMU's user network gives out.
 #[test]
 fn the_guest_agent_reports_addresses_freezes_and_shuts_down() {
     let mut cluster = Cluster::start(1);

@@ -16,6 +16,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
+/// Adds a disk of 64 MiB (131072 sectors) and an interface to a running VM, migrates it, and removes them again. The guest
+/// writes `kept` to that disk, whose first byte is thus 0x6b. `guest` runs a command on the VM's console.
 #[test]
 fn disks_and_interfaces_are_hot_plugged() {
     let cluster = Cluster::start(2);
@@ -106,6 +108,8 @@ fn disks_and_interfaces_are_hot_plugged() {
     }
 }
 
+/// The guest must see its second virtio disk, two processors, and two e1000e adapters, whose PCI device ID is 0x10d3. QEMU
+/// is asked about the SATA disks and the CD-ROMs.
 #[test]
 fn a_vm_that_is_created_with_two_of_every_device_boots_and_so_does_its_clone() {
     let cluster = Cluster::start(1);
@@ -232,6 +236,9 @@ fn make_cdrom(cluster: &Cluster) -> String {
     iso
 }
 
+/// The installer's kernel has `from=cdrom` in its command line, which shows where the guest has booted from.
+/// `--compatible` gives the VM a SATA disk and an e1000e adapter, whose PCI device ID is 0x10d3. Both are later changed to
+/// virtio.
 #[test]
 fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
     let mut cluster = Cluster::start(1);
@@ -314,6 +321,8 @@ fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
     until("it can be removed", LIMIT, || cluster.try_cli(1, &remove).is_ok());
 }
 
+/// The guest sets a UEFI variable to `kept`, which must reach the volume `web-uefi`. The VM then runs on three hosts in
+/// turn: `home`, `other` and `left`. The screen works if it answers with the greeting of VNC (RFB).
 #[test]
 fn uefi_variables_follow_a_vm_and_its_screen_is_visible() {
     let mut cluster = Cluster::start(3);

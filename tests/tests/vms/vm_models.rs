@@ -41,6 +41,8 @@ fn assert_all_work(cluster: &Cluster, word: &str, disks: usize, adapters: usize)
     }
 }
 
+/// The VM has a disk on each of `BUSES` and an interface of each of `MODELS`. Two disks (`erp-10` and `erp-11`) and an
+/// interface are added while it runs. It migrates under load, and back after their removal.
 #[test]
 fn a_guest_uses_every_bus_and_model_before_and_after_a_migration() {
     let cluster = Cluster::start(2);

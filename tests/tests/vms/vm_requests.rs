@@ -32,6 +32,8 @@ fn useless_user_data_and_a_mac_address_in_use_are_refused() {
     assert!(said.contains("lacks network lan"), "{said}");
 }
 
+/// Two hosts can run only as many VMs as one of them could hold after a failure. Eight VMs are requested at once, each
+/// with 31 % of a host's memory. So exactly two must be admitted, and six refused.
 #[test]
 fn vms_that_are_created_at_once_keep_the_failover_capacity() {
     let cluster = Cluster::start(2);
@@ -46,6 +48,7 @@ fn vms_that_are_created_at_once_keep_the_failover_capacity() {
     // Two such VMs fit on a host, and three do not. They use little of their memory.
     let size = format!("{}M", kib / 1024 * 31 / 100);
 
+    // Probe with two VMs of 55 % each. The second is refused once the memory is known.
     until("both hosts have reported their memory", LIMIT, || {
         let large = format!("{}M", kib / 1024 * 55 / 100);
         let run = |name| cluster.try_cli(1, &["vm", "run", IMAGE, name, "--memory", &large]);

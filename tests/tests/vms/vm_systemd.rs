@@ -103,6 +103,8 @@ fn guest_reaches(cluster: &Cluster, (address, port): (&str, u16)) -> bool {
     cluster.type_into("web", 1, &line).contains("has connected")
 }
 
+/// Checks that a guest on the user network reaches the outside and its name server, but neither a host nor the hosts'
+/// subnets. A filter of the VM's systemd unit enforces this. `neighbour` is another machine in such a subnet.
 fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
     let unit = host.unit_of("web");
     let command_line = host.succeed(&["systemctl", "show", "--property=ExecStart", &unit]);

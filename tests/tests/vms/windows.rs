@@ -4,6 +4,8 @@ use holdfast_tests::cluster::Cluster;
 use holdfast_tests::vms::Console;
 use serde_json::json;
 
+/// Each case has a VM's name, the arguments of `vm create`, and the expected hardware: UEFI, Secure Boot, TPM, processors,
+/// disk bus and adapter model. A rollback must restore these settings too.
 #[test]
 fn a_new_vm_gets_what_windows_requires_unless_told_otherwise() {
     let cluster = Cluster::start(1);
@@ -80,6 +82,8 @@ fn wait_for_loader(cluster: &Cluster, not_on: Option<usize>) -> usize {
     host
 }
 
+/// The guest lists Microsoft's Secure Boot certificates, and seals the secret `swordfish` in its TPM, as BitLocker does
+/// with its key. The TPM releases it only while PCR 7, its record of the Secure Boot state, is unchanged.
 #[test]
 fn a_sealed_secret_survives_a_power_cut_a_migration_and_a_restore() {
     let mut cluster = Cluster::start(3);

@@ -63,6 +63,8 @@ fn serve(tree: &GuardedTree, number: usize, keys: &str) -> ChildGuard {
     sshd
 }
 
+/// An approval tells the guards to expect changes from one ssh login. `desk` is the admin's computer, with the keys
+/// `admin` and `other`. Strangers change host 2 while the approved playbook runs, so only that host has findings.
 #[test]
 fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
     isolated(|| {
@@ -94,6 +96,8 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
 
         forge_approval(&desk, third, &web);
 
+        // Approved changes are copied to the witnesses, but not notified. The approval itself is announced once, by host
+        // 2.
         for host in 1..=3 {
             wait_copied(&cluster, host, "may log in as bob) under the approval");
         }
@@ -201,6 +205,9 @@ fn forge_approval(desk: &GuardedTree, third: &GuardedTree, web: &WebServer) {
     until("a witness announces its use", LIMIT, || !senders(web, "forged").is_empty());
 }
 
+/// `guard expect` runs a command whose changes are approved. The command pauses at `read line`, while a stranger changes
+/// some of the same files. Each file that the stranger has touched stays a finding, and so does the command's critical job
+/// in `/tmp`.
 #[test]
 fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
     let mut tree = GuardedTree::new();
@@ -235,6 +242,7 @@ fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
     );
     ["/etc/cron.d/both", "/etc/cron.daily/edited"].iter().for_each(|path| _ = tree.wait_finding(JOB, path));
 
+    // Let the command finish. Its exit code, 7, and its umask must be as they would be without the approval.
     writeln!(work.0.stdin.as_ref().expect("it is piped")).expect("the command reads");
     assert_eq!(
         (work.0.wait().expect("it ends").code(), tree.shell("cat began")),

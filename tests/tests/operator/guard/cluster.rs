@@ -17,6 +17,8 @@ pub fn guard_of(cluster: &Cluster, host: usize) -> GuardedTree {
     tree
 }
 
+/// `tree` and `other` are the watched file systems of two hosts. The first gets two cron jobs, of which one has the
+/// password `hunter2`. That job then appears on the other host too, which must not add a third alarm.
 #[test]
 fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
     let cluster = Cluster::start(3);
@@ -81,6 +83,8 @@ fn the_page_of_a_host_shows_its_findings() {
     browser.wait_text(&["/etc/crontab:3: 2 NUL bytes", "holdfast guard restore /etc/crontab"]);
 }
 
+/// A host with a real systemd crashes twice. The first crash fills its crontab with zeros, which must be repaired before
+/// cron starts. After the second, the repair hangs, which delays cron but not the storage.
 #[test]
 fn a_damaged_crontab_is_repaired_at_boot_before_cron_reads_it_and_storage_never_waits() {
     isolated(|| {

@@ -121,6 +121,8 @@ fn a_storage_port_is_a_finding_only_on_a_public_address() {
     });
 }
 
+/// A client on a public address gives eleven wrong passwords and then the right one, to a real sshd. Its session adds a
+/// cron job. The script `/ask` supplies the passwords, and counts its calls in a file.
 #[test]
 fn a_guessed_password_is_critical_and_so_is_what_its_session_changes() {
     isolated(|| {

@@ -85,6 +85,10 @@ fn link_changes(tree: &GuardedTree) -> (Vec<Value>, u64) {
 }
 
 /// `./x test guard` sets the number of tries to 200.
+///
+/// Each round replays an incident: a cron job and a storage script both write to the crontab and damage it, and the job
+/// raises a network link. The raiser is the program that does this. A lineage lists a process and its parents, joined by
+/// `<`.
 #[test]
 fn both_writers_and_the_raiser_are_named_with_their_parents() {
     isolated(|| {
@@ -117,6 +121,7 @@ fn both_writers_and_the_raiser_are_named_with_their_parents() {
             let is_storage = |author: &&Value| lineage(author).starts_with("storage.sh < operator");
             assert!(writers.iter().any(is_storage), "try {round}: {damage:#}");
 
+            // Each earlier round has changed the link twice, up and down.
             let (changes, _) = wait_for("the raise", LIMIT, || {
                 Some(link_changes(&tree)).filter(|(_, count)| *count > 2 * round)
             });

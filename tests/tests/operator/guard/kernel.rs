@@ -18,6 +18,8 @@ kill -TERM $!; wait
 cat /run/log; /guard changes --state /mnt/state; poweroff -f
 "#;
 
+/// Boots the test guest's kernel in QEMU, with the guard added to its initramfs. The script `INIT` makes two changes
+/// there, and the guard's report on the serial console must name their authors. The run may take 180 seconds.
 #[test]
 fn the_authors_are_named_on_the_kernel_of_debian() {
     let mut tree = GuardedTree::new();

@@ -137,6 +137,8 @@ fn a_program_has_one_path_although_bin_is_a_link_and_a_home_folder() {
     assert_eq!(found(&tree), [format!("program-changed {PROGRAM}")]);
 }
 
+/// After the baseline, an intruder changes links, owners, modes and a PAM rule. A user also creates 600 setuid files in
+/// `/var/tmp`, which must not crowd out those findings. The guard must not reveal the file behind a link.
 #[test]
 fn links_owners_and_removed_rules_are_found_despite_a_users_flood() {
     let tree = GuardedTree::new();
@@ -191,6 +193,8 @@ fn no_advice_gives_access_back_or_restores_the_file_of_a_purged_package() {
     );
 }
 
+/// The folder of dpkg's database lies on a FUSE file system, which hangs as long as `hung` lives. The guard must keep
+/// answering meanwhile, and read the database once it works again.
 #[test]
 fn a_database_that_has_stalled_is_read_again() {
     isolated(|| {

@@ -40,6 +40,8 @@ fn brief(finding: &Value) -> String {
     ["level", "code", "path", "text"].map(|key| finding[key].as_str().unwrap_or_default()).join(" ")
 }
 
+/// Starts nine processes, of which three are harmless: a packaged program that is then upgraded, an accepted cron job, and
+/// a listener on the loopback address. Each of the other six must be one finding.
 #[test]
 fn hidden_programs_and_listeners_are_found_and_packaged_or_upgraded_ones_are_not() {
     isolated(|| {
@@ -69,6 +71,7 @@ fn hidden_programs_and_listeners_are_found_and_packaged_or_upgraded_ones_are_not
         ]
         .map(|script| start(&tree, script));
 
+        // Wait for `usr/bin/sleep` and `opt/gone`, then replace the file of the first and delete that of the second.
         until("both programs run", LIMIT, || {
             [0, 4].iter().all(|at| {
                 std::fs::read_link(format!("/proc/{}/exe", running[*at].0.id()))
@@ -106,6 +109,8 @@ fn hidden_programs_and_listeners_are_found_and_packaged_or_upgraded_ones_are_not
     });
 }
 
+/// Each of six processes tries a way to evade the guard, or resembles one that does. They must cause exactly the four
+/// expected findings. `service` is a control group that makes a process look like a systemd service.
 #[test]
 fn neither_a_long_path_nor_many_files_nor_a_forged_command_line_hides_a_process() {
     isolated(|| {
@@ -164,6 +169,8 @@ os.execv('usr/bin/sh', ['sh', script])")),
     });
 }
 
+/// Two Python processes flood the network, one with UDP and one with raw IP packets. The guard must report each flood with
+/// the process that sends it. `header` is a bare IPv4 header from 10.9.0.1 to 10.9.0.2.
 #[test]
 fn a_flood_is_reported_with_its_sender() {
     isolated(|| {
@@ -212,6 +219,8 @@ for sent in count(0, 500):
     });
 }
 
+/// The guard pauses its package checks while dpkg works, but must still find processes. First apt only holds its lock,
+/// which causes no pause. Then dpkg waits in a package's script, which does.
 #[test]
 fn a_waiting_package_manager_hides_no_process_and_its_pause_is_listed() {
     let tree = tree_with_programs();

@@ -43,6 +43,8 @@ fn infect(tree: &GuardedTree) {
     }
 }
 
+/// The infected crontab starts a job, which appends to the file `beats` as long as it runs. The quarantine freezes it in a
+/// control group, where even SIGCONT cannot wake it. The undo must restore the files with their attributes.
 #[test]
 fn a_job_is_frozen_with_its_children_and_moved_aside_and_the_undo_is_exact() {
     let tree = tree_with_programs();
@@ -69,10 +71,13 @@ fn a_job_is_frozen_with_its_children_and_moved_aside_and_the_undo_is_exact() {
     assert!(done["processes"].as_array().is_some_and(|all| all.len() > 1), "{done}");
     assert!(cgroup(job.0.id()).contains(&id) && cgroup(bystander.0.id()) == group);
     assert_eq!(tree.read(CRONTAB), [STOCK_CRONTAB, "# ours\n"].concat().as_bytes());
+
+    // The job's files are gone, and the crontab has kept its owner and group, 0:34.
     assert_eq!(tree.shell("find opt etc/cron.hourly ! -type d; stat -c %u:%g etc/crontab"), "0:34\n");
     assert_eq!(tree.run(&["check"]).status.code(), Some(0));
     assert_eq!(tree.json(&["quarantine"])["quarantines"][0]["id"], id.as_str());
 
+    // The undo must not overwrite a file that has appeared since.
     tree.write(SCRIPT, "somebody's later work");
     assert!(tree.refused(&["quarantine", &id, "--undo"]).contains("nothing was undone"));
     assert_eq!((count(), tree.path("/opt/payload").exists()), (frozen_at, false));
@@ -144,6 +149,8 @@ fn an_undo_on_a_file_system_that_hangs_ends_and_can_be_repeated() {
     });
 }
 
+/// `/tmp/own` runs in the test's own session, so its quarantine is refused. `/tmp/gone` deletes its own file, so the
+/// quarantine must save the program from the running process. It is quarantined twice, and each undo thaws one process.
 #[test]
 fn a_deleted_program_is_kept_and_the_callers_session_is_never_frozen() {
     let tree = tree_with_programs();
@@ -180,6 +187,8 @@ fn a_deleted_program_is_kept_and_the_callers_session_is_never_frozen() {
     (0..2).for_each(|_| assert_eq!(tree.json(&["quarantine", &id, "--undo"])["thawed"]["processes"], 1));
 }
 
+/// The user Eve's crontab and `.bashrc` refer to root's files in `/opt`. Their quarantine may move only her own files.
+/// Each case of the loop is a change and the command that reverts it.
 #[test]
 fn a_users_job_or_link_takes_none_of_roots_files_with_it() {
     let tree = GuardedTree::new();
@@ -214,6 +223,8 @@ fn a_users_job_or_link_takes_none_of_roots_files_with_it() {
     tree.json(&["quarantine", &id, "--undo"]);
 }
 
+/// A listener, an ssh key and a cron job are accepted. Then each gets an unexplained sibling in the same file. The
+/// quarantine must take only the sibling, or refuse. So only the second listener is frozen, and its program stays.
 #[test]
 fn accepted_files_are_never_quarantined() {
     isolated(|| {

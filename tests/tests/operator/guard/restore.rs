@@ -126,6 +126,8 @@ fn a_restore_survives_a_power_cut() {
     });
 }
 
+/// `infect` damages the crontab, which is the only file that the repair may restore. The other files were emptied on
+/// purpose, have a mere typo, or hold credentials. The repair leaves out line 4, which has an unexplained job.
 #[test]
 fn a_repair_takes_only_what_a_crash_has_damaged_and_never_credentials() {
     isolated(|| {

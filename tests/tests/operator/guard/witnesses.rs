@@ -47,6 +47,8 @@ fn silent_alarm(cluster: &Cluster) -> Option<Value> {
     alarms.as_array()?.iter().find(|alarm| alarm["code"] == "guard-silent").cloned()
 }
 
+/// A host's witnesses are two other hosts that keep a copy of its guard's journal. An intruder with root on the leader
+/// tries to cover a cron job, and each attempt must be announced. `senders` lists the hosts that have notified a text.
 #[test]
 fn root_on_the_leader_can_neither_accept_nor_erase_nor_mute_unnoticed() {
     let (cluster, web) = start();
@@ -183,6 +185,8 @@ fn a_power_cut_is_no_rewrite() {
     });
 }
 
+/// Three guards fall silent: the leader's is stopped, one hangs, and one dies together with its host. Only the first two
+/// are suspicious. `first` is the witness that must report the leader's guard.
 #[test]
 fn a_stopped_guard_is_reported_also_on_the_leader_and_a_host_without_power_is_not() {
     let mut cluster = Cluster::start(5);

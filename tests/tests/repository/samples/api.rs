@@ -82,6 +82,8 @@ impl<'a> Comparison<'a> {
         }
     }
 
+    /// Records each way in which the JSON schema `new` would break a client that was written for `old`, and descends into
+    /// the nested schemas. `at` names the place in the messages.
     fn schema(&mut self, at: &str, direction: Direction, old: &'a Value, new: &'a Value) {
         if old.is_null() || !self.require(!new.is_null(), at, "is gone") {
             return;
@@ -111,6 +113,7 @@ impl<'a> Comparison<'a> {
         let keeps_values = if is_request { fits("enum") } else { is_subset(&old["enum"], &new["enum"]) };
         self.require(keeps_values, at, "has lost a value");
 
+        // The sign turns a minimum into a maximum, so that a greater reach always means a wider range.
         for (key, sign) in [("minimum", -1.0), ("maximum", 1.0)] {
             let reach = |schema: &Value| schema[key].as_f64().map_or(f64::INFINITY, |limit| limit * sign);
             self.require(reach(sender) <= reach(receiver), at, "has another range");

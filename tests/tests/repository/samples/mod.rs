@@ -58,6 +58,9 @@ fn assert_same_meaning(file: &str, now: &str) {
     }
 }
 
+/// Each release has an archive of a host's state, and a dump of its cluster map. The current program must read the same
+/// map from that archive, in a form that the types of that release describe. `write_new` creates these samples for a new
+/// release.
 #[test]
 fn the_data_directory_disk_backups_and_guard_history_of_each_release_are_read() {
     isolated(|| {

@@ -132,6 +132,8 @@ impl Source {
         self.definitions.last_mut().expect("it was just added")
     }
 
+    /// Records an item of a source file if it can shape stored or sent data: an import, a constant, an alias, a serialised
+    /// type or the requests between hosts. A definition becomes lines of text, which can be compared between releases.
     fn add(&mut self, file: &str, item: &Item) {
         match item {
             Item::Use(import) => self.import(file, Vec::new(), &import.tree),

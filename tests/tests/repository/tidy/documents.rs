@@ -163,6 +163,8 @@ fn constant(sources: &[Source], name: &str) -> Option<u64> {
     Some((number.trim_end_matches(')').parse::<u64>().ok()? << shift.parse::<u32>().ok()?) * unit)
 }
 
+/// A row of the reference's table of limits has a description, values with their units, and the names of the constants.
+/// Each value must equal its constant, which counts bytes, milliseconds or plain items.
 #[test]
 fn the_limits_in_the_documents_are_those_of_the_code() {
     let sources = files(&[".rs"]);

@@ -181,6 +181,8 @@ impl History {
         }
     }
 
+    /// Performs one step of a random history on the cluster, and updates the image of each affected volume. An image is
+    /// the test's model of what a volume must contain. Steps that need a volume use a random one.
     fn take(&mut self, step: Step) {
         let volume = self.any_volume();
         println!("{step:?} ({volume})");
@@ -238,6 +240,9 @@ impl History {
     }
 
     /// Sends the changes one by one, and calls `meanwhile` while the first is in flight.
+    ///
+    /// A change may wait or be refused because the disks are full. A refusal either ends the step, or is followed by
+    /// freeing space and a retry. Only accepted changes enter the volume's model.
     fn change(&mut self, volume: &str, changes: Vec<Change>, meanwhile: impl FnOnce(&mut Cluster)) {
         let address = self.cluster.address(self.gateway);
         let mut client =
