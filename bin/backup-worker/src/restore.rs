@@ -67,7 +67,7 @@ pub(super) fn run(
 
         // The volume may have grown since the backup.
         clear(disk.size..volume.size, &mut volume).map_err(volume_error)?;
-        point.disk = point.disk + 1;
+        point.disk += 1;
         point.offset = 0;
     }
     Ok(point)

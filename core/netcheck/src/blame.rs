@@ -38,8 +38,8 @@ pub(crate) fn blame(
     let mut weights: BTreeMap<HostId, (usize, usize)> = BTreeMap::new();
     for (host, group) in &groups {
         let (size, unsuspected) = weights.entry(*group).or_default();
-        *size = *size + 1;
-        *unsuspected = *unsuspected + usize::from(!suspects.contains(host));
+        *size += 1;
+        *unsuspected += usize::from(!suspects.contains(host));
     }
     let most = weights.values().max();
     let largest = Vec::from_iter(weights.keys().filter(|group| weights.get(group) == most));

@@ -239,7 +239,7 @@ impl AcceptedTokens {
     pub fn record_rejection(&self, stranger: SessionRejection, from: Option<IpAddr>) {
         let mut holders = self.write();
         let (count, last) = holders.rejections.entry(stranger).or_default();
-        *count = *count + 1;
+        *count += 1;
         *last = from;
     }
     /// Returns the rejections since the last call, with the count and latest source address of each kind.

@@ -159,7 +159,7 @@ impl Refusals {
         tracing::debug!(%from, %refusal, "connection refused");
         let mut refused = self.0.refused.lock();
         let entry = refused.entry(refusal).or_insert(RefusalStats { count: 0, last: from });
-        entry.count = entry.count + 1;
+        entry.count += 1;
         entry.last = from;
         self.0.more.notify_one();
     }

@@ -76,7 +76,7 @@ impl World {
         if self.flood.floods == 0 {
             self.queue.after(Duration::ZERO, Event::FloodTurn);
         }
-        self.flood.floods = self.flood.floods + 1;
+        self.flood.floods += 1;
         self.flood.bytes_left = FLOOD_BYTES;
         self.faults.delayed_io = true;
         let all: Vec<DiskId> = self.disks().map(|(disk, _)| disk).collect();

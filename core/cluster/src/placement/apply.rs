@@ -66,7 +66,7 @@ pub(super) fn remove_rule(map: &mut ClusterMap, name: String) -> Outcome {
 pub(super) fn rebalance(map: &mut ClusterMap) -> Outcome {
     let balancing = map.vm_balancing.make_mut();
     balancing.is_requested = true;
-    balancing.requests = balancing.requests + 1;
+    balancing.requests += 1;
     map.hosts.values_mut().for_each(|host| host.failed_arrivals = 0);
     for vm in map.vms.values_mut().filter(|vm| vm.failed_migrations > 0) {
         vm.make_mut().failed_migrations = 0;

@@ -206,7 +206,7 @@ fn cut(text: &str) -> String {
 
 impl Update {
     fn enter(&mut self, step: UpdateStep) {
-        self.attempt = self.attempt + 1;
+        self.attempt += 1;
         self.step = step;
         self.outcome = None;
         self.reason = None;

@@ -117,7 +117,7 @@ impl Cursor {
             self.at += n;
             len -= n;
             if self.at == piece.len() {
-                self.piece = self.piece + 1;
+                self.piece += 1;
                 self.at = 0;
             }
         }

@@ -144,7 +144,7 @@ impl World {
         let now = self.now;
         let host = &mut self.hosts[n];
         host.up = true;
-        host.life = host.life + 1;
+        host.life += 1;
         host.info = self.info.clone();
         host.replica =
             Some(Replica::new(now, key(), replica(n), host.store.state(), ReplicaConfig::default()));

@@ -130,9 +130,9 @@ impl Journal {
         else {
             return;
         };
-        next.generation = next.generation + 1;
+        next.generation += 1;
         next.tail = self.ring.tail();
-        *wanted = *wanted - 1;
+        *wanted -= 1;
         *in_flight = Some(WriteLimits::of(next));
         let offset = next.offset();
         let data = vec![Bytes::from(next.encode())];

@@ -381,7 +381,7 @@ impl Recovery {
         let left = left.checked_sub(1)?;
         // This overwrites the older superblock. The newer one stays current until the write is durable.
         let superblock = &mut found.superblock;
-        superblock.generation = superblock.generation + 1;
+        superblock.generation += 1;
         superblock.identity.boot_nonce = self.boot_nonce;
         self.write(superblock.offset(), superblock.encode().into(), out);
         Some(Writes::Superblocks { left })

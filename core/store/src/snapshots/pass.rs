@@ -299,7 +299,7 @@ impl Disk {
             for (i, new) in free.into_iter().zip(&mut work.new[placed..]) {
                 page.set_version(i, new.version);
                 new.offset = start + u64::from(i) * BLOCK;
-                placed = placed + 1;
+                placed += 1;
                 *is_changed = true;
             }
         }

@@ -320,7 +320,7 @@ impl Space {
     pub(crate) fn note_versions(&mut self, key: SegmentKey, s: &Segment, installed: u64) {
         self.edit(key, |claims| {
             claims.room = s.versions.room();
-            claims.installs = claims.installs - installed;
+            claims.installs -= installed;
             // An emptied version extent no longer offers free positions. Its disk extent is free again, but its page is
             // not.
             claims.idle_pages =

@@ -327,7 +327,7 @@ fn limited_checks_together_read_every_pack_once() {
             let found = repository.check(reading, |_, _| {}).unwrap();
             assert!((1..=most).contains(&found.read_bytes), "{found:?}");
             next = found.unread_from;
-            total = total + found.read_bytes;
+            total += found.read_bytes;
         }
         assert_eq!(total, packs.iter().map(|pack| size_of(pack)).sum::<u64>());
     }

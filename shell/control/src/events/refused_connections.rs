@@ -41,7 +41,7 @@ pub async fn report_browsers(events: Events, accepted: AcceptedTokens) -> anyhow
         tokio::time::sleep(BROWSER_POLL_INTERVAL).await;
         for (stranger, (count, from)) in accepted.take_rejections() {
             let (before, last) = untold.entry(stranger).or_insert((0, None));
-            *before = *before + count;
+            *before += count;
             *last = from;
         }
         let now = Instant::now();

@@ -145,7 +145,7 @@ impl Repeats {
             counted.allowance -= 1;
             return Some(event);
         }
-        counted.count = counted.count + 1;
+        counted.count += 1;
         counted.last = Some(event);
         None
     }

@@ -12,8 +12,8 @@ fn run_with(all: Range<u64>, base: &Options, others: &[[FaultKind; 2]]) {
     for (seed, [a, b]) in seeds(all).zip(others.iter().cycle()) {
         let faults = [Snapshots, *a, *b].into();
         let summary = run(&Options { seed, faults, steps: 600, discards: true, ..base.clone() });
-        read = read + summary.snapshots_read;
-        clones = clones + summary.clones;
+        read += summary.snapshots_read;
+        clones += summary.clones;
     }
     assert_happened("a snapshot was read", read, 300);
     assert_happened("a clone was written", clones, 30);

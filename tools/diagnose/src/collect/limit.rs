@@ -123,8 +123,8 @@ impl Limit {
             // Add a margin, because the archive's compressor starts in another state and may compress less well.
             let size = packed + packed / 16 + name.len() as u64 + HEADER_BYTES;
             if size <= self.share {
-                self.room = self.room - size;
-                self.share = self.share - size;
+                self.room -= size;
+                self.share -= size;
                 return Some(content);
             }
             let keep = content.len() as u64 * self.share / size * 9 / 10;

@@ -237,8 +237,8 @@ impl Kind {
         let is_new_occasion = (position(here) - position(self.last)).abs() > OCCASION_GAP
             || !is_stamped && (here.1 - self.last.1) as i64 * LINE_TIME > OCCASION_GAP;
 
-        self.count = self.count + 1;
-        self.occasions = self.occasions + u64::from(is_new_occasion);
+        self.count += 1;
+        self.occasions += u64::from(is_new_occasion);
         self.last = here;
 
         let in_excerpt = here.1 <= EXCERPT_LINES;
@@ -278,7 +278,7 @@ impl Kind {
         }
 
         if let Some(last) = self.samples.last_mut().filter(|_| self.is_sampled) {
-            last.count = last.count + 1;
+            last.count += 1;
             last.last = here;
         }
     }

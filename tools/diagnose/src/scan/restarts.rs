@@ -82,7 +82,7 @@ impl Restarts {
         });
 
         let process = &mut processes[index];
-        process.lines = process.lines + 1;
+        process.lines += 1;
         process.last = last;
         if process.lines >= OLD_LINES {
             process.last_text.clear();

@@ -40,13 +40,13 @@ pub(super) fn shape_hash(message: &[u8]) -> u64 {
         let class = CLASSES[usize::from(*byte)];
         if class != 0 {
             word = word.rotate_left(7) ^ u64::from(*byte);
-            classes = classes | class;
+            classes |= class;
             continue;
         }
 
         if is_kept(classes) {
             state = mix(state, word);
-            words = words - 1;
+            words -= 1;
             if words == 0 {
                 return state;
             }

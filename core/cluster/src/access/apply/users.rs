@@ -148,7 +148,7 @@ impl People {
             let user = user.make_mut();
             user.password = None;
             user.totp = None;
-            user.generation = user.generation + 1;
+            user.generation += 1;
         }
     }
 }

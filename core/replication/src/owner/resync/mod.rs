@@ -511,7 +511,7 @@ impl Owner {
         let Some(extent) = resync.sent.remove(&number) else { return };
         resync.note_progress(now);
         if installed {
-            resync.done = resync.done + 1;
+            resync.done += 1;
             resync.refused = 0;
         } else if log_is_blocked && resync.refused > resync.to_copy.len() + resync.in_flight() {
             // Neither an image nor the next record fits. Later records may discard enough data, so skip to

@@ -51,7 +51,7 @@ impl Files {
             // A bad sector here must not stop the daemon. Skip all numbers that the file can hold.
             let Ok(content) = content else {
                 files.next_seq = start + MAX_FILE_BYTES;
-                files.damaged = files.damaged + 1;
+                files.damaged += 1;
                 continue;
             };
 

@@ -72,7 +72,7 @@ pub(super) async fn deliver(shared: &Shared, witnessed: &Witnesses) {
 
             // After `MAX_TRIES`, it is enough that one target has the notice.
             delivery.next_try = Instant::now() + RETRY_DELAY;
-            delivery.tries = delivery.tries + 1;
+            delivery.tries += 1;
             if is_done || delivery.tries >= MAX_TRIES && !delivery.told.is_empty() {
                 witnessed.delivered(host, &notice);
             }
