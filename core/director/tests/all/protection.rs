@@ -239,7 +239,7 @@ pub fn add_nightly(schedule: Schedule) -> BackupCommand {
 /// Three hosts ask for their due job every five minutes, under a nightly policy. Each job ends at once, and only the first
 /// backup fails. `attempts` has the second of each backup.
 #[test]
-fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
+fn in_two_weeks_backups_prunings_and_verifications_run_daily() {
     const BEGIN: u64 = 100 * DAY;
     let mut map = start();
     let target = BackupTarget { created: UnixSeconds(BEGIN), ..BackupTarget::default() }.into();

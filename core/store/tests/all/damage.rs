@@ -2,6 +2,7 @@
 //! never return it as data.
 
 use crate::common::*;
+use holdfast_store::format::superblock::SUPERBLOCK_OFFSETS;
 use holdfast_store::testing::{Cut, Rig};
 use holdfast_store::{DiskActivity, OpenError, StoreEvent};
 use holdfast_types::*;
@@ -483,7 +484,7 @@ fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
 fn a_superblock_that_is_lost_costs_nothing() {
     const EXTENTS: u64 = 20;
 
-    // Write `count` records to 20 extents in turn. `lost` is the number of the disk block to damage.
+    // Write `count` records to 20 extents in turn. `lost` is the number of the superblock to damage.
     for (count, lost) in (1..=100).step_by(3).flat_map(|count| [(count, 0), (count, 1)]) {
         let mut rig = rig();
         rig.restart(Cut::LoseAll);
@@ -496,7 +497,7 @@ fn a_superblock_that_is_lost_costs_nothing() {
         // Cut the power in the middle of writeback.
         rig.call(|s, now, out| s.checkpoint(now, out));
         (0..count % 32).for_each(|_| _ = rig.step());
-        rig.disk.flip_bit(lost * BLOCK_BYTES as u64 + 40, 1);
+        rig.disk.flip_bit(SUPERBLOCK_OFFSETS[lost] + 40, 1);
         rig.restart(Cut::LoseAll);
 
         let report = rig.opened.clone().expect("it came to an end");

@@ -1,6 +1,7 @@
 //! Tests for the store's guarantees, one guarantee per test.
 
 use crate::common::*;
+use holdfast_store::format::superblock::SUPERBLOCK_OFFSETS;
 use holdfast_store::layout::GROWTH_MIN_BYTES;
 use holdfast_store::testing::{Cut, RIG_DISK, Rig};
 use holdfast_store::{
@@ -458,7 +459,7 @@ fn a_full_disk_takes_new_data_once_its_device_has_grown() {
     // Either superblock alone must be enough to find the data in every region.
     for lost in 0..2 {
         let mut disk = rig.disk.clone();
-        disk.flip_bit(lost * BLOCK_BYTES as u64 + 40, 1);
+        disk.flip_bit(SUPERBLOCK_OFFSETS[lost] + 40, 1);
         core::mem::swap(&mut rig.disk, &mut disk);
         rig.reopen();
 
