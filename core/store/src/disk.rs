@@ -160,12 +160,8 @@ impl Disk {
                 Err(fault) => self.fail(DiskActivity::Superblock, Some(fault), out),
             },
             Purpose::Scrub(read, offset) => {
-                self.scrub_read(
-                    now,
-                    (read, offset),
-                    (!is_overtaken).then(|| done.result.unwrap_or_default()),
-                    out,
-                );
+                let data = if is_overtaken { None } else { Some(done.result.unwrap_or_default()) };
+                self.scrub_read(now, (read, offset), data, out);
             }
             Purpose::Page(read) => self.page_read(read, &done.result.unwrap_or_default(), out),
             Purpose::Twin(read, page) => self.twin_read(read, page, &done.result.unwrap_or_default(), out),

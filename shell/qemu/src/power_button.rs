@@ -47,7 +47,8 @@ pub async fn shut_down_guest(dir: &Path) -> io::Result<()> {
                     if RunState::from_response(&status) != RunState::Running {
                         return Ok(());
                     }
-                    to_send.extend(qmp.command("system_powerdown", Value::Null).1);
+                    let (_, press_button) = qmp.command("system_powerdown", Value::Null);
+                    to_send.extend(press_button);
                 }
                 QmpOutput::Answer { .. } | QmpOutput::Event(_) => {}
             }

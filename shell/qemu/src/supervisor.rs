@@ -77,7 +77,7 @@ impl Supervisor {
                         self.set_unresponsive(false);
                     }
 
-                    if let (MonitorEvent::Status(state), Some(_)) = (&news, &self.tpm) {
+                    if let MonitorEvent::Status(state) = &news && self.tpm.is_some() {
                         let folder = Arc::clone(&self.folder);
                         let is_outgoing = *state == RunState::Outgoing;
                         try_to("note a migration", move || folder.set_outgoing(is_outgoing)).await;

@@ -35,8 +35,9 @@ pub fn breadth_first<State: Copy + Eq + Hash, Step: Copy, Fault>(
                     let mut steps = vec![step];
                     let mut before = reached;
                     while let Some(place) = before {
-                        steps.push(trail[place].1);
-                        before = trail[place].0;
+                        let (predecessor, earlier_step) = trail[place];
+                        steps.push(earlier_step);
+                        before = predecessor;
                     }
                     steps.reverse();
                     return Explored { states: seen.len(), fault: Some((steps, fault)) };

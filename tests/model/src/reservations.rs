@@ -251,9 +251,9 @@ impl State {
         let takes_right = change == Change::Reserve || old.allows(victim) && !map.allows(victim);
 
         // Start a new writer generation, whose fence keeps out the writes that the victim still has in flight.
-        if takes_right && rules.has(Rule::LossStartsGeneration)
-            || aborts && rules.has(Rule::AbortStartsGeneration)
-        {
+        let fences_loss = takes_right && rules.has(Rule::LossStartsGeneration);
+        let fences_abort = aborts && rules.has(Rule::AbortStartsGeneration);
+        if fences_loss || fences_abort {
             if matches!(self.snapshot, Snapshot::Pending { .. }) && rules.has(Rule::SnapshotComesFirst) {
                 return None;
             }

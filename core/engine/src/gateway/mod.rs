@@ -218,6 +218,7 @@ impl Gateway {
         out: &mut Vec<GatewayOutput>,
     ) {
         let Origin { session, tag, generation } = from;
+        let (volume, size) = volume;
 
         // A VM process keeps the generation under which it was last served.
         let generation = self.processes.get(&session).copied().unwrap_or(generation);
@@ -227,8 +228,8 @@ impl Gateway {
         let write = io.is_some_and(|io| !io.is_read);
 
         let had_snapshots = generation.snapshot().0 > 0;
-        let split = |size| split::split(request, size, had_snapshots);
-        let pieces = match volume.1.ok_or(BlockError::Gone).and_then(split) {
+        let pieces = size.ok_or(BlockError::Gone).and_then(|size| split::split(request, size, had_snapshots));
+        let pieces = match pieces {
             Ok(pieces) => pieces,
             Err(error) => return out.push(GatewayOutput::Complete { session, tag, result: Err(error) }),
         };
@@ -241,20 +242,20 @@ impl Gateway {
             return self.complete_flushes(session, out);
         }
 
-        if write && !pieces.is_empty() {
-            flushes.write_began(number);
-        }
         if pieces.is_empty() {
             return out.push(GatewayOutput::Complete { session, tag, result: split::join(Vec::new()) });
+        }
+        if write {
+            flushes.write_began(number);
         }
 
         let left = pieces.len();
         let results = alloc::vec![None; left];
-        let asked = Request { volume: volume.0, began: now, io, session, tag, write, results, left };
+        let asked = Request { volume, began: now, io, session, tag, write, results, left };
         self.requests.insert(number, asked);
 
         for (index, piece) in pieces.into_iter().enumerate() {
-            match key(SegmentId { volume: volume.0, index: piece.segment }) {
+            match key(SegmentId { volume, index: piece.segment }) {
                 Some(key) => {
                     let part = Part::new((number, index), session, generation, piece.op);
                     self.enqueue(now, key, part, out);
@@ -564,16 +565,19 @@ impl Gateway {
         let has_earlier_write =
             queue.parts.keys().take_while(|r| r.gateway != id).any(|r| r.seq < READ_SEQ_BASE);
 
+        // Number the waiting parts. A read may go unless its part is held back, but a write also needs room in the window.
         while !queue.waiting.is_empty() {
-            let is_in_window = queue.next_seq + 1 - queue.low(id).min(queue.next_seq + 1) < WRITE_SEQ_WINDOW;
-            // Pick the oldest waiting part that may be sent. Parts of held sessions are skipped and stay in
-            // the queue.
-            let is_free = |p: &Part| p.superseded_by.is_none() && !self.held.contains(&p.session);
-            let only_reads =
-                |p: &Part| p.generation == Generation::NONE && self.processes.contains_key(&p.session);
-            let may_send = |p: &Part| {
-                is_free(p) && (p.op.is_read() || is_in_window && !has_earlier_write && !only_reads(p))
+            let unanswered_span = queue.next_seq + 1 - queue.low(id).min(queue.next_seq + 1);
+            let accepts_writes = unanswered_span < WRITE_SEQ_WINDOW && !has_earlier_write;
+            let may_send = |part: &Part| {
+                let is_held = part.superseded_by.is_some() || self.held.contains(&part.session);
+                // A VM process without a generation may only read.
+                let is_read_only =
+                    || part.generation == Generation::NONE && self.processes.contains_key(&part.session);
+                !is_held && (part.op.is_read() || accepts_writes && !is_read_only())
             };
+
+            // Pick the oldest part that may be sent. The others stay in the queue.
             let Some(next) = queue.waiting.iter().position(may_send) else { break };
 
             if let Some(part) = queue.waiting.remove(next) {

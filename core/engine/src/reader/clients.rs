@@ -98,18 +98,17 @@ impl Engine {
     ) {
         let size = self.map.snapshot(snapshot).map(|snapshot| snapshot.size).ok_or(BlockError::Gone);
         let pieces = match size.and_then(|size| split::split(request, size, true)) {
-            Ok(pieces) if pieces.iter().any(|piece| !piece.op.is_read()) => Err(BlockError::InUse),
-            other => other,
+            Ok(pieces) => pieces,
+            Err(error) => return self.work.push_back(Work::Complete { session, tag, result: Err(error) }),
         };
+        if pieces.iter().any(|piece| !piece.op.is_read()) {
+            return self.work.push_back(Work::Complete { session, tag, result: Err(BlockError::InUse) });
+        }
 
-        // A refused request, or one without pieces such as a flush, completes at once.
-        let pieces = match pieces {
-            Ok(pieces) if !pieces.is_empty() => pieces,
-            other => {
-                let result = other.and_then(|_| split::join(Vec::new()));
-                return self.work.push_back(Work::Complete { session, tag, result });
-            }
-        };
+        // A request without pieces, such as a flush, completes at once.
+        if pieces.is_empty() {
+            return self.work.push_back(Work::Complete { session, tag, result: split::join(Vec::new()) });
+        }
 
         let request_number = self.reader.number();
         let results = vec![None; pieces.len()];

@@ -135,7 +135,10 @@ impl LayeredRead {
 
         // A large volume has thousands of empty segments. Their status must not cost a step for each block.
         let is_only_layer = self.blocks.is_empty() && origin.is_none() && lost.is_none();
-        if is_only_layer && self.data.is_none() && runs == [(self.range.count, false)] {
+        let wants_data = self.data.is_some();
+        let is_all_absent = runs == [(self.range.count, false)];
+        let is_all_present = runs == [(self.range.count, true)];
+        if is_only_layer && !wants_data && is_all_absent {
             return Some(Assembled::Status(runs.to_vec()));
         }
 
@@ -153,27 +156,25 @@ impl LayeredRead {
                 self.lose_open_blocks(lost);
             }
             self.layer = origin.unwrap_or(self.layer);
-        } else if self.data.is_some()
-            && runs == [(self.range.count, true)]
-            && self.blocks.iter().all(|b| *b == Block::Open)
-        {
+        } else if wants_data && is_all_present && self.blocks.iter().all(|b| *b == Block::Open) {
             // This layer holds all the wanted data.
             return Some(Assembled::Data(data));
         } else {
             // The answer holds the layer's blocks. Each present one decides a block that is still open.
             let mut content = split_blocks(data);
-            let counts = match self.wanted {
+            let counts_as_present = match self.wanted {
                 Wanted::Data | Wanted::Status => true,
                 Wanted::Inherited => self.layer != self.top,
                 Wanted::Lost => false,
             };
 
-            for (index, _) in
-                (skipped..self.blocks.len()).zip(presence(runs)).filter(|(_, is_present)| *is_present)
-            {
+            for (index, is_present) in (skipped..self.blocks.len()).zip(presence(runs)) {
+                if !is_present {
+                    continue;
+                }
                 let content = content.next();
                 if self.blocks[index] == Block::Open {
-                    self.blocks[index] = if counts { Block::Present } else { Block::Absent };
+                    self.blocks[index] = if counts_as_present { Block::Present } else { Block::Absent };
                     if let (Some(data), Some(content)) = (&mut self.data, content) {
                         data[index] = content;
                     }

@@ -96,11 +96,16 @@ impl IoSourceTracker {
             // The candidate is the dominant host, with the number of consecutive windows that it has dominated.
             let busiest = counts.by_host.iter().max_by_key(|(_, n)| **n).map(|(host, n)| (*host, *n));
             counts.by_host.clear();
-            let dominant = busiest.filter(|(_, n)| total >= MIN_REQUESTS && n * 100 >= total * SHARE_PERCENT);
-            counts.candidate = dominant.map(|(host, _)| match counts.candidate {
-                Some((same, windows)) if same == host => (host, windows + 1),
-                _ => (host, 1),
-            });
+            let dominates = |requests: u64| total >= MIN_REQUESTS && requests * 100 >= total * SHARE_PERCENT;
+            counts.candidate = match busiest {
+                Some((host, requests)) if dominates(requests) => match counts.candidate {
+                    Some((previous, windows)) if previous == host => Some((host, windows + 1)),
+                    _ => Some((host, 1)),
+                },
+                _ => None,
+            };
+
+            // A segment with a candidate is examined again after the next window, even if it gets no requests.
             if counts.candidate.is_some() {
                 self.active.push(segment);
             }

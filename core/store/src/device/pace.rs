@@ -116,12 +116,15 @@ impl LatencyMonitor {
         // A latency of several seconds counts as several slow periods. The cap keeps one stall, such as a
         // suspended process, from marking the device as slow.
         let periods = (latency.0 / PERIOD.0).clamp(1, u64::from(SLOW_PERIODS) - 2);
+
+        // `recent` has a bit for each of the last `WINDOW_PERIODS` periods, which is set if that period was slow.
+        let window_mask = (1 << WINDOW_PERIODS) - 1;
         for _ in 0..periods {
-            self.recent = (self.recent << 1 | u32::from(is_slow)) & ((1 << WINDOW_PERIODS) - 1);
+            self.recent = (self.recent << 1 | u32::from(is_slow)) & window_mask;
         }
 
-        // `recent` has a bit for each recent period, which is set if it was slow. `clean` counts the periods towards
-        // trust.
+        // The device becomes slow once enough recent periods were slow. `clean` counts the periods since its last recovery
+        // or, while it is slow, since its last slow period.
         match self.slow_since {
             None if is_slow && self.recent.count_ones() >= SLOW_PERIODS => {
                 // A device that becomes slow again soon after a recovery must stay fast for longer before it is trusted.

@@ -330,12 +330,17 @@ impl BatchHeader {
             return None;
         }
 
+        let sequence = reader.u64()?;
+        let offset = reader.u64()?;
+        let opening = reader.u64()?;
+        let echoes_end = reader.u32()?;
+        // Skip another reserved field.
+        reader.u32()?;
         let header = Self {
-            sequence: reader.u64()?,
-            offset: reader.u64()?,
-            opening: reader.u64()?,
-            // The filter skips the reserved field that follows this one.
-            echoes_end: reader.u32().filter(|_| reader.u32().is_some())?,
+            sequence,
+            offset,
+            opening,
+            echoes_end,
             header_blocks: reader.u32()?,
             data_blocks: reader.u32()?,
             entries: reader.u32()?,
@@ -458,18 +463,17 @@ impl NewBatch {
         buffer.u32(0);
         buffer.u16(FIRST_VERSION);
         buffer.u16(0);
-        [self.nonce, header.sequence, header.offset, header.opening]
-            .into_iter()
-            .for_each(|field| buffer.u64(field));
-        let sizes = [
-            header.echoes_end,
-            0,
-            header.header_blocks,
-            header.data_blocks,
-            header.entries,
-            header.entries_end,
-        ];
-        sizes.into_iter().for_each(|field| buffer.u32(field));
+
+        buffer.u64(self.nonce);
+        buffer.u64(header.sequence);
+        buffer.u64(header.offset);
+        buffer.u64(header.opening);
+        buffer.u32(header.echoes_end);
+        buffer.u32(0);
+        buffer.u32(header.header_blocks);
+        buffer.u32(header.data_blocks);
+        buffer.u32(header.entries);
+        buffer.u32(header.entries_end);
         buffer.u64(header.pages);
         debug_assert_eq!(buffer.len(), BATCH_HEADER_BYTES);
 

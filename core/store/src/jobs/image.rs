@@ -100,10 +100,15 @@ impl Disk {
         let in_place = page.is_some_and(|p| p.lsns[index as usize] == block.lsn && p.is_present(index));
 
         // It is in the journal if the overlay has it with this LSN, and refers to the journal for its data.
-        let unwritten = segment.overlay.extent(extent).and_then(|o| o.block(index, block.lsn.next())?.1);
-        let unwritten = unwritten.filter(|b| b.lsn == block.lsn);
-        let in_journal = unwritten.is_some_and(|b| matches!(b.content, Content::Journal(_)));
-        let Some(data) = block.data.clone().filter(|_| in_place || in_journal) else { return };
+        let newest = segment.overlay.extent(extent).and_then(|part| part.block(index, block.lsn.next()));
+        let in_journal = match newest {
+            Some((_, Some(state))) => state.lsn == block.lsn && matches!(state.content, Content::Journal(_)),
+            _ => false,
+        };
+        if !in_place && !in_journal {
+            return;
+        }
+        let Some(data) = block.data.clone() else { return };
 
         let content = Content::Memory(data);
         let state = OverlayBlock {
@@ -116,9 +121,9 @@ impl Disk {
         };
 
         // If the overlay takes the replacement, the job waits until it has been written back.
-        if segment
-            .counting_dirty(&mut self.dirty_bytes, |segment| segment.overlay.insert(extent, index, state))
-        {
+        let is_taken = segment
+            .counting_dirty(&mut self.dirty_bytes, |segment| segment.overlay.insert(extent, index, state));
+        if is_taken {
             *placed = true;
             job.waiting += 1;
             self.writeback.note_dirty(job.key);

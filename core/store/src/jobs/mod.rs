@@ -397,10 +397,12 @@ impl Disk {
         // Use the data only if the page has not changed since the read began. Skip it too if its damage is known and the
         // cache has the page.
         let current = self.entry_of(&read).filter(|entry| read.is_current(entry));
+        let is_needed =
+            |entry: &ExtentEntry| !self.cache.is_known_damaged(entry) || self.cache.get(entry.page).is_none();
+        let to_load = current.filter(is_needed);
+
         let mut damaged = false;
-        if let Some(entry) = current
-            .filter(|entry| !self.cache.is_known_damaged(entry) || self.cache.get(entry.page).is_none())
-        {
+        if let Some(entry) = to_load {
             match self.load_page(read, data, out) {
                 Loaded::Page(page) => {
                     if self.jobs.is_scrub_waiting(key, extent) {

@@ -178,9 +178,9 @@ impl Disk {
 
         // The journal is short if it lacks room for this request, or if others already wait for room. It is crowded if
         // this volume has more data waiting for writeback than the journal has spare.
-        let is_short = spare < cost + charge + if has_data { journal.slack() } else { 0 }
-            || has_data && journal.waiting.is_short
-            || !journal.deferred_drops.is_empty();
+        let needed = cost + charge + if has_data { journal.slack() } else { 0 };
+        let must_queue = (has_data && journal.waiting.is_short) || !journal.deferred_drops.is_empty();
+        let is_short = spare < needed || must_queue;
         let is_crowded =
             has_data && journal.ring.used_with_direct() > spare && self.backlog(key.segment.volume) > spare;
 
@@ -191,17 +191,22 @@ impl Disk {
             return Verdict::Refuse(StoreRefusal::Full);
         }
 
-        // A volume that has more than its share must not make the others queue behind it.
+        if !is_short && !is_crowded {
+            return Verdict::Accept;
+        }
+
+        // Record why the request waits. A crowded volume does not mark the journal as short, because the other volumes
+        // would then queue behind it.
         let waiting = &mut self.journal.waiting;
-        let (reason, had_reason) = match (is_crowded, is_short) {
-            (true, _) => (&mut waiting.is_crowded, waiting.were.1),
-            (false, true) => (&mut waiting.is_short, waiting.were.0),
-            (false, false) => return Verdict::Accept,
+        let (was_short, was_crowded) = waiting.were;
+        let is_known_reason = if is_crowded {
+            core::mem::replace(&mut waiting.is_crowded, true) || was_crowded
+        } else {
+            core::mem::replace(&mut waiting.is_short, true) || was_short
         };
 
         // Only a new reason to wait triggers reclaiming, which costs a visit to every copy.
-        let is_new = !core::mem::replace(reason, true) && !had_reason;
-        self.journal.reclaim.is_due |= is_new;
+        self.journal.reclaim.is_due |= !is_known_reason;
         Verdict::Wait
     }
 

@@ -318,7 +318,7 @@ impl Disk {
         let excess = self.log_memory.saturating_sub(self.config.log_memory_bytes as u64);
         let mut freed = 0;
         let mut unpinned = BTreeMap::<_, Vec<_>>::new();
-        let mut copied = BTreeSet::new();
+        let mut rewritten_segments = BTreeSet::new();
 
         for written in records {
             if written.copy {
@@ -342,7 +342,7 @@ impl Disk {
             };
 
             if written.copy {
-                copied.insert(written.key);
+                rewritten_segments.insert(written.key);
             }
             let moves_into_journal = entry.direct.is_some() && written.direct.is_none();
             if written.copy && committed && !moves_into_journal {
@@ -387,11 +387,11 @@ impl Disk {
         self.log_memory -= freed;
 
         // Release the blocks that the moved records have pinned, and let writeback retry the extents that waited.
-        if !copied.is_empty() || !unpinned.is_empty() {
-            for ((key, life), gone) in unpinned {
-                self.forget_pointers(key, life, |record| gone.contains(&record));
-            }
-            copied.into_iter().for_each(|key| self.retry_blocked_extents(key));
+        for ((key, life), gone) in unpinned {
+            self.forget_pointers(key, life, |record| gone.contains(&record));
+        }
+        for key in rewritten_segments {
+            self.retry_blocked_extents(key);
         }
     }
 

@@ -161,11 +161,13 @@ impl Disk {
         let is_short = self.journal.is_short();
         let Journal { ring, reclaim, in_flight, .. } = &mut self.journal;
         let tail = ring.tail().sequence;
-        let is_urged = reclaim.urged_before > ring.tail().sequence;
+        let is_urged = reclaim.urged_before > tail;
 
         // Considering a step visits every copy, so it must not happen for every batch.
         let has_grown = ring.total() - reclaim.considered_at > (target / 16).max(ring.capacity() / 128);
-        if !(is_due || has_grown) || ring.used_with_direct() <= target && !is_urged {
+        let should_consider = is_due || has_grown;
+        let is_needed = is_urged || ring.used_with_direct() > target;
+        if !should_consider || !is_needed {
             return None;
         }
         reclaim.considered_at = ring.total();
@@ -186,21 +188,20 @@ impl Disk {
         let Journal { ring, reclaim, .. } = &self.journal;
         let (freed, freed_with_direct) = ring.bytes_before(before);
         let is_spare = cost <= self.journal.spare();
-        let is_last_resort = is_short && unwritten.is_none() && reclaim.emptied_at != Some(ring.total());
-        let is_worthwhile = match is_short {
-            true => freed >= cost || is_spare || is_last_resort,
-            false => is_spare && (freed_with_direct >= 2 * cost || is_urged),
+        // A step that has freed all that it could is not repeated until the ring has changed.
+        let is_exhausted = reclaim.emptied_at == Some(ring.total());
+        let is_last_resort = is_short && unwritten.is_none();
+        let is_worthwhile = if is_short {
+            !is_exhausted && (freed >= cost || is_spare || is_last_resort)
+        } else {
+            is_spare && (freed_with_direct >= 2 * cost || is_urged)
         };
+        if before <= tail || !is_worthwhile {
+            return None;
+        }
 
-        // A step that frees all that it can is not repeated until the ring has changed.
         let is_final = is_last_resort && before == wanted;
-        let is_repeat = is_short && reclaim.emptied_at == Some(ring.total());
-        (before > tail && is_worthwhile && !is_repeat).then_some(Step {
-            before,
-            cost,
-            is_final,
-            stage: Stage::Records,
-        })
+        Some(Step { before, cost, is_final, stage: Stage::Records })
     }
 
     /// Returns the tail and the cost of the largest step up to `wanted` that fits into the ring. That is `wanted`
@@ -273,13 +274,10 @@ impl Disk {
                 // All copies are done. Queue the pending drops, and an empty entry whose completion moves the tail.
                 while journal.queue_next_drop(shared_cost) {}
                 let nothing = QueuedEntry::Encoded { entry: Vec::new(), data: Bytes::new() };
-                journal.push(
-                    SegmentKey::default(),
-                    0,
-                    nothing,
-                    0,
-                    Some(Completion::Superseded { before: step.before }),
-                );
+                let moves_tail = Completion::Superseded { before: step.before };
+                // The entry belongs to no copy and takes no room.
+                let (no_key, no_life, no_cost) = (SegmentKey::default(), 0, 0);
+                journal.push(no_key, no_life, nothing, no_cost, Some(moves_tail));
                 step.stage = Stage::Superblocks;
                 break;
             };
@@ -297,7 +295,8 @@ impl Disk {
                 .map(|entry| entry.record.position.lsn);
             let marked = segment.marked;
             segment.trim_to(trim.unwrap_or_default(), |entry| journal.ledger.release(entry, marked));
-            bytes += journal.push_state(key, segment, false, shared_cost);
+            let is_reset = false;
+            bytes += journal.push_state(key, segment, is_reset, shared_cost);
         }
         journal.reclaim.step = Some(step);
     }

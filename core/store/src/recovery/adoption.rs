@@ -87,9 +87,11 @@ impl Disk {
         out: &mut Vec<StoreOutput>,
     ) {
         // Withdraw the adopted pages that describe the same extent as a contested or lost page. They compete too.
-        let mut rivals: Vec<_> = contested.iter().map(|page| (page.key, page.extent)).collect();
-        rivals.extend(lost.iter().map(|(_, page)| (page.key, page.extent.0)));
-        contested.extend(rivals.drain(..).filter_map(|(key, extent)| self.withdraw_page(key, extent)));
+        let mut same_extent: Vec<_> = contested.iter().map(|page| (page.key, page.extent)).collect();
+        same_extent.extend(lost.iter().map(|(_, page)| (page.key, page.extent.0)));
+        for (key, extent) in same_extent {
+            contested.extend(self.withdraw_page(key, extent));
+        }
 
         let damaged = lost.iter().map(|(_, page)| (page.key, page.life, page.extent.0)).collect();
         for (page, remains) in lost {
@@ -99,15 +101,21 @@ impl Disk {
             self.page_lost_at_open(page, &remains, is_listed, &mut contested, out);
         }
 
-        // This search visits every entry, but only damage lets two extents name one location.
+        // Also withdraw the adopted pages whose location a contested page claims. The search visits every entry, but it
+        // runs only after damage: nothing else lets two extents name one location.
         let taken: BTreeSet<u32> =
             contested.iter().filter_map(|page| page.taken_location(&self.space)).collect();
-        for (key, segment) in self.segments.iter().filter(|_| !taken.is_empty()) {
-            let holders =
-                segment.extents.iter().filter(|(_, e)| e.location.is_some_and(|at| taken.contains(&at)));
-            rivals.extend(holders.map(|(extent, _)| (*key, extent)));
+        let mut same_location = Vec::new();
+        if !taken.is_empty() {
+            for (key, segment) in self.segments.iter() {
+                let holders =
+                    segment.extents.iter().filter(|(_, e)| e.location.is_some_and(|at| taken.contains(&at)));
+                same_location.extend(holders.map(|(extent, _)| (*key, extent)));
+            }
         }
-        contested.extend(rivals.into_iter().filter_map(|(key, extent)| self.withdraw_page(key, extent)));
+        for (key, extent) in same_location {
+            contested.extend(self.withdraw_page(key, extent));
+        }
 
         // The newest page of each extent wins. The others are erased.
         contested.sort_by_key(|page| (core::cmp::Reverse(page.entry.sequence), page.entry.page));

@@ -97,7 +97,9 @@ impl Reads {
         let Some((whole, missing)) = self.blockwise.get_mut(&start) else { return Ok(Some((start, data))) };
         whole[(offset - start) as usize..][..len].copy_from_slice(&data);
         *missing -= 1;
-        let whole = self.blockwise.extract_if(start..=start, |_, (_, missing)| *missing == 0).next();
-        Ok(whole.map(|(start, (whole, _))| (start, whole.into())))
+        if *missing > 0 {
+            return Ok(None);
+        }
+        Ok(self.blockwise.remove(&start).map(|(whole, _)| (start, whole.into())))
     }
 }

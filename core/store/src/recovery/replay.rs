@@ -153,6 +153,7 @@ impl Replay {
         let mut listed = BTreeMap::new();
         let mut versioned = BTreeMap::new();
         for (key, replayed) in self.segments {
+            // Every copy needs a state entry.
             replayed.segment.account.state_batch?;
             let mut segment = replayed.segment;
             restore_log(&mut segment, replayed.log)?;
@@ -164,11 +165,8 @@ impl Replay {
             segment.commit = segment.settled;
             segment.durable = last;
             segment.marked = replayed.commit.min(last);
-            segment.versions.note_opened(
-                segment.marked,
-                last,
-                segment.incomplete_since.map(|_| segment.trim.lsn),
-            );
+            let gap_until = segment.incomplete_since.map(|_| segment.trim.lsn);
+            segment.versions.note_opened(segment.marked, last, gap_until);
 
             scan_unsettled(key, &mut segment, &mut versioned);
 
@@ -180,18 +178,22 @@ impl Replay {
             segments.insert(key, segment);
         }
 
-        // This copy may be part of the quorum that acknowledged a record which is not known to be committed.
-        let is_needed = |(key, position, batch): &(SegmentKey, LogPosition, BatchPosition)| {
-            let entry = segments
-                .get(key)
-                .filter(|segment| position.lsn > segment.marked)
-                .and_then(|segment| segment.entry(position.lsn));
-            entry
-                .is_some_and(|e| e.record.position == *position && e.place.is_some_and(|p| p.batch == *batch))
-        };
+        // A damaged record counts as lost if it is still in the log and not known to be committed. This copy may be part
+        // of the quorum that acknowledged it.
+        let mut damaged = BTreeMap::new();
+        for (key, position, batch) in self.damaged {
+            let Some(segment) = segments.get(&key) else { continue };
+            if position.lsn <= segment.marked {
+                continue;
+            }
+            let Some(entry) = segment.entry(position.lsn) else { continue };
+            if entry.record.position == position && entry.place.is_some_and(|place| place.batch == batch) {
+                damaged.insert(key, position.lsn);
+            }
+        }
 
         Some(Recovered {
-            damaged: self.damaged.into_iter().filter(is_needed).map(|(key, at, _)| (key, at.lsn)).collect(),
+            damaged,
             tallies: (!self.is_table_whole).then(BTreeMap::new),
             table: if self.is_table_whole { self.table } else { Vec::new() },
             space: Space::new(layout),

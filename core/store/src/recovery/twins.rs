@@ -81,18 +81,17 @@ pub(crate) fn evaluate_slots(slots: [&[u8]; 2], nonce: u64, durable: u64) -> Pag
         |content: &SlotContent| if let SlotContent::Page(page) = content { page.sequence } else { 0 };
     let valid_sequence = sequence(&a).max(sequence(&b));
 
-    // A slot's identity names its extent, and can be known even if the rest of the slot is damaged. `is_same` is true if
-    // both slots name the same extent.
+    // A slot's identity names its extent and its sequence number. It can be known even if the rest of the slot is damaged.
     verdict.newest =
         [&a, &b].iter().filter_map(|content| content.identity()).map(|(_, s)| s).max().unwrap_or(0);
-    let is_same = match (a.identity(), b.identity()) {
+    let is_same_extent = match (a.identity(), b.identity()) {
         (Some((a, _)), Some((b, _))) => a == b,
         _ => false,
     };
 
     // Judge each slot in view of the other. `false` names the first slot, and `true` the second.
     for (slot, content, other) in [(false, &a, &b), (true, &b, &a)] {
-        let is_in_use = matches!(other, SlotContent::Unidentifiable);
+        let other_is_unidentifiable = matches!(other, SlotContent::Unidentifiable);
         let is_torn = |summary: &PageSummary| summary.sequence > valid_sequence.max(durable);
         match content {
             // Ignore a damaged slot that is not newer than the valid page in the other slot. It was due to be
@@ -101,24 +100,26 @@ pub(crate) fn evaluate_slots(slots: [&[u8]; 2], nonce: u64, durable: u64) -> Pag
             SlotContent::Damaged(summary) if summary.sequence <= durable => verdict.lost.push(*summary),
             // Report the page as lost. This slot is torn, and the other slot, which may have held the durable
             // version, is unidentifiable.
-            SlotContent::Damaged(summary) if is_in_use => {
+            SlotContent::Damaged(summary) if other_is_unidentifiable => {
                 verdict.lost.push(PageSummary { has_blocks: true, ..*summary })
             }
-            SlotContent::Damaged(_) if is_same && matches!(other, SlotContent::Page(_)) => {
+            SlotContent::Damaged(_) if is_same_extent && matches!(other, SlotContent::Page(_)) => {
                 verdict.repairs.push((slot, SlotRepair::Copy));
             }
             SlotContent::Damaged(_) => verdict.repairs.push((slot, SlotRepair::Erase)),
             // This slot is valid and needs nothing. The other slot holds a torn update and is repaired in its
             // own iteration.
             SlotContent::Page(_) if matches!(other, SlotContent::Damaged(summary) if is_torn(summary)) => {}
-            SlotContent::Page(page) if !is_same && page.sequence == valid_sequence => {
+            SlotContent::Page(page) if !is_same_extent && page.sequence == valid_sequence => {
                 // The other slot does not belong to this page. Either the page's first write was interrupted, or a durable
                 // slot that may have been newer is gone.
                 if page.sequence > durable {
                     verdict.repairs.push((!slot, SlotRepair::Copy));
                 } else {
                     let own = PageSummary::from_page(page);
-                    verdict.lost.push(PageSummary { has_blocks: own.has_blocks || is_in_use, ..own });
+                    verdict
+                        .lost
+                        .push(PageSummary { has_blocks: own.has_blocks || other_is_unidentifiable, ..own });
                 }
             }
             // The slot could become readable again, with a page that is obsolete by then.
@@ -132,7 +133,7 @@ pub(crate) fn evaluate_slots(slots: [&[u8]; 2], nonce: u64, durable: u64) -> Pag
     }
 
     // Two slots of one page are only one loss.
-    if is_same {
+    if is_same_extent {
         verdict.lost.truncate(1);
     }
 
@@ -206,42 +207,52 @@ mod tests {
     fn the_newer_page_wins_and_torn_slots_are_repaired() {
         use SlotRepair::{Copy, Erase};
         let cases: [(&str, Vec<u8>, Vec<u8>, Outcome); 12] = [
-            ("in no use", blank(), blank(), (None, Vec::new(), Vec::new())),
-            ("both sound", sound(1, 5), sound(1, 6), (Some((1, 6)), Vec::new(), Vec::new())),
-            ("as at first", sound(1, 5), sound(1, 5), (Some((1, 5)), Vec::new(), Vec::new())),
+            ("both slots are blank", blank(), blank(), (None, Vec::new(), Vec::new())),
+            ("both slots are intact", sound(1, 5), sound(1, 6), (Some((1, 6)), Vec::new(), Vec::new())),
             (
-                "the older one was being written over",
+                "both slots hold the first write",
+                sound(1, 5),
+                sound(1, 5),
+                (Some((1, 5)), Vec::new(), Vec::new()),
+            ),
+            (
+                "the older slot was being overwritten",
                 body(1, 4),
                 sound(1, 6),
                 (Some((1, 6)), Vec::new(), Vec::new()),
             ),
             (
-                "the newer one is torn",
+                "the newer slot is torn",
                 body(1, 11),
                 sound(1, 6),
                 (Some((1, 6)), Vec::new(), Vec::from([(false, Copy)])),
             ),
-            ("first one torn", body(1, 11), blank(), (None, Vec::new(), Vec::from([(false, Erase)]))),
             (
-                "first one missing",
+                "a new page's only written slot is torn",
+                body(1, 11),
+                blank(),
+                (None, Vec::new(), Vec::from([(false, Erase)])),
+            ),
+            (
+                "a new page has reached only one slot",
                 blank(),
                 sound(1, 11),
                 (Some((1, 11)), Vec::new(), Vec::from([(false, Copy)])),
             ),
             (
-                "first one torn where the names are",
+                "a new page has one slot with a torn header",
                 nothing(),
                 sound(1, 11),
                 (Some((1, 11)), Vec::new(), Vec::from([(false, Copy)])),
             ),
             (
-                "first one over waste",
+                "a new page has reached one slot, and the other holds another extent's old page",
                 sound(2, 5),
                 sound(1, 11),
                 (Some((1, 11)), Vec::new(), Vec::from([(false, Copy)])),
             ),
             (
-                "first one torn over waste",
+                "a new page is torn, and the other slot holds another extent's old page",
                 sound(2, 5),
                 body(1, 11),
                 (Some((2, 5)), Vec::new(), Vec::from([(true, Erase)])),
@@ -252,7 +263,7 @@ mod tests {
                 body(1, 11),
                 (None, Vec::new(), Vec::from([(false, Erase), (true, Erase)])),
             ),
-            ("never written", nothing(), nothing(), (None, Vec::new(), Vec::new())),
+            ("both slots hold garbage", nothing(), nothing(), (None, Vec::new(), Vec::new())),
         ];
 
         for (what, a, b, expected) in cases {

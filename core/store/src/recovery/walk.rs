@@ -250,7 +250,12 @@ impl Walk {
         if is_echo {
             self.damaged.push(header.position());
         }
-        if let Some(previous) = self.last.replace((head, batch)).filter(|_| replacement.is_none()) {
+
+        // A batch that an echo has replaced is dropped instead of accepted.
+        let previous = self.last.replace((head, batch));
+        if let Some(previous) = previous
+            && replacement.is_none()
+        {
             self.accept(previous);
         }
         Ok(())
@@ -270,9 +275,12 @@ impl Walk {
     ///
     /// A torn batch was being written when the power failed, and is not replayed. An intact one is accepted.
     fn end(&mut self, expected: BatchPosition, reads: &mut Reads) -> Result<(), Stop> {
-        let near = reads.unreadable.range(expected.offset..expected.offset + 2 * BURST_BLOCKS * BLOCK);
-        if let Some((_, fault)) = near.clone().nth(BURST_BLOCKS as usize) {
-            // These blocks could hide any number of batches.
+        let mut unreadable_nearby =
+            reads.unreadable.range(expected.offset..expected.offset + 2 * BURST_BLOCKS * BLOCK);
+        let beyond_one_burst = unreadable_nearby.nth(BURST_BLOCKS as usize);
+        if let Some((_, fault)) = beyond_one_burst {
+            // More than `BURST_BLOCKS` blocks are unreadable where the next batch would be. They could hide any number of
+            // batches.
             return Err(Stop::Failed(OpenError::Io(*fault)));
         }
 
@@ -297,8 +305,12 @@ impl Walk {
             let read = |(at, w): (u64, &holdfast_types::WriteData)| {
                 Ok(is_intact(w, &self.buffers.range(at, w.range.bytes() as u64, reads)?))
             };
-            let intact: Vec<Result<bool, Stop>> = batch.direct_writes().map(read).collect();
-            is_whole = intact.into_iter().try_fold(!batch.may_be_torn, |all, one| Ok(one? && all))?;
+            // Request all the reads before the first one that is still missing stops the walk.
+            let results: Vec<Result<bool, Stop>> = batch.direct_writes().map(read).collect();
+            is_whole = !batch.may_be_torn;
+            for result in results {
+                is_whole &= result?;
+            }
         }
 
         self.is_torn = is_followed || !is_whole;

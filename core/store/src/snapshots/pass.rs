@@ -153,10 +153,10 @@ impl Disk {
             Step::Finish | Step::Done => {
                 self.writeback.note_pages_flushed();
                 for work in work.drain(..) {
-                    let changed =
-                        work.pages.values().any(|open| open.is_changed).then_some((work.key, work.life));
+                    let (key, life) = (work.key, work.life);
+                    let has_changed = work.pages.values().any(|open| open.is_changed);
                     self.finish_versions(work, out);
-                    if let Some((key, life)) = changed {
+                    if has_changed {
                         self.await_state(round, key, life);
                     }
                 }
@@ -199,12 +199,8 @@ impl Disk {
         for (index, (key, work)) in all.iter_mut().enumerate() {
             let Some(segment) = self.segments.get_mut(key) else { continue };
             round.versions.copies.entry(*key).or_insert((segment.life, 0));
-            work.choose_pages(
-                round.versions.started,
-                segment,
-                &mut self.space,
-                round.versions.due.get(key) == Some(&true),
-            );
+            let may_free = round.versions.due.get(key) == Some(&true);
+            work.choose_pages(round.versions.started, segment, &mut self.space, may_free);
 
             for (extent, open) in &mut work.pages {
                 open.page = self.cache.get(open.number).cloned().map(Box::new);
@@ -306,27 +302,33 @@ impl Disk {
 
         // If a version found no place, the round must not overwrite the live extent that it comes from.
         work.is_partial = placed < work.new.len();
-        work.new
-            .drain(placed..)
-            .filter_map(|new| new.part)
-            .for_each(|part| round.extents[part].is_withdrawn = true);
+        for unplaced in work.new.drain(placed..) {
+            if let Some(part) = unplaced.part {
+                round.extents[part].is_withdrawn = true;
+            }
+        }
+
+        work.add_rewrites(&self.layout);
 
         // A page without versions gives up its disk extent.
-        work.add_rewrites(&self.layout);
-        for page in
-            work.pages.values_mut().filter(|open| open.is_changed).filter_map(|open| open.page.as_mut())
-        {
-            page.location = page.location.filter(|_| page.present_count() > 0);
+        for open in work.pages.values_mut().filter(|open| open.is_changed) {
+            if let Some(page) = &mut open.page
+                && page.present_count() == 0
+            {
+                page.location = None;
+            }
         }
 
         // Read the content of the new versions. Blocks that are adjacent on the disk share one request.
         let offset = |n: usize| if let Source::At(at) = work.new[n].source { Some(at) } else { None };
         let mut first = 0;
         while first < work.new.len() {
-            let follows =
-                |n: &usize| offset(*n).is_some() && offset(*n) == offset(n - 1).map(|at| at + BLOCK);
-            let end =
-                first + 1 + (first + 1..work.new.len()).take(WRITE_BLOCKS - 1).take_while(follows).count();
+            let follows = |n: usize| offset(n).is_some() && offset(n) == offset(n - 1).map(|at| at + BLOCK);
+            let limit = work.new.len().min(first + WRITE_BLOCKS);
+            let mut end = first + 1;
+            while end < limit && follows(end) {
+                end += 1;
+            }
             round.queued.extend(read_request(index, work, first..end));
             first = end;
         }
@@ -366,7 +368,8 @@ impl Disk {
 
             // The page was written to its other slot. If the extent held versions before, it keeps its old location or
             // none.
-            let mut entry = ExtentEntry::new(open.number, open.old.is_some_and(|old| !old.slot), &page);
+            let slot = open.old.is_some_and(|old| !old.slot);
+            let mut entry = ExtentEntry::new(open.number, slot, &page);
             if open.old.is_some_and(|old| old.present > 0) {
                 entry.location = entry.location.and(old_location);
             }
@@ -387,14 +390,24 @@ impl Disk {
         // and a later pass frees it.
         if let Some(copy) = segment {
             let versions = &mut copy.versions;
-            versions.moves += u64::from(work.vacated.is_some());
-            let vacated =
-                work.compacted.filter(|e| has_source && !work.is_partial && versions.index.contains(*e));
-            versions.vacated = vacated.or(versions.vacated.filter(|_| work.vacated.is_none()));
+            if work.vacated.is_some() {
+                // This pass has dealt with the extent that an earlier one vacated.
+                versions.moves += 1;
+                versions.vacated = None;
+            }
+            let is_copied = has_source && !work.is_partial;
+            if let Some(extent) = work.compacted
+                && is_copied
+                && versions.index.contains(extent)
+            {
+                versions.vacated = Some(extent);
+            }
             if let Some(extent) = versions.vacated {
                 versions.index.close(extent);
             }
-            self.upkeep.segments.extend(versions.upkeep_from().map(|_| work.key));
+            if versions.upkeep_from().is_some() {
+                self.upkeep.segments.insert(work.key);
+            }
         }
 
         // Answer the jobs that have waited to install versions from other copies.

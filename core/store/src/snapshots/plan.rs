@@ -205,9 +205,9 @@ impl Work {
             let (Some(page), Some(old)) = (&mut open.page, open.old) else { continue };
             for (i, version) in page.versions().collect::<Vec<_>>() {
                 let is_gone = self.vacated == Some(*extent) || self.replaced.contains(&(*extent, i, version));
-                if is_gone
-                    || super::may_free_versions(segment) && segment.versions.last_reader(&version).is_none()
-                {
+                let is_unneeded =
+                    || super::may_free_versions(segment) && segment.versions.last_reader(&version).is_none();
+                if is_gone || is_unneeded() {
                     page.set(i, Lsn(0), None);
                     open.is_changed = true;
                     has_removed = true;

@@ -190,11 +190,14 @@ fn resolve_live(
     let may_repeat =
         |part: &ExtentOverlay| part.layers.iter().any(|layer| layer.first <= s.versions.repeats_until);
 
-    target.sought = match overlay.filter(is_due) {
+    let newer_data = overlay.filter(is_due);
+    let is_being_replaced = || round.is_some_and(|round| round.replaces(key, s.life, slot.block, view.lsn));
+    target.sought = match newer_data {
+        // The block has changed since the snapshot. Without a version, it was absent then.
         _ if !is_current => Some(Fallback::Absent),
-        Some(_) if round.is_some_and(|round| round.replaces(key, s.life, slot.block, view.lsn)) => {
-            Some(Fallback::Damaged)
-        }
+        // The current round is overwriting the block, so only a version can be trusted.
+        Some(_) if is_being_replaced() => Some(Fallback::Damaged),
+        // An interrupted round may have overwritten the block. Without a version, it has not.
         Some(part) if may_repeat(part) && !target.has_survived_crash => Some(Fallback::InPlace),
         _ => {
             slot.take(view);

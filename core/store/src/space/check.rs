@@ -107,11 +107,8 @@ impl Disk {
             let Some(page) = copy.extents.get(extent).and_then(|entry| self.cache.peek(entry.page)) else {
                 continue;
             };
-            needed += u64::from(
-                blocks
-                    .and(copy.versions.without_version(extent, after, page.blocks_before(after.lsn)))
-                    .count(),
-            );
+            let unversioned = copy.versions.without_version(extent, after, page.blocks_before(after.lsn));
+            needed += u64::from(blocks.and(unversioned).count());
         }
 
         match claims.versions() {

@@ -342,9 +342,12 @@ impl RoundExtent {
         }
 
         // Defer the pinned blocks. The page must not claim that their records have been applied.
-        let deferred =
-            self.blocks.extract_if(.., |(i, _)| pinned.contains(i)).filter(|(_, block)| !block.image);
-        self.applied = deferred.map(|(_, block)| Lsn(block.lsn.0 - 1)).fold(self.applied, Lsn::min);
+        for (_, block) in self.blocks.extract_if(.., |(i, _)| pinned.contains(i)) {
+            // A block from a resync image has no record.
+            if !block.image {
+                self.applied = self.applied.min(Lsn(block.lsn.0 - 1));
+            }
+        }
         self.taken.retain(|(i, ..)| !pinned.contains(i));
         self.has_deferred_blocks = !pinned.is_empty();
 

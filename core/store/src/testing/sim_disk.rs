@@ -282,7 +282,8 @@ impl SimDisk {
     /// lost.
     pub fn power_cut(&mut self, cut: Cut) {
         for order in core::mem::take(&mut self.waiting) {
-            if let (DiskOrderKind::Write { offset, data, .. }, false) = (order.kind, cut == Cut::LoseAll)
+            if let DiskOrderKind::Write { offset, data, .. } = order.kind
+                && cut != Cut::LoseAll
                 && !self.faults.writes
             {
                 // A write past the end of the disk fails without writing anything; ignore the error.

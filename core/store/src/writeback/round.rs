@@ -446,9 +446,10 @@ impl Disk {
 
             // Collect the reads from the journal. A run is (offset, first block, count), and covers adjacent blocks.
             let mut run: Option<(u64, usize, usize)> = None;
-            for (n, block) in extent.blocks.iter().enumerate() {
-                let Content::Journal(at) = block.1.content else { continue };
-                if target.is_some_and(|t| t.has(block.0, &block.1)) {
+            for (n, (index_in_extent, block)) in extent.blocks.iter().enumerate() {
+                let Content::Journal(at) = block.content else { continue };
+                let is_at_destination = target.is_some_and(|t| t.has(*index_in_extent, block));
+                if is_at_destination {
                     continue;
                 }
                 match &mut run {
@@ -535,10 +536,12 @@ impl Disk {
             && (is_wanted || !lacks_location)
             && part.shadow.is_none_or(|l| segment.shadow_of(part.extent) == Some(l));
 
-        let Some((location, number)) = is_current
-            .then(|| self.space.allocate(key, segment, extent, lacks_location, lacks_page))
-            .flatten()
-        else {
+        let allocated = if is_current {
+            self.space.allocate(key, segment, extent, lacks_location, lacks_page)
+        } else {
+            None
+        };
+        let Some((location, number)) = allocated else {
             // The round may have stored versions for this extent already, and a later one will plan them again.
             segment.versions.expect_repeats(segment.commit);
             return None;
@@ -549,7 +552,10 @@ impl Disk {
         }
         part.page_number = part.page_number.or(number).or_else(|| self.space.allocate_spare_page());
         part.new_location = shadow.or(location);
-        part.old_location = part.new_location.and_then(|location| page.location.replace(location));
+        part.old_location = match part.new_location {
+            Some(location) => page.location.replace(location),
+            None => None,
+        };
 
         apply(page, part.zeroed_at, &part.blocks);
         page.applied = page.applied.max(part.applied);
@@ -673,28 +679,20 @@ impl Disk {
         let Some(segment) = self.segments.get_mut(&part.key).filter(|segment| segment.life == part.life)
         else {
             // The copy was dropped during the round. The drop has retired only what its entries named.
-            self.space.retire(
-                part.key,
-                part.life,
-                part.new_location,
-                part.page_number.filter(|_| part.old.is_none()),
-            );
-            self.space.retire(
-                part.key,
-                part.life,
-                part.old_location.filter(|_| part.new_location.is_none()),
-                None,
-            );
+            let new_page = part.page_number.filter(|_| part.old.is_none());
+            self.space.retire(part.key, part.life, part.new_location, new_page);
+            let given_up = part.old_location.filter(|_| part.new_location.is_none());
+            self.space.retire(part.key, part.life, given_up, None);
             return;
         };
 
         // A block stays in the overlay if newer data or a repair has arrived for it during the round.
         let extent = part.extent;
         let is_written = |i, b: &OverlayBlock| {
-            part.taken.binary_search_by_key(&i, |t| t.0).is_ok_and(|n| {
-                let (_, lsn, heal) = part.taken[n];
-                b.lsn == lsn && (heal || !b.heal)
-            })
+            let Ok(n) = part.taken.binary_search_by_key(&i, |(index, ..)| *index) else { return false };
+            let (_, written_lsn, was_heal) = part.taken[n];
+            let has_new_repair = b.heal && !was_heal;
+            b.lsn == written_lsn && !has_new_repair
         };
         let zeroed_at = part.zeroed_at.unwrap_or_default();
         segment.counting_dirty(&mut self.dirty_bytes, |segment| {

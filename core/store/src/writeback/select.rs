@@ -60,6 +60,8 @@ impl Disk {
             // Restart the idle timer, which runs from `last_commit`. Otherwise it would fire in a loop if
             // this round has to skip dirty extents.
             *last_commit = now;
+
+            // Jobs whose extents were blocked wait again, because a full round may now write those extents.
             for (extent, jobs) in core::mem::take(blocked) {
                 waiters.entry(extent).or_default().extend(jobs);
             }
@@ -88,22 +90,26 @@ impl Disk {
             *needed = e.applied.max(*needed);
         }
 
+        // The round erases the folded pages and the lost ones. Of a folded page, it erases the older slot first.
+        let mut outdated_slots = Vec::new();
+        let mut erased = Vec::new();
+        for (key, entries) in folded {
+            for entry in entries {
+                outdated_slots.push((key, entry.page, !entry.slot));
+                erased.push(entry.page);
+            }
+        }
+        erased.append(&mut writeback.lost_pages);
+
+        // The round takes over the jobs that wait for its extents.
+        let waiters =
+            extents.iter().filter_map(|e| writeback.waiters.remove_entry(&(e.key, e.extent.0))).collect();
+
         writeback.round = Some(Round {
             states,
-            outdated_slots: folded
-                .iter()
-                .flat_map(|(key, all)| all.iter().map(|e| (*key, e.page, !e.slot)))
-                .collect(),
-            erased: folded
-                .into_values()
-                .flatten()
-                .map(|e| e.page)
-                .chain(writeback.lost_pages.drain(..))
-                .collect(),
-            waiters: extents
-                .iter()
-                .filter_map(|e| writeback.waiters.remove_entry(&(e.key, e.extent.0)))
-                .collect(),
+            outdated_slots,
+            erased,
+            waiters,
             extents,
             marks,
             versions: VersionPass::new(now, upkeep),
@@ -148,9 +154,11 @@ impl Disk {
                 && let Some(part) = self.select(key, extent)
             {
                 // A discard of a whole extent may have to copy all its blocks for a snapshot.
-                let copies = part.zeroed_at.is_some() && !segments[&key].versions.boundaries.is_empty();
-                blocks +=
-                    part.blocks.len() + part.old.filter(|_| copies).map_or(0, |old| old.present as usize);
+                let may_copy = part.zeroed_at.is_some() && !segments[&key].versions.boundaries.is_empty();
+                blocks += part.blocks.len();
+                if may_copy && let Some(old) = part.old {
+                    blocks += old.present as usize;
+                }
                 extents.push(part);
             }
         }

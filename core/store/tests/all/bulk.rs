@@ -337,7 +337,7 @@ fn pinned_data_is_overwritten_only_after_its_journal_copy_is_durable() {
     // Let all writes to the journal hang. The old data of block 5 must stay in its place.
     rig.disk.faults.held = journal.clone();
     while rig.step() {}
-    assert_eq!(places(&rig, 5, 1), first, "it is where the record says");
+    assert_eq!(places(&rig, 5, 1), first, "the old data of block 5 has not moved");
 
     // After a power cut, the log is whole, and block 5 gets its new data.
     rig.disk.faults.held = 0..0;
@@ -420,9 +420,9 @@ fn extents_pinned_only_by_the_log_are_freed_on_demand() {
     };
 
     assert_eq!(outcome, StoreOutcome::Refused(StoreRefusal::Full));
-    assert!(waited > 0, "places were kept by records");
-    assert_eq!(u64::from(extent), rig.store.usage().extents_total, "all of the disk is data");
-    assert!(rig.store.replica_state(key(0)).is_some_and(|s| s.trim.lsn == Lsn(0)), "and the log is whole");
+    assert!(waited > 0, "some writes had to wait for extents that log records pinned");
+    assert_eq!(u64::from(extent), rig.store.usage().extents_total, "every extent holds live data");
+    assert!(rig.store.replica_state(key(0)).is_some_and(|s| s.trim.lsn == Lsn(0)), "the log was not trimmed");
 }
 
 /// An uncommitted direct write does not block the writeback of older data.

@@ -161,7 +161,7 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
     // Each case is (writeback rounds, byte to damage in the page's newer slot). Byte 1500 is in the block
     // table, byte 50 is in the header, and `None` makes the slot unreadable. After two rounds, the other slot
     // holds an outdated page that must not be used.
-    for (rounds, at) in [(1, Some(1500)), (2, Some(1500)), (2, Some(50)), (2, None)] {
+    for (rounds, damaged_byte) in [(1, Some(1500)), (2, Some(1500)), (2, Some(50)), (2, None)] {
         let mut rig = rig();
         for lsn in 1..=rounds {
             put(&mut rig, write(1, lsn, 0, lsn as u32));
@@ -172,8 +172,8 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
         // damage for a torn write.
         put(&mut rig, write(1, rounds + 1, 0, 1));
         let [newer, older] = slots(&rig);
-        match at {
-            Some(at) => damage(&mut rig, newer, at),
+        match damaged_byte {
+            Some(damaged_byte) => damage(&mut rig, newer, damaged_byte),
             None => drop(rig.disk.faults.reads.insert(newer)),
         }
 
@@ -190,19 +190,17 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data()
         for n in 0..3 {
             rig.restart(Cut::LoseAll);
             let state = rig.store.replica_state(key(0)).expect("the copy is there");
-            assert_eq!(state.incomplete_since, Some(Lsn(0)), "round {rounds}, start {n}");
+            assert_eq!(state.incomplete_since, Some(Lsn(0)), "{rounds} rounds, start {n}");
             let found = matches!(
                 rig.events[..],
                 [StoreEvent::PageDamaged { segment, extent: ExtentIndex(0), .. }] if segment == key(0)
             );
             assert_eq!(found, n == 0, "{:?}", rig.events);
 
-            let unreadable: Vec<u64> = Vec::from_iter((at.is_none() && n == 0).then_some(newer));
-            let report = rig.opened.clone().expect("it came to an end").expect("it opened");
-            assert_eq!(
-                report.unreadable,
-                unreadable.iter().map(|n| n * BLOCK_BYTES as u64).collect::<Vec<_>>()
-            );
+            let was_unreadable = damaged_byte.is_none() && n == 0;
+            let unreadable = if was_unreadable { vec![newer * BLOCK_BYTES as u64] } else { Vec::new() };
+            let report = rig.opened.clone().expect("opening has finished").expect("the disk opened");
+            assert_eq!(report.unreadable, unreadable);
 
             rig.events.clear();
             // Simulate a sector that becomes readable again when it is rewritten.
@@ -385,8 +383,10 @@ fn damage_to_the_data_of_a_record_costs_its_blocks_if_it_is_committed_and_otherw
         // The journal begins with a one-block batch from formatting. Each record's batch has a header block and a data
         // block.
         let ring = holdfast_store::layout(48 * MIB, &small()).expect("it was formatted").journal;
-        let third = ring.start + 4096 + 2 * 8192;
-        rig.disk.flip_bit(third + 4096 + 5, 0);
+        let block = BLOCK_BYTES as u64;
+        let third_header = ring.start + block + 2 * (2 * block);
+        let third_data = third_header + block;
+        rig.disk.flip_bit(third_data + 5, 0);
         rig.restart(Cut::LoseAll);
 
         let report = rig.opened.clone().expect("it came to an end").expect("it opened");
@@ -424,19 +424,23 @@ fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
     // last LSN that survives or the error of opening. The superblocks are blocks 0 and 8.
     let lost = OpenError::Io(DiskFault::Io(61));
     let cases: [(&str, &[u64], Result<u64, OpenError>); 11] = [
-        ("a superblock", &[0], Ok(4)),
-        ("the other one", &[8], Ok(4)),
+        ("the first superblock", &[0], Ok(4)),
+        ("the second superblock", &[8], Ok(4)),
         ("both superblocks", &[0, 8], Err(lost)),
         ("the header of the last batch", &[last], Ok(3)),
-        ("its data", &[last + 1], Ok(3)),
-        ("what a next batch was torn to", &[last + 2], Ok(4)),
-        ("a page of flash memory there", &[last + 2, last + 3, last + 4, last + 5], Ok(4)),
+        ("the data of the last batch", &[last + 1], Ok(3)),
+        ("one block where a next batch would begin", &[last + 2], Ok(4)),
         (
-            "what several next batches may be in",
+            "four blocks there, as one torn flash page leaves them",
+            &[last + 2, last + 3, last + 4, last + 5],
+            Ok(4),
+        ),
+        (
+            "five blocks there, which could hide several batches",
             &[last + 2, last + 3, last + 4, last + 5, last + 6],
             Err(lost),
         ),
-        ("a place behind the log's end", &[last + 500], Ok(4)),
+        ("a block far beyond the log's end", &[last + 500], Ok(4)),
         ("the header of a batch before the last", &[third], Ok(4)),
         ("the data of a record that is committed", &[third + 1], Ok(4)),
     ];
@@ -454,17 +458,18 @@ fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
         rig.disk.faults.reads.extend(unreadable);
         rig.restart(Cut::LoseAll);
 
-        let expected = match (rig.opened.clone().expect("it came to an end"), expected) {
-            (opened, Err(error)) => {
+        let opened = rig.opened.clone().expect("opening has finished");
+        let expected = match expected {
+            Ok(last_lsn) => last_lsn,
+            Err(error) => {
                 assert_eq!(opened, Err(error), "{what}");
                 continue;
             }
-            (opened, Ok(last)) => {
-                let found = opened.map(|report| report.unreadable);
-                assert_eq!(found, Ok(unreadable.iter().map(|at| at * block).collect()), "{what}");
-                last
-            }
         };
+
+        // The report lists the unreadable blocks by their byte offsets.
+        let reported = opened.map(|report| report.unreadable);
+        assert_eq!(reported, Ok(unreadable.iter().map(|at| at * block).collect()), "{what}");
 
         assert_eq!(rig.store.replica_state(key(0)).map(|s| s.last.lsn), Some(Lsn(expected)), "{what}");
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(expected) });

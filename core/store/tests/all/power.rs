@@ -231,9 +231,8 @@ impl Run {
             7..11 => {
                 // Commit up to a random durable record.
                 let model = &mut self.models[n];
-                model.commit = model
-                    .commit
-                    .max(model.commit + self.rng.below(model.durable.saturating_sub(model.commit) + 1));
+                let uncommitted = model.durable.saturating_sub(model.commit);
+                model.commit += self.rng.below(uncommitted + 1);
                 let lsn = Lsn(model.commit);
                 self.rig.order(segment, StoreOrder::Commit { lsn });
             }
@@ -325,8 +324,8 @@ impl Run {
                 continue;
             };
 
-            assert!(state.sealed.0 >= model.sealed, "a promise is gone");
-            assert!(state.last.lsn.0 >= model.durable, "an answered record is gone");
+            assert!(state.sealed.0 >= model.sealed, "an acknowledged seal is lost");
+            assert!(state.last.lsn.0 >= model.durable, "an acknowledged record is lost");
             assert!(state.applied.0 <= model.commit, "applied beyond what was committed");
 
             // Before committing anything again, check that reads reflect at least the recovered commit

@@ -90,12 +90,10 @@ fn a_restart_does_not_repeat_writes_whose_space_others_have_taken() {
         for pass in 0..passes {
             let range = extents(pass * 30, 30);
             let snapshot = pass + 1;
-            range
-                .extents()
-                .collect::<Vec<_>>()
-                .iter()
-                .rev()
-                .for_each(|e| writer.put(|lsn| write(1, lsn, e.first_block().0, 1)));
+            let written: Vec<_> = range.extents().collect();
+            for extent in written.iter().rev() {
+                writer.put(|lsn| write(1, lsn, extent.first_block().0, 1));
+            }
 
             writer.put(|lsn| boundary(lsn, snapshot));
             writer.rig.idle();

@@ -430,8 +430,8 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
     // Flush the whole log before acknowledging, because a copy may acknowledge only flushed records
     // (invariant I7). The `AcknowledgesEarly` mutation breaks this rule by skipping the flush.
     let acknowledges_early = rules.has(Mutation::AcknowledgesEarly) || trusts_cache;
-    let durable = if acknowledges_early { replica.flushed } else { usize::MAX };
-    replica.flushed = durable.min(replica.log.len());
+    replica.flushed =
+        if acknowledges_early { replica.flushed.min(replica.log.len()) } else { replica.log.len() };
     if is_listed(replica, epoch) || rules.has(Mutation::WipedCounts) {
         let acknowledged = &mut ownership.acknowledged[copy];
         *acknowledged = owner_log.matches(&replica.log).max(*acknowledged);
