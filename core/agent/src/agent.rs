@@ -140,14 +140,13 @@ impl Agent {
             let history = self.histories.entry(id).or_default();
             // The order to start this VM may date from before a power cut. Return it to the leader, which alone knows
             // whether the VM's predecessors are still ready.
-            if is_first_plan
-                && process.is_none()
-                && vm.is_some_and(|vm| graph.predecessors(vm).next().is_some())
-            {
+            let is_unstarted_at_boot = is_first_plan && process.is_none();
+            if is_unstarted_at_boot && vm.is_some_and(|vm| graph.predecessors(vm).next().is_some()) {
                 history.exit = Some((VmExitKind::Stopped, START_RETURNED.into()));
             }
             history.observe(now, &case);
 
+            // List the possible actions, the most urgent first. Those for the devices come last.
             let mut actions = Vec::from_iter(history.lifecycle_action(&case));
             if let (Some(vm), Some(process)) = (vm, process) {
                 actions.extend(history.stall_report(now, vm, &case, process));

@@ -38,7 +38,8 @@ const SNAPSHOT_LEAP: u32 = 4096;
 /// lost part could have assigned.
 pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     // The lost part of the log may have made any lease endless.
-    leases::remember_endless(map, leases::guests(map, .., |_, _| true));
+    let all_guests = leases::guests(map, .., |_, _| true);
+    leases::remember_endless(map, all_guests);
 
     map.version += LEAP;
     map.next_volume += VOLUME_LEAP;

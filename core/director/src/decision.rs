@@ -61,8 +61,9 @@ impl Decision {
 
         let mut outcome = DecisionOutcome::default();
         for (command, result) in self.commands.iter().zip(results) {
-            if let Some((_, step)) =
-                self.mover.as_ref().filter(|(planned, _)| planned == command && result.is_ok())
+            if let Some((planned, step)) = &self.mover
+                && planned == command
+                && result.is_ok()
             {
                 outcome.mover = Some(step.clone());
             }
@@ -73,15 +74,16 @@ impl Decision {
                     outcome.reclaimed.extend(found.map(|(_, description)| description.clone()));
                 }
                 (SingleCommand::Vm(VmCommand::Start { .. }), Ok(_)) => {
-                    outcome
-                        .started
-                        .extend(self.starts.iter().find(|start| start.command == *command).cloned());
+                    let start = self.starts.iter().find(|start| start.command == *command);
+                    outcome.started.extend(start.cloned());
                 }
+                // Epoch grants and replacements of copies have the same kind of result.
                 (command, Ok(SingleResult::Segment(SegmentCommandResult::Done))) => {
-                    outcome.grants += usize::from(matches!(command, SingleCommand::Segment(_)));
-                    outcome
-                        .replaced
-                        .extend(self.replacements.iter().find(|r| r.command == *command).cloned());
+                    if matches!(command, SingleCommand::Segment(_)) {
+                        outcome.grants += 1;
+                    }
+                    let replacement = self.replacements.iter().find(|planned| planned.command == *command);
+                    outcome.replaced.extend(replacement.cloned());
                 }
                 _ => {}
             }

@@ -105,8 +105,6 @@ impl<'a> HostIndex<'a> {
         // The wishes are what the placement rules ask for this VM. A pinned VM can start only on its own host.
         let wishes = self.wishes(vm);
         if let Some(home) = self.pinned_host(vm) {
-            let obstacle =
-                || self.obstacle_to_start(vm, self.host(home)?).or_else(|| wishes.bans([home], true));
             // A pinned VM keeps running during maintenance, so it may also resume there after a cluster shutdown.
             if self.map.is_in_maintenance(home) && vm.resumes_on() != Some(home) {
                 return Err(PendingReason::Maintenance(home));
@@ -114,7 +112,11 @@ impl<'a> HostIndex<'a> {
             if !self.is_up(home) {
                 return Err(PendingReason::HostDown(home));
             }
-            return obstacle().map_or(Ok(home), Err);
+            let is_pinned = true;
+            let obstacle = self
+                .host(home)
+                .and_then(|load| self.obstacle_to_start(vm, load).or_else(|| wishes.bans([home], is_pinned)));
+            return obstacle.map_or(Ok(home), Err);
         }
 
         let refused =
@@ -128,7 +130,8 @@ impl<'a> HostIndex<'a> {
         // If no host qualifies, blame the strict rules that forbid an otherwise able host, or else the hosts.
         self.best(vm, &wishes, allowed, refused, is_eligible, suits_group).ok_or_else(|| {
             let able = roomy().filter(|host| is_eligible(host)).map(|host| host.host);
-            wishes.bans(able, false).unwrap_or_else(|| self.why_no_host(vm))
+            let is_pinned = false;
+            wishes.bans(able, is_pinned).unwrap_or_else(|| self.why_no_host(vm))
         })
     }
 
@@ -152,15 +155,16 @@ impl<'a> HostIndex<'a> {
         is_eligible: impl Fn(&HostLoad) -> bool,
         suits_group: impl Fn(&HostLoad) -> bool,
     ) -> Option<HostId> {
-        let mut copies = None;
+        let mut cached_copies = None;
         let mut best = None;
-        let network = self.network_faults.ranking(self.map, vm);
+        let network_rank_of = self.network_faults.ranking(self.map, vm);
         let has_strict_group = wishes.group.is_some_and(|(_, is_strict)| is_strict);
 
         for host in candidates {
-            let copies = copies.get_or_insert_with(|| self.copies_by_host(vm))[usize::from(host.host.0)];
+            let copies_by_host = cached_copies.get_or_insert_with(|| self.copies_by_host(vm));
+            let copies = copies_by_host[usize::from(host.host.0)];
             let verdict = wishes.at(host.host);
-            let network = network(host.host);
+            let network = network_rank_of(host.host);
 
             // Tuples compare field by field, so the most important criterion comes first. The highest rank wins.
             let rank = |suits_group: bool| {
@@ -180,8 +184,9 @@ impl<'a> HostIndex<'a> {
                 ))
             };
 
-            // The two checks are expensive, so only a host that could win gets them.
-            if rank(true) > best && is_eligible(host) {
+            // The two checks are expensive, so only a host that would win if it suited the group gets them.
+            let highest_possible = rank(true);
+            if highest_possible > best && is_eligible(host) {
                 best = best.max(rank(suits_group(host)));
             }
         }

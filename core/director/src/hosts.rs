@@ -89,7 +89,8 @@ impl HostJudge {
             };
             let is_alive = current(host, seen).is_some_and(|it| it.liveness == Liveness::Alive);
 
-            if host.state.is_responsive() && (has_failed || liveness(host) == Some(Liveness::Dead)) {
+            let is_silent = liveness(host) == Some(Liveness::Dead);
+            if host.state.is_responsive() && (has_failed || is_silent) {
                 decision.down.push(id);
                 if !has_failed {
                     decision.silent.push(id);
@@ -114,7 +115,7 @@ impl HostJudge {
         seen: &BTreeMap<HostId, HostObservation>,
     ) -> HostService {
         let known = host.service;
-        let behind = self.behind.remove(&host.id);
+        let earlier_lag = self.behind.remove(&host.id);
         let crash_loop = known.fault.filter(|fault| *fault == HostFault::CrashLoop);
 
         if seen.get(&host.id).is_some_and(|it| it.liveness == Liveness::Dead) {
@@ -127,7 +128,7 @@ impl HostJudge {
         // A host's map is outdated once it has stayed at the same old version for `OUTDATED_AFTER`.
         let mut outdated = None;
         if map_version < map.version {
-            let outdated_at = match behind {
+            let outdated_at = match earlier_lag {
                 Some((version, outdated_at)) if version == map_version => outdated_at,
                 // A new leader keeps the previous leader's verdict that the map is outdated.
                 None if known.fault == Some(HostFault::MapOutdated) => now,

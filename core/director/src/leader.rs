@@ -190,10 +190,10 @@ impl Leader {
         for info in map.unsettled_segments().filter(|info| info.active.epoch != info.granted.epoch) {
             let (_, since) = self.unactivated.entry(info.key.segment).or_insert((info.granted.epoch, now));
 
-            if progress
-                .get(&info.granted.owner)
-                .is_some_and(|it| it.has_activated && it.grants > ACTIVATION_WINDOW)
-            {
+            let owner_progress = progress.get(&info.granted.owner);
+            let waits_its_turn =
+                owner_progress.is_some_and(|it| it.has_activated && it.grants > ACTIVATION_WINDOW);
+            if waits_its_turn {
                 *since = now;
             }
 

@@ -233,7 +233,9 @@ impl<'a> Plan<'a> {
         // Group the movable VMs by their host, with the fullest host first.
         let mut sources: BTreeMap<_, (&HostLoad, Vec<&Vm>)> = BTreeMap::new();
         for (vm, from) in self.movable.iter().filter_map(|vm| Some((*vm, self.source(vm)?))) {
-            sources.entry((Reverse(fill(from, 0)), from.host)).or_insert((from, Vec::new())).1.push(vm);
+            let order = (Reverse(fill(from, 0)), from.host);
+            let (_, vms) = sources.entry(order).or_insert((from, Vec::new()));
+            vms.push(vm);
         }
 
         let mut targets = Vec::from_iter(self.targets());
@@ -243,11 +245,15 @@ impl<'a> Plan<'a> {
         let refuge = self.last_refuge();
 
         sources.into_values().find_map(|(from, vms)| {
-            let emptier =
-                &targets[..targets.partition_point(|to| fill(to, 0) + TOLERANCE_PER_MILLE < fill(from, 0))];
+            let emptier_count =
+                targets.partition_point(|to| fill(to, 0) + TOLERANCE_PER_MILLE < fill(from, 0));
+            let emptier = &targets[..emptier_count];
+            if emptier.is_empty() {
+                return None;
+            }
 
             let mut best = None;
-            for vm in vms.into_iter().take_while(|_| !emptier.is_empty()) {
+            for vm in vms {
                 let wishes = self.hosts.wishes(vm);
                 let mib = size(vm);
                 let current_share = self.share(vm, &wishes, from.host);
@@ -261,8 +267,9 @@ impl<'a> Plan<'a> {
                         host == to.host && largest.id != vm.id && to.free_mib() < size(largest) + mib
                     });
 
-                    if gap > TOLERANCE_PER_MILLE
-                        && best.is_none_or(|(best, _, _)| rank > best)
+                    let is_improvement =
+                        gap > TOLERANCE_PER_MILLE && best.is_none_or(|(best_rank, _, _)| rank > best_rank);
+                    if is_improvement
                         && !takes_refuge
                         && self.share(vm, &wishes, to.host) == current_share
                         && self.accepts(vm, &wishes, to)

@@ -141,7 +141,12 @@ impl Rehearser {
         let mut queue = Vec::from_iter(due(map).filter(may_begin));
         queue.sort_by_key(Due::turn);
 
-        let hosts = (!queue.is_empty()).then(|| HostIndex::new(map))?;
+        if queue.is_empty() {
+            return None;
+        }
+
+        // Begin the first rehearsal in the queue that is not refused.
+        let hosts = HostIndex::new(map);
         let first = queue
             .iter()
             .find_map(|it| begin(&hosts, (it.vm, it.target), None, NewTask::default(), clock).ok());
@@ -197,13 +202,16 @@ pub fn judge(
     let copy = copy.ok_or("somebody deleted the copy")?;
     let failed = |error| Ok(Some(BootVerdict::Failed(error)));
 
-    match &copy.ended {
-        _ if agent_answers => return Ok(Some(BootVerdict::Booted)),
-        Some(exit) if matches!(exit.ending, Crashed | Panicked | Refused | ShutDown) => {
-            return failed(format!("the guest ended after {run_seconds} s: {}", exit.reason));
-        }
-        None if copy.wanted == DesiredState::Running => {}
-        _ => return Err("the copy was stopped"),
+    if agent_answers {
+        return Ok(Some(BootVerdict::Booted));
+    }
+    if let Some(exit) = &copy.ended
+        && matches!(exit.ending, Crashed | Panicked | Refused | ShutDown)
+    {
+        return failed(format!("the guest ended after {run_seconds} s: {}", exit.reason));
+    }
+    if copy.ended.is_some() || copy.wanted != DesiredState::Running {
+        return Err("the copy was stopped");
     }
 
     if run_seconds < order.wait_seconds {
@@ -211,15 +219,18 @@ pub fn judge(
     }
 
     // The time is over. Without a sign of failure, the boot is merely unconfirmed.
-    let unread = (read_bytes < BOOT_BYTES)
-        .then(|| format!("the guest read only {} and loaded no system", Size(read_bytes)));
-    let silent = (order.had_agent || original_agent_answers)
-        .then(|| "no guest agent answered, although the original has one".into());
-
-    match Vec::from_iter(unread.into_iter().chain(silent)).join("; ") {
-        faults if faults.is_empty() => Ok(Some(BootVerdict::Unconfirmed)),
-        faults => failed(format!("within {run_seconds} s, {faults}")),
+    let mut faults = Vec::new();
+    if read_bytes < BOOT_BYTES {
+        faults.push(format!("the guest read only {} and loaded no system", Size(read_bytes)));
     }
+    if order.had_agent || original_agent_answers {
+        faults.push("no guest agent answered, although the original has one".into());
+    }
+
+    if faults.is_empty() {
+        return Ok(Some(BootVerdict::Unconfirmed));
+    }
+    failed(format!("within {run_seconds} s, {}", faults.join("; ")))
 }
 
 /// Returns the command that ends the running rehearsal, if another task lacks space.

@@ -49,16 +49,18 @@ pub fn due_backup_job(map: &ClusterMap, host: HostId, now: UnixSeconds) -> Optio
     }
 
     // The first host that is up also verifies and prunes the targets, from an hour after their creation.
-    for (name, target) in map.backup_targets.iter().filter(|_| up.first() == Some(&host)) {
+    let is_first_host = up.first() == Some(&host);
+    for (name, target) in map.backup_targets.iter().filter(|_| is_first_host) {
         let job = |work| BackupJob { target: name.clone(), work };
         let earliest = after(target.created, HOUR_SECONDS, now);
         if target.is_used || target.had_backups || target.damage.is_some() {
             // New damage is located soon. A check that leaves damage has failed.
-            let pause = if target.damage.is_some() { RETRY_SECONDS } else { VERIFY_SECONDS };
+            let pause_after_success = if target.damage.is_some() { RETRY_SECONDS } else { VERIFY_SECONDS };
             let can_locate = target.damage.as_ref().is_some_and(|damage| !damage.is_located)
                 && target.integrity.bad_packs.len() < holdfast_cluster::MAX_FINDINGS;
-            let retry = if can_locate { RETRY_SECONDS } else { 6 * HOUR_SECONDS };
-            let verify = next(target.verified.as_deref(), now, pause, retry).max(earliest);
+            let pause_after_failure = if can_locate { RETRY_SECONDS } else { 6 * HOUR_SECONDS };
+            let verify =
+                next(target.verified.as_deref(), now, pause_after_success, pause_after_failure).max(earliest);
             jobs.push((verify, job(BackupWork::Verify { backup: None })));
 
             if target.is_used && target.damage.is_none() && !target.is_append_only {

@@ -82,7 +82,8 @@ impl StartGate {
         let mut is_needed = false;
 
         for vm in map.real_vms().filter(|vm| vm.should_run() && may_wait(vm)) {
-            let Some(known) = vm.start_progress.wait else {
+            let Some(recorded) = vm.start_progress.wait else {
+                // The VM has no wait yet. Begin one if its predecessors hold it back.
                 if self.holds(map, &graph, vm) && vm.creation_task.is_none() && is_due(vm) {
                     waits.push((vm.id, StartWait { began: map.version, ..StartWait::default() }));
                     is_needed = true;
@@ -90,7 +91,8 @@ impl StartGate {
                 continue;
             };
 
-            if known.room == StartRoom::Missing && is_due(vm) && has_room(vm) {
+            // A host has room again, so the wait begins anew.
+            if recorded.room == StartRoom::Missing && is_due(vm) && has_room(vm) {
                 waits.push((
                     vm.id,
                     StartWait { began: map.version, room: StartRoom::Regained, ..StartWait::default() },
@@ -103,17 +105,17 @@ impl StartGate {
                 continue;
             }
 
-            let seconds = self.timers.get(&vm.id).map_or(0, |timer| timer.seconds(now)).max(known.seconds);
-            let new_seconds = seconds - known.seconds;
+            let seconds = self.timers.get(&vm.id).map_or(0, |timer| timer.seconds(now)).max(recorded.seconds);
+            let new_seconds = seconds - recorded.seconds;
             // Time spent behind a predecessor that is itself waiting does not count towards the limit. Otherwise all
             // limits of a chain would pass at once. A predecessor that keeps crashing is no excuse, because it waits again
             // and again.
-            let excuses =
+            let is_excuse =
                 |it: &Vm| graph.is_waiting(it) && it.ended.as_ref().is_none_or(|end| end.crashes < 2);
-            let excused = if graph.predecessors(vm).any(excuses) { new_seconds } else { 0 };
-            let excused_seconds = known.excused_seconds.saturating_add(excused).min(MAX_WAIT_SECONDS);
+            let excused = if graph.predecessors(vm).any(is_excuse) { new_seconds } else { 0 };
+            let excused_seconds = recorded.excused_seconds.saturating_add(excused).min(MAX_WAIT_SECONDS);
 
-            let wait = StartWait { seconds, excused_seconds, ..known };
+            let wait = StartWait { seconds, excused_seconds, ..recorded };
             is_needed |= new_seconds >= STEP_SECONDS || wait.seconds_left(&vm.start_order) == 0;
             if new_seconds > 0 {
                 waits.push((vm.id, wait));

@@ -89,13 +89,14 @@ impl Updater {
             self.follow(now, facts.map);
         }
 
+        // Both timers are cleared here. They are set again below only if their condition still holds.
         let obstructed_since = self.obstructed_since.take();
         let stable_since = self.stable_since.take();
+        let needs_stability = |change: &UpdateChange| {
+            update.step == UpdateStep::Settling || *change == UpdateChange::Enter(UpdateStep::Rebooting)
+        };
         let delay = match facts.next(turn) {
-            Ok(change)
-                if update.step == UpdateStep::Settling
-                    || change == UpdateChange::Enter(UpdateStep::Rebooting) =>
-            {
+            Ok(change) if needs_stability(&change) => {
                 // Before a reboot and after settling, the step must stay possible for `STABLE_FOR` under one incarnation
                 // of the host's daemon.
                 let run = facts.map.hosts.get(&turn.host)?.incarnation;
@@ -110,7 +111,10 @@ impl Updater {
             Err(delay) => delay,
         };
 
-        self.obstructed_since = matches!(delay, Delay::Obstacle(_)).then(|| obstructed_since.unwrap_or(now));
+        if matches!(delay, Delay::Obstacle(_)) {
+            self.obstructed_since = Some(obstructed_since.unwrap_or(now));
+        }
+
         let limit = match update.step {
             UpdateStep::Refreshing | UpdateStep::Installing => APT_SECONDS,
             UpdateStep::Rebooting => update.terms.boot_seconds,
@@ -166,7 +170,7 @@ impl UpdateFacts<'_> {
             RebootPolicy::Always => turn.needs_reboot || !turn.has_rebooted,
             RebootPolicy::Never => false,
         };
-        let must_drain = will_reboot || turn.disturbs_guests && turn.pending > 0;
+        let must_drain = will_reboot || (turn.disturbs_guests && turn.pending > 0);
 
         match update.step {
             Checking => match why_skipped(map, turn) {
@@ -174,11 +178,15 @@ impl UpdateFacts<'_> {
                 None => self.check_health(host).map(|()| Enter(Refreshing)),
             },
             Refreshing | Installing | Rebooting => match &update.outcome {
-                Some(Ok(())) => Ok(Enter(if update.step == Rebooting { Settling } else { Preparing })),
+                Some(Ok(())) if update.step == Rebooting => Ok(Enter(Settling)),
+                Some(Ok(())) => Ok(Enter(Preparing)),
                 Some(Err(error)) => Ok(Stop(error.clone())),
                 None if map.is_former_member(host) => Ok(Stop("it has left the cluster".into())),
                 None if update.step == Rebooting => Err(Delay::Work("it is not back from its reboot".into())),
-                None => self.check_up(host).and(Err(Delay::Work("apt has not finished".into()))),
+                None => {
+                    self.check_up(host)?;
+                    Err(Delay::Work("apt has not finished".into()))
+                }
             },
             Preparing if must_drain => self.check_absence(host).map(|()| Enter(Draining)),
             Preparing if turn.pending > 0 => self.check_restart(host).map(|()| Enter(Installing)),

@@ -132,11 +132,11 @@ pub fn balance(
     let mut disks: Vec<Estimate> = disks.iter().map(Estimate::new).collect();
     let mut moves = Vec::new();
     let mut refusals = 0;
-    while moves.len() < limit
-        && refusals < MAX_REFUSALS
-        && let Some((segment, from, to)) =
-            next_move(&disks, &mut on_disk, goal, goal == Goal::Balance && refusals == 0)
-    {
+    while moves.len() < limit && refusals < MAX_REFUSALS {
+        // A refused move only waits for its turn. It is no reason to take a copy away from its VM instead.
+        let may_leave_vm = goal == Goal::Balance && refusals == 0;
+        let Some((segment, from, to)) = next_move(&disks, &mut on_disk, goal, may_leave_vm) else { break };
+
         let planned = BalanceMove { segment: segment.key, from, to };
         let verdict = admit(&planned);
 
@@ -152,8 +152,10 @@ pub fn balance(
         }
 
         // The segment is done with, unless only its target was busy and another one may take it.
-        for copy in segment.copies.iter().filter(|_| verdict != Err(Busy::Target)) {
-            on_disk.entry(copy.disk).or_default().retain(|other| other.key != segment.key);
+        if verdict != Err(Busy::Target) {
+            for copy in segment.copies {
+                on_disk.entry(copy.disk).or_default().retain(|other| other.key != segment.key);
+            }
         }
 
         match verdict {
@@ -192,10 +194,12 @@ fn next_move<'a>(
                 let to = target.disk.replica;
                 let smaller = target.disk.size.min(source.disk.size);
                 let fits = |segment: &&&MovableSegment| {
-                    (to.host == from.host || !stays_on(segment, from.host))
-                        && segment.copies.iter().all(|copy| *copy == from || copy.host != to.host)
-                        && segment.max_bytes <= target.room()
-                        && fill(segment.max_bytes, smaller) + 2 * USAGE_ERROR_PERCENT * PERCENT < gap
+                    let may_leave = to.host == from.host || !stays_on(segment, from.host);
+                    let is_host_free =
+                        || segment.copies.iter().all(|copy| *copy == from || copy.host != to.host);
+                    let narrows_gap =
+                        || fill(segment.max_bytes, smaller) + 2 * USAGE_ERROR_PERCENT * PERCENT < gap;
+                    may_leave && is_host_free() && segment.max_bytes <= target.room() && narrows_gap()
                 };
                 Some((*segments.iter().find(fits)?, from, to))
             })
@@ -205,7 +209,7 @@ fn next_move<'a>(
         // follows the I/O, so the owner's copy is likely to be on the host that uses it.
         let found = search(|segment, host| segment.user == Some(host) || segment.owner == host)
             .or_else(|| search(|segment, host| segment.user == Some(host)))
-            .or_else(|| may_leave_vm.then(|| search(|_, _| false))?);
+            .or_else(|| if may_leave_vm { search(|_, _| false) } else { None });
 
         if found.is_none() {
             // The gaps only shrink during a plan, so another search would fail too.

@@ -88,7 +88,8 @@ pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<HostId, u64>) -> Nex
     let added = segment.granted.iter().filter(|r| !segment.active.iter().any(|c| c.replica == **r)).count();
     let granted_reach = segment.granted.iter().filter(|r| is_reachable(r)).count() + added;
     let quorum_ok = granted_reach >= write_quorum(segment.granted.len());
-    if owner_ok && quorum_ok && (segment.activated || !segment.stuck) {
+    let has_timed_out = segment.stuck && !segment.activated;
+    if owner_ok && quorum_ok && !has_timed_out {
         return NextGrant::Keep;
     }
 
@@ -105,17 +106,16 @@ pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<HostId, u64>) -> Nex
     }
 
     let set = next_set(&segment.active, &reachable);
-    let owner = match owner_ok && !segment.stuck {
-        true => segment.owner,
-        false => choose_owner(segment, &owners, owned),
-    };
-    if owner_ok && owner == segment.owner && set == segment.granted {
+    let owner =
+        if owner_ok && !segment.stuck { segment.owner } else { choose_owner(segment, &owners, owned) };
+    let keeps_owner = owner_ok && owner == segment.owner;
+    if keeps_owner && set == segment.granted {
         // Keep the current grant. Granting the same owner and set again would only restart the activation in
         // progress.
         return NextGrant::Keep;
     }
 
-    let reason = if owner_ok && owner == segment.owner { GrantReason::Drop } else { GrantReason::Takeover };
+    let reason = if keeps_owner { GrantReason::Drop } else { GrantReason::Takeover };
     NextGrant::Grant { owner, set, reason }
 }
 

@@ -45,29 +45,37 @@ fn drawn(standing: &TakeoverInput) -> String {
 #[test]
 fn an_active_segment_gets_a_new_grant_only_if_its_owner_or_quorum_is_lost() {
     let table = [
+        // The owner lives and can reach a write quorum.
         ("uuu", 1, true, "keep"),
         ("udu", 1, true, "keep"),
         ("suu", 1, true, "keep"),
+        // The owner lives, but has no quorum.
         ("udd", 1, true, "wait 1/2"),
+        // The owner's daemon or its copy is gone. A lost copy also leaves S.
         ("duu", 1, false, "Takeover 3 {1,2,3}"),
         ("uuu", 1, false, "Takeover 1 {1,2,3}"),
         ("suu", 1, false, "Takeover 3 {1,2,3}"),
         ("luu", 1, true, "Takeover 3 {2,3}"),
+        // A takeover needs a quorum of reachable copies, and a host that is not stopping.
         ("dul", 1, false, "wait 1/2"),
         ("uld", 1, false, "wait 1/2"),
         ("ddu", 1, false, "wait 1/2"),
         ("dus", 1, false, "Takeover 2 {1,2,3}"),
         ("dss", 1, false, "wait 2/2"),
+        // With two copies, either one can continue alone.
         ("ud", 1, true, "Drop 1 {1}"),
         ("du", 1, false, "Takeover 2 {2}"),
         ("uu", 1, false, "Takeover 1 {1,2}"),
         ("ud", 1, false, "Takeover 1 {1}"),
+        // A single copy must be reachable.
         ("u", 1, true, "keep"),
         ("u", 1, false, "Takeover 1 {1}"),
         ("d", 1, false, "wait 0/1"),
         ("l", 1, false, "wait 0/1"),
+        // Five copies need three.
         ("duudu", 1, false, "Takeover 5 {1,2,3,4,5}"),
         ("dudud", 1, false, "wait 2/3"),
+        // A host with a slow disk stays the owner, but takes over only if no other host can.
         ("wuu", 1, true, "keep"),
         ("wuu", 1, false, "Takeover 3 {1,2,3}"),
         ("duw", 1, false, "Takeover 2 {1,2,3}"),

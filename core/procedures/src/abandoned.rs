@@ -83,11 +83,12 @@ impl Procedure for EndAbandonedSessions {
                 State::Listing(map) => {
                     if let Some(open) = ready!(cx.act(ListSessions)) {
                         // A session is due only if two listings in a row have found it abandoned.
-                        let before =
-                            core::mem::replace(&mut self.found, abandoned_sessions(map, self.host, &open));
-                        self.due.extend(
-                            before.into_iter().filter(|(key, session)| self.found.get(key) == Some(session)),
-                        );
+                        let found_now = abandoned_sessions(map, self.host, &open);
+                        let found_before = core::mem::replace(&mut self.found, found_now);
+                        let found_twice = found_before
+                            .into_iter()
+                            .filter(|(key, session)| self.found.get(key) == Some(session));
+                        self.due.extend(found_twice);
                     }
                     State::Choosing
                 }

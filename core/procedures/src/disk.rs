@@ -225,12 +225,9 @@ impl Procedure for AcceptDisk {
                     State::Proposing { expect_nonce: known }
                 }
                 State::Proposing { expect_nonce } => {
-                    match ready!(cx.propose(Command::Disk(DiskCommand::Opened {
-                        disk,
-                        expect_nonce,
-                        new_nonce,
-                        is_outdated: self.nonces.is_outdated(self.previous_nonce, expect_nonce)
-                    }))) {
+                    let is_outdated = self.nonces.is_outdated(self.previous_nonce, expect_nonce);
+                    let opened = DiskCommand::Opened { disk, expect_nonce, new_nonce, is_outdated };
+                    match ready!(cx.propose(Command::Disk(opened))) {
                         Ok(CommandResult::DiskIncarnation(incarnation)) => State::Saving(incarnation),
                         Ok(_) => break Err(AcceptError::UnexpectedResult),
                         Err(ProposeError::Rejected(error @ CommandError::WouldLose { .. })) => {

@@ -174,11 +174,15 @@ impl Procedure for SendVm {
                     MigrationState::Aborted => break Err(MigrationError::NotReceived),
                 },
                 // If this host is cut off or its QEMU hangs, the agent resumes the guest later.
-                State::Failed(error) => match ready!(cx.act(MigrationAction::IsHeldPaused)) {
-                    true => break Err(error.clone()),
-                    false => State::Resuming(error.clone()),
-                },
+                State::Failed(error) => {
+                    let is_held_paused = ready!(cx.act(MigrationAction::IsHeldPaused));
+                    if is_held_paused {
+                        break Err(error.clone());
+                    }
+                    State::Resuming(error.clone())
+                }
                 State::Resuming(error) => {
+                    // Wait until the cancellation is done or QEMU hangs, whichever comes first.
                     if cx.act(MigrationAction::Cancel).is_pending() {
                         ready!(cx.act(MigrationAction::AwaitUnresponsive));
                     }
@@ -237,7 +241,8 @@ impl Precopy {
                 CopyStep::Querying => match ready!(command_qemu(cx, MigrationAction::QueryProgress))? {
                     MemoryTransfer::PreSwitchover => break Ok(()),
                     MemoryTransfer::AwaitingTpm => {
-                        if cx.now.since(*self.paused_at.get_or_insert(cx.now)) >= TPM_TIMEOUT {
+                        let paused_at = *self.paused_at.get_or_insert(cx.now);
+                        if cx.now.since(paused_at) >= TPM_TIMEOUT {
                             break Err(MigrationError::TpmTimedOut);
                         }
                         CopyStep::Waiting { until: cx.now + PROGRESS_INTERVAL }

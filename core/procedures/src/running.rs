@@ -85,9 +85,12 @@ impl<P: Procedure> Running<P> {
         // Cancel and forget the calls that the procedure no longer awaits.
         let Context { timer, starts, .. } = cx;
         self.calls.retain_mut(|call| {
-            if let (CallState::Started(ticket), false) = (&call.state, call.is_awaited) {
+            if let CallState::Started(ticket) = &call.state
+                && !call.is_awaited
+            {
                 out.push(Output::Cancel(*ticket));
             }
+            // Keep an awaited call, and clear its mark for the next round.
             core::mem::take(&mut call.is_awaited)
         });
 

@@ -138,9 +138,11 @@ impl RegisterSession {
                 State::ProbingSiblings { siblings, until } => {
                     for mut sibling in core::mem::take(siblings) {
                         match sibling.probe.is_in_use(cx) {
+                            // The sibling is in use, and stays.
                             Poll::Ready(true) => {}
                             Poll::Pending if !cx.has_passed(*until) => siblings.push(sibling),
-                            _ => self.stale.push(sibling),
+                            // The sibling is not in use, or has not answered in time.
+                            Poll::Ready(false) | Poll::Pending => self.stale.push(sibling),
                         }
                     }
                     if !siblings.is_empty() {

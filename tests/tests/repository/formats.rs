@@ -294,15 +294,17 @@ fn the_journals_entries_are_as_documented() {
     };
 
     let changes = [key_of(u64::MAX, 0, 0), key_of(0, u32::MAX, 0), key_of(0, 0, u32::MAX)];
-    for (key, field) in changes.into_iter().zip(&drawn[4..]) {
+    // The first four fields precede the key.
+    for (key, (offset, length, name)) in changes.into_iter().zip(&drawn[4..]) {
         let base = with(KEY);
         let changed = with(key);
         let differ: Vec<usize> = (0..base.len()).filter(|i| base[*i] != changed[*i]).collect();
-        assert_eq!((differ[0], differ.len()), (field.0, field.1), "{}", field.2);
+        assert_eq!((differ[0], differ.len()), (*offset, *length), "{name}");
     }
 
     assert_eq!(ENTRY_HEADER_BYTES, 24);
-    let heads: Vec<(usize, usize)> = drawn[..4].iter().map(|f| (f.0, f.1)).collect();
+    let heads: Vec<(usize, usize)> =
+        drawn[..4].iter().map(|(offset, length, _)| (*offset, *length)).collect();
     assert_eq!(heads, [(0, 4), (4, 1), (5, 1), (6, 2)]);
 
     let fence = |session| RecordBody::Fence { gateway: gateway(), session };
@@ -383,18 +385,18 @@ fn the_handshake_between_hosts_is_as_documented() {
     let drawn = fields(&text, 0);
     assert_eq!(base[..6], [b'H', b'F', b'h', b'i', WIRE_VERSION as u8, 0]);
 
-    for (changed, field) in [
+    for (changed, (offset, length, name)) in [
         (hello(Purpose::Bulk, 0, 0), &drawn[2]),
         (hello_by(PeerPath::Relayed, Purpose::Data, 0, 0), &drawn[3]),
         (hello(Purpose::Data, u16::MAX, 0), &drawn[4]),
         (hello(Purpose::Data, 0, u64::MAX), &drawn[5]),
     ] {
         let differ: Vec<usize> = (0..base.len()).filter(|i| base[*i] != changed[*i]).collect();
-        assert_eq!((differ[0], differ.len()), (field.0, field.1), "{}", field.2);
+        assert_eq!((differ[0], differ.len()), (*offset, *length), "{name}");
     }
 
-    let last = drawn.last().expect("there are fields");
-    assert_eq!(last.0 + last.1, base.len());
+    let (last_offset, last_length, _) = drawn.last().expect("there are fields");
+    assert_eq!(last_offset + last_length, base.len());
 
     assert!(text.contains(&format!("The answer has {ANSWER_BYTES} bytes")));
     let codes = [

@@ -22,16 +22,24 @@ fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it(
     let fix = |trailer| format!("echo >>code; git add .; git commit -qm Fix -m '{trailer}'");
     let all = "deny test incident test seeds seeds";
     for (before, calls, passes) in [
+        // The rows share one repository, so each continues where the previous one ended.
+        // The first run is killed in its third check.
         (format!("{SETUP}; export FAILS=deny KILLED=incident"), "deny test incident", false),
+        // Later runs repeat only what has not passed.
         ("export FAILS=seeds SEED=1".into(), "deny incident test seeds", false),
         (String::new(), "seeds", true),
+        // A trailer can exempt checks.
         (fix("Affects: all but deny, seeds"), "test incident test", true),
+        // A change of a document repeats nothing, and neither does a commit that affects no check.
         ("echo >README.md; git add .; git commit -qm Words".into(), "", true),
         (fix("Affects: none"), "", true),
+        // A seed that has failed is tried again, and fails again.
         (fix("Affects: seeds") + "; export FAILS=seeds", "seeds", false),
         (String::new(), "seeds", false),
+        // A misspelt or missing trailer repeats every check.
         (fix("Affects: dney"), all, true),
         (fix("No trailer"), all, true),
+        // Nothing runs until an uncommitted change is reverted.
         (fix("Affects: deny") + "; echo >>code", "", false),
         ("git checkout -q code".into(), "deny", true),
         // Work on the next version must leave the page of the released one alone.

@@ -306,12 +306,14 @@ fn no_struct_in_the_shell_has_many_fields_that_other_modules_change() {
     let mut broken = Vec::new();
     for source in &sources {
         let is_sibling = |other: &Source| {
-            other.path != source.path && other.path.split('/').nth(1) == source.path.split('/').nth(1)
+            // A path has the form `shell/CRATE/...`.
+            let is_same_crate = other.path.split('/').nth(1) == source.path.split('/').nth(1);
+            is_same_crate && other.path != source.path
         };
         let is_changed = |(name, kind): &(&str, &str)| {
-            ["Mutex<", "RwLock<", "Cell<", "Atomic", "Notify", "Sender<"]
-                .iter()
-                .any(|open| kind.contains(open))
+            let shared_types = ["Mutex<", "RwLock<", "Cell<", "Atomic", "Notify", "Sender<"];
+            let is_shared = shared_types.iter().any(|shared| kind.contains(shared));
+            is_shared
                 || changed_by_file.iter().any(|(other, changed)| changed.contains(name) && is_sibling(other))
         };
 
@@ -323,9 +325,9 @@ fn no_struct_in_the_shell_has_many_fields_that_other_modules_change() {
             let fields: Vec<_> = fields.filter(|(name, _)| !name.contains(' ')).collect();
             if fields.len() > CHANGED_FIELDS_MAX {
                 let changed: Vec<_> = fields.into_iter().filter(is_changed).map(|(name, _)| name).collect();
-                broken.extend(
-                    (changed.len() > CHANGED_FIELDS_MAX).then(|| format!("{}: {changed:?}", source.path)),
-                );
+                if changed.len() > CHANGED_FIELDS_MAX {
+                    broken.push(format!("{}: {changed:?}", source.path));
+                }
             }
         }
     }

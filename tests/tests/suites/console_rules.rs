@@ -144,9 +144,11 @@ fn the_console_keeps_its_rules() {
     println!("figure: rule 10, eight tabs live at the same time");
 
     let hosts: Vec<String> = (1..=3).map(|n| format!("://{}:7402/", cluster.address(n))).collect();
-    let foreign = |url: &&String| !hosts.iter().any(|host| url.contains(host)) && !url.starts_with("data:");
-    let foreign: Vec<_> =
-        browser.requested_urls().iter().filter(foreign).filter(|url| *url != "about:blank").collect();
+    let is_foreign = |url: &&String| {
+        let is_from_cluster = hosts.iter().any(|host| url.contains(host));
+        !is_from_cluster && !url.starts_with("data:") && *url != "about:blank"
+    };
+    let foreign: Vec<_> = browser.requested_urls().iter().filter(is_foreign).collect();
     assert_eq!(foreign, [] as [&String; 0], "rule 12: another server was asked");
     println!("figure: rule 12, {} requests, none to another server", browser.requested_urls().len());
 

@@ -191,6 +191,7 @@ fn run_all(stage: &mut Fixture<'_>) {
     let hung = RefCell::default();
     stage.disaster(
         "the host's disk answers nothing",
+        // The disk hangs for as long as `hung` holds the guard.
         |_, home| drop(hung.replace(Some(powered.hang(home)))),
         |_, _| drop(hung.take()),
     );

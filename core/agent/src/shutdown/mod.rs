@@ -139,8 +139,9 @@ impl Participant {
         self.has_majority = facts.has_majority;
         self.drop_if_over(facts.map);
 
-        let forced =
-            self.reports.remove(&self.host).map(|(own_report, _)| own_report.forced).unwrap_or_default();
+        // The new report replaces the previous one, but keeps its record of the guests that were forced off.
+        let previous = self.reports.remove(&self.host);
+        let forced = previous.map(|(own_report, _)| own_report.forced).unwrap_or_default();
         let mut own_report = ShutdownReport {
             is_ready: facts.is_ready,
             forced,
@@ -156,7 +157,8 @@ impl Participant {
                 self.stop_guests(facts, &table, elapsed, &mut own_report, &mut round);
 
                 // The first round under an order never halts, so that the other hosts learn of the order first.
-                if core::mem::replace(&mut self.has_told_others, true) {
+                let is_first_round = !core::mem::replace(&mut self.has_told_others, true);
+                if !is_first_round {
                     self.approach_halt(facts, &table, elapsed, order, &mut round);
                 }
             }
@@ -232,12 +234,14 @@ impl Participant {
     ) {
         let all_know =
             facts.heard.iter().all(|host| *host == self.host || self.report_of_participant(*host).is_some());
-        let has_clients = !facts.clients.is_empty() || self.reports().any(|(_, it)| !it.clients.is_empty());
+        let has_clients =
+            !facts.clients.is_empty() || self.reports().any(|(_, report)| !report.clients.is_empty());
         let waits_for_clients = order.waits_for_clients && has_clients;
         let is_guest_time_over = elapsed >= table.end_of_guests();
         let is_wait_over = (all_know && !waits_for_clients) || is_guest_time_over;
         let is_done = self.running.is_empty() && is_wait_over;
 
+        // Once the order is confirmed, the map must record it first, and the halt afterwards.
         let is_recorded = facts.map.shutdown.number >= order.number;
         round.propose = if order.is_unconfirmed {
             None

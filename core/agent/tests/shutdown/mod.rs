@@ -118,6 +118,7 @@ impl Site {
         // Report earlier exits to the map. End each guest that is forced off, or that is asked and does not ignore it.
         for (vm, process) in here() {
             let is_forced = round.force.contains(&process);
+            let obeys_request = round.ask.contains(&process) && !self.deaf.contains(&vm.name);
             if let Some(exit) = self.exits.get(&process).filter(|_| has_majority) {
                 let kind = match exit {
                     ExitReason::Stopped => VmExitKind::Stopped,
@@ -132,11 +133,9 @@ impl Site {
                 };
                 daemon.explain(process, &mut step.action);
                 must_apply(&mut self.map, step.command(host, CLOCK).unwrap());
-            } else if is_forced || round.ask.contains(&process) && !self.deaf.contains(&vm.name) {
-                self.exits.insert(
-                    process,
-                    if is_forced { ExitReason::Stopped } else { ExitReason::ShutDownByGuest },
-                );
+            } else if is_forced || obeys_request {
+                let reason = if is_forced { ExitReason::Stopped } else { ExitReason::ShutDownByGuest };
+                self.exits.insert(process, reason);
                 self.ends.insert(vm.name.clone(), self.second);
             }
         }

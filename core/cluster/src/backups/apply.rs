@@ -283,29 +283,33 @@ fn stored(
     let key = (subject, backup.target.clone());
 
     // A VM and one of its volumes can both have backups, in several targets. Each keeps its own snapshots.
-    let mut kept: Vec<SnapshotId> = Vec::new();
+    let mut needed_by_others: Vec<SnapshotId> = Vec::new();
     for ((other, target), state) in map.backups.iter().filter(|(other, _)| **other != key) {
-        kept.extend(state.last.iter().flat_map(|last| &last.snapshots));
-        kept.extend(state.unfinished.iter().flat_map(|_| map.unfinished_backup(*other, target)));
+        needed_by_others.extend(state.last.iter().flat_map(|last| &last.snapshots));
+        needed_by_others.extend(state.unfinished.iter().flat_map(|_| map.unfinished_backup(*other, target)));
     }
 
     // The new backup supersedes the snapshots of earlier backups.
-    let earlier = |new: &SnapshotId| {
+    let earlier_snapshots = |new: &SnapshotId| {
         let all = map.lineages.get(&new.volume).into_iter().flat_map(|lineage| lineage.listed());
-        let earlier = all.filter(|s| s.kind == SnapshotKind::Backup && s.number < new.number);
-        earlier.map(|s| SnapshotId { volume: new.volume, number: s.number }).collect::<Vec<_>>()
+        let earlier_snapshots = all.filter(|s| s.kind == SnapshotKind::Backup && s.number < new.number);
+        earlier_snapshots.map(|s| SnapshotId { volume: new.volume, number: s.number }).collect::<Vec<_>>()
     };
-    let mut unneeded: Vec<SnapshotId> = backup.snapshots.iter().flat_map(earlier).collect();
+    let mut unneeded: Vec<SnapshotId> = backup.snapshots.iter().flat_map(earlier_snapshots).collect();
     // The previous backup may include a disk that was detached since.
-    let previous = map.backups.get(&key).into_iter().flat_map(|state| &state.last).flat_map(|l| &l.snapshots);
-    unneeded.extend(previous.filter(|old| backup.snapshots.iter().all(|new| new.volume != old.volume)));
-    unneeded.retain(|id| !kept.contains(id));
+    let previous =
+        map.backups.get(&key).into_iter().flat_map(|state| &state.last).flat_map(|last| &last.snapshots);
+    let is_detached = |old: &&SnapshotId| backup.snapshots.iter().all(|new| new.volume != old.volume);
+    unneeded.extend(previous.filter(is_detached));
+    unneeded.retain(|id| !needed_by_others.contains(id));
     delete_snapshots(map, unneeded);
 
     // The record of an unfinished attempt ends only if this backup was made from that attempt's snapshots.
     let is_finished = map.unfinished_backup(subject, &backup.target) == backup.snapshots;
     let state = map.backups.entry(key).or_default().make_mut();
-    state.unfinished.take_if(|_| is_finished);
+    if is_finished {
+        state.unfinished = None;
+    }
     let plans = plans.into_iter().filter(|plan| map.backup_policies.contains_key(plan));
     state.last_runs.extend(plans.map(|plan| (plan, backup.created)));
 
@@ -321,6 +325,8 @@ fn stored(
     Ok((SingleResult::Done, Changed::Yes))
 }
 
+/// Records damage in the backup target `name`, withdraws the affected backups, and stops a pruning that runs there.
+///
 /// `differing` is a backup that differs from its snapshots, and `vanished` describes missing backups by their IDs. If
 /// `has_spread` is true, it is no longer known which backups are affected. A pack is a file of data chunks.
 fn damaged(
@@ -343,9 +349,13 @@ fn damaged(
     let damage: &mut BackupDamage = target.make_mut().damage.get_or_insert_default().make_mut();
     damage.reason = reason.chars().take(MAX_REASON_CHARS).collect();
     damage.version = map.version + 1;
-    damage.is_located &= !has_spread;
+    if has_spread {
+        damage.is_located = false;
+    }
     // Pruning copies chunks between packs, so it cannot tell which pack was damaged.
-    damage.needs_full_read |= pruning.is_some() && vanished.is_empty();
+    if pruning.is_some() && vanished.is_empty() {
+        damage.needs_full_read = true;
+    }
     // Only a subject's last backup has snapshots to differ from, and it loses them here. The set thus stays small.
     damage.differing.extend(differing.clone());
     let free_entries = MAX_VANISHED_BACKUPS.saturating_sub(damage.vanished.len());
@@ -390,9 +400,11 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
     let attempt = Some(Attempt { ended: now, error: task.error.clone() }.into());
 
     // A task was cut short if it failed because its daemon or the whole cluster stopped.
-    let is_running =
-        map.hosts.get(&task.host).is_some_and(|n| n.incarnation == task.run && n.state == HostState::Up);
-    let was_cut_short = task.error.is_some() && (!is_running || map.is_shut_down());
+    let daemon_runs = map
+        .hosts
+        .get(&task.host)
+        .is_some_and(|host| host.incarnation == task.run && host.state == HostState::Up);
+    let was_cut_short = task.error.is_some() && (!daemon_runs || map.is_shut_down());
 
     // The job may have marked data in the repository for deletion. Record which tasks had begun by then.
     if let Some(marked) = map.backup_targets.get_mut(&target).filter(|_| work.may_mark()) {
@@ -403,6 +415,7 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
         // A stopped daemon says nothing about the repository. The job stays due, and another host starts it.
         BackupWork::Verify { .. } | BackupWork::Check | BackupWork::Prune | BackupWork::PruneNow
             if was_cut_short => {}
+        // The subject has no volumes left, so no state of its backups is kept.
         BackupWork::Store { subject, .. } if map.volumes_of(subject).is_empty() => {}
         BackupWork::Store { subject, .. } => {
             map.backups.entry((subject, target)).or_default().make_mut().attempt = attempt
@@ -424,7 +437,9 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
         }
         // A restore in place holds its volumes like a rollback, and `rollback::task_ended` has dealt with them.
         BackupWork::Restore { state, .. } if state.in_place.is_some() => {
-            if let (Some(Subject::Vm(vm)), None) = (state.in_place, &task.error) {
+            if let Some(Subject::Vm(vm)) = state.in_place
+                && task.error.is_none()
+            {
                 for &(volume, bus) in &state.buses {
                     snapshots::apply::rollback::restore_bus(map, vm, volume, bus);
                 }
@@ -433,17 +448,17 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
         BackupWork::RestoreSite { .. } => super::site::end_parts(map, now),
         // The job has recorded its attempt itself.
         BackupWork::Describe => {}
-        BackupWork::Restore { volumes, .. } => {
-            if task.error.is_some() {
-                Arc::make_mut(&mut map.heirs).retain(|_, heir| heir.task != task.id);
-            }
+        // An heir is a VM or volume that the restore of a whole cluster has created.
+        BackupWork::Restore { volumes, .. } if task.error.is_some() => {
+            Arc::make_mut(&mut map.heirs).retain(|_, heir| heir.task != task.id);
             for (volume, _) in volumes {
-                if task.error.is_none() {
-                    vms::set_writer(map, volume, None);
-                } else {
-                    // Ignore the error: the volumes of a VM were deleted with it.
-                    let _ = volumes::delete_unused(map, volume);
-                }
+                // Ignore the error: the volumes of a VM were deleted with it.
+                let _ = volumes::delete_unused(map, volume);
+            }
+        }
+        BackupWork::Restore { volumes, .. } => {
+            for (volume, _) in volumes {
+                vms::set_writer(map, volume, None);
             }
         }
     }

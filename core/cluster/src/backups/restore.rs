@@ -149,22 +149,27 @@ fn update(map: &mut ClusterMap, task: TaskId, host: HostId, point: Option<Restor
 
     let state = state.make_mut();
     let runs_on_host = (task.host, task.run) == (host, run);
-    match point {
-        Some(point) if runs_on_host && point.lost.len() <= MAX_LOST_RANGES && point != state.point => {
-            state.point = point;
-            state.moves = 0;
+    if let Some(point) = point {
+        let is_acceptable = runs_on_host && point.lost.len() <= MAX_LOST_RANGES;
+        if !is_acceptable || point == state.point {
+            return None;
         }
-        None if !runs_on_host => {
-            task.host = host;
-            task.run = run;
-            state.moves = state.moves.saturating_add(1);
-            for (volume, _) in volumes {
-                if map.volumes.contains_key(&volume) {
-                    vms::reserve_for_task(map, volume);
-                }
-            }
+        state.point = point;
+        state.moves = 0;
+        return Some(());
+    }
+
+    // Without a point, `host` takes the task over, and with it the right to write to the volumes.
+    if runs_on_host {
+        return None;
+    }
+    task.host = host;
+    task.run = run;
+    state.moves = state.moves.saturating_add(1);
+    for (volume, _) in volumes {
+        if map.volumes.contains_key(&volume) {
+            vms::reserve_for_task(map, volume);
         }
-        _ => return None,
     }
     Some(())
 }

@@ -61,9 +61,9 @@ pub(super) fn check(
     // Each VM of the rule needs an allowed host, and may be in one group only. Collect their keep-apart rules too.
     let mut apart = BTreeMap::new();
     for vm in book.rules.iter().filter(|bound| bound.name == name).flat_map(BoundRule::vms) {
-        let others = |kind: RuleKind| book.of(vm.id).filter(move |bound| bound.rule.kind == kind);
+        let rules_of_kind = |kind: RuleKind| book.of(vm.id).filter(move |bound| bound.rule.kind == kind);
         if rules[name].kind == RuleKind::Together
-            && let Some(other) = others(RuleKind::Together).find(|other| other.name != name)
+            && let Some(other) = rules_of_kind(RuleKind::Together).find(|other| other.name != name)
         {
             return Err(RuleFault::SecondGroup { vm: vm.name.clone(), other: other.name.into() });
         }
@@ -74,16 +74,20 @@ pub(super) fn check(
                 rules: name_some(limits.map(|it| it.name), 8),
             });
         }
-        apart.extend(others(RuleKind::Apart).map(|bound| (bound.name, bound)));
+        apart.extend(rules_of_kind(RuleKind::Apart).map(|bound| (bound.name, bound)));
     }
 
     // Two VMs of a keep-apart rule must not be in the same keep-together group.
-    for (name, bound) in apart {
+    for (apart_name, bound) in apart {
         let mut groups = BTreeMap::new();
         for (vm, group) in bound.vms().filter_map(|vm| Some((&vm.name, book.group_of(vm.id)?.name))) {
             if let Some(first) = groups.insert(group, vm) {
                 let vms = alloc::format!("{first} and {vm}");
-                return Err(RuleFault::ApartAndTogether { vms, apart: name.into(), together: group.into() });
+                return Err(RuleFault::ApartAndTogether {
+                    vms,
+                    apart: apart_name.into(),
+                    together: group.into(),
+                });
             }
         }
 
@@ -93,7 +97,7 @@ pub(super) fn check(
         let hosts =
             (0..choices.len()).filter(|vm| seat(*vm, &choices, &mut taken, &mut BTreeSet::new())).count();
         if hosts < choices.len() {
-            return Err(RuleFault::TooFewHosts { apart: name.into(), vms: choices.len(), hosts });
+            return Err(RuleFault::TooFewHosts { apart: apart_name.into(), vms: choices.len(), hosts });
         }
     }
     Ok(())

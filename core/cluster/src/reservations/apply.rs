@@ -91,6 +91,9 @@ fn introduces_key(before: &Reservations, change: ReservationChange) -> bool {
     new_key != ReservationKey::NONE && before.registrations().values().all(|known| known.key != new_key)
 }
 
+/// Applies an initiator's change to the SCSI reservations of a volume, if it is still acceptable. `version` is the version
+/// on which the proposal is based.
+///
 /// The barrier is the version of the last change that did more than add a key. Earlier proposals are void.
 pub(super) fn change(
     map: &mut ClusterMap,
@@ -104,8 +107,8 @@ pub(super) fn change(
         .get(&volume)
         .map(|record| (record.state.clone(), record.barrier))
         .unwrap_or_default();
-    let is_current = version >= barrier
-        && map.session_of(from).is_some_and(|session| session.last_change < Some(from.tag));
+    let is_new_request = map.session_of(from).is_some_and(|session| session.last_change < Some(from.tag));
+    let is_current = version >= barrier && is_new_request;
     let (state, outcome) = match map.judge_change(from, change) {
         ChangeVerdict::Accepted(state, outcome) if is_current => (state, outcome),
         _ => return Ok((SingleResult::Done, Changed::No)),

@@ -169,9 +169,9 @@ pub fn unplaced_copies(map: &ClusterMap, given_up: &ExpiredOutages) -> Vec<Unpla
 fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPlan, Vec<Wanted<'a>>) {
     let mut plan = ReplacementPlan::default();
     let waits_for_hosts = too_many_hosts_down(map);
-    let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
+    let mut candidates_by_pool: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
     let room = LazyCell::new(|| Room::new(map));
-    let freeing = LazyCell::new(|| {
+    let disks_with_tombstones = LazyCell::new(|| {
         BTreeSet::from_iter(map.tombstones.values().flat_map(|t| &t.copies).map(|c| c.disk))
     });
 
@@ -182,7 +182,9 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
 
         // A segment whose copies differ only drops copies, and gets no new ones.
         if let Some(difference) = map.differences.get(&info.key.segment) {
-            plan.drops.extend(drop.or_else(|| difference.drop_wrong_copies(map, info).filter(|_| may_drop)));
+            if may_drop {
+                plan.drops.extend(drop.or_else(|| difference.drop_wrong_copies(map, info)));
+            }
             continue;
         }
 
@@ -205,7 +207,7 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
         let pool =
             move || map.volumes.get(&info.key.segment.volume).map_or("", |volume| volume.pool.as_str());
         let mut has_place = |from: &ReplicaRef, journal_percent: u64| {
-            let disks = pools.entry(pool()).or_insert_with_key(|pool| candidates(map, pool));
+            let disks = candidates_by_pool.entry(pool()).or_insert_with_key(|pool| candidates(map, pool));
             first_place(map, info, from, disks, &room, journal_percent).is_some()
         };
 
@@ -226,7 +228,8 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
 
             // A copy must leave S first. A full disk that is about to free other copies may have room again soon.
             let is_in_set = info.active.set.iter().any(|r| r.disk == from.disk);
-            let waits_for_space = reason == ReplacementReason::NoRoom && freeing.contains(&from.disk);
+            let waits_for_space =
+                reason == ReplacementReason::NoRoom && disks_with_tombstones.contains(&from.disk);
             if !is_dropping && !is_in_set && !waits_for_space {
                 next.get_or_insert((*from, reason));
             }

@@ -103,8 +103,10 @@ impl<'a> Scheduler<'a> {
             || first_place(map, info, &from, disks, &self.room, JOURNAL_COPIES_PERCENT).is_some();
         let journal_percent = if has_choice { JOURNAL_COPIES_PERCENT } else { JOURNAL_REBUILD_PERCENT };
         let roomy = disks.iter().filter(fits(map, info, &self.room, journal_percent));
-        let to = replacement(roomy, &from, &other_hosts(info, &from), urgency != Urgency::Move, workload)?;
+        let is_urgent = urgency != Urgency::Move;
+        let to = replacement(roomy, &from, &other_hosts(info, &from), is_urgent, workload)?;
 
+        // Book the resync, so that the later choices of this plan see its slot, its copy and its space.
         self.slots.take(map, info, to).ok()?;
         disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);
         self.room.promise(to.disk, map.max_copy_bytes(info.key.segment));

@@ -24,7 +24,8 @@ pub(crate) fn begin(
     now: UnixSeconds,
 ) -> Result<TaskId, CommandError> {
     check_task_limit(map)?;
-    if let Some(running) = work.test_guest().and_then(|_| map.cluster_test()) {
+    let tests_cluster = work.test_guest().is_some();
+    if tests_cluster && let Some(running) = map.cluster_test() {
         return Err(CommandError::TaskRuns(running.id));
     }
     new.actor.iter().try_for_each(|actor| access::check_requester(actor))?;
@@ -106,9 +107,10 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
     let created_vms: Vec<VmId> =
         map.vms.values().filter(|vm| vm.creation_task == Some(id)).map(|vm| vm.id).collect();
     for vm in created_vms {
-        match has_failed {
-            true => vms::delete_with_disks(map, vm),
-            false => finish_creation(map, vm),
+        if has_failed {
+            vms::delete_with_disks(map, vm);
+        } else {
+            finish_creation(map, vm);
         }
     }
 
@@ -120,14 +122,14 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
 
     let image = map.images.values().find(|image| image.creation_task == Some(id));
     if let Some((name, volume)) = image.map(|image| (image.name.clone(), image.volume)) {
-        match has_failed {
-            true => drop(images::remove_image(map, &name)),
-            false => {
-                if let Some(image) = map.images.get_mut(&name) {
-                    image.make_mut().creation_task = None;
-                }
-                vms::make_read_only(map, volume);
+        if has_failed {
+            // The removal cannot fail.
+            let _ = images::remove_image(map, &name);
+        } else {
+            if let Some(image) = map.images.get_mut(&name) {
+                image.make_mut().creation_task = None;
             }
+            vms::make_read_only(map, volume);
         }
     }
 

@@ -116,7 +116,8 @@ fn begin(
     check_limit("hosts", hosts.len().saturating_sub(1), crate::MAX_HOSTS)?;
 
     // The host whose turn was cancelled may be half updated, or still updating. It gets the first turn.
-    let unfinished = map.update.turn().filter(|turn| turn.before.is_some() || turn.boot.is_some());
+    let has_begun = |turn: &UpdateTurn| turn.before.is_some() || turn.boot.is_some();
+    let unfinished = map.update.turn().filter(|turn| has_begun(turn));
     let first = unfinished.filter(|turn| hosts.contains(&turn.host)).map(|turn| UpdateTurn {
         host: turn.host,
         holds_maintenance: turn.holds_maintenance,

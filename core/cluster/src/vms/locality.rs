@@ -73,23 +73,23 @@ pub fn start_localizing(
 ) -> Vec<Replacement> {
     let in_pool = |id| map.volumes.get(&id).filter(|volume: &&Volume| volume.pool == pool);
     let hosts = BTreeSet::from_iter(map.disks_to_balance(pool).map(|disk| disk.host));
-    let disks = rotated(vms, mix(0, turn))
+    let vm_disks = rotated(vms, mix(0, turn))
         .flat_map(|vm| disks_with_host(vm))
         .filter(|(_, host)| hosts.contains(host));
 
     // Search a limited number of the segments that have no in-sync copy on the host of their VM.
-    let segments = disks.filter_map(|(id, host)| Some((in_pool(id)?, host))).flat_map(|(volume, host)| {
+    let segments = vm_disks.filter_map(|(id, host)| Some((in_pool(id)?, host))).flat_map(|(volume, host)| {
         let all = map.segments.of_volume(volume.id).iter().zip(map.segments.in_sync_on(volume.id, host));
         let remote = Vec::from_iter(all.filter_map(|(info, is_local)| (!is_local).then_some(info)));
         let sample = rotated(&remote, mix(volume.id.0, turn)).take(MAX_SEARCHED_PER_VOLUME);
         Vec::from_iter(sample.map(|info| (volume, *info, host)))
     });
 
-    let remote: Vec<_> = (segments.take(MAX_SEARCHED_SEGMENTS))
+    let candidate_segments: Vec<_> = (segments.take(MAX_SEARCHED_SEGMENTS))
         .filter(|(_, info, _)| may_balance(map, info))
         .map(|(volume, info, host)| movable(map, volume, info, Some(host)))
         .collect();
-    if remote.is_empty() || map.is_balancing_paused(pool) || map.move_obstacle(pool).is_some() {
+    if candidate_segments.is_empty() || map.is_balancing_paused(pool) || map.move_obstacle(pool).is_some() {
         return Vec::new();
     }
 
@@ -99,12 +99,12 @@ pub fn start_localizing(
     let shares = Shares::new(&candidates);
     let open: BTreeSet<DiskId> =
         candidates.iter().filter(|d| shares.allow_another_copy(d)).map(|d| d.replica.disk).collect();
-    let disks =
+    let disk_usages =
         usages(map, pool, |d| if map.is_good_target(d) && open.contains(&d.id) { room.on(d.id) } else { 0 });
 
-    let mut moves = localize(&disks, &remote);
+    let mut moves = localize(&disk_usages, &candidate_segments);
     if moves.is_empty() {
-        let waiting = BTreeSet::from_iter(remote.iter().map(|segment| segment.user));
+        let waiting = BTreeSet::from_iter(candidate_segments.iter().map(|segment| segment.user));
         return start_moves(map, pool, turn, Goal::Locality, waiting.len(), slots);
     }
 

@@ -244,9 +244,9 @@ proptest! {
             finish_moves(&mut map);
             free_tombstones(&mut map);
 
-            let after = contents.measure(&map);
-            prop_assert!(after.0 >= least && after.1 <= most, "the spread grew");
-            prop_assert!(after.2 < squares || !has_data, "a move did not help");
+            let (new_least, new_most, new_squares) = contents.measure(&map);
+            prop_assert!(new_least >= least && new_most <= most, "the spread grew");
+            prop_assert!(new_squares < squares || !has_data, "a move did not help");
             for info in map.segments.values() {
                 let apart: BTreeSet<HostId> = info.members.iter().map(|m| m.host).collect();
                 prop_assert_eq!(apart.len(), usize::from(copies));

@@ -57,11 +57,12 @@ fn every_copy_moves_without_a_loss_of_redundancy_and_the_disk_can_then_be_remove
         evacuate(&mut map, disk, true);
         let in_use = CommandError::DiskInUse { disk, copies: held };
         assert_eq!(apply(&mut map, Command::Disk(DiskCommand::Remove { disk })), Err(in_use));
-        let most = if to_same_host { held.min(4) } else { held };
-        assert!(
-            (held.min(4)..=most).contains(&plan(&map).replacements.len()),
-            "a disk takes four copies at a time"
-        );
+
+        // A disk receives at most four copies at a time. Several target disks may receive more in total.
+        let fewest = held.min(4);
+        let most = if to_same_host { fewest } else { held };
+        let planned = plan(&map).replacements.len();
+        assert!((fewest..=most).contains(&planned), "a disk takes four copies at a time");
 
         settle(&mut map, copies.into());
         assert_eq!(copies_on(&map, disk_of(1, 1)), if to_same_host { held } else { 0 });

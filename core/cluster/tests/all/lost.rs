@@ -34,7 +34,7 @@ fn a_host_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
     down(&mut map, carriers[2]);
     lose(&mut map, carriers[1], false).expect("two of three are left, one of them away");
     let again = lose(&mut map, carriers[1], false);
-    assert_eq!(again, Ok(CommandResult::Done), "a repeat finds it so");
+    assert_eq!(again, Ok(CommandResult::Done), "a repeat succeeds");
 
     // Losing a second carrier leaves one copy, which may lack writes. That needs consent, and then a salvage.
     let would_lose = CommandError::WouldLose { segments: 1 };
@@ -42,11 +42,11 @@ fn a_host_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
     assert_eq!(lose(&mut map, carriers[2], false), Err(would_lose));
     assert_eq!(map, before);
     let nothing = CommandError::NothingToSalvage { name: "demo".into(), gone: 0 };
-    assert_eq!(salvage(&mut map), Err(nothing), "who is away is waited for");
+    assert_eq!(salvage(&mut map), Err(nothing), "a host that is only down may return");
 
     lose(&mut map, carriers[2], true).expect("it is accepted");
     assert_eq!(losses_now(&map), Some((1, 0)));
-    assert_eq!(plan_grants(&map, &BTreeSet::new()).grants, [], "nothing goes on by itself");
+    assert_eq!(plan_grants(&map, &BTreeSet::new()).grants, [], "no takeover happens without a salvage");
 
     salvage(&mut map).expect("one copy is left");
     assert_eq!(losses_now(&map), None);
@@ -67,7 +67,7 @@ fn a_host_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
 
     for lost in [carriers[1], carriers[2]] {
         apply(&mut map, Command::Host(HostCommand::Remove { host: HostId(lost) }))
-            .expect("nothing of it is needed");
+            .expect("the host has no needed copy");
     }
 }
 
@@ -114,13 +114,13 @@ fn a_silent_disk_of_a_host_that_answers_may_be_given_up() {
     let mut map = cluster(3, 3, 1);
     let disk = disk_of(1, 0);
     let silent = Command::Disk(DiskCommand::Silent { disk, incarnation: DiskIncarnation(1), silent: true });
-    apply(&mut map, silent).expect("control is told");
+    apply(&mut map, silent).expect("the report is accepted");
     assert_eq!(losses_now(&map), None, "it may answer again");
     apply(&mut map, Command::Disk(DiskCommand::Lost { disk, accept_loss: false }))
         .expect("two others are left");
     assert_eq!(map.disks[&disk].state, DiskState::Failed);
     let answers = Command::Disk(DiskCommand::Silent { disk, incarnation: DiskIncarnation(1), silent: false });
-    apply(&mut map, answers).expect("control is told");
+    apply(&mut map, answers).expect("the report is accepted");
     assert_eq!(map.disks[&disk].state, DiskState::Failed, "for good");
 }
 
@@ -133,7 +133,7 @@ fn a_slow_disk_may_be_given_up_although_it_serves() {
     for host in 1..=3 {
         let incarnation = DiskIncarnation(1);
         let slow = Command::Disk(DiskCommand::Slow { disk: disk_of(host, 0), incarnation, slow: true });
-        apply(&mut map, slow).expect("control is told");
+        apply(&mut map, slow).expect("the report is accepted");
     }
     lose(&mut map, 1).expect("two others are left");
     assert_eq!(map.disks[&disk_of(1, 0)].state, DiskState::Failed);

@@ -363,14 +363,15 @@ fn compare(before: &ClusterMap, after: &ClusterMap) {
         assert!(new.granted.epoch.0 <= old.granted.epoch.0 + 1, "{id}: an epoch was skipped");
         assert!(
             new.active.epoch >= old.active.epoch && new.active.tail >= old.active.tail,
-            "{id}: active fell"
+            "{id}: the active epoch or its tail decreased"
         );
 
         // A configuration must not change within its epoch (invariant I11), and only a granted configuration
         // may become active.
-        match new.granted.epoch == old.granted.epoch {
-            true => assert_eq!(new.granted, old.granted, "{id}: a grant changed within its epoch"),
-            false => assert_eq!(new.active, old.active, "{id}: granted and activated at once"),
+        if new.granted.epoch == old.granted.epoch {
+            assert_eq!(new.granted, old.granted, "{id}: a grant changed within its epoch");
+        } else {
+            assert_eq!(new.active, old.active, "{id}: granted and activated at once");
         }
         if new.active.epoch != old.active.epoch {
             assert_eq!((new.active.epoch, &new.active.set), (old.granted.epoch, &old.granted.set), "{id}");
@@ -379,9 +380,9 @@ fn compare(before: &ClusterMap, after: &ClusterMap) {
         }
     }
 
-    let had_copy = |is_such: &dyn Fn(&ReplicaRef) -> bool| {
+    let had_copy = |is_match: &dyn Fn(&ReplicaRef) -> bool| {
         let copies = before.segments.values().flat_map(|s| [&s.members, &s.active.set, &s.granted.set]);
-        copies.flatten().any(is_such)
+        copies.flatten().any(is_match)
     };
     for (id, old) in &before.disks {
         match after.disks.get(id) {
@@ -523,9 +524,9 @@ proptest! {
             prop_assert!(new.granted.epoch.0 > old.granted.epoch.0 + 1);
             prop_assert_eq!(&new.members, &old.members);
             prop_assert!(new.active.set.iter().all(|copy| old.active.set.contains(copy)));
-            let cut = new.active.set.len() < old.active.set.len();
-            prop_assert!(!cut || new.active.set.iter().all(|copy| !lost.contains(&copy.host)));
-            prop_assert!(!cut || new.active.set.len() < seal_quorum(old.active.set.len()), "cut without need");
+            let has_shrunk = new.active.set.len() < old.active.set.len();
+            prop_assert!(!has_shrunk || new.active.set.iter().all(|copy| !lost.contains(&copy.host)));
+            prop_assert!(!has_shrunk || new.active.set.len() < seal_quorum(old.active.set.len()), "S shrank although a quorum survived");
         }
         for (id, old) in before.hosts.iter().filter(|(_, n)| n.incarnation.0 > 0) {
             prop_assert!(map.hosts[id].incarnation.0 > old.highest_incarnation);

@@ -65,7 +65,7 @@ fn the_survivor_of_two_hosts_has_all_data_and_continues() {
     else {
         panic!("no host")
     };
-    assert!(third.0 > before.next_host, "a host may have joined in what was lost");
+    assert!(third.0 > before.next_host, "the lost part of the log may have used the next host ID");
     start(&mut map, third.0, 5);
     add_disk(&mut map, third.0, 0);
 
@@ -79,7 +79,8 @@ fn the_survivor_of_two_hosts_has_all_data_and_continues() {
         assert_eq!(propose(&mut map, replacement.command), DONE);
     }
 
-    apply(&mut map, Command::Host(HostCommand::Remove { host: HostId(2) })).expect("nothing of it is needed");
+    apply(&mut map, Command::Host(HostCommand::Remove { host: HostId(2) }))
+        .expect("the host has no needed copy");
 }
 
 /// A segment has copies on three hosts. A first recovery loses no host, and only starts a second epoch, whose START record
@@ -113,7 +114,7 @@ fn possible_data_loss_is_reported_beforehand_and_accepted_by_recovery() {
     let epoch = info(&map, 0).granted.epoch;
     let activated =
         SegmentCommand::Activated { segment: key, epoch, tail: LogPosition::new(epoch, tail.lsn) };
-    assert_eq!(segment(&mut map, activated), DONE, "its log goes on where it ends");
+    assert_eq!(segment(&mut map, activated), DONE, "the survivor may reuse the LSN");
     assert_eq!(copies(&info(&map, 0).active.set), [1]);
     assert_eq!(info(&map, 0).members.len(), 3, "the lost copies wait for a place");
 }
@@ -248,7 +249,7 @@ fn survivors_keep_their_disks_and_tokens_are_forgotten() {
         is_outdated: false,
     });
     let answer = apply(&mut map, opened).expect("it is opened");
-    assert_eq!(answer, CommandResult::DiskIncarnation(DiskIncarnation(1)), "its content counts");
+    assert_eq!(answer, CommandResult::DiskIncarnation(DiskIncarnation(1)), "the disk keeps its data");
 
     take_over(&mut map);
     for info in map.segments.values() {

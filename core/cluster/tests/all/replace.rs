@@ -369,7 +369,7 @@ fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() 
         map_version: map.version,
     });
     for _ in 0..2 {
-        assert_eq!(apply(&mut map, freed.clone()), Ok(CommandResult::Done), "and so is a repeat");
+        assert_eq!(apply(&mut map, freed.clone()), Ok(CommandResult::Done), "the command may be repeated");
     }
     assert!(map.tombstones.is_empty());
 
@@ -432,7 +432,8 @@ fn leave(map: &mut ClusterMap, index: u32, host: u16) {
 }
 
 fn free(map: &mut ClusterMap, disk: DiskId, free: u64) {
-    apply(map, Command::Disk(DiskCommand::Free { disk, size: 10 << 30, free })).expect("control is told");
+    apply(map, Command::Disk(DiskCommand::Free { disk, size: 10 << 30, free }))
+        .expect("the report is accepted");
 }
 
 /// A silent disk is one that does not answer. `expired_at` shows the map to the tracker at a given second, and returns the
@@ -447,15 +448,15 @@ fn copies_on_a_silent_disk_are_replaced_after_the_grace_period() {
         |silent| Command::Disk(DiskCommand::Silent { disk: from, incarnation: DiskIncarnation(1), silent });
     let mut tracker = OutageTracker::default();
 
-    apply(&mut map, silent(true)).expect("control is told");
+    apply(&mut map, silent(true)).expect("the report is accepted");
     expired_at(&mut tracker, 0, &map);
     let early = expired_at(&mut tracker, 9, &map);
     assert_eq!(plan_replacements(&map, &early), ReplacementPlan::default(), "it may answer again");
 
     // The disk answers at second 10 and falls silent again at 11, so the grace period ends only at 21.
-    apply(&mut map, silent(false)).expect("control is told");
+    apply(&mut map, silent(false)).expect("the report is accepted");
     expired_at(&mut tracker, 10, &map);
-    apply(&mut map, silent(true)).expect("control is told");
+    apply(&mut map, silent(true)).expect("the report is accepted");
     expired_at(&mut tracker, 11, &map);
     assert_eq!(plan_replacements(&map, &expired_at(&mut tracker, 20, &map)), ReplacementPlan::default());
 
@@ -501,7 +502,7 @@ fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it
     assert_eq!(
         (reasons, plan.replacements),
         (vec![(from, ReplacementReason::NoRoom)], vec![]),
-        "it would fill that, too"
+        "the target lacks one byte"
     );
 
     free(&mut map, to, enough);
@@ -520,7 +521,11 @@ fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it
     assert_eq!(map.tombstones[&replacement.segment].copies, vec![replacement.from]);
 
     let next = expired_at(&mut tracker, 200, &map);
-    assert_eq!(plan_replacements(&map, &next), ReplacementPlan::default(), "and there it stays");
+    assert_eq!(
+        plan_replacements(&map, &next),
+        ReplacementPlan::default(),
+        "the new copy does not move again"
+    );
 }
 
 /// A host's copies of both segments have left S, and its disk is full. `expired_at` shows the map to the tracker at a
@@ -608,7 +613,10 @@ fn one_copy_at_a_time_leaves_a_full_disk_and_a_target_is_not_promised_twice() {
 
         assert!(taken.insert(replacement.to.disk), "a disk with room for one is promised to two");
         assert_eq!(propose(&mut map, replacement.command), DONE);
-        assert!(plan_replacements(&map, &all).replacements.is_empty(), "it is giving back room");
+        assert!(
+            plan_replacements(&map, &all).replacements.is_empty(),
+            "the next move waits until the old copy is freed"
+        );
         let freed = Command::Copy(CopyCommand::Freed {
             segment: replacement.segment,
             disk: full,

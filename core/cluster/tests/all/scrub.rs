@@ -26,7 +26,10 @@ fn every_segment_is_due_once_a_period_at_its_owner_and_the_work_is_spread() {
         for host in map.hosts.keys() {
             let due = due_for_scrub(&map, *host, UnixSeconds(from), UnixSeconds(to), WEEK);
             assert!(due.is_sorted());
-            busiest = busiest.max(if step >= 3600 { due.len() } else { 0 });
+            let is_long_poll = step >= 3600;
+            if is_long_poll {
+                busiest = busiest.max(due.len());
+            }
             for (at, segment) in due {
                 assert!(at > UnixSeconds(from) && at <= UnixSeconds(to));
                 assert_eq!(map.segments[&segment.segment].granted.owner, *host);

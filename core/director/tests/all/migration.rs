@@ -69,8 +69,8 @@ fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
 
     let plan = evacuation(&map, HostId(1));
     let stays: Vec<&str> = plan.iter().filter(|l| l.to.is_err()).map(|l| l.name.as_str()).collect();
-    assert_eq!(stays, ["e"], "two fit each of the others");
-    assert!(map.in_maintenance().next().is_none(), "it was only asked");
+    assert_eq!(stays, ["e"], "each other host has room for two VMs");
+    assert!(map.in_maintenance().next().is_none(), "planning an evacuation changes nothing");
 
     must_apply(
         &mut map,

@@ -131,25 +131,36 @@ fn the_mover_pauses_while_the_cluster_shuts_down() {
 /// strict rules, breaches of other rules, recalled VMs that have not returned, separated pairs of a group, and the
 /// imbalance of memory.
 fn potential(map: &ClusterMap) -> [u128; 5] {
+    const STRICT_BREACHES: usize = 0;
+    const OTHER_BREACHES: usize = 1;
+    const NOT_RETURNED: usize = 2;
+    const SEPARATED: usize = 3;
+    const IMBALANCE: usize = 4;
+
     let mut terms = [0; 5];
+    let breaches = |is_strict: bool| if is_strict { STRICT_BREACHES } else { OTHER_BREACHES };
     let host = |vm: &Vm| vm.run.unwrap().host;
 
     for bound in RuleBook::new(map).rules {
         for one in bound.members.values() {
-            terms[usize::from(!one.is_strict)] +=
-                u128::from(bound.hosts().is_some_and(|it| !it.contains(&host(one.vm))));
+            let is_on_wrong_host = bound.hosts().is_some_and(|allowed| !allowed.contains(&host(one.vm)));
+            terms[breaches(one.is_strict)] += u128::from(is_on_wrong_host);
+
+            // Count each pair of members once.
             for other in bound.members.values().filter(|other| other.through < one.through) {
                 let both_move = [one, other].iter().all(|it| it.vm.spec.settings.high_availability);
                 match (&bound.rule.kind, host(one.vm) == host(other.vm)) {
-                    (Apart, true) => terms[usize::from(!(one.is_strict && other.is_strict))] += 1,
-                    (Together, false) => terms[3] += if both_move { 1 } else { MAX_GROUP_VMS as u128 },
+                    (Apart, true) => terms[breaches(one.is_strict && other.is_strict)] += 1,
+                    (Together, false) => {
+                        terms[SEPARATED] += if both_move { 1 } else { MAX_GROUP_VMS as u128 }
+                    }
                     _ => {}
                 }
             }
         }
     }
 
-    terms[2] = map.vms.values().filter(|vm| vm.recalled_to().is_some()).count() as u128;
+    terms[NOT_RETURNED] = map.vms.values().filter(|vm| vm.recalled_to().is_some()).count() as u128;
 
     // Sum assigned² / usable over the hosts. A common denominator keeps the sum exact.
     let denominator: u128 = map.all_capabilities().map(|(_, it)| u128::from(usable_mib(it))).product();
@@ -157,7 +168,8 @@ fn potential(map: &ClusterMap) -> [u128; 5] {
         let here = map.vms.values().filter(|vm| host(vm) == *id);
         let assigned: u64 = here.map(|vm| needed_mib(vm.memory_at_start())).sum();
         assert!(assigned <= usable_mib(capabilities));
-        terms[4] += u128::from(assigned).pow(2) * (denominator / u128::from(usable_mib(capabilities)));
+        terms[IMBALANCE] +=
+            u128::from(assigned).pow(2) * (denominator / u128::from(usable_mib(capabilities)));
     }
 
     terms

@@ -281,15 +281,10 @@ fn a_task_ends_when_its_daemon_restarts() {
     let decision = leader.decide(at(2), CLOCK, &map, &seen);
     apply_decision(&mut map, &decision);
 
-    assert!(
-        map.images.is_empty()
-            && map
-                .tasks
-                .values()
-                .all(|task| task.error.as_ref().is_some_and(|error| error.contains("n2 stopped"))),
-        "{:?}",
-        map.tasks
-    );
+    assert!(map.images.is_empty(), "the unfinished image remains: {:?}", map.tasks);
+    for task in map.tasks.values() {
+        assert!(task.error.as_ref().is_some_and(|error| error.contains("n2 stopped")), "{task:?}");
+    }
 }
 
 fn change_host(map: &mut ClusterMap, host: u16, change: impl FnOnce(&mut HostCapabilities)) {

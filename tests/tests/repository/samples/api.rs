@@ -85,7 +85,11 @@ impl<'a> Comparison<'a> {
     /// Records each way in which the JSON schema `new` would break a client that was written for `old`, and descends into
     /// the nested schemas. `at` names the place in the messages.
     fn schema(&mut self, at: &str, direction: Direction, old: &'a Value, new: &'a Value) {
-        if old.is_null() || !self.require(!new.is_null(), at, "is gone") {
+        if old.is_null() {
+            return;
+        }
+        let still_exists = self.require(!new.is_null(), at, "is gone");
+        if !still_exists {
             return;
         }
 
@@ -106,7 +110,8 @@ impl<'a> Comparison<'a> {
         // The receiver must accept all that the sender may send.
         let (sender, receiver) = if is_request { (old, new) } else { (new, old) };
         let fits = |key: &str| {
-            receiver[key].is_null() || !sender[key].is_null() && is_subset(&sender[key], &receiver[key])
+            let accepts_anything = receiver[key].is_null();
+            accepts_anything || (!sender[key].is_null() && is_subset(&sender[key], &receiver[key]))
         };
         self.require(fits("type") && fits("format") && fits("const"), at, "has another type");
         self.require(is_subset(&receiver["required"], &sender["required"]), at, "has other required fields");

@@ -108,8 +108,12 @@ impl PeopleCommand {
             }
             Self::ResetUser { user, password, remove_totp } => {
                 let user = find(map, &user)?;
-                user.password = password.or(user.password.take());
-                user.totp.take_if(|_| remove_totp);
+                if password.is_some() {
+                    user.password = password;
+                }
+                if remove_totp {
+                    user.totp = None;
+                }
                 user.generation += 1;
             }
             Self::SetTotp { user, session, totp } => {

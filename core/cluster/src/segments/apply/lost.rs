@@ -70,6 +70,7 @@ pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) 
     let mut gone = 0;
     for info in map.segments_of(volume).cloned().collect::<Vec<_>>() {
         let segment = info.key.segment;
+        // Prefer a single salvageable copy, then the survivors of S even without a quorum, and then a stale copy.
         let set = if let Some(copy) = map.salvage_source(&info) {
             if map.has_condition(segment, copy.disk, CopyCondition::Damaged) {
                 set_condition(map, segment, copy.disk, CopyCondition::LossAccepted);
@@ -84,7 +85,9 @@ pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) 
             set_condition(map, segment, copy.disk, CopyCondition::StaleAccepted);
             vec![copy]
         } else {
-            gone += usize::from(survivors(&map.disks, &info.active.set, &NO_DISKS) == Survivors::None);
+            if survivors(&map.disks, &info.active.set, &NO_DISKS) == Survivors::None {
+                gone += 1;
+            }
             continue;
         };
 
@@ -106,9 +109,10 @@ pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) 
         return Err(CommandError::NothingToSalvage { name, gone });
     }
 
-    match map.format >= Format::V0_2 {
-        true => aftermath::follow_salvage(map, volume, goes_back, now),
-        false => crate::snapshots::mark_doubtful(map, volume),
+    if map.format >= Format::V0_2 {
+        aftermath::follow_salvage(map, volume, goes_back, now);
+    } else {
+        crate::snapshots::mark_doubtful(map, volume);
     }
     Ok((SingleResult::Done, changed))
 }

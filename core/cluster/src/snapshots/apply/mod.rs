@@ -133,15 +133,14 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
 /// other snapshot is pending, the name is free, and the limits allow one more.
 fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> Result<(), CommandError> {
     let name = volume.name.clone();
-    if let Some(vm) = map.vms.values().find(|vm| {
-        (vm.creation_task.is_some() || vm.migration.is_some()) && vm.spec.volumes().any(|v| v == volume.id)
-    }) {
+    let is_busy = |vm: &crate::Vm| vm.creation_task.is_some() || vm.migration.is_some();
+    let has_volume = |vm: &crate::Vm| vm.spec.volumes().any(|id| id == volume.id);
+    if let Some(vm) = map.vms.values().find(|vm| is_busy(vm) && has_volume(vm)) {
         let name = vm.name.clone();
-        return Err(if vm.migration.is_some() {
-            CommandError::VmMigrates { name }
-        } else {
-            CommandError::VmUnfinished { name }
-        });
+        if vm.migration.is_some() {
+            return Err(CommandError::VmMigrates { name });
+        }
+        return Err(CommandError::VmUnfinished { name });
     }
 
     if let Some(image) =
@@ -151,7 +150,9 @@ fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> R
     }
 
     // A restore in place counts as a rollback, and takes a snapshot first.
-    if let Some(task) = map.restoring(volume.id).filter(|_| !map.rollbacks.contains_key(&volume.id)) {
+    if let Some(task) = map.restoring(volume.id)
+        && !map.rollbacks.contains_key(&volume.id)
+    {
         return Err(CommandError::VolumeUsed { name, used_by: format!("being restored by task {}", task.0) });
     }
     if new.kind != SnapshotKind::Rollback {

@@ -30,8 +30,8 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     // Changes of the devices need a VM that may be reconfigured now. A first switch to UEFI adds a volume for its
     // variables.
     let needs_variables = wanted.uefi && vm.spec.uefi_variables.is_none();
-    let inserts = change.settings.cdroms.as_ref().is_some_and(|images| !images.is_empty());
-    let changes_live_cdroms = vm.run.is_some() && (inserts || wanted.cdroms != vm.spec.settings.cdroms);
+    let inserts_media = change.settings.cdroms.as_ref().is_some_and(|images| !images.is_empty());
+    let changes_live_cdroms = vm.run.is_some() && (inserts_media || wanted.cdroms != vm.spec.settings.cdroms);
     if needs_variables || change.disk.is_some() || changes_live_cdroms {
         find_reconfigurable(map, id)?;
     }
@@ -60,7 +60,7 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
 
     // A running VM takes only the live changes now. The other changes wait for its next start.
     if vm.run.is_some() {
-        vm.insertions += u64::from(inserts);
+        vm.insertions += u64::from(inserts_media);
 
         // The media that the new settings lack are to be ejected.
         vm.ejecting.extend(map.cdrom_volumes(&vm.spec.settings));

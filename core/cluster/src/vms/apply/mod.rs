@@ -238,11 +238,8 @@ pub(crate) fn start(
     now: UnixSeconds,
 ) -> Outcome {
     let vm = find(map, id)?;
-    if vm.run.map(|run| run.process) != expect
-        || vm.wanted != DesiredState::Running
-        || vm.creation_task.is_some()
-        || map.rollback_of(vm).is_some()
-    {
+    let is_as_planned = vm.run.map(|run| run.process) == expect && vm.wanted == DesiredState::Running;
+    if !is_as_planned || vm.creation_task.is_some() || map.rollback_of(vm).is_some() {
         return Err(CommandError::StaleVm { name: vm.name.clone() });
     }
     map.check_not_shut_down()?;
@@ -252,12 +249,11 @@ pub(crate) fn start(
 
     // An operator may have pinned the VM since the leader planned this start. An indispensable host is exempt, because no
     // leader can decide without that host.
-    if let Some(host_id) = vm
-        .run
-        .map(|run| run.host)
-        .filter(|old| !map.is_indispensable(*old) && map.may_hold_endless_lease(*old, vm))
+    if let Some(old) = vm.run
+        && !map.is_indispensable(old.host)
+        && map.may_hold_endless_lease(old.host, vm)
     {
-        return Err(CommandError::GuestMayRun { name: vm.name.clone(), host: map.host_name(host_id) });
+        return Err(CommandError::GuestMayRun { name: vm.name.clone(), host: map.host_name(old.host) });
     }
     map.check_rules_of_start(vm, host_id)?;
 
@@ -333,9 +329,9 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
 
         // A VM that should run resumes on its host if a cluster shutdown has ended it. A host that lost power during a
         // shutdown may report that only after the cluster has resumed.
-        vm.resumes_in_place &= is_shut_down || ended.ending == VmExitKind::Lost;
-        vm.resumes_in_place |= matches!(ended.ending, VmExitKind::WithCluster | VmExitKind::ForcedOff);
-        vm.resumes_in_place &= vm.wanted == DesiredState::Running;
+        let has_ended_with_cluster = matches!(ended.ending, VmExitKind::WithCluster | VmExitKind::ForcedOff);
+        let keeps_place = vm.resumes_in_place && (is_shut_down || ended.ending == VmExitKind::Lost);
+        vm.resumes_in_place = vm.wanted == DesiredState::Running && (has_ended_with_cluster || keeps_place);
 
         vm.restart = None;
         vm.is_restarting = false;

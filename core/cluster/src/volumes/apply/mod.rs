@@ -252,11 +252,15 @@ fn check_capacity(
         others.map(|v| u128::from(v.size - inherited_bytes(map, v.id)) * u128::from(v.copies)).sum();
     let asked_raw = u128::from(size - inherited) * u128::from(copies);
     let limit_raw = u128::from(raw) * u128::from(OVERCOMMIT);
-    // Skip the overcommit check for a pool without disks (`raw == 0`). Placement then fails with a clearer
-    // error about the missing disks.
-    if used_raw + asked_raw <= limit_raw || raw == 0 {
+    let fits_pool = used_raw + asked_raw <= limit_raw;
+
+    // Skip the overcommit check for a pool without disks. Placement then fails with a clearer error about the missing
+    // disks.
+    let has_no_disks = raw == 0;
+    if fits_pool || has_no_disks {
         return if size <= MAX_VOLUME_BYTES { Ok(()) } else { Err(bad_size(size)) };
     }
+
     let per_copy = |raw: u128| u64::try_from(raw / u128::from(copies)).unwrap_or(u64::MAX);
     Err(CommandError::PoolTooSmall {
         pool: pool.into(),

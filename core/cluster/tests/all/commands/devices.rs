@@ -64,7 +64,7 @@ fn attaching_and_detaching_disks_of_a_running_vm_moves_no_other_disk() {
     assert_eq!(disks(&map).len(), 3, "that process does not have it");
     ok(&mut map, gone(process));
     assert_eq!(disks(&map), [(1, 0), (3, 2)]);
-    assert_eq!(map.writers[&VolumeId(2)].process, None, "whoever opens it may write to it");
+    assert_eq!(map.writers[&VolumeId(2)].process, None, "the volume is no longer reserved");
 
     ok(&mut map, attach(2));
     assert_eq!(disks(&map), [(1, 0), (3, 2), (2, 1)]);
@@ -76,7 +76,7 @@ fn attaching_and_detaching_disks_of_a_running_vm_moves_no_other_disk() {
     assert_eq!(disks(&map), [(1, 0), (2, 1)]);
 
     ok(&mut map, remove(1));
-    assert_eq!(disks(&map), [(2, 1)], "one that does not run lets it go at once");
+    assert_eq!(disks(&map), [(2, 1)], "a stopped VM releases the disk at once");
     assert_eq!(refused(&mut map, remove(2)), "a virtual machine has 1 to 16 disks, not 0");
     assert_eq!(refused(&mut map, remove(1)), "virtual machine web has no disk a");
 }
@@ -144,7 +144,7 @@ fn cpu_and_memory_changes_take_effect_at_the_next_start() {
 
     ok(&mut map, memory(512));
     ok(&mut map, memory(1024));
-    assert_eq!(vm(&map).pending_config, None, "that is what it has");
+    assert_eq!(vm(&map).pending_config, None, "the VM already has this much memory");
 
     let no_image = set(VmSettingsPatch { cdroms: Some(vec!["cd".into()]), ..Default::default() });
     assert_eq!(refused(&mut map, no_image), "there is no image named 'cd'");

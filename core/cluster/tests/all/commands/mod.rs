@@ -447,7 +447,11 @@ fn a_takeover_never_adds_and_only_the_active_owner_adds_a_resynced_member() {
     assert_eq!(grant(&mut map, 1, vec![all[0], stranger], GrantReason::Add), REFUSED);
 
     assert_eq!(grant(&mut map, 1, two.clone(), GrantReason::Drop), DONE);
-    assert_eq!(grant(&mut map, 1, all.clone(), GrantReason::Add), REFUSED, "all of it is in active.S still");
+    assert_eq!(
+        grant(&mut map, 1, all.clone(), GrantReason::Add),
+        REFUSED,
+        "the dropped copy is still in the active S"
+    );
 
     assert_eq!(activate(&mut map), DONE);
     assert_eq!(grant(&mut map, 1, all.clone(), GrantReason::Takeover), REFUSED, "a takeover never adds");
@@ -455,15 +459,19 @@ fn a_takeover_never_adds_and_only_the_active_owner_adds_a_resynced_member() {
     assert_eq!(
         grant(&mut map, 1, all.clone(), GrantReason::Add),
         REFUSED,
-        "only an active owner has resynced"
+        "the owner has not activated its epoch"
     );
 
     assert_eq!(activate(&mut map), DONE);
-    assert_eq!(grant(&mut map, 2, all.clone(), GrantReason::Add), REFUSED, "the owner stays the owner");
+    assert_eq!(grant(&mut map, 2, all.clone(), GrantReason::Add), REFUSED, "an addition must keep the owner");
     assert_eq!(grant(&mut map, 1, all.clone(), GrantReason::Add), DONE);
     assert_eq!(activate(&mut map), DONE);
 
-    assert_eq!(grant(&mut map, 2, two, GrantReason::FollowIo), REFUSED, "following changes no set");
+    assert_eq!(
+        grant(&mut map, 2, two, GrantReason::FollowIo),
+        REFUSED,
+        "a grant that follows the I/O must keep S"
+    );
     assert_eq!(grant(&mut map, 2, all, GrantReason::FollowIo), DONE);
 }
 

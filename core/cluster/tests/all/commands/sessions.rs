@@ -232,7 +232,7 @@ fn an_initiators_other_sessions_are_known_by_its_name() {
     assert_eq!(
         SiblingSessions::find(&map, &key("iqn.b,i,0x3"), 0),
         SiblingSessions::default(),
-        "it has one session"
+        "iqn.b has no other session"
     );
 
     // The sibling nexus logs in again through host 3. Its session on host 1 is not fenced yet, so both

@@ -131,7 +131,7 @@ fn a_failed_task_deletes_its_unfinished_vm_or_image() {
     ok(&mut map, image());
     ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(3), error: None, now: NOW }));
     let sealed = map.writers.values().next().and_then(|writer| writer.process);
-    assert_eq!(sealed, Some(ProcessId::NOBODY), "what is made of it later is what it is now");
+    assert_eq!(sealed, Some(ProcessId::NOBODY), "a finished image is read-only");
 
     ok(&mut map, Command::Image(ImageCommand::Delete { name: "tiny".into() }));
     assert!(map.volumes.is_empty());
