@@ -152,6 +152,10 @@ impl Run<'_> {
         rounds: u8,
         setups: &[Setup],
     ) -> Result<Vec<Comparison>, BenchError> {
+        // The index of each program in a pair of clusters or results.
+        const OLD: usize = 0;
+        const NEW: usize = 1;
+
         let mut comparisons = Vec::new();
         for setup in setups {
             let cases = || setup.protocols.iter().flat_map(|p| setup.rows.iter().map(|row| (*p, *row)));
@@ -160,6 +164,7 @@ impl Run<'_> {
             // With equal programs, the cluster that started second was often the faster one. The clusters
             // therefore start again in the other order after half of the rounds, unless filling them is slow.
             let half = if setup.volume == Volume::Filled { rounds / 2 } else { 0 };
+            // Each part is a range of round numbers, and says whether the new program starts first.
             for (part, swapped) in [(0..half, true), (half..rounds, false)] {
                 if part.is_empty() {
                     continue;
@@ -167,17 +172,22 @@ impl Run<'_> {
 
                 let mut clusters = self.start_pair([old, new], swapped, setup)?;
                 for ((protocol, row), sides) in cases().zip(&mut results) {
+                    // Count each case only once, in the second part.
                     self.progress.inc(u64::from(!swapped));
                     self.show(&setup.name(protocol), row);
 
                     // The order alternates, so that a machine that speeds up or slows down favours neither.
-                    for (round, i) in part.clone().flat_map(|r| [(r, r % 2), (r, 1 - r % 2)]) {
-                        let cluster = &mut clusters[usize::from(i)];
-                        let side = &mut sides[usize::from(i)];
-                        let (measured, cpu_us) = self.time(cluster, protocol, row)?;
-                        side.rounds.push(Round { iops: measured.iops, cpu_us });
-                        if round + 1 == rounds {
-                            side.counts = self.count(cluster, protocol, row)?;
+                    for round in part.clone() {
+                        let order = if round.is_multiple_of(2) { [OLD, NEW] } else { [NEW, OLD] };
+                        let is_last_round = round + 1 == rounds;
+                        for program in order {
+                            let cluster = &mut clusters[program];
+                            let side = &mut sides[program];
+                            let (measured, cpu_us) = self.time(cluster, protocol, row)?;
+                            side.rounds.push(Round { iops: measured.iops, cpu_us });
+                            if is_last_round {
+                                side.counts = self.count(cluster, protocol, row)?;
+                            }
                         }
                     }
                 }

@@ -53,24 +53,24 @@ pub fn measure(mbit: u32, binary: &Path, folder: &Path) -> Result<Vec<(Value, St
     let mut rows = Vec::new();
     for (name, limit) in [("no limit", 100_000), ("half the link", mbit / 2)] {
         guests.cluster.json(1, &["cluster", "set", "--migration-rate", &format!("{limit}M")])?;
-        let alone = write(&guests)?;
+        let (small_alone, large_alone) = write(&guests)?;
         let (seconds, (small, large)) = guests.migrate(write)?;
 
         // Convert the memory of both guests to megabits, and compare its rate with that of the link.
         let share = f64::from(2 * mib) * f64::from(8 << 20) / 1e6 / seconds / f64::from(mbit);
-        let of_small = small.iops / alone.0.iops;
-        let of_large = large.iops / alone.1.iops;
+        let of_small = small.iops / small_alone.iops;
+        let of_large = large.iops / large_alone.iops;
         let p99 = small.p99_us;
 
         rows.push((
             json!({
                 "name": name, "link_share": share, "write_1_ratio": of_small, "seq_write_8_ratio": of_large,
-                "write_1_p99_us": p99, "write_1_p99_us_alone": alone.0.p99_us,
+                "write_1_p99_us": p99, "write_1_p99_us_alone": small_alone.p99_us,
             }),
             format!(
                 "{name}: the migrations take {share:.2} of the link; seq-write-8 keeps {of_large:.2} of its rate; \
                  write-1 keeps {of_small:.2}, with a p99 of {p99:.0} µs instead of {:.0}",
-                alone.0.p99_us
+                small_alone.p99_us
             ),
         ));
     }

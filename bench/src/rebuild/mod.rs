@@ -142,7 +142,8 @@ impl Rig {
 
         let began = Instant::now();
         let before = self.transferred();
-        let mut times = [Vec::new(), Vec::new()];
+        let mut reads = Vec::new();
+        let mut writes = Vec::new();
         let goes_on = || began.elapsed().as_secs() < seconds && !crate::interrupt::is_requested();
 
         // Even requests are reads and odd ones are writes. Send at least one of each, so that both have percentiles.
@@ -152,24 +153,28 @@ impl Rig {
             // Keep the offset within the first `copy_mib` MiB of its segment.
             let offset = at / SEGMENT_BYTES * SEGMENT_BYTES + at % (self.options.copy_mib * MIB);
 
+            let is_read = n.is_multiple_of(2);
             let sent = Instant::now();
-            let done = match n % 2 {
-                0 => client.read(offset, BLOCK_BYTES).map(drop),
-                _ => client.write(offset, &[2; BLOCK_BYTES]),
-            };
-            done.map_err(BenchError::io(VOLUME))?;
-            times[n % 2].push(sent.elapsed());
+            if is_read {
+                client.read(offset, BLOCK_BYTES).map_err(BenchError::io(VOLUME))?;
+                reads.push(sent.elapsed());
+            } else {
+                client.write(offset, &[2; BLOCK_BYTES]).map_err(BenchError::io(VOLUME))?;
+                writes.push(sent.elapsed());
+            }
         }
 
-        times.iter_mut().for_each(|list| list.sort_unstable());
-        let ms =
-            |kind: usize, percent: usize| times[kind][times[kind].len() * percent / 100].as_secs_f64() * 1e3;
+        reads.sort_unstable();
+        writes.sort_unstable();
+        let percentile_ms = |sorted: &[std::time::Duration], percent: usize| {
+            sorted[sorted.len() * percent / 100].as_secs_f64() * 1e3
+        };
         Ok(json!({
-            "requests": times[0].len() + times[1].len(),
-            "read_p50_ms": ms(0, 50),
-            "read_p99_ms": ms(0, 99),
-            "write_p50_ms": ms(1, 50),
-            "write_p99_ms": ms(1, 99),
+            "requests": reads.len() + writes.len(),
+            "read_p50_ms": percentile_ms(&reads, 50),
+            "read_p99_ms": percentile_ms(&reads, 99),
+            "write_p50_ms": percentile_ms(&writes, 50),
+            "write_p99_ms": percentile_ms(&writes, 99),
             "disk_share": self.share(self.transferred() - before, began.elapsed()),
         }))
     }

@@ -239,13 +239,16 @@ impl Shard {
                 });
             }
 
-            if clock < load.end || !load.row.random {
+            // A random load ends with the round's time. A sequential one continues until its clients have finished.
+            let is_time_over = clock >= load.end;
+            if !is_time_over || !load.row.random {
                 self.send_requests(load);
             }
 
-            if is_busy && self.clients.values().all(Client::is_idle) && clock >= load.end {
+            let has_just_finished = is_busy && is_time_over && self.clients.values().all(Client::is_idle);
+            if has_just_finished {
                 is_busy = false;
-                // A failed shard has set the count to zero.
+                // Avoid an underflow, because a shard that failed may have set the count to zero already.
                 let _ = load.busy.fetch_update(Relaxed, Relaxed, |busy| busy.checked_sub(1));
             }
 

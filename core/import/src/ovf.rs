@@ -174,6 +174,7 @@ impl<'a> Package<'a> {
             _ => return Err(missing()),
         };
 
+        // Returns a non-empty attribute of the entry in the disk list, if there is such an entry.
         let stated = |name| own(disk?, name).filter(|value| !value.is_empty());
         if disk.is_some_and(|disk| disk.has_tag_name("SharedDisk")) {
             return Err(Refusal::shared(label));
@@ -193,10 +194,10 @@ impl<'a> Package<'a> {
         // A disk without a file begins blank, unless the package says that it has content.
         let Some(id) = self.file_id(item) else {
             let is_blank = stated("populatedSize").is_none_or(|size| size == "0");
-            return capacity
-                .filter(|_| is_blank)
-                .map(|capacity| DiskSource::Blank { capacity })
-                .ok_or_else(missing);
+            return match capacity {
+                Some(capacity) if is_blank => Ok(DiskSource::Blank { capacity }),
+                _ => Err(missing()),
+            };
         };
 
         let file = *self.files.get(id).ok_or_else(missing)?;
@@ -205,18 +206,24 @@ impl<'a> Package<'a> {
         // Map a word in the format's URL to QEMU's name for that format.
         let format = stated("format").unwrap_or_default().to_ascii_lowercase();
         let formats = [("vmdk", "vmdk"), ("qcow", "qcow2"), ("vhdx", "vhdx"), ("vhd", "vpc"), ("raw", "raw")];
+        let format = formats.into_iter().find(|(word, _)| format.contains(word)).map(|(_, name)| name);
+
+        // The file's name is a URL with percent escapes.
+        let href = own(file, "href").unwrap_or_default();
+        let name = FileName::new(&unescape(href, b'%', encoding_rs::UTF_8))?;
+        let size = length("size")?;
+        let is_gzip = match own(file, "compression") {
+            None | Some("" | "identity") => false,
+            Some("gzip") => true,
+            Some(other) => return Err(Refusal::malformed(format!("{label} has the compression {other:?}"))),
+        };
+
         Ok(DiskSource::Packaged(PackagedFile {
-            name: FileName::new(&unescape(own(file, "href").unwrap_or_default(), b'%', encoding_rs::UTF_8))?,
-            size: length("size")?,
+            name,
+            size,
             capacity,
-            format: formats.into_iter().find(|(word, _)| format.contains(word)).map(|(_, name)| name),
-            is_gzip: match own(file, "compression") {
-                None | Some("" | "identity") => false,
-                Some("gzip") => true,
-                Some(other) => {
-                    return Err(Refusal::malformed(format!("{label} has the compression {other:?}")));
-                }
-            },
+            format,
+            is_gzip,
             chunk_size: length("chunkSize")?,
         }))
     }

@@ -44,8 +44,8 @@ fn assert_says(list: &[String], expected: &[&str]) {
     }
 }
 
-/// The fixture `VMX` describes a Windows VM with UEFI, Secure Boot and a TPM, which are the four values of `switches`.
-/// Disks on a bus that Holdfast lacks, or from which UEFI cannot boot, move to SATA.
+/// The fixture `VMX` describes a Windows VM with UEFI, Secure Boot and a TPM. Disks on a bus that Holdfast lacks, or from
+/// which UEFI cannot boot, move to SATA.
 #[test]
 fn a_vm_from_esxi_keeps_its_hardware_and_the_rest_is_reported() {
     let vm = import(VMX);
@@ -57,7 +57,8 @@ fn a_vm_from_esxi_keeps_its_hardware_and_the_rest_is_reported() {
         (vm.settings.cpus, vm.settings.cores_per_socket, vm.settings.memory),
         (Some(4), Some(2), Some(4 << 30))
     );
-    assert_eq!(switches(&vm), [true; 4]);
+    let [uefi, secure_boot, tpm, windows] = switches(&vm);
+    assert_eq!([uefi, secure_boot, tpm, windows], [true; 4]);
     assert_eq!(
         disks(&vm),
         [("dc-000001.vmdk", Sata), ("logs.vmdk", Sata), ("data.vmdk", LsiSas), ("fast.vmdk", Sata)]
@@ -76,7 +77,9 @@ fn a_vm_from_esxi_keeps_its_hardware_and_the_rest_is_reported() {
     // With BIOS firmware the disk keeps its pvscsi bus, but Secure Boot and the TPM are lost.
     let vm = import(VMX.replace("firmware = \"efi\"", "bios.hddOrder = \"scsi1:0\""));
     assert_eq!((vm.disks[0].bus, vm.differences.boot_disk.as_deref()), (Pvscsi, Some("scsi1:0")));
-    assert_eq!(switches(&vm), [false, false, false, true]);
+    let [uefi, secure_boot, tpm, windows] = switches(&vm);
+    assert_eq!([uefi, secure_boot, tpm], [false; 3]);
+    assert!(windows);
     assert_says(&vm.differences.left_out, &["its TPM"]);
 }
 

@@ -84,6 +84,8 @@ impl Vmx {
         let version = self.get("virtualhw.version").and_then(|text| text.parse().ok()).unwrap_or(0);
         let smbios = self.get("acpi.smbiosversion2.7").map(vmware::is_true);
         let cores = self.get("cpuid.corespersocket").map(|text| number(text, "cores")).transpose()?;
+        // Old hardware versions default to one core per socket. Newer ones choose themselves, which 0 stands for.
+        let default_cores = if version < AUTOMATIC_TOPOLOGY_SINCE { 1 } else { 0 };
         let boot = |name: &str| match &*name.trim().to_ascii_lowercase() {
             "hdd" => Some(BootDevice::Disk),
             "cdrom" => Some(BootDevice::Cdrom),
@@ -99,7 +101,7 @@ impl Vmx {
                 .map(|it| vmware::guest_uuid(it, guest, version, smbios))
                 .transpose()?,
             cpus: number(self.get("numvcpus").unwrap_or("1"), "CPUs")?,
-            cores_per_socket: cores.unwrap_or(u16::from(version < AUTOMATIC_TOPOLOGY_SINCE)),
+            cores_per_socket: cores.unwrap_or(default_cores),
             memory: u64::from(number::<u32>(self.get("memsize").unwrap_or("0"), "MiB")?) << 20,
             uefi: vmware::is_uefi(self.get("firmware"))?,
             secure_boot: self.is_on("uefi.secureboot.enabled"),

@@ -284,7 +284,10 @@ impl FullFeature {
                 }
                 Err(sense) => self.respond(tag, about, Response::check(sense), out),
             },
-            step => self.step(tag, about, 0, step, exports, out),
+            step => {
+                let reserved_bytes = 0;
+                self.step(tag, about, reserved_bytes, step, exports, out);
+            }
         }
 
         self.start_queued(exports, out);

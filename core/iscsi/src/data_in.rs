@@ -51,6 +51,7 @@ impl FullFeature {
         }
 
         let mut header = Header::new(response::SCSI_RESPONSE);
+        // RFC 7143 11.4 defines the offsets in the header.
         header.0[1] |= flag;
         header.0[3] = response.status as u8;
         header.set_u32(16, tag);

@@ -232,7 +232,8 @@ impl FullFeature {
         self.tasks.report_aborts(out);
         self.submit_change(ReservationChange::NexusLoss, out);
         let release = self.tasks.last_request();
-        self.answer_after(header, release..=release, true, out);
+        let waits_for_reads = true;
+        self.answer_after(header, release..=release, waits_for_reads, out);
     }
 
     /// Returns the current logical unit, or `None` if the volume was deleted.

@@ -202,17 +202,19 @@ impl Login {
     /// passes from the security stage through the operational stage to the full feature phase.
     fn decide(&mut self, pdu: &Pdu, exports: &Exports) -> Result<Decision, Refusal> {
         let flags = pdu.header.flags();
-        let transit = flags & FINAL != 0;
+        let wants_transit = flags & FINAL != 0;
         let text_continues = flags & CONTINUE != 0;
+        // Bits 2 and 3 of the flags hold the current stage, and bits 0 and 1 the requested one.
         let stage = (flags >> 2) & 3;
         let next = flags & 3;
 
         self.requests += 1;
-        if self.requests > MAX_REQUESTS || (transit && text_continues) {
+        if self.requests > MAX_REQUESTS || (wants_transit && text_continues) {
             return Err(Refusal::InitiatorError);
         }
         //= RFC 7143 11.12.4
-        if pdu.header.0[3] != 0 {
+        let lowest_version = pdu.header.0[3];
+        if lowest_version != 0 {
             return Err(Refusal::UnsupportedVersion);
         }
         if exports.not_joined {
@@ -259,12 +261,16 @@ impl Login {
             return Err(Refusal::InitiatorError);
         }
 
-        // Grant a requested transition only if it leads forward and the initiator is authenticated.
-        let transit = match (transit, next) {
-            (false, _) => None,
-            (true, OPERATIONAL | FULL_FEATURE) if next > stage => self.authenticated(exports).then_some(next),
-            (true, _) => return Err(Refusal::InitiatorError),
-        };
+        if !wants_transit {
+            return Ok(Decision { text, transit: None });
+        }
+
+        // Grant the transition only if it leads forward and the initiator is authenticated.
+        let leads_forward = matches!(next, OPERATIONAL | FULL_FEATURE) && next > stage;
+        if !leads_forward {
+            return Err(Refusal::InitiatorError);
+        }
+        let transit = self.authenticated(exports).then_some(next);
         Ok(Decision { text, transit })
     }
 
@@ -328,8 +334,11 @@ impl Login {
             self.auth = Auth::Proven;
         }
 
+        // Pass all remaining keys on to the general negotiation.
         let security = ["AuthMethod", "CHAP_A", "CHAP_N", "CHAP_R"];
-        self.operational_pairs(pairs.iter().filter(|(k, _)| !security.contains(&k.as_str())), text, false)
+        let remaining = pairs.iter().filter(|(key, _)| !security.contains(&key.as_str()));
+        let is_operational_stage = false;
+        self.operational_pairs(remaining, text, is_operational_stage)
     }
 
     fn operational(&mut self, pairs: &[(String, String)], text: &mut Vec<u8>) -> Result<(), Refusal> {

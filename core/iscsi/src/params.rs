@@ -95,6 +95,10 @@ impl Params {
             return KeyResponse::Silent;
         }
 
+        // Each boolean key has a fixed rule that combines the offer with this target's preference.
+        let offer_or = |ours, result: &mut bool| decide_bool(offer, true, ours, result);
+        let offer_and = |ours, result: &mut bool| decide_bool(offer, false, ours, result);
+
         match key {
             "HeaderDigest" => decide_digest(offer, &mut self.digests.header),
             "DataDigest" => decide_digest(offer, &mut self.digests.data),
@@ -119,9 +123,9 @@ impl Params {
             {
                 value("Irrelevant")
             }
-            "InitialR2T" => decide_bool(offer, true, false, &mut self.initial_r2t),
-            "ImmediateData" => decide_bool(offer, false, true, &mut self.immediate_data),
-            "DataPDUInOrder" | "DataSequenceInOrder" => decide_bool(offer, true, true, &mut false),
+            "InitialR2T" => offer_or(false, &mut self.initial_r2t),
+            "ImmediateData" => offer_and(true, &mut self.immediate_data),
+            "DataPDUInOrder" | "DataSequenceInOrder" => offer_or(true, &mut false),
             "MaxBurstLength" => {
                 decide_min(offer, MIN_LENGTH, MAX_LENGTH, MAX_BURST_BYTES, &mut self.max_burst)
             }

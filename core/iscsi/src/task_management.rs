@@ -116,12 +116,14 @@ impl FullFeature {
     /// Executes a task management function. Returns its outcome and the volume requests that must complete
     /// before the response is sent.
     ///
-    /// The requests are given as a range of their numbers, in which `0..=0` means none.
+    /// The requests are given as a range of their numbers.
     fn manage(&mut self, header: &Header, out: &mut Vec<SessionOutput>) -> (Outcome, RangeInclusive<u64>) {
+        const NO_REQUESTS: RangeInclusive<u64> = 0..=0;
+
         let function = header.flags() & 0x7f;
         let addresses_unit = matches!(function, ABORT_TASK_SET | CLEAR_TASK_SET | LOGICAL_UNIT_RESET);
         if addresses_unit && Lun::from_bytes(header.lun()) != Lun::Zero {
-            return (Outcome::NoSuchUnit, 0..=0);
+            return (Outcome::NoSuchUnit, NO_REQUESTS);
         }
 
         let outcome = match function {
@@ -133,10 +135,10 @@ impl FullFeature {
                     // The aborted command still has a volume request in flight, which the response may have
                     // to wait for. This also applies if the initiator repeats the abort.
                     Some(request) => (Outcome::Complete, request..=request),
-                    None if was_in_table => (Outcome::Complete, 0..=0),
+                    None if was_in_table => (Outcome::Complete, NO_REQUESTS),
                     // Report an unknown command as nonexistent. On a single ordered connection it cannot
                     // arrive later: it has either completed or was never sent.
-                    None => (Outcome::NoSuchTask, 0..=0),
+                    None => (Outcome::NoSuchTask, NO_REQUESTS),
                 };
             }
             ABORT_TASK_SET | CLEAR_TASK_SET => {
@@ -149,7 +151,9 @@ impl FullFeature {
             TASK_REASSIGN => Outcome::ReassignNotSupported,
             _ => Outcome::NotSupported,
         };
-        (outcome, 0..=self.tasks.last_request())
+
+        let all_requests_so_far = 0..=self.tasks.last_request();
+        (outcome, all_requests_so_far)
     }
 
     fn reset(&mut self, cold: bool, out: &mut Vec<SessionOutput>) -> Outcome {

@@ -24,9 +24,9 @@ impl FullFeature {
     /// and `text_out` holds the unsent rest of the response.
     pub(crate) fn text(&mut self, pdu: &Pdu, portal: &str, exports: &Exports, out: &mut Vec<SessionOutput>) {
         let request_continues = pdu.header.flags() & CONTINUE != 0;
-        if (request_continues && pdu.header.is_final())
-            || self.text_in.len() + pdu.header.data_bytes() > MAX_TEXT_BYTES
-        {
+        let has_contradictory_flags = request_continues && pdu.header.is_final();
+        let is_too_long = self.text_in.len() + pdu.header.data_bytes() > MAX_TEXT_BYTES;
+        if has_contradictory_flags || is_too_long {
             self.text_in = Vec::new();
             return self.reject(&pdu.header, RejectReason::InvalidField, out);
         }
@@ -39,30 +39,29 @@ impl FullFeature {
 
         // An empty request asks for the next part of the response.
         let continues_response = pdu.header.data_bytes() == 0 && !self.text_out.is_empty();
-        if !continues_response {
-            self.text_in.extend(pdu.text());
+        if continues_response {
+            return self.send_text(pdu, request_continues, out);
         }
+
+        // Collect the request. Until it is complete, a response only asks for its next part.
+        self.text_in.extend(pdu.text());
         if request_continues {
-            return self.send_text(pdu, true, out);
+            return self.send_text(pdu, request_continues, out);
         }
 
-        if !continues_response {
-            // Refuse a repeated `SendTargets`. Each one lists all volumes, so the response could take gigabytes.
-            let asks_once = |pairs: &Vec<(String, String)>| {
-                pairs.iter().filter(|(key, _)| key == "SendTargets").count() <= 1
-            };
-            let Some(pairs) = pairs(&core::mem::take(&mut self.text_in)).filter(asks_once) else {
-                return self.reject(&pdu.header, RejectReason::InvalidField, out);
-            };
+        // Refuse a repeated `SendTargets`. Each one lists all volumes, so the response could take gigabytes.
+        let asks_once =
+            |pairs: &Vec<(String, String)>| pairs.iter().filter(|(key, _)| key == "SendTargets").count() <= 1;
+        let Some(pairs) = pairs(&core::mem::take(&mut self.text_in)).filter(asks_once) else {
+            return self.reject(&pdu.header, RejectReason::InvalidField, out);
+        };
 
-            let mut answer = Vec::new();
-            for (key, value) in pairs {
-                self.answer(&key, &value, portal, exports, &mut answer);
-            }
-            self.text_out = Bytes::from(answer);
+        let mut answer = Vec::new();
+        for (key, value) in pairs {
+            self.answer(&key, &value, portal, exports, &mut answer);
         }
-
-        self.send_text(pdu, false, out);
+        self.text_out = Bytes::from(answer);
+        self.send_text(pdu, request_continues, out);
     }
 
     fn answer(&mut self, key: &str, value: &str, portal: &str, exports: &Exports, answer: &mut Vec<u8>) {

@@ -70,13 +70,15 @@ pub(crate) fn block_status(
     for run in runs {
         let part = run.len.min(left) as u32;
         left -= u64::from(part);
-        let full = ranges.len() == STATUS_RUNS_MAX;
+        if part == 0 {
+            continue;
+        }
+
+        let has_enough_ranges = one || ranges.len() == STATUS_RUNS_MAX;
         match ranges.last_mut() {
-            _ if part == 0 => {}
-            // Merge with the previous range. The sum cannot overflow, because all parts together are at most
-            // `len`.
+            // Merge with the previous range. The sum cannot overflow, because all parts together are at most `len`.
             Some((last, allocated)) if *allocated == run.allocated => *last += part,
-            Some(_) if one || full => break,
+            Some(_) if has_enough_ranges => break,
             _ => ranges.push((part, run.allocated)),
         }
     }
@@ -85,6 +87,7 @@ pub(crate) fn block_status(
         return None;
     }
 
+    // The payload holds the context's ID in 4 bytes, and then 8 bytes for each range.
     let payload = 4 + ranges.len() * 8;
     let mut out = chunk_header(chunk::BLOCK_STATUS, cookie, payload, payload);
     out.put_u32(wire::ALLOCATION_ID);

@@ -386,8 +386,10 @@ fn body_of(head: BodyHead, data: &mut PayloadReader) -> Result<Body, WireError> 
         }
         BodyHead::Append { prev, records, commit } => {
             let records = records_of(records, data)?;
-            let follows = records.first().is_none_or(|r| Some(r.position.lsn.0) == prev.lsn.0.checked_add(1));
-            ensure(follows && records.first().is_none_or(|r| r.position.epoch >= prev.epoch), "prev")?;
+            if let Some(first) = records.first() {
+                let has_next_lsn = Some(first.position.lsn.0) == prev.lsn.0.checked_add(1);
+                ensure(has_next_lsn && first.position.epoch >= prev.epoch, "prev")?;
+            }
             Body::Append { prev, records, commit }
         }
         BodyHead::FetchReply { number, records } => {

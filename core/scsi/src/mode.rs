@@ -76,6 +76,7 @@ pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let codes: Vec<u8> = match (code, subpage) {
         (ALL_PAGES, 0 | ALL_SUBPAGES) => PAGES.to_vec(),
         (code, 0 | ALL_SUBPAGES) if PAGES.contains(&code) => vec![code],
+        // Point the error at the invalid field: the subpage in byte 3, or the page code from bit 5 of byte 2.
         (code, _) if code == ALL_PAGES || PAGES.contains(&code) => return Err(Sense::cdb_field(3, None)),
         _ => return Err(Sense::cdb_field(2, Some(5))),
     };

@@ -47,17 +47,21 @@ pub(crate) fn disk(label: &[u8; 11], files: &[(&str, &[u8])]) -> Option<Vec<u8>>
 
     for (number, (name, content)) in (1..).zip(files) {
         let first = FIRST_CLUSTER + data.len() / BLOCK;
+
+        // Each file has a long name, and a short one of 11 characters such as `USER-D~1`. An empty file has no cluster.
         let short = format!("{:.6}~{number}   ", name.to_ascii_uppercase());
+        let attributes = 0;
+        let start_cluster = if content.is_empty() { 0 } else { first };
         folder.extend(long_name(name, short.as_bytes()));
-        folder.extend(entry(short.as_bytes(), 0, if content.is_empty() { 0 } else { first }, content.len()));
+        folder.extend(entry(short.as_bytes(), attributes, start_cluster, content.len()));
 
         data.extend_from_slice(content);
         data.resize(data.len().next_multiple_of(BLOCK), 0);
 
         // Each entry of the table names the next cluster of the file.
-        let last = FIRST_CLUSTER + data.len() / BLOCK;
-        for cluster in first..last {
-            set(&mut table, cluster, if cluster + 1 == last { END_OF_CHAIN } else { cluster + 1 });
+        let end = FIRST_CLUSTER + data.len() / BLOCK;
+        for cluster in first..end {
+            set(&mut table, cluster, if cluster + 1 == end { END_OF_CHAIN } else { cluster + 1 });
         }
     }
 

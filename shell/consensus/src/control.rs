@@ -406,14 +406,15 @@ impl Control {
     ) -> Option<T> {
         // Disks that turn out to be slow meanwhile extend the wait.
         let end = Instant::now() + wait;
-        let delay = self.proposal_delay();
-        let deadline = || end + self.proposal_delay().saturating_sub(delay);
+        let initial_delay = self.proposal_delay();
+        let deadline = || end + self.proposal_delay().saturating_sub(initial_delay);
 
         let mut request = request;
         let mut searched_leader = None;
-        for turn in 0.. {
-            if let Some(leader) = searched_leader.take().or_else(|| self.presumed_leader(turn)) {
+        for attempt in 0.. {
+            if let Some(leader) = searched_leader.take().or_else(|| self.presumed_leader(attempt)) {
                 let response = if leader == self.host {
+                    // Serving consumes the request, so keep a copy for the next attempt.
                     let copy = copy_of(&request);
                     let served = before(deadline, self.serve_as_leader(request)).await;
                     request = copy;
@@ -423,6 +424,7 @@ impl Control {
                     let address = self.peers.address(leader, &listed);
                     match before(deadline, self.peers.call(leader, address, &request, Duration::MAX)).await {
                         Some(Ok(response)) => Some(response),
+                        // A request that was never sent is as safe to repeat as one that a follower refused.
                         Some(Err(e)) if e.not_sent() => Some(Response::NotLeader),
                         _ => None,
                     }
@@ -435,7 +437,7 @@ impl Control {
             self.leader_change(deadline()).await?;
             // After repeated failures, ask the voters for the leader. The leader's own messages may not reach
             // this host, for example because this host has a new address.
-            if (turn + 1) % SEARCH_AFTER_ATTEMPTS == 0
+            if (attempt + 1) % SEARCH_AFTER_ATTEMPTS == 0
                 && let LeaderSearch::Found(leader) =
                     timeout_at(deadline(), self.search_leader()).await.ok()?
             {
@@ -493,7 +495,10 @@ impl Control {
         if self.peers.map.borrow().is_former_member(from) {
             return Response::Fault(Fault::Removed);
         }
-        if let Some(nonce) = self.peers.group.lost_state_nonce().filter(|_| self.peers.group.may_enter(group))
+
+        // A host that has lost its Raft state takes no part in the group until it is readmitted.
+        if let Some(nonce) = self.peers.group.lost_state_nonce()
+            && self.peers.group.may_enter(group)
         {
             return self.serve_with_lost_state(from, group, nonce, request).await;
         }

@@ -296,45 +296,47 @@ impl Director {
         match event {
             HeartbeatEvent::Beat { from, path, beat } => {
                 let Ok(beat) = codec::decode::<Beat>(&beat) else { return };
-                let known = self.map.borrow().hosts.get(&from).map(|n| n.incarnation);
-                // Ignore delayed heartbeats from an earlier daemon incarnation.
-                if known.is_some_and(|current| beat.incarnation >= current) {
-                    self.detector.heartbeat(now, from);
-                    self.majority.note_heartbeat(from, &self.map.borrow());
-
-                    // Record the speed of the sender's disk, and the hosts to which it has a poor connection.
-                    self.control.peers.pace.note(from, beat.status.flush_time);
-                    let lossy = beat.status.lossy.iter().map(|(host, _)| *host);
-                    let poor = lossy.chain(beat.status.broken.iter().copied()).collect();
-                    self.paths.record_heartbeat(now, from, path, beat.deaf, poor);
-
-                    let is_slow =
-                        beat.status.slow || beat.status.write_stalled || beat.status.service.fault.is_some();
-                    if is_slow {
-                        self.slow.insert(from);
-                    } else {
-                        self.slow.remove(&from);
-                    }
-
-                    // Record the sender's claim to lead, and its state for the next planning.
-                    let HeartbeatStatus { service, map_version, ref lead, .. } = beat.status;
-                    if let Some((term, voters)) = lead {
-                        self.control.following.note_leader(*term, from, voters);
-                    }
-
-                    let support = FormatSupport { daemon: beat.incarnation, latest: beat.max_format };
-                    self.network.record_status(from, beat.status, support);
-                    self.last_heartbeats.insert(
-                        from,
-                        HostObservation {
-                            liveness: Liveness::Alive,
-                            run: beat.incarnation,
-                            service,
-                            map_version,
-                            awaited_since: None,
-                        },
-                    );
+                let known = self.map.borrow().hosts.get(&from).map(|host| host.incarnation);
+                // Ignore unknown hosts, and delayed heartbeats from an earlier daemon incarnation.
+                if known.is_none_or(|current| beat.incarnation < current) {
+                    return;
                 }
+
+                self.detector.heartbeat(now, from);
+                self.majority.note_heartbeat(from, &self.map.borrow());
+
+                // Record the speed of the sender's disk, and the hosts to which it has a poor connection.
+                self.control.peers.pace.note(from, beat.status.flush_time);
+                let lossy = beat.status.lossy.iter().map(|(host, _)| *host);
+                let poor = lossy.chain(beat.status.broken.iter().copied()).collect();
+                self.paths.record_heartbeat(now, from, path, beat.deaf, poor);
+
+                let is_slow =
+                    beat.status.slow || beat.status.write_stalled || beat.status.service.fault.is_some();
+                if is_slow {
+                    self.slow.insert(from);
+                } else {
+                    self.slow.remove(&from);
+                }
+
+                // Record the sender's claim to lead, and its state for the next planning.
+                let HeartbeatStatus { service, map_version, ref lead, .. } = beat.status;
+                if let Some((term, voters)) = lead {
+                    self.control.following.note_leader(*term, from, voters);
+                }
+
+                let support = FormatSupport { daemon: beat.incarnation, latest: beat.max_format };
+                self.network.record_status(from, beat.status, support);
+                self.last_heartbeats.insert(
+                    from,
+                    HostObservation {
+                        liveness: Liveness::Alive,
+                        run: beat.incarnation,
+                        service,
+                        map_version,
+                        awaited_since: None,
+                    },
+                );
             }
             HeartbeatEvent::Sent { to, packets, is_acknowledged } => {
                 self.paths.sent(now, to, packets);

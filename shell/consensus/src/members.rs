@@ -243,10 +243,13 @@ impl Control {
             Err(_) => {}
         }
 
+        // A host that lost its state may still be listed as a voter, and then needs no further change.
         if self.is_in_newest_voter_set(host) {
             return self.lead_end_joint().await;
         }
-        if let Err(e) = self.raft.add_learner(host, BasicNode::new(address), true).await {
+
+        let wait_until_caught_up = true;
+        if let Err(e) = self.raft.add_learner(host, BasicNode::new(address), wait_until_caught_up).await {
             return member_answer(Err(e));
         }
 
@@ -254,7 +257,8 @@ impl Control {
             return self.lead_end_joint().await;
         }
         let voter = ChangeMembers::AddVoterIds(BTreeSet::from([host]));
-        member_answer(self.raft.change_membership(voter, true).await.map(|_| ()))
+        let keep_removed_as_learners = true;
+        member_answer(self.raft.change_membership(voter, keep_removed_as_learners).await.map(|_| ()))
     }
 
     /// Removes a host that lost its Raft state from the group, then lets its current daemon incarnation

@@ -57,7 +57,7 @@ fn a_read_heals_and_reports_a_flipped_bit_on_the_owners_disk() {
     assert_version(block, &read, 1);
     until("the block is mended, and that is reported", LIMIT, || !repair_events(&cluster).is_empty());
     println!("{}", repair_events(&cluster).join("; "));
-    assert_in_time(cluster.owner(0) == host, "another host owns by now: who read?");
+    assert_in_time(cluster.owner(0) == host, "ownership moved, so the read may have used another disk");
 
     cluster.assert_copies_equal();
     cluster.stop_host(host);
@@ -148,9 +148,7 @@ fn check_journal_damage(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize,
     cluster.start_host(host);
     cluster.wait_healthy();
 
-    until("the damage is found when what was in the journal alone is put in place", LIMIT, || {
-        !cluster.events("store").is_empty()
-    });
+    until("writeback finds the damage in the journal", LIMIT, || !cluster.events("store").is_empty());
     let found: Vec<String> = cluster.events("store").iter().map(|e| e["message"].to_string()).collect();
     assert!(
         matches!(&found[..], [e] if e.contains("block 17 of segment") && e.contains("damaged in the journal")),
@@ -160,7 +158,7 @@ fn check_journal_damage(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize,
     cluster.make_owner(host);
     let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     assert_blocks_intact(&mut client);
-    assert_in_time(cluster.owner(0) == host, "another host owns by now: who read?");
+    assert_in_time(cluster.owner(0) == host, "ownership moved, so the reads may have used another disk");
     until("the block is mended, and that is reported", LIMIT, || !repair_events(cluster).is_empty());
     println!("{}; {}", found.join("; "), repair_events(cluster).join("; "));
     cluster.assert_copies_equal();
@@ -198,23 +196,27 @@ fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path,
     let host = cluster.owner(0);
     let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     (0..64).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
-    until("it is in place", LIMIT, || DiskImage::open(cluster.disk(host)).holds(&content(63, 1)));
+    until("the blocks are written back", LIMIT, || {
+        DiskImage::open(cluster.disk(host)).holds(&content(63, 1))
+    });
 
     // Write to another extent to trigger a second round of writeback. Only then does the journal record that
     // the metadata pages of the first round are durable.
     client.write(1000 * BLOCK as u64, &content(1000, 1)).expect("a write");
-    until("the next round is done", LIMIT, || !DiskImage::open(cluster.disk(host)).newest_page(3).is_empty());
+    let other_extent = 3;
+    until("the other extent has a metadata page", LIMIT, || {
+        !DiskImage::open(cluster.disk(host)).newest_page(other_extent).is_empty()
+    });
     drop(client);
 
     if running {
         cluster.stop_host(host);
+        cluster.start_host(host);
+        damage_until_detected(&mut cluster, host, &damage);
     } else {
         cluster.kill(host);
         damage(cluster.disk(host), host);
-    }
-    cluster.start_host(host);
-    if running {
-        damage_until_detected(&mut cluster, host, &damage);
+        cluster.start_host(host);
     }
 
     let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
@@ -231,8 +233,8 @@ fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path,
     // After the repair, the host must serve reads from its own disk without reporting further damage.
     cluster.make_owner(host);
     assert_blocks_intact(&mut client);
-    assert_in_time(cluster.owner(0) == host, "another host owns by now: who read?");
-    assert!(cluster.events("store").len() == found.len(), "it was mended for good");
+    assert_in_time(cluster.owner(0) == host, "ownership moved, so the reads may have used another disk");
+    assert!(cluster.events("store").len() == found.len(), "damage was reported again after the repair");
     cluster
 }
 

@@ -27,7 +27,9 @@ fn kill_under_writes(
     let writer = |protocol| {
         // Give each writer unused blocks, because it expects them to start as zeros.
         let mut plan = WritePlan::through(cluster, through);
-        plan.first = (victim as u64 * 2 + protocol as u64) << 15;
+        let region = victim as u64 * 2 + protocol as u64;
+        let blocks_per_region = 1 << 15;
+        plan.first = region * blocks_per_region;
         plan.protocol = protocol;
         (protocol, Writer::start(plan))
     };

@@ -74,6 +74,7 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
 
     cluster.run(1, "volume rm demo --yes --force");
     assert!(cluster.run(1, "bin rm demo --yes").contains("not freed: it is held by clone child"));
+    // The origin has `EXTENTS` extents of 1 MiB in its first segment, and one for `far`.
     let base_bytes = (EXTENTS + 1) << 20;
     assert_eq!(held_by(&cluster), json!([base_bytes, "child"]));
 
@@ -81,7 +82,7 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     let stop = AtomicBool::new(false);
     let versions = std::thread::scope(|scope| {
         let guest = scope.spawn(|| guest(&address, &stop));
-        let ends = SetOnDrop(&stop);
+        let stop_guest_on_drop = SetOnDrop(&stop);
 
         // The host of the task dies, after the first blocks were copied.
         let begun = cluster.post(2, "/v1/volumes/child/flatten", &json!({})).expect("the task starts");
@@ -99,7 +100,7 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
             cluster.run(3, "volume flatten child");
         }
 
-        drop(ends);
+        drop(stop_guest_on_drop);
         guest.join().expect("the guest saw nothing wrong")
     });
     assert!(cluster.refused(1, &["volume", "flatten", "child"]).contains("flattened already"));
@@ -123,9 +124,12 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     // The guest has returned the last version of each block that it wrote. Check them in ranges of equal versions.
     let blocks: Vec<_> =
         (EXTENT_BLOCKS..BLOCKS).map(|block| (block, *versions.get(&block).unwrap_or(&1))).collect();
-    let runs =
-        blocks.chunk_by(|a, b| a.1 == b.1).map(|run| (run[0].0..run[0].0 + run.len() as u64, run[0].1));
-    cluster.assert_content(1, "child", &Vec::from_iter(runs));
+    let mut runs = Vec::new();
+    for run in blocks.chunk_by(|(_, version), (_, next_version)| version == next_version) {
+        let (first, version) = run[0];
+        runs.push((first..first + run.len() as u64, version));
+    }
+    cluster.assert_content(1, "child", &runs);
     cluster.run(1, "volume check child");
 
     // At least two of these hosts have no copy of the first segment, and must ask another host.

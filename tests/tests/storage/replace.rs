@@ -56,8 +56,9 @@ fn a_lost_host_is_replaced_under_writes_and_frees_its_copy_if_it_returns() {
 
     let took = killed.elapsed();
     println!("a lost host's copy was placed anew and in sync {took:.1?} after the SIGKILL");
-    assert!(took >= REPLACE_AFTER, "it was not waited for");
-    assert!(cluster.copies().0.contains(&spare), "the spare host took it over");
+    assert!(took >= REPLACE_AFTER, "the copy was replaced before the timeout");
+    let (holders, _) = cluster.copies();
+    assert!(holders.contains(&spare), "the spare host has no copy");
 
     let events = cluster.events("copy-replaced");
     let why = format!("host-{lost} has been unavailable for too long");
@@ -111,21 +112,27 @@ fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
     cluster.cli(lost, &["disk", "add", &format!("{}:1G", path(&cluster, lost))]);
     let added = Instant::now();
 
-    // Returns the state and the number of copies of the old disk (true) or of the new one (false).
+    // `state` returns the state and the number of copies of one of the two disks.
+    const OLD_DISK: bool = true;
+    const NEW_DISK: bool = false;
     let state = |c: &Cluster, is_old: bool| {
         let all = disks(c, lost);
         let disk = all.into_iter().find(|d| (d["id"] == old) == is_old).expect("both are listed");
         (disk["state"].as_str().map(str::to_owned), disk["copies"].as_u64())
     };
 
-    until("every copy is in sync again", LIMIT, || cluster.copies().1 && state(&cluster, false).1 == Some(1));
+    until("every copy is in sync again", LIMIT, || {
+        let (_, in_sync) = cluster.copies();
+        in_sync && matches!(state(&cluster, NEW_DISK), (_, Some(1)))
+    });
     println!("a dead disk's copy was in sync on the new disk {:.1?} after `disk add`", added.elapsed());
     assert_eq!(
-        state(&cluster, true),
+        state(&cluster, OLD_DISK),
         (Some("missing".to_owned()), Some(0)),
         "the lost disk is shown as lost"
     );
-    assert_eq!(state(&cluster, false).0.as_deref(), Some("ok"));
+    let (new_state, _) = state(&cluster, NEW_DISK);
+    assert_eq!(new_state.as_deref(), Some("ok"));
     writer.wait_more(500, LIMIT);
     cluster.assert_copies_equal();
 
@@ -133,7 +140,8 @@ fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
     cluster.kill(lost);
     cluster.start_host(lost);
     cluster.wait_healthy();
-    assert_eq!(state(&cluster, true).0.as_deref(), Some("missing"));
+    let (old_state, _) = state(&cluster, OLD_DISK);
+    assert_eq!(old_state.as_deref(), Some("missing"));
     assert_eq!(cluster.events("disk-regressed"), Vec::<Value>::new(), "no disk was taken for another");
 
     writer.wait_more(500, LIMIT);
@@ -287,7 +295,7 @@ fn opening_a_disk_is_retried_until_it_succeeds_and_is_recorded() {
     std::fs::rename(&away, &file).expect("the disk can be put back");
     until("the disk is in use", LIMIT, || has_state(&cluster, "ok"));
     cluster.wait_healthy();
-    assert_eq!(refused(&cluster), 1, "it is said once");
+    assert_eq!(refused(&cluster), 1, "the refusal must be reported once, despite the retries");
 
     // Second case: make updates of `openings.json` fail. A bind mount over the file prevents the daemon from
     // replacing it.
@@ -304,7 +312,7 @@ fn opening_a_disk_is_retried_until_it_succeeds_and_is_recorded() {
 
     writer.wait_more(500, LIMIT);
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
-    assert_eq!(disks(&cluster, late)[0]["incarnation"], 1, "it is the disk that it was");
+    assert_eq!(disks(&cluster, late)[0]["incarnation"], 1, "the disk must not have been emptied");
     cluster.assert_copies_equal();
 }
 
@@ -554,6 +562,7 @@ fn a_disk_restored_from_an_older_image_is_detected_and_rebuilt() {
     let mut cluster = cluster(3);
     let owner = cluster.owner(0);
     let host = owner % 3 + 1;
+    let is_in_sync = |cluster: &Cluster| matches!(cluster.copies(), (_, true));
     let writer = Writer::start(WritePlan::through(&cluster, owner));
     writer.wait_more(1000, LIMIT);
 
@@ -561,14 +570,14 @@ fn a_disk_restored_from_an_older_image_is_detected_and_rebuilt() {
     let image = cluster.folder().join("older.img");
     std::fs::copy(cluster.disk(host), &image).expect("the image can be kept");
     cluster.start_host(host);
-    until("it is in sync", LIMIT, || cluster.copies().1);
+    until("all copies are in sync", LIMIT, || is_in_sync(&cluster));
     writer.wait_more(1000, LIMIT);
 
     cluster.kill(host);
     std::fs::copy(&image, cluster.disk(host)).expect("the image can be put back");
     cluster.start_host(host);
-    until("it is found out", LIMIT, || cluster.events("disk-regressed").len() == 1);
-    until("it is built anew", LIMIT, || cluster.copies().1 && disks(&cluster, host)[0]["state"] == "ok");
+    until("the older state is detected", LIMIT, || cluster.events("disk-regressed").len() == 1);
+    until("the disk is rebuilt", LIMIT, || is_in_sync(&cluster) && disks(&cluster, host)[0]["state"] == "ok");
     assert_eq!(disks(&cluster, host)[0]["incarnation"], 2);
 
     writer.wait_more(500, LIMIT);

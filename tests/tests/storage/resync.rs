@@ -258,11 +258,8 @@ fn a_check_waits_for_a_returning_copy_and_names_an_absent_one() {
         skipped.as_array().expect("a list").iter().map(|s| s.as_str().unwrap_or("")).collect::<Vec<_>>();
     // On a busy machine, the owner has dropped the unreachable copy by now.
     let was_dropped = said == [format!("a copy on host-{away} is not in sync")];
-    assert!(
-        was_dropped
-            || matches!(said[..], [one] if one.starts_with(&named) && one.ends_with("start its daemon and check again")),
-        "{said:?}"
-    );
+    let is_unreachable = matches!(said[..], [one] if one.starts_with(&named) && one.ends_with("start its daemon and check again"));
+    assert!(was_dropped || is_unreachable, "{said:?}");
 
     cluster.spawn(away);
     until("it is up again", LIMIT, || {

@@ -122,7 +122,8 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
     let moment = Instant::now();
     let mut longest = Duration::ZERO;
     until("another host leads", LIMIT, || {
-        longest = longest.max(change().1);
+        let (_, took) = change();
+        longest = longest.max(took);
         changes += 1;
         cluster.leader() != victim
     });
@@ -137,7 +138,8 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
     cluster.wait_diagnosed(asked, &[&line]);
 
     // Record the median duration of the successful changes among nine.
-    let mut times: Vec<Duration> = (0..9).map(|_| change()).filter(|c| c.0).map(|c| c.1).collect();
+    let mut times: Vec<Duration> =
+        (0..9).map(|_| change()).filter_map(|(succeeded, took)| succeeded.then_some(took)).collect();
     times.sort_unstable();
     assert_in_time(times.len() > 5, format!("changes fail: {times:?}"));
     record_measurement(
@@ -176,7 +178,9 @@ fn a_large_trim_under_a_snapshot_waits_instead_of_other_volumes() {
     let trimming = began.elapsed();
 
     // These writes fill the whole journal ring, so they complete only after the discard has left the journal.
-    writer.wait_more((64 << 20) / (8 * 4096), LIMIT);
+    let journal_bytes = 64 << 20;
+    let bytes_per_write = 8 * 4096;
+    writer.wait_more(journal_bytes / bytes_per_write, LIMIT);
     let report = writer.stop();
     let what = format!("longest write to another volume beside a trim, which took {trimming:.1?}");
     record_measurement(what, report.longest_wait_since(began), Duration::from_secs(2));

@@ -138,6 +138,8 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
         cluster.fill("parent", 0..1, state[0]);
         cluster.run(3, &format!("volume clone parent child{round}"));
         cluster.run(1, "volume rm parent --now --yes --force");
+
+        // Discard block 1 of the child. A state alternates between two segments, so that block has the index 2.
         state[2] = 0;
         cluster.open(2, &format!("child{round}")).trim(BLOCK as u64, BLOCK as u32).expect("a discard");
         expected.push((format!("child{round}"), state));
@@ -189,6 +191,7 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
 
     let found = Chain::read(&mut cluster.open(1, VOLUME));
     let count = count.load(SeqCst);
+    // The last write may have been applied without being acknowledged.
     assert!(found == Chain::state(count) || found == Chain::state(count + 1), "the volume itself is intact");
 }
 

@@ -77,9 +77,10 @@ fn qcow2_end<E: From<DiskError>>(read: impl Fn(u64, u64) -> Result<Vec<u8>, E>) 
             continue;
         }
 
-        for (number, bytes) in
-            (index * (cluster / entry_bytes)..).zip(read(table, cluster)?.chunks(entry_bytes as usize))
-        {
+        // Number the clusters across all L2 tables, which gives their position on the virtual disk.
+        let first_cluster = index * (cluster / entry_bytes);
+        let entries = read(table, cluster)?;
+        for (number, bytes) in (first_cluster..).zip(entries.chunks(entry_bytes as usize)) {
             let entry = big(bytes, 0, 8);
             if entry & QCOW2_COMPRESSED != 0 {
                 // The entry of a compressed cluster holds its offset, and above that the number of additional sectors.
@@ -89,9 +90,19 @@ fn qcow2_end<E: From<DiskError>>(read: impl Fn(u64, u64) -> Result<Vec<u8>, E>) 
                 end = end.max((at / SECTOR + 1 + more_sectors) * SECTOR);
             } else if entry & QCOW2_ZERO == 0 && entry & QCOW2_OFFSET != 0 {
                 // A cluster has 32 subclusters. Count them up to the last one that is allocated.
-                let parts = if has_subclusters { 64 - big(bytes, 12, 4).leading_zeros() } else { 32 };
-                let used = (cluster / 32 * u64::from(parts)).min(disk_bytes.saturating_sub(number * cluster));
-                end = end.max(if used == 0 { 0 } else { (entry & QCOW2_OFFSET) + used });
+                let parts = if has_subclusters {
+                    let allocation_bitmap = big(bytes, 12, 4);
+                    u64::BITS - allocation_bitmap.leading_zeros()
+                } else {
+                    32
+                };
+
+                // The disk may end within its last cluster.
+                let left_on_disk = disk_bytes.saturating_sub(number * cluster);
+                let used = (cluster / 32 * u64::from(parts)).min(left_on_disk);
+                if used > 0 {
+                    end = end.max((entry & QCOW2_OFFSET) + used);
+                }
             }
         }
     }

@@ -62,9 +62,10 @@ fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
         }
     }
 
-    // The division stays if the source states none (0), has a single socket, or matches the plan.
-    let keeps_sockets =
-        [Some(0), Some(vm.cpus), plan.settings.cores_per_socket].contains(&Some(vm.cores_per_socket));
+    // The division into sockets stays if the source states none, has a single socket, or matches the plan.
+    let keeps_sockets = vm.cores_per_socket == 0
+        || vm.cores_per_socket == vm.cpus
+        || plan.settings.cores_per_socket == Some(vm.cores_per_socket);
     changes.extend(applicable([
         (plan.uuid.is_none(), "It gets a new UUID."),
         (!keeps_sockets, "Its CPUs are divided among sockets in another way."),

@@ -163,11 +163,12 @@ fn immediate_unsolicited_and_solicited_data_come_together_in_order() {
     client.numbered(request::SCSI_COMMAND, 1, edit, &[1; 512]);
     client.data_out(1, NO_TAG, (0, 512, true), &[2; 512]);
 
-    // Only two R2Ts may be outstanding. Each states an offset (40), a length (44) and its number (36).
+    // Only two R2Ts may be outstanding, so the third follows when the first burst is complete.
     let first = client.next_pdu();
     let second = client.next_pdu();
-    assert_eq!((first.header.u32(40), first.header.u32(44), first.header.u32(36)), (1024, 1024, 0));
-    assert_eq!((second.header.u32(40), second.header.u32(44), second.header.u32(36)), (2048, 1024, 1));
+    let offset_length_and_number = |r2t: &Header| (r2t.u32(40), r2t.u32(44), r2t.u32(36));
+    assert_eq!(offset_length_and_number(&first.header), (1024, 1024, 0));
+    assert_eq!(offset_length_and_number(&second.header), (2048, 1024, 1));
 
     client.data_out(1, first.header.transfer_tag(), (0, 1024, false), &[3; 500]);
     client.data_out(1, first.header.transfer_tag(), (1, 1524, true), &[3; 524]);
@@ -184,10 +185,9 @@ fn immediate_unsolicited_and_solicited_data_come_together_in_order() {
     // The response has the status 0 (GOOD), and counts three R2Ts.
     client.complete(tag, Ok(BlockReply::Done));
     let done = client.next_pdu();
-    assert_eq!(
-        (done.header.opcode(), done.header.0[3], done.header.u32(36)),
-        (response::SCSI_RESPONSE, 0, 3)
-    );
+    let status = done.header.0[3];
+    let r2t_count = done.header.u32(36);
+    assert_eq!((done.header.opcode(), status, r2t_count), (response::SCSI_RESPONSE, 0, 3));
     assert_eq!(client.session.held_bytes(), 0);
 }
 

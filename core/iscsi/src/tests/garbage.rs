@@ -61,15 +61,17 @@ proptest! {
             header.set_u32(24, client.command_sn);
             header.set(8, &[0; 8]);
 
-            // Only a numbered request that is not immediate advances the command sequence number. Data-Out (5), Login (3)
-            // and SNACK (0x10) are not numbered.
-            if header.0[0] & 0x40 == 0 && !matches!(opcode, 5 | 3 | 0x10) && opcode < 7 {
+            // Only a numbered request that is not immediate advances the command sequence number.
+            let is_immediate = header.0[0] & 0x40 != 0;
+            let is_numbered = matches!(opcode, request::NOP_OUT | request::SCSI_COMMAND | request::TASK_MANAGEMENT | request::TEXT | request::LOGOUT);
+            if is_numbered && !is_immediate {
                 client.command_sn = client.command_sn.wrapping_add(1);
             }
 
             let bytes = encode(header, vec![Bytes::from(data)], Digests::default()).concat();
             feed(&mut client, &bytes);
 
+            // Complete the oldest request at times, so that completions mix with the garbage.
             if client.submitted.len() > 3 {
                 let (tag, _) = client.submitted.pop_front().expect("there are some");
                 let mut out = Vec::new();

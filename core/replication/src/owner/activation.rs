@@ -224,8 +224,9 @@ impl Owner {
             return;
         }
 
-        // A seal quorum holds the last START record, unless the map was recovered from a time before these copies were
-        // freed. New START records would let their empty logs pass for current.
+        // A seal quorum normally holds the last START record, which the map stores as `tail`. If it does not, the map was
+        // recovered from a time before these copies were freed. Do not activate then, because a new START record would
+        // make their empty logs look current.
         if best_index.last().lsn < self.base.tail.lsn {
             return self.event(
                 ReplicationEvent::CopiesOutdated { last: best_index.last(), recorded: self.base.tail },
@@ -247,9 +248,11 @@ impl Owner {
         }
         self.log = super::Log::new(index);
 
-        if best_index.last() <= self.log.last() {
+        let has_nothing_to_fetch = best_index.last() <= self.log.last();
+        if has_nothing_to_fetch {
             return self.start(now, out);
         }
+
         self.phase(now, Phase::Fetching(Fetch { from: best, index: best_index, request: None }), out);
         // Stream fetched records to the local copy as they arrive.
         self.start_sealed_streams(now, out);

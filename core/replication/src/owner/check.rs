@@ -398,31 +398,32 @@ impl Owner {
     fn compare(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let Some(check) = &mut self.check else { return };
         let lowest_commit = check.replies.values().map(|(at, _)| *at).min().unwrap_or_default();
-        let tables: Vec<(ReplicaRef, BTreeMap<BlockIndex, BlockDigest>)> = check
+        let digests_by_copy: Vec<(ReplicaRef, BTreeMap<BlockIndex, BlockDigest>)> = check
             .replies
             .iter()
             .map(|(r, (_, blocks))| (*r, blocks.iter().map(|b| (b.block, *b)).collect()))
             .collect();
-        let all_blocks: BTreeSet<BlockIndex> = tables.iter().flat_map(|(_, t)| t.keys().copied()).collect();
+        let all_blocks: BTreeSet<BlockIndex> =
+            digests_by_copy.iter().flat_map(|(_, t)| t.keys().copied()).collect();
 
         // In a later round, `wanted` holds the blocks that the previous round could not judge.
         let wanted = check.wanted.take();
         let mut still_changing = BTreeSet::new();
-        let mut bad = Vec::new();
+        let mut to_repair = Vec::new();
         for block in all_blocks.into_iter().filter(|b| wanted.as_ref().is_none_or(|w| w.contains(b))) {
             let absent = BlockDigest { block, lsn: Lsn(0), content: BlockContent::Absent };
             let copies: Vec<(ReplicaRef, BlockDigest)> =
-                tables.iter().map(|(r, t)| (*r, t.get(&block).copied().unwrap_or(absent))).collect();
+                digests_by_copy.iter().map(|(r, t)| (*r, t.get(&block).copied().unwrap_or(absent))).collect();
 
-            if copies.iter().any(|(_, d)| d.lsn > lowest_commit)
-                || check.may_be_discarded(&copies, lowest_commit)
-            {
+            let has_changed = copies.iter().any(|(_, digest)| digest.lsn > lowest_commit);
+            if has_changed || check.may_be_discarded(&copies, lowest_commit) {
                 still_changing.insert(block);
                 continue;
             }
 
             check.report.bytes += BLOCK_BYTES as u64;
-            let equal = copies.windows(2).all(|w| w[0].1.agrees(&w[1].1));
+            let equal =
+                copies.iter().zip(copies.iter().skip(1)).all(|((_, digest), (_, next))| digest.agrees(next));
             let damaged: Vec<ReplicaRef> = copies
                 .iter()
                 .filter(|(_, d)| matches!(d.content, BlockContent::Bad(_)))
@@ -435,7 +436,7 @@ impl Owner {
             let kind =
                 if damaged.is_empty() { DifferenceKind::Content } else { DifferenceKind::WrongChecksum };
             check.report.add(CheckDifference { block, snapshots: None, kind, copies, healed: Vec::new() });
-            bad.extend(damaged.into_iter().map(|r| (r, block)));
+            to_repair.extend(damaged.into_iter().map(|r| (r, block)));
         }
 
         if !still_changing.is_empty() && check.rounds < MAX_ROUNDS {
@@ -445,8 +446,8 @@ impl Owner {
             check.report.unsettled += still_changing.len() as u64;
         }
 
-        check.repairing = bad.len();
-        for (copy, block) in bad {
+        check.repairing = to_repair.len();
+        for (copy, block) in to_repair {
             self.repair(now, copy, alloc::vec![block], FoundBy::Check, out);
         }
         self.next_extent(now, out);

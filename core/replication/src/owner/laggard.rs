@@ -275,15 +275,15 @@ impl Owner {
                 && self.links.contains(&copy.host)
         };
 
-        if self.own_is_lost()
-            || stay.len() + leave.iter().filter(can_be_sealed).count() < seal_quorum(self.set.len())
-        {
-            // The drop could remove the last complete copy, or the new epoch would lack a seal quorum. Check
-            // again later.
+        // Check again later if the drop could remove the last complete copy, or if the new epoch would lack a seal
+        // quorum.
+        let sealable = stay.len() + leave.iter().filter(can_be_sealed).count();
+        if self.own_is_lost() || sealable < seal_quorum(self.set.len()) {
             self.proposals.next_drop_check = Some(now + DROP_RECHECK_INTERVAL);
             return;
         }
 
+        // While the grant must wait for this segment's turn, propose nothing.
         if !self.defer_to_turn(now) {
             self.propose_drop(now, leave, stay, out);
         }

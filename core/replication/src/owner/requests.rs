@@ -334,12 +334,14 @@ impl Owner {
                 continue;
             }
 
-            // Wait while S is too small, or while too many records are in flight.
+            // Wait while the in-sync set is too small, or while too many records are in flight.
+            let has_too_few_copies = self.set.len() < self.min_copies;
             let uncommitted = self.log.last().lsn.0 - self.commit.0;
+            let has_too_many_records = uncommitted >= self.config.in_flight_records as u64;
             // The others may commit without the local copy, but a record stays in memory until that copy has it.
             let stored = self.copies.get(&self.own).map_or(self.commit, |own| own.matched.min(self.commit));
-            if self.set.len() < self.min_copies
-                || uncommitted >= self.config.in_flight_records as u64
+            if has_too_few_copies
+                || has_too_many_records
                 || self.log.bytes_after(stored) >= self.config.in_flight_bytes
             {
                 break;
@@ -348,14 +350,20 @@ impl Owner {
             let needed = super::space::needed_extents(&front.request.op, self.has_origin);
             let changed = super::space::changed_blocks(&front.request.op);
             let is_discard = front.request.op.is_discard();
+
+            // Check the writer's generation. The write may have to wait for a fence, or be rejected as superseded.
             let Some(is_admitted) = self.admit_front(now, out) else { break };
             if !is_admitted {
                 continue;
             }
 
-            // Ask for credit last. Requests that cannot use it yet would take it from each other without end.
+            // Set the write aside until it has space and would overtake no earlier write. After a snapshot it also needs
+            // credit, which is space for the old versions of its blocks. Ask for credit last, because requests that
+            // cannot use it yet would take it from each other without end.
             let is_ready = self.ensure_space(now, needed, out) && !self.requests.front_would_overtake();
-            if !is_ready || self.had_snapshots() && !self.ensure_credit(now, changed, is_discard, out) {
+            let may_append =
+                is_ready && (!self.had_snapshots() || self.ensure_credit(now, changed, is_discard, out));
+            if !may_append {
                 self.requests.set_aside();
                 continue;
             }

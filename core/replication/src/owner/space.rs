@@ -277,35 +277,37 @@ impl Owner {
     fn send_reservation(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         let number = self.number();
         let after = self.log.last().lsn;
-        let max = self.config.resend_max;
+        let max_interval = self.config.resend_max;
         let snapshot = self.last_snapshot();
         let Reservations { pending, credit, changed_blocks, .. } = &mut self.reservations;
-        let Some(ask) = pending.get_mut(&extent) else { return };
+        let Some(reservation) = pending.get_mut(&extent) else { return };
 
         let wanted = if extent == VERSION_EXTENT {
             // The new reservation replaces the old one on the copies, so it must include the old one's unused credit.
-            let left = credit.limit.saturating_sub(*changed_blocks);
-            let blocks = if now < credit.until { left as u32 } else { 0 };
+            let unused_credit = credit.limit.saturating_sub(*changed_blocks);
+            let blocks = if now < credit.until { unused_credit as u32 } else { 0 };
             credit.range = None;
-            let range = ask.range.unwrap_or(BlockRange::covering(0, 0));
-            WantedSpace::Versions { snapshot, range, is_discard: ask.is_discard, blocks }
+            let range = reservation.range.unwrap_or(BlockRange::covering(0, 0));
+            WantedSpace::Versions { snapshot, range, is_discard: reservation.is_discard, blocks }
         } else {
             WantedSpace::Extent(extent)
         };
 
         // Forget the `Backlog` answers. A copy that has fallen silent since its answer must not keep the discard waiting.
-        if ask.answers.extract_if(.., |_, answer| *answer == Err(StoreRefusal::Backlog)).count() > 0 {
-            ask.grace = Some(now + GRACE);
-            ask.step = self.config.resend;
-            ask.later_since = None;
+        let forgotten =
+            reservation.answers.extract_if(.., |_, answer| *answer == Err(StoreRefusal::Backlog)).count();
+        if forgotten > 0 {
+            reservation.grace = Some(now + GRACE);
+            reservation.step = self.config.resend;
+            reservation.later_since = None;
         }
 
-        ask.number = number;
-        ask.resend_at = now + ask.step;
+        reservation.number = number;
+        reservation.resend_at = now + reservation.step;
 
         // Double the resend interval, unless a copy has announced that it will have space soon.
-        if ask.later_since.is_none() {
-            ask.step = Duration((ask.step.0 * 2).min(max.0));
+        if reservation.later_since.is_none() {
+            reservation.step = Duration((reservation.step.0 * 2).min(max_interval.0));
         }
 
         let copies: Vec<ReplicaRef> =
@@ -393,12 +395,16 @@ impl Owner {
             return;
         }
 
+        // Each copy that grants the reservation states a credit, and the smallest one applies.
         let credits = counted().filter_map(|c| ask.answers.get(&c.replica)?.ok());
         let granted = credits.clone().count();
         let credit = u64::from(credits.min().unwrap_or(0));
-        let answered = |c: &&super::Copy| ask.answers.contains_key(&c.replica);
-        let awaited = counted().filter(|c| c.needs_space(self.commit) && !c.silent && !answered(c)).count();
-        if granted < quorum || (awaited > 0 && ask.grace.is_some_and(|at| now < at)) {
+
+        // Wait for a quorum, and during the grace period also for the other responsive copies.
+        let has_answered = |c: &super::Copy| ask.answers.contains_key(&c.replica);
+        let awaits_answer = counted().any(|c| c.needs_space(self.commit) && !c.silent && !has_answered(c));
+        let is_in_grace_period = ask.grace.is_some_and(|end| now < end);
+        if granted < quorum || (awaits_answer && is_in_grace_period) {
             return;
         }
 

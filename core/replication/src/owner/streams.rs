@@ -194,18 +194,24 @@ impl Owner {
         let commit = self.commit;
         let step = self.config.resend;
         let Some(state) = self.copies.get_mut(&copy) else { return };
+
+        // Ignore a copy that is not being sent records, and an acknowledgement beyond the end of the log.
         let Some(next) = state.next.filter(|_| matched <= last) else { return };
 
         // Replies may be reordered, so never move backwards.
         let before = state.matched;
         state.matched = before.max(matched);
         state.in_flight.acknowledged(state.matched);
-        if state.matched > before {
+        let has_advanced = state.matched > before;
+        if has_advanced {
             state.batch = (state.batch * 2).min(APPEND_RECORDS);
         }
 
-        let has_committed = committed.min(commit) > state.committed;
-        state.committed = state.committed.max(committed.min(commit));
+        let committed = committed.min(commit);
+        let has_committed = committed > state.committed;
+        state.committed = state.committed.max(committed);
+
+        // Do not send records that the copy already has.
         if next <= state.matched {
             state.next = Some(state.matched.next());
         }
@@ -213,12 +219,13 @@ impl Owner {
         // Reset the copy's timeouts only if it has advanced or has nothing outstanding. A copy that replies
         // but keeps refusing records must still time out.
         let is_caught_up = state.next == Some(state.matched.next()) && state.refused.is_none();
-        if state.matched > before || is_caught_up {
+        if has_advanced || is_caught_up {
             state.note_reply(now, is_caught_up, step);
         }
 
         let after = state.matched;
         self.note_times(now, copy, before, after);
+        // During activation, this may be the acknowledgement of the START record.
         if !self.active() {
             self.equalised(now, out);
         }
@@ -324,9 +331,12 @@ impl Owner {
         // store a discard that frees space for the later records.
         state.batch = (state.batch / 8).max(1);
         state.waiting_since.get_or_insert(now);
-        state.send_from(state.next.map(|_| state.matched.next()));
+        let first_unacknowledged = state.matched.next();
+        let is_streaming = state.next.is_some();
+        state.send_from(is_streaming.then_some(first_unacknowledged));
         state.back_off(now, max);
 
+        // If even a single record does not fit, a smaller append cannot help.
         if reason == StoreRefusal::Full && was_single {
             self.learner_out_of_space(now, copy, out);
         }

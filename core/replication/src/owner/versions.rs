@@ -184,12 +184,13 @@ impl VersionSync {
                 self.compare_next(now);
             }
             (SnapshotOp::List { .. }, SnapshotAnswer::Listed { versions, next, moves }) => {
-                let is_own = *copy == self.own && self.verifies();
+                let is_verifying_own = *copy == self.own && self.verifies();
 
                 // The store has moved versions since the listing began, so the listing must start again.
-                if self.moves.replace(*moves).is_some_and(|before| before != *moves) {
+                let previous_moves = self.moves.replace(*moves);
+                if previous_moves.is_some_and(|before| before != *moves) {
                     self.next = 0;
-                    if is_own {
+                    if is_verifying_own {
                         self.listed = 0;
                     }
                     return self.compare_next(now);
@@ -198,17 +199,15 @@ impl VersionSync {
                     return self.next_lister(now);
                 }
 
-                if is_own {
+                if is_verifying_own {
                     self.listed += versions.len() as u64;
                 }
 
                 // When verifying, only the copy that listed this group checks it. Otherwise all other copies do.
-                self.waiting = self
-                    .targets
-                    .iter()
-                    .copied()
-                    .filter(|target| (target == copy) == self.verifies())
-                    .collect();
+                let is_verifying = self.verifies();
+                let must_check =
+                    |target: &ReplicaRef| if is_verifying { target == copy } else { target != copy };
+                self.waiting = self.targets.iter().copied().filter(must_check).collect();
                 self.group = versions.clone();
                 self.next = *next;
                 self.compare_next(now + pause);
@@ -219,7 +218,10 @@ impl VersionSync {
                 // Sources are taken from the end, so the local copy is asked before remote ones.
                 self.sources = self.set.iter().copied().filter(|source| source != copy).collect();
                 self.sources.sort_by_key(|source| *source == self.own);
-                if self.base.is_none() && !self.verifies() {
+
+                // When a check compares copies, first ask the copy itself. It may hold other data in the version's place.
+                let is_check = self.base.is_none();
+                if is_check && !self.verifies() {
                     self.sources.push(*copy);
                 }
                 self.fetch_next(now);

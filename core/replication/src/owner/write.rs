@@ -65,26 +65,33 @@ impl Owner {
         let range = BlockRange::covering(offset, len);
         let compare = matches!(front.request.op, SegmentOp::CompareAndWrite { .. });
 
-        let is_aligned = (offset | len).is_multiple_of(BLOCK_BYTES as u64);
+        let is_aligned = offset.is_multiple_of(BLOCK_BYTES as u64) && len.is_multiple_of(BLOCK_BYTES as u64);
         if is_aligned && matches!(front.request.op, SegmentOp::Write { .. }) {
             return self.append_unmerged(now);
         }
 
         // Collect the blocks to read. A discard in a clone also needs the blocks that hold its discard bits.
         let mut blocks = if compare { range.blocks().collect() } else { partial_blocks(offset, len) };
-        let is_discard = self.has_origin && front.request.op.is_discard();
-        let bits = whole_blocks(offset, len).filter(|_| is_discard).map(BlockRange::discard_bits);
-        blocks.extend(bits.into_iter().flat_map(BlockRange::blocks));
-        let reads: Vec<BlockRange> = match front.request.op.is_rewrite() {
-            true => alloc::vec![range],
-            false => blocks.into_iter().map(|block| BlockRange::new(block, 1)).collect(),
+        let is_discard_in_clone = self.has_origin && front.request.op.is_discard();
+        let bit_blocks =
+            whole_blocks(offset, len).filter(|_| is_discard_in_clone).map(BlockRange::discard_bits);
+        if let Some(bit_blocks) = bit_blocks {
+            blocks.extend(bit_blocks.blocks());
+        }
+
+        // A rewrite reads its whole range at once. Other requests read single blocks.
+        let reads: Vec<BlockRange> = if front.request.op.is_rewrite() {
+            alloc::vec![range]
+        } else {
+            blocks.into_iter().map(|block| BlockRange::new(block, 1)).collect()
         };
         if reads.is_empty() {
             return self.append_unmerged(now);
         }
 
         // Merges and compares use committed state, so wait until overlapping writes are committed.
-        if [Some(range), bits].into_iter().flatten().any(|range| self.log.touches(self.commit, range)) {
+        let has_uncommitted_write = |range: BlockRange| self.log.touches(self.commit, range);
+        if has_uncommitted_write(range) || bit_blocks.is_some_and(has_uncommitted_write) {
             return false;
         }
 
@@ -181,7 +188,10 @@ impl Owner {
             SegmentOp::Zero { offset, len } => zero_bodies(*offset, *len, blocks, self.has_origin),
             SegmentOp::Unwrite { offset, len } => {
                 let range = BlockRange::covering(*offset, *len);
-                let bits = self.has_origin.then(|| super::discards::set_bits(range, false, blocks)).flatten();
+                // In a clone, also clear the discard bits, so that the origin shows through again.
+                let is_discarded = false;
+                let bits =
+                    self.has_origin.then(|| super::discards::set_bits(range, is_discarded, blocks)).flatten();
                 bits.into_iter().chain([RecordBody::Zero(range)]).collect()
             }
             SegmentOp::Rewrite { .. } => {
@@ -193,8 +203,9 @@ impl Owner {
         // Only the last record carries the request's tag, so the request counts as done only with all of its records.
         let count = bodies.len();
         for (index, body) in bodies.into_iter().enumerate() {
-            let lsn = self.append_record(now, body, (index + 1 == count).then_some(tag));
-            if index + 1 == count {
+            let is_last = index + 1 == count;
+            let lsn = self.append_record(now, body, is_last.then_some(tag));
+            if is_last {
                 self.requests.attach(lsn, waiting.to, request.id);
             }
         }

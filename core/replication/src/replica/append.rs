@@ -129,9 +129,11 @@ impl Replica {
         let known = records.iter().take_while(|r| self.index.has(r.position)).count();
         let new = if known == 0 { records } else { records.split_off(known) };
         let Some(first) = new.first() else {
+            // The log has all these records already.
             self.persist_promise(peer, out);
             self.ack_append(peer, matched, commit, now, out);
-            if self.current(peer) && self.owner_commit.min(self.matched) > self.committed {
+            let can_commit_more = self.owner_commit.min(self.matched) > self.committed;
+            if self.current(peer) && can_commit_more {
                 // Reads wait for the commit, so do not let it queue behind records that the disk cannot store.
                 self.acknowledge(peer, out);
             }
@@ -309,8 +311,10 @@ impl Replica {
             LogOrderKind::Complete if self.lost => {}
             LogOrderKind::Complete => {
                 self.incomplete_since = None;
-                let after = self.log_orders.keys().next_back().map_or(0, |number| *number);
-                self.acks.push_back((after, Ack::Finish { peer: order.peer }));
+
+                // Reply to `Finish` after all log orders that are still in flight.
+                let newest_order = self.log_orders.keys().next_back().map_or(0, |number| *number);
+                self.acks.push_back((newest_order, Ack::Finish { peer: order.peer }));
             }
             LogOrderKind::Append { records, since, .. } => self.times.note(records, now.since(since)),
             LogOrderKind::Seal | LogOrderKind::Undone | LogOrderKind::Reset => {}
@@ -338,6 +342,8 @@ impl Replica {
                     Rollback::All(index, repeats) => (self.index, self.dedup) = (index, repeats),
                 }
                 self.undo_appends_after(number);
+
+                // Drop the acknowledgements of this append and of later ones. Each waits for the log order `after`.
                 self.acks.retain(|(after, ack)| *after < number || !matches!(ack, Ack::Append { .. }));
             }
             LogOrderKind::Undone => {}

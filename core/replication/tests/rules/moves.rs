@@ -107,8 +107,8 @@ impl Segment {
                 }
                 OwnerOutput::Store { number, order } => {
                     let has_moved = epoch == NEW && self.info.granted.set.contains(&NEW_DISK);
-                    let (_, store) =
-                        self.copies.get_mut(&if has_moved { NEW_DISK } else { copy(1) }).unwrap();
+                    let owners_copy = if has_moved { NEW_DISK } else { copy(1) };
+                    let (_, store) = self.copies.get_mut(&owners_copy).unwrap();
                     owner.stored(now, number, store.order(order, &mut Vec::new()).unwrap(), &mut out);
                 }
                 OwnerOutput::Propose { number, command: SegmentCommand::Activated { tail, .. } } => {

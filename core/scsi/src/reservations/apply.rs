@@ -174,12 +174,14 @@ impl Reservations {
             if nexus != sender {
                 self.notices.post(nexus, Notice::Preempted);
             }
-            if nexus != sender || !takes_over {
+            let stays_registered = takes_over && nexus == sender;
+            if !stays_registered {
                 self.registrations.remove(nexus);
             }
         }
 
         if takes_over {
+            // To the other registrants, a change of the type is a release of the old reservation.
             if kind != self.kind() {
                 self.notify_others(sender, Notice::Released);
             }

@@ -91,25 +91,36 @@ impl Unit {
 #[test]
 fn each_service_action_has_the_effects_that_the_standard_gives_it() {
     let cases: &[(u8, &str, Out, &str)] = &[
+        // The holder changes its key.
         (1, "a", (REGISTER, 0, 1, 9), "A1 a9* b2 c3 type 1"),
+        // A stranger registers with REGISTER AND IGNORE, which does not check its own key.
         (5, "d", (IGNORE, 0, 7, 4), "A1 a1* b2 c3 d4 type 5"),
+        // The new key 0 unregisters, which does nothing for a stranger.
         (5, "d", (REGISTER, 0, 0, 0), "A1 a1* b2 c3 type 5"),
+        // The holder unregisters, which releases. The others are notified only if the type gave them access.
         (1, "a", (REGISTER, 0, 1, 0), "A1 b2 c3"),
         (5, "a", (REGISTER, 0, 1, 0), "A1 b2 c3 A:04 b:04 c:04"),
+        // A registrant unregisters and loses its access. Under types 7 and 8, all registrants are holders.
         (5, "b", (IGNORE, 0, 0, 0), "A1 a1* c3 type 5 fence"),
         (7, "a", (REGISTER, 0, 1, 0), "A1* b2* c3* type 7 fence"),
+        // A new reservation needs a fence, but a repeated one changes nothing.
         (0, "b", (RESERVE, 5, 2, 0), "A1 a1 b2* c3 type 5 fence"),
         (8, "b", (RESERVE, 8, 2, 0), "A1* a1* b2* c3* type 8"),
+        // Only a holder's release has an effect.
         (3, "a", (RELEASE, 3, 1, 0), "A1 a1 b2 c3"),
         (3, "A", (RELEASE, 0, 1, 0), "A1 a1* b2 c3 type 3"),
         (8, "b", (RELEASE, 8, 2, 0), "A1 a1 b2 c3 A:04 a:04 c:04"),
+        // Clearing removes all registrations and the reservation.
         (3, "b", (CLEAR, 0, 2, 0), "A:03 a:03 c:03"),
+        // Preempting a key that holds nothing only removes its registrations, even the sender's own.
         (0, "b", (PREEMPT, 0, 2, 1), "b2 c3 A:05 a:05"),
         (0, "b", (ABORT, 5, 2, 3), "A1 a1 b2 c:05 c:abort fence"),
         (5, "b", (PREEMPT, 1, 2, 3), "A1 a1* b2 type 5 c:05 fence"),
         (5, "b", (PREEMPT, 5, 2, 2), "A1 a1* c3 type 5 fence"),
+        // Preempting the holder's key takes the reservation over, possibly with another type.
         (5, "b", (ABORT, 5, 2, 1), "b2* c3 type 5 A:05 A:abort a:05 a:abort fence"),
         (1, "a", (PREEMPT, 3, 1, 1), "a1* b2 c3 type 3 A:05 b:04 c:04 fence"),
+        // If all registrants are holders, only the key 0 takes the reservation over.
         (7, "b", (PREEMPT, 1, 2, 1), "b2* c3* type 7 A:05 a:05 fence"),
         (7, "b", (PREEMPT, 1, 2, 0), "b2* type 1 A:05 a:05 c:05 fence"),
     ];
@@ -120,7 +131,8 @@ fn each_service_action_has_the_effects_that_the_standard_gives_it() {
         assert_eq!(unit.summary(), expected, "{nexus} sends {out:?} under type {kind}");
 
         // The four registrations have raised the generation to 4. RESERVE and RELEASE do not raise it.
-        assert_eq!(unit.state.generation(), if matches!(out.0, RESERVE | RELEASE) { 4 } else { 5 });
+        let (action, ..) = out;
+        assert_eq!(unit.state.generation(), if matches!(action, RESERVE | RELEASE) { 4 } else { 5 });
     }
 }
 

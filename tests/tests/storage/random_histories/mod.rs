@@ -194,10 +194,13 @@ impl History {
             }
             Step::Fill => {
                 let version = self.next_number();
-                self.change_every_extent(&volume, 0, version);
+                let kept_blocks = 0;
+                self.change_every_extent(&volume, kept_blocks, version);
             }
             Step::Trim => {
-                self.change_every_extent(&volume, 1, 0);
+                // Discard all but the first block of each extent. Version 0 stands for a discarded block.
+                let kept_blocks = 1;
+                self.change_every_extent(&volume, kept_blocks, 0);
                 if self.round.is_multiple_of(LAP_EVERY) {
                     self.overwrite_plain(JOURNAL_LAP);
                 }
@@ -206,9 +209,12 @@ impl History {
             Step::Clone => self.clone_any(),
             Step::Rollback => self.roll_back(),
             Step::Resize => {
+                // Requests use the first `front` extents, and those at the `BORDER` between two segments. Grow the
+                // volume by one to four extents within one of these areas.
                 let Image { size, front, .. } = self.images[&volume];
-                let size = if size < front && self.random.one_in(2) { size } else { size.max(BORDER.start) };
-                let size = size + 1 + self.random.below(4);
+                let grows_in_front = size < front && self.random.one_in(2);
+                let base = if grows_in_front { size } else { size.max(BORDER.start) };
+                let size = base + 1 + self.random.below(4);
                 self.command(&format!("volume resize {volume} --size {size}M"));
                 self.image(&volume).size = size;
             }

@@ -84,17 +84,20 @@ impl Owner {
         else {
             return;
         };
-        if own.1.is_empty() && theirs.1.is_empty() {
+        let (_, own_digests) = &own;
+        let (_, their_digests) = &theirs;
+        if own_digests.is_empty() && their_digests.is_empty() {
             // No disk was read, so the next comparison need not wait.
             resync.not_before = now;
         }
 
         let Differences { to_copy, has_conflict, undiscarded, own_bad, their_bad } =
             differences(&own, &theirs);
-        if to_copy + undiscarded == 0 {
-            resync.done += u32::from(resync.resumed);
-        } else {
+        if to_copy + undiscarded > 0 {
             resync.to_copy.push_back(extent);
+        } else if resync.resumed {
+            // An earlier attempt has copied this extent, so it counts as progress.
+            resync.done += 1;
         }
 
         if has_conflict {

@@ -279,6 +279,9 @@ impl Owner {
 
         let stage = if self.resync_share.has_turn { Stage::Learning } else { Stage::Queued };
         let mut resync = Resync { resumed, ..Resync::new(now, stage, base, Lsn(0)) };
+
+        // Carry the statistics of an earlier attempt over. Its learner is still known to be empty only if that attempt
+        // never left the queue.
         if let Some(before) = self.resyncs.get(&copy) {
             resync.reported = before.reported;
             resync.began = before.began;
@@ -290,9 +293,9 @@ impl Owner {
             resync.restarts = before.restarts + u32::from(before.learned);
 
             // Double the timeout if the previous attempt timed out, so that a slow disk does not restart forever.
-            let is_late = before.step_until <= now && !before.is_waiting();
-            let times = if is_late { 2 } else { 1 };
-            resync.step_timeout = Duration((before.step_timeout.0 * times).min(MAX_STEP_TIMEOUT.0));
+            let has_timed_out = before.step_until <= now && !before.is_waiting();
+            let factor = if has_timed_out { 2 } else { 1 };
+            resync.step_timeout = Duration((before.step_timeout.0 * factor).min(MAX_STEP_TIMEOUT.0));
         }
         resync.note_progress(now);
         self.resyncs.insert(copy, resync);
@@ -364,6 +367,8 @@ impl Owner {
         if resync.learned && !resync.was_empty {
             resync.to_compare = maybe_discarded.into();
         }
+
+        // A first attempt copies the listed extents. Otherwise the learner may have them, so they are compared first.
         if resync.learned && !resync.resumed {
             resync.to_copy = extents.into();
         } else {
@@ -373,10 +378,15 @@ impl Owner {
         resync.changed = resync.to_copy.iter().copied().collect();
         resync.step(now, if resync.to_compare.is_empty() { Stage::Copying } else { Stage::Comparing });
 
-        if !resync.learned {
+        if resync.learned {
+            // Report the start, unless an earlier attempt has reported the same figures.
+            let last_reported = resync.reported.replace((total, since));
+            if last_reported != Some((total, since)) {
+                self.event(ReplicationEvent::ResyncStarted { replica: copy, extents: total, since }, out);
+            }
+        } else {
+            // The log has already brought all data to the learner.
             resync.done = total;
-        } else if resync.reported.replace((total, since)) != Some((total, since)) {
-            self.event(ReplicationEvent::ResyncStarted { replica: copy, extents: total, since }, out);
         }
         self.drive(now, copy, out);
     }
@@ -404,7 +414,7 @@ impl Owner {
     fn drive(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let (pause, window, max_ops) = self.resync_limits(now);
         loop {
-            let is_free = self.resync_share.has_turn && self.resync_ops_in_flight() < max_ops;
+            let host_has_capacity = self.resync_share.has_turn && self.resync_ops_in_flight() < max_ops;
             let Some(resync) = self.resyncs.get_mut(&copy) else { return };
 
             match resync.stage {
@@ -414,7 +424,7 @@ impl Owner {
                         resync.step(now, Stage::Comparing);
                         continue;
                     }
-                    if resync.to_copy.is_empty() || !resync.may_start_next(now, window, is_free) {
+                    if resync.to_copy.is_empty() || !resync.may_start_next(now, window, host_has_capacity) {
                         return;
                     }
 
@@ -432,7 +442,8 @@ impl Owner {
                     if resync.to_compare.is_empty() && resync.comparing.is_empty() {
                         return self.compared(now, copy, out);
                     }
-                    if resync.to_compare.is_empty() || !resync.may_start_next(now, window, is_free) {
+                    if resync.to_compare.is_empty() || !resync.may_start_next(now, window, host_has_capacity)
+                    {
                         return;
                     }
 
@@ -529,17 +540,18 @@ impl Owner {
 
     /// Decides how to continue after every changed extent has been compared once.
     fn compared(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
-        // Adding the learner would end this owner and its repairs. A comparison with an incomplete local copy
-        // proves nothing.
+        // Do not finish while repairs are running, because adding the learner would end this owner and its repairs. Do not
+        // finish with an incomplete local copy either, because a comparison with it proves nothing.
         let must_wait = self.repairs.any_for_resync() || self.own_is_lost();
         let Some(resync) = self.resyncs.get_mut(&copy) else { return };
-        if must_wait && resync.to_copy.is_empty() {
+        let has_differences = !resync.to_copy.is_empty();
+        if must_wait && !has_differences {
             resync.not_before = now + self.config.resend;
             return resync.note_progress(now);
         }
 
         // Some extents differ. A resumed resync expects that, so its first comparison does not count as a round.
-        if !resync.to_copy.is_empty() {
+        if has_differences {
             resync.changed = resync.to_copy.iter().copied().collect();
             if core::mem::take(&mut resync.resumed) {
                 resync.step(now, Stage::Copying);
@@ -557,11 +569,12 @@ impl Owner {
         }
 
         // The copies are equal. A learner that restarted its log still needs any snapshot versions, and then `Finish`.
-        let has_learned = resync.learned;
-        match has_learned {
-            true if self.had_snapshots() => self.start_versions(now, copy, out),
-            true => self.finish(now, copy, out),
-            false => self.complete(now, copy, out),
+        if !resync.learned {
+            self.complete(now, copy, out);
+        } else if self.had_snapshots() {
+            self.start_versions(now, copy, out);
+        } else {
+            self.finish(now, copy, out);
         }
     }
 
@@ -674,24 +687,24 @@ impl Owner {
                 continue;
             };
 
-            let late = resync.step_until <= now;
+            let has_timed_out = resync.step_until <= now;
             match resync.stage {
                 Stage::Listing if resync.not_before <= now => self.list(now, copy, out),
-                Stage::Copying | Stage::Comparing if resync.not_before <= now && !late => {
+                Stage::Copying | Stage::Comparing if resync.not_before <= now && !has_timed_out => {
                     self.drive(now, copy, out)
                 }
                 Stage::Versions => self.drive_versions(now, copy, out),
-                Stage::Proposing if late => {
+                Stage::Proposing if has_timed_out => {
                     resync.note_progress(now);
                     self.propose_add(now, copy, out);
                 }
                 // A learner that caught up from the log needs no images. A restart would discard its log.
-                Stage::Comparing if late && !resync.learned && resync.rounds < COMPARE_ROUNDS => {
+                Stage::Comparing if has_timed_out && !resync.learned && resync.rounds < COMPARE_ROUNDS => {
                     self.request_digests_again(now, copy, out)
                 }
                 // The step timed out, so a reply may have been lost. Restart the resync, but keep the extents
                 // that were already copied.
-                Stage::Learning | Stage::Copying | Stage::Comparing | Stage::Finishing if late => {
+                Stage::Learning | Stage::Copying | Stage::Comparing | Stage::Finishing if has_timed_out => {
                     let resumed = resync.may_have_images();
                     self.learn(now, copy, resumed, out);
                 }
