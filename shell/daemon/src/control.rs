@@ -284,6 +284,10 @@ async fn direct(
 ) -> anyhow::Result<()> {
     let shared = &services.shared;
     let (events, mut directed) = mpsc::channel(DIRECTOR_EVENTS);
+    // In the options, a time of zero turns a feature off.
+    let unless_zero = |time: std::time::Duration| {
+        (!time.is_zero()).then_some(holdfast_types::Duration(time.as_nanos() as u64))
+    };
     let config = DirectorConfig {
         detector: holdfast_liveness::DetectorConfig::default(),
         paths: holdfast_liveness::PathConfig::default(),
@@ -293,10 +297,8 @@ async fn direct(
             stuck_after: ACTIVATION_TIMEOUT,
             replace_after: holdfast_types::Duration(shared.options.replace_after.as_nanos() as u64),
             balance_pause: Some(BALANCE_PAUSE),
-            evacuate_after: (!shared.options.evacuate_after.is_zero())
-                .then_some(holdfast_types::Duration(shared.options.evacuate_after.as_nanos() as u64)),
-            localize_after: (!shared.options.localize_after.is_zero())
-                .then_some(holdfast_types::Duration(shared.options.localize_after.as_nanos() as u64)),
+            evacuate_after: unless_zero(shared.options.evacuate_after),
+            localize_after: unless_zero(shared.options.localize_after),
         },
         service: liveness.probe(Probed {
             data: shared.data.clone(),

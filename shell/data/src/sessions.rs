@@ -228,6 +228,7 @@ impl InitiatorSockets {
 
             let written = connection.write_some();
             self.shared.notify_if_drained(id, &connection);
+            // `Ok(true)` means that the socket has taken everything.
             match written {
                 Ok(true) if connection.closing.get() => self.shared.forget(id),
                 Ok(true) => {}

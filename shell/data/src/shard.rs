@@ -164,7 +164,8 @@ impl Shard {
                 inputs.push(Input::Timer);
             }
 
-            if !self.inbox.take_woken() && inputs.is_empty() {
+            let is_woken = self.inbox.take_woken();
+            if !is_woken && inputs.is_empty() {
                 self.wait(now).await;
                 continue;
             }

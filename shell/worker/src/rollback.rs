@@ -74,7 +74,10 @@ fn for_each_extent(
                 });
 
                 // After an error, use up the offsets, so that the other threads stop too.
-                let len = visited.inspect_err(|_| while next().is_some() {})?;
+                if visited.is_err() {
+                    while next().is_some() {}
+                }
+                let len = visited?;
                 report_progress(done.fetch_add(len, Ordering::Relaxed) + len, total);
             }
             Ok(())

@@ -197,14 +197,20 @@ impl<C: Client> Gateway<C> {
         gateway.deliver(Input::Timer);
 
         // The first step holds the settings. `AGAIN` repeats the previous step as often as its argument says.
-        let mut previous = (WAIT, &[][..]);
+        let mut repeatable_action = WAIT;
+        let mut repeatable_argument: &[u8] = &[];
         for (action, argument) in steps(input).skip(1) {
-            if action % ACTIONS == AGAIN {
+            let action = action % ACTIONS;
+            let rounds = if action == AGAIN {
                 let ([times], _) = take(argument);
-                (1..=times).for_each(|round| gateway.step(previous.0, previous.1, round));
+                1..=times
             } else {
-                previous = (action % ACTIONS, argument);
-                gateway.step(previous.0, argument, 0);
+                repeatable_action = action;
+                repeatable_argument = argument;
+                0..=0
+            };
+            for round in rounds {
+                gateway.step(repeatable_action, repeatable_argument, round);
             }
         }
 
@@ -322,7 +328,9 @@ impl<C: Client> Gateway<C> {
             }
             BlockRequest::Status { len, .. } => {
                 let first = len.min(u64::from(outcome >> 2) * BLOCK_BYTES as u64);
-                let runs = [(first, outcome & 1 != 0), (len - first, outcome & 2 != 0)];
+                let is_first_allocated = outcome & 1 != 0;
+                let is_second_allocated = outcome & 2 != 0;
+                let runs = [(first, is_first_allocated), (len - first, is_second_allocated)];
                 let runs = runs.into_iter().filter(|(len, _)| *len > 0);
                 Ok(BlockReply::Status(runs.map(|(len, allocated)| StatusRange { len, allocated }).collect()))
             }

@@ -106,9 +106,16 @@ fn image(fields: &[(usize, &[u8])]) -> Vec<u8> {
 /// compressed VMDK with a footer, an ESXi delta (`COWD`), a qcow2 image, a disk with a GPT, and a file with the signatures
 /// of ISO and VHD.
 pub fn seeds() -> Vec<Vec<u8>> {
-    // An extent of two sectors, with its directory in sector 1, its table in sector 2 and a grain in sector 3.
-    let sparse: &[(usize, &[u8])] =
-        &[(0, b"KDMV\x01"), (12, &[2]), (20, &[1]), (45, &[2]), (56, &[1]), (512, &[2]), (1024, &[3])];
+    // An extent of two sectors. The numbers in a VMDK are little-endian.
+    let sparse: &[(usize, &[u8])] = &[
+        (0, b"KDMV\x01"), // the signature and the version
+        (12, &[2]),       // the capacity in sectors
+        (20, &[1]),       // the sectors in a grain
+        (45, &[2]),       // 512 entries in a table
+        (56, &[1]),       // the directory's sector
+        (512, &[2]),      // in the directory: the table's sector
+        (1024, &[3]),     // in the table: the grain's sector
+    ];
 
     // These two fields set the flags for compression and markers, and the compression algorithm.
     let compressed = image(&[sparse, &[(10, &[3]), (77, &[1])]].concat());
@@ -122,24 +129,31 @@ pub fn seeds() -> Vec<Vec<u8>> {
           RW 8 VMFSSPARSE \"b.vmdk\"\nRW 8 FLAT \"c.vmdk\" 0\nRW 8 ZERO\n#DDB\n"
             .into(),
         image(sparse),
+        // The header says that the directory's place is in the footer, which repeats the header after a marker of type 3.
         image(&[(0, &compressed), (56, &[0xff; 8]), (2572, &[3]), (3072, &compressed[..512])]),
-        image(&[(0, b"COWD\x01"), (12, &[2]), (16, &[1]), (20, &[1]), (24, &[1])]),
         image(&[
-            (0, b"QFI\xfb\0\0\0\x03"),
-            (23, &[9]),
-            (30, &[2]),
-            (39, &[1]),
-            (46, &[2]),
-            (518, &[4]),
-            (1030, &[6]),
+            (0, b"COWD\x01"), // the signature and the version
+            (12, &[2]),       // the capacity in sectors
+            (16, &[1]),       // the sectors in a grain
+            (20, &[1]),       // the directory's sector
+            (24, &[1]),       // the entries in the directory
         ]),
         image(&[
-            (450, &[0xee]),
-            (510, b"\x55\xaaEFI PART"),
-            (584, &[2]),
-            (592, &[1]),
-            (596, &[128]),
-            (1024, &[1]),
+            (0, b"QFI\xfb\0\0\0\x03"), // the signature and the version, in big-endian like all its numbers
+            (23, &[9]),                // clusters of 2^9 bytes
+            (30, &[2]),                // a size of 512 bytes
+            (39, &[1]),                // one entry in the L1 table
+            (46, &[2]),                // the L1 table is at byte 512
+            (518, &[4]),               // in the L1 table: the L2 table is at byte 1024
+            (1030, &[6]),              // in the L2 table: the data is at byte 1536
+        ]),
+        image(&[
+            (450, &[0xee]),             // the type of the protective MBR partition
+            (510, b"\x55\xaaEFI PART"), // the signatures of the MBR and the GPT
+            (584, &[2]),                // the sector of the partition entries
+            (592, &[1]),                // their number
+            (596, &[128]),              // the bytes in each
+            (1024, &[1]),               // the first partition's type
         ]),
         image(&[(0, b"\x01CD001"), (3584, b"conectix")]),
     ]

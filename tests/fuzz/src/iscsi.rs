@@ -170,7 +170,8 @@ impl Client for Iscsi {
     /// target's request for write data. `out_of_step` notes that the two sides may no longer agree on where PDUs begin.
     fn encode(&mut self, action: u8, argument: &[u8], round: u8) -> Vec<u8> {
         // A login that waits for a lookup has no timer. PDUs that follow it lack the digests that it agrees on.
-        self.out_of_step |= action == RAW || (self.stat_sn == 0 && self.session.next_timer().is_none());
+        let awaits_lookup = self.stat_sn == 0 && self.session.next_timer().is_none();
+        self.out_of_step |= action == RAW || awaits_lookup;
         if action == RAW {
             return argument.to_vec();
         }
@@ -194,7 +195,9 @@ impl Client for Iscsi {
 
         // These requests use up a command number unless they are immediate: NOP, SCSI command, task management, text and
         // logout.
-        if ahead == 0 && matches!(header[0] & 0x7f, 0x00..=0x02 | 0x04 | 0x06) {
+        let opcode_and_immediate_bit = header[0] & 0x7f;
+        let uses_number = matches!(opcode_and_immediate_bit, 0x00..=0x02 | 0x04 | 0x06);
+        if ahead == 0 && uses_number {
             self.command_sn = self.command_sn.wrapping_add(1);
         }
 
@@ -294,6 +297,17 @@ fn reservation_seeds(ready: &Script, write: &[u8]) -> Vec<Script> {
 /// tag and a transfer tag.
 pub fn seeds() -> Vec<Vec<u8>> {
     use gateway::{FINISH_LOOKUP, MANY_VOLUMES, SLOW_LOOKUP};
+
+    // These are opcodes of PDUs.
+    const NOP_OUT: u8 = 0x00;
+    const TASK_MANAGEMENT: u8 = 0x02;
+    const TEXT_REQUEST: u8 = 0x04;
+    const DATA_OUT: u8 = 0x05;
+    const LOGOUT_REQUEST: u8 = 0x06;
+    // These are flags of a login and of a SCSI command.
+    const TEXT_CONTINUES: u8 = 0x40;
+    const WRITES_UNSOLICITED: u8 = 0x20;
+
     let start = |settings, chunk_bytes| Script::default().step(settings, &[chunk_bytes]);
     // The first command only clears the unit attention.
     let ready =
@@ -317,31 +331,36 @@ pub fn seeds() -> Vec<Vec<u8>> {
         seeds.push(script.scsi(0, FINAL, 0, &[]).scsi(1, READS, 2048, &read));
     }
 
-    // A discovery session, whose first login text continues (0x40) in a second PDU. It lists the targets with text
-    // requests (0x04), and logs out (0x06).
+    // A discovery session, whose first login text continues in a second PDU. It lists the targets, and logs out.
     let discovery = start(MANY_VOLUMES | SLOW_LOOKUP, 0)
-        .login(0x40, "InitiatorName=iqn.2026-")
+        .login(TEXT_CONTINUES, "InitiatorName=iqn.2026-")
         .login(TO_OPERATIONAL, "11.test:a\0SessionType=Discovery\0AuthMethod=None\0")
         .step(FINISH_LOOKUP, &[1])
         .login(TO_FULL_FEATURE, "MaxRecvDataSegmentLength=4096\0")
-        .pdu(header(0x04, FINAL, 1, NO_TAG), b"SendTargets=All\0");
-    seeds.push(discovery.pdu(header(0x04, FINAL, 1, 2), &[]).pdu(header(0x06, FINAL, 2, 0), &[]));
+        .pdu(header(TEXT_REQUEST, FINAL, 1, NO_TAG), b"SendTargets=All\0");
+    seeds.push(
+        discovery.pdu(header(TEXT_REQUEST, FINAL, 1, 2), &[]).pdu(header(LOGOUT_REQUEST, FINAL, 2, 0), &[]),
+    );
 
-    // Negotiate digests and small bursts. Then write with unsolicited data (0x05), followed by two requested bursts.
+    // Negotiate digests and small bursts. Then write with unsolicited data, followed by two requested bursts.
     let keys = "HeaderDigest=CRC32C\0DataDigest=CRC32C,None\0InitialR2T=No\0ImmediateData=Yes\0\
                 MaxBurstLength=1024\0FirstBurstLength=0x200\0MaxOutstandingR2T=2\0DefaultTime2Wait=2\0\
                 MaxRecvDataSegmentLength=512\0ErrorRecoveryLevel=2\0TaskReporting=RFC3720\0IFMarker=No\0";
-    let unsolicited = ready(keys).scsi(1, 0x20, 2048, &write).pdu(header(0x05, FINAL, 1, NO_TAG), &[7; 512]);
+    let unsolicited = ready(keys)
+        .scsi(1, WRITES_UNSOLICITED, 2048, &write)
+        .pdu(header(DATA_OUT, FINAL, 1, NO_TAG), &[7; 512]);
     seeds.push(unsolicited.step(ANSWER_R2T, b"a").step(ANSWER_R2T, b"b").scsi(2, READS, 2048, &read));
 
-    // With three commands pending, try the gateway's events, each task management function (0x02), and a NOP (0x00).
+    // With three commands pending, try the gateway's events, each task management function, and a ping.
     let busy = ready("").scsi(1, WRITES, 2048, &write).step(ANSWER_R2T, b"a").scsi(2, WRITES, 2048, &write);
     let busy = busy.scsi(3, READS, 2048, &read);
     seeds.extend(gateway::with_events(&busy));
     seeds.extend(
-        (1..=8).map(|function| busy.clone().pdu(header(IMMEDIATE | 0x02, FINAL | function, 9, 1), &[])),
+        (1..=8).map(|function| {
+            busy.clone().pdu(header(IMMEDIATE | TASK_MANAGEMENT, FINAL | function, 9, 1), &[])
+        }),
     );
-    seeds.push(busy.pdu(header(0x00, FINAL, 9, NO_TAG), b"ping"));
+    seeds.push(busy.pdu(header(NOP_OUT, FINAL, 9, NO_TAG), b"ping"));
 
     seeds.extend(command_seeds(&ready("")));
     seeds.into_iter().map(|script| script.0).collect()

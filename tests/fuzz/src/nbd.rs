@@ -148,33 +148,51 @@ fn check_negotiation(mut bytes: &[u8]) {
 /// Returns valid conversations.
 ///
 /// A script's first step has the settings and the chunk size, and its second the client's flags. Each option begins with
-/// its number: 1 is EXPORT_NAME, 2 ABORT, 3 LIST, 6 INFO, 7 GO, 8 STRUCTURED_REPLY, 9 LIST_META_CONTEXT and 10
-/// SET_META_CONTEXT.
+/// its number.
 pub fn seeds() -> Vec<Vec<u8>> {
     use gateway::{COMPLETE_ALL, FINISH_LOOKUP, MANY_VOLUMES, NOT_JOINED, SLOW_LOOKUP, VOLUME};
+
+    // These are the numbers of the options.
+    const EXPORT_NAME: u8 = 1;
+    const ABORT: u8 = 2;
+    const LIST: u8 = 3;
+    const INFO: u8 = 6;
+    const GO: u8 = 7;
+    const STRUCTURED_REPLY: u8 = 8;
+    const LIST_META_CONTEXT: u8 = 9;
+    const SET_META_CONTEXT: u8 = 10;
+
     let string = |text: &str| [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();
+    // The flags ask for the fixed newstyle negotiation, and for no padding with zeros.
     let greeted = |settings| Script::default().step(settings, &[0]).step(RAW, &[0, 0, 0, 3]);
+    // This asks for two details of an export: its name (1) and its description (2).
     let info = |number: u8, name| [&[number][..], &string(name), &[0, 2, 0, 1, 0, 2]].concat();
+    // This sends one query for metadata contexts.
     let meta = |number: u8, query| [&[number][..], &string(VOLUME), &[0, 0, 0, 1], &string(query)].concat();
+    // A command has no flags, and starts at byte 8192.
     let command = |kind: u8, len: u32| {
         [&[0, 0, 0, kind][..], &8192_u64.to_be_bytes(), &len.to_be_bytes(), b"data"].concat()
     };
 
     // These two negotiations open the volume, with simple and with structured replies.
-    let simple = Script::default().step(0, &[5]).step(RAW, &[0, 0, 0, 1]).step(OPTION, b"\x01demo");
+    let export_name = [&[EXPORT_NAME][..], b"demo"].concat();
+    let simple = Script::default().step(0, &[5]).step(RAW, &[0, 0, 0, 1]).step(OPTION, &export_name);
     let structured = greeted(0)
-        .step(OPTION, &[8])
-        .step(OPTION, &meta(10, "base:allocation"))
-        .step(OPTION, &info(7, VOLUME));
+        .step(OPTION, &[STRUCTURED_REPLY])
+        .step(OPTION, &meta(SET_META_CONTEXT, "base:allocation"))
+        .step(OPTION, &info(GO, VOLUME));
 
     let mut seeds = vec![
-        greeted(MANY_VOLUMES).step(OPTION, &[3]).step(OPTION, &meta(9, "base:")).step(OPTION, &[2]),
-        greeted(FOR_VMS).step(OPTION, &info(6, "")).step(OPTION, &info(7, "demo=7@web.12")),
+        greeted(MANY_VOLUMES)
+            .step(OPTION, &[LIST])
+            .step(OPTION, &meta(LIST_META_CONTEXT, "base:"))
+            .step(OPTION, &[ABORT]),
+        greeted(FOR_VMS).step(OPTION, &info(INFO, "")).step(OPTION, &info(GO, "demo=7@web.12")),
         greeted(SLOW_LOOKUP)
-            .step(OPTION, &info(7, "new"))
+            .step(OPTION, &info(GO, "new"))
             .step(FINISH_LOOKUP, &[0])
             .step(FINISH_LOOKUP, &[1]),
-        greeted(NOT_JOINED).step(OPTION, &info(7, VOLUME)),
+        greeted(NOT_JOINED).step(OPTION, &info(GO, VOLUME)),
     ];
 
     // Leave a read, write, flush, trim, cache, write-zeroes and block-status command pending. Then try the gateway's

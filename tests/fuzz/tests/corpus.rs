@@ -34,11 +34,11 @@ fn replay(target: &str, run: fn(&[u8]) -> usize, seeds: Vec<Vec<u8>>) {
             Ok(count) => count > 0,
             Err(_) => panic!("{name} of the {kind} fails"),
         };
-        let deep = inputs.iter().filter(achieves).count();
+        let achieving = inputs.iter().filter(achieves).count();
         let all = inputs.len();
 
-        println!("{deep} of {all} {kind} get past the first checks");
-        assert!(deep * 10 > all, "too few; update the seeds and run ./x fuzz {target}");
+        println!("{achieving} of {all} {kind} get past the first checks");
+        assert!(achieving * 10 > all, "too few; update the seeds and run ./x fuzz {target}");
     }
 }
 

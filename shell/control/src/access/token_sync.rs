@@ -47,7 +47,8 @@ pub async fn sync_named_tokens(shared: Arc<Shared>, accepted: AcceptedTokens) ->
     loop {
         let map = maps.borrow_and_update().clone();
         accepted.set_logouts(&map.logouts);
-        if std::mem::replace(&mut people, map.people.clone()) != map.people {
+        if people != map.people {
+            people = map.people.clone();
             accepted.announce_change();
         }
 

@@ -86,7 +86,9 @@ pub async fn run(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Resul
 
         // Log only the first of consecutive failures. Pause unless a step was executed.
         let stepped = step(&shared, &accepted, map, since.elapsed()).await;
-        if let (Err(error), false) = (&stepped, has_failed) {
+        if let Err(error) = &stepped
+            && !has_failed
+        {
             tracing::warn!(
                 error = format!("{error:#}"),
                 "a step of the trust reset has failed, and is retried"
@@ -94,7 +96,8 @@ pub async fn run(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Resul
         }
         has_failed = stepped.is_err();
 
-        if !stepped.unwrap_or(false) {
+        let has_advanced = stepped.unwrap_or(false);
+        if !has_advanced {
             sleep(POLL_INTERVAL).await;
         }
     }

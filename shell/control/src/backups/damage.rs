@@ -150,14 +150,18 @@ impl Repository<'_> {
         let mut missing = BTreeMap::new();
 
         // Compare the listing with the ledger in both directions, and bring the ledger up to date.
-        if let Some((old, new)) =
-            before.backup_targets.get(self.name).zip(after.backup_targets.get(self.name))
+        if let Some(old) = before.backup_targets.get(self.name)
+            && let Some(new) = after.backup_targets.get(self.name)
         {
+            // A backup is lost if the ledger demanded it both before and after the listing, which lacks it.
             let lost = old.ledger.kept().difference(&listed).filter(|key| new.ledger.kept().contains(key));
             missing.extend(lost.map(|key| (*key, (key.to_string(), key.to_string()))));
+
+            // The ledger learns of listed backups that it lacks, and of released ones that have been deleted.
             let unknown =
                 all.iter().filter_map(|backup| keys(backup).next()).filter(|key| new.ledger_lacks(*key));
             let gone = old.ledger.released().difference(&listed).copied();
+
             // A command holds only a limited number of keys. Later listings record the rest.
             let limit = BackupKey::PER_COMMAND;
             self.update_ledger(before.version, unknown.take(limit).collect(), gone.take(limit).collect())
@@ -165,18 +169,21 @@ impl Repository<'_> {
         }
 
         // Add the earlier vanished backups and the last backups, if they are not listed.
-        let described = known
-            .clone()
-            .into_iter()
-            .chain(recorded)
-            .filter_map(|entry| Some((BackupKey::of(&entry.0)?, entry)));
-        missing.extend(described.filter(|(key, _)| !listed.contains(key)));
+        for (id, description) in known.clone().into_iter().chain(recorded) {
+            if let Some(key) = BackupKey::of(&id)
+                && !listed.contains(&key)
+            {
+                missing.insert(key, (id, description));
+            }
+        }
         let vanished: Vanished = missing.into_values().take(MAX_VANISHED_BACKUPS).collect();
 
         // Record the damage only if a backup has newly vanished.
         let reason = describe(&vanished);
-        if let Some(reason) = reason.clone().filter(|_| vanished.keys().any(|id| !known.contains_key(id))) {
-            self.propose_damage(reason, None, vanished, BTreeSet::new(), false).await;
+        let has_newly_vanished = vanished.keys().any(|id| !known.contains_key(id));
+        if has_newly_vanished && let Some(reason) = reason.clone() {
+            let has_spread = false;
+            self.propose_damage(reason, None, vanished, BTreeSet::new(), has_spread).await;
         }
         Ok((listing, reason))
     }
@@ -238,15 +245,17 @@ impl Repository<'_> {
         };
         let passed = newest(&map, all.iter().filter(has_passed));
 
+        // Damaged files that no backup needs are not part of the reason.
+        let damaged_files = name_some("damaged files", files.clone());
         let found = [
-            name_some("damaged files", files.clone()).filter(|_| !affected.is_empty()),
+            if affected.is_empty() { None } else { damaged_files.clone() },
             name_some("affected backups", affected.iter().map(describe)),
             name_some("damaged snapshot files", snapshots),
             vanished,
         ];
         let result = CheckResult {
             begun: map.version,
-            damaged_files: name_some("damaged files", files.clone()),
+            damaged_files,
             slice: if let Reading::Slice { number, .. } = reading { Some(number) } else { None },
             unread_from,
             has_read_all: reading == Reading::Everything,

@@ -318,10 +318,9 @@ impl Repository<'_> {
         // Any snapshot file can claim `id` as a former ID, so prefer the backup whose current ID it is.
         all.sort_by_key(|backup| id == Some(&backup.id));
         let Some(backup) = all.pop() else {
-            let missing = |id| {
-                ApiError::new(ErrorKind::NotFound, format!("the repository has no readable backup {id:.8}"))
-            };
-            return id.map_or(Ok(None), |id| Err(missing(id)));
+            let Some(id) = id else { return Ok(None) };
+            let what = format!("the repository has no readable backup {id:.8}");
+            return Err(ApiError::new(ErrorKind::NotFound, what));
         };
 
         if bytes_left.is_some_and(|left| backup.size > left) {
@@ -341,14 +340,14 @@ impl Repository<'_> {
         snapshots: &[SnapshotId],
     ) -> Result<bool, ApiError> {
         // Returns the export names of all snapshots, or `None` if there are none or one of them is not intact.
-        let exports = |map: &ClusterMap| {
+        let intact_exports = |map: &ClusterMap| {
             let is_intact = |id: &&_| map.snapshot(**id).is_some_and(|s| s.is_listed() && !s.is_doubtful);
             let export = |id| Some(id).filter(is_intact).and_then(|id| snapshot_export(map, *id).ok());
             snapshots.iter().map(export).collect::<Option<Vec<String>>>().filter(|all| !all.is_empty())
         };
 
         let mut expected = Vec::new();
-        for (export, id) in exports(map).unwrap_or_default().into_iter().zip(snapshots) {
+        for (export, id) in intact_exports(map).unwrap_or_default().into_iter().zip(snapshots) {
             let empty = queries::empty_segments(self.shared, map, *id, None).await;
             expected.push(ExpectedDisk { export, empty });
         }
@@ -357,12 +356,13 @@ impl Repository<'_> {
         // The outer error says that the job could not run, and the inner one is its verdict.
         let verify = |expected| Operation::Verify { backup: backup.into(), expected };
         let Err(error) = self.outcome::<()>(verify(expected)).await? else {
-            return Ok(exports(map).is_some());
+            return Ok(intact_exports(map).is_some());
         };
 
-        if exports(map) != exports(&*self.shared.newest_map().await) {
+        if intact_exports(map) != intact_exports(&*self.shared.newest_map().await) {
             // The next backup has replaced the snapshots meanwhile, so repeat the read without the comparison.
-            return self.run(verify(None)).await.map(|()| false);
+            self.run::<()>(verify(None)).await?;
+            return Ok(false);
         }
 
         if error.kind == BackupError::Differs {

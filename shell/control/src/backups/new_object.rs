@@ -29,23 +29,25 @@ pub fn restored(
     name: String,
     request: &RestoreBackup,
 ) -> Result<Restored, ApiError> {
-    let only = chosen_disk(manifest, request)?;
+    let chosen_position = chosen_disk(manifest, request)?;
     let unknown = || {
         ApiError::new(ErrorKind::Refused, "this version cannot read the backup's description")
             .hint("use the version that stored the backup, or restore the disks with restic")
     };
     let description: Description = serde_json::from_str(&manifest.description).map_err(|_| unknown())?;
     let (blueprint, mut originals) = description.whole(manifest);
-    originals.retain(|disk| only.is_none() || disk.position == only);
+    originals.retain(|disk| chosen_position.is_none() || disk.position == chosen_position);
 
     // Choose the pool and the number of copies of each new disk.
     let mut sources = Vec::new();
     let exists = |pool: &str| pool == DEFAULT_POOL || map.pools.contains_key(pool);
     let first_stored = originals.iter().find(|disk| disk.position.is_some());
     for disk in &originals {
-        // An excluded disk returns empty, so its pool is no reason to refuse the restore.
-        let must_move = disk.position.is_none() && disk.pool.as_ref().is_some_and(|(pool, _)| !exists(pool));
-        let model = first_stored.filter(|_| must_move).unwrap_or(disk);
+        // An excluded disk returns empty, so its pool is no reason to refuse the restore. If that pool is missing, the
+        // disk takes the pool of the first stored disk.
+        let is_excluded = disk.position.is_none();
+        let lacks_pool = disk.pool.as_ref().is_some_and(|(pool, _)| !exists(pool));
+        let model = if is_excluded && lacks_pool { first_stored.unwrap_or(disk) } else { disk };
         let (pool, copies) = pool_and_copies(map, request.pool.clone(), request.copies, model.pool.clone());
         if !exists(&pool) {
             return Err(ApiError::not_found(ObjectType::Pool, &pool)
@@ -55,9 +57,10 @@ pub fn restored(
         sources.push(NewDisk { size: disk.size, pool, copies, ..NewDisk::default() });
     }
 
-    let Some(mut blueprint) = blueprint.filter(|_| only.is_none()) else {
+    // The backup of a volume has no blueprint of a VM. It becomes a volume, as does a single chosen disk.
+    let Some(mut blueprint) = blueprint.filter(|_| chosen_position.is_none()) else {
         let disk = sources.into_iter().next().ok_or_else(unknown)?;
-        return Ok(Restored::Volume(NewDisk { name, ..disk }.into(), only.unwrap_or(0)));
+        return Ok(Restored::Volume(NewDisk { name, ..disk }.into(), chosen_position.unwrap_or(0)));
     };
 
     let replacements =
@@ -80,6 +83,8 @@ pub fn restored(
     }
 
     let positions = originals.iter().map(|&old| old?.position).collect();
+
+    // Only a VM that keeps its identity also keeps those of its disks.
     let identities = originals.iter().map_while(|&old| old?.identity.clone().filter(|_| !is_copy)).collect();
     Ok(Restored::Vm(new.into(), positions, blueprint.hardware, identities))
 }

@@ -123,7 +123,10 @@ impl Repository<'_> {
         propose(shared, RehearsalCommand::Record(result.clone().into())).await?;
         pictures::sweep(shared).await;
 
-        result.error().map_or(Ok(show(&result)), |error| Err(refused(error)))
+        if let Some(error) = result.error() {
+            return Err(refused(error));
+        }
+        Ok(show(&result))
     }
 
     /// Creates and fills the copy. The inner error is a fault of the backup, and fails the rehearsal.

@@ -132,7 +132,9 @@ impl Repository<'_> {
             let disks = volumes.iter().map(disk).collect::<Result<_, ApiError>>()?;
             Ok(Operation::Restore { backup: backup.into(), disks, state: Box::new(state) })
         };
-        let snapshot = former_snapshot(&self.own_restore(task).await?.0, volumes);
+        let (newest_map, _) = self.own_restore(task).await?;
+        let snapshot = former_snapshot(&newest_map, volumes);
+        drop(newest_map);
         let RestorePoint { lost, lost_bytes, .. } =
             self.persist(task, write).await.map_err(|error| match &snapshot {
                 Some(name) => {
@@ -203,12 +205,18 @@ impl Repository<'_> {
             };
 
             // The time limit starts anew after progress, and after another kind of failure.
-            let has_advanced = self.own_restore(task).await?.1.point != state.point;
-            failing.take_if(|(earlier, _)| has_advanced || *earlier != patience);
-            let waited = failing.get_or_insert((patience, Instant::now())).1.elapsed();
+            let (_, state_after) = self.own_restore(task).await?;
+            let has_advanced = state_after.point != state.point;
+            let failing_since = match failing {
+                Some((earlier_patience, since)) if earlier_patience == patience && !has_advanced => since,
+                _ => Instant::now(),
+            };
+            failing = Some((patience, failing_since));
+            let waited = failing_since.elapsed();
 
             // A rehearsal is retried later, and must not keep those of other targets waiting.
-            if waited > patience || state.rehearsal.is_some() && waited > LOCAL_PATIENCE {
+            let delays_other_rehearsals = state.rehearsal.is_some() && waited > LOCAL_PATIENCE;
+            if waited > patience || delays_other_rehearsals {
                 return Err(error);
             }
 

@@ -313,27 +313,31 @@ impl Repository<'_> {
         // Read the map last, so that it has the damage that the listing has found.
         let map = self.shared.wait_for_newest_map().await;
 
-        let mut backups = expired_ids(&map, self.name, subjects, &listed);
-        // A backup that still runs may be listed already. Its predecessor would then count as vanished.
+        let mut expiring = expired_ids(&map, self.name, subjects, &listed);
+        expiring.sort();
+
+        // Keep each subject's recorded last backup. A newer one that still runs may be listed already, and make it expire.
+        // It would then count as vanished. Also keep a backup that is being restored.
         let recorded: std::collections::BTreeSet<&String> =
             map.last_backups(self.name).map(|(_, last)| &last.id).collect();
-        backups.sort();
-        let (expired, left): (Vec<_>, Vec<_>) = listed.into_iter().partition(|backup| {
-            backups.binary_search(&backup.id).is_ok()
-                && backup.ids().all(|id| !recorded.contains(id) && map.restore_from(id).is_none())
+        let (expired, kept): (Vec<_>, Vec<_>) = listed.into_iter().partition(|backup| {
+            let is_needed = backup.ids().any(|id| recorded.contains(id) || map.restore_from(id).is_some());
+            expiring.binary_search(&backup.id).is_ok() && !is_needed
         });
 
         // Release the expired backups in the map before they are deleted, so that they do not count as vanished.
         self.release(&Vec::from_iter(expired.iter().flat_map(Backup::ids).cloned())).await;
         let backups: Vec<String> = expired.into_iter().map(|backup| backup.id).collect();
-        let left: std::collections::BTreeSet<&String> = left.iter().flat_map(Backup::ids).collect();
+        let kept_ids: std::collections::BTreeSet<&String> = kept.iter().flat_map(Backup::ids).collect();
 
-        // Tell the map if a subject's last verified backup is not among those that are left. The map may have only a
-        // prefix of its ID.
+        // Tell the map if a subject's last verified backup is not kept.
         let verified = subjects.iter().filter(|it| map.last_verified_backup(**it, self.name).is_some());
         let verified: Vec<_> = verified.filter_map(|it| map.passed_backup(*it, self.name)).collect();
         for passed in verified {
-            if left.range::<String, _>(&passed.id..).next().is_none_or(|id| !id.starts_with(&passed.id)) {
+            // The map may have only a prefix of the ID. The full ID is then the next one in sorted order.
+            let is_kept =
+                kept_ids.range::<String, _>(&passed.id..).next().is_some_and(|id| id.starts_with(&passed.id));
+            if !is_kept {
                 let expired = BackupCommand::Expired { target: self.name.into(), backup: passed.id.clone() };
                 // After a failure, the next retention repeats this.
                 let _ = self.shared.propose_until_done(Command::Backup(expired)).await;

@@ -311,19 +311,23 @@ pub fn render(config: &Config) -> String {
 
     // The section `[listen]` has the addresses that differ from their defaults, and the lists of users that are not empty.
     let local = local_address(config.address);
-    let listen =
+    let addresses =
         [("api", config.api, config.address), ("iscsi", config.iscsi, local), ("nbd", config.nbd, local)];
-    let addresses = listen.into_iter().filter(|(_, ours, default)| ours != default);
-    let accounts = [("local_users", &config.local_users), ("metrics_users", &config.metrics_users)];
-    let accounts = accounts.into_iter().filter(|(_, names)| !names.is_empty());
-    let mut changed = addresses
-        .map(|(key, ip, _)| format!("{key} = \"{ip}\"\n"))
-        .chain(accounts.map(|(key, names)| format!("{key} = {names:?}\n")))
-        .peekable();
+    let mut listen = String::new();
+    for (key, address, default) in addresses {
+        if address != default {
+            listen.push_str(&format!("{key} = \"{address}\"\n"));
+        }
+    }
+    for (key, names) in [("local_users", &config.local_users), ("metrics_users", &config.metrics_users)] {
+        if !names.is_empty() {
+            listen.push_str(&format!("{key} = {names:?}\n"));
+        }
+    }
 
-    if changed.peek().is_some() {
+    if !listen.is_empty() {
         text.push_str("\n[listen]\n");
-        text.extend(changed);
+        text.push_str(&listen);
     }
 
     text

@@ -434,7 +434,8 @@ async fn open(
         Err(_) => {
             *hold = None;
             shared.events.engine(&EngineEvent::Store { disk: id, event: StoreEvent::DiskSilent { since } });
-            tokio::join!(report_silent(shared, id), finding).1
+            let (_, found) = tokio::join!(report_silent(shared, id), finding);
+            found
         }
     }?;
 
@@ -447,7 +448,8 @@ async fn open(
     openings.begin_opening(&map, &heard_hosts(shared, &map), id, found.boot_nonce, boot_nonce)?;
     disks.current_openings.begin_next(id);
 
-    // With a saved nonce, an old image would pass for the disk itself after an interrupted opening.
+    // Do not save the new nonce for an old image, unless the disk is being reformatted. After an interrupted opening, the
+    // image would otherwise pass for the disk itself.
     if !found.is_old_image || openings.is_reformatting() {
         disks.save_nonces(shared, id, openings).await?;
     }
@@ -464,12 +466,12 @@ async fn open(
     drop(disks);
 
     // Tell the control plane if the disk has moved, or was missing.
-    if shared
+    let is_map_outdated = shared
         .map()
         .disks
         .get(&id)
-        .is_some_and(|known| known.path != path || known.state == DiskState::Missing)
-    {
+        .is_some_and(|known| known.path != path || known.state == DiskState::Missing);
+    if is_map_outdated {
         shared.propose_until_done(Command::Disk(DiskCommand::Found { disk: id, path })).await?;
     }
 

@@ -65,16 +65,23 @@ pub async fn report(shared: Arc<Shared>, pending: Arc<DiskReports>) -> anyhow::R
             let Some(disk) = map.disks.get(id).filter(|d| in_use(d, *phase)) else { continue };
             let incarnation = disk.incarnation;
 
-            // Report a disk as responsive only after it has been opened.
+            // A disk that is still being opened can be reported only as silent.
             let is_open = *phase != DiskPhase::Opening;
-            if usage.is_silent != (disk.state == DiskState::Silent) && (is_open || usage.is_silent) {
+            let is_silent_in_map = disk.state == DiskState::Silent;
+            let has_fallen_silent = usage.is_silent && !is_silent_in_map;
+            let responds_again = is_open && !usage.is_silent && is_silent_in_map;
+            if has_fallen_silent || responds_again {
                 let command =
                     Command::Disk(DiskCommand::Silent { disk: *id, incarnation, silent: usage.is_silent });
                 try_propose(&shared, command).await;
                 continue;
             }
 
-            if usage.is_slow != disk.slow && is_open {
+            if !is_open {
+                continue;
+            }
+
+            if usage.is_slow != disk.slow {
                 try_propose(
                     &shared,
                     Command::Disk(DiskCommand::Slow { disk: *id, incarnation, slow: usage.is_slow }),
@@ -84,11 +91,11 @@ pub async fn report(shared: Arc<Shared>, pending: Arc<DiskReports>) -> anyhow::R
 
             // Report the journal's fill before the disk's size, because the new size of a grown disk admits larger
             // volumes.
-            if let Some(report) = map.journal_report(disk, usage.journal_fill).filter(|_| is_open) {
+            if let Some(report) = map.journal_report(disk, usage.journal_fill) {
                 try_propose(&shared, Command::Disk(report)).await;
             }
 
-            let Some(free) = free_space_to_report(disk, usage).filter(|_| is_open) else { continue };
+            let Some(free) = free_space_to_report(disk, usage) else { continue };
             shared.events.disk_space_changed(disk, free);
             let command =
                 Command::Disk(DiskCommand::Free { disk: *id, size: disk.size.max(usage.disk_bytes), free });

@@ -86,18 +86,21 @@ fn parse(answer: &Value) -> Option<Smart> {
         .filter(|it| it["when_failed"] == "now")
         .filter_map(|it| short(&it["name"]))
         .partition(|name| name.contains("Temperature"));
-    let bits = nvme["critical_warning"].as_u64();
+    let nvme_warning_bits = nvme["critical_warning"].as_u64();
+    let is_hot_nvme = nvme_warning_bits.unwrap_or(0) & NVME_TEMPERATURE != 0;
+    let is_hot_ata = !hot.is_empty();
     // SCSI's warning "specified temperature exceeded" has the sense code 0Bh/01h.
     let sense = &answer["smart_status"]["scsi"];
-    let is_hot = bits.unwrap_or(0) & NVME_TEMPERATURE != 0
-        || !hot.is_empty()
-        || sense["asc"] == 0x0b && sense["ascq"] == 1;
+    let is_hot_scsi = sense["asc"] == 0x0b && sense["ascq"] == 1;
+    let is_hot = is_hot_nvme || is_hot_ata || is_hot_scsi;
 
-    let warnings = match bits {
+    // An NVMe drive has one bit for each warning. The others have an overall verdict, which heat alone can fail.
+    let is_only_hot = is_hot && failed.is_empty();
+    let warnings = match nvme_warning_bits {
         Some(bits) => {
             NVME_WARNINGS.iter().filter(|(bit, _)| bits & bit != 0).map(|(_, text)| (*text).into()).collect()
         }
-        None if has_passed || is_hot && failed.is_empty() => [].into(),
+        None if has_passed || is_only_hot => [].into(),
         None => failed.into_iter().chain(["failure predicted".into()]).collect(),
     };
 

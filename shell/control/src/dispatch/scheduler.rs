@@ -35,17 +35,16 @@ pub async fn take_snapshots(shared: Arc<Shared>) -> anyhow::Result<()> {
         let mut due = due_snapshots(&map, shared.host, unix_seconds());
         due.retain(|subject| !paused.contains_key(subject));
 
-        let take = |subject| {
+        let take_one = |subject| {
             let shared = shared.clone();
             let name = timed_name(&map, subject, "auto-");
             async move { (subject, take(&shared, subject, name, SnapshotKind::Scheduled).await) }
         };
         let results: Vec<_> =
-            stream::iter(due).map(take).buffer_unordered(MAX_CONCURRENT_SNAPSHOTS).collect().await;
+            stream::iter(due).map(take_one).buffer_unordered(MAX_CONCURRENT_SNAPSHOTS).collect().await;
 
-        for (subject, error) in
-            results.into_iter().filter_map(|(subject, result)| Some((subject, result.err()?)))
-        {
+        for (subject, result) in results {
+            let Err(error) = result else { continue };
             shared.events.record(AlarmEvent::SnapshotFailed {
                 of: object_of(&map, subject),
                 reason: error.to_string(),

@@ -295,10 +295,12 @@ impl Events {
                     grants: *grants,
                     took: *took,
                 };
-                // A segment that cannot be activated gets another grant every few seconds.
-                match down.is_empty() && up.is_empty() {
-                    true => self.append_unless_repeated(None, Topic::Grants, self.describe(event.into())),
-                    false => self.record(event),
+                // A segment that cannot be activated gets another grant every few seconds, so summarise such repetitions.
+                let has_only_grants = down.is_empty() && up.is_empty();
+                if has_only_grants {
+                    self.append_unless_repeated(None, Topic::Grants, self.describe(event.into()));
+                } else {
+                    self.record(event);
                 }
             }
             DirectorEvent::PassedLeadStuck => self.record(LeaderEvent::ResignedStuck),
@@ -339,9 +341,14 @@ impl Events {
                         to: (copy.to.host, copy.to.disk),
                         cause: rebuild_cause(copy.reason),
                     };
-                    match matches!(copy.reason, ReplacementReason::Balancing | ReplacementReason::Locality) {
-                        true => self.append_unless_repeated(None, Topic::Moves, self.describe(event.into())),
-                        false => self.record(event),
+
+                    // Planned moves are routine, so their repetitions are summarised.
+                    let is_planned_move =
+                        matches!(copy.reason, ReplacementReason::Balancing | ReplacementReason::Locality);
+                    if is_planned_move {
+                        self.append_unless_repeated(None, Topic::Moves, self.describe(event.into()));
+                    } else {
+                        self.record(event);
                     }
                 }
             }

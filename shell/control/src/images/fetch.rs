@@ -288,11 +288,13 @@ pub(super) async fn fetch(
         }
     }
 
-    // curl may have bypassed the proxy for a name that the daemon could not resolve.
+    // Check the server that curl has really used, which it has printed. It may have bypassed the proxy for a name that the
+    // daemon could not resolve.
     let server = child.wait_with_output().await.map_err(|e| e.to_string())?.stdout;
     let server = String::from_utf8_lossy(&server);
     let (address, port) = server.split_once(' ').unwrap_or_default();
-    if may_be_local || address.parse().is_ok_and(|address| !is_local(address)) || is_proxy_port(port) {
+    let is_remote = address.parse().is_ok_and(|address| !is_local(address));
+    if may_be_local || is_remote || is_proxy_port(port) {
         return Ok(());
     }
     Err(only_at_socket(format!("download {url}, which comes from the local address {address}")).to_string())

@@ -128,7 +128,8 @@ impl ImageFile {
         let (folder, name) = place.split_at(place.rfind('/').map_or(0, |slash| slash + 1));
 
         let is_called_vmdk = names::is_vmdk(name) || format == Some(VMDK);
-        if !is_called_vmdk && (format.is_some() || !SparseHeader::has_magic(&opened.head)) {
+        let is_detected_as_vmdk = format.is_none() && SparseHeader::has_magic(&opened.head);
+        if !is_called_vmdk && !is_detected_as_vmdk {
             return Self::probe_with_qemu(shared, path, file, medium, format).await;
         }
 
@@ -140,14 +141,20 @@ impl ImageFile {
         };
         let files = Files::list(Arc::new(folder)).await?;
 
-        // A `.lck` entry is the lock of a running VM. A file that is only named like a VMDK, and a flat file, which holds
-        // a VMDK's raw data, go to `qemu-img` after all.
+        // A `.lck` entry is the lock of a running VM.
         if files.get(&format!("{name}.lck")).is_some() {
             return Err(refused(path, DiskError::InUse));
-        } else if format.is_some_and(|format| format != VMDK) {
+        }
+
+        // A file that is named like a VMDK, but has another stated format, goes to `qemu-img` after all.
+        if format.is_some_and(|format| format != VMDK) {
             files.check_no_snapshot_names(name)?;
             return Self::probe_with_qemu(shared, path, file, medium, format).await;
-        } else if format.is_none() && names::is_flat(name) && opened.length >= Descriptor::MAX_BYTES {
+        }
+
+        // So does a flat file, which holds a VMDK's raw data, if its content does not look like another format.
+        let is_flat_file = names::is_flat(name) && opened.length >= Descriptor::MAX_BYTES;
+        if format.is_none() && is_flat_file {
             files.check_neighbours(name, None).await?;
             // The first query reports a lock, so a failure of the second comes from the content.
             query_info(shared, &medium, Some(RAW)).await?;

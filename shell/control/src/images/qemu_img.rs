@@ -183,10 +183,14 @@ pub(super) async fn convert(
 
     // Drain stderr before waiting, because a full pipe would keep the child from exiting.
     let why = complaint.unwrap_or(last_stderr_line(&mut child).await);
-    match in_time(STEP_TIMEOUT, child.wait()).await?.map_err(|e| e.to_string())?.success() {
-        true => Ok(()),
-        false => Err(target.reword(&source.reword(&failure_of(servers).await.unwrap_or(why)))),
+    let status = in_time(STEP_TIMEOUT, child.wait()).await?.map_err(|e| e.to_string())?;
+    if status.success() {
+        return Ok(());
     }
+
+    // If a server has failed, that is the cause, and the complaint of `qemu-img` is only its effect.
+    let why = failure_of(servers).await.unwrap_or(why);
+    Err(target.reword(&source.reword(&why)))
 }
 
 /// Overwrites a range of a volume with zeros.

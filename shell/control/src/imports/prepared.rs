@@ -139,7 +139,10 @@ impl<'a> Described<'a> {
             images.insert(name, Arc::new(image));
         }
 
-        if let Some(package) = self.package.as_ref().filter(|_| self.description.format == Format::Vmx) {
+        // A VMX file may leave disk files in its folder unused, and an OVF package may state checksums.
+        if self.description.format == Format::Vmx
+            && let Some(package) = &self.package
+        {
             let others = package.other_disks(&files_of(&images));
             if !others.is_empty() {
                 let others = name_some(&others, MAX_NAMES);
@@ -149,7 +152,9 @@ impl<'a> Described<'a> {
         }
 
         let mut checksums = Vec::new();
-        if let Some(package) = self.package.as_ref().filter(|_| self.description.format == Format::Ovf) {
+        if self.description.format == Format::Ovf
+            && let Some(package) = &self.package
+        {
             checksums = package.checksums(files_of(&images)).await?;
         }
 

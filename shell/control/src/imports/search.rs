@@ -79,12 +79,12 @@ pub async fn search(source: &Source) -> Result<Vec<Candidate>, ApiError> {
         check_count(all.len(), MAX_VMS, "virtual machines")?;
     }
 
-    match unknown_networks.first().filter(|_| has_interfaces) {
-        Some(name) => Err(invalid(format!("no virtual machine of the source uses the network {name:?}"))
+    if has_interfaces && let Some(name) = unknown_networks.first() {
+        return Err(invalid(format!("no virtual machine of the source uses the network {name:?}"))
             .hint("a dry run without `networks` shows their networks")
-            .field("networks")),
-        None => select(request, all).map(with_ambiguities),
+            .field("networks"));
     }
+    select(request, all).map(with_ambiguities)
 }
 
 /// Adds up the files that may belong to a VM's disks, without opening one.
@@ -147,7 +147,8 @@ async fn descriptors(source: &Source) -> Result<Vec<Located>, ApiError> {
         None => source.resolve(&source.path()).await?,
     };
     if !is_folder {
-        return Ok(vec![(split(&root).1.to_owned(), Ok(root))]);
+        let (_, file_name) = split(&root);
+        return Ok(vec![(file_name.to_owned(), Ok(root))]);
     }
 
     // This queue has the folders that are still to be listed, each with the prefix for its keys.
@@ -161,13 +162,15 @@ async fn descriptors(source: &Source) -> Result<Vec<Located>, ApiError> {
     let mut seen = BTreeSet::new();
     while let Some((prefix, path)) = unlisted.pop_front() {
         let listed = async {
+            // Links can lead to a folder more than once. List it only the first time.
             let (real, _) = source.resolve(&path).await?;
             let is_new = seen.insert(real.clone());
             let entries = if is_new { source.folder(&real).await?.list().await? } else { Vec::new() };
             Ok::<_, ApiError>((real, entries))
         };
+        let is_subfolder = !prefix.is_empty();
         let (real, entries) = match listed.await {
-            Err(error) if !prefix.is_empty() => {
+            Err(error) if is_subfolder => {
                 found.push((prefix, Err(error)));
                 continue;
             }
@@ -255,7 +258,10 @@ fn select(request: &ImportVms, mut all: Vec<Candidate>) -> Result<Vec<Candidate>
 
     match (&request.name, &mut all[..]) {
         (_, []) => return Err(invalid("`except` leaves no virtual machine").field("except")),
-        (Some(name), [only]) => (only.row.name, only.given_name) = (name.clone(), Some(name.clone())),
+        (Some(name), [only]) => {
+            only.row.name = name.clone();
+            only.given_name = Some(name.clone());
+        }
         (Some(_), several) => {
             let what = format!("{} virtual machines cannot get one name", several.len());
             return Err(invalid(what).hint("select one with `only`, or use `names`").field("name"));

@@ -58,7 +58,7 @@ fn changes(map: &ClusterMap, group: &ControlMetrics, forgetful: &BTreeSet<HostId
 /// stops.
 pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
-    let mut forgetful = shared.control.peers_with_lost_state();
+    let mut hosts_with_lost_state = shared.control.peers_with_lost_state();
     // Hosts that still run with Raft state from before `holdfast recover`. The set ensures that each is
     // logged only once.
     let mut strangers = BTreeSet::new();
@@ -67,7 +67,7 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
     loop {
         let map = maps.borrow_and_update().clone();
         let group = shared.control.metrics();
-        let changes = changes(&map, &group, &forgetful.borrow_and_update());
+        let changes = changes(&map, &group, &hosts_with_lost_state.borrow_and_update());
         if group.is_leader && !map.is_expelled(shared.host) {
             // Remove voters before adding any, because a dead voter makes a majority harder to reach.
             for host in &changes.remove {
@@ -86,10 +86,13 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
                 let Some(is_new) = ask_if_new(&shared, *host).await else { continue };
 
                 // A new host gets no vote yet, because its daemon may still exit if it cannot open its disks.
-                let added = match is_new {
-                    true if group.learners.contains(host) => continue,
-                    true => shared.control.add_learner(*host, entry.address.clone()),
-                    false => shared.control.add_voter(*host, entry.address.clone()),
+                if is_new && group.learners.contains(host) {
+                    continue;
+                }
+                let added = if is_new {
+                    shared.control.add_learner(*host, entry.address.clone())
+                } else {
+                    shared.control.add_voter(*host, entry.address.clone())
                 };
                 match added.await {
                     Ok(()) => drop(strangers.remove(host)),
@@ -115,15 +118,15 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
 
         swap_voter(&shared, &mut voters).await;
 
-        let other = async {
+        let next_change = async {
             tokio::select! {
                 map = maps.changed() => map,
-                memory = forgetful.changed() => memory,
+                memory = hosts_with_lost_state.changed() => memory,
             }
         };
         // Wake up periodically even when idle, because the map does not show a membership change that a
         // leader left unfinished.
-        if let Ok(goes_on) = timeout(RECONCILE_INTERVAL, other).await {
+        if let Ok(goes_on) = timeout(RECONCILE_INTERVAL, next_change).await {
             goes_on.context("consensus has ended")?;
         }
     }

@@ -52,10 +52,13 @@ pub async fn follow(shared: Arc<Shared>) -> anyhow::Result<()> {
             ))
         };
 
-        let failed = |error: io::Error| UpdateReport { error: Some(error.to_string()), ..Default::default() };
-        let Some(report) = outcome.unwrap_or_else(|error| Some(failed(error))) else {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            continue;
+        let report = match outcome {
+            Ok(Some(report)) => report,
+            Ok(None) => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            Err(error) => UpdateReport { error: Some(error.to_string()), ..Default::default() },
         };
 
         let report = UpdateCommand::Report { host, attempt: order.attempt, report: report.into() };

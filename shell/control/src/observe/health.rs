@@ -119,7 +119,8 @@ pub fn problems(
         problem.since_ms = since.or(problem.since_ms);
     }
 
-    // If the leader took problems from the alarms too, each alarm would keep itself active.
+    // Only the leader can find some problems, so the other hosts take those from the active alarms. If the leader did so
+    // too, each alarm would keep itself active.
     if !shared.control.is_leader() {
         let found: BTreeSet<Code> = problems.iter().map(|problem| problem.code).collect();
         let missing =

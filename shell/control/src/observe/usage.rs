@@ -79,19 +79,20 @@ fn notes(minute: u64, before: &Totals, now: &Totals) -> Vec<RecordData> {
 
     // Record no VM load if `before.vms` is `None`. Without earlier counters to subtract, a VM that outlived a
     // daemon restart would show all its past load in this minute.
-    let vms = before.vms.iter().flat_map(|before| now.vms.iter().flatten().map(move |now| (before, now)));
-    let vms = vms.map(|(before, (process, (vm, now)))| {
-        let before = before.get(process).map(|(_, load)| *load).unwrap_or_default();
-        let load = VmLoad {
-            cpu_ms: now.cpu_ms.saturating_sub(before.cpu_ms),
-            received_bytes: now.received_bytes.saturating_sub(before.received_bytes),
-            sent_bytes: now.sent_bytes.saturating_sub(before.sent_bytes),
-        };
-        VmUse { vm: vm.0, load }
-    });
+    let mut vms = Vec::new();
+    if let Some(earlier_vms) = &before.vms {
+        for (process, (vm, now)) in now.vms.iter().flatten() {
+            let before = earlier_vms.get(process).map(|(_, load)| *load).unwrap_or_default();
+            let load = VmLoad {
+                cpu_ms: now.cpu_ms.saturating_sub(before.cpu_ms),
+                received_bytes: now.received_bytes.saturating_sub(before.received_bytes),
+                sent_bytes: now.sent_bytes.saturating_sub(before.sent_bytes),
+            };
+            vms.push(VmUse { vm: vm.0, load });
+        }
+    }
 
     let volumes: Vec<_> = volumes.collect();
-    let vms: Vec<_> = vms.collect();
     let mut notes: Vec<RecordData> = volumes
         .chunks(MAX_PER_NOTE)
         .map(|uses| RecordData::Volumes { minute, uses: uses.to_vec() })

@@ -91,7 +91,9 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
     let copy = |segment| async move {
         for range in plan(shared, segment).await?.ranges {
             // Skip extents of zeros. Even their rewrite reserves space for some seconds, which the claim does not cover.
-            if zeroed.get(&segment).is_none_or(|zeros| zeros.binary_search(&range.start.extent()).is_err()) {
+            let is_all_zeros =
+                zeroed.get(&segment).is_some_and(|zeros| zeros.binary_search(&range.start.extent()).is_ok());
+            if !is_all_zeros {
                 rewrite(shared, segment, range).await?;
             }
             let bytes = range.bytes() as u64;
@@ -175,9 +177,10 @@ async fn wait_for_all_copies(
             .await
             .map_err(api_error)?;
 
-        // A copy that is still catching up gets another round.
-        if checked.is_err() || has_arrived {
-            return checked;
+        // Report lost blocks only now that the snapshot is deleted. A copy that is still catching up gets another round.
+        checked?;
+        if has_arrived {
+            return Ok(());
         }
         tokio::time::sleep(ROUND_PAUSE).await;
     }

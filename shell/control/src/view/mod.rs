@@ -39,7 +39,6 @@ pub fn rule_kind(kind: &holdfast_cluster::RuleKind) -> RuleKind {
 
 /// Returns the state of a pool's rebalancing, and its explanation.
 pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
-    let moving = (BalanceState::Rebalancing, "copies move from fuller disks to emptier ones".into());
     if map.is_balancing_paused(pool) {
         let reason = format!("no further moves start until `holdfast pool rebalance {pool} --resume`");
         return (BalanceState::Paused, reason);
@@ -54,14 +53,16 @@ pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
     if !map.is_uneven(pool) {
         return (BalanceState::Balanced, "the disks are about equally full".into());
     }
-    if plan_balance(map, pool, 0, 1).is_empty() {
+    // Try to plan a single move.
+    let (turn, limit) = (0, 1);
+    if plan_balance(map, pool, turn, limit).is_empty() {
         let reason = "no move would help: the emptier disks are too small for the copies, slow or failing, or \
                       their hosts already have a copy of each segment; add a disk to the host with the fullest disk";
         return (BalanceState::Uneven, reason.into());
     }
 
     let reason = match map.move_obstacle(pool) {
-        None => return moving,
+        None => return (BalanceState::Rebalancing, "copies move from fuller disks to emptier ones".into()),
         Some(MoveObstacle::HostAway(host)) => {
             format!("{} is not up, or is in maintenance", map.host_name(host))
         }

@@ -309,12 +309,14 @@ pub async fn run(
         let known = map.hosts.get(&shared.host).and_then(|host| host.capabilities.as_ref());
         let addresses = addresses.borrow().clone();
         let facts = host_capabilities(&shared, &vms, &driver.processes.host(), &resets, addresses, &map);
-        if vms.bridges.status().is_some() && known.is_none_or(|known| **known == facts) {
+        let is_outdated_in_map = known.is_some_and(|known| **known != facts);
+        if vms.bridges.status().is_some() && !is_outdated_in_map {
             vms.shutdown.has_reported_host.store(true, std::sync::atomic::Ordering::Relaxed);
         }
 
         // A new host gets no VMs before its vote, because the leases of a cluster of two rest on both votes.
-        if known.map_or_else(|| !awaits_vote(&shared), |known| **known != facts) {
+        let is_first_report_due = known.is_none() && !awaits_vote(&shared);
+        if is_outdated_in_map || is_first_report_due {
             let command =
                 Command::Host(HostCommand::SetCapabilities { host: shared.host, facts: facts.into() });
             if let Err(error) = shared.control.propose(command).await {

@@ -159,10 +159,8 @@ fn describe(
 
     // List the VMs that still have a process, and those that this shutdown has ended.
     let mut vms = Vec::from_iter(map.real_vms().filter_map(|vm| {
-        let ended = vm
-            .ended
-            .as_ref()
-            .filter(|_| vm.run.is_none() && (vm.resumes_in_place || forced.contains(&vm.id)));
+        let was_ended_by_shutdown = vm.run.is_none() && (vm.resumes_in_place || forced.contains(&vm.id));
+        let ended = vm.ended.as_ref().filter(|_| was_ended_by_shutdown);
         let host = vm.run.map(|run| run.host).or(ended.map(|it| it.host))?;
 
         let turn = table.turn(vm);
@@ -170,10 +168,14 @@ fn describe(
             _ if forced.contains(&vm.id) => GuestStep::ForcedOff,
             (Some(ended), _) if ended.ending == VmExitKind::ForcedOff => GuestStep::ForcedOff,
             (Some(_), _) => GuestStep::Off,
-            (_, Some(running)) if !running.contains(&vm.id) => match clients.contains_key(&host) {
-                true => GuestStep::Off,
-                false => GuestStep::Unknown,
-            },
+            // No report lists it as running. That proves that it is off only if its host has answered.
+            (_, Some(running)) if !running.contains(&vm.id) => {
+                if clients.contains_key(&host) {
+                    GuestStep::Off
+                } else {
+                    GuestStep::Unknown
+                }
+            }
             (_, Some(running)) if table.is_due(vm, elapsed, running) => GuestStep::ShuttingDown,
             _ => GuestStep::Running,
         };
@@ -223,8 +225,8 @@ pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
     let mut saves = JoinSet::new();
     let mut saved = local.participant.lock().memory().clone();
     let mut clients = BTreeSet::new();
-    let mut before = Activity::Idle;
-    let mut missing = Vec::new();
+    let mut previous_activity = Activity::Idle;
+    let mut last_awaited = Vec::new();
 
     loop {
         let map = shared.map();
@@ -241,11 +243,11 @@ pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
 
         // When the cluster resumes after a shutdown, the leader logs the hosts that were awaited in the previous round and
         // are still away.
-        let missing = std::mem::replace(&mut missing, awaited);
-        let has_resumed = before == Activity::AwaitingHosts && activity == Activity::Idle;
-        before = activity;
+        let previously_awaited = std::mem::replace(&mut last_awaited, awaited);
+        let has_resumed = previous_activity == Activity::AwaitingHosts && activity == Activity::Idle;
+        previous_activity = activity;
         if has_resumed && shared.control.is_leader() {
-            let missing = missing.into_iter().filter(|host| !map.is_responsive(*host)).collect();
+            let missing = previously_awaited.into_iter().filter(|host| !map.is_responsive(*host)).collect();
             shared.events.record(ClusterAction::Resumed { missing });
         }
 
@@ -263,7 +265,9 @@ pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
 
         stop_guests(vms, &round);
         proposals.try_join_next();
-        if let Some(command) = round.propose.filter(|_| proposals.is_empty()) {
+        if proposals.is_empty()
+            && let Some(command) = round.propose
+        {
             let control = shared.control.clone();
             proposals.spawn(async move { drop(control.propose(Command::Shutdown(command)).await) });
         }
@@ -279,7 +283,10 @@ pub async fn run(shared: &Arc<Shared>, vms: &LocalVms) {
                 );
                 clients = found.unwrap_or(clients);
             }
-            Activity::Halting => return tokio::join!(exchange(shared, local, &map), sleep(LINGER)).0,
+            Activity::Halting => {
+                tokio::join!(exchange(shared, local, &map), sleep(LINGER));
+                return;
+            }
         }
     }
 }

@@ -41,6 +41,7 @@ pub(super) async fn execute(
             | Action::ReportSurvived,
             _,
         ) => report(shared, vms, step).await,
+        // The remaining actions need the process, so nothing is left to do if it is gone.
         (_, None) => Outcome::Done,
         (Action::Stop, Some(process)) => {
             process.stop().await;
@@ -57,6 +58,7 @@ pub(super) async fn execute(
         }
         (Action::Resume | Action::RetryDisk, Some(process)) => {
             match may_resume(&*shared.wait_for_newest_map().await, step) {
+                // This also resumes the guest.
                 true => within(QUICK_LIMIT, process.cancel_migration()).await,
                 false => Outcome::Done,
             }
@@ -72,7 +74,9 @@ pub(super) async fn execute(
         (Action::Grow(sizes), Some(process)) => within(LIMIT, grow(&process, sizes)).await,
     };
 
-    if let (Outcome::Failed(error), false) = (&outcome, step.is_repeat) {
+    if let Outcome::Failed(error) = &outcome
+        && !step.is_repeat
+    {
         let vm = step.vm.and_then(|vm| map.vms.get(&vm)).map(|vm| vm.name.as_str());
         tracing::warn!(vm, process = step.process.0, action = ?step.action, error, "an action on a VM process failed");
     }

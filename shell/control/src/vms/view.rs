@@ -64,6 +64,10 @@ pub fn vm(
         ..interface(adapter, process.map_or(&[], |process| &process.interfaces))
     };
 
+    // Predict the host of a pending VM only if it waits for neither a majority nor another VM.
+    let may_start = state == VmState::Pending && has_majority && !hosts.start_graph.is_waiting(vm);
+    let starts_on = if may_start { hosts.place(vm, clock).ok() } else { None };
+
     let writer = vm.spec.disks.first().and_then(|disk| map.writers.get(&disk.volume));
     Vm {
         name: vm.name.clone(),
@@ -89,10 +93,7 @@ pub fn vm(
         interfaces: vm.spec.interfaces.iter().map(|it| show_interface(it)).collect(),
         pending_config: vm.pending_config.clone(),
         task: vm.creation_task.map(|task| task.0),
-        starts_on: (state == VmState::Pending && has_majority && !hosts.start_graph.is_waiting(vm))
-            .then(|| hosts.place(vm, clock).ok())
-            .flatten()
-            .map(|host_id| host_id.0),
+        starts_on: starts_on.map(|host_id| host_id.0),
         start_failed: matches!(state, VmState::Pending | VmState::Starting) && has_failed_to_start(vm),
         migration_target: vm
             .migration
@@ -255,32 +256,37 @@ fn outlook_on_silent_host(
     let takeover = map.takeover_time_of(host_id).as_millis() / 1000;
     let obstacle = || hosts.kept_off_by_rule(vm, clock).or_else(|| wait_text(map, &hosts.start_graph, vm));
 
-    let next: &str = match (map.hosts.get(&host_id).map(|n| n.state), vm.spec.settings.high_availability)
-    {
-        _ if has_majority && !stays && needs_confirmation(map, host_id, vm) => &format!(
+    let has_stopped_daemon = map.hosts.get(&host_id).is_some_and(|it| matches!(it.state, HostState::Stopped));
+
+    if has_majority && !stays && needs_confirmation(map, host_id, vm) {
+        format!(
             "the VM may still run there; if that host is powered off, run `holdfast host confirm-off {host}`"
-        ),
-        _ if vm.wanted != DesiredState::Running => {
-            "the VM was requested to stop, and will be marked as stopped"
-        }
-        _ if has_majority && map.is_expelled(host_id) => {
-            "it was expelled; after the takeover time, the VM will restart on another host that has capacity"
-        }
-        (_, false) => &format!(
+        )
+    } else if vm.wanted != DesiredState::Running {
+        "the VM was requested to stop, and will be marked as stopped".into()
+    } else if has_majority && map.is_expelled(host_id) {
+        "it was expelled; after the takeover time, the VM will restart on another host that has capacity"
+            .into()
+    } else if !vm.spec.settings.high_availability {
+        format!(
             "the VM has no high availability and waits for that host; `holdfast vm set {} --ha` lets it move",
             vm.name
-        ),
-        (Some(HostState::Stopped), _) if !hosts.start_graph.is_waiting(vm) => {
-            "its daemon was stopped; the VM continues when the daemon is back, or restarts elsewhere if that takes long"
-        }
-        _ if !has_majority => "the VM cannot restart elsewhere until the control plane has a majority",
-        _ if map.is_shut_down() => "the VM waits until the cluster resumes after its shutdown",
-        _ if clock < map.disarmed_until => "the VM waits, because high availability is disarmed",
-        _ => &obstacle().unwrap_or_else(|| format!(
+        )
+    } else if has_stopped_daemon && !hosts.start_graph.is_waiting(vm) {
+        "its daemon was stopped; the VM continues when the daemon is back, or restarts elsewhere if that takes long".into()
+    } else if !has_majority {
+        "the VM cannot restart elsewhere until the control plane has a majority".into()
+    } else if map.is_shut_down() {
+        "the VM waits until the cluster resumes after its shutdown".into()
+    } else if clock < map.disarmed_until {
+        "the VM waits, because high availability is disarmed".into()
+    } else if let Some(obstacle) = obstacle() {
+        obstacle
+    } else {
+        format!(
             "after the takeover time of {takeover} s, the VM will restart on another host that has capacity"
-        )),
-    };
-    next.to_owned()
+        )
+    }
 }
 
 /// Returns the API representation of the end of a VM's last process.

@@ -54,6 +54,7 @@ pub fn run(folder: &Path) -> io::Result<()> {
     }
 
     let mut guests = BTreeMap::<ProcessId, Watched>::new();
+    // This is `None` until the daemon connects for the first time.
     let mut is_connected = None;
     let began = Instant::now();
     while !guests.is_empty() || is_connected.unwrap_or(began.elapsed() < START_TIMEOUT) {
@@ -70,12 +71,15 @@ pub fn run(folder: &Path) -> io::Result<()> {
         }
 
         // Forget the guests that have exited, which makes their pidfd readable.
-        guests.retain(|_, guest| !is_readable(&guest.pidfd, 0));
+        let within_seconds = 0;
+        guests.retain(|_, guest| !is_readable(&guest.pidfd, within_seconds));
         for (process, guest) in guests.iter_mut().filter(|(_, guest)| guest.deadline.has_passed(boot_time()))
         {
             // The signal is repeated, in case somebody has continued the process. It fails only after its exit.
             _ = pidfd_send_signal(&guest.pidfd, Signal::STOP);
-            if guest.is_frozen.replace(true) != Some(true) {
+            let was_frozen = guest.is_frozen == Some(true);
+            guest.is_frozen = Some(true);
+            if !was_frozen {
                 tracing::warn!(
                     process = process.0,
                     "a guest is frozen, because another host may restart its VM"

@@ -130,11 +130,8 @@ impl Host {
     pub(super) async fn serve(&mut self, caller: u8, request: Request<Bytes>) -> bool {
         let Some(mut request) = make_harmless(caller, request) else { return false };
         // A logout with the cookie would end the session for all later inputs.
-        if let Some((name, value)) = self
-            .credentials
-            .get(&caller)
-            .filter(|_| caller != SESSION || !request.uri().path().ends_with("/logout"))
-        {
+        let is_session_logout = caller == SESSION && request.uri().path().ends_with("/logout");
+        if !is_session_logout && let Some((name, value)) = self.credentials.get(&caller) {
             request.headers_mut().append(name, value.clone());
         }
 

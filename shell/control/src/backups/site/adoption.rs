@@ -148,13 +148,12 @@ pub fn plan(
     }
 
     let number = inventory.last_adoption.saturating_add(1);
-    // A cluster that has only taken its target back has rejected all backups of this one, and is adopted as usual.
-    if chosen
-        .stored
-        .predecessors
-        .get(&map.cluster.to_string())
-        .is_some_and(|rejected_from| *rejected_from != ALL_REJECTED)
-    {
+
+    // If the site has adopted this cluster's backups, this cluster takes its target back. The exception is a site that has
+    // only taken its own target back: it has rejected all backups of this cluster, and is adopted as usual.
+    let rejected_from = chosen.stored.predecessors.get(&map.cluster.to_string());
+    let is_successor = rejected_from.is_some_and(|seconds| *seconds != ALL_REJECTED);
+    if is_successor {
         return Ok(take_back(map, target, chosen, number));
     }
 

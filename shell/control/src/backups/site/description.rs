@@ -217,29 +217,32 @@ pub(super) struct Chosen {
 impl Chosen {
     /// Chooses the `wanted` cluster. The default is the only other cluster without a successor, or else this one.
     pub fn among(map: &ClusterMap, sites: Vec<StoredSite>, wanted: Option<&str>) -> Result<Self, ApiError> {
-        // Each entry pairs the parsed description, which may be an error, with its stored form. The closures take an
-        // index.
-        let read = |stored: StoredSite| (serde_json::from_str::<Site>(&stored.text), stored);
-        let mut all: Vec<_> = sites.into_iter().map(read).collect();
+        // Each entry pairs the parsed description, which may be an error, with its stored form.
+        type Described = (serde_json::Result<Site>, StoredSite);
+        let mut all: Vec<Described> =
+            sites.into_iter().map(|stored| (serde_json::from_str(&stored.text), stored)).collect();
 
-        let name = |at: usize| all[at].0.as_ref().map_or("unknown", |site| &site.name);
-        let is_foreign = |at: &usize| all[*at].1.cluster != map.cluster.to_string();
+        let name = |parsed: &serde_json::Result<Site>| match parsed {
+            Ok(site) => site.name.clone(),
+            Err(_) => "unknown".to_owned(),
+        };
+        let is_foreign = |stored: &StoredSite| stored.cluster != map.cluster.to_string();
         let has_successor = |old: &StoredSite| {
-            (0..all.len()).filter(is_foreign).any(|at| all[at].1.has_replaced(&old.cluster, old.adoption))
+            all.iter().any(|(_, new)| is_foreign(new) && new.has_replaced(&old.cluster, old.adoption))
         };
-        let fits = |at: &usize| match wanted {
-            Some(text) => name(*at) == text || all[*at].1.cluster.starts_with(text),
-            None => all.len() == 1 || is_foreign(at) && !has_successor(&all[*at].1),
+        let fits = |(parsed, stored): &Described| match wanted {
+            Some(text) => name(parsed) == text || stored.cluster.starts_with(text),
+            None => all.len() == 1 || (is_foreign(stored) && !has_successor(stored)),
         };
-        let describe = |at: usize| {
-            let StoredSite { cluster, created, .. } = &all[at].1;
-            let changed = jiff::Timestamp::from_second(*created as i64).unwrap_or_default();
-            format!("{} (ID {cluster:.8}, changed {changed})", name(at))
+        let describe = |(parsed, stored): &Described| {
+            let changed = jiff::Timestamp::from_second(stored.created as i64).unwrap_or_default();
+            format!("{} (ID {:.8}, changed {changed})", name(parsed), stored.cluster)
         };
 
         // Exactly one cluster must fit. `others` describes all of them until the chosen one is removed below.
-        let mut others = Vec::from_iter((0..all.len()).map(describe));
-        let at = match Vec::from_iter((0..all.len()).filter(fits))[..] {
+        let mut others = Vec::from_iter(all.iter().map(describe));
+        let fitting = Vec::from_iter((0..all.len()).filter(|at| fits(&all[*at])));
+        let at = match fitting[..] {
             [at] => at,
             _ if all.is_empty() => {
                 return Err(ApiError::new(ErrorKind::NotFound, "the target has no readable description of a cluster")

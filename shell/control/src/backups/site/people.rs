@@ -66,15 +66,20 @@ impl DescribedPeople {
         for grant in &self.provider_grants {
             let map = &planner.map;
             let what = planner.map.people.describe(grant);
-            let provider = grant.grantee.provider().and_then(|name| map.login_providers.get(name));
-            let is_missing = map.people.grant_like(grant).is_none();
-            let lacks_secret = provider.filter(|_| is_missing).map(|it| it.client_secret.is_none());
-            match lacks_secret {
-                Some(true) => _ = planner.set_once(what, command(PeopleCommand::AddGrant(grant.clone()))),
-                Some(false) => planner.warn(format!(
-                    "The site had {what}. The provider is in use here, so grant that yourself with `holdfast grant add`."
-                )),
-                None => {}
+            let Some(provider) = grant.grantee.provider().and_then(|name| map.login_providers.get(name))
+            else {
+                continue;
+            };
+            if map.people.grant_like(grant).is_some() {
+                continue;
+            }
+
+            if provider.client_secret.is_none() {
+                _ = planner.set_once(what, command(PeopleCommand::AddGrant(grant.clone())));
+            } else {
+                planner.warn(format!(
+            "The site had {what}. The provider is in use here, so grant that yourself with `holdfast grant add`."
+            ));
             }
         }
     }

@@ -105,9 +105,9 @@ impl Plan {
         // Warn of objects that were restored from this site earlier, but match none of the parts.
         let known: BTreeSet<Subject> = parts.iter().filter_map(|part| part.here).collect();
         for (_, heir) in map.heirs.iter().filter(|(owner, _)| cluster_of(owner) == chosen.stored.cluster) {
-            if let Some(name) = map
-                .name_of(heir.subject)
-                .filter(|_| map.has_data_to_back_up(heir.subject) && !known.contains(&heir.subject))
+            if let Some(name) = map.name_of(heir.subject)
+                && map.has_data_to_back_up(heir.subject)
+                && !known.contains(&heir.subject)
             {
                 planner
                     .warn_of(name, "An earlier restore has brought these, but this description lacks them");
@@ -244,8 +244,9 @@ impl Planner<'_> {
         }
 
         // A VM whose disk returns as a separate volume is held back from starting.
-        if let Some(vm) =
-            disk_of.filter(|_| step == SiteStep::Restore || part.here.and(restored_from).is_some())
+        let was_restored = part.here.is_some() && restored_from.is_some();
+        if let Some(vm) = disk_of
+            && (step == SiteStep::Restore || was_restored)
         {
             let warning = "These disks have newer backups than their VMs, and return as separate volumes. Attach each in \
                            place of the VM's own disk, and start that VM yourself";
@@ -307,19 +308,20 @@ impl Planner<'_> {
         }
 
         // Add the data to the pool's totals for one copy and for all copies.
-        for (disk, position) in disks.iter().filter_map(|(disk, at)| Some((disk, usize::from((*at)?)))) {
+        for (disk, position) in &disks {
+            let Some(position) = position.map(usize::from) else { continue };
             let data = latest.data_bytes.get(position).map_or(disk.size, |bytes| disk.size.min(*bytes));
-            let (one, all) = self.totals.bytes.entry(disk.pool.clone()).or_default();
-            *one = one.saturating_add(data);
-            *all = all.saturating_add(data * u64::from(disk.copies));
-            if self.request.copies.is_none()
-                && old.pools.get(position).is_some_and(|(_, copies)| *copies > disk.copies)
-            {
+            let (one_copy, all_copies) = self.totals.bytes.entry(disk.pool.clone()).or_default();
+            *one_copy = one_copy.saturating_add(data);
+            *all_copies = all_copies.saturating_add(data * u64::from(disk.copies));
+
+            let had_more_copies = old.pools.get(position).is_some_and(|(_, copies)| *copies > disk.copies);
+            if self.request.copies.is_none() && had_more_copies {
                 self.warn_of(&disk.name, "Unless you have enough hosts and give `copies`, these volumes may get fewer copies than they had");
             }
         }
 
-        // A pool without disks is one obstacle, and not one for each of its volumes.
+        // `finish` reports a pool without disks once. The trial below would report it again for each of its volumes.
         if disks.iter().any(|(disk, at)| at.is_some() && self.map.room_by_host(&disk.pool).is_empty()) {
             return Ok(());
         }

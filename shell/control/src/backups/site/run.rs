@@ -134,10 +134,14 @@ impl Run<'_> {
         // done.
         let mut waiting = VecDeque::new();
         for part in parts {
-            match part.here.map(|subject| filling_task(&shared.map(), subject)) {
-                None => waiting.push_back(part),
-                Some(Some(task)) => _ = self.running.insert(task, part),
-                Some(None) => self.end(part, Ok(())).await,
+            let Some(subject) = part.here else {
+                waiting.push_back(part);
+                continue;
+            };
+            let running_restore = filling_task(&shared.map(), subject);
+            match running_restore {
+                Some(task) => _ = self.running.insert(task, part),
+                None => self.end(part, Ok(())).await,
             }
         }
 
@@ -171,12 +175,17 @@ impl Run<'_> {
             }
 
             // Begin the next restore if a host is free. Otherwise wait for the map to change.
-            match self.free_host(&map, &unable).and_then(|host| Some((host, waiting.pop_front()?))) {
-                Some((host, part)) => match self.begin(&map, host, &part).await {
+            if let Some(host) = self.free_host(&map, &unable)
+                && let Some(part) = waiting.pop_front()
+            {
+                match self.begin(&map, host, &part).await {
                     Ok(Some(task)) => _ = self.running.insert(task, part),
-                    ended => self.end(part, ended.map(drop)).await,
-                },
-                None => maps.changed().await.map_err(|_| deleted())?,
+                    // An operator has restored it meanwhile.
+                    Ok(None) => self.end(part, Ok(())).await,
+                    Err(error) => self.end(part, Err(error)).await,
+                }
+            } else {
+                maps.changed().await.map_err(|_| deleted())?;
             }
         }
     }
@@ -191,16 +200,16 @@ impl Run<'_> {
 
         for (vm, object) in unstarted {
             // Hold the VM back if it starts after one that is still being restored, or that is held back itself.
-            let begun = self.running.values().map(|part| &part.object);
-            let mut is_held =
-                begun.chain(self.unstarted.iter().map(|(_, it)| it)).any(|it| object.waits_for(it));
-
-            // Moves a predecessor whose restore has not begun to the front of the queue.
-            if !is_held && let Some(at) = waiting.iter().position(|part| object.waits_for(&part.object)) {
-                waiting.make_contiguous()[..=at].rotate_right(1);
-                is_held = true;
+            let waits_for_restore = self.running.values().any(|part| object.waits_for(&part.object));
+            let waits_for_held_vm = self.unstarted.iter().any(|(_, held)| object.waits_for(held));
+            if waits_for_restore || waits_for_held_vm {
+                self.unstarted.push((vm, object));
+                continue;
             }
-            if is_held {
+
+            // Also hold it back for a predecessor whose restore has not begun, and move that to the front of the queue.
+            if let Some(at) = waiting.iter().position(|part| object.waits_for(&part.object)) {
+                waiting.make_contiguous()[..=at].rotate_right(1);
                 self.unstarted.push((vm, object));
                 continue;
             }

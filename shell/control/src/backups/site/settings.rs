@@ -138,14 +138,17 @@ impl Settings {
         let names: Vec<String> =
             self.networks.iter().map(|it| it.name.clone()).chain([USER_NETWORK.into()]).collect();
         for (old, new) in replacements {
-            let ends_there =
+            // Says whether another of the site's networks also becomes `new`, by a replacement or by its own name.
+            let also_becomes_new =
                 |other: &&String| *other != old && replacements.get(*other).unwrap_or(other) == new;
             if !names.contains(old) {
                 planner.refuse(format!(
                     "The site has no network {old} to replace; it has {}.",
                     some_names(&names)
                 ));
-            } else if let Some(other) = names.iter().find(ends_there).filter(|_| new != USER_NETWORK) {
+            } else if new != USER_NETWORK
+                && let Some(other) = names.iter().find(also_becomes_new)
+            {
                 planner
                     .warn(format!("Network {old} was separate from {other}, but both become network {new}."));
             }

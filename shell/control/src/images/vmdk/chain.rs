@@ -169,13 +169,18 @@ impl Files {
 
             if descriptor.extents.iter().any(|extent| extent.file == name) {
                 return Err(refused(name, DiskError::PartOf { descriptor: other.name.clone() }));
-            } else if let Some(parent) = descriptor.parent
-                && parent.file.rsplit(['/', '\\']).next() == Some(name)
-                && cid.is_none_or(|cid| cid == parent.cid)
-            {
-                return Err(refused(name, DiskError::HasSnapshot { snapshot: other.name.clone() }));
             }
 
+            if let Some(parent) = descriptor.parent {
+                let parent_name = parent.file.rsplit(['/', '\\']).next();
+                let has_same_content = cid.is_none_or(|cid| cid == parent.cid);
+                if parent_name == Some(name) && has_same_content {
+                    return Err(refused(name, DiskError::HasSnapshot { snapshot: other.name.clone() }));
+                }
+            }
+
+            // This descriptor is no snapshot of that content, so its files are harmless even if they are named like
+            // snapshots.
             if cid.is_some() && descriptor.is_complete {
                 harmless.insert(other.name.clone());
                 harmless.extend(descriptor.extents.into_iter().map(|extent| extent.file));
@@ -261,7 +266,9 @@ impl Files {
                 ExtentKind::Zero => Content::Zeros,
                 ExtentKind::Flat { offset } => {
                     let file = self.find(&extent.file, &by.name)?.clone();
-                    if is_single && offset == 0 && file.length > extent.bytes + FLAT_PADDING_BYTES {
+                    // If one flat file holds the whole disk, it may exceed the stated size only by its padding.
+                    let holds_whole_disk = is_single && offset == 0;
+                    if holds_whole_disk && file.length > extent.bytes + FLAT_PADDING_BYTES {
                         let by = by.name.clone();
                         let expected = extent.bytes;
                         let found = file.length;
@@ -272,6 +279,7 @@ impl Files {
                 }
                 ExtentKind::Sparse => {
                     let file = self.find(&extent.file, &by.name)?;
+                    // A file with an embedded descriptor has been counted already.
                     if file != by {
                         used.add_once(file)?;
                     }

@@ -152,7 +152,7 @@ impl Notifier {
             shared.control.is_leader() || statuses.values().any(|it| it.lead.is_some() && !it.write_stalled);
         let is_overdue = self.registry_worked_at.elapsed() >= NO_QUORUM_GRACE;
 
-        // After a power cut, a host may never have had a majority.
+        // After a power cut, a host may never have had a majority, and so cannot lose it. It then lacks a leader.
         if connectivity.lost_majority() || !has_leader {
             self.debouncer = Debouncer::default();
             let is_stuck = |host| {
@@ -160,16 +160,21 @@ impl Notifier {
             };
 
             // The working host with the lowest ID speaks for its partition, once the grace period is over.
-            let heard = map.hosts.keys().find(|host| !connectivity.silent.contains(host) && !is_stuck(*host));
-            let speaks = heard == Some(&shared.host) && is_overdue;
+            let speaker =
+                map.hosts.keys().find(|host| !connectivity.silent.contains(host) && !is_stuck(*host));
+            let speaks = speaker == Some(&shared.host) && is_overdue;
             let has_own_alarms = speaks || self.own.registry().active().next().is_some();
-            // Without a majority, no alarm records when a problem began, so every host keeps checking for problems.
-            if has_own_alarms || health::first_seen(&findings).is_due(now) {
+            let find_problems = || {
                 let map = view::map_with_silent_down(&shared, &connectivity);
-                let problems = findings.problems(&shared, &map, Some(&connectivity));
-                if has_own_alarms {
-                    self.tick_own(problems, false, now).await;
-                }
+                findings.problems(&shared, &map, Some(&connectivity))
+            };
+
+            if has_own_alarms {
+                let has_quorum = false;
+                self.tick_own(find_problems(), has_quorum, now).await;
+            } else if health::first_seen(&findings).is_due(now) {
+                // No alarm records when a problem began, so the other hosts search too. The search notes the times.
+                find_problems();
             }
             return;
         }
@@ -177,10 +182,12 @@ impl Notifier {
         // A leader cannot commit while most data directories are full, although it hears their hosts.
         let cannot_commit = is_overdue && self.has_failed && shared.control.is_leader();
         let problems = if cannot_commit || self.own.is_busy() { self.problems(&map) } else { Vec::new() };
-        self.tick_own(problems, !cannot_commit, now).await;
-        if !std::mem::take(&mut self.has_failed) {
+        let has_quorum = !cannot_commit;
+        self.tick_own(problems, has_quorum, now).await;
+        if !self.has_failed {
             self.registry_worked_at = Instant::now();
         }
+        self.has_failed = false;
 
         findings.alarms.space_history.lock().sample(now, &map);
         if !shared.control.is_leader() {

@@ -61,7 +61,8 @@ pub(super) async fn deliver(shared: &Shared, witnessed: &Witnesses) {
 
             if Instant::now() < delivery.next_try {
                 continue;
-            } else if delivery.tries == 0 {
+            }
+            if delivery.tries == 0 {
                 shared.events.record(AlarmEvent::Witnessed { host, problem: notice.problem.clone() });
             }
 
@@ -70,10 +71,12 @@ pub(super) async fn deliver(shared: &Shared, witnessed: &Witnesses) {
             let is_done = has_delivered(shared, witnesses, host, &notice).await
                 || alarms::send_notice(shared, &targets, &notice.problem, &mut delivery.told).await;
 
-            // After `MAX_TRIES`, it is enough that one target has the notice.
             delivery.next_try = Instant::now() + RETRY_DELAY;
             delivery.tries += 1;
-            if is_done || delivery.tries >= MAX_TRIES && !delivery.told.is_empty() {
+
+            // After `MAX_TRIES`, it is enough that one target has the notice.
+            let has_tried_enough = delivery.tries >= MAX_TRIES && !delivery.told.is_empty();
+            if is_done || has_tried_enough {
                 witnessed.delivered(host, &notice);
             }
         }

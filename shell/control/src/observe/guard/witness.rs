@@ -120,9 +120,8 @@ async fn choose_hosts(shared: &Shared, witnessed: &Witnesses, map: &ClusterMap) 
 
     // Forget a host that is no longer assigned, unless work for it remains.
     witnessed.lock().retain(|host, watched| {
-        hosts.contains_key(host)
-            || !watched.unsaved.is_empty()
-            || watched.witness.is_busy() && map.hosts.contains_key(host)
+        let is_busy_with_member = watched.witness.is_busy() && map.hosts.contains_key(host);
+        hosts.contains_key(host) || !watched.unsaved.is_empty() || is_busy_with_member
     });
 
     // Load the saved state for each newly assigned host.
@@ -155,22 +154,22 @@ pub(super) async fn store(shared: &Shared, witnessed: &Witnesses) {
         let map = shared.map();
 
         // Collect the copies that have changed, so that the lock is not held during the writes.
-        let work = Vec::from_iter(witnessed.lock().iter().filter_map(|(host, watched)| {
+        let mut changed = Vec::new();
+        for (host, watched) in witnessed.lock().iter() {
             let name = map.hosts.get(host).map(|member| &member.name).or(watched.saved_name.as_ref());
             let is_renamed = watched.saved_name.is_some() && watched.saved_name.as_ref() != name;
-            let is_due =
-                is_renamed || !watched.unsaved.is_empty() || *watched.witness.memory() != watched.saved;
-            is_due.then(|| {
-                (
+            let memory = watched.witness.memory();
+            if is_renamed || !watched.unsaved.is_empty() || *memory != watched.saved {
+                changed.push((
                     *host,
                     name.cloned().unwrap_or_default(),
                     watched.unsaved.clone(),
-                    watched.witness.memory().clone(),
-                )
-            })
-        }));
+                    memory.clone(),
+                ));
+            }
+        }
 
-        for (host, name, entries, memory) in work {
+        for (host, name, entries, memory) in changed {
             let copy = JournalCopy::new(shared.dir.path(), host);
             let count = entries.len();
             let stored =

@@ -255,14 +255,16 @@ pub(crate) async fn volume(
         let current = map.segments.get(&info.key.segment).unwrap_or(info);
         // Equal copies prove nothing if they cannot be activated, because all of them may be outdated.
         let is_stuck = checked.skipped.is_empty() && current.active.epoch < info.granted.epoch;
-        let deadline = || Instant::now() + WAIT_FOR_COPIES;
         let is_worth_waiting = is_stuck || !worth_waiting(&map, &checked.skipped).is_empty();
-        if is_worth_waiting && Instant::now() < *wait_deadline.get_or_insert_with(deadline) {
-            earlier_findings = checked.findings;
-            sleep(RETRY_DELAY).await;
-            continue;
-        }
-        if !is_worth_waiting {
+        if is_worth_waiting {
+            // All segments share one deadline, which the first wait sets.
+            let deadline = || Instant::now() + WAIT_FOR_COPIES;
+            if Instant::now() < *wait_deadline.get_or_insert_with(deadline) {
+                earlier_findings = checked.findings;
+                sleep(RETRY_DELAY).await;
+                continue;
+            }
+        } else {
             wait_deadline = deadline_after_progress(wait_deadline, Instant::now());
         }
 
