@@ -68,7 +68,8 @@ pub(super) fn run(
     patiently(patience, || {
         let result =
             repository.locked(access, || execute(repository, unstarted.take().expect("it runs once")));
-        if unstarted.is_some() { result.map(Ok) } else { Ok(result) }
+        let has_run = unstarted.is_none();
+        if has_run { Ok(result) } else { result.map(Ok) }
     })?
 }
 

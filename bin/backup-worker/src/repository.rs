@@ -81,7 +81,10 @@ pub(super) fn run(
 /// Executes an operation, and returns its result as JSON. An operation without a result returns `null`.
 fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error> {
     match operation {
-        Operation::Connect { .. } => return Ok(json!((&repository.id, repository.list_readable()?.0))),
+        Operation::Connect { .. } => {
+            let (backups, _withheld) = repository.list_readable()?;
+            return Ok(json!((&repository.id, backups)));
+        }
         Operation::Open => return Ok(json!(repository.id)),
         Operation::Measure => return Ok(json!(repository.measure()?)),
         Operation::ListReadable => return Ok(json!(repository.list_readable()?)),

@@ -244,7 +244,8 @@ impl Backup {
             Backup::Status => context.block_on(status::show(client, json)),
             Backup::Ls { name, target } => context.block_on(list(client, name, target, json)),
             Backup::Show { backup, target } => context.block_on(async {
-                let backup = target.find(client, &backup, true).await?;
+                let accepts_name = true;
+                let backup = target.find(client, &backup, accepts_name).await?;
                 output::record(
                     json,
                     &backup,
@@ -266,7 +267,8 @@ impl Backup {
             Backup::Files(files) => context.block_on(files.run(client, json)),
             Backup::Nbd(nbd) => context.block_on(nbd.run(client, json)),
             Backup::Rm { id, target } => context.block_on(async {
-                let backup = target.find(client, &id, false).await?;
+                let accepts_name = false;
+                let backup = target.find(client, &id, accepts_name).await?;
                 let client = context
                     .about(&backup.name, &format!("{} will be deleted.", describe(&backup)))
                     .client()?;
@@ -305,7 +307,9 @@ async fn verify(
 ) -> Result<(), Failure> {
     let chosen = match backup {
         Some(text) => {
-            target.find(client, &text, true).await.map(|backup| vec![(backup.target, Some(backup.id))])?
+            let accepts_name = true;
+            let backup = target.find(client, &text, accepts_name).await?;
+            vec![(backup.target, Some(backup.id))]
         }
         None => target.all(client).await?.into_iter().map(|target| (target, None)).collect(),
     };

@@ -70,16 +70,18 @@ impl Bin {
                     return output::json(&all);
                 }
                 output::table(COLUMNS, all.iter().map(row).collect(), "The bin is empty.")?;
-                match context.query(&HELD_SPACE, (), &SnapshotQuery { sizes: false })?.items.is_empty() {
-                    true => Ok(()),
-                    false => output::line("\nClones hold further space; `holdfast bin held` lists it."),
+                let held = context.query(&HELD_SPACE, (), &SnapshotQuery { sizes: false })?;
+                if held.items.is_empty() {
+                    return Ok(());
                 }
+                output::line("\nClones hold further space; `holdfast bin held` lists it.")
             }
 
             Bin::Show { entry } => {
                 let all = context.all_pages(&BIN, ())?;
-                let named = all.iter().filter(|it| it.name == entry).max_by_key(|it| it.id);
-                let found = all.iter().find(|it| it.id.to_string() == entry).or(named);
+                let newest_with_name = all.iter().filter(|it| it.name == entry).max_by_key(|it| it.id);
+                let with_id = all.iter().find(|it| it.id.to_string() == entry);
+                let found = with_id.or(newest_with_name);
                 let found = found.ok_or_else(|| ApiError::not_found(ObjectType::BinEntry, &entry))?;
                 output::record(context.json(), found, COLUMNS, row(found), &[])
             }

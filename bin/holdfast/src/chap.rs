@@ -47,21 +47,21 @@ const MAX_READ: u64 = 4096;
 
 impl Chap {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let mut replaced_user_note = String::new();
-        let (done, text) = match self {
+        match self {
             Chap::Set { user, secret_file, disconnect } => {
                 let chap = SetChap { user, secret: secret(secret_file)?, disconnect };
-                if let Some(old) = context.ask(&CHAP, ())?.user.filter(|old| *old != chap.user) {
-                    replaced_user_note = format!(" User {} can no longer log in.", output::printable(&old));
-                }
+                let replaced_user = context.ask(&CHAP, ())?.user.filter(|old| *old != chap.user);
 
                 let done = context.send(&SET_CHAP, (), &chap)?;
-                match disconnect {
-                    true => {
-                        (done, "iSCSI logins require CHAP. Each host ends its sessions as it learns this.")
-                    }
-                    false => (done, "New iSCSI logins require CHAP. Existing sessions stay connected."),
+                let mut text = String::from(if disconnect {
+                    "iSCSI logins require CHAP. Each host ends its sessions as it learns this."
+                } else {
+                    "New iSCSI logins require CHAP. Existing sessions stay connected."
+                });
+                if let Some(old) = replaced_user {
+                    text += &format!(" User {} can no longer log in.", output::printable(&old));
                 }
+                output::done(context.json(), &done, &text)
             }
 
             Chap::Show => {
@@ -70,16 +70,14 @@ impl Chap {
                     Some(user) => format!("iSCSI logins require CHAP as user {}.", output::printable(user)),
                     None => "CHAP is off; `holdfast chap set` turns it on.".into(),
                 };
-                return output::done(context.json(), &status, &text);
+                output::done(context.json(), &status, &text)
             }
 
             Chap::Rm => {
                 let done = context.ask(&CLEAR_CHAP, ())?;
-                (done, "iSCSI logins no longer require CHAP.")
+                output::done(context.json(), &done, "iSCSI logins no longer require CHAP.")
             }
-        };
-
-        output::done(context.json(), &done, &format!("{text}{replaced_user_note}"))
+        }
     }
 }
 

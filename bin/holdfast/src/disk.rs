@@ -116,14 +116,11 @@ impl Disk {
                 if context.json() {
                     return output::json(&disk);
                 }
+                let has_data = disk.free < disk.size && disk.copies > 0;
+                let outcome = if has_data { "is back with its data" } else { "is added" };
                 output::line(&format!(
-                    "Disk {} {}: {} in pool {}.",
+                    "Disk {} {outcome}: {} in pool {}.",
                     disk.id,
-                    if disk.free < disk.size && disk.copies > 0 {
-                        "is back with its data"
-                    } else {
-                        "is added"
-                    },
                     show(disk.size),
                     disk.pool
                 ))
@@ -253,10 +250,12 @@ fn text(disk: &disks::Disk, names: &HostNames) -> String {
             (
                 "smart",
                 // Warnings are shown even if the SMART data is outdated.
-                match (smart.warnings.is_empty(), smart.outdated) {
-                    (false, _) => smart.warnings.join(", "),
-                    (true, true) => "no longer readable".into(),
-                    (true, false) => "no failure announced".into(),
+                if !smart.warnings.is_empty() {
+                    smart.warnings.join(", ")
+                } else if smart.outdated {
+                    "no longer readable".into()
+                } else {
+                    "no failure announced".into()
                 },
             ),
         ]),

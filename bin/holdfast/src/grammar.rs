@@ -87,37 +87,37 @@ pub fn suggestion(root: &Command, error: &clap::Error, words: &[String]) -> Opti
     let wrong = detail(error, ContextKind::InvalidSubcommand)?;
 
     // Follow the typed words down to the last command that exists.
-    let mut noun = root;
+    let mut command = root;
     let mut path = root.get_name().to_owned();
     for word in words {
-        match noun.find_subcommand(word) {
-            Some(child) => (noun, path) = (child, format!("{path} {word}")),
+        match command.find_subcommand(word) {
+            Some(child) => (command, path) = (child, format!("{path} {word}")),
             None if word == wrong => break,
             None => {}
         }
     }
 
     // Prefer a synonym, or a command one level deeper that has this verb. Otherwise, take a similar spelling.
-    let names = Vec::from_iter(visible(noun).map(Command::get_name));
+    let names = Vec::from_iter(visible(command).map(Command::get_name));
     let synonyms =
         SYNONYMS.iter().filter(|(foreign, _)| foreign.contains(&wrong)).flat_map(|(_, ours)| *ours);
     let mut meant =
         Vec::from_iter(synonyms.filter(|name| names.contains(name)).map(|name| format!("`{path} {name}`")));
-    let commands_with_verb = visible(noun).filter(|child| child.find_subcommand(wrong).is_some());
+    let commands_with_verb = visible(command).filter(|child| child.find_subcommand(wrong).is_some());
     meant.extend(commands_with_verb.map(|owner| format!("`{path} {} {wrong}`", owner.get_name())));
     if meant.is_empty() {
-        let is_visible = |name: &&str| noun.find_subcommand(name).is_some_and(|it| !it.is_hide_set());
+        let is_visible = |name: &&str| command.find_subcommand(name).is_some_and(|it| !it.is_hide_set());
         let similar = detail(error, ContextKind::SuggestedSubcommand).filter(is_visible);
         meant.extend(similar.map(|name| format!("`{path} {name}`")));
     }
 
     meant.truncate(MAX_SUGGESTIONS);
-    match meant.is_empty() {
-        true => {
-            (path != root.get_name()).then(|| format!("continue `{path}` with one of {}", names.join(", ")))
-        }
-        false => Some(format!("did you mean {}?", meant.join(" or "))),
+    if !meant.is_empty() {
+        return Some(format!("did you mean {}?", meant.join(" or ")));
     }
+
+    let is_subcommand = path != root.get_name();
+    is_subcommand.then(|| format!("continue `{path}` with one of {}", names.join(", ")))
 }
 
 #[cfg(test)]

@@ -64,7 +64,8 @@ fn await_return(
     dry_run: bool,
     names: &HostNames,
 ) -> Result<(), Failure> {
-    print_result(&status, false, dry_run, context.json(), names)?;
+    let enters_maintenance = false;
+    print_result(&status, enters_maintenance, dry_run, context.json(), names)?;
 
     let say = |text: String| if context.json() { Ok(()) } else { output::line(&text) };
     if status.returning.is_empty() {
@@ -84,15 +85,16 @@ fn await_return(
         return say(format!("Migrations wait while {why}, and then continue by themselves."));
     }
 
-    let away = context.all_pages(&VMS, ())?.into_iter().filter(|vm| vm.host != Some(status.host));
-    match Vec::from_iter(away.map(|vm| vm.name).filter(|vm| status.returning.contains(vm))) {
-        away if away.is_empty() => say("They have returned.".into()),
-        away => say(format!(
-            "These VMs run elsewhere or have stopped: {}. Try `holdfast vm migrate VM --to {}`.",
-            away.join(", "),
-            names.of(status.host)
-        )),
+    let elsewhere = context.all_pages(&VMS, ())?.into_iter().filter(|vm| vm.host != Some(status.host));
+    let not_returned = Vec::from_iter(elsewhere.map(|vm| vm.name).filter(|vm| status.returning.contains(vm)));
+    if not_returned.is_empty() {
+        return say("They have returned.".into());
     }
+    say(format!(
+        "These VMs run elsewhere or have stopped: {}. Try `holdfast vm migrate VM --to {}`.",
+        not_returned.join(", "),
+        names.of(status.host)
+    ))
 }
 
 /// Returns the reason why a VM has no destination, or the rule that it breaks there.

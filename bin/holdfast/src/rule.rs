@@ -122,10 +122,12 @@ impl Rule {
         match self {
             Rule::Add(Add { name, apart, together, only_on: hosts, vms, strict, dry_run }) => {
                 // The kind of the rule follows from the option that lists its VMs.
-                let (kind, vms) = match (apart.is_empty(), together.is_empty()) {
-                    (false, _) => (RuleKind::Apart, apart),
-                    (_, false) => (RuleKind::Together, together),
-                    _ => (RuleKind::OnlyOn, vms),
+                let (kind, vms) = if !apart.is_empty() {
+                    (RuleKind::Apart, apart)
+                } else if !together.is_empty() {
+                    (RuleKind::Together, together)
+                } else {
+                    (RuleKind::OnlyOn, vms)
                 };
                 let rule = context.dry_run(dry_run).send(
                     &ADD_RULE,

@@ -493,20 +493,16 @@ fn text(vm: &vms::Vm) -> String {
         } else {
             format!(", {}", interface.model.name())
         };
-        (
-            "network",
-            format!(
-                "{}, {}{model}{pending}{addresses}{}{}",
-                interface.network,
-                interface.mac,
-                interface.settings_text()
-                    + &String::from_iter(interface.dropped_frames.iter().map(|(rule, frames)| format!(
-                        ", {frames} frames dropped ({})",
-                        output::printable(rule)
-                    ))),
-                plug_state_text(interface.attaching, interface.detaching)
-            ),
-        )
+        let dropped_frames = String::from_iter(
+            interface
+                .dropped_frames
+                .iter()
+                .map(|(rule, frames)| format!(", {frames} frames dropped ({})", output::printable(rule))),
+        );
+        let settings = interface.settings_text();
+        let plug_state = plug_state_text(interface.attaching, interface.detaching);
+        let details = format!("{model}{pending}{addresses}{settings}{dropped_frames}{plug_state}");
+        ("network", format!("{}, {}{details}", interface.network, interface.mac))
     }));
 
     rows.extend(vm.ended.as_ref().map(|ended| {

@@ -254,7 +254,8 @@ impl Volume {
             // A volume needs neither `restart` nor `partial`, which are options for VMs.
             Volume::Rollback(rollback) => rollback.run(context, SubjectType::Volume, (false, false)),
             Volume::Clone(clone) => {
-                let (name, request) = clone.into_request(false);
+                let partial = false;
+                let (name, request) = clone.into_request(partial);
                 let volume = context.send(&CLONE_VOLUME, &name, &request)?;
                 changed(context, &volume, "is created")
             }

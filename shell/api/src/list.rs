@@ -73,20 +73,20 @@ impl ListQuery {
         revision: u64,
         key: impl Fn(&T) -> String,
     ) -> Result<List<T>, ApiError> {
-        let (sort_field, descends) =
-            match self.sort.as_deref().map(|sort_field| (sort_field, sort_field.strip_prefix('-'))) {
-                None => (None, false),
-                Some((_, Some(sort_field))) => (Some(sort_field), true),
-                Some((sort_field, None)) => (Some(sort_field), false),
-            };
+        let descending_field = self.sort.as_deref().and_then(|sort| sort.strip_prefix('-'));
+        let descends = descending_field.is_some();
+        let sort_field = descending_field.or(self.sort.as_deref());
+        let needs_fields = sort_field.is_some() || self.q.is_some() || !self.fields.is_empty();
 
         let mut entries = Vec::new();
         for item in all {
             let mut sort = Value::Null;
-            if sort_field.is_some() || self.q.is_some() || !self.fields.is_empty() {
+            if needs_fields {
                 // Items contain only plain fields, so serialisation cannot fail.
                 let value = serde_json::to_value(&item).unwrap_or_default();
-                sort = sort_field.map_or(Ok(Value::Null), |sort_field| field(&value, sort_field).cloned())?;
+                if let Some(sort_field) = sort_field {
+                    sort = field(&value, sort_field)?.clone();
+                }
                 if !self.matches(&value)? {
                     continue;
                 }

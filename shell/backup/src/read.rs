@@ -80,7 +80,9 @@ impl Repository {
         self.operation(|| {
             let backup = self.reader(id, |_, _| {})?;
             let disks = &backup.manifest().disks;
-            if let Some(count) = expected.as_ref().map(Vec::len).filter(|count| *count != disks.len()) {
+            if let Some(count) = expected.as_ref().map(Vec::len)
+                && count != disks.len()
+            {
                 let message = format!("backup {id} has {} disks, but {count} were expected", disks.len());
                 return Err(Error::new(ErrorKind::Differs, message));
             }

@@ -255,8 +255,10 @@ fn assemble(range: Range<u64>, mut chunks: Vec<Option<Vec<u8>>>, fixed: Option<u
     });
 
     // Without a fixed size, everything from the first to the last lost chunk becomes one lost chunk.
-    let unplaced = chunks.iter().position(Option::is_none).zip(chunks.iter().rposition(Option::is_none));
-    if let Some((first, last)) = unplaced.filter(|_| fixed.is_none()) {
+    if fixed.is_none()
+        && let Some(first) = chunks.iter().position(Option::is_none)
+        && let Some(last) = chunks.iter().rposition(Option::is_none)
+    {
         chunks.drain(first..last);
     }
 
@@ -269,6 +271,7 @@ fn assemble(range: Range<u64>, mut chunks: Vec<Option<Vec<u8>>>, fixed: Option<u
             continue;
         }
 
+        // A lost chunk has the fixed size, or else takes all the missing bytes.
         let start = range.start + data.len() as u64;
         let bytes = fixed.unwrap_or(missing_bytes).min(missing_bytes);
         append(&mut lost, start..start + bytes as u64);

@@ -241,8 +241,9 @@ impl Repository {
         })?;
 
         if !wrong.is_empty() {
-            // A file whose size has changed was still being written.
-            wrong = &wrong & &BTreeSet::from_iter(self.list_files(FileType::Snapshot)?);
+            // A file whose size has changed was still being written, so it does not count as wrong.
+            let listed_now = BTreeSet::from_iter(self.list_files(FileType::Snapshot)?);
+            wrong.retain(|file| listed_now.contains(file));
         }
         if let Some((id, _)) = wrong.first() {
             self.wrong_snapshot.get_or_init(|| wrong_snapshot(id));

@@ -82,19 +82,20 @@ impl Storage {
         let read = || self.files.read(kind, id, range);
         let is_unreadable = |error: &Error| error.kind == ErrorKind::Damaged;
 
+        // Only a bad sector or the failed read of a pack can mean damage. Every other result is final.
         let error = match read() {
             Err(error) if kind == FileType::Pack || is_unreadable(&error) => error,
             result => return result,
         };
 
         // An unmounted share has no keys, and an unreachable server gives no list.
-        let is_present = || match kind {
+        let is_storage_present = || match kind {
             FileType::Pack => self.files.list(FileType::Key).is_ok_and(|keys| !keys.is_empty()),
             _ => self.files.list(kind).is_ok_and(|all| all.iter().any(|(other, _)| other == id)),
         };
 
         // Read again, because one report of a bad sector proves nothing.
-        let error = if is_unreadable(&error) && is_present() {
+        let error = if is_unreadable(&error) && is_storage_present() {
             match read() {
                 Ok(data) => return Ok(data),
                 Err(error) => error,
@@ -105,16 +106,15 @@ impl Storage {
 
         // Only the list tells that a file is gone. Rclone also answers "not found" when its own storage fails.
         let end = range.map_or(0, |(offset, length)| offset.saturating_add(length));
-        let is_lost = || {
-            is_unreadable(&error)
-                || self
-                    .files
-                    .list(kind)
-                    .is_ok_and(|all| !all.iter().any(|(other_id, size)| other_id == id && *size >= end))
+        let is_missing_or_short = || {
+            self.files
+                .list(kind)
+                .is_ok_and(|all| !all.iter().any(|(other_id, size)| other_id == id && *size >= end))
         };
+        let is_lost = || is_unreadable(&error) || is_missing_or_short();
 
         // The storage must be present both before and after the listing.
-        Err(match is_present() && is_lost() && is_present() {
+        Err(match is_storage_present() && is_lost() && is_storage_present() {
             true => Error::damaged(format!("the file {} is missing or unreadable", file_name(kind, id))),
             false => Error { kind: ErrorKind::Storage, ..error },
         })

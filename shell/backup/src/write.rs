@@ -101,7 +101,10 @@ impl Repository {
 
         // `tick` repeats the last report of progress.
         let reported = Cell::new((0, 0));
-        let tick = || progress(reported.get().0, reported.get().1);
+        let tick = || {
+            let (done, total) = reported.get();
+            progress(done, total);
+        };
         let progress = &|done, total| {
             reported.set((done, total));
             tick();
@@ -259,7 +262,12 @@ impl Run<'_> {
         let snapshot = trees.repository.explain(result)?;
         self.statistics.added_bytes +=
             snapshot.summary.as_ref().map_or(0, |summary| summary.data_added_packed);
-        self.job.failure.get().cloned().map_or(Ok(snapshot), Err)
+
+        // The archiver may return a snapshot although the job has recorded a failure.
+        match self.job.failure.get() {
+            Some(failure) => Err(failure.clone()),
+            None => Ok(snapshot),
+        }
     }
 }
 
@@ -358,8 +366,10 @@ impl ReadSource for Source {
         let parts = places.flat_map(move |place @ (disk, part)| {
             let group = part / GROUP_PARTS;
             let disk_path = top.join(layout::disk_name(disk));
-            let before = previous.replace((disk, group));
-            let new_disk = before.is_none_or(|(other, _)| other != disk).then(|| folder(disk_path.clone()));
+            let previous_group = previous.replace((disk, group));
+            let begins_disk = previous_group.is_none_or(|(previous_disk, _)| previous_disk != disk);
+            let begins_group = previous_group != Some((disk, group));
+            let new_disk = begins_disk.then(|| folder(disk_path.clone()));
 
             // An empty group refers to a shared folder, and lists no parts.
             if job.plan[disk].is_shared(group) {
@@ -368,7 +378,7 @@ impl ReadSource for Source {
 
             let group_path = disk_path.join(layout::group_name(group));
             let entry = part_entry(&job, place, group_path.join(layout::part_name(part)), &reads);
-            let new_group = (before != previous).then(|| folder(group_path));
+            let new_group = begins_group.then(|| folder(group_path));
             [new_disk, new_group, Some(entry)].into_iter().flatten()
         });
         Box::new(first.into_iter().chain(parts).chain(last).map(Ok))

@@ -177,7 +177,8 @@ impl Attempt {
         let connector = TlsConnector::from(identity.connector());
         let mut stream = connector.connect(name, socket).await.map_err(|e| self.tls(e))?;
 
-        let certificate = stream.get_ref().1.peer_certificates().and_then(|c| c.first());
+        let (_, tls_session) = stream.get_ref();
+        let certificate = tls_session.peer_certificates().and_then(|chain| chain.first());
         let key = certificate.map_or(KeyHash::default(), |c| key_of(c));
         match identity.members().membership(self.host, key).await {
             Membership::Member => {}

@@ -86,12 +86,12 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         loop {
             match &mut self.state {
                 Reading::Lengths { bytes, have } if *have < LENGTHS => {
-                    let n = self.stream.read(&mut bytes[*have..]).await?;
-                    match (n, *have) {
-                        (0, 0) => return Ok(None),
-                        (0, _) => return Err(FrameError::Truncated),
-                        _ => *have += n,
+                    let count = self.stream.read(&mut bytes[*have..]).await?;
+                    if count == 0 {
+                        let is_between_frames = *have == 0;
+                        return if is_between_frames { Ok(None) } else { Err(FrameError::Truncated) };
                     }
+                    *have += count;
                 }
                 Reading::Lengths { bytes, .. } => {
                     let (header_len, payload_len) = lengths(bytes)?;

@@ -201,7 +201,8 @@ async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, R
     let acceptor = TlsAcceptor::from(identity.acceptor());
     let mut stream = acceptor.accept(socket).await.map_err(|e| refusal(&e))?;
 
-    let certificate = stream.get_ref().1.peer_certificates().and_then(|c| c.first().cloned());
+    let (_, tls_session) = stream.get_ref();
+    let certificate = tls_session.peer_certificates().and_then(|chain| chain.first().cloned());
     let certificate = certificate.ok_or(RefusalReason::NoCertificate)?;
     let (cluster, host) = dns_names(&certificate)
         .iter()

@@ -114,7 +114,9 @@ fn ask(protocol: Option<Protocol>, kind: u16, flags: i32, body: &[u8]) -> Result
         while !rest.is_empty() {
             let length = u32::from_ne_bytes(field(rest, 0)?) as usize;
             let body = rest.get(HEADER_BYTES..length).ok_or(Errno::BADMSG)?;
-            if matches!(u16::from_ne_bytes(field(rest, 4)?).into(), libc::NLMSG_DONE | libc::NLMSG_ERROR) {
+            let message_type = i32::from(u16::from_ne_bytes(field(rest, 4)?));
+            let is_final = matches!(message_type, libc::NLMSG_DONE | libc::NLMSG_ERROR);
+            if is_final {
                 let code = i32::from_ne_bytes(field(body, 0)?);
                 return if code < 0 { Err(Errno::from_raw_os_error(-code)) } else { Ok(answers) };
             }

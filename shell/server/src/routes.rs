@@ -216,8 +216,9 @@ async fn serve(
                 None if needs_turn => ticket.run(work, Duration::ZERO).await?,
                 None => work.await?,
             };
-            Ok(Reply { location: reply.location.filter(|_| !request.caller.dry_run), ..reply }
-                .into_response(ticket))
+            // A dry run has created nothing to which a location could point.
+            let location = if request.caller.dry_run { None } else { reply.location };
+            Ok(Reply { location, ..reply }.into_response(ticket))
         }
 
         Handler::Receive(prepare) => {

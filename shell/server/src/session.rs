@@ -138,17 +138,17 @@ fn authenticate(
     signed: &str,
     on_forgery: impl FnOnce(),
 ) -> Result<Caller, ApiError> {
-    let over = |what: &str| {
+    let refuse = |what: &str| {
         Err(ApiError::new(ErrorKind::Unauthorized, what)
             .hint("log in again, or run `holdfast web-console` on a host to get a new login link"))
     };
 
     let Some(Session { holder, until, id }) = Session::verified(signed, &accepted.session_key()) else {
         on_forgery();
-        return over("this session belongs to another cluster, or the admin token has been rotated");
+        return refuse("this session belongs to another cluster, or the admin token has been rotated");
     };
     if until <= now_seconds() {
-        return over("this session has expired");
+        return refuse("this session has expired");
     }
 
     let common = Caller { session_until: Some(until), session_id: Some(id), ..Caller::default() };
@@ -156,7 +156,7 @@ fn authenticate(
         Holder::Link(ConsoleUser { who, token, role }) => {
             // The token behind the link must still exist, with at least the session's role.
             if token.as_ref().is_some_and(|id| accepted.role_of(id).is_none_or(|now| now < role)) {
-                return over("the token that started this session is no longer valid");
+                return refuse("the token that started this session is no longer valid");
             }
             let rights = holdfast_control::callers::stored_role(role).into();
             Caller { who: format!("console ({who})"), session_user: Some(who), rights, token, ..common }
@@ -167,7 +167,9 @@ fn authenticate(
             // `held` summarises the grants at the login. The session ends if the person has lost any of them.
             let person = people.person_in_session(&person, id);
             let Some(held) = people.held_by(&person).filter(|_| people.still_holds(&person, held)) else {
-                return over("this session has ended, because your password, roles or account have changed");
+                return refuse(
+                    "this session has ended, because your password, roles or account have changed",
+                );
             };
             Caller {
                 who: person.actor(),
@@ -180,7 +182,7 @@ fn authenticate(
     };
 
     if caller.session().is_some_and(|session| accepted.is_logged_out(&session)) {
-        return over("this session was ended by a logout");
+        return refuse("this session was ended by a logout");
     }
     Ok(caller)
 }

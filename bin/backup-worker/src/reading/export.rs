@@ -42,7 +42,11 @@ pub(super) fn serve(disks: &Disks<'_>, mut client: &UnixStream) -> io::Result<()
                         &mut out,
                     );
                 }
-                SessionOutput::RefreshExports => session.lookup_finished(now, true, &exports, &mut out),
+                SessionOutput::RefreshExports => {
+                    // The disks of a backup never change.
+                    let is_up_to_date = true;
+                    session.lookup_finished(now, is_up_to_date, &exports, &mut out);
+                }
                 SessionOutput::Close(_) => return Ok(()),
                 SessionOutput::Abandon { .. }
                 | SessionOutput::Reservations { .. }

@@ -194,7 +194,9 @@ impl<'a, 'r> Browser<'a, 'r> {
             FileType::Directory => (FileKind::Folder, None),
             FileType::Symlink => {
                 let line = self.fish.ask("readlink", &[&inside(path)])?;
-                (FileKind::Link, Some(escape(&line[..line.len().saturating_sub(1).min(NAME_BYTES_MAX)])))
+                let without_newline = line.len().saturating_sub(1);
+                let link_target = &line[..without_newline.min(NAME_BYTES_MAX)];
+                (FileKind::Link, Some(escape(link_target)))
             }
             _ => (FileKind::Special, None),
         };

@@ -89,10 +89,8 @@ impl Layout {
         if line.is_bind() {
             return Err(format!("bind mounts are not followed; read {} instead", line.source));
         }
-        if !["/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL="]
-            .iter()
-            .any(|it| line.source.starts_with(it))
-        {
+        let disk_prefixes = ["/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL="];
+        if !disk_prefixes.iter().any(|prefix| line.source.starts_with(prefix)) {
             return Err("that is not a disk or a partition of the backup".into());
         }
 
@@ -104,10 +102,10 @@ impl Layout {
             // Among several disks, only a name that is stored on the disk itself identifies one.
             let is_by_content = !line.source.starts_with('/')
                 || ["uuid/", "label/"].iter().any(|it| line.source.contains(it));
-            let is_guess = !is_by_content
-                && self.disk_of(device).is_some_and(|disk| {
-                    devices.is_empty() || devices.values().chain(&self.stored).any(|other| other != disk)
-                });
+            let could_be_another = |disk: &String| {
+                devices.is_empty() || devices.values().chain(&self.stored).any(|other| other != disk)
+            };
+            let is_guess = !is_by_content && self.disk_of(device).is_some_and(could_be_another);
             return if is_guess { Err(UNCERTAIN.into()) } else { Ok(device.clone()) };
         };
 

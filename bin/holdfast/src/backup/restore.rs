@@ -126,7 +126,8 @@ impl Restore {
         }
 
         // The host finds the original of a restore in place, because another object may have its name now.
-        let name = name.or((!in_place).then(|| disk.clone().unwrap_or(backup.name)));
+        let default_name = if in_place { None } else { Some(disk.clone().unwrap_or(backup.name)) };
+        let name = name.or(default_name);
         let request = RestoreBackup {
             name,
             pool,

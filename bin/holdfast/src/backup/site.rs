@@ -134,12 +134,12 @@ impl SiteOptions {
         if self.dry_run || !json {
             output::done(json, &plan, &plan_text(&plan))?;
         }
-        if self.dry_run && !plan.obstacles.is_empty() && !request.force {
-            return Err(ApiError::new(ErrorKind::Refused, "the restore would be refused")
-                .hint("remove the obstacles, or add --force to restore as much as possible")
-                .into());
-        }
         if self.dry_run {
+            if !plan.obstacles.is_empty() && !request.force {
+                return Err(ApiError::new(ErrorKind::Refused, "the restore would be refused")
+                    .hint("remove the obstacles, or add --force to restore as much as possible")
+                    .into());
+            }
             return if json {
                 Ok(())
             } else {
@@ -156,16 +156,16 @@ impl SiteOptions {
         if absent > 0 {
             text += &format!(" The site had {absent} more without a backup in this target.");
         }
+        let restores_vms_that_ran = plan
+            .objects
+            .iter()
+            .any(|it| it.ran && matches!(it.step, SiteStep::Restore | SiteStep::Restoring));
         if start {
             text += &format!(
                 "\nVirtual machines that were told to start: {}. `holdfast vm ls` shows them.",
                 report.started
             );
-        } else if plan
-            .objects
-            .iter()
-            .any(|it| it.ran && matches!(it.step, SiteStep::Restore | SiteStep::Restoring))
-        {
+        } else if restores_vms_that_ran {
             text += "\nNothing was started. Once the old site is off, repeat the command with --start.";
         }
         if !plan.adopted {

@@ -93,35 +93,36 @@ async fn follow(
     mut last: ShutdownStatus,
 ) -> Result<ShutdownStatus, Failure> {
     let began = Instant::now();
-    let mut told = BTreeSet::new();
+    let mut printed_lines = BTreeSet::new();
     let deadline = began + Duration::from_secs(last.seconds_left + 1);
 
     while Instant::now() < deadline {
-        for line in progress(&last).filter(|line| !context.json() && told.insert(line.clone())) {
+        for line in progress(&last).filter(|line| !context.json() && printed_lines.insert(line.clone())) {
             // A closed stream must not end the wait, because the caller powers the host off next.
             _ = writeln!(std::io::stderr(), "{:>4} s  {line}", began.elapsed().as_secs());
         }
 
         sleep(POLL_INTERVAL).await;
-        match timeout(POLL_TIMEOUT, client.ask(&SHUTDOWN, ())).await {
-            Ok(Ok(status)) => match status.state {
-                ShutdownState::StoppingVms | ShutdownState::StoppingHosts => last = status,
-
-                // The daemon has already left the shutdown's last step.
-                _ if last.state == ShutdownState::StoppingHosts => return Ok(last),
-                // A daemon that has restarted gets the order again from the others.
-                ShutdownState::AwaitingHosts => {}
-                ShutdownState::Running => {
-                    let error = ApiError::new(ErrorKind::Refused, "the shutdown was cancelled");
-                    return Err(error.hint("the VMs start again; `holdfast events` has the details").into());
-                }
-            },
-
-            // The daemon does not answer. That is the expected end only in these cases; otherwise the loop asks again.
-            _ if last.state == ShutdownState::StoppingHosts || context.has_halted_with_cluster() => {
+        let answer = timeout(POLL_TIMEOUT, client.ask(&SHUTDOWN, ())).await;
+        let was_in_last_step = last.state == ShutdownState::StoppingHosts;
+        let Ok(Ok(status)) = answer else {
+            // Silence is the expected end if the daemon was about to stop, or is known to have stopped.
+            if was_in_last_step || context.has_halted_with_cluster() {
                 return Ok(ShutdownStatus { state: ShutdownState::StoppingHosts, ..last });
             }
-            _ => {}
+            continue;
+        };
+
+        match status.state {
+            ShutdownState::StoppingVms | ShutdownState::StoppingHosts => last = status,
+            // The daemon has already left the shutdown's last step.
+            _ if was_in_last_step => return Ok(last),
+            // A daemon that has restarted gets the order again from the others.
+            ShutdownState::AwaitingHosts => {}
+            ShutdownState::Running => {
+                let error = ApiError::new(ErrorKind::Refused, "the shutdown was cancelled");
+                return Err(error.hint("the VMs start again; `holdfast events` has the details").into());
+            }
         }
     }
 

@@ -64,9 +64,11 @@ impl Set {
         };
 
         let name = self.name;
+        let changes_settings = request != ChangeVm::default();
 
-        // If both requests are needed, try the second one first, so that its refusal leaves the settings unchanged.
-        if let Some(copies) = self.copies.filter(|_| request != ChangeVm::default()) {
+        // If both requests are needed, begin with a dry run for the copies, so that their refusal leaves the settings
+        // unchanged.
+        if changes_settings && let Some(copies) = self.copies {
             context.dry_run(true).send(&SET_VM_COPIES, &name, &SetCopies { copies, lower: true })?;
         }
 
@@ -80,11 +82,11 @@ impl Set {
             old.map(|vm| (vm.tags, vm.settings.cdroms, vm.start_order.after)).unwrap_or_default();
 
         // The settings go first, because dropped copies cannot be brought back if one of them is refused.
-        let vm = (request != ChangeVm::default())
-            .then(|| context.send(&CHANGE_VM, &name, &request))
-            .transpose()?;
-        let set = |copies| volume::set_copies(context, SubjectType::Vm, &name, copies);
-        let copies_change = self.copies.map(set).transpose()?.zip(self.copies);
+        let vm = if changes_settings { Some(context.send(&CHANGE_VM, &name, &request)?) } else { None };
+        let copies_change = match self.copies {
+            Some(copies) => Some((volume::set_copies(context, SubjectType::Vm, &name, copies)?, copies)),
+            None => None,
+        };
 
         match (vm, copies_change) {
             (Some(changed), _) => {

@@ -64,7 +64,9 @@ pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
 /// Formats the result of comparing a volume's copies, with a table of the differences.
 fn text(report: &CheckReport, names: &HostNames) -> String {
     let mut text = format!("Compared {} segments, {} of each copy.", report.segments, show(report.bytes));
-    report.skipped.iter().for_each(|s| text.push_str(&format!("\n  not compared: {}", output::printable(s))));
+    for skipped in &report.skipped {
+        text.push_str(&format!("\n  not compared: {}", output::printable(skipped)));
+    }
 
     let busy_note = match report.busy_blocks {
         0 => None,
@@ -74,7 +76,7 @@ fn text(report: &CheckReport, names: &HostNames) -> String {
 
     if report.findings.is_empty() {
         text.push_str("\nNo differences");
-        text.push_str(&busy_note.map_or_else(|| ".".to_owned(), |u| format!("; {u}")));
+        text.push_str(&busy_note.map_or_else(|| ".".to_owned(), |note| format!("; {note}")));
         return text;
     }
 
@@ -96,6 +98,8 @@ fn text(report: &CheckReport, names: &HostNames) -> String {
     if report.omitted_blocks > 0 {
         text.push_str(&format!("\n{} more blocks differ and are not listed.", report.omitted_blocks));
     }
-    busy_note.iter().for_each(|u| text.push_str(&format!("\n{u}")));
+    if let Some(note) = busy_note {
+        text.push_str(&format!("\n{note}"));
+    }
     text
 }

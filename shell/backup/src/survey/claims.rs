@@ -58,21 +58,26 @@ impl Survey<'_> {
         // A chunk is contested if the index gives it more than one place.
         claims.sort_unstable();
         claims.dedup();
-        let contested: BTreeSet<u64> =
-            claims.windows(2).filter(|pair| pair[0].0 == pair[1].0).map(|pair| pair[0].0).collect();
+        let mut contested: BTreeSet<u64> = BTreeSet::new();
+        for pair in claims.windows(2) {
+            let ((chunk, _), (next_chunk, _)) = (pair[0], pair[1]);
+            if chunk == next_chunk {
+                contested.insert(chunk);
+            }
+        }
 
         // Compare the entries with the packs. Missing packs and those known to be bad are skipped.
         let chunks = Chunks::without_index(self.repository)?;
         let mut failed = BTreeSet::new();
         self.each_entry(|file, mut pack| {
             let id = *pack.id;
-            let claimed = pack.pack_size();
+            let claimed_size = pack.pack_size();
             let Some(&size) = self.packs.get(&id).filter(|_| !self.repository.bad_packs.contains(&id)) else {
                 return Ok(());
             };
 
             pack.blobs.retain(|blob| contested.contains(&hasher.hash_one(blob.id)));
-            if claimed != size || !chunks.are_in_pack(&id, size, &pack.blobs)? {
+            if claimed_size != size || !chunks.are_in_pack(&id, size, &pack.blobs)? {
                 failed.insert((file, id));
             }
 

@@ -261,8 +261,8 @@ impl<'a> Survey<'a> {
         }
 
         // Index all spares temporarily, to learn which of them the snapshots need. Reading those exposes the bad ones.
-        let spare = self.indexed(view::reindex(self.repository, IndexFiles::new(), spares.clone())?)?;
-        let (_, needed) = Walk::new(self, index, Some(&spare)).run(roots)?;
+        let spare_index = self.indexed(view::reindex(self.repository, IndexFiles::new(), spares.clone())?)?;
+        let (_, needed) = Walk::new(self, index, Some(&spare_index)).run(roots)?;
         for id in &needed {
             self.read_pack(id)?;
         }
@@ -275,7 +275,8 @@ impl<'a> Survey<'a> {
         // Save index files for the sound ones. A survey that only reads keeps them in memory if saving fails.
         let rebuilt = view::reindex(self.repository, IndexFiles::new(), spares)?;
         if let Err(error) = self.save(rebuilt.clone()) {
-            self.unsaved.as_mut().ok_or(error)?.extend(rebuilt);
+            let Some(unsaved) = &mut self.unsaved else { return Err(error) };
+            unsaved.extend(rebuilt);
         }
         self.refresh()?;
         Ok(true)

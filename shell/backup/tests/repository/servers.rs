@@ -131,7 +131,8 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     let repository = Repository::open(&target).unwrap();
 
     // The snapshot files of these three backups will later be corrupted, truncated and deleted.
-    let [rotten, short, gone] = [1, 2, 3].map(|created| back_up(&other_host, request(created, &[&image])));
+    let [corrupted, truncated, gone] =
+        [1, 2, 3].map(|created| back_up(&other_host, request(created, &[&image])));
     let history = ["index", "snapshots"].map(|name| files_in(&folder.path().join(name))).concat();
     let old_packs = files_in(&folder.path().join("data"));
     let old_downloads = || {
@@ -154,20 +155,20 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     // The listing notices a truncated and a deleted file, although the cache has copies of them.
     let name = |backup: &Backup| format!("snapshots/{}", backup.id);
     let path = |backup| folder.path().join(name(backup));
-    fs::write(path(&short), "short").unwrap();
+    fs::write(path(&truncated), "short").unwrap();
     fs::remove_file(path(&gone)).unwrap();
-    assert_eq!(repository.list().unwrap(), [rotten.clone(), last.clone()]);
+    assert_eq!(repository.list().unwrap(), [corrupted.clone(), last.clone()]);
     assert!(files_in(cache.path()).iter().all(|copy| !copy.ends_with(&gone.id)));
-    fs::remove_file(path(&short)).unwrap();
+    fs::remove_file(path(&truncated)).unwrap();
 
     // This restore copies all index files into the cache again.
     assert_restores(&repository, &last, 0, &image);
 
     // Corrupt a snapshot file and an index file on the server. A restore and a check that reads nothing use the cached
     // copies, but a verification finds the damage.
-    [&path(&rotten), &history[0]].into_iter().for_each(|file| flip_a_byte(file));
-    assert_restores(&repository, &rotten, 0, &image);
-    assert_eq!(repository.verify(&rotten.id, None, |_, _| {}).unwrap_err().kind, ErrorKind::Damaged);
+    [&path(&corrupted), &history[0]].into_iter().for_each(|file| flip_a_byte(file));
+    assert_restores(&repository, &corrupted, 0, &image);
+    assert_eq!(repository.verify(&corrupted.id, None, |_, _| {}).unwrap_err().kind, ErrorKind::Damaged);
     assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap(), Findings::default());
 
     // An old pack may be listed only in the damaged index file. Nothing would then need or read that pack.
@@ -182,7 +183,7 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     // Check both halves of the data. The second check must have found all three corrupt files, and pruning must refuse to
     // run.
     let [_, found] = [0, 1].map(|number| repository.check(slice(number, 2), |_, _| {}).unwrap());
-    assert!(found.snapshots == [name(&rotten)] && history[0].ends_with(&found.files[0]), "{found:?}");
+    assert!(found.snapshots == [name(&corrupted)] && history[0].ends_with(&found.files[0]), "{found:?}");
     assert!(found.bad_packs.contains(pack), "{found:?}");
     assert_eq!(repository.prune_now().unwrap_err().kind, ErrorKind::Damaged);
 }
@@ -359,7 +360,8 @@ fn one_withheld_file_stops_only_checks_and_pruning() {
 
     // The three new backups are listed, and the first is reported as withheld. Forgetting it lets the check pass again.
     let (readable, withheld) = repository.list_readable().unwrap();
-    assert!(readable.len() == 3 && withheld.keys().eq([&first.id]));
+    assert_eq!(readable.len(), 3);
+    assert!(withheld.keys().eq([&first.id]), "only the first backup must be withheld");
     repository.forget(&[&first.id]).unwrap();
     assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap(), Findings::default());
 

@@ -85,7 +85,9 @@ async fn a_relay_forwards_frames_in_both_directions() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(5), ended).await.expect("what ended is not carried any more");
+    tokio::time::timeout(Duration::from_secs(5), ended)
+        .await
+        .expect("the relay must drop a closed connection");
 }
 
 /// Taps the relay's connection to the target. The relay copies these bytes unchanged, so they are what it sees.
@@ -141,7 +143,7 @@ async fn a_relay_sees_only_encrypted_bytes() {
     };
 
     assert_eq!(received, payload);
-    assert!(seen.len() > payload.len(), "the frame took another way");
+    assert!(seen.len() > payload.len(), "the frame did not pass through the tap");
     assert!(!seen.windows(SECRET.len()).any(|bytes| bytes == SECRET), "the relay can read the frame");
 }
 
@@ -218,10 +220,10 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
 
         // This socket accepts connections but never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let nowhere = silent.local_addr().unwrap();
+        let silent_address = silent.local_addr().unwrap();
         paths.set(HostId(2), Some(PeerPath::Direct));
         // If heartbeats reach the host, a late handshake means that the host is busy. A relay would not help.
-        let late = dial(&one.identity, HostId(2), nowhere, Purpose::Control).await.err().unwrap();
+        let late = dial(&one.identity, HostId(2), silent_address, Purpose::Control).await.err().unwrap();
         assert!(matches!(late, ConnectError::TimedOut { .. }), "{late:?}");
 
         // A blocked port makes `dial` fall back to a relay (a detour). Host 2 is listed in `relayed()` only
@@ -240,13 +242,15 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
         // The direct path to host 2 works, so a connection that fell back to a relay must become outdated within a second.
         // This case occurs shortly after a daemon starts.
         let detour = is_outdated(Route { relay: Some(HostId(3)), is_detour: true });
-        tokio::time::timeout(Duration::from_secs(1), detour).await.expect("it looks soon");
+        tokio::time::timeout(Duration::from_secs(1), detour)
+            .await
+            .expect("the direct path must be probed within a second");
 
         // If heartbeats do not reach the host, the first `dial` still falls back to a relay. The second must
         // fail, because these fallbacks are rate-limited.
         paths.set(HostId(2), None);
-        assert_eq!(path_taken(nowhere).await, PeerPath::Relayed);
-        let again = dial(&one.identity, HostId(2), nowhere, Purpose::Control).await.err().unwrap();
+        assert_eq!(path_taken(silent_address).await, PeerPath::Relayed);
+        let again = dial(&one.identity, HostId(2), silent_address, Purpose::Control).await.err().unwrap();
         assert!(matches!(again, ConnectError::TimedOut { .. }), "{again:?}");
     };
 

@@ -100,8 +100,11 @@ impl Context {
         results.into_iter().try_for_each(|result| result.map(drop)).map_err(rejected)?;
 
         self.audit(AccessAction::AdminTokenRotated);
-        let revoked = Vec::from_iter(before.api_tokens.keys().filter(|_| request.all).cloned());
-        revoked.iter().for_each(|name| self.audit(AccessAction::ApiTokenDeleted { name: name.clone() }));
+        let revoked =
+            if request.all { Vec::from_iter(before.api_tokens.keys().cloned()) } else { Vec::new() };
+        for name in &revoked {
+            self.audit(AccessAction::ApiTokenDeleted { name: name.clone() });
+        }
 
         let map = self.newest_map().await;
         let valid = map.api_tokens.values().filter(|one| one.expires.is_none_or(|at| at > unix_seconds()));

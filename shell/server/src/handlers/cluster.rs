@@ -40,10 +40,12 @@ impl Context {
 
         // Skip the linearizable read if this host has no quorum or cannot write its Raft state, because
         // the read would only wait.
-        let fresh = match view::Connectivity::now(shared).lost_majority() {
-            true => None,
-            false if shared.control.write_stall_reason().is_some() => Some(shared.map()),
-            false => shared.control.linearizable_map().await,
+        let fresh = if view::Connectivity::now(shared).lost_majority() {
+            None
+        } else if shared.control.write_stall_reason().is_some() {
+            Some(shared.map())
+        } else {
+            shared.control.linearizable_map().await
         };
 
         // Without a fresh map, use the local one and show silent hosts as down. `isolation` then says which hosts this one

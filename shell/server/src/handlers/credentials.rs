@@ -116,7 +116,14 @@ impl Context {
             let OneTimeCode::Step(step) = *code else { return true };
             let mut steps = self.server.unrecorded_steps.0.lock();
             steps.retain(|(_, other)| other.abs_diff(step) <= 2);
-            if has_majority { !steps.contains(&(user.id, step)) } else { steps.insert((user.id, step)) }
+            let used_step = (user.id, step);
+            if steps.contains(&used_step) {
+                return false;
+            }
+            if !has_majority {
+                steps.insert(used_step);
+            }
+            true
         };
         let Some(code) = code.filter(|code| totp.is_unused(*code)).filter(is_new_here) else {
             self.note_failure(Some(user), LoginFault::Code);

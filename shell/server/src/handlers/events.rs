@@ -43,7 +43,8 @@ impl Context {
         };
 
         // A follower reads all later events, so that its cursor advances and no host searches its files again.
-        let asked = if since_ms == 0 { wanted.clone() } else { LogQuery::default() };
+        let is_follower = since_ms != 0;
+        let asked = if is_follower { LogQuery::default() } else { wanted.clone() };
         let request = |host: HostId| GetEvents {
             query: LogQuery { since: read_to.0.get(&host.0).copied(), last, ..asked.clone() },
         };
@@ -57,8 +58,8 @@ impl Context {
         items.iter().for_each(|event| next.advance(event));
 
         items.retain(|event| {
-            let is_known = read_to.0.contains_key(&event.host);
-            event.time_ms >= query.since_ms.unwrap_or(0) && (is_known || event.time_ms >= since_ms)
+            let is_host_in_cursor = read_to.0.contains_key(&event.host);
+            event.time_ms >= query.since_ms.unwrap_or(0) && (is_host_in_cursor || event.time_ms >= since_ms)
         });
         items.retain(|event| wanted.selects(event));
 

@@ -37,13 +37,14 @@ fn command(host: HostId, accept_loss: bool) -> Command {
 /// counted.
 fn predict(map: &ClusterMap, host: HostId, accept_loss: bool) -> Result<Expulsion, ApiError> {
     let mut after = map.clone();
-    apply(&mut after, command(host, true)).map_err(rejected)?;
+    let with_losses_accepted = true;
+    apply(&mut after, command(host, with_losses_accepted)).map_err(rejected)?;
 
-    let known = losses(map);
-    let lost = Vec::from_iter(losses(&after).into_iter().filter(|loss| !known.contains(loss)));
+    let earlier_losses = losses(map);
+    let lost = Vec::from_iter(losses(&after).into_iter().filter(|loss| !earlier_losses.contains(loss)));
     let segments = lost.iter().map(|loss| loss.gone + loss.in_doubt).sum();
     let lost_volumes = Vec::from_iter(lost.into_iter().map(|loss| loss.volume));
-    if let Some(first) = lost_volumes.first().filter(|_| !accept_loss) {
+    if !accept_loss && let Some(first) = lost_volumes.first() {
         return Err(rejected(CommandError::WouldLose { segments }).hint(format!(
             "nothing was changed; this affects volume '{first}', and a dry run with `accept_loss` lists all; wait \
              until other copies are in sync, move the data with `holdfast disk evacuate`, or use `accept_loss`"

@@ -46,7 +46,11 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
     // For a VM that still waits, a recent failure of its migration replaces the planned destination.
     let waiting_vms = evacuation(map, host).into_iter().map(|planned| {
         let failure = map.vms.get(&planned.vm).and_then(|vm| failure(vm));
-        leaving(PlannedMigration { to: planned.to.and_then(|to| failure.map_or(Ok(to), Err)), ..planned })
+        let to = match (planned.to, failure) {
+            (Ok(_), Some(failure)) => Err(failure),
+            (to, _) => to,
+        };
+        leaving(PlannedMigration { to, ..planned })
     });
 
     // Split the volumes that need this host into those with a single copy and the others.

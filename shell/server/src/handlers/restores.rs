@@ -82,15 +82,16 @@ fn overwritten(
 ) -> Result<(Subject, Vec<(VolumeId, u16)>), ApiError> {
     const INSTEAD: &str = "restore it as a new object, or restore single disks with `disk` and `name`";
     let unknown = || conflict("this version cannot read the backup's description".into(), INSTEAD);
-    let only = chosen_disk(manifest, request)?;
+    let single_disk = chosen_disk(manifest, request)?;
 
     // A single disk can be restored even if the description is unreadable.
     let description = serde_json::from_str::<Description>(&manifest.description).ok();
-    let description = description.or_else(|| only.map(|_| Description::default())).ok_or_else(unknown)?;
+    let description =
+        description.or_else(|| single_disk.map(|_| Description::default())).ok_or_else(unknown)?;
 
     // The backup of a volume, or one chosen disk of a VM, overwrites a single volume.
-    let Some(blueprint) = description.vm.as_ref().filter(|_| only.is_none()) else {
-        let position = only.unwrap_or(0);
+    let Some(blueprint) = description.vm.as_ref().filter(|_| single_disk.is_none()) else {
+        let position = single_disk.unwrap_or(0);
         let disk = manifest.disks.get(usize::from(position)).ok_or_else(unknown)?;
         let volume = match &request.name {
             Some(name) => {
@@ -161,8 +162,9 @@ impl Context {
         let is_damaged = map
             .backup_damage(&target)
             .is_some_and(|it| it.affected.contains(&backup) || it.differing.contains(&backup));
-        if let Some(warning) =
-            map.backup_warning(&target, &backup).filter(|_| is_damaged && !request.accept_loss)
+        if is_damaged
+            && !request.accept_loss
+            && let Some(warning) = map.backup_warning(&target, &backup)
         {
             return Err(conflict(
                 format!("backup {backup:.8} {warning}"),

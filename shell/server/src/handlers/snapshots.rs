@@ -123,7 +123,8 @@ pub(super) fn find_whole_snapshot(
     }
 
     // Even with `partial`, at least one disk must remain.
-    if faults.is_empty() || partial && !ids.is_empty() {
+    let may_use_rest = partial && !ids.is_empty();
+    if faults.is_empty() || may_use_rest {
         return Ok(ids);
     }
 

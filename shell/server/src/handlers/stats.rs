@@ -98,10 +98,12 @@ impl Context {
             sums.iter_mut().filter(|sum| sum.is_idle()).for_each(|sum| sum.minutes = 0);
         }
 
-        let mut charts = match (only_host, asked.vm) {
-            (Some(_), _) => host_charts(&sums),
-            (_, Some(_)) => vm_charts(&sums, cpus),
-            _ => Vec::new(),
+        let mut charts = if only_host.is_some() {
+            host_charts(&sums)
+        } else if asked.vm.is_some() {
+            vm_charts(&sums, cpus)
+        } else {
+            Vec::new()
         };
         charts.extend(io_charts(&sums));
         Ok(Stats { from_ms: asked.from_ms, step_ms: asked.step_ms, charts, unreachable_hosts: silent })

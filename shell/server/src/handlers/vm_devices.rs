@@ -218,19 +218,14 @@ impl Context {
 
         if changed.start_order != current.start_order {
             // The event shows the resulting list of predecessors instead of the request's additions and removals.
-            let now_after = (changed.start_order.after != current.start_order.after)
-                .then(|| predecessor_names(after, changed));
-            self.audit(
-                VmEvent::Changed {
-                    settings: stated(&ChangeStartOrder {
-                        after: now_after,
-                        add_after: Vec::new(),
-                        remove_after: Vec::new(),
-                        ..start_order.clone()
-                    }),
-                }
-                .of(name),
-            );
+            let have_predecessors_changed = changed.start_order.after != current.start_order.after;
+            let shown_change = ChangeStartOrder {
+                after: have_predecessors_changed.then(|| predecessor_names(after, changed)),
+                add_after: Vec::new(),
+                remove_after: Vec::new(),
+                ..start_order.clone()
+            };
+            self.audit(VmEvent::Changed { settings: stated(&shown_change) }.of(name));
         }
 
         if changed.labels != current.labels {
@@ -305,8 +300,8 @@ impl Context {
         let vm = self.find_vm(&map, name)?.id;
 
         let volume = request.volume.unwrap_or_else(|| map.next_disk_name(name));
-        let known = map.volume_named(&volume).map(|volume| volume.id);
-        let size = match (known, request.size) {
+        let existing = map.volume_named(&volume).map(|volume| volume.id);
+        let size = match (existing, request.size) {
             (Some(_), Some(_)) => {
                 let what = format!("volume {volume} already exists, so a size cannot be specified");
                 return Err(ApiError::new(ErrorKind::Conflict, what)
@@ -322,7 +317,9 @@ impl Context {
         };
 
         // Other clients lose their write access to the volume.
-        if let Some(volume) = known.filter(|_| !request.force) {
+        if !request.force
+            && let Some(volume) = existing
+        {
             self.check_unused(volume, "force").await?;
         }
 
@@ -335,7 +332,7 @@ impl Context {
         let new =
             NewDisk { name: volume.clone(), size, bus, copies, pool: pool.clone(), ..NewDisk::default() };
 
-        let disk = AddedDisk { volume: known, new, created: unix_seconds() };
+        let disk = AddedDisk { volume: existing, new, created: unix_seconds() };
         self.propose_volume(Command::Vm(VmCommand::AddDisk { vm, disk: disk.into() }), &pool).await?;
         self.wait_until_attached(self.audit_and_show(name, VmEvent::DiskAdded { volume }).await?).await
     }
@@ -446,8 +443,11 @@ impl Context {
         let is_gone = timeout(limit, maps.wait_for(|map| !has(map))).await.is_ok();
         let shown = self.audit_and_show(name, event).await?;
 
+        if is_gone {
+            return Ok(shown);
+        }
+
         let (why, when) = match non_removable_model {
-            _ if is_gone => return Ok(shown),
             None => (
                 format!("the guest of {name} has not released {what} yet"),
                 "the guest releases it or the VM stops",

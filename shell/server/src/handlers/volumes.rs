@@ -107,10 +107,12 @@ impl Context {
         }
 
         let silent: Vec<String> = silent.iter().map(|host| map.host_name(*host)).collect();
-        let (name, why) = match (volumes.first(), &silent[..]) {
-            (None, _) | (_, []) => return Ok(()),
-            (Some(volume), [host]) => (&volume.name, format!("{host} does not answer")),
-            (Some(volume), hosts) => (&volume.name, format!("{} do not answer", hosts.join(", "))),
+        let Some(first_volume) = volumes.first() else { return Ok(()) };
+        let name = &first_volume.name;
+        let why = match &silent[..] {
+            [] => return Ok(()),
+            [host] => format!("{host} does not answer"),
+            hosts => format!("{} do not answer", hosts.join(", ")),
         };
         Err(ApiError::new(
             ErrorKind::Conflict,

@@ -89,7 +89,7 @@ async fn a_console_needs_a_token_and_closes_only_when_that_token_ends() {
     accepted.set_named_tokens(Vec::new());
     timeout(Duration::from_secs(60), console.read_to_end(&mut Vec::new()))
         .await
-        .expect("it is closed")
+        .expect("the console must close when its token is revoked")
         .unwrap();
 }
 

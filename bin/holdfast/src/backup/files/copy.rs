@@ -200,10 +200,12 @@ impl Copier<'_> {
                 }
 
                 // An entry that was skipped returns the reason. A copied one may get its original owner.
-                other => match other? {
-                    Some(reason) => self.omit(&entry, path, reason),
-                    None => self.finish(&folder, &entry, &path, true),
-                },
+                Ok(Some(reason)) => self.omit(&entry, path, reason),
+                Ok(None) => {
+                    let may_give_away = true;
+                    self.finish(&folder, &entry, &path, may_give_away);
+                }
+                Err(failure) => return Err(failure),
             }
         }
 

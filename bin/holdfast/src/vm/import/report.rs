@@ -113,7 +113,7 @@ fn section(title: &str, vms: &[ImportedVm], lines: fn(&ImportedVm) -> Vec<String
 
     let mut text = vec![format!("{title}:")];
     for (concerned, lines) in &groups {
-        let names = |are_concerned: bool| {
+        let names_where_concerned_is = |are_concerned: bool| {
             let chosen = (0..vms.len()).filter(|at| concerned.contains(at) == are_concerned);
             Vec::from_iter(chosen.map(|at| label(&vms[at]))).join(", ")
         };
@@ -125,13 +125,20 @@ fn section(title: &str, vms: &[ImportedVm], lines: fn(&ImportedVm) -> Vec<String
 
         // Choose a short heading by the number of VMs that are not concerned. "All but" is used if the concerned VMs are
         // more than three times as many.
-        match vms.len() - concerned.len() {
-            0 if vms.len() == 1 => {}
-            0 => text.push("  All:".into()),
-            _ if are_all_with_windows_set_to(true) => text.push("  All with Windows:".into()),
-            _ if are_all_with_windows_set_to(false) => text.push("  All without Windows:".into()),
-            others if others * 3 < concerned.len() => text.push(format!("  All but {}:", names(false))),
-            _ => text.push(format!("  {}:", names(true))),
+        let unconcerned_count = vms.len() - concerned.len();
+        if unconcerned_count == 0 {
+            // A single VM needs no heading.
+            if vms.len() != 1 {
+                text.push("  All:".into());
+            }
+        } else if are_all_with_windows_set_to(true) {
+            text.push("  All with Windows:".into());
+        } else if are_all_with_windows_set_to(false) {
+            text.push("  All without Windows:".into());
+        } else if unconcerned_count * 3 < concerned.len() {
+            text.push(format!("  All but {}:", names_where_concerned_is(false)));
+        } else {
+            text.push(format!("  {}:", names_where_concerned_is(true)));
         }
         text.extend(lines.iter().map(|line| format!("  - {line}")));
     }

@@ -83,10 +83,12 @@ impl Context {
         let losses = self.change_backups(command).await?;
         self.audit(BackupAction::TargetChanged { name: name.clone(), location: new.location.clone() });
 
-        // Find the hosts that cannot open the target. The repository is not new.
-        let failed_hosts = match self.caller().dry_run {
-            true => BTreeMap::new(),
-            false => self.survey_backup_target(&name, &new, false, began).await,
+        // Find the hosts that cannot open the target.
+        let is_new_repository = false;
+        let failed_hosts = if self.caller().dry_run {
+            BTreeMap::new()
+        } else {
+            self.survey_backup_target(&name, &new, is_new_repository, began).await
         };
         let target = super::target(&name, self.shared.map().backup_targets.get(&name).unwrap_or(old));
         Ok(ChangedBackupTarget { target, failed_hosts, losses })

@@ -53,13 +53,13 @@ impl Test {
             }
             let way = format!("{} to {}", map.host_name(from), map.host_name(to));
             let map = self.begin(&format!("migrating from {way}")).await;
-            let differing_vendors = map
+            let vendors_differ = map
                 .capabilities(from)
                 .zip(map.capabilities(to))
-                .filter(|(a, b)| a.kvm && b.kvm && a.cpu.vendor != b.cpu.vendor);
+                .is_some_and(|(a, b)| a.kvm && b.kvm && a.cpu.vendor != b.cpu.vendor);
             let finding = if map.is_in_maintenance(to) {
                 Finding::new(Skipped, "the host is in maintenance", "repeat the test afterwards")
-            } else if differing_vendors.is_some() {
+            } else if vendors_differ {
                 Finding::new(
                     Skipped,
                     "no guest migrates between vendors of CPUs",

@@ -51,10 +51,8 @@ impl Test {
         }
 
         for member in map.members() {
-            let finding = match (
-                answers.get(&member.id),
-                problem(member, &[Code::ClockSkew, Code::ClockUnsynchronised]),
-            ) {
+            let clock_problem = problem(member, &[Code::ClockSkew, Code::ClockUnsynchronised]);
+            let finding = match (answers.get(&member.id), clock_problem) {
                 (None, _) => Finding::silent(),
                 (_, Some(problem)) => Finding::of_problem(
                     if problem.code == Code::ClockSkew { Failed } else { Warning },

@@ -68,21 +68,23 @@ impl Import {
             row.state = match self.one_vm(position, candidate, &mut row, &mut map).await {
                 Ok(state) => state,
                 Err(error) => {
-                    failures.push(format!("{}: {}", row.key, row.error.insert(shown(error))));
+                    let error = row.error.insert(shown(error));
+                    failures.push(format!("{}: {error}", row.key));
                     if row.state == ImportState::Copying { ImportState::Failed } else { ImportState::Refused }
                 }
             };
             self.publish(position, &row, None, row.read_bytes);
         }
 
-        match (failures.first().filter(|_| !self.is_plan), candidates.len()) {
-            (None, _) => Ok(()),
-            (Some(only), 1) => Err(only.clone()),
-            (Some(first), all) => Err(format!(
-                "{} of {all} virtual machines were not imported; the first is {first}",
-                failures.len()
-            )),
+        if self.is_plan {
+            return Ok(());
         }
+        let Some(first) = failures.first() else { return Ok(()) };
+        let total = candidates.len();
+        if total == 1 {
+            return Err(first.clone());
+        }
+        Err(format!("{} of {total} virtual machines were not imported; the first is {first}", failures.len()))
     }
 
     /// Checks one VM and imports it, while it updates the VM's `row` at `position` in the report. A plan stops before the
@@ -128,12 +130,8 @@ impl Import {
         let verified_bytes = vm.checksum_bytes();
         self.copy(&vm, |progress| {
             let share = progress.map_or(0.0, |it| it.done_bytes as f64 / it.total_bytes.max(1) as f64);
-            self.publish(
-                position,
-                row,
-                progress,
-                verified_bytes + ((row.read_bytes - verified_bytes) as f64 * share) as u64,
-            );
+            let copied_bytes = ((row.read_bytes - verified_bytes) as f64 * share) as u64;
+            self.publish(position, row, progress, verified_bytes + copied_bytes);
         })
         .await?;
         row.elapsed_ms = Some(start.elapsed().as_millis() as u64);
@@ -182,12 +180,11 @@ impl Import {
         };
 
         // A failed creation deletes the VM, so the copy has succeeded if the VM exists.
-        creation_task_in(shared.map()).map(drop).ok_or_else(|| {
-            ApiError::new(
-                ErrorKind::Refused,
-                error.unwrap_or_else(|| "it was deleted during the copy".into()),
-            )
-        })
+        if creation_task_in(shared.map()).is_some() {
+            return Ok(());
+        }
+        let reason = error.unwrap_or_else(|| "it was deleted during the copy".into());
+        Err(ApiError::new(ErrorKind::Refused, reason))
     }
 
     /// Publishes the row of a VM, of which `done_bytes` have been read, and updates the progress of the whole task.
