@@ -54,15 +54,14 @@ impl Browser {
         stream.set_read_timeout(Some(LIMIT)).expect("a socket takes a limit");
         let (socket, _) = client(&url, stream).expect("it speaks WebSocket");
 
-        let (page, last, asked, complaints, received) = Default::default();
         let mut browser = Self {
             process,
             socket,
-            page,
-            last,
-            requested_urls: asked,
-            errors: complaints,
-            received,
+            page: String::new(),
+            last: 0,
+            requested_urls: Vec::new(),
+            errors: Vec::new(),
+            received: 0,
             _profile: profile,
         };
 

@@ -465,12 +465,15 @@ impl Session {
         }
     }
 
-    /// Queues a READ(16) or WRITE(16) of `load.bytes` at sector `lba`, whose completion is reported in `slot`. The first
-    /// zero in each call is the LUN. The other five are the command's protection field, cache flags and group number.
+    /// Queues a READ(16) or WRITE(16) of `load.bytes` at sector `lba`, whose completion is reported in `slot`.
     fn submit(&mut self, load: Load, lba: u64, slot: usize) -> Result<Task, String> {
         self.slots[slot] = Slot::InFlight { start: Instant::now() };
         let private = std::ptr::from_mut(&mut self.slots[slot]).cast::<c_void>();
         let block = SECTOR as c_int;
+        let lun = 0;
+        // The command uses no protection information, no cache flags and no group number.
+        let [protect, dpo, fua, fua_nv, group] = [0; 5];
+
         // SAFETY: the session owns the data and the slot, which do not move while requests are in flight.
         // `run` replaces them only when every slot is idle.
         let task = unsafe {
@@ -478,31 +481,31 @@ impl Session {
                 let data = self.data.as_mut_ptr();
                 iscsi_write16_task(
                     self.context,
-                    0,
+                    lun,
                     lba,
                     data,
                     load.bytes,
                     block,
-                    0,
-                    0,
-                    0,
-                    0,
-                    0,
+                    protect,
+                    dpo,
+                    fua,
+                    fua_nv,
+                    group,
                     on_command_done,
                     private,
                 )
             } else {
                 iscsi_read16_task(
                     self.context,
-                    0,
+                    lun,
                     lba,
                     load.bytes,
                     block,
-                    0,
-                    0,
-                    0,
-                    0,
-                    0,
+                    protect,
+                    dpo,
+                    fua,
+                    fua_nv,
+                    group,
                     on_command_done,
                     private,
                 )

@@ -165,12 +165,15 @@ fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
     if let Some(best_acute_class) =
         roots.iter().filter(|root| is_acute(root)).map(|root| root.class(facts)).min()
     {
+        // Classes at least as good as that one now tie. The sort is stable, so ties keep their order by rank.
         roots.sort_by_key(|root| root.class(facts).max(best_acute_class));
     }
 
     // Other faults must not push an open break-in off the list.
-    if let Some(place) = roots.iter().position(|root| root.is_break_in() && root.ended_ms.is_none()) {
-        roots[place.min(MAX_OTHER_FAULTS)..=place].rotate_right(1);
+    let open_break_in = roots.iter().position(|root| root.is_break_in() && root.ended_ms.is_none());
+    if let Some(place) = open_break_in.filter(|place| *place > MAX_OTHER_FAULTS) {
+        let break_in = roots.remove(place);
+        roots.insert(MAX_OTHER_FAULTS, break_in);
     }
     roots
 }
@@ -405,16 +408,14 @@ impl<'a> Fault<'a> {
             || effect.hosts.is_empty()
             || self.hosts.iter().any(|host| effect.hosts.contains(host));
 
-        is_excusable
-            && is_related
-            && self.overlaps(effect)
-            && self.since_ms <= effect.since_ms.saturating_add(TOGETHER_MS)
-            && match (self.code, effect.code) {
-                // Notifications list the absent hosts under the lost majority, but they are its cause.
-                (Code::HostDown, Code::NoQuorum) => true,
-                (Code::NoQuorum, Code::HostDown) => false,
-                (cause, effect) => cause.explains(effect),
-            }
+        let began_in_time = self.since_ms <= effect.since_ms.saturating_add(TOGETHER_MS);
+        let is_known_cause = match (self.code, effect.code) {
+            // Notifications list the absent hosts under the lost majority, but they are its cause.
+            (Code::HostDown, Code::NoQuorum) => true,
+            (Code::NoQuorum, Code::HostDown) => false,
+            (cause, effect) => cause.explains(effect),
+        };
+        is_excusable && is_related && self.overlaps(effect) && began_in_time && is_known_cause
     }
 
     /// Returns true if this is a better record of the same fault as `other`.

@@ -306,50 +306,39 @@ impl Fate {
                 program == "holdfast"
             });
 
-        let (cause, text) = match (has_booted, stop, last_words, no_memory) {
-            (_, Some(stop), _, _) => {
-                evidence.push(stop.evidence(facts));
-                let what = if has_booted {
-                    "was shut down or rebooted cleanly"
-                } else {
-                    "had its daemon stopped cleanly"
-                };
-                (Cause::Stopped, format!("{what} at {}", format_utc(stop.at_ms)))
-            }
-            (true, None, Some(words), _) => {
-                evidence.push(host.kernel_evidence(words));
-                (Cause::KernelCrash, format!("went down at {at} because its kernel crashed"))
-            }
-            (true, None, None, _) => {
-                let what = format!("the log of {name}'s hardware (`ipmitool sel list`)");
-                self.missing.push(MissingEvidence {
-                    description: what,
-                    would_show: "whether it was a reset or a loss of power".into(),
-                });
-                (Cause::Reset, format!("was reset or lost power at {at}"))
-            }
+        let (cause, text) = if let Some(stop) = stop {
+            evidence.push(stop.evidence(facts));
+            let what = if has_booted {
+                "was shut down or rebooted cleanly"
+            } else {
+                "had its daemon stopped cleanly"
+            };
+            (Cause::Stopped, format!("{what} at {}", format_utc(stop.at_ms)))
+        } else if has_booted && let Some(words) = last_words {
+            evidence.push(host.kernel_evidence(words));
+            (Cause::KernelCrash, format!("went down at {at} because its kernel crashed"))
+        } else if has_booted {
+            self.missing.push(MissingEvidence {
+                description: format!("the log of {name}'s hardware (`ipmitool sel list`)"),
+                would_show: "whether it was a reset or a loss of power".into(),
+            });
+            (Cause::Reset, format!("was reset or lost power at {at}"))
+        } else if after.started_ms == before.started_ms {
             // The same daemon process resumed, so it had only stood still.
-            (false, None, _, _) if after.started_ms == before.started_ms => {
-                standstill(facts, host_id, end, after.from_ms, &mut evidence)
-            }
-            (false, None, _, Some(message)) => {
-                evidence.push(host.kernel_evidence(message));
-                (
-                    Cause::OutOfMemory,
-                    format!(
-                        "lost its daemon at {at}: the kernel killed it because the host ran out of memory"
-                    ),
-                )
-            }
-            (false, None, _, None) => {
-                let what = format!("`journalctl -u holdfast` on {name}");
-                self.missing
-                    .push(MissingEvidence { description: what, would_show: "what ended the daemon".into() });
-                (
-                    Cause::ProcessEnded,
-                    format!("lost its daemon at {at}: it was killed or crashed while the host kept running"),
-                )
-            }
+            standstill(facts, host_id, end, after.from_ms, &mut evidence)
+        } else if let Some(message) = no_memory {
+            evidence.push(host.kernel_evidence(message));
+            let text =
+                format!("lost its daemon at {at}: the kernel killed it because the host ran out of memory");
+            (Cause::OutOfMemory, text)
+        } else {
+            self.missing.push(MissingEvidence {
+                description: format!("`journalctl -u holdfast` on {name}"),
+                would_show: "what ended the daemon".into(),
+            });
+            let text =
+                format!("lost its daemon at {at}: it was killed or crashed while the host kept running");
+            (Cause::ProcessEnded, text)
         };
 
         self.conclude(name, (cause, text), evidence);

@@ -104,6 +104,8 @@ fn downtimes(host: u16, events: &[&Record]) -> Vec<Range<u64>> {
 
 /// An outage begins with a stop, or when most witnesses are accusers. It ends with the next start, or when that majority
 /// is gone.
+///
+/// An accuser is a host that has declared this one dead. `witnesses` holds the periods in which each host was itself down.
 fn of_host<'a>(
     host: &HostRecords,
     witnesses: &BTreeMap<u16, Vec<Range<u64>>>,
@@ -122,7 +124,8 @@ fn of_host<'a>(
     let mut outages = Vec::new();
     let mut accusers = BTreeSet::new();
     let mut add = |kind, event: &'a Record, ended_ms| {
-        let kind = host.announced_stop(event.at_ms, ended_ms).map_or(kind, |_| Kind::Planned);
+        let was_announced = host.announced_stop(event.at_ms, ended_ms).is_some();
+        let kind = if was_announced { Kind::Planned } else { kind };
         outages.push(Outage { host: host_id, kind, event, ended_ms });
     };
 
@@ -155,7 +158,9 @@ fn of_host<'a>(
             }
             _ if event.is_death_of(host_id) => {
                 accusers.insert(event.host);
-                death = death.or_else(|| (should_run && are_most(&accusers, now)).then_some(event));
+                if death.is_none() && should_run && are_most(&accusers, now) {
+                    death = Some(event);
+                }
                 false
             }
             _ if event.liveness_of(host_id) == Some(Liveness::Alive) => {
@@ -164,13 +169,18 @@ fn of_host<'a>(
                 let is_starting = starts.range(now..now + MIN_OUTAGE_MS).next().is_some();
                 !is_starting && !are_most(&accusers, now)
             }
-            // A new daemon judges anew.
-            Clue::Host(HostEvent::Started { .. }) => accusers.remove(&event.host) && accusers.is_empty(),
+            // An accuser's daemon has restarted, which withdraws its accusation.
+            Clue::Host(HostEvent::Started { .. }) => {
+                let was_accuser = accusers.remove(&event.host);
+                was_accuser && accusers.is_empty()
+            }
             _ => false,
         };
 
         // Record a death that has just ended, unless it was too short to count.
-        if let Some(death) = death.take_if(|_| ends_death).filter(|death| now - death.at_ms >= MIN_OUTAGE_MS)
+        if ends_death
+            && let Some(death) = death.take()
+            && now - death.at_ms >= MIN_OUTAGE_MS
         {
             let has_passed = now - death.at_ms < PASSING_MS;
             add(if has_passed { Kind::Passing } else { Kind::Failure }, death, Some(now));

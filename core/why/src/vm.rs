@@ -207,18 +207,18 @@ fn started(facts: &AccountFacts, name: &str, start: &Record) -> Explanation {
             )
     };
 
-    // If the VM had ended shortly before, that end is the incident. Without a request to start it, the restart is inserted
-    // before the headline's full stop.
+    // If the VM had ended shortly before, that end is the incident.
     if let Some(end) = facts.before(start.at_ms, u64::MAX, is_end).filter(is_related)
         && let Some(mut account) = explain(facts, name, end)
     {
         let is_wanted = |event: &Record| event.at_ms >= end.at_ms && is_request(event);
-        match facts.before(start.at_ms, RESTART_WINDOW_MS + waited_ms, is_wanted) {
-            Some(wanted) => account.timeline.push(facts.claim(wanted)),
-            None => account.headline.insert_str(
-                account.headline.len() - 1,
-                &format!("; it was started again at {}", format_utc(start.at_ms)),
-            ),
+        if let Some(request) = facts.before(start.at_ms, RESTART_WINDOW_MS + waited_ms, is_wanted) {
+            account.timeline.push(facts.claim(request));
+        } else {
+            // Nobody requested the start, so the headline mentions it before its full stop.
+            let restart = format!("; it was started again at {}", format_utc(start.at_ms));
+            let full_stop = account.headline.len() - 1;
+            account.headline.insert_str(full_stop, &restart);
         }
         account.timeline.push(facts.claim(start));
         return account;
@@ -254,14 +254,14 @@ fn ended(facts: &AccountFacts, name: &str, end: &Record, exit: Exit, pid: Option
         .filter(|_| was_found_dead);
 
     // If the process was lost with its host, the host's fate is the reason. Otherwise the process ended on a running host.
-    let (why, fate) =
-        match rebooted.or_else(|| (exit == Exit::Lost).then(|| fate(facts, end.host, end.at_ms))) {
-            Some(fate) => (format!("its host, {}, {}", facts.name(end.host), fate.text), fate),
-            None => {
-                let mut fate = Fate { cause: Some(Cause::ProcessEnded), ..Fate::default() };
-                (why_ended(facts, name, exit, pid, end, &mut evidence, &mut fate.missing), fate)
-            }
-        };
+    let host_fate = rebooted.or_else(|| (exit == Exit::Lost).then(|| fate(facts, end.host, end.at_ms)));
+    let (why, fate) = if let Some(fate) = host_fate {
+        (format!("its host, {}, {}", facts.name(end.host), fate.text), fate)
+    } else {
+        let mut fate = Fate { cause: Some(Cause::ProcessEnded), ..Fate::default() };
+        let why = why_ended(facts, name, exit, pid, end, &mut evidence, &mut fate.missing);
+        (why, fate)
+    };
 
     let mut timeline = fate.claims.clone();
     timeline.extend(evidence.iter().map(|e| Claim::new(e.text.clone(), vec![e.clone()])));

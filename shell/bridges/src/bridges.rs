@@ -163,7 +163,7 @@ impl Bridges {
 
         let ports = state.ports.clone();
         let uses_open_vswitch = state.uses_open_vswitch;
-        // A port that times out ends the pass, so it must not come first again.
+        // Sort working ports first, then failing ones, and last those that timed out, because a timeout ends the pass.
         let mut names = Vec::from_iter(ports.keys());
         names.sort_by_key(|name| state.failing.get(*name).map(|kind| *kind == io::ErrorKind::TimedOut));
         drop(state);
@@ -179,11 +179,13 @@ impl Bridges {
             let mut state = self.state.lock().await;
 
             // The survey is out of date for a tap that was changed since this pass began.
-            let is_current = !state.touched.contains(name);
-            // Each further port would wait for the same program.
-            if is_current
-                && state.repair(name, &survey).await.is_err_and(|e| e.kind() == io::ErrorKind::TimedOut)
-            {
+            if state.touched.contains(name) {
+                continue;
+            }
+
+            // Stop after a timeout, because each further port would wait for the same hanging program.
+            let repaired = state.repair(name, &survey).await;
+            if repaired.is_err_and(|e| e.kind() == io::ErrorKind::TimedOut) {
                 break;
             }
         }

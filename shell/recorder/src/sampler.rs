@@ -217,11 +217,13 @@ impl<S: SampleSource> Sampler<S> {
     fn disks(&mut self) -> Vec<DiskUse> {
         // `data_disks` caches the paths of Holdfast's disks and the names of their devices.
         let paths = self.source.disks();
-        if paths != self.data_disks.0 {
+        let (cached_paths, _) = &self.data_disks;
+        if paths != *cached_paths {
             let devices = paths.iter().filter_map(|path| device_of(path)).collect();
             self.data_disks = (paths, devices);
         }
 
+        let (_, our_devices) = &self.data_disks;
         let mut uses = Vec::new();
         for (name, now) in proc::disk_totals(self.files.read("/proc/diskstats")) {
             let Some(before) = self.disks.get_mut(name) else {
@@ -239,7 +241,7 @@ impl<S: SampleSource> Sampler<S> {
             let saturate = |n: u64| u32::try_from(n).unwrap_or(u32::MAX);
             uses.push(DiskUse {
                 name: name.to_owned(),
-                is_ours: self.data_disks.1.contains(name),
+                is_ours: our_devices.contains(name),
                 answered: saturate(answered),
                 took_us: saturate(took_us),
                 queue: now.queue,

@@ -496,8 +496,10 @@ fn order(mut found: Vec<(Cause, BTreeSet<usize>)>) -> Vec<Cause> {
         });
 
         if let Some(upper) = over {
-            found[lower].0.consequence_of = Some(found[upper].0.id.clone());
-            found[lower].0.score *= 0.5;
+            let upper_id = found[upper].0.id.clone();
+            let (consequence, _) = &mut found[lower];
+            consequence.consequence_of = Some(upper_id);
+            consequence.score *= 0.5;
         }
     }
 
@@ -506,12 +508,9 @@ fn order(mut found: Vec<(Cause, BTreeSet<usize>)>) -> Vec<Cause> {
         .map(|(c, _)| c)
         .filter(|c| c.score >= MIN_SCORE || c.consequence_of.is_some() && c.score > 0.1)
         .collect();
-    causes.sort_by(|a, b| {
-        (a.consequence_of.is_some(), std::cmp::Reverse((a.score * 1000.0) as i64), &a.id).cmp(&(
-            b.consequence_of.is_some(),
-            std::cmp::Reverse((b.score * 1000.0) as i64),
-            &b.id,
-        ))
+    causes.sort_by_key(|cause| {
+        let score_in_thousandths = (cause.score * 1000.0) as i64;
+        (cause.consequence_of.is_some(), std::cmp::Reverse(score_in_thousandths), cause.id.clone())
     });
 
     for cause in &mut causes {

@@ -234,8 +234,7 @@ fn analyse_and_print(matches: &ArgMatches, bundles: &[PathBuf]) -> ExitCode {
     ExitCode::from(u8::from(report.summary.verdict != Verdict::CauseFound))
 }
 
-/// Prints or writes the report in the format that the options select. JSON is never translated. The last argument of
-/// `terminal::render` tells whether to include the details.
+/// Prints or writes the report in the format that the options select. JSON is never translated.
 fn output(matches: &ArgMatches, report: &Report, lang: Lang) -> Result<(), String> {
     let json = || serde_json::to_string_pretty(report).map(|t| t + "\n").map_err(|e| e.to_string());
 
@@ -244,16 +243,18 @@ fn output(matches: &ArgMatches, report: &Report, lang: Lang) -> Result<(), Strin
         chinese::translate(report.to_mut());
     }
     let report = &*report;
+    let with_details = || terminal::render(report, lang, true);
+    let first_screen = || terminal::render(report, lang, false);
 
     if let Some(path) = matches.get_one::<PathBuf>("output") {
         let bytes = match path.extension().and_then(|e| e.to_str()) {
             Some("html" | "htm") => html::render(report, lang).map_err(|e| e.to_string())?.into_bytes(),
             Some("pdf") => return Err("there is no PDF report; write an .html file and print it".into()),
             Some("json") => json()?.into_bytes(),
-            _ => terminal::render(report, lang, true).into_bytes(),
+            _ => with_details().into_bytes(),
         };
         std::fs::write(path, bytes).map_err(|e| format!("cannot write {}: {e}", path.display()))?;
-        print(&terminal::render(report, lang, false));
+        print(&first_screen());
         print(&format!("\nreport: {}\n", path.display()));
     } else if matches.get_flag("pack") {
         print(&pack::render(report).map_err(|e| e.to_string())?);
@@ -263,7 +264,8 @@ fn output(matches: &ArgMatches, report: &Report, lang: Lang) -> Result<(), Strin
         // On a terminal, print only the summary by default, because the details would scroll it off the
         // screen. Pipes and files can be searched, so they get the details too.
         let first_only = std::io::stdout().is_terminal() && !matches.get_flag("details");
-        print(&terminal::render(report, lang, !matches.get_flag("brief") && !first_only));
+        let is_brief = first_only || matches.get_flag("brief");
+        print(&if is_brief { first_screen() } else { with_details() });
         if first_only {
             print(lang.pick(
                 "\nevery fact with its lines: --details, or -o report.html\n",

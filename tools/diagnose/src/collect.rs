@@ -218,15 +218,10 @@ fn list_sources(Sources { root, data, guard }: Sources<'_>, done: &mut Collected
     // Follow only the links that lead to a collected tree, which the administrator has made. Anybody may have made the
     // links inside the tree.
     let mut tree = |path: PathBuf, name: &str| {
-        list(
-            &fs::canonicalize(&path)
-                .ok()
-                .filter(|_| root == Path::new("/") || !path.is_symlink())
-                .unwrap_or(path),
-            name,
-            0,
-            done,
-        )
+        let may_resolve = root == Path::new("/") || !path.is_symlink();
+        let real_path = if may_resolve { fs::canonicalize(&path).unwrap_or(path) } else { path };
+        let depth = 0;
+        list(&real_path, name, depth, done)
     };
 
     let mut items = Vec::from_iter(TREES.iter().flat_map(|name| tree(root.join(name), name)));
@@ -351,11 +346,10 @@ impl<W: Write> Bundle<'_, W> {
         match &item.content {
             Content::Output(bytes) => self.append(&item.name, bytes, 0),
             Content::Link(target) => {
-                if self
-                    .limit
-                    .as_mut()
-                    .is_some_and(|limit| limit.take(&item.name, target.as_os_str().as_bytes()).is_none())
-                {
+                let target_bytes = target.as_os_str().as_bytes();
+                let fits =
+                    self.limit.as_mut().is_none_or(|limit| limit.take(&item.name, target_bytes).is_some());
+                if !fits {
                     return Ok(());
                 }
 

@@ -98,15 +98,14 @@ impl Inventory<'_> {
             Log::Guests => (&["libvirt/qemu/"], &["qemu"]),
             Log::Ovs => (&["ovs-vswitchd"], &["ovs"]),
             Log::Ceph => (&["ceph-osd", "ceph-mon"], &["ceph"]),
-            Log::Df
-                if self
-                    .facts
-                    .iter()
-                    .any(|it| it.rule == "fs.full" && is_same_machine(&it.host, &fact.host)) =>
-            {
-                return true;
+            Log::Df => {
+                // A full file system is known only from the output of `df`, so the bundle has that output.
+                let is_full_here = |it: &Fact| it.rule == "fs.full" && is_same_machine(&it.host, &fact.host);
+                if self.facts.iter().any(is_full_here) {
+                    return true;
+                }
+                (&["commands/df", "filesys/df"], &[])
             }
-            Log::Df => (&["commands/df", "filesys/df"], &[]),
             Log::Switch => return self.has_device(&["switch"], fact),
             Log::Array => return self.has_device(&["array", "target"], fact),
             Log::Peers => return self.has_peers(fact),

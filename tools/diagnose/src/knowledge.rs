@@ -302,10 +302,14 @@ impl CauseRule {
             line("on", format!("{} host at most", self.max_hosts));
         }
 
-        let alone = if self.standalone { "yes" } else { "no: it needs a way to an impact" };
-        let some =
-            if self.alone.is_empty() && self.alone_on_hosts == 0 { alone } else { "some of its facts" };
-        line("alone", some.to_owned());
+        let alone = if !self.alone.is_empty() || self.alone_on_hosts != 0 {
+            "some of its facts"
+        } else if self.standalone {
+            "yes"
+        } else {
+            "no: it needs a way to an impact"
+        };
+        line("alone", alone.to_owned());
 
         line("prevented by", self.prevented_by.clone());
         for (file, how) in self.missing.iter().flat_map(|m| m.parts(|_| true, true)) {

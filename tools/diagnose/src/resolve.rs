@@ -151,11 +151,12 @@ impl Resolver {
 
         // Several roots may have the same name. If they are one machine, each Holdfast host on it becomes `NAME/hostN`. If
         // they are different machines, each becomes `NAME@ROOT`.
-        let mut hosts: BTreeMap<&str, String> = BTreeMap::new();
+        let mut host_of_data_folder: BTreeMap<&str, String> = BTreeMap::new();
         for (name, roots) in by_name.iter().filter(|(_, roots)| roots.len() > 1) {
             if are_same_host(files, roots) {
                 let of = files.iter().filter(|f| roots.contains(&f.root));
-                hosts.extend(of.filter_map(|f| Some((f.root.as_str(), format!("{name}/host{}", f.host?)))));
+                host_of_data_folder
+                    .extend(of.filter_map(|f| Some((f.root.as_str(), format!("{name}/host{}", f.host?)))));
             } else if are_distinct_hosts(files, roots) {
                 self.duplicate_names.push(name.clone());
                 for root in roots {
@@ -169,7 +170,8 @@ impl Resolver {
         for file in files {
             let name = &root_name[file.root.as_str()];
             let below = &file.path[file.root.len().min(file.path.len())..];
-            let host_id = hosts.get(file.root.as_str()).filter(|_| below.starts_with(HOST_DATA));
+            let host_id =
+                host_of_data_folder.get(file.root.as_str()).filter(|_| below.starts_with(HOST_DATA));
             let unique = host_id
                 .or_else(|| self.alias.get(&(file.root.clone(), name.clone())))
                 .cloned()
@@ -185,13 +187,11 @@ impl Resolver {
         }
 
         // Drop the placeholder for an unknown host if no file needs it.
-        if self.hosts.len() > 1
-            && files.iter().all(|f| root_name[f.root.as_str()] != UNKNOWN_HOST || f.hosts.is_empty())
-        {
-            let only_unknown = self.file_host.iter().all(|h| h != UNKNOWN_HOST);
-            if only_unknown {
-                self.hosts.remove(UNKNOWN_HOST);
-            }
+        let is_named_in_lines =
+            files.iter().any(|f| root_name[f.root.as_str()] == UNKNOWN_HOST && !f.hosts.is_empty());
+        let owns_a_file = self.file_host.iter().any(|host| host == UNKNOWN_HOST);
+        if self.hosts.len() > 1 && !is_named_in_lines && !owns_a_file {
+            self.hosts.remove(UNKNOWN_HOST);
         }
     }
 
@@ -331,11 +331,11 @@ impl Resolver {
                 // there is none, that time is wrong and is ignored.
                 let written = file.mtime.map_or(i64::MAX, |mtime| mtime.saturating_mul(MICROS));
                 let fits = |base: &&i64| **base + end - BOOT_SLACK <= written;
-                let mut newest = known.range(..=known.iter().rfind(fits).copied().unwrap_or(i64::MAX)).rev();
-                for boot in (0..=last_boot).rev() {
-                    if let Some(base) = newest.next() {
-                        self.kernel_base[index].insert(boot, *base);
-                    }
+                let latest_base = known.iter().rfind(fits).copied().unwrap_or(i64::MAX);
+
+                // Pair the log's boots with the known bases, both from the newest backwards.
+                for (boot, base) in (0..=last_boot).rev().zip(known.range(..=latest_base).rev()) {
+                    self.kernel_base[index].insert(boot, *base);
                 }
             }
         }

@@ -579,10 +579,10 @@ impl<'r> Scanner<'r> {
             let crowded = self.per_rule.get(&rule).copied().unwrap_or(0) >= MAX_EPISODES;
             let episode = &mut self.report.episodes[index];
             let since = self.now.micros() - episode.last.at.micros();
-            if crowded
-                || (since.abs() <= gap
-                    && std::mem::discriminant(&self.now) == std::mem::discriminant(&episode.last.at))
-            {
+            let has_same_clock =
+                std::mem::discriminant(&self.now) == std::mem::discriminant(&episode.last.at);
+            let follows_closely = has_same_clock && since.abs() <= gap;
+            if crowded || follows_closely {
                 episode.count += 1;
                 episode.last.at = self.now;
                 episode.last.place = Place { file: Arc::clone(&self.report.path), line: number, offset };

@@ -47,43 +47,34 @@ impl Findings<'_> {
         let ranked = |rank| lines.iter().find(|line| line.rank == rank);
         if let Some(line) = self.quotes.reason.and_then(ranked) {
             let speaker = if line.speaker.is_empty() { line.evidence.file_name() } else { &line.speaker };
-            return (
-                Verdict::ReasonGiven,
-                Localised::new(
-                    "No cause is established. The reason that {speaker} gives: “{reason}”",
-                    &[("speaker", &speaker), ("reason", &line.message.trim())],
-                ),
+            let headline = Localised::new(
+                "No cause is established. The reason that {speaker} gives: “{reason}”",
+                &[("speaker", &speaker), ("reason", &line.message.trim())],
             );
-        } else if let Some(history) = self.shared_history() {
+            return (Verdict::ReasonGiven, headline);
+        }
+
+        if let Some(history) = self.shared_history() {
             let headline = Localised::new(
                 "No cause is established. The complaints here repeat: the heaviest came {history}",
                 &[],
             );
             return (Verdict::SomethingFailed, headline.with("history", history));
-        } else if has_failed && !is_incident {
-            return (
-                Verdict::SomethingFailed,
-                Localised::new(
-                    "New lines report errors, which may be harmless. No cause is established; --at narrows the search",
-                    &[],
-                ),
-            );
-        } else if has_failed {
-            return (
-                Verdict::SomethingFailed,
-                Localised::new("Something failed. No cause is established; read the lines below", &[]),
-            );
-        } else if has_warned {
-            return (
-                Verdict::SomethingFailed,
-                Localised::new(
-                    "There are signs of trouble. No cause is established; read the lines below",
-                    &[],
-                ),
-            );
         }
 
-        (Verdict::NothingNew, self.nothing_new_headline())
+        let headline = if has_failed && !is_incident {
+            Localised::new(
+                "New lines report errors, which may be harmless. No cause is established; --at narrows the search",
+                &[],
+            )
+        } else if has_failed {
+            Localised::new("Something failed. No cause is established; read the lines below", &[])
+        } else if has_warned {
+            Localised::new("There are signs of trouble. No cause is established; read the lines below", &[])
+        } else {
+            return (Verdict::NothingNew, self.nothing_new_headline());
+        };
+        (Verdict::SomethingFailed, headline)
     }
 
     /// Returns the headline for a moment in which no new line reports trouble.

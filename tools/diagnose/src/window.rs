@@ -96,11 +96,12 @@ impl Window {
         for (index, file) in files.iter().enumerate() {
             let owner = &settled.file_host[index];
             let named = |h: &String| file.hosts.keys().any(|n| settled.unique_name(&file.root, n) == h);
-            let Some((first, last)) =
-                file.span.filter(|_| host.as_ref().is_none_or(|h| h == owner || named(h)))
-            else {
+            let is_wanted = host.as_ref().is_none_or(|h| h == owner || named(h));
+            if !is_wanted {
                 continue;
-            };
+            }
+
+            let Some((first, last)) = file.span else { continue };
             for at in [first, last] {
                 if let Some(at) = settled.instant(index, owner, at) {
                     let (a, b) = logs.unwrap_or((at, at));
@@ -114,8 +115,11 @@ impl Window {
             TimeArg::Local(micros) => Some(micros - zone.micros()),
             TimeArg::OfDay(micros) => {
                 // A time of day means its last occurrence until shortly after the end of the logs.
-                let latest = logs?.1 + NOTICED_AFTER;
-                Some(latest - (latest + zone.micros() - micros).rem_euclid(DAY_SECONDS * MICROS))
+                let (_, end_of_logs) = logs?;
+                let latest = end_of_logs + NOTICED_AFTER;
+                let since_last_occurrence =
+                    (latest + zone.micros() - micros).rem_euclid(DAY_SECONDS * MICROS);
+                Some(latest - since_last_occurrence)
             }
         };
 

@@ -52,21 +52,17 @@ pub fn printable(bytes: &[u8], max: usize) -> String {
             return out;
         }
 
-        match c {
-            '\0' => nuls += 1,
-            '\t' => {
-                flush(&mut out, &mut nuls);
-                out.push(' ');
-            }
-            c if c.is_control() || is_bidi_control(c) => {
-                flush(&mut out, &mut nuls);
-                out.push('\u{00b7}');
-            }
-            c => {
-                flush(&mut out, &mut nuls);
-                out.push(c);
-            }
+        if c == '\0' {
+            nuls += 1;
+            continue;
         }
+
+        flush(&mut out, &mut nuls);
+        out.push(match c {
+            '\t' => ' ',
+            c if c.is_control() || is_bidi_control(c) => '\u{00b7}',
+            c => c,
+        });
     }
 
     flush(&mut out, &mut nuls);

@@ -58,11 +58,14 @@ impl Taps {
         mac: Mac,
     ) -> io::Result<()> {
         let name = name_of(id);
-        let Some(link) = survey.link(&name).filter(|_| self.0.lock().contains_key(&id)) else {
+        let open_link = survey.link(&name).filter(|_| self.0.lock().contains_key(&id));
+        let Some(link) = open_link else {
+            // The device is missing or not open. Forget any old handle, and connect the tap anew.
             self.0.lock().remove(&id);
             let ProbedNetwork { bridge, vlans } = network.clone();
             let port = Port { name, mac, bridge, vlans, settings: PortSettings::default() };
-            bridges.connect(&port, None, false).await?;
+            let is_multi_queue = false;
+            bridges.connect(&port, None, is_multi_queue).await?;
             let wire = Arc::new(Wire::tap(&port.name)?);
             self.0.lock().insert(id, Tap { wire, mac, mtu: None, round: None });
             return Ok(());

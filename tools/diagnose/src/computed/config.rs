@@ -100,24 +100,18 @@ pub(super) fn full_file_systems(file: &FileReport, host: &str) -> Vec<Fact> {
                     None => continue,
                 };
 
-                let severity = Severity::Error;
-                let role = FactRole::Trigger;
-                let evidence = vec![Proof::from(line)];
-                let fields = BTreeMap::new();
-                out.push(
-                    Draft {
-                        rule: "fs.full",
-                        host,
-                        start: None,
-                        end: None,
-                        severity,
-                        role,
-                        title,
-                        evidence,
-                        fields,
-                    }
-                    .fact(),
-                );
+                let draft = Draft {
+                    rule: "fs.full",
+                    host,
+                    start: None,
+                    end: None,
+                    severity: Severity::Error,
+                    role: FactRole::Trigger,
+                    title,
+                    evidence: vec![Proof::from(line)],
+                    fields: BTreeMap::new(),
+                };
+                out.push(draft.fact());
             }
             _ => {}
         }

@@ -109,11 +109,8 @@ impl<'a> Reset<'a> {
 
         if let (Some(disk), Some(quorum)) = (self.disk_line, self.quorum_line) {
             let is_disk_line_first = is_first(disk, quorum)?;
-            return Some(self.fact(
-                is_disk_line_first,
-                "its line is the first of the two",
-                is_disk_due_first.map(|t| t == is_disk_line_first),
-            ));
+            let timers_agree = is_disk_due_first.map(|is_due_first| is_due_first == is_disk_line_first);
+            return Some(self.fact(is_disk_line_first, "its line is the first of the two", timers_agree));
         }
 
         if self.disk_line.is_some() || self.quorum_line.is_some() || self.peers_lost.is_none() {
@@ -122,7 +119,8 @@ impl<'a> Reset<'a> {
 
         // The log has neither the disk timeout message nor the quorum message. Blame the timer (disk or
         // quorum) that expired first between the host's last log line and its next boot.
-        let if_plausible = |due: Option<i64>| due.filter(|d| *d >= self.at.0 - SLACK && *d <= self.at.1);
+        let (last_line, next_boot) = self.at;
+        let if_plausible = |due: Option<i64>| due.filter(|due| (last_line - SLACK..=next_boot).contains(due));
         let is_disk_to_blame = match (if_plausible(self.disk_due()), if_plausible(self.quorum_due())) {
             (Some(_), Some(_)) => is_disk_due_first?,
             (Some(_), None) => true,
@@ -141,10 +139,12 @@ impl<'a> Reset<'a> {
     /// be compared.
     fn fact(&self, disk: bool, why: &str, agrees: Option<bool>) -> Fact {
         let threshold = self.threshold;
+        let (last_line, _) = self.at;
 
         // Returns the seconds from a loss until the host's last line, and from that loss until its timer was due.
         let after = |lost: Option<&Fact>, due: Option<i64>| -> Option<(i64, i64)> {
-            Some(((self.at.0 - lost?.start?) / MICROS, (due? - lost?.start?) / MICROS))
+            let lost_at = lost?.start?;
+            Some(((last_line - lost_at) / MICROS, (due? - lost_at) / MICROS))
         };
 
         let mut words = Vec::new();
@@ -180,8 +180,8 @@ impl<'a> Reset<'a> {
         Draft {
             rule: if disk { "ocfs2.disk-decided" } else { "ocfs2.quorum-decided" },
             host: self.host,
-            start: Some(self.at.0),
-            end: Some(self.at.0),
+            start: Some(last_line),
+            end: Some(last_line),
             severity: Severity::Info,
             role: FactRole::Context,
             title,

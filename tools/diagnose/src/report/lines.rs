@@ -110,24 +110,26 @@ fn layout(report: &Report, lang: Lang, ranks: &Shown, has_mechanisms: bool) -> S
             };
 
             let margin = margin(line, line.rank != run[0].rank);
-            let one_row =
-                (!ranks[&line.rank]).then(|| COLUMNS.saturating_sub(margin.len() + 2 + columns(&cited)));
+            let may_wrap = ranks[&line.rank];
+            let one_row = (!may_wrap).then(|| COLUMNS.saturating_sub(margin.len() + 2 + columns(&cited)));
             row(&mut out, &margin, &text(line, has_hosts, one_row, lang), &cited);
 
             // Below the line, explain its error code and how to check it.
             let indent = " ".repeat(margin.len() + 2);
-            if let Some(reason) =
-                line.annotation.reason.as_ref().filter(|_| explained.iter().any(|it| it.rank == line.rank))
-            {
+            let is_explained = explained.iter().any(|it| it.rank == line.rank);
+            if is_explained && let Some(reason) = &line.annotation.reason {
                 let other =
                     String::from_iter(reason.other_meaning.iter().map(|other| format!(", or {other}")));
                 let meaning = format!("= {}: {}{other}.", reason.name, reason.meaning);
                 let check = format!("Check: {}", reason.check);
                 paragraph(&mut out, &indent, indent.len() + 2, &meaning);
                 // A command stays in one row, so that it can be copied.
-                match columns(out.lines().next_back().unwrap_or_default()) + 1 + check.len() <= COLUMNS {
-                    true => out.insert_str(out.len() - 1, &format!(" {check}")),
-                    false => out += &format!("{indent}  {check}\n"),
+                let last_row = out.lines().next_back().unwrap_or_default();
+                let fits_in_last_row = columns(last_row) + 1 + check.len() <= COLUMNS;
+                if fits_in_last_row {
+                    out.insert_str(out.len() - 1, &format!(" {check}"));
+                } else {
+                    out += &format!("{indent}  {check}\n");
                 }
             }
 
@@ -230,15 +232,14 @@ fn text(line: &Quote, has_hosts: bool, one_row: Option<usize>, lang: Lang) -> St
     // A line with a title quotes its message only if enough columns remain.
     let title = title.to_string();
     let title = format!("{}{title}{notes}", if title.starts_with(&host) { "" } else { &host });
-    match one_row.map_or(limit, |row| row.saturating_sub(columns(&title) + ": \"\"".len())) {
-        limit if limit >= MIN_QUOTE_COLUMNS && is_quoted(line) => {
-            // A message usually ends with its point, and the title stands for its start.
-            let quote =
-                if one_row.is_some() { truncate_start(line.message.trim(), limit) } else { message(limit) };
-            format!("{title}: \"{quote}\"")
-        }
-        _ => title,
+    let room = one_row.map_or(limit, |row| row.saturating_sub(columns(&title) + ": \"\"".len()));
+    if room < MIN_QUOTE_COLUMNS || !is_quoted(line) {
+        return title;
     }
+
+    // In a single row, keep the end of the message. It usually has the point, and the title covers the start.
+    let quote = if one_row.is_some() { truncate_start(line.message.trim(), room) } else { message(room) };
+    format!("{title}: \"{quote}\"")
 }
 
 /// Writes a text after its margin, with the citation at the right edge of its last row. A text that fits one row keeps

@@ -234,14 +234,18 @@ impl Kind {
         asked: Option<i64>,
         sample: impl FnOnce() -> Sample,
     ) {
-        let is_new_occasion = (position(here) - position(self.last)).abs() > OCCASION_GAP
-            || !is_stamped && (here.1 - self.last.1) as i64 * LINE_TIME > OCCASION_GAP;
+        let (_, line_number) = here;
+        let (_, last_line_number) = self.last;
+        let is_far_in_time = (position(here) - position(self.last)).abs() > OCCASION_GAP;
+        // A line without a timestamp inherits an earlier time, so its distance in lines counts too.
+        let is_far_in_lines = || (line_number - last_line_number) as i64 * LINE_TIME > OCCASION_GAP;
+        let is_new_occasion = is_far_in_time || !is_stamped && is_far_in_lines();
 
         self.count += 1;
         self.occasions += u64::from(is_new_occasion);
         self.last = here;
 
-        let in_excerpt = here.1 <= EXCERPT_LINES;
+        let in_excerpt = line_number <= EXCERPT_LINES;
         if is_new_occasion {
             let held = self.samples.len();
             let most = if self.severity == Severity::Info {
@@ -271,10 +275,14 @@ impl Kind {
             let sample = sample();
             let mut recent = self.samples.iter_mut().rev().take(MAX_SAMPLES);
             let is_near = |known: &Sample| (position(here) - position(known.last)).abs() <= OCCASION_GAP;
-            return match recent.find(|known| known.message() == sample.message() && is_near(known)) {
-                Some(known) => (known.count, known.last) = (known.count + 1, here),
+            match recent.find(|known| known.message() == sample.message() && is_near(known)) {
+                Some(known) => {
+                    known.count += 1;
+                    known.last = here;
+                }
                 None => self.samples.push(sample),
-            };
+            }
+            return;
         }
 
         if let Some(last) = self.samples.last_mut().filter(|_| self.is_sampled) {

@@ -68,6 +68,7 @@ impl Restarts {
         let processes = self.programs.entry(key).or_default();
         let last = (now, line.number, line.offset);
         let index = processes.iter().position(|process| process.pid == pid).unwrap_or_else(|| {
+            // If the list is full, drop the oldest process and reuse its buffer.
             let last_text =
                 if processes.len() >= MAX_PROCESSES { processes.remove(0).last_text } else { Vec::new() };
             processes.push(Process {
@@ -101,17 +102,20 @@ impl Restarts {
         }
 
         let has_ended = |old: &&mut Process| {
+            let (old_began, _) = old.first;
+            let (old_ended, last_number, _) = old.last;
             let was_daemon =
-                || old.lines >= OLD_LINES && old.last.0.micros() - old.first.0.micros() >= OLD_LIFETIME;
+                || old.lines >= OLD_LINES && old_ended.micros() - old_began.micros() >= OLD_LIFETIME;
             let has_just_ended = || {
-                old.last.1 < first_number && (0..=MAX_PAUSE).contains(&(began.micros() - old.last.0.micros()))
+                last_number < first_number && (0..=MAX_PAUSE).contains(&(began.micros() - old_ended.micros()))
             };
             !old.is_replaced && was_daemon() && has_just_ended()
         };
         let Some(old) = processes.iter_mut().rev().find(has_ended) else { return };
         old.is_replaced = true;
 
-        let place = Place { file: Arc::clone(path), line: old.last.1, offset: old.last.2 };
+        let (old_ended, last_number, last_offset) = old.last;
+        let place = Place { file: Arc::clone(path), line: last_number, offset: last_offset };
         if self.found.len() >= MAX_RESTARTS {
             self.found.remove(0);
         }
@@ -120,7 +124,7 @@ impl Restarts {
             program: printable(line.program, 64),
             old_pid: old.pid,
             new_pid: pid,
-            last_line: Line { place, at: old.last.0, text: printable(&old.last_text, MAX_TEXT) },
+            last_line: Line { place, at: old_ended, text: printable(&old.last_text, MAX_TEXT) },
             at: began,
         });
     }

@@ -216,8 +216,14 @@ fn of_file<'a>(
             } else {
                 line.least_novelty(input, kind.occasions)
             };
-            let own_novelty =
-                if is_routine { 0.0 } else { novelty(line.axis) * if index == 0 { 1.0 } else { 0.7 } };
+            let own_novelty = if is_routine {
+                0.0
+            } else if index == 0 {
+                novelty(line.axis)
+            } else {
+                // A later sample repeats the first one, so it is less new.
+                novelty(line.axis) * 0.7
+            };
             if !is_routine || least_novelty > 0.0 {
                 lines.push(Candidate { weight: line.weight * own_novelty.max(least_novelty), ..line });
             }
@@ -285,22 +291,21 @@ fn of_line<'a>(
         weight *= 1.15;
     }
 
+    // The sample's end counts only if it is on the same axis as its start.
+    let (last_axis, last) = input.locate(file, host, sample.last);
+    let to = if last_axis == axis { last.max(from) } else { from };
+    let least_severity = if words.reports_stop(message) { Severity::Error } else { Severity::Info };
+
     let line = Candidate {
         file,
         host: host.to_owned(),
         axis,
         from,
-        to: Some(input.locate(file, host, sample.last))
-            .filter(|last| last.0 == axis)
-            .map_or(from, |last| last.1.max(from)),
+        to,
         count: sample.count,
         speaker: kind.program.clone(),
         message,
-        severity: kind.severity.max(if words.reports_stop(message) {
-            Severity::Error
-        } else {
-            Severity::Info
-        }),
+        severity: kind.severity.max(least_severity),
         source: Source::Line(kind, sample),
         weight,
         is_chosen: false,

@@ -26,15 +26,24 @@ impl Selection<'_> {
         let mut others = self.occasions(line);
         others.sort_unstable();
 
-        // An incident that crosses midnight is still one incident, unless it goes on for a whole day.
-        let start = others
-            .iter()
-            .rev()
-            .fold(line.from, |start, (from, to)| if *to >= start - HOUR { start.min(*from) } else { start });
-        let end = others
-            .iter()
-            .fold(line.from, |end, (from, to)| if *from <= end + HOUR { end.max(*to) } else { end });
-        others.retain(|(from, to)| end - start >= DAY || *from < start || *to > end);
+        // Extend this line's incident backwards and forwards over occasions that are at most an hour apart.
+        let mut start = line.from;
+        for (from, to) in others.iter().rev() {
+            if *to >= start - HOUR {
+                start = start.min(*from);
+            }
+        }
+        let mut end = line.from;
+        for (from, to) in &others {
+            if *from <= end + HOUR {
+                end = end.max(*to);
+            }
+        }
+
+        // The incident itself is no history, even if it crosses midnight, unless it goes on for a whole day.
+        if end - start < DAY {
+            others.retain(|(from, to)| *from < start || *to > end);
+        }
 
         let mut days = BTreeSet::from_iter(others.iter().flat_map(|(from, to)| day(*from)..=day(*to)));
         days.remove(&day(line.from));

@@ -100,18 +100,14 @@ impl Baseline {
         // A log and its rotations say nothing about the time before them. But a log that has only the incident is
         // silent on other days, and there the other logs give the period.
         let period = |key: (usize, Axis)| {
+            let (file_index, axis) = key;
             let own = logs[&log_of(key)];
-            let file = &input.files[key.0];
+            let file = &input.files[file_index];
             let is_routine = |kind: &Kind| kind.severity == Severity::Info && kind.count > 1;
             let is_busy = file.lines > EXCERPT_LINES && file.kinds.iter().any(is_routine);
-            (
-                key,
-                if own.to - own.from >= if is_busy { BEFORE + AFTER } else { HISTORY } {
-                    own
-                } else {
-                    all[&key.1]
-                },
-            )
+            let needed_length = if is_busy { BEFORE + AFTER } else { HISTORY };
+            let period = if own.to - own.from >= needed_length { own } else { all[&axis] };
+            (key, period)
         };
 
         Baseline { kinds, periods: files.into_keys().map(period).collect() }

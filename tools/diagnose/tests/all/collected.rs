@@ -63,8 +63,7 @@ fn collected(files: &[(&str, &[u8])]) -> (Vec<(String, String, Vec<u8>)>, Collec
 }
 
 /// Puts the password "hunter2" into plain, compressed and archived logs. Each file must be redacted or left out with a
-/// reason, and only the binary login record `wtmp` is copied unchanged. A member of the bundle has its name in `.0` and
-/// its content in `.2`.
+/// reason, and only the binary login record `wtmp` is copied unchanged.
 #[test]
 fn no_secret_leaves_a_host_in_a_packed_log() {
     let line = b"Mar  3 10:00:00 n7 app: password=hunter2 for a\nMar  3 10:00:01 n7 app: kept\n";
@@ -90,17 +89,17 @@ fn no_secret_leaves_a_host_in_a_packed_log() {
     ]);
 
     let shown = |name: &str| {
-        let found = members.iter().find(|m| m.0 == name);
-        found.map(|m| String::from_utf8_lossy(&m.2).into_owned())
+        let found = members.iter().find(|(path, _, _)| path == name);
+        found.map(|(_, _, content)| String::from_utf8_lossy(content).into_owned())
     };
     let clean = "Mar  3 10:00:00 n7 app: password=<redacted> for a\nMar  3 10:00:01 n7 app: kept\n";
     for name in ["syslog", "syslog.2.gz", "twice.gz", "archive/old/app.log.gz", "plain/old/app.log.gz"] {
         assert_eq!(shown(&format!("n7/var/log/{name}")).as_deref(), Some(clean), "{name}");
     }
 
-    assert!(members.iter().all(|m| !String::from_utf8_lossy(&m.2).contains("hunter2")));
-    let records = members.iter().find(|m| m.0 == "n7/var/log/wtmp.1.gz").expect("taken");
-    assert_eq!(records.2, wtmp, "a login record is no text");
+    assert!(members.iter().all(|(_, _, content)| !String::from_utf8_lossy(content).contains("hunter2")));
+    let (_, _, records) = members.iter().find(|(path, _, _)| path == "n7/var/log/wtmp.1.gz").expect("taken");
+    assert_eq!(*records, wtmp, "binary login records must be copied unchanged");
 
     assert_eq!(
         done.left_out,

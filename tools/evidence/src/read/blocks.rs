@@ -40,12 +40,13 @@ pub fn for_each_block(
     body: &mut dyn Read,
     mut consume: impl FnMut(Block<'_>) -> ControlFlow<()>,
 ) -> BlockEnd {
+    // `offset` and `line` give the position of the buffer's first byte in the stream.
     let mut buffer = vec![0u8; BUFFER];
     let mut filled = 0usize;
     let mut offset = 0u64;
     let mut line = 1u64;
     let mut end = BlockEnd { bytes: 0, cut_lines: 0, error: None };
-    let mut passing_over = false;
+    let mut skips_rest_of_line = false;
 
     loop {
         let n = match body.read(&mut buffer[filled..]) {
@@ -60,13 +61,13 @@ pub fn for_each_block(
         let new_bytes_from = filled;
         filled += n;
 
-        if passing_over {
+        if skips_rest_of_line {
             // Skip the rest of a truncated line, including its newline. Also stop at a NUL, because a new
             // line may start after it.
             let cut = match memchr::memchr2(b'\n', 0, &buffer[..filled]) {
                 Some(at) => {
                     let is_newline = buffer[at] == b'\n';
-                    passing_over = false;
+                    skips_rest_of_line = false;
                     line += u64::from(is_newline);
                     at + usize::from(is_newline)
                 }
@@ -94,8 +95,8 @@ pub fn for_each_block(
             // A single line fills the buffer. End the block after its last NUL, or else truncate the line.
             let nul = memchr::memrchr(0, &buffer[..filled]);
             block_len = nul.map_or(filled, |at| at + 1);
-            passing_over = nul.is_none();
-            end.cut_lines += u64::from(passing_over);
+            skips_rest_of_line = nul.is_none();
+            end.cut_lines += u64::from(skips_rest_of_line);
         }
 
         if block_len > 0 {
