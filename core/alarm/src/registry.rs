@@ -274,13 +274,12 @@ impl AlarmRegistry {
             AlarmChange::Notified { alarms, now } => {
                 let mut is_news = false;
                 for id in alarms {
-                    // Accept the notification if it is newer than the last one, or if it is the first to
-                    // report the alarm's end. Without the second test, the end would be reported repeatedly
-                    // after the clock is set back.
+                    // Accept the notification if it is newer than the last one, or if it reports a worsening or an end
+                    // for the first time. The time alone is not enough: after the clock is set back, such news would
+                    // be reported repeatedly.
                     let is_new = |alarm: &Alarm| {
-                        alarm.notified < now
-                            || alarm.worsened.is_some()
-                            || alarm.end_notified == alarm.is_active()
+                        let is_end_flag_outdated = alarm.end_notified == alarm.is_active();
+                        alarm.notified < now || alarm.worsened.is_some() || is_end_flag_outdated
                     };
                     let Some(alarm) = self.alarms.get_mut(&id).filter(|alarm| is_new(alarm)) else {
                         continue;
@@ -289,8 +288,8 @@ impl AlarmRegistry {
                     let alarm = alarm.make_mut();
                     alarm.notified = now;
                     alarm.end_notified = alarm.ended.is_some();
-                    is_news = true;
                     alarm.worsened = None;
+                    is_news = true;
                 }
                 Ok(is_news)
             }

@@ -144,16 +144,17 @@ impl FileHistory {
         let Writers { mut authors, is_partial, collided, is_indirect } = writers;
 
         // If the content is new but the authors were only seen to touch the file, they are not certain.
-        let before = self.0.last().and_then(|last| last.file.as_ref());
-        let is_indirect = is_indirect && before.map(|file| &file.sha256) != file.map(|file| &file.sha256);
+        let last_file = self.0.last().and_then(|last| last.file.as_ref());
+        let has_new_content = last_file.map(|file| &file.sha256) != file.map(|file| &file.sha256);
+        let is_indirect = is_indirect && has_new_content;
         if is_indirect {
             authors = authors.into_iter().map(Author::inferred).collect();
         }
 
         // Separate the effects that come from a package from all other facts.
+        let has_changed = self.0.last().is_none_or(|last| last.file.as_ref() != file);
         let is_installed = |fact: &Fact| {
-            let is_new = self.0.last().is_none_or(|last| last.file.as_ref() != file)
-                && self.origin(&fact.fingerprint).is_none();
+            let is_new = has_changed && self.origin(&fact.fingerprint).is_none();
             source == Source::Installed && is_new && !fact.code.is_damage()
         };
         let (stock, facts): (Vec<_>, Vec<_>) = facts

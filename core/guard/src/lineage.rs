@@ -114,19 +114,24 @@ impl ProcessTable {
             ProcessEvent::Forked { pid, parent } if pid != parent => {
                 // The child runs its parent's program. An earlier holder of the ID matters only if it exited after the
                 // time up to which all changes have their authors.
-                let before = self.entries.remove(&pid);
-                let replaced = before.filter(|entry| entry.exited >= Some(self.settled)).map(|_| at);
+                let earlier_holder = self.entries.remove(&pid);
+                let may_have_unread_events =
+                    earlier_holder.is_some_and(|entry| entry.exited >= Some(self.settled));
+                let replaced = may_have_unread_events.then_some(at);
                 if let Some(execution) = self.execution(parent) {
                     self.entries.insert(pid, Entry { execution, exited: None, replaced });
                 }
             }
             ProcessEvent::Forked { .. } => {}
             ProcessEvent::Executed { pid, name } => {
-                // The entry's execution has this ID only if the process has executed a program before.
+                // A forked child shares its parent's execution. So an execution with the process's own ID means that
+                // the process has executed a program before, and now replaces it.
                 let before = self.entries.remove(&pid);
-                let replaced = before
-                    .as_ref()
-                    .and_then(|entry| if entry.execution.pid == pid { Some(at) } else { entry.replaced });
+                let replaced = match &before {
+                    Some(entry) if entry.execution.pid == pid => Some(at),
+                    Some(entry) => entry.replaced,
+                    None => None,
+                };
 
                 let started_ms = at.0 / 1_000_000;
                 let execution =

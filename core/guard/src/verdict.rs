@@ -272,30 +272,31 @@ impl Judge<'_> {
             fact.text = format!("{} ({} lines)", fact.text, covers.len());
             fact.programs.extend(facts.iter().flat_map(|other| other.programs.clone()));
             // An acceptance covers every line, so every line is shown.
-            details.extend(facts.iter().filter_map(|other| {
-                Some(format!(
-                    "also line {}{}",
-                    other.line?,
-                    String::from_iter(other.quote.iter().map(|quote| format!(": {quote}")))
-                ))
-            }));
+            for other in &facts {
+                let Some(line) = other.line else { continue };
+                let quote = other.quote.as_ref().map(|quote| format!(": {quote}")).unwrap_or_default();
+                details.push(format!("also line {line}{quote}"));
+            }
         }
 
         let authors = origin.map(|origin| authors(&file.history, origin, fact.code)).unwrap_or_default();
         let source = origin.map(|origin| origin.source);
         let advice = Self::advice(file, &fact, source, can_restore);
-        // The author may only have brought back a stranger's line, for example by undoing a quarantine.
-        let earlier_versions = file
-            .history
-            .versions()
-            .iter()
-            .take_while(|earlier| origin.is_some_and(|origin| earlier.number < origin.number));
-        let first = earlier_versions
-            .into_iter()
-            .find(|earlier| earlier.facts.contains_key(covers.first().unwrap_or(&fact.fingerprint)));
-        details.extend(first.map(|first| {
-            format!("version {} had this before{}", first.number, Author::credits(&first.authors))
-        }));
+
+        // The author may only have brought back a stranger's line, for example by undoing a quarantine. So name the
+        // first earlier version that had the leading fact.
+        if let Some(origin) = origin {
+            let leading_fact = covers.first().unwrap_or(&fact.fingerprint);
+            let mut earlier_versions =
+                file.history.versions().iter().take_while(|earlier| earlier.number < origin.number);
+            if let Some(first) = earlier_versions.find(|earlier| earlier.facts.contains_key(leading_fact)) {
+                details.push(format!(
+                    "version {} had this before{}",
+                    first.number,
+                    Author::credits(&first.authors)
+                ));
+            }
+        }
         if source == Some(Source::Baseline) {
             details.push("it was there when the guard first looked".into());
         }

@@ -187,7 +187,7 @@ impl Witness {
     /// Checks a page, a batch of consecutive entries from the watched host's journal, and announces the acceptances and
     /// approvals in it. Returns its new entries, or none if the journal was rewritten or has used up its budget of bytes.
     fn take(&mut self, now: Time, at: UnixSeconds, mut page: Vec<Entry>) -> Vec<Entry> {
-        let is_last = page.len() < PAGE_ENTRIES;
+        let is_last_page = page.len() < PAGE_ENTRIES;
 
         // The page must begin with the last known entry. Otherwise the journal has lost entries, or was rewritten.
         if let Some(head) = &self.memory.head {
@@ -213,7 +213,8 @@ impl Witness {
 
         // The budget limits how much the watched host can send. Announce only the beginning of an overrun.
         if !page.is_empty() && self.budget.is_spent(now) {
-            if self.overrun.replace(now).is_none() {
+            let overrun_begins = self.overrun.replace(now).is_none();
+            if overrun_begins {
                 self.announce(self.overrun());
             }
             return Vec::new();
@@ -227,9 +228,9 @@ impl Witness {
             let is_news = memory.has_caught_up || at.0.abs_diff(entry.record.at.0) < RECENT_SECONDS;
             match &entry.record.kind {
                 RecordKind::Start(history) => {
-                    let is_other =
-                        memory.history.replace(history.clone()).is_some_and(|last| last != *history);
-                    if is_other && memory.has_caught_up {
+                    let previous_history = memory.history.replace(history.clone());
+                    let is_replaced = previous_history.is_some_and(|previous| previous != *history);
+                    if is_replaced && memory.has_caught_up {
                         self.note_rewrite(
                             now,
                             at,
@@ -243,7 +244,9 @@ impl Witness {
                     if memory.acceptances.len() < MAX_KNOWN_ACCEPTANCES {
                         memory.acceptances.insert(key.clone());
                     }
-                    let approval = approval.clone().filter(|_| !is_critical);
+
+                    // A critical finding is announced as if no approval covered it.
+                    let approval = if *is_critical { None } else { approval.clone() };
                     if is_news {
                         accepted.entry(approval).or_default().push(entry);
                     }
@@ -259,7 +262,7 @@ impl Witness {
         }
 
         self.memory.head = page.last().cloned().or(self.memory.head.take());
-        self.memory.has_caught_up |= is_last;
+        self.memory.has_caught_up |= is_last_page;
         page
     }
 

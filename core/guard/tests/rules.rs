@@ -273,39 +273,31 @@ fn an_approved_command_covers_neither_a_server_that_it_started_nor_a_crowd_with_
 
     // A child of the command is covered, but not on another host, before the approval begins, or after it ends.
     let child = start(&mut table, at(6), 3, 2, "sed");
-    assert_eq!(
-        [(true, 10), (false, 10), (true, 9), (true, 71)].map(|(is_own, at)| covers(is_own, at, &child)),
-        [true, false, false, false]
-    );
+    let (own_host, other_host) = (true, false);
+    assert!(covers(own_host, 10, &child));
+    assert!(!covers(other_host, 10, &child), "the approval is from another host");
+    assert!(!covers(own_host, 9, &child), "the approval has not begun");
+    assert!(!covers(own_host, 71, &child), "the approval has ended");
 
     // The command starts cron, which runs a job.
     start(&mut table, at(6), 4, 2, "../sbin/cron");
-    assert!(!covers(true, 10, &start(&mut table, at(7), 5, 4, "job")));
+    let job = start(&mut table, at(7), 5, 4, "job");
+    assert!(!covers(own_host, 10, &job));
 
     // The command leaves a daemon behind.
     start(&mut table, at(7), 6, 3, "daemon");
     table.apply(at(7), ProcessEvent::Exited { pid: 3, tid: 3 });
     table.settle(at(5000));
-    assert!(!covers(true, 10, &table.author(6)));
+    assert!(!covers(own_host, 10, &table.author(6)));
 
     // One of ten writers is not a descendant of the command.
     for pid in 10..20 {
-        pending.note(
-            at(8),
-            "/f",
-            Write::Replaced,
-            pid,
-            &start(&mut table, at(8), pid, if pid == 14 { 1 } else { 2 }, "sed"),
-        );
+        let parent = if pid == 14 { 1 } else { 2 };
+        let writer = start(&mut table, at(8), pid, parent, "sed");
+        pending.note(at(8), "/f", Write::Replaced, pid, &writer);
     }
-    assert!(
-        !pending
-            .take(at(200), "/f")
-            .expect("it is due")
-            .authors
-            .iter()
-            .all(|author| covers(true, 10, author))
-    );
+    let writers = pending.take(at(200), "/f").expect("the file is due to be recorded");
+    assert!(!writers.authors.iter().all(|author| covers(own_host, 10, author)));
 
     // A renewed approval is a different one.
     assert_ne!(

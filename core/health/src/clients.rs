@@ -105,6 +105,7 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
         found.push(Problem::new(Code::IoWaiting, Subject::cluster(), what).affecting(volumes.len()));
     }
 
+    // Collect the names of the VMs that already have a problem which explains why they are down.
     let explained = BTreeSet::from_iter(
         known
             .iter()
@@ -121,19 +122,19 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
         let host = vm.run.map(|run| run.host);
 
         // Consult the report of the VM's host, or all reports if the VM has no host.
-        let mut reports = facts
-            .clients
-            .range(host.unwrap_or(HostId(0))..=host.unwrap_or(HostId(u16::MAX)))
-            .map(|(_, report)| report);
+        let reporters = match host {
+            Some(host) => host..=host,
+            None => HostId(0)..=HostId(u16::MAX),
+        };
+        let reports = || facts.clients.range(reporters.clone()).map(|(_, report)| report);
 
         // A host without a majority does not know what has become of the other hosts' VMs.
         let is_away = facts.isolation.is_none() && host.is_some_and(|host_id| !map.is_responsive(host_id));
-        if reports.clone().any(|report| report.frozen.contains(&vm.id)) {
+        let is_frozen = reports().any(|report| report.frozen.contains(&vm.id));
+        let is_down = is_away || reports().any(|report| report.down.contains(&vm.id));
+        if is_frozen {
             groups.entry((Code::VmFrozen, host)).or_default().push(vm);
-        } else if (is_away || reports.any(|report| report.down.contains(&vm.id)))
-            && should_run(map, &graph, vm)
-            && !explained.contains(&vm.name)
-        {
+        } else if is_down && should_run(map, &graph, vm) && !explained.contains(&vm.name) {
             groups.entry((Code::VmDown, host)).or_default().push(vm);
         }
     }
@@ -160,33 +161,31 @@ fn describe(map: &ClusterMap, code: Code, host: Option<HostId>, vms: &[&Vm]) -> 
     let names = name_list("virtual machine", vms.iter().map(|vm| vm.name.as_str()).collect());
     let is = if vms.len() == 1 { "is" } else { "are" };
 
-    // The failover is unconfirmed if a VM could leave its silent host once an operator confirms that the host is off.
-    let could_move = |host_id, vm: &Vm| {
-        (vm.spec.settings.high_availability || map.is_expelled(host_id))
-            && needs_confirmation(map, host_id, vm)
-    };
-    let unconfirmed_host = host.filter(|host_id| {
-        code == Code::VmDown && !map.is_responsive(*host_id) && vms.iter().any(|vm| could_move(*host_id, vm))
-    });
-
-    let what = match host.map(|host_id| (host_id, map.host_name(host_id))) {
-        None => format!("{names} {is} still waiting to be started"),
-        Some((_, host)) if code == Code::VmFrozen => format!("{names} {is} frozen on {host}"),
-        Some((host_id, host)) if map.is_responsive(host_id) => {
-            format!("{names} should run on {host}, but {is} not running")
-        }
-        Some((_, host)) if unconfirmed_host.is_some() => {
-            format!("{names} {is} waiting for {host}, or for an operator")
-        }
-        Some((_, host)) => format!("{names} {is} waiting for {host}"),
+    let problem = |code, subject, what: String| Problem::new(code, subject, what).affecting(vms.len());
+    let Some(host_id) = host else {
+        return problem(code, Subject::cluster(), format!("{names} {is} still waiting to be started"));
     };
 
-    let subject = host.map_or_else(Subject::cluster, |host_id| Subject::new(ObjectType::Host, host_id));
-    let code = if unconfirmed_host.is_some() { Code::FailoverUnconfirmed } else { code };
-    let problem = Problem::new(code, subject, what).affecting(vms.len());
+    let host = map.host_name(host_id);
+    let subject = Subject::new(ObjectType::Host, host_id);
+    if code == Code::VmFrozen {
+        return problem(code, subject, format!("{names} {is} frozen on {host}"));
+    }
+    if map.is_responsive(host_id) {
+        return problem(code, subject, format!("{names} should run on {host}, but {is} not running"));
+    }
 
-    let Some(host) = unconfirmed_host.map(|host_id| map.host_name(host_id)) else { return problem };
-    problem.advice(format!(
+    // The host is silent. A VM may be able to leave it once an operator confirms that the host is off.
+    let awaits_confirmation = |vm: &Vm| {
+        let may_fail_over = vm.spec.settings.high_availability || map.is_expelled(host_id);
+        may_fail_over && needs_confirmation(map, host_id, vm)
+    };
+    if !vms.iter().copied().any(awaits_confirmation) {
+        return problem(code, subject, format!("{names} {is} waiting for {host}"));
+    }
+
+    let what = format!("{names} {is} waiting for {host}, or for an operator");
+    problem(Code::FailoverUnconfirmed, subject, what).advice(format!(
         "restart that host's daemon, or power the host off and run `holdfast host confirm-off {host}`"
     ))
 }

@@ -204,19 +204,22 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
             .filter(|info| map.needs_salvage(info) && map.best_stray_copy(info).is_none())
             .peekable();
         let all_have_stray_copy = without_stray.peek().is_none();
-        let (why, loss) = match without_stray.any(|info| map.best_outdated_copy(info).is_some()) {
-            _ if all_have_stray_copy => (
+        let has_outdated_copy = without_stray.any(|info| map.best_outdated_copy(info).is_some());
+        let (why, loss) = if all_have_stray_copy {
+            (
                 "no usable copy, except for copies that a recovery had forgotten",
                 "it takes the newest of those copies, which may lack the latest writes, so start all hosts first",
-            ),
-            true => (
+            )
+        } else if has_outdated_copy {
+            (
                 "no usable copy; some copies are older than the cluster map",
                 "later writes are then missing, and a copy that was freed reads as zeros, so prefer a backup",
-            ),
-            false => (
+            )
+        } else {
+            (
                 "damaged metadata and no usable copy",
                 "the damaged parts (1 MiB each) may then read as zeros, and `holdfast events` lists them",
-            ),
+            )
         };
 
         let what = format!("volume {name}: {count} {segments} {why}");

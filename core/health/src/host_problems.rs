@@ -266,16 +266,19 @@ mod tests {
 
         let mut map = ClusterMap::default();
         let mut history = SpaceHistory::default();
-        let mut days = Vec::new();
+        let mut problems_by_hour = Vec::new();
         for hour in 0..24 {
             // The disk fills at 5 GiB per hour.
             map.disks.insert(DiskId(1), disk((600 - 5 * hour) << 30));
             let now = UnixSeconds(hour * 3600);
             history.sample(now, &map);
-            days.push(history.problems(now, &map).len());
+            problems_by_hour.push(history.problems(now, &map).len());
         }
 
-        assert_eq!(days.iter().position(|found| *found > 0), Some(6), "{days:?}");
+        let first_reported_hour = problems_by_hour.iter().position(|count| *count > 0);
+        assert_eq!(first_reported_hour, Some(6), "{problems_by_hour:?}");
+
+        // After 23 hours, 485 GiB are left, which last for 97 more hours.
         let what = &history.problems(UnixSeconds(23 * 3600), &map)[0].summary;
         assert!(what.contains("will be full in 4 days"), "{what}");
 

@@ -37,13 +37,15 @@ pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let is_explained =
         |a, b| causes.iter().any(|cause| cause.hosts().all(|member| member == a || member == b));
 
-    // Group the losses by pair of hosts. Each loss begins with its sender and its receiver.
-    let is_up = |member| {
-        facts.map.hosts.get(member).is_some_and(|member| member.state != holdfast_cluster::HostState::Down)
-    };
+    // Group the losses by pair of hosts. A host that is down loses all packets, which is no fault of the path.
     let mut lossy: BTreeMap<_, Vec<Loss>> = BTreeMap::new();
-    for loss in facts.lossy.iter().filter(|(from, to, _)| is_up(to) && !is_explained(*from, *to)) {
-        lossy.entry(pair(loss.0, loss.1)).or_default().push(*loss);
+    for &loss in &facts.lossy {
+        let (from, to, _) = loss;
+        let is_receiver_up =
+            facts.map.hosts.get(&to).is_some_and(|host| host.state != holdfast_cluster::HostState::Down);
+        if is_receiver_up && !is_explained(from, to) {
+            lossy.entry(pair(from, to)).or_default().push(loss);
+        }
     }
 
     // Report the broken paths that neither packet loss nor an alarm explains.

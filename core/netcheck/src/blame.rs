@@ -24,9 +24,8 @@ pub(crate) fn blame(
     let ends = tested.iter().chain(failing.keys()).flat_map(|(a, b)| [*a, *b]);
     let mut groups = BTreeMap::from_iter(ends.map(|host| (host, host)));
     // A failure that is not confirmed yet already separates hosts, because a fault reaches its paths in different rounds.
-    for (a, b) in
-        tested.iter().filter(|(a, b)| !failing.contains_key(&(*a, *b)) && !failing.contains_key(&(*b, *a)))
-    {
+    let is_failing = |a: HostId, b: HostId| failing.contains_key(&(a, b)) || failing.contains_key(&(b, a));
+    for (a, b) in tested.iter().filter(|(a, b)| !is_failing(*a, *b)) {
         let kept = groups[a];
         let merged = groups[b];
         if kept != merged {
@@ -44,14 +43,15 @@ pub(crate) fn blame(
     let most = weights.values().max();
     let largest = Vec::from_iter(weights.keys().filter(|group| weights.get(group) == most));
 
-    // Blame the ends of each confirmed failure that lie outside the largest group, or else no host.
+    // Blame the ends of each confirmed failure that lie outside the largest group. If several groups are equally large,
+    // blame the ends that are suspects. `None` stands for a failure without a culprit.
     let mut blame = Blame::new();
     for ((from, to), streak) in failing.iter().filter(|(_, streak)| streak.is_confirmed()) {
-        let is_outside = |host: &HostId| match largest[..] {
+        let is_culprit = |host: &HostId| match largest[..] {
             [group] => groups[host] != *group,
             _ => suspects.contains(host),
         };
-        let mut culprits = Vec::from_iter([*from, *to].into_iter().filter(is_outside).map(Some));
+        let mut culprits = Vec::from_iter([*from, *to].into_iter().filter(is_culprit).map(Some));
         if culprits.is_empty() {
             culprits.push(None);
         }

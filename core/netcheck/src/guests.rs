@@ -167,26 +167,29 @@ impl Probes {
         // Keep a failure that was not tested for some rounds. When it expires, its hosts must collect evidence again.
         let before = core::mem::take(&mut self.failing);
         for (vlan, failing) in &before {
-            for (direction, (streak, idle)) in failing {
-                if !is_tested(direction) && *idle < CONFIRM_ROUNDS {
-                    self.failing.entry(*vlan).or_default().insert(*direction, (*streak, idle + 1));
-                } else if !is_tested(direction) {
-                    self.evidence.extend([(direction.0, 0), (direction.1, 0)]);
+            for (&direction, &(streak, untested_rounds)) in failing {
+                if is_tested(&direction) {
+                    continue;
+                }
+                if untested_rounds < CONFIRM_ROUNDS {
+                    self.failing.entry(*vlan).or_default().insert(direction, (streak, untested_rounds + 1));
+                } else {
+                    let (from, to) = direction;
+                    self.evidence.extend([(from, 0), (to, 0)]);
                 }
             }
         }
 
         // Begin or extend a streak for each missed probe. The 0 resets its count of untested rounds.
         for (to, report) in reports {
-            let missed = report.missed.iter().flatten();
-            for (vlan, from, lost) in
-                missed.filter(|(vlan, from, _)| self.vlans.contains(vlan) && is_tested(&(*from, *to)))
-            {
-                let streak = before.get(vlan).and_then(|it| Some(it.get(&(*from, *to))?.0));
-                self.failing
-                    .entry(*vlan)
-                    .or_default()
-                    .insert((*from, *to), (Streak::after(streak, *lost), 0));
+            for (vlan, from, lost) in report.missed.iter().flatten() {
+                let direction = (*from, *to);
+                if !self.vlans.contains(vlan) || !is_tested(&direction) {
+                    continue;
+                }
+                let earlier = before.get(vlan).and_then(|failing| failing.get(&direction));
+                let streak = Streak::after(earlier.map(|(streak, _)| *streak), *lost);
+                self.failing.entry(*vlan).or_default().insert(direction, (streak, 0));
             }
         }
 
@@ -194,11 +197,11 @@ impl Probes {
         self.doubts.values_mut().for_each(|rounds| *rounds -= 1);
         self.doubts.retain(|_, rounds| *rounds > 0);
         for (vlan, failing) in &before {
-            for (direction, (streak, _)) in failing {
-                if !streak.is_confirmed()
-                    && !self.failing.get(vlan).is_some_and(|it| it.contains_key(direction))
-                {
-                    self.doubts.extend([(direction.0, CONFIRM_ROUNDS), (direction.1, CONFIRM_ROUNDS)]);
+            for (&(from, to), (streak, _)) in failing {
+                let still_fails =
+                    self.failing.get(vlan).is_some_and(|failing| failing.contains_key(&(from, to)));
+                if !streak.is_confirmed() && !still_fails {
+                    self.doubts.extend([(from, CONFIRM_ROUNDS), (to, CONFIRM_ROUNDS)]);
                 }
             }
         }

@@ -231,7 +231,9 @@ impl Judge {
         let mut faults = Vec::new();
         for ((culprit, lost, device), found) in by_device {
             // A device that fails for all its networks is one fault.
-            let on_device = topology.networks.values().filter(|network| network.device == *device).count();
+            let networks_on_device =
+                topology.networks.values().filter(|network| network.device == *device).count();
+            let fails_on_all_networks = culprit.is_some() && found.len() == networks_on_device;
 
             // A known fault of the whole device stays so when a network is added, until one of the device's networks
             // passes.
@@ -245,20 +247,21 @@ impl Judge {
                             .is_some_and(|probes| probes.would_find(host_id) && !probes.is_in_doubt(host_id))
                 })
             };
-            let is_known = culprit.is_some_and(|host_id| {
+            let is_known_device_fault = culprit.is_some_and(|host_id| {
                 known.contains(&&Subject::link(host_id, device)) && !has_passed(host_id)
             });
-            let is_whole = is_known || culprit.is_some() && found.len() == on_device;
 
             // Report one fault for the whole device, or else one for each network.
-            for group in found.chunks(if is_whole { on_device } else { 1 }) {
+            let is_device_fault = is_known_device_fault || fails_on_all_networks;
+            let networks_per_fault = if is_device_fault { networks_on_device } else { 1 };
+            for group in found.chunks(networks_per_fault) {
                 let (id, network, finding) = &group[0];
 
                 let is_unplugged = culprit
                     .and_then(|host_id| self.reports.get(&host_id))
                     .is_some_and(|report| report.unplugged.contains(id));
                 let cause = if is_unplugged { "; the bridge or its uplink is down" } else { "" };
-                let name = if group.len() == 1 && !is_known { &network.name } else { device };
+                let name = if group.len() == 1 && !is_known_device_fault { &network.name } else { device };
 
                 let (subject, host, hosts) = match culprit {
                     Some(host_id) => {

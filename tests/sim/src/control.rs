@@ -144,7 +144,9 @@ impl World {
 
             // The answer may be lost although the command was applied.
             answer = CallReply::Result(result);
-            if self.control.flaky && self.rng.one_in(4) || is_of_procedure && self.loses_message() {
+            let is_answer_lost =
+                (self.control.flaky && self.rng.one_in(4)) || (is_of_procedure && self.loses_message());
+            if is_answer_lost {
                 answer = CallReply::Unknown;
             }
         }

@@ -247,24 +247,35 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
         Action::Read(_) => false,
     };
 
-    // Each miscompare needs at most one unobserved write. The earliest that stay open can stand in for all later ones.
-    let mut stand_ins = 0;
-    let mut is_surplus = |o: &Operation| {
-        let is_alike = o.superseded.is_none() && named(o.action) == Action::Write(UNOBSERVED);
-        stand_ins += usize::from(is_alike);
-        is_alike && stand_ins > miscompares
+    // Each miscompare needs at most one unobserved write to explain it. Such writes are interchangeable unless they were
+    // superseded, so keep only as many of them as there are miscompares, beginning with the earliest.
+    let mut interchangeable_writes = 0;
+    let mut matters = |o: &Operation| {
+        if o.refused {
+            return false;
+        }
+        if o.answered.is_some() {
+            return true;
+        }
+        if !may_matter(o) {
+            return false;
+        }
+        let is_interchangeable = o.superseded.is_none() && named(o.action) == Action::Write(UNOBSERVED);
+        interchangeable_writes += usize::from(is_interchangeable);
+        !is_interchangeable || interchangeable_writes <= miscompares
     };
-    let mut matters = |o: &Operation| !o.refused && (o.answered.is_some() || may_matter(o) && !is_surplus(o));
 
     // Put the start and the end of each operation on one timeline. A superseded operation can have no later effect.
     let mut moments: BTreeMap<u64, (usize, Moment)> = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate().filter(|(_, o)| matters(o)) {
         moments.insert(operation.sent, (index, Moment::Sent));
-        let had_happened = operation.superseded.filter(|_| matches!(operation.action, Action::Write(_)));
-        match (operation.answered.map(|at| had_happened.unwrap_or(at)), operation.superseded) {
-            (Some(answered), _) => drop(moments.insert(answered, (index, Moment::Answered))),
-            (None, Some(superseded)) => drop(moments.insert(superseded, (index, Moment::Superseded))),
-            (None, None) => {}
+        if let Some(answered) = operation.answered {
+            // A write that was superseded and yet succeeded must have taken effect before it was superseded.
+            let is_write = matches!(operation.action, Action::Write(_));
+            let end = if is_write { operation.superseded.unwrap_or(answered) } else { answered };
+            moments.insert(end, (index, Moment::Answered));
+        } else if let Some(superseded) = operation.superseded {
+            moments.insert(superseded, (index, Moment::Superseded));
         }
     }
 
@@ -274,8 +285,8 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
 /// Replays the `moments` in order, and fails at the first reply that no order of the operations explains.
 /// `initial` is the cell's first value. `named` replaces the unobserved values in an action by [`UNOBSERVED`].
 ///
-/// An explanation is a possible value of the cell, with the set of open operations that have already taken effect. The
-/// last argument of `violation` is true if the search gave up.
+/// An explanation is a possible value of the cell, with the set of open operations that have already taken effect. In that
+/// set, each open operation has one bit.
 fn search_orders(
     cell: usize,
     operations: &[Operation],
@@ -286,12 +297,15 @@ fn search_orders(
     let mut open: BTreeMap<usize, Open> = BTreeMap::new();
     let mut explanations: BTreeSet<Explanation> = BTreeSet::from([(initial, 0)]);
     for (moment, (index, kind)) in moments {
+        let gave_up = || violation(cell, operations, index, moment, true);
+        let unexplained = || violation(cell, operations, index, moment, false);
+
         if kind == Moment::Sent {
             let free = !open.values().fold(0, |used, o| used | o.bit);
             // Assign the operation a free bit in `Set`, and give up if there is none. With that many
             // operations in flight, the search would exceed `MAX_EXPLANATIONS` anyway.
             let Some(bit) = Set::checked_shl(1, free.trailing_zeros()) else {
-                return Err(violation(cell, operations, index, moment, true));
+                return Err(gave_up());
             };
 
             let Operation { action, answered, superseded, .. } = operations[index];
@@ -308,16 +322,21 @@ fn search_orders(
         }
 
         let Some(all) = reachable_states(explanations, &open) else {
-            return Err(violation(cell, operations, index, moment, true));
+            return Err(gave_up());
         };
 
         // The operation ends. If it was answered, keep only the states in which it has taken effect.
         let bit = open.remove(&index).expect("what is answered was sent before").bit;
         open.values_mut().for_each(|o| o.after &= !bit);
-        let holds = |(_, done): &Explanation| kind == Moment::Superseded || *done & bit != 0;
-        explanations = all.into_iter().filter(holds).map(|(value, done)| (value, done & !bit)).collect();
+        let may_lack_effect = kind == Moment::Superseded;
+        let has_taken_effect = |done: Set| done & bit != 0;
+        explanations = all
+            .into_iter()
+            .filter(|(_, done)| may_lack_effect || has_taken_effect(*done))
+            .map(|(value, done)| (value, done & !bit))
+            .collect();
         if explanations.is_empty() {
-            return Err(violation(cell, operations, index, moment, false));
+            return Err(unexplained());
         }
     }
     Ok(())
@@ -351,12 +370,14 @@ fn reachable_states(
 ) -> Option<BTreeSet<Explanation>> {
     let apply_reads = |(value, mut done): Explanation| {
         for Open { action, bit, .. } in open.values() {
-            let shows = match action {
+            let is_explained = match action {
                 Action::Read(read) => *read == Some(value),
                 Action::CompareAndWrite { expect, done: Some(false), .. } => value != *expect,
                 Action::Write(_) | Action::CompareAndWrite { .. } => false,
             };
-            done |= if shows { *bit } else { 0 };
+            if is_explained {
+                done |= *bit;
+            }
         }
         (value, done)
     };
@@ -364,21 +385,26 @@ fn reachable_states(
     let mut all: BTreeSet<Explanation> = from.into_iter().map(apply_reads).collect();
     let mut todo: Vec<Explanation> = all.iter().copied().collect();
     while let Some((value, done)) = todo.pop() {
-        let may_happen = |o: &&Open| done & o.bit == 0 && done & o.after == o.after;
-        for Open { action, bit, .. } in open.values().filter(may_happen) {
+        // `done` has the bit of each open operation that has taken effect. Try each of the others as the next write.
+        let are_done = |operations: Set| done & operations == operations;
+        for Open { action, bit, after: predecessors, .. } in open.values() {
+            if are_done(*bit) || !are_done(*predecessors) {
+                continue;
+            }
+
             let written = match action {
                 Action::Write(written) => *written,
-                Action::CompareAndWrite { expect, write, done }
-                    if *done != Some(false) && value == *expect =>
+                Action::CompareAndWrite { expect, write, done: has_matched }
+                    if *has_matched != Some(false) && value == *expect =>
                 {
                     *write
                 }
                 Action::Read(_) | Action::CompareAndWrite { .. } => continue,
             };
 
-            let after = apply_reads((written, done | bit));
-            if all.insert(after) {
-                todo.push(after);
+            let next = apply_reads((written, done | bit));
+            if all.insert(next) {
+                todo.push(next);
             }
         }
 

@@ -290,8 +290,10 @@ impl World {
             match message {
                 ServerMessage::Ready => send.extend(self.write_cells(copying, first_cell, &task.values)),
                 ServerMessage::Reply { cookie, error: 0, data } => {
-                    // A reply that belongs to no write answers one of the verifying reads.
-                    let Some(ticket) = copying.writes.remove(&cookie) else {
+                    if let Some(ticket) = copying.writes.remove(&cookie) {
+                        self.history.answered(ticket, None);
+                    } else {
+                        // A reply that belongs to no write answers one of the verifying reads.
                         let value = value_of(&data)?;
                         let wanted = task.values[cookie as usize];
                         if value != wanted {
@@ -301,8 +303,7 @@ impl World {
                         }
                         copying.verified += 1;
                         continue;
-                    };
-                    self.history.answered(ticket, None);
+                    }
                 }
                 ServerMessage::Reply { error: NO_SPACE, .. } if self.options.may_lack_space() => {
                     return Ok(Some("a disk is full"));

@@ -130,11 +130,9 @@ impl World {
                 event: StoreEvent::DiskFailed { .. } | StoreEvent::JournalRecovered { .. },
             } if self.faults.declared_lost.contains(disk) => {
                 self.note(|| format!("host {host}: {event:?}"));
-                let known = self.control.map.disks.get(disk).map(|d| d.incarnation);
-                let failed =
-                    known.map(|incarnation| Command::Disk(DiskCommand::Failed { disk: *disk, incarnation }));
-                if let Some(command) = failed {
-                    self.call(host, command, OnReply::Nothing);
+                if let Some(incarnation) = self.control.map.disks.get(disk).map(|known| known.incarnation) {
+                    let failed = Command::Disk(DiskCommand::Failed { disk: *disk, incarnation });
+                    self.call(host, failed, OnReply::Nothing);
                 }
             }
             EngineEvent::Store {
@@ -151,7 +149,8 @@ impl World {
                         | StoreEvent::DiskSlow { .. }
                         | StoreEvent::DiskKeepsUp { .. }
                 );
-                if !(damaged || is_late && self.faults.delayed_io) {
+                let is_explained_by_fault = damaged || (is_late && self.faults.delayed_io);
+                if !is_explained_by_fault {
                     return fail(Checker::NoError, format!("{event:?}"));
                 }
             }

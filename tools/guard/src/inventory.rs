@@ -188,7 +188,6 @@ impl Inventory {
         name: String,
     ) {
         let mut stamp = Sha256::new();
-        let mut is_intact = true;
         for path in &files {
             let about =
                 root.metadata(path).map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec()));
@@ -196,7 +195,13 @@ impl Inventory {
         }
         let stamp = hex::encode(&stamp.finalize()[..16]);
 
-        for path in files.into_iter().filter(|_| known != Some(&stamp)) {
+        if known == Some(&stamp) {
+            self.memory.intact.insert(name, stamp);
+            return;
+        }
+
+        let mut is_intact = true;
+        for path in files {
             let is_changed = match database.shipped(&path) {
                 // dpkg may have been told to leave out documents, so a missing file is no change.
                 Some(Shipped::File(md5)) => {
@@ -207,7 +212,10 @@ impl Inventory {
             is_intact &= matches!(is_changed, Ok(false));
             match is_changed {
                 Ok(false) => {}
-                Ok(true) => self.suspect(path, true),
+                Ok(true) => {
+                    let is_roots = true;
+                    self.suspect(path, is_roots);
+                }
                 Err(error) => self.skip(&path, &error),
             }
         }

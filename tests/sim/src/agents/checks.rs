@@ -113,7 +113,11 @@ impl Checks {
                 && has_fault(HostFault::DataThreadStuck)
                 && map.hosts[host_id].state.is_responsive();
             let unnoticed = self.unnoticed.entry(*host_id).or_default();
-            unnoticed.0 = if is_unnoticed { unnoticed.0 + super::TICK.0 } else { 0 };
+            if is_unnoticed {
+                unnoticed.0 += super::TICK.0;
+            } else {
+                unnoticed.0 = 0;
+            }
             if *unnoticed > NOTICED_WITHIN {
                 return fail(Checker::Progress, format!("host {host_id} serves nothing, and counts as up"));
             }

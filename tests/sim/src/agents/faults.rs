@@ -114,10 +114,12 @@ impl Simulation {
                 let map = &cluster.map;
                 let vm = &cluster.map.vms[&vm];
                 let to = HostIndex::new(map).migration_target(vm).ok();
-                if let Some((command, to)) = to.and_then(|to| migration::command(map, vm, to, clock)).zip(to)
+                if let Some(to) = to
+                    && let Some(command) = migration::command(map, vm, to, clock)
                 {
                     let id = vm.id;
-                    cluster.check_placement(id, to, false)?;
+                    let is_start = false;
+                    cluster.check_placement(id, to, is_start)?;
                     cluster.propose(command);
                 }
                 "migrates a VM"

@@ -296,9 +296,10 @@ impl Host {
             }
         }
 
-        // A true result of `renew` asks for a fresh map from the majority, which grants the leases for a second attempt.
+        // If the leases need a fresh map from the majority, fetch it, and try the renewal again.
         if age.is_multiple_of(RENEW_INTERVAL.0) {
-            if daemon.leases.renew(now, &daemon.map, &daemon.contact(now)) && self.has_control {
+            let needs_fresh_map = daemon.leases.renew(now, &daemon.map, &daemon.contact(now));
+            if needs_fresh_map && self.has_control {
                 daemon.map = cluster.map.clone();
                 daemon.plan_at = now;
                 daemon.leases.grant(now, &daemon.map);
@@ -355,7 +356,8 @@ impl Host {
                 })
             };
             // Any host may be the leader here.
-            daemon.clients = daemon.watch.report(now, &daemon.map, (host, true), &[], guest);
+            let is_leader = true;
+            daemon.clients = daemon.watch.report(now, &daemon.map, (host, is_leader), &[], guest);
         }
         Ok(())
     }

@@ -71,15 +71,17 @@ impl Transfer {
 
         // A failed migration lasts until its host can report the failure to the control plane.
         if let Some(error) = &self.failure {
-            if host.has_control {
-                let task = self.migration.target.task;
-                let error = Some(error.to_string());
-                cluster.propose(Command::Task(TaskCommand::End { task, error, now: cluster.clock() }));
-                if let Some(daemon) = &mut host.daemon {
-                    daemon.map = cluster.map.clone();
-                }
+            if !host.has_control {
+                return true;
             }
-            return !host.has_control;
+
+            let task = self.migration.target.task;
+            let error = Some(error.to_string());
+            cluster.propose(Command::Task(TaskCommand::End { task, error, now: cluster.clock() }));
+            if let Some(daemon) = &mut host.daemon {
+                daemon.map = cluster.map.clone();
+            }
+            return false;
         }
 
         let outcome = self.procedure.tick(cluster, host, |cluster, host, action| {
@@ -91,6 +93,8 @@ impl Transfer {
         cluster.counts.migrations += u64::from(outcome.is_ok());
         cluster.counts.rollbacks += u64::from(matches!(outcome, Err(MigrationError::NotReceived)));
         self.disconnect(hosts);
+
+        // After a failure, the task needs another tick to report it.
         self.failure = outcome.err();
         self.failure.is_some()
     }

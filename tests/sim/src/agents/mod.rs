@@ -248,12 +248,11 @@ impl Simulation {
         let moves_before = self.cluster.counts.moves;
         loop {
             self.tick()?;
-            let settled = checks::settled(&self.cluster.map, &self.hosts);
-            match settled
-                .and_then(|()| self.cluster.check_moves_have_ended(self.cluster.counts.moves - moves_before))
-            {
-                Err(_) if self.cluster.now < until => {}
-                result => return result,
+            let moves = self.cluster.counts.moves - moves_before;
+            let settled = checks::settled(&self.cluster.map, &self.hosts)
+                .and_then(|()| self.cluster.check_moves_have_ended(moves));
+            if settled.is_ok() || self.cluster.now >= until {
+                return settled;
             }
         }
     }
@@ -282,8 +281,12 @@ impl Simulation {
         for (host_id, host) in &mut self.hosts {
             host.has_control = sides[host_id].is_some_and(leads);
             let Some(daemon) = host.daemon.as_mut().filter(|_| sides[host_id].is_some()) else { continue };
-            let near = beats.iter().filter(|(other, _)| other != host_id && sides[other] == sides[host_id]);
-            daemon.heard.extend(near.map(|(other, down)| (*other, (now, !down.contains(host_id)))));
+            for (sender, down) in &beats {
+                if sender != host_id && sides[sender] == sides[host_id] {
+                    let counts_us_as_up = !down.contains(host_id);
+                    daemon.heard.insert(*sender, (now, counts_us_as_up));
+                }
+            }
             if host.has_control {
                 host.last_heartbeat = (now, daemon.observation());
                 self.majority.note_heartbeat(*host_id, &self.cluster.map);

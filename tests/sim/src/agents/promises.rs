@@ -144,11 +144,15 @@ impl Operators {
         let codes = BTreeSet::from_iter(self.heard.values());
         let before = std::mem::take(&mut self.unheard);
         for alarm in self.registry.active().filter(|alarm| alarm.severity == Severity::Critical) {
-            if !codes.iter().any(|code| **code == alarm.code || code.explains(alarm.code)) {
-                let rounds = *self.unheard.entry(alarm.id).or_insert(before.get(&alarm.id).unwrap_or(&0) + 1);
-                if rounds * HEALTH_INTERVAL.as_millis() > 1000 * SENT_WITHIN_SECONDS {
-                    return Err(Failure::new(Checker::Told, format!("nobody has heard of {alarm:?}")));
-                }
+            let is_heard = codes.iter().any(|code| **code == alarm.code || code.explains(alarm.code));
+            if is_heard {
+                continue;
+            }
+
+            let unheard_rounds = before.get(&alarm.id).unwrap_or(&0) + 1;
+            self.unheard.insert(alarm.id, unheard_rounds);
+            if unheard_rounds * HEALTH_INTERVAL.as_millis() > 1000 * SENT_WITHIN_SECONDS {
+                return Err(Failure::new(Checker::Told, format!("nobody has heard of {alarm:?}")));
             }
         }
         Ok(())

@@ -294,8 +294,11 @@ impl World {
                 }
             }
             Some(_) if this.ready && this.requests.len() < depth && self.watch.requests_left > 0 => {
-                self.watch.requests_left -= u64::from(!is_guest);
-                self.watch.burst_left = self.watch.burst_left.saturating_sub(u64::from(!is_guest));
+                // A guest's requests do not count against the limits of the run.
+                if !is_guest {
+                    self.watch.requests_left -= 1;
+                    self.watch.burst_left = self.watch.burst_left.saturating_sub(1);
+                }
                 self.random_request(client);
                 if self.options.faults.contains(&FaultKind::Abort) && self.rng.one_in(ABORT_ONE_IN) {
                     self.abort_last(client);
@@ -382,17 +385,17 @@ impl World {
         }
 
         let first = self.rng.below(self.layout.len() as u64) as usize;
+        let is_final_read = false;
 
         // An iSCSI client mostly reads a cell, and then uses the known value in a COMPARE AND WRITE.
         if self.clients[client].kind == FrontEndKind::Iscsi {
             if self.clients[client].port.is_some() && self.rng.one_in(2) {
-                return self.request(client, Verb::Write, first, 1, false);
+                return self.request(client, Verb::Write, first, 1, is_final_read);
             }
+            let (_, cell_bytes) = self.layout.cell(first);
             return match self.clients[client].known.get(&first).copied() {
-                Some(expect) if self.layout.cell(first).1 == SECTOR_BYTES => {
-                    self.compare_and_write(client, first, expect)
-                }
-                _ => self.request(client, Verb::Read, first, 1, false),
+                Some(expect) if cell_bytes == SECTOR_BYTES => self.compare_and_write(client, first, expect),
+                _ => self.request(client, Verb::Read, first, 1, is_final_read),
             };
         }
 
@@ -401,6 +404,7 @@ impl World {
         }
         if self.options.discards && self.rng.one_in(DISCARD_ONE_IN) {
             let other = self.rng.below(self.layout.sparse_len() as u64) as usize;
+            // Writing the value 0 discards the range.
             return self.change_range(client, (first % self.layout.sparse_len(), other), 0);
         }
 
@@ -409,7 +413,7 @@ impl World {
         if self.clients[client].is_guest() && boot_cell < self.layout.len() {
             let count = self.layout.contiguous(boot_cell, MAX_REQUEST_CELLS);
             self.clients[client].next_boot_cell += count;
-            return self.request(client, Verb::Read, boot_cell, count, false);
+            return self.request(client, Verb::Read, boot_cell, count, is_final_read);
         }
 
         let most = 1 + self.rng.below(MAX_REQUEST_CELLS);
@@ -420,7 +424,7 @@ impl World {
             3..=9 => Verb::Read,
             _ => Verb::Write,
         };
-        self.request(client, verb, first, count, false);
+        self.request(client, verb, first, count, is_final_read);
     }
 
     /// Sends a request for `count` cells starting at `first`. `last` marks the final reads after all faults

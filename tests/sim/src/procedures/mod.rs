@@ -118,8 +118,10 @@ impl World {
             }
 
             // Schedule a wake-up whenever the procedure's timer has changed.
-            if std::mem::replace(&mut timer, running.next_timer()) != timer
-                && let Some((at, process)) = timer.zip(world.hosts[&host].process.as_ref())
+            let previous_timer = std::mem::replace(&mut timer, running.next_timer());
+            if timer != previous_timer
+                && let Some(at) = timer
+                && let Some(process) = &world.hosts[&host].process
             {
                 world.queue.at(process.clock.global(at), Event::Procedure(ProcedureEvent::Wake(id)));
             }

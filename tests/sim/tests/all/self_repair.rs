@@ -124,8 +124,12 @@ fn all_disks_share_a_rebuild_within_their_limits() {
                     info.members.iter().filter(|copy| **copy != lost && !info.active.set.contains(copy));
                 ends.extend(new.flat_map(|copy| [info.granted.owner, copy.host]));
             }
-            assert!(ends.iter().all(|host| ends.iter().filter(|end| *end == host).count() <= 4), "{ends:?}");
-            most.set(most.get().max(ends.len() / 2));
+            for host in &ends {
+                let rebuilds_of_host = ends.iter().filter(|end| *end == host).count();
+                assert!(rebuilds_of_host <= 4, "host {host} takes part in too many rebuilds: {ends:?}");
+            }
+            let running_rebuilds = ends.len() / 2;
+            most.set(most.get().max(running_rebuilds));
             ends.is_empty() && !map.segments.count_by_member().contains_key(&lost)
         })?;
 

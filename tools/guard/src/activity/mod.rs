@@ -120,14 +120,17 @@ pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
             quarantine: None,
         };
 
-        // Skip a new process that a running installation may explain. An interpreter counts only if it takes its input
-        // from the network, or listens without an explanation.
+        // Skip a new process that a running installation may explain.
         if request.is_installing && !is_known(stat.id) && programs.may_be_installed(&program, &process) {
             continue;
-        } else if origin == Origin::Interpreter {
+        }
+
+        if origin == Origin::Interpreter {
+            // An interpreter counts only if it takes its input from the network, or listens without an explanation.
+            let takes_network_input = process.listeners.contains(&Listener::Input);
             let is_explained = || programs.is_service(&program) || programs.runs_explained_script(&program);
-            if process.listeners.is_empty() || !process.listeners.contains(&Listener::Input) && is_explained()
-            {
+            let is_suspect = takes_network_input || (!process.listeners.is_empty() && !is_explained());
+            if !is_suspect {
                 continue;
             }
         } else {
@@ -142,17 +145,18 @@ pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
 
             // Hash the program unless its hash is known, within the limit for each user.
             seen.hash.take_if(|(file, _)| *file != program.file);
-            let hashed = hashed.entry(uid).or_default();
-            *hashed += usize::from(seen.hash.is_none());
-            if seen.hash.is_none() && *hashed > MAX_PER_USER {
-                activity.note_crowd(uid);
-                continue;
+            if seen.hash.is_none() {
+                let hashed_for_user = hashed.entry(uid).or_default();
+                *hashed_for_user += 1;
+                if *hashed_for_user > MAX_PER_USER {
+                    activity.note_crowd(uid);
+                    continue;
+                }
             }
 
             // Identify the program by its hash instead of its path.
-            process
-                .program
-                .clone_from(&seen.hash.get_or_insert_with(|| (program.file, programs.hash(&program, uid))).1);
+            let (_, hash) = seen.hash.get_or_insert_with(|| (program.file, programs.hash(&program, uid)));
+            process.program.clone_from(hash);
         }
 
         process.quarantine = quarantine::holder_of(pid);

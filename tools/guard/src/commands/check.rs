@@ -51,10 +51,11 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
     }
 
     // A clean result is not reliable while packages are being installed.
-    match findings.iter().any(|finding| finding.fact.level > Level::Note) {
-        false if host.is_installing() => Err(Error::Installing),
-        has_findings => Ok(ExitCode::from(u8::from(has_findings))),
+    let has_findings = findings.iter().any(|finding| finding.fact.level > Level::Note);
+    if !has_findings && host.is_installing() {
+        return Err(Error::Installing);
     }
+    Ok(ExitCode::from(u8::from(has_findings)))
 }
 
 /// Fails if no file could be read, because "no findings" would then be a guess.

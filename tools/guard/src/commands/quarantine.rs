@@ -46,16 +46,19 @@ fn begin(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
     });
     let steps = Vec::from_iter(processes.chain(files));
 
-    let is_confirmed = options.arguments.get_flag("yes");
     if steps.is_empty() {
         return Err(refused(std::io::Error::other("its processes have exited")));
-    } else if !options.json {
+    }
+
+    if !options.json {
         output::line(format!("{}\n\nPlan:", plan.finding().summary()));
         steps.iter().for_each(|step| output::line(format!("    {step}")));
-    } else if !is_confirmed {
-        output::json(&json!({ "id": id, "plan": steps }));
     }
-    if !is_confirmed {
+    if !options.arguments.get_flag("yes") {
+        // The JSON output is one document, so it holds the plan only if no result follows.
+        if options.json {
+            output::json(&json!({ "id": id, "plan": steps }));
+        }
         return Err(Error::PlanOnly);
     }
 

@@ -127,8 +127,11 @@ fn repair(host: &mut Host, state: &State, path: &HostPath, file: &ExaminedFile) 
         true => has_later_deletion(&repaired, &later),
         false => has_later_edit(&content, &later),
     };
-    if is_edited || repaired.is_empty() {
-        return Err(doubt(if is_edited { Doubt::LaterEdits } else { Doubt::OpenFinding }));
+    if is_edited {
+        return Err(doubt(Doubt::LaterEdits));
+    }
+    if repaired.is_empty() {
+        return Err(doubt(Doubt::OpenFinding));
     }
 
     replace(

@@ -132,15 +132,14 @@ impl Config {
         // Try each block that applies only to some connections, and then none of them.
         let optional = (0..self.blocks.len()).filter(|block| applies(*block).is_none());
         optional.map(Some).chain([None]).any(|chosen| {
+            let is_in_force = |block: usize| Some(block) == chosen || applies(block) == Some(true);
+
             // The first value in a matching block wins, and then the first one outside the blocks.
             let value = |keyword: &str, default| {
                 let mut all = self.options.iter().filter(|(_, name, _)| name == keyword);
-                let matched = all.clone().find(|(block, ..)| {
-                    block.is_some_and(|block| Some(block) == chosen || applies(block) == Some(true))
-                });
-                matched
-                    .or(all.find(|(block, ..)| block.is_none()))
-                    .map_or(default, |(.., value)| value.as_str())
+                let in_block = all.clone().find(|(block, ..)| block.is_some_and(is_in_force));
+                let outside_blocks = all.find(|(block, ..)| block.is_none());
+                in_block.or(outside_blocks).map_or(default, |(.., value)| value.as_str())
             };
 
             let has_method = value("passwordauthentication", "yes") == "yes"
@@ -150,21 +149,20 @@ impl Config {
 
             // Repeated lists of users or groups add up. Root's group is also named "root".
             let list = |keyword: &str| {
-                let all = self.options.iter().filter(|(block, name, _)| {
-                    name == keyword
-                        && block.is_none_or(|block| Some(block) == chosen || applies(block) == Some(true))
-                });
+                let all = self
+                    .options
+                    .iter()
+                    .filter(|(block, name, _)| name == keyword && block.is_none_or(is_in_force));
                 Vec::from_iter(all.map(|(.., value)| value.as_str())).join(" ")
             };
-            let admits_root = value("permitrootlogin", "") == "yes"
-                && ["allowusers", "allowgroups"]
-                    .map(list)
-                    .iter()
-                    .all(|list| list.is_empty() || lists_root(list))
-                && !["denyusers", "denygroups"]
-                    .map(list)
-                    .iter()
-                    .any(|list| lists_root(&list.replace('@', "?")));
+            let is_root_allowed = || {
+                ["allowusers", "allowgroups"].map(list).iter().all(|list| list.is_empty() || lists_root(list))
+            };
+            // An entry such as `root@host` denies only some addresses, so it must not count as naming root.
+            let is_root_denied = || {
+                ["denyusers", "denygroups"].map(list).iter().any(|list| lists_root(&list.replace('@', "?")))
+            };
+            let admits_root = value("permitrootlogin", "") == "yes" && is_root_allowed() && !is_root_denied();
 
             has_method && !needs_key && (admits_root || !is_root)
         })

@@ -106,9 +106,14 @@ fn loosened(
     let consequence = if place.grammar.is_crontab() { ", so cron ignores it" } else { "" };
     let was_there = host.is_first_look
         || history.versions().first().is_some_and(|first| first.source == Source::Baseline);
-    let text = match is_new(&is_loose) || now.mode & 0o002 != 0 && !was_there {
-        true => format!("other users may now write the file{consequence}"),
-        false => is_new(&is_public).then(|| "other users may now read the passwords' hashes".into())?,
+    // A file that has appeared since the first look needs no earlier version if everyone may write it.
+    let appeared_world_writable = now.mode & 0o002 != 0 && !was_there;
+    let text = if is_new(&is_loose) || appeared_world_writable {
+        format!("other users may now write the file{consequence}")
+    } else if is_new(&is_public) {
+        "other users may now read the passwords' hashes".into()
+    } else {
+        return None;
     };
     Some(damage(path, FindingCode::FileInvalid, text))
 }

@@ -446,6 +446,9 @@ fn followed(Source { host, path: by, .. }: Source<'_>, used: &Use) -> Option<Hos
             .target(&path)
             .is_some_and(|target| matches!(host.database.shipped(&target), Some(Shipped::File(_))))
     };
-    Some(path.clone())
-        .filter(|_| is_followed && !(shell::is_system_folder(path.split().0.as_str()) && is_alternative()))
+    let (folder, _) = path.split();
+    if !is_followed || (shell::is_system_folder(folder.as_str()) && is_alternative()) {
+        return None;
+    }
+    Some(path)
 }

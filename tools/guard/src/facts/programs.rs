@@ -208,9 +208,10 @@ pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool)
     let of_content = of_content.map(|(level, text)| fact(level, text, &state.sha256, remedy));
 
     // A link has no mode of its own, and the set-id bits of a configuration file mean nothing.
-    let of_mode = rights(host, path, file, is_intact(path) || database.packages.is_empty()).filter(|_| {
-        file.target.is_none() && (!is_read || is_binary(file) || database.shipped(path).is_some())
-    });
+    let mode_matters =
+        file.target.is_none() && (!is_read || is_binary(file) || database.shipped(path).is_some());
+    let counts_as_packaged = is_intact(path) || database.packages.is_empty();
+    let of_mode = rights(host, path, file, counts_as_packaged).filter(|_| mode_matters);
     let of_mode = of_mode.map(|(level, text, identity)| {
         fact(
             level,
@@ -253,19 +254,20 @@ fn unpackaged(host: Context<'_>, path: &HostPath, file: &HostFile, is_code: bool
             .iter()
             .any(|cpu| database.shipped(&HostPath::new(format!("/usr/lib/{cpu}-linux-gnu/{name}"))).is_some())
     };
-    let is_shadow = match is_on_path {
-        true => {
-            database.has_program(name)
-                && file
-                    .target
-                    .as_ref()
-                    .is_none_or(|target| !is_alternative || !target.split().1.starts_with(name))
-        }
-        false => {
-            matches!(folder.names()[..], ["usr", "local", "lib"] | ["usr", "local", "lib", _])
-                && has_library()
-        }
+    let is_shadow = if is_on_path {
+        // A link such as `vi`, which leads to the packaged `vim`, only chooses a variant of the program.
+        let links_to_variant =
+            is_alternative && file.target.as_ref().is_some_and(|target| target.split().1.starts_with(name));
+        database.has_program(name) && !links_to_variant
+    } else {
+        let is_in_local_lib =
+            matches!(folder.names()[..], ["usr", "local", "lib"] | ["usr", "local", "lib", _]);
+        is_in_local_lib && has_library()
     };
+    let is_packaged_library_link = file.target.is_some()
+        && is_territory(path)
+        && database.shipped(path).is_some()
+        && name.contains(".so");
 
     let (level, text) = match () {
         () if !is_code => return None,
@@ -273,11 +275,7 @@ fn unpackaged(host: Context<'_>, path: &HostPath, file: &HostFile, is_code: bool
             (Level::Warning, "this file takes the place of a packaged one with the same name")
         }
         () if is_alternative => return None,
-        () if file.target.is_some()
-            && is_territory(path)
-            && database.shipped(path).is_some()
-            && name.contains(".so") =>
-        {
+        () if is_packaged_library_link => {
             (Level::Critical, "a package's link to a library leads to a file that no package has shipped")
         }
         () if is_territory(path) || folder.as_str() == "/etc/alternatives" => {
@@ -324,7 +322,16 @@ fn rights(
     );
 
     // The permitted set's two words are at the offsets 4 and 12 of vfs_cap_data.
-    let is_for_network = |data: &Vec<u8>| matches!(data.as_chunks().0, [_, low, _, [0, 0, 0, 0], ..] if u32::from_le_bytes(*low) & !NETWORK_CAPABILITIES == 0);
+    let is_for_network = |data: &Vec<u8>| match data.as_chunks().0 {
+        [_, low, _, [0, 0, 0, 0], ..] => u32::from_le_bytes(*low) & !NETWORK_CAPABILITIES == 0,
+        _ => false,
+    };
+    let has_unusual_capabilities = || {
+        let is_usual = |data: &Vec<u8>| is_known(&CAPABLE_PROGRAMS) && is_for_network(data);
+        state.xattrs.get(CAPABILITIES).is_some_and(|data| !is_usual(data))
+    };
+
+    // The owner of /etc counts as the owner of the tree.
     let owner = || {
         host.tree
             .metadata(&HostPath::new("/etc"))
@@ -343,11 +350,7 @@ fn rights(
         )
     } else if is_set_gid && !is_known(&SET_GID_PROGRAMS) {
         (Level::Warning, "this program runs with the rights of its group (set-group-ID)")
-    } else if state
-        .xattrs
-        .get(CAPABILITIES)
-        .is_some_and(|data| !(is_known(&CAPABLE_PROGRAMS) && is_for_network(data)))
-    {
+    } else if has_unusual_capabilities() {
         (Level::Warning, "this program has capabilities, which are parts of root's rights")
     } else if matches!(host.database.shipped(path), Some(Shipped::File(_)))
         && is_territory(path)

@@ -136,21 +136,25 @@ fn commands(line: &str) -> Vec<Vec<Use>> {
         let mut uses = Vec::new();
         let mut is_read = false;
         for word in text.split(['<', '>']).next().unwrap_or_default().split_whitespace() {
+            // Words after the program are its arguments. In `--option=value`, only the value can name a file.
+            let has_program = !uses.is_empty();
+            if has_program {
+                let value = word.rsplit('=').next().unwrap_or(word);
+                uses.push(Use::Named(value.to_owned()));
+                continue;
+            }
+
             // Assignments, options, keywords and wrappers may precede the program.
-            let is_prefix = word.contains('=')
-                || word.starts_with(|c: char| c == '-' || c.is_ascii_digit())
+            if word.contains('=') {
+                continue;
+            }
+            let is_prefix = word.starts_with(|c: char| c == '-' || c.is_ascii_digit())
                 || KEYWORDS.contains(&word)
                 || WRAPPERS.contains(&base_name(word));
 
-            // Words after the program are its arguments. After an interpreter, the program is a script that is read.
-            if !uses.is_empty() || word.contains('=') {
-                let value = word.rsplit('=').next().unwrap_or(word).to_owned();
-                if !uses.is_empty() {
-                    uses.push(Use::Named(value));
-                }
-            } else if is_interpreter(word)
-                && (!word.contains('/') || is_system_folder(word.rsplit_once('/').unwrap_or_default().0))
-            {
+            // After one of the system's interpreters, the program is a script that is read.
+            let is_system_program = word.rsplit_once('/').is_none_or(|(folder, _)| is_system_folder(folder));
+            if is_interpreter(word) && is_system_program {
                 is_read = true;
             } else if !is_prefix {
                 uses.push(if is_read { Use::Read(word.into()) } else { Use::Run(word.into()) });
@@ -301,7 +305,10 @@ pub fn simple_commands(line: &str) -> Option<Vec<Vec<String>>> {
             (_, '\\') => word.get_or_insert_default().extend([character, chars.next()?]),
 
             // An opening quote begins a word, even if the word stays empty.
-            (None, '\'' | '"') => (quote, _) = (Some(character), word.get_or_insert_default()),
+            (None, '\'' | '"') => {
+                quote = Some(character);
+                word.get_or_insert_default();
+            }
             (None, '#') if word.is_none() => break,
             (None, ' ' | '\t' | ';') => {
                 words.extend(word.take());
@@ -322,7 +329,8 @@ pub fn simple_commands(line: &str) -> Option<Vec<Vec<String>>> {
             .skip(1)
             .any(|rest| rest.split('}').next().is_some_and(|inner| inner.contains(['=', '@', '!', '['])))
     };
-    Some(commands).filter(|commands| quote.is_none() && !commands.iter().flatten().any(expands))
+    let is_simple = quote.is_none() && !commands.iter().flatten().any(expands);
+    is_simple.then_some(commands)
 }
 
 /// Returns true if a variable with this value changes which code runs.

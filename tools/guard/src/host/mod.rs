@@ -319,8 +319,8 @@ impl Host {
         source: Source,
         writers: Writers,
     ) -> bool {
-        // `known` is the history and the facts in memory before this call.
-        let known = self
+        // Keep the history and the facts as they were in memory, to tell later what has changed.
+        let (old_history, old_facts) = self
             .files
             .get(path)
             .map(|known| (known.history.clone(), known.facts.clone()))
@@ -353,13 +353,10 @@ impl Host {
             return false;
         }
 
-        let has_changed = (&examined.history, &examined.facts) != (&known.0, &known.1);
+        let has_changed = examined.history != old_history || examined.facts != old_facts;
         let is_stored = examined.history == stored;
-        self.note_news(
-            path,
-            if known.0.versions().is_empty() { &stored } else { &known.0 },
-            &examined.history,
-        );
+        let previous_history = if old_history.versions().is_empty() { &stored } else { &old_history };
+        self.note_news(path, previous_history, &examined.history);
         self.files.insert(path.clone(), examined);
 
         // Queue the content for saving, unless it is already queued or stored.

@@ -214,11 +214,15 @@ impl Database {
             files.chain(conffiles.into_iter().map(|file| (file.path, file.md5, Some(file.is_obsolete))))
         {
             root.step();
-            let mut shipped = if is_obsolete.is_some() { Shipped::Conffile(md5) } else { Shipped::File(md5) };
-            if !seal.has(if is_obsolete.is_some() { "status" } else { "md5sums" }, path.as_str(), &md5) {
-                let list =
-                    if is_obsolete.is_some() { HostPath::new(STATUS) } else { info(package, "md5sums") };
-                forged.entry(list).or_default().extend(path.as_str().bytes().chain(md5));
+            let is_conffile = is_obsolete.is_some();
+            let mut shipped = if is_conffile { Shipped::Conffile(md5) } else { Shipped::File(md5) };
+
+            // dpkg keeps the checksum of a configuration file in its status file, and any other in the package's md5sums.
+            let sealed_part = if is_conffile { "status" } else { "md5sums" };
+            if !seal.has(sealed_part, path.as_str(), &md5) {
+                let checksum_file =
+                    if is_conffile { HostPath::new(STATUS) } else { info(package, "md5sums") };
+                forged.entry(checksum_file).or_default().extend(path.as_str().bytes().chain(md5));
                 shipped = Shipped::Forged;
             }
 

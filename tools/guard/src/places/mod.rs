@@ -258,15 +258,20 @@ impl Homes {
 
             for path in entries {
                 // An ordinary user must not be able to fill the history. The files that matter most come first.
-                if let Some(home) = self
-                    .of(&path)
-                    .filter(|home| path.names().len() > home.names().len() + 1)
-                    .filter(|home| !home.names().is_empty() && !path.is_within(&home.join(b".ssh")))
-                    && *counts.entry(home.clone()).and_modify(|count| *count += 1).or_default()
-                        > MAX_HOME_PATHS
-                {
-                    found.errors.insert(home, std::io::Error::other("it has too many files to look at all"));
-                    break;
+                let limited_home = self.of(&path).filter(|home| {
+                    let is_in_subfolder = path.names().len() > home.names().len() + 1;
+                    let is_root_folder = home.names().is_empty();
+                    is_in_subfolder && !is_root_folder && !path.is_within(&home.join(b".ssh"))
+                });
+                if let Some(home) = limited_home {
+                    let earlier_paths =
+                        *counts.entry(home.clone()).and_modify(|count| *count += 1).or_default();
+                    if earlier_paths > MAX_HOME_PATHS {
+                        found
+                            .errors
+                            .insert(home, std::io::Error::other("it has too many files to look at all"));
+                        break;
+                    }
                 }
 
                 if !is_vendor(&path) && self.place(&path).is_some() {
@@ -304,10 +309,12 @@ impl Homes {
                 continue;
             };
             holds_files |= pattern.ends_in(names);
-            match next.contains('*') {
-                // The inventory finds the files of the package manager's folders.
-                true => needs_list |= !is_vendor(folder) || pattern.name_at(names.len() + 1).is_some(),
-                false => _ = entries.insert(folder.join(next.as_bytes())),
+            if next.contains('*') {
+                // The inventory finds the files of the package manager's folders, so list these only for their subfolders.
+                let goes_deeper = pattern.name_at(names.len() + 1).is_some();
+                needs_list |= !is_vendor(folder) || goes_deeper;
+            } else {
+                entries.insert(folder.join(next.as_bytes()));
             }
         }
 

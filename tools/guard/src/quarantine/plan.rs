@@ -260,9 +260,9 @@ impl Planner<'_> {
                 .iter()
                 .rfind(|line| line.text.starts_with("ExecStart="))
                 .is_some_and(|line| line.text.ends_with('='));
-        if !lacks_command
-            && whole().flat_map(|version| &version.file).any(|earlier| earlier.sha256 == edit.after)
-        {
+        let restores_earlier_version =
+            whole().flat_map(|version| &version.file).any(|earlier| earlier.sha256 == edit.after);
+        if restores_earlier_version && !lacks_command {
             return Ok(Some(edit));
         }
 
@@ -270,12 +270,14 @@ impl Planner<'_> {
         let came_as_a_whole =
             whole().filter(|version| version.file.is_some()).all(|version| version.file == file.file)
                 && (is_unit || versions.first().is_some_and(|first| first.source == Source::Changed));
-        match (came_as_a_whole || rest.is_empty()) && self.check_move(&path, controller).is_ok() {
-            true => Ok(None),
-            false => refusal(format!(
-                "the rest of {path} may mean something else without these lines; edit the file, or see `holdfast guard restore`"
-            )),
+        let may_move_file =
+            (came_as_a_whole || rest.is_empty()) && self.check_move(&path, controller).is_ok();
+        if may_move_file {
+            return Ok(None);
         }
+        refusal(format!(
+            "the rest of {path} may mean something else without these lines; edit the file, or see `holdfast guard restore`"
+        ))
     }
 
     /// Adds the unexplained scripts and programs that the finding's file runs, and those that they run.

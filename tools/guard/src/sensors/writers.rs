@@ -91,9 +91,14 @@ impl WriterSensor {
         let mut writers = vec![author];
         if mask.contains(MaskFlags::FAN_MOVED_TO) {
             writers.extend(self.get(&Key::MovedBy(pid)));
-            self.renames.extend(is_older.then(|| (pid, name.clone())));
+            if is_older {
+                self.renames.insert(pid, name.clone());
+            }
         }
-        if is_older && mask & MaskFlags::FAN_MOVE != MaskFlags::FAN_MOVED_TO {
+        // A rename onto the name replaces the older content, so its writer no longer matters.
+        let is_only_moved_to =
+            mask.contains(MaskFlags::FAN_MOVED_TO) && !mask.contains(MaskFlags::FAN_MOVED_FROM);
+        if is_older && !is_only_moved_to {
             writers.push(Author::UNKNOWN);
         }
         self.add(name.clone(), writers);

@@ -119,11 +119,8 @@ impl Surveys {
         let mut exposure = result(&mut self.exposure);
 
         // A survey starts from the last one's result, so it never starts in the call that takes this result.
-        if self.inventory.is_none()
-            && inventory.is_none()
-            && now >= self.next_inventory
-            && !host.is_installing()
-        {
+        let is_inventory_idle = self.inventory.is_none() && inventory.is_none();
+        if is_inventory_idle && now >= self.next_inventory && !host.is_installing() {
             self.next_inventory = now + INVENTORY_INTERVAL;
             match host.start_inventory(1, yield_to_others) {
                 Ok(job) => self.inventory = Some(job),
@@ -131,7 +128,8 @@ impl Surveys {
             }
         }
 
-        if self.exposure.is_none() && exposure.is_none() && now >= self.next_exposure {
+        let is_exposure_idle = self.exposure.is_none() && exposure.is_none();
+        if is_exposure_idle && now >= self.next_exposure {
             self.next_exposure = now + EXPOSURE_INTERVAL;
 
             // Choose how many seconds of sshd's log to read: a long period at first, and later a short one if someone may
@@ -143,14 +141,21 @@ impl Surveys {
                 Some(age) => (may_have_logins && age >= LOG_INTERVAL)
                     .then_some(BURST_SECONDS + LOGIN_TIME.0 / 1_000_000_000),
             };
-            self.logs_read = seconds.map(|_| now).or(self.logs_read);
-            match host.start_exposure(true, seconds, yield_to_others) {
+            if seconds.is_some() {
+                self.logs_read = Some(now);
+            }
+
+            let is_live = true;
+            match host.start_exposure(is_live, seconds, yield_to_others) {
                 Ok(job) => self.exposure = Some(job),
                 Err(error) => exposure = Some(Err(error)),
             }
         }
 
         let has_news = exposure.is_some_and(|result| host.set_exposure(result));
-        inventory.map(|result| host.set_inventory(result)).or(has_news.then(BTreeSet::new))
+        match inventory {
+            Some(result) => Some(host.set_inventory(result)),
+            None => has_news.then(BTreeSet::new),
+        }
     }
 }
