@@ -129,7 +129,7 @@ fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
         });
         task["id"].to_string()
     };
-    let fails = |cluster: &Cluster, task: &str| drop(cluster.refused(1, &["task", "wait", task]));
+    let assert_task_fails = |cluster: &Cluster, task: &str| drop(cluster.refused(1, &["task", "wait", task]));
     let count = |part: &str| files(&folder.join(part)).len();
 
     // The target is missing, so that no snapshot is taken.
@@ -148,9 +148,10 @@ fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
     // The host dies after a checkpoint.
     let before = count("snapshots");
     let task = begin(&cluster);
-    cluster.stop_worker(2, || count("snapshots") > before + 1 || count("data") >= 6);
+    let has_checkpoint = || count("snapshots") > before + 1 || count("data") >= 6;
+    cluster.stop_worker(2, has_checkpoint);
     cluster.cut_power(2);
-    fails(&cluster, &task);
+    assert_task_fails(&cluster, &task);
     cluster.start_host(2);
     cluster.wait_healthy();
     assert!(backups(&cluster).is_empty(), "an unfinished backup is not listed");
@@ -332,10 +333,15 @@ fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin
 
     cluster.set_clock(1, "+0");
     cluster.fill(VOLUME, 0..16, 2);
-    let mut seen = std::collections::BTreeSet::new();
-    until("the schedule continues, and its retention too", LIMIT, || {
-        seen.extend(Some(last()).filter(|last| *last < ahead));
-        seen.len() >= 2 && backups(&cluster).len() == 2
+    let mut times_of_new_backups = std::collections::BTreeSet::new();
+    until("two more scheduled backups are made, and the retention deletes the older ones", LIMIT, || {
+        let time = last();
+        let is_after_clock_returned = time < ahead;
+        if is_after_clock_returned {
+            times_of_new_backups.insert(time);
+        }
+        // Two backups remain: the manual one and the newest scheduled one.
+        times_of_new_backups.len() >= 2 && backups(&cluster).len() == 2
     });
 
     cluster.run(1, "backup policy rm demo-default --yes");
@@ -350,6 +356,7 @@ fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin
     other.run(1, "backup restore demo --as found");
     other.assert_content(1, "found", &[(0..16, 2)]);
 
+    // A backup in a second target is newer still, so the next restore must choose that one.
     other.fill(VOLUME, 0..16, 3);
     other.run(1, &format!("backup target add {} --name new", other.folder().join("new").display()));
     other.run(1, "backup create demo --target new");

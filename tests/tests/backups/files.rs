@@ -125,10 +125,17 @@ fn the_files_of_a_hostile_guest_are_copied_without_harm() {
     let look = "cmp guest/data/setuid to/data/sub/in; cd to; cat data/windows/я*.doc; stat -c %u:%g data data/setuid
         stat -c %s data/it*; head -c 6 data/it*; tail -c +$((2 ** 30 + 1)) data/it* | head -c 7; stat -c %a .";
     let found = shell(cluster.folder(), look).expect("the content is the same");
-    assert_eq!(
-        Vec::from_iter(found.lines()),
-        ["text", "text", "71:72", "71:72", "1099511627776", "start", "middle", "700"]
-    );
+    let expected = [
+        "text",          // The first Windows file with a name that is too long.
+        "text",          // The second such file.
+        "71:72",         // The owner of the folder.
+        "71:72",         // The owner of a file.
+        "1099511627776", // The size of the sparse file.
+        "start",         // Its first line.
+        "middle",        // Its line at 1 GiB.
+        "700",           // The mode of the destination.
+    ];
+    assert_eq!(Vec::from_iter(found.lines()), expected);
 
     // No copied file may be setuid, setgid or writable by others, so the first `find` prints nothing.
     let look = "cd to/data; find . -perm /6022 ! -type l; find * ! -name '*.doc' | LC_ALL=C sort";
@@ -142,6 +149,7 @@ fn the_files_of_a_hostile_guest_are_copied_without_harm() {
         String::from_utf8_lossy(&command.output().expect("it runs").stderr).contains("never overwritten")
     );
 
+    // Only the processes of this test's appliance have the path of its kernel in their environment.
     let search = format!(
         "grep -qsz '^SUPERMIN_KERNEL={}' $(pgrep 'guestfish|qemu' | sed 's|.*|/proc/&/environ|') /dev/null",
         kernel.path().display()

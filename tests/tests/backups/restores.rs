@@ -76,9 +76,10 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
 
     let whole = cluster.json(1, &["backup", "create", "db"]);
     run("backup policy add p --vms db --exclude-disks pgdata --every 300d --keep 1");
+    // The list has the manual backup first, and then the policy's backup.
     let scheduled = || cluster.json(1, &["backup", "ls"])[1]["id"].clone();
     until("the policy has run", LIMIT, || scheduled().is_string());
-    let old = scheduled();
+    let first_scheduled = scheduled();
 
     run("vm rm db --now --yes");
     run("volume create pgdata --size 8M");
@@ -88,7 +89,9 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
     let id = whole["backup"]["id"].as_str().expect("an ID");
     assert!(run(&format!("backup restore {id}")).contains("policy p"));
     assert!(run("backup policy ls").contains("pgdata-alt"));
-    until("the old backup expires", LIMIT, || scheduled() != old);
+    until("the policy replaces its first backup", LIMIT, || scheduled() != first_scheduled);
+
+    // The restore in place that was refused above now goes to the renamed disk.
     assert_eq!(cluster.json(1, &in_place)["result"]["name"], "pgdata-alt");
     run(&format!("backup restore {id} --in-place"));
     for (disk, value) in [("db-3", 3), ("pgdata-alt", 4), ("pgdata", 0)] {

@@ -113,7 +113,9 @@ fn switch(from: &mut Cluster, to: &mut Cluster) {
 fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     let vms =
         std::env::var("HOLDFAST_SITE_VMS").map_or(3, |text| text.parse::<u64>().expect("a number").max(3));
-    let (mut old, firewall) = lose_site(vms - 2);
+    // `fw` and `web` are the two VMs that are no apps.
+    let apps = vms - 2;
+    let (mut old, firewall) = lose_site(apps);
     let folder = old.folder().join("repo");
     let stored = restic(&folder, "dump --tag holdfast-cluster latest /holdfast-cluster/cluster.json");
     assert!(stored.contains("127.0.0.1:9") && !stored.contains("top-secret") && !stored.contains(PASSWORD));
@@ -136,7 +138,8 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     new.start_host(1);
     let state = || new.request(1, "GET", &format!("/v1/tasks/{}", task["id"])).unwrap_or_default();
     until("the restore ends by itself", LIMIT * (1 + vms as u32 / 10), || state()["ended_ms"].is_u64());
-    assert_eq!((&state()["error"], &state()["result"]["restored"]), (&Value::Null, &json!(vms + 1)));
+    let vms_and_volume = vms + 1;
+    assert_eq!((&state()["error"], &state()["result"]["restored"]), (&Value::Null, &json!(vms_and_volume)));
     println!("figure: {vms} VMs were restored in {:.0?}, including a power cut", began.elapsed());
 
     // The VM `web` has the highest priority, so its restore is the first task that follows.
@@ -144,7 +147,9 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert!(first.expect("a task")["description"].to_string().contains("as web"), "the priority decides");
     let all = list(&new, "vm ls");
     assert!(all.len() as u64 == vms && all.iter().all(|vm| vm["state"] == "stopped"), "{all:?}");
-    (1..=vms - 2).for_each(|app| new.assert_content(1, &format!("app{app}"), &[(0..2, app)]));
+    for app in 1..=apps {
+        new.assert_content(1, &format!("app{app}"), &[(0..2, app)]);
+    }
     new.assert_content(1, VOLUME, &[(0..2, 7)]);
 
     assert_eq!(new.vm("fw")["memory"], 160 << 20, "the setting is newer than the backup");
@@ -166,6 +171,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert_eq!(list(&new, "vm ls").len() as u64, vms - 1, "a repeated restore leaves a deleted VM alone");
     assert!(!new.run(1, "network ls").contains("dmz"), "a repeated restore keeps its options");
 
+    // Until the new cluster has adopted the backups, it must not change the repository.
     assert!(new.refused(1, &["backup", "create", "fw"]).contains("backup adopt"));
     let backup = backups_before[0]["id"].as_str().expect("an ID");
     assert!(new.refused(1, &["backup", "rm", backup, "--yes"]).contains("still belongs"));

@@ -104,17 +104,18 @@ fn the_secrets_of_the_cluster_destroy_no_backup_on_an_append_only_server() {
     let restic = "restic --no-cache -r vault -p secret";
     shell(&cluster, &format!("{restic} forget --tag holdfast --keep-within 30d; sha256sum -c sums"));
 
-    // The other computer deletes an old backup, which is no damage.
+    // Only a computer with direct access to the server's folder may delete a backup. The check must not call that damage.
     shell(&cluster, &format!("{restic} forget {old} --prune"));
     cluster.run(1, "backup verify --all");
     cluster.run(1, &format!("backup restore {new} --as saved"));
     cluster.assert_content(1, "saved", &[(0..16, 2)]);
 
     // The daily check reads a whole backup only if the limit has room for it.
-    for (limit, shown, read_back) in [("64K", Some(64 << 10), 0), ("0", None, 1)] {
+    // The limit 0 means that there is none.
+    for (limit, limit_bytes, backups_read) in [("64K", Some(64 << 10), 0), ("0", None, 1)] {
         let target = cluster.json(1, &["backup", "target", "set", "default", "--check-limit", limit]);
-        assert_eq!(target["check_bytes"].as_u64(), shown);
-        assert_eq!(cluster.json(1, &["backup", "verify"]).as_array().map(Vec::len), Some(read_back));
+        assert_eq!(target["check_bytes"].as_u64(), limit_bytes);
+        assert_eq!(cluster.json(1, &["backup", "verify"]).as_array().map(Vec::len), Some(backups_read));
     }
 }
 

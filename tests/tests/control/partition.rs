@@ -96,10 +96,14 @@ fn check_relay(cut: Cut) {
     let line = format!("host-{low} and host-{high} cannot reach each other directly");
     // Once the network checks have found the cause, `status` reports that cause instead of `line`.
     let names_cause = |problem: &Value| matches!(cut, Cut::Large) && problem["code"] == "mtu-mismatch";
-    let says = |p: &Value| names_cause(p) || p["summary"].as_str().is_some_and(|p| p.starts_with(&line));
+    let names_hosts =
+        |problem: &Value| problem["summary"].as_str().is_some_and(|summary| summary.starts_with(&line));
+    let reports_cut = |problem: &Value| names_cause(problem) || names_hosts(problem);
     Writer::calmly(&writers, || {
-        until("the third host's status tells of the two", LIMIT, || {
-            cluster.json(third, &["status"])["problems"].as_array().is_some_and(|p| p.iter().any(says))
+        until("the third host's status reports the cut", LIMIT, || {
+            cluster.json(third, &["status"])["problems"]
+                .as_array()
+                .is_some_and(|problems| problems.iter().any(reports_cut))
         });
     });
 

@@ -124,18 +124,22 @@ fn two_of_five_hosts_recover_and_a_lost_one_reappears() {
 
     // The recovery must run on the survivor with the newest log.
     let positions = left.map(|n| position(&cluster, n));
-    let (best, other) = if positions[0] >= positions[1] { (0, 1) } else { (1, 0) };
-    let host = left[best];
-    let follower = left[other];
+    let (newer, older) = if positions[0] >= positions[1] { (0, 1) } else { (1, 0) };
+    let host = left[newer];
+    let follower = left[older];
+    let (host_term, host_index) = positions[newer];
+    let (follower_term, follower_index) = positions[older];
     let lost = lost.join(",");
 
     let said = cluster.refused(host, &["recover", "--lost", &lost]);
     assert!(said.contains(&format!("host-{follower} must be named too")), "{said}");
-    let further = format!("{follower}={}.{}", positions[best].0, positions[best].1 + 1);
-    let said = cluster.refused(host, &["recover", "--lost", &lost, "--survivor", &further]);
+
+    // The recovery is also refused if the follower is said to have one log entry more than this host.
+    let follower_ahead = format!("{follower}={host_term}.{}", host_index + 1);
+    let said = cluster.refused(host, &["recover", "--lost", &lost, "--survivor", &follower_ahead]);
     assert!(said.contains(&format!("host-{follower} has a newer log")), "{said}");
 
-    let survivor = format!("{follower}={}.{}", positions[other].0, positions[other].1);
+    let survivor = format!("{follower}={follower_term}.{follower_index}");
     let done = cluster.json(host, &["recover", "--lost", &lost, "--survivor", &survivor]);
     let ticket = done["ticket"].as_str().expect("a ticket").to_owned();
     assert!(cluster.refused(host, &["recover", "--follow", &ticket]).contains("use it on the other hosts"));

@@ -58,7 +58,7 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     let viewer = script("graphs", "viewer");
     let admin = script("deploy", "admin");
 
-    until("every host takes them", LIMIT, || {
+    until("every host accepts both tokens", LIMIT, || {
         (1..=3).all(|host| {
             viewer.request(host, "GET", "/v1/hosts", &[]).0 == 200
                 && admin.request(host, "GET", "/v1/hosts", &[]).0 == 200
@@ -79,15 +79,16 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
 
     // Two requests with the same idempotency key create the volume once, even on different hosts.
     let key = "Idempotency-Key: 2f0c1d";
-    let first = admin.request(1, "POST", "/v1/volumes", &["-d", body, "-H", key]);
-    let again = admin.request(2, "POST", "/v1/volumes", &["-d", body, "-H", key]);
-    assert_eq!((first.0, &first), (200, &again));
+    let (first_status, created) = admin.request(1, "POST", "/v1/volumes", &["-d", body, "-H", key]);
+    let (second_status, repeated) = admin.request(2, "POST", "/v1/volumes", &["-d", body, "-H", key]);
+    assert_eq!((first_status, second_status), (200, 200));
+    assert_eq!(created, repeated);
     let events = cluster.events("volume-created");
     let by_script = events.iter().filter(|event| event["actor"] == "deploy").count();
     assert_eq!(by_script, 1, "{events:?}");
 
     // A conditional update succeeds only with the current revision.
-    let seen = format!("If-Match: \"{}\"", first.1["revision"].as_str().expect("it has one"));
+    let seen = format!("If-Match: \"{}\"", created["revision"].as_str().expect("a volume has a revision"));
     let resize = |size: u64| {
         admin.request(
             3,
@@ -119,7 +120,7 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     assert_eq!(of_hosts, [1, 2, 3].into(), "the events of every host");
 
     cluster.cli(2, &["api-token", "rm", "deploy"]);
-    until("it is taken no more", LIMIT, || {
+    until("every host refuses the deleted token", LIMIT, || {
         (1..=3).all(|host| admin.request(host, "GET", "/v1/hosts", &[]).0 == 401)
     });
 }

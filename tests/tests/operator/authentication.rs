@@ -107,13 +107,16 @@ fn a_peer_with_the_ca_key_but_no_member_key_is_refused_and_reported() {
         let pem = authority.issue(HostId(host), key.public()).expect("a certificate");
         let path = PeerPath::Direct;
         let hello = Hello { purpose, host: HostId(host), incarnation: ProcessIncarnation(1), path }.encode();
-        let ports = match purpose {
-            Purpose::Data | Purpose::Bulk => PORTS[1],
-            _ => PORTS[0],
+        let [control_port, data_port] = PORTS;
+        let port = match purpose {
+            Purpose::Data | Purpose::Bulk => data_port,
+            _ => control_port,
         };
-        let said = dial(&cluster, ports, folder.path(), (key, &pem), &hello);
-        let said = said.windows(ANSWER_BYTES).filter_map(|w| w.try_into().ok());
-        said.filter_map(HelloResponse::decode).next().expect("an answer")
+        let said = dial(&cluster, port, folder.path(), (key, &pem), &hello);
+
+        // The response can begin at any offset of the output.
+        let candidates = said.windows(ANSWER_BYTES).filter_map(|bytes| bytes.try_into().ok());
+        candidates.filter_map(HelloResponse::decode).next().expect("an answer")
     };
 
     // Control case: the connection succeeds with a member's real key, which normally never leaves its host.

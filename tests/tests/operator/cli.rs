@@ -119,8 +119,14 @@ fn a_join_token_works_once_and_a_wrong_one_never() {
     let joined = std::process::Command::new(&bin).args(join("-", &first, 11)).stdin(input).output();
     assert!(joined.expect("it runs").status.success());
 
-    let bad_tokens = [token.as_str(), "hf1nonsense", "", &token[..token.len() - 4], &format!("{token}00")]
-        .map(str::to_owned);
+    let bad_tokens = [
+        token.as_str(), // Used already.
+        "hf1nonsense",
+        "",
+        &token[..token.len() - 4], // Cut short.
+        &format!("{token}00"),     // Too long.
+    ]
+    .map(str::to_owned);
     for (i, bad) in bad_tokens.iter().enumerate() {
         let args = join(bad, if i % 2 == 0 { &second } else { &third }, 12);
         println!("{}", refused(&args.iter().map(String::as_str).collect::<Vec<_>>()).trim_end());
@@ -214,8 +220,9 @@ fn one_two_and_five_hosts_make_a_cluster() {
 #[test]
 fn rotation_invalidates_old_admin_and_join_tokens() {
     let mut cluster = Cluster::start(3);
-    let token = |cluster: &Cluster, n| std::fs::read_to_string(cluster.dir(n).join("admin.token"));
-    let token = |cluster: &Cluster, n| token(cluster, n).expect("its token");
+    let token = |cluster: &Cluster, host| {
+        std::fs::read_to_string(cluster.dir(host).join("admin.token")).expect("the host has an admin token")
+    };
 
     let kept = cluster.folder().join("kept");
     let old = token(&cluster, 3);

@@ -138,19 +138,13 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     let cookie_header = |cookie: &str| format!("Cookie: {COOKIE}={cookie}");
     let [ours, forged] = [cookie_header(&cookie), cookie_header(&cookie.replacen('.', ".0", 1))];
     let origin = format!("Origin: https://{}:7402", cluster.address(2));
+    // The last `-H` takes the Origin header that each request appends.
     let post_with_header = ["-X", "POST", "-H", &ours, "-H"];
     assert_eq!(status(&cluster, 2, "/v1/volumes", &["-H", &ours]), "200");
     assert_eq!(status(&cluster, 2, "/v1/volumes", &["-H", &forged]), "401");
 
-    assert_eq!(
-        status(
-            &cluster,
-            2,
-            "/v1/login-links",
-            &[&post_with_header[..], &["Origin: https://elsewhere.example"]].concat()
-        ),
-        "403"
-    );
+    let from_another_site = [&post_with_header[..], &["Origin: https://elsewhere.example"]].concat();
+    assert_eq!(status(&cluster, 2, "/v1/login-links", &from_another_site), "403");
     assert_eq!(
         status(&cluster, 2, "/v1/uploads/1", &["-X", "PUT", "-d", "x", "-H", &ours, "-H", &origin]),
         "403"

@@ -39,7 +39,8 @@ fn a_diagnosis_reads_the_hosts_that_answer_and_names_the_others() {
     assert!(errors.contains("host-3 sent no logs: it does not answer"), "{errors}");
     let report: Value = serde_json::from_slice(&output.stdout).expect("the report is JSON");
     // The bundles also contain this machine's own logs, so any verdict is possible.
-    assert_eq!(output.status.code(), Some(i32::from(report["summary"]["verdict"] != "cause-found")));
+    let expected_code = if report["summary"]["verdict"] == "cause-found" { 0 } else { 1 };
+    assert_eq!(output.status.code(), Some(expected_code));
 
     let list = |name: &str| report[name].as_array().expect("a list").iter();
     let silent = list("notices").filter(|notice| notice["kind"] == "SilentHost");
@@ -83,11 +84,9 @@ fn an_orderly_restart_is_no_fault_but_a_suspended_daemon_and_a_killed_one_are() 
     cluster.start_host(3);
     cluster.wait_healthy();
     let healthy = wait_for("a diagnosis", LIMIT, || console(&cluster));
-    assert_in_time(
-        healthy["conclusion"].is_null() && !healthy["causes"].to_string().contains("Holdfast")
-            || has_only_load(&healthy["conclusion"]),
-        healthy,
-    );
+    let blames_holdfast = healthy["causes"].to_string().contains("Holdfast");
+    let has_no_fault = healthy["conclusion"].is_null() && !blames_holdfast;
+    assert_in_time(has_no_fault || has_only_load(&healthy["conclusion"]), healthy);
 
     cluster.signal(2, Signal::Stop);
     cluster.wait_alarm(1, "host-down", "host-2");

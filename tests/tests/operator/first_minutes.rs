@@ -235,7 +235,9 @@ fn the_commands_of_the_readme_work_as_printed() {
             let said =
                 mark_if_late(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned());
             // `diagnose` exits with 1 if the logs show no cause.
-            assert_eq!(output.status.code(), Some(line.contains(" /var/log ").into()), "{line}\n{said}");
+            let diagnoses_quiet_logs = line.contains(" /var/log ");
+            let expected_code = if diagnoses_quiet_logs { 1 } else { 0 };
+            assert_eq!(output.status.code(), Some(expected_code), "{line}\n{said}");
             said
         };
 

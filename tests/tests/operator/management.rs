@@ -227,12 +227,8 @@ fn every_host_serves_the_certificate_and_its_renewal() {
     let company = Company::new(&cluster);
     company.issue("first", "genrsa -traditional 2048", "-1d");
     let said = company.install(&cluster, "first");
-    assert!(
-        said.contains(
-            company.shell("openssl x509 -in first.crt -noout -fingerprint -sha256 | cut -d= -f2").trim()
-        ),
-        "{said}"
-    );
+    let fingerprint = company.shell("openssl x509 -in first.crt -noout -fingerprint -sha256 | cut -d= -f2");
+    assert!(said.contains(fingerprint.trim()), "{said}");
 
     // Joining hosts and the command line still find the pinned authority.
     cluster.add_host("1G", None);
@@ -266,7 +262,8 @@ fn every_host_serves_the_certificate_and_its_renewal() {
         let request = ["-X", "DELETE", "-b", &jar, "-H", &format!("Origin: {}", url(origin, ""))];
         company.status(cluster.address(2), &url(NAME, "/v1/certificate"), &request)
     };
-    assert_eq!([remove("other.example.org"), remove(NAME)], ["403", "200"]);
+    assert_eq!(remove("other.example.org"), "403", "a page of another site is refused");
+    assert_eq!(remove(NAME), "200");
     until("the certificate is gone", LIMIT, || {
         company.status(cluster.address(1), &url(NAME, "/"), &[]) == "000"
     });

@@ -40,8 +40,9 @@ fn every_metric_has_a_help_text_and_its_unit_and_those_of_the_manual_exist() {
         .collect();
     assert!(documented.len() > 3, "{documented:?}");
     for name in documented {
-        let values = page.lines().filter(|l| !l.starts_with('#') && l.split(['{', ' ']).next() == Some(name));
-        assert!(values.count() > 0, "{name} is in the manual and not on the page:\n{page}");
+        // A sample's name ends before its labels or its value.
+        let is_sample = |line: &str| !line.starts_with('#') && line.split(['{', ' ']).next() == Some(name);
+        assert!(page.lines().any(is_sample), "{name} is in the manual and not on the page:\n{page}");
     }
 
     assert_eq!(

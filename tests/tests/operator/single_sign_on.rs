@@ -181,11 +181,9 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
 
     // A thief can use neither the victim's URL, nor the victim's code within a login of their own.
     assert_says(site.curl(2, &["-b", thief, &back]), "another browser");
-    let stolen_code = format!(
-        "{}&{}",
-        back.split_once('&').expect("a code").0,
-        thiefs_back.split_once('&').expect("a state").1
-    );
+    let (url_with_victims_code, _) = back.split_once('&').expect("a code");
+    let (_, thiefs_state) = thiefs_back.split_once('&').expect("a state");
+    let stolen_code = format!("{url_with_victims_code}&{thiefs_state}");
     assert_says(site.curl(2, &["-b", thief, &stolen_code]), "invalid_grant");
 
     assert_eq!(site.curl(2, &["-b", jar, "-c", jar, &back]), "");

@@ -70,7 +70,8 @@ fn add_with_totp(cluster: &Cluster, name: &str) -> (Value, String) {
 #[test]
 fn sessions_end_with_their_grant_user_password_or_logout() {
     let cluster = Cluster::start(1);
-    let weak = ["user", "add", "bob", "--password-file", &file(&cluster, "Password1234!")];
+    let weak_password = file(&cluster, "Password1234!");
+    let weak = ["user", "add", "bob", "--password-file", &weak_password];
     assert!(cluster.refused(1, &weak).contains("easy to guess"));
     add(&cluster, "bob", "viewer");
     assert!(cluster.refused(1, &["api-token", "create", "bob"]).contains("a user named"));
@@ -102,12 +103,12 @@ fn sessions_end_with_their_grant_user_password_or_logout() {
         watch.wait_closed();
     };
 
-    let change = |old: &str| {
+    let change_password = |old: &str| {
         bob(&["user", "change-password", "--old-password-file", old, "--password-file", &password])
     };
-    assert!(change(weak[4]).unwrap_err().contains("is wrong"));
+    assert!(change_password(&weak_password).unwrap_err().contains("is wrong"));
 
-    ends(&|| change(&password).unwrap());
+    ends(&|| change_password(&password).unwrap());
     ends(&|| bob(&["logout"]).unwrap());
     ends(&|| cluster.cli(1, &["grant", "rm", "2", "--yes"]));
     ends(&|| cluster.cli(1, &["user", "set", "bob", "--password-file", &password]));

@@ -239,11 +239,15 @@ fn attack(cluster: &Cluster, user: &Client, operation: &Operation, foreign: &Obj
     let disk = foreign.disk.replace(FOREIGN, &vm);
     let absent = Objects { vm, disk, backup: "f".repeat(64), task: number.clone(), alarm: number };
     let (path, body) = operation.request(foreign);
-    let nowhere = operation.request(&absent);
+    let (absent_path, absent_body) = operation.request(&absent);
+    let names_no_object = absent_path == path && absent_body == body;
 
     let method = &operation.method;
     let scope = text(&operation.about["x-scope"]);
-    for query in ["", "?dry_run=true"].into_iter().take(1 + usize::from(operation.has_dry_run())) {
+    let needs_no_role = scope == "open" || operation.about["security"] == json!([]);
+    let queries: &[&str] = if operation.has_dry_run() { &["", "?dry_run=true"] } else { &[""] };
+    for query in queries {
+        // A stream never ends, and a logout needs a session of its own.
         let (status, answer) = match &*path {
             "/v1/watch" => (200, user.read_until(&path, "{\"current\"")),
             "/v1/events/follow" => (200, user.read_until(&path, "vm-crashing")),
@@ -252,16 +256,18 @@ fn attack(cluster: &Cluster, user: &Client, operation: &Operation, foreign: &Obj
         };
         let said = format!("{method} {path}{query} {body}: {status} {answer}");
 
-        if scope == "open" || operation.about["security"] == json!([]) {
+        if needs_no_role {
             assert!(["/v1/me", "/v1/log", "/v1/join"].iter().any(|it| path.starts_with(it)), "{said}");
         } else if scope == "cluster" {
             assert!(status == 403 && answer.contains("in the whole cluster"), "{said}");
-        } else if nowhere == (path.clone(), body.clone()) {
+        } else if names_no_object {
             let has_no_names =
                 ["/v1/hosts", "/v1/backup-targets", "/v1/held-space", "/v1/summary/vms", "/v1/alarms"];
             assert!(status == 200 && (answer.contains("mine") || has_no_names.contains(&&*path)), "{said}");
         } else {
-            let expected = call(user, method, &format!("{}{query}", nowhere.0), &nowhere.1).1;
+            // The answers must be equal, except for the names and IDs that they repeat from the request.
+            let (_, expected) = call(user, method, &format!("{absent_path}{query}"), &absent_body);
+            // The absent task and the absent alarm have the same number.
             let id = if scope == "task" { &foreign.task } else { &foreign.alarm };
             let expected = expected
                 .replace(&absent.task, id)
@@ -298,8 +304,8 @@ fn escalate(user: &Client, own: &Objects, foreign: &Objects, namesake: &Objects)
         (404, "GET", &format!("/v1/why/volume:{}", foreign.disk), json!({})),
         (404, "GET", "/v1/stats/host:1", json!({})),
     ] {
-        let answer = call(user, method, path, &body);
-        assert_eq!(answer.0, status, "{method} {path} {body}: {}", answer.1);
+        let (actual, answer) = call(user, method, path, &body);
+        assert_eq!(actual, status, "{method} {path} {body}: {answer}");
     }
 
     for list in ["/v1/vms?limit=1", "/v1/backup-targets/nas/backups?limit=1"] {

@@ -114,7 +114,8 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
     let loot = [1, 2, 3].map(|host| steal(&cluster, host));
     let mut thieves =
         Vec::from(loot.each_ref().map(|dir| Identity::load(&dir.join("identity")).expect("it loads")));
-    let authority = Authority::load(&loot[1].join("identity")).expect("it loads");
+    let [_, loot_of_host_2, _] = &loot;
+    let authority = Authority::load(&loot_of_host_2.join("identity")).expect("it loads");
     let forge = tempfile::tempdir().expect("a folder");
     thieves.extend(
         (1..=4).map(|host| Identity::create(forge.path(), &authority, HostId(host)).expect("a forgery")),
@@ -123,7 +124,8 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
 
     cluster.cli(1, &["host", "expel", "host-2", "--yes"]);
     // The host may also collect the secrets that are created between the two commands.
-    let tokens = [admin_token(&loot[1]), admin_token(cluster.dir(1)), planted];
+    let tokens = [admin_token(loot_of_host_2), admin_token(cluster.dir(1)), planted];
+    let [stolen_admin_token, _, planted_token] = &tokens;
     let join_token = text(&cluster.json(1, &["join-token", "create"])["token"]);
     // The secret precedes a checksum of eight digits.
     let secret = &join_token[join_token.len() - 40..][..32];
@@ -133,7 +135,7 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
     let heard = cluster.folder().join("heard");
     let watch = format!(
         "curl -skiN --noproxy '*' --oauth2-bearer {} https://{}:7402/v1/watch >{2}; echo ended >>{2}",
-        tokens[2],
+        planted_token,
         cluster.address(3),
         heard.display()
     );
@@ -141,7 +143,9 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
     let heard = || fs::read_to_string(&heard).unwrap_or_default();
     until("the stream is open", LIMIT, || heard().contains(" 200") && !heard().ends_with("ended\n"));
 
-    let mut open = dial(&cluster, &thieves[2], 1, Purpose::Control).await.expect("a stolen key still works");
+    let stolen_from_host_3 = &thieves[2];
+    let mut open =
+        dial(&cluster, stolen_from_host_3, 1, Purpose::Control).await.expect("a stolen key still works");
     assert!(
         remote(&cluster, 1, 1, &["trust", "reset", "--yes"])
             .is_err_and(|said| said.contains("locally on a host"))
@@ -179,7 +183,11 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
     assert!(remote(&cluster, 2, 1, &["status"]).is_err_and(|said| said.contains("different clusters")));
     let member = Identity::load(&cluster.dir(1).join("identity")).expect("it loads");
     dial(&cluster, &member, 3, Purpose::Control).await.expect("a new key works");
-    assert_eq!((fingerprints(&cluster, 2).0, &admin_token(cluster.dir(2))), (authority.pin(), &tokens[0]));
+
+    // The expelled host still has only the old authority and the old admin token.
+    let (pinned_authority, _) = fingerprints(&cluster, 2);
+    assert_eq!(pinned_authority, authority.pin());
+    assert_eq!(&admin_token(cluster.dir(2)), stolen_admin_token);
 
     for writer in writers {
         writer.wait_more(100, LIMIT);

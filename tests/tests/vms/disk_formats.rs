@@ -341,9 +341,16 @@ fn a_dry_run_refuses_a_truncated_file_in_every_format() {
 
         let bytes = fs::read(site.path(cut)).unwrap();
         let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
-        // The tables of qcow2 begin at the third and fourth cluster, and a descriptor may end after any extent.
-        let line = String::from_utf8_lossy(&bytes[..end.min(400)]).rfind("RW ").unwrap_or(2048);
-        let lengths = [end, end / SECTOR * SECTOR, end / 2, 4 * GRAIN + 4, 3 * GRAIN, line];
+        // A VMDK descriptor has one line for each extent, which begins with `RW`.
+        let last_extent_line = String::from_utf8_lossy(&bytes[..end.min(400)]).rfind("RW ").unwrap_or(2048);
+        let lengths = [
+            end,                   // Before the last byte that is not zero.
+            end / SECTOR * SECTOR, // Before the sector of that byte.
+            end / 2,
+            4 * GRAIN + 4, // These two are at the tables of qcow2.
+            3 * GRAIN,
+            last_extent_line,
+        ];
         for length in lengths.into_iter().filter(|length| *length <= end) {
             site.write(cut, &bytes[..length]);
             if site.passes_dry_run(named, None) {

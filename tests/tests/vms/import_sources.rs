@@ -207,10 +207,13 @@ fn no_stale_copy_and_no_changed_source_passes_as_imported() {
     fs::write(root.join("x.xml"), domain).unwrap();
 
     // Each case changes the source with a shell command, imports a path, and expects a state and words of its reason.
+    // The cases build on each other, because the changes and the imported VMs stay.
     for (change, path, state, words) in [
+        // The other VM of each pair was imported above.
         ("", "b/vm.vmx", "refused", "moved here already"),
         ("", "d/vm.vmx", "refused", "another name"),
         ("", "f/vm.vmx", "refused", "new_identity"),
+        // The source of an imported VM gets another setting, begins to run, or gets another disk.
         ("echo ethernet0.startConnected=FALSE >>e/vm.vmx", "e/vm.vmx", "already-imported", ""),
         ("touch e/vm.vswp", "e/vm.vmx", "refused", "is running"),
         (
@@ -219,8 +222,10 @@ fn no_stale_copy_and_no_changed_source_passes_as_imported() {
             "refused",
             "have changed",
         ),
+        // An OVF is imported, and then its disk changes.
         ("", "c/shop.ovf", "imported", ""),
         ("touch c/vm-flat.vmdk", "c/shop.ovf", "refused", "have changed"),
+        // A libvirt domain is imported twice, and then its disk changes.
         ("cp a/vm-flat.vmdk x.raw", "x.xml", "imported", ""),
         ("", "x.xml", "already-imported", ""),
         ("cp c/vm-flat.vmdk x.raw", "x.xml", "refused", "have changed"),
@@ -302,13 +307,15 @@ fn an_import_over_ssh_resumes_and_an_unfinished_one_leaves_nothing() {
 
     cluster.cli(1, &["task", "cancel", &task]);
     assert_nothing_left(&cluster);
-    assert_rows(&finish(&cluster, &task).1, &[("vm.vmx", "cancelled", "")]);
+    let (_, outcome) = finish(&cluster, &task);
+    assert_rows(&outcome, &[("vm.vmx", "cancelled", "")]);
     esxi.break_line();
 
     let task = halfway(&cluster);
     shell(&erp, "touch vm.vmx.lck");
     esxi.break_line();
-    assert_rows(&finish(&cluster, &task).1, &[("vm.vmx", "failed", "is running")]);
+    let (_, outcome) = finish(&cluster, &task);
+    assert_rows(&outcome, &[("vm.vmx", "failed", "is running")]);
     assert_nothing_left(&cluster);
     shell(&erp, "rm vm.vmx.lck");
 
@@ -316,7 +323,8 @@ fn an_import_over_ssh_resumes_and_an_unfinished_one_leaves_nothing() {
     cluster.kill(1);
     esxi.break_line();
     cluster.start_host(1);
-    assert_eq!(finish(&cluster, &task).0, "failed");
+    let (state, _) = finish(&cluster, &task);
+    assert_eq!(state, "failed");
     cluster.wait_event("task-failed", "import", "stopped");
     assert_nothing_left(&cluster);
     cluster.wait_healthy();
@@ -328,7 +336,8 @@ fn an_import_over_ssh_resumes_and_an_unfinished_one_leaves_nothing() {
     });
 
     esxi.break_line();
-    assert_rows(&finish(&cluster, &task).1, &[("vm.vmx", "imported", "")]);
+    let (_, outcome) = finish(&cluster, &task);
+    assert_rows(&outcome, &[("vm.vmx", "imported", "")]);
     assert!(esxi.sent_bytes() < 32 << 20, "the copy began again");
     assert_disk(&cluster, "erp", &erp.join("vm-flat.vmdk"));
 

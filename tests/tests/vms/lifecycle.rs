@@ -65,20 +65,20 @@ fn the_old_process_of_a_vm_on_a_frozen_host_cannot_write() {
 }
 
 /// Follows one VM from its start to its deletion. The guest keeps writing a heartbeat to its disk, which `pulse` reads. A
-/// heartbeat has a count and a generation, which rises with each start of the VM. `home % 3 + 1` is another host than the
-/// VM's first.
+/// heartbeat has a count and a generation, which rises with each start of the VM.
 #[test]
 fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     let mut cluster = Cluster::start(3);
     cluster.add_image();
     cluster.run_vm("web", &[]);
     let home = cluster.wait_vm_runs("web", None);
-    let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "web");
+    let another_host = home % 3 + 1;
+    let mut pulse = HeartbeatReader::connect(&cluster, another_host, "web");
     let first = pulse.wait_newer_than(0);
     let process = cluster.vm_pids(home);
 
     // The console works through another host.
-    assert!(cluster.type_into("web", home % 3 + 1, "echo generation $((6 * 7))\n").contains("generation 42"));
+    assert!(cluster.type_into("web", another_host, "echo generation $((6 * 7))\n").contains("generation 42"));
 
     // An NBD client that connects over TCP must be refused if it requests the export name of the VM's QEMU
     // process.
@@ -92,21 +92,22 @@ fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     assert!(cluster.refused(home, &["vm", "rename", "web", "www"]).contains("in use"));
     drop((client, pulse));
 
-    // Kill only the daemon. The QEMU process keeps running, and finds its disk again under another name.
+    // The rename succeeds once the host has noticed that both clients are gone.
     until("only the VM has its disk", LIMIT, || {
         cluster.try_cli(home, &["vm", "rename", "web", "www"]).is_ok()
     });
     until("the other host knows the name", LIMIT, || {
-        cluster.try_cli(home % 3 + 1, &["vm", "show", "www"]).is_ok()
+        cluster.try_cli(another_host, &["vm", "show", "www"]).is_ok()
     });
 
-    let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "www");
+    // Kill only the daemon. The QEMU process keeps running, and finds its disk again under the new name.
+    let mut pulse = HeartbeatReader::connect(&cluster, another_host, "www");
     cluster.kill(home);
     cluster.start_host(home);
     let count = pulse.latest().map(|beat| beat.count);
     until("the guest goes on writing", LIMIT, || pulse.latest().map(|beat| beat.count) > count);
 
-    cluster.run(home % 3 + 1, "vm rename www web --force --yes");
+    cluster.run(another_host, "vm rename www web --force --yes");
     until("all hosts know the name", LIMIT, || {
         (1..=3).all(|host| cluster.try_cli(host, &["vm", "show", "web"]).is_ok())
     });
@@ -115,7 +116,7 @@ fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     let restarts = |cluster: &Cluster, host| cluster.json(host, &["status", "--summary"])["restarts"].clone();
     assert_eq!(restarts(&cluster, home), serde_json::json!([]));
     until("another host lists the VM's load", LIMIT, || {
-        cluster.json(home % 3 + 1, &["vm", "ls"])[0]["summary"]["load"]["memory_used"].as_u64()
+        cluster.json(another_host, &["vm", "ls"])[0]["summary"]["load"]["memory_used"].as_u64()
             > Some(1 << 20)
     });
 

@@ -93,12 +93,9 @@ fn any_crash_during_a_migration_leaves_one_guest_with_a_correct_disk() {
     let mut home = cluster.wait_vm_runs("web", None);
     HeartbeatReader::connect(&cluster, home, "web").wait_newer_than(0);
 
-    for (dies, is_source, is_daemon) in [
-        ("the target's daemon", false, true),
-        ("the source's daemon", true, true),
-        ("the target", false, false),
-        ("the source", true, false),
-    ] {
+    for (is_source, is_daemon) in [(false, true), (true, true), (false, false), (true, false)] {
+        let side = if is_source { "source" } else { "target" };
+        let process = if is_daemon { "daemon" } else { "QEMU" };
         let began = Instant::now();
         let mut migrates = wait_for("a migration that is held before its end", LIMIT, || {
             home = wait_one_process(&cluster);
@@ -108,10 +105,13 @@ fn any_crash_during_a_migration_leaves_one_guest_with_a_correct_disk() {
         let other = home % 3 + 1;
         let third = (home + 1) % 3 + 1;
         let host = if is_source { home } else { other };
-        match is_daemon {
-            true => cluster.kill(host),
-            false => cluster.signal_vms(host, Signal::Kill),
+        if is_daemon {
+            cluster.kill(host);
+        } else {
+            cluster.signal_vms(host, Signal::Kill);
         }
+
+        // The target's QEMU was suspended to hold the migration. Resume it before a killed daemon returns.
         cluster.signal_vms(other, Signal::Cont);
         if is_daemon {
             cluster.start_host(host);
@@ -122,7 +122,7 @@ fn any_crash_during_a_migration_leaves_one_guest_with_a_correct_disk() {
         wait_one_process(&cluster);
         wait_progress(&mut HeartbeatReader::connect(&cluster, third, "web"));
         let moved = if has_moved { "it had moved" } else { "it had not moved" };
-        println!("{dies} dies: {moved}, all is well after {:.1?}", began.elapsed());
+        println!("the {side}'s {process} dies: {moved}, all is well after {:.1?}", began.elapsed());
     }
 }
 

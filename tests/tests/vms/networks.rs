@@ -217,15 +217,15 @@ fn an_isolated_host_silences_a_guest_before_its_replacement_sends_but_not_one_wi
         // Counts the frames of the old guest, of the one without HA, and of the new guest.
         let count =
             || (frames(&cluster, 1, &old), frames(&cluster, 1, &pinned), frames(&cluster, host, &new));
-        let before = count();
+        let before @ (old_before, pinned_before, new_before) = count();
         until("the new guest and the one without HA keep sending", LIMIT, || {
-            let now = count();
-            if now.0 != before.0 {
+            let now @ (old_now, pinned_now, new_now) = count();
+            if old_now != old_before {
                 fail_run(format!(
                     "two instances of a VM are on the network: {before:?} frames, then {now:?}"
                 ));
             }
-            now.1 >= before.1 + 3 && now.2 >= before.2 + 3
+            pinned_now >= pinned_before + 3 && new_now >= new_before + 3
         });
 
         let vm = wait_for("the VM is shown", LIMIT, || cluster.try_json(host, &["vm", "show", "pinned"]));
@@ -252,8 +252,7 @@ fn guest_vlans(ovs: &OpenVswitch) -> Vec<String> {
 }
 
 /// Two running guests move to the network `lan`, which is VLAN 20 on Open vSwitch. The port, the link state and the queues
-/// of `web` must survive a migration. `switches[home - 1]` is the switch of its first host, and `switches[2 - home]` the
-/// other one.
+/// of `web` must survive a migration.
 #[test]
 fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration() {
     isolated(|| {
@@ -283,10 +282,13 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
         };
 
         let home = cluster.wait_vm_runs("web", None);
-        assert_eq!(guest_vlans(&switches[home - 1]), ["30"]);
+        let [first_switch, second_switch] = &mut switches;
+        let (home_switch, other_switch) =
+            if home == 1 { (first_switch, second_switch) } else { (second_switch, first_switch) };
+        assert_eq!(guest_vlans(home_switch), ["30"]);
         wait_carrier(&cluster, "1");
         set(&cluster, "web", &["--network", "lan", "--rate", "100M", "--down"]);
-        assert_eq!(guest_vlans(&switches[home - 1]), ["20"]);
+        assert_eq!(guest_vlans(home_switch), ["20"]);
         assert!(cluster.cli(1, &["vm", "show", "web"]).contains(", down, at most 100 Mbit/s"));
 
         // The target must have the queues of the running guest, not those of its next start.
@@ -295,8 +297,8 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
         until("the source logs half of a veth's speed as its limit", LIMIT, || {
             std::fs::read_to_string(cluster.log(home)).unwrap().contains("memory with at most 5000 Mbit/s")
         });
-        assert_eq!(guest_vlans(&switches[2 - home]), ["20"]);
-        until("the old port is gone", LIMIT, || guest_vlans(&switches[home - 1]).is_empty());
+        assert_eq!(guest_vlans(other_switch), ["20"]);
+        until("the old port is gone", LIMIT, || guest_vlans(home_switch).is_empty());
 
         wait_carrier(&cluster, "0");
         set(&cluster, "web", &["--up"]);
@@ -313,9 +315,9 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
         }
 
         cluster.kill(home);
-        switches[home - 1].restart_empty();
+        home_switch.restart_empty();
         cluster.start_host(home);
-        switches[home - 1].add_bridge("vs0", "eth1");
+        home_switch.add_bridge("vs0", "eth1");
         cluster.wait_healthy();
         wait_reached(&cluster, "web", "db");
 

@@ -53,9 +53,12 @@ fn the_vms_that_ran_return_to_their_hosts_although_these_boot_one_by_one() {
     assert!(!list(&cluster, 1, &["task", "ls"], "", "actor").contains(&Value::Null));
     assert_eq!(list(&cluster, 1, &["cluster", "shutdown", "--dry-run"], "/vms", "name"), ["app", "db"]);
 
+    // All three hosts get the command at the same time.
     std::thread::scope(|scope| {
         let cluster = &cluster;
-        (1..=3).for_each(|host| _ = scope.spawn(move || cluster.run(host, "cluster shutdown")));
+        for host in 1..=3 {
+            scope.spawn(move || cluster.run(host, "cluster shutdown"));
+        }
     });
     for host in 1..=3 {
         assert!(cluster.wait_exit(host).success() && cluster.vm_pids(host).is_empty());

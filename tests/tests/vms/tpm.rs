@@ -180,11 +180,16 @@ fn a_tpm_answers_only_what_survives_its_host() {
     tpm.answer().expect("the write continues");
     cluster.wait_healthy();
 
-    assert!(!migrate_during_write(&cluster, &mut tpm, 3, |target| cluster.signal_vms(target, Signal::Kill)));
+    // The target of a migration dies while the number 3 is written.
+    let has_migrated =
+        migrate_during_write(&cluster, &mut tpm, 3, |target| cluster.signal_vms(target, Signal::Kill));
+    assert!(!has_migrated);
     tpm.answer().expect("the source answers");
     assert_eq!(cluster.wait_vm_runs("web", None), tpm.host);
 
-    assert_in_time(migrate_during_write(&cluster, &mut tpm, 4, drop), "the TPM answers within the pause");
+    // Nothing disturbs the migration during which the number 4 is written.
+    let has_migrated = migrate_during_write(&cluster, &mut tpm, 4, |_target| {});
+    assert_in_time(has_migrated, "the TPM answers within the pause");
     let mut tpm = Tpm::of(&cluster, "web", Some(tpm.host));
     tpm.answer().expect("the answer has moved with the guest");
 

@@ -54,9 +54,10 @@ fn vms_that_are_created_at_once_keep_the_failover_capacity() {
         let run = |name| cluster.try_cli(1, &["vm", "run", IMAGE, name, "--memory", &large]);
         let refused = run("first").is_ok()
             && run("second").is_err_and(|said| said.contains("could not restart all VMs"));
-        ["first", "second"]
-            .into_iter()
-            .for_each(|vm| drop(cluster.try_cli(1, &["vm", "rm", vm, "--force", "--yes", "--now"])));
+        for vm in ["first", "second"] {
+            // The VM may not exist.
+            let _ = cluster.try_cli(1, &["vm", "rm", vm, "--force", "--yes", "--now"]);
+        }
         refused
     });
 
@@ -68,12 +69,9 @@ fn vms_that_are_created_at_once_keep_the_failover_capacity() {
                 cluster.try_cli(n % 2 + 1, &["vm", "run", IMAGE, &format!("m{n}"), "--memory", size])
             })
         };
-        (0..8)
-            .map(run)
-            .collect::<Vec<_>>()
-            .into_iter()
-            .map(|thread| thread.join().expect("it does not panic"))
-            .collect()
+        // Start all threads before the first is awaited.
+        let threads = Vec::from_iter((0..8).map(run));
+        threads.into_iter().map(|thread| thread.join().expect("it does not panic")).collect()
     });
 
     let refusals = results

@@ -35,12 +35,13 @@ fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
     pulse.wait_newer_than(0);
     let process = cluster.vm_pids(home);
 
+    // Also fails the test if the VM has moved too early.
     let has_moved = |cluster: &Cluster, stopped: Instant| {
-        let has_moved = cluster.vm("web")["host"] != home;
-        if has_moved && stopped.elapsed() < RESTART_WITHIN {
+        let is_elsewhere = cluster.vm("web")["host"] != home;
+        if is_elsewhere && stopped.elapsed() < RESTART_WITHIN {
             fail_run(format!("a VM left its host {:?} after a planned stop", stopped.elapsed()));
         }
-        has_moved
+        is_elsewhere
     };
 
     let stopped = Instant::now();
@@ -123,7 +124,9 @@ fn a_guest_keeps_its_process_and_its_disk_through_a_reboot_and_is_restarted_afte
     console.wait_for("web # ");
 
     let after = cluster.vm("web");
-    if cluster.vm_pids(1) != process || ["generation", "ended"].iter().any(|key| after[key] != before[key]) {
+    let has_new_process = cluster.vm_pids(1) != process;
+    let was_restarted = after["generation"] != before["generation"] || after["ended"] != before["ended"];
+    if has_new_process || was_restarted {
         fail_run(format!("the reboot of a guest changed its VM from {before} to {after}"));
     }
     let last = pulse.latest().expect("it wrote before");

@@ -85,7 +85,9 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
         run_playbook_with_strangers(&cluster, &desk);
 
         let [first, second, third] = hosts.each_ref().map(|(tree, _)| tree);
-        assert_eq!([first.levels(), third.levels()], [[""; 0]; 2]);
+        for host_without_strangers in [first, third] {
+            assert_eq!(host_without_strangers.levels(), Vec::<String>::new());
+        }
         check_strangers_are_found(&desk, second);
 
         // The approval has ended. The guard knows the admin's login by now, so the change that was critical from a
@@ -244,10 +246,10 @@ fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
 
     // Let the command finish. Its exit code, 7, and its umask must be as they would be without the approval.
     writeln!(work.0.stdin.as_ref().expect("it is piped")).expect("the command reads");
-    assert_eq!(
-        (work.0.wait().expect("it ends").code(), tree.shell("cat began")),
-        (Some(7), tree.shell("umask"))
-    );
+    let exit = work.0.wait().expect("the command ends");
+    assert_eq!(exit.code(), Some(7));
+    let umask_of_command = tree.shell("cat began");
+    assert_eq!(umask_of_command, tree.shell("umask"));
 
     let warnings = [
         "/etc/cron.d/both",
@@ -259,15 +261,14 @@ fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
         "/opt/replaced",
         "/opt/shared",
     ];
-    assert_eq!(
-        tree.levels(),
-        [&["critical /etc/cron.d/grave".into()], &warnings.map(|path| format!("warning {path}"))[..]]
-            .concat()
-    );
+    let mut expected = vec!["critical /etc/cron.d/grave".to_owned()];
+    expected.extend(warnings.map(|path| format!("warning {path}")));
+    assert_eq!(tree.levels(), expected);
 
     assert_eq!(tree.wait_finding(JOB, "/etc/cron.d/both")["line"], 1);
     assert!(tree.changes("/opt/own").iter().any(|change| change["text"].to_string().contains("planned")));
 
+    // The command has added and removed this rule. The same rule is a finding when somebody else adds it later.
     tree.write("/etc/sudoers.d/temporary", "bob ALL=ALL\n");
     tree.wait_finding("access-unexplained", "/etc/sudoers.d/temporary");
 

@@ -92,8 +92,9 @@ fn the_guard_and_sshd_agree_on_whether_root_may_use_a_password() {
         assert!(output.status.success(), "{output:?}");
 
         let has = |option: &str| String::from_utf8_lossy(&output.stdout).contains(&format!("{option} yes\n"));
-        let is_open = has("permitrootlogin")
-            && (has("passwordauthentication") || has("kbdinteractiveauthentication") && has("usepam"));
+        let asks_through_pam = has("kbdinteractiveauthentication") && has("usepam");
+        let accepts_passwords = has("passwordauthentication") || asks_through_pam;
+        let is_open = has("permitrootlogin") && accepts_passwords;
         assert_eq!(texts(&tree, "root-password-login").len(), usize::from(is_open), "{config}");
     }
 

@@ -98,9 +98,9 @@ fn both_writers_and_the_raiser_are_named_with_their_parents() {
 
         // In the first rounds, the guard is paused and reads its events only after every process has exited. In the later
         // rounds, it reads them at once.
-        for (round, is_paused) in
-            (0..).zip(std::iter::repeat_n(true, tries).chain(std::iter::repeat_n(false, tries / 2)))
-        {
+        let paused_rounds = std::iter::repeat_n(true, tries);
+        let running_rounds = std::iter::repeat_n(false, tries / 2);
+        for (round, is_paused) in (0..).zip(paused_rounds.chain(running_rounds)) {
             let raiser = if round % 2 == 0 { "ip" } else { "busybox" };
             tree.shell(if raiser == "ip" { "rm -f etc/use-ioctl" } else { "touch etc/use-ioctl" });
             if is_paused {
@@ -110,9 +110,10 @@ fn both_writers_and_the_raiser_are_named_with_their_parents() {
             tree.signal("CONT");
 
             let is_by_job = |author: &Value, program: &str| {
+                let cron_process = &author["processes"][3];
                 lineage(author).starts_with(&format!("{program} < cron.sh < sh < cron < sh < unshare < "))
-                    && author["processes"][3]["pid"] == cron
-                    && author["processes"][3]["program"] == "/usr/sbin/cron"
+                    && cron_process["pid"] == cron
+                    && cron_process["program"] == "/usr/sbin/cron"
             };
 
             let damage = tree.wait_finding("file-damaged", CRONTAB);
@@ -144,8 +145,9 @@ fn both_writers_and_the_raiser_are_named_with_their_parents() {
             succeed("ip", &["link", "set", "ovs-system", "down"]);
             until("the guard has seen the link go down, and the restore", LIMIT, || {
                 let restore = tree.changes(CRONTAB).pop().expect("it was recorded");
-                link_changes(&tree).1 == 2 * round + 2
-                    && lineage(&restore["authors"][0]).starts_with("holdfast-guard")
+                let (_, link_change_count) = link_changes(&tree);
+                let has_seen_link_down = link_change_count == 2 * (round + 1);
+                has_seen_link_down && lineage(&restore["authors"][0]).starts_with("holdfast-guard")
             });
         }
 

@@ -59,25 +59,30 @@ fn hidden_programs_and_listeners_are_found_and_packaged_or_upgraded_ones_are_not
         let from_memory = "import os; file = os.memfd_create('kworker'); os.write(file, open('tmp/x', 'rb').read()); \
                            os.chroot('.'); os.execve(file, ['sleep', '600'], {})";
         let running = [
+            // Harmless: a packaged program, an accepted job, and a listener on the loopback address.
             "exec usr/bin/sleep 600",
             "exec -a nc opt/job -l -p 4000",
             "exec -a nc opt/local -l -p 4001 127.0.0.1:4001",
+            // A program in a temporary folder, and one whose file will be deleted.
             "exec -a sleep tmp/x 600",
             "exec -a sleep opt/gone 600",
+            // Two listeners: a program of no package, and a packaged tool.
             "exec -a nc opt/server -ll -p 4444 -e /bin/cat",
             "exec usr/bin/nc -l -p 4445",
+            // A shell that reads from the network, and a program that exists only in memory.
             "until exec 3<>/dev/tcp/127.0.0.1/4444; do sleep 0.1; done 2>/dev/null; exec usr/bin/sh <&3",
             &format!("exec python3 -c \"{from_memory}\""),
         ]
         .map(|script| start(&tree, script));
 
         // Wait for `usr/bin/sleep` and `opt/gone`, then replace the file of the first and delete that of the second.
-        until("both programs run", LIMIT, || {
-            [0, 4].iter().all(|at| {
-                std::fs::read_link(format!("/proc/{}/exe", running[*at].0.id()))
-                    .is_ok_and(|it| it.starts_with(&tree.root))
-            })
-        });
+        let upgraded_pid = running[0].0.id();
+        let deleted_pid = running[4].0.id();
+        let runs_from_tree = |pid: u32| {
+            std::fs::read_link(format!("/proc/{pid}/exe"))
+                .is_ok_and(|program| program.starts_with(&tree.root))
+        };
+        until("both programs run", LIMIT, || runs_from_tree(upgraded_pid) && runs_from_tree(deleted_pid));
         tree.shell("rm opt/gone; cp usr/bin/sleep new; mv new usr/bin/sleep");
 
         let expected = [
@@ -89,7 +94,9 @@ fn hidden_programs_and_listeners_are_found_and_packaged_or_upgraded_ones_are_not
             "warning listener-unexplained /usr/bin/nc a program that runs no packaged script is active, as root; it listens on port 4445",
         ];
         for line in expected {
-            until(line, LIMIT, || tree.log().contains(line.splitn(4, ' ').last().unwrap_or_default()));
+            // The text follows the level, the code and the path.
+            let text = line.splitn(4, ' ').last().unwrap_or_default();
+            until(line, LIMIT, || tree.log().contains(text));
         }
 
         let findings = tree.findings();
@@ -138,12 +145,16 @@ fn neither_a_long_path_nor_many_files_nor_a_forged_command_line_hides_a_process(
         std::fs::create_dir_all(&service).expect("root may make a control group");
 
         let running = [
+            // The program's path has over 5,000 bytes.
             python("os.chroot('.')\nfor _ in range(20): os.mkdir('d' * 250); os.chdir('d' * 250)
 open('x', 'wb').write(code); os.chmod('x', 0o755); os.execv('x', ['sleep', '600'])"),
+            // The process has over 4,000 open files.
             python("resource.setrlimit(resource.RLIMIT_NOFILE, (4200, 4200))\nfor n in range(3, 4150): os.dup2(0, n)
 os.execv('opt/many', ['sleep', '600'])"),
+            // The shell names a script, but its input is a network connection.
             python(&format!("{serve}; c = socket.create_connection(('127.0.0.1', s.getsockname()[1])); os.dup2(c.fileno(), 0)
 os.execv('usr/bin/sh', ['sh', script])")),
+            // These two listeners cause no finding: a shell that runs the script, and a service.
             python(&format!("{serve}; os.execv('usr/bin/sh', ['sh', '-o', 'noglob', script])")),
             format!("echo $$ >{service}/cgroup.procs; exec usr/bin/nc -l -p 4001"),
             // No process of this program gets older than a second.

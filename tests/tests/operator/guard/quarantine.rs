@@ -80,12 +80,13 @@ fn a_job_is_frozen_with_its_children_and_moved_aside_and_the_undo_is_exact() {
     // The undo must not overwrite a file that has appeared since.
     tree.write(SCRIPT, "somebody's later work");
     assert!(tree.refused(&["quarantine", &id, "--undo"]).contains("nothing was undone"));
-    assert_eq!((count(), tree.path("/opt/payload").exists()), (frozen_at, false));
+    assert_eq!(count(), frozen_at, "the job must still be frozen");
+    assert!(!tree.path("/opt/payload").exists(), "the program must still be in quarantine");
 
     tree.shell("rm etc/cron.hourly/cron.sh");
     tree.json(&["quarantine", &id, "--undo"]);
     assert_eq!((listing(&tree), cgroup(job.0.id())), (before, group));
-    assert_eq!(getxattr(tree.path(CRONTAB), "trusted.label", &mut [0; 9]), Ok(4));
+    assert_eq!(getxattr(tree.path(CRONTAB), "trusted.label", &mut [0; 9]), Ok(b"kept".len()));
     until("the job runs again", LIMIT, || count() > frozen_at);
     assert!(tree.refused(&["quarantine", &id, "--undo"]).contains("nothing is in quarantine"));
 }
@@ -261,8 +262,9 @@ fn accepted_files_are_never_quarantined() {
 
         let id = id_of(&tree, "listener-unexplained", "/opt/server");
         tree.json(&["quarantine", &id, "--yes"]);
-        let frozen = [&first, &second].map(|it| cgroup(it.0.id()).contains(&id));
-        assert_eq!((frozen, tree.path("/opt/server").exists()), ([false, true], true));
+        assert!(!cgroup(first.0.id()).contains(&id), "the accepted listener must not be frozen");
+        assert!(cgroup(second.0.id()).contains(&id), "the new listener must be frozen");
+        assert!(tree.path("/opt/server").exists(), "the accepted program must stay");
         tree.json(&["quarantine", &id, "--undo"]);
     });
 }

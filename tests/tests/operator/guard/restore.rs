@@ -284,19 +284,23 @@ fn a_repair_after_a_power_cut_brings_back_neither_an_open_finding_nor_an_old_ver
             ("/etc/network/interfaces", &stanza(10, ""), &stanza(20, " post-up /opt/tune\n"), ""),
         ];
 
-        files.iter().for_each(|(path, first, ..)| tree.write(path, first));
+        for (path, first, ..) in files {
+            tree.write(path, first);
+        }
         tree.watch();
         assert_eq!(tree.accept_all(&["warning"]), 1);
         succeed("sync", &["-f", &disk]);
 
-        files.iter().for_each(|(path, _, last, _)| tree.write(path, last));
+        for (path, _, last, _) in files {
+            tree.write(path, last);
+        }
         // The flush of another file commits the truncations. The copy is the disk at the moment of the cut.
         tree.shell(&format!("echo >other; sync other; cp {image} {cut}"));
-        files.iter().for_each(|(path, ..)| {
+        for (path, ..) in files {
             until("the write is recorded", LIMIT, || {
-                !tree.changes(path).iter().all(|it| it["version"].is_null())
-            })
-        });
+                tree.changes(path).iter().any(|change| !change["version"].is_null())
+            });
+        }
 
         tree.signal("KILL");
         succeed("mount", &["-o", "loop", &cut, &disk]);
@@ -312,6 +316,7 @@ fn a_repair_after_a_power_cut_brings_back_neither_an_open_finding_nor_an_old_ver
             assert_eq!(String::from_utf8_lossy(&tree.read(path)), repaired, "{path}");
             assert!(findings.iter().any(|it| it["path"] == path && it["code"] == "file-damaged"), "{path}");
         }
+        // Two file systems are mounted on this folder: the image and its copy.
         succeed("umount", &[&disk, &disk]);
     });
 }

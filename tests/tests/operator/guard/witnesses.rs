@@ -178,7 +178,8 @@ fn a_power_cut_is_no_rewrite() {
         wait_copied(&cluster, 1, "cron.d/last");
         let copy = cluster.cli(2, &["guard", "changes", "--host", "1"]);
         assert!(copy.matches("the host has crashed").count() == 2 && !copy.contains("rewritten"), "{copy}");
-        assert_eq!((senders(&web, ""), cluster.events("guard-witnessed")), (Vec::new(), Vec::new()));
+        assert!(senders(&web, "").is_empty(), "no host may send a notification");
+        assert!(cluster.events("guard-witnessed").is_empty(), "no witness may report anything");
 
         tree.signal("KILL");
         succeed("umount", &[&at]);
@@ -199,17 +200,18 @@ fn a_stopped_guard_is_reported_also_on_the_leader_and_a_host_without_power_is_no
     let hanging = others[0];
     let dead = others[1];
 
-    let mut trees = [leader, hanging, dead].map(|host| guard_of(&cluster, host));
+    let [mut leaders_guard, mut hanging_guard, mut dead_guard] =
+        [leader, hanging, dead].map(|host| guard_of(&cluster, host));
     for host in [leader, hanging, dead] {
         until("the cluster knows the guard", LIMIT, || {
             cluster.json(1, &["host", "show", &host.to_string()])["guard"]["running"] == true
         });
     }
 
-    trees[2].signal("KILL");
+    dead_guard.signal("KILL");
     cluster.kill(dead);
-    trees[1].signal("STOP");
-    trees[0].signal("TERM");
+    hanging_guard.signal("STOP");
+    leaders_guard.signal("TERM");
 
     let began = Instant::now();
     let told = |host: usize| senders(&web, &format!("host-{host}: the guard has not answered"));
@@ -218,8 +220,8 @@ fn a_stopped_guard_is_reported_also_on_the_leader_and_a_host_without_power_is_no
     until("the hanging guard is missed", LIMIT, || !told(hanging).is_empty());
     wait_for("it is an alarm", LIMIT, || silent_alarm(&cluster));
 
-    trees[0].watch();
-    trees[1].signal("CONT");
+    leaders_guard.watch();
+    hanging_guard.signal("CONT");
     until("the alarms end", Duration::from_secs(200), || silent_alarm(&cluster).is_none());
     assert_eq!((told(leader), told(dead)), (vec![first], Vec::new()));
     assert!(
