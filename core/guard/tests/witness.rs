@@ -89,7 +89,7 @@ fn an_acceptance_is_announced_once_each_time_that_it_comes_into_force() {
     let accepted = r#"{"00000000000000000000000000000000":
         {"at": 0, "path": "/", "text": "", "reason": "", "is_critical": true, "version": 1, "covers": []}}"#;
     let accepted: Accepted = serde_json::from_str(accepted).unwrap();
-    let none: _ = Accepted::new();
+    let none = Accepted::new();
     let mut journal = Vec::new();
     let mut witness = new_witness();
     fetch(&mut witness, 0, &journal);
