@@ -104,7 +104,7 @@ fn has_lasted_until(alarm: &Alarm, now: UnixSeconds, seconds: u64) -> bool {
 /// Returns the notifications that are due at `now`.
 ///
 /// There are up to three: for new or worsened alarms, for reminders of critical ones, and for alarms that have ended. New
-/// and ended alarms first wait for `COLLECT_SECONDS`, so that one incident makes one message.
+/// and ended alarms first wait for `COLLECT_SECONDS` (the guard's for less), so that one incident makes one message.
 pub fn due_messages(registry: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
     let may_be_told = |alarm: &&Alarm| {
         alarm.severity >= Severity::Warning

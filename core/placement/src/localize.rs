@@ -18,8 +18,8 @@ const BAND: u64 = TOLERANCE - 2 * NOISE;
 /// Plans one round of moves. Each host receives at most one copy and sends at most one, and each disk takes part in
 /// at most one move. Earlier entries of `segments` are preferred.
 ///
-/// A move brings a copy to `user`, the host of the segment's VM. The owner sends the data. The fills of all disks must
-/// stay within `BAND` of each other, so that balancing does not undo the move.
+/// A move brings a copy to `user`, the host of the segment's VM. The owner sends the data. The target must stay within
+/// `BAND` of the emptiest disk, and the source within `BAND` of the fullest, so that balancing does not undo the move.
 pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment]) -> Vec<BalanceMove> {
     let fills = || disks.iter().map(|disk| fill(disk.used, disk.size));
     let mut lowest = fills().min().unwrap_or(0);

@@ -53,8 +53,8 @@ impl Survey {
         links.iter().filter(|link| !is_for_guests(link)).filter_map(Link::mac).collect()
     }
 
-    /// Examines `bridges`. Asks Open vSwitch only if it is expected to run, or if one of the bridges is not a Linux
-    /// bridge.
+    /// Examines `bridges`. Asks Open vSwitch only if it is expected to run, or if one of the bridges is neither a
+    /// Linux bridge nor one that Holdfast creates.
     pub(crate) async fn take(
         links: Vec<Link>,
         bridges: BTreeSet<&str>,

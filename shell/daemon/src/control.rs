@@ -194,8 +194,8 @@ fn spawn_scheduled_work(tasks: &mut Tasks, services: &Services) {
 
 /// Registers this daemon incarnation, and then takes part in failure detection and opens the disks.
 ///
-/// `had_forgotten` says that this host had lost its Raft state. A bootstrap record exists only on the first run after
-/// `init` or `join`.
+/// `had_forgotten` says that this host had lost its Raft state. A bootstrap record exists from `init` or `join` until
+/// the first start has completed.
 async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bool) -> anyhow::Result<()> {
     let shared = &services.shared;
     let bootstrap = shared.with_dir(|dir| dir.load_bootstrap()).await?;

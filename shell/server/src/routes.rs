@@ -403,8 +403,8 @@ impl Reply {
 
 /// Executes a request with an idempotency key, or returns the stored response to an earlier attempt.
 ///
-/// `key` is the hash of the idempotency key, and `request` identifies the request's content. `work` runs only for the
-/// first attempt.
+/// `key` is the hash of the idempotency key, and `request` identifies the request's content. `work` does not run if
+/// a response is stored for the key.
 async fn execute_once(
     operation: &Operation,
     host: &Context,

@@ -146,7 +146,7 @@ async fn step(
             store_new_token(shared).await?;
             shared.with_dir(move |dir| replacement::create_next_key(&dir.identity(), reset)).await?;
         }
-        // `members::follow_map` is the only writer of `members.json`, and retries by itself.
+        // While the daemon runs, only `members::follow_map` writes `members.json`, and it retries by itself.
         TrustStep::StoreRoster => return Ok(false),
         TrustStep::SwitchKey { reset } => {
             let key = shared.with_dir(move |dir| replacement::next_key(&dir.identity(), reset)).await?;

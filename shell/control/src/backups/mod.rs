@@ -282,8 +282,8 @@ impl Repository<'_> {
     /// time. Returns `None` if the repository has no backup and none is recorded, or if the backup exceeds what is left of
     /// the target's read limit.
     ///
-    /// Each check reads one of `CHECK_SLICES` slices of the repository's data. The number of slices read so far also
-    /// selects the subject whose turn it is.
+    /// Each check reads one of `CHECK_SLICES` slices of the repository's data, or all of it if recorded damage needs that.
+    /// The number of slices read so far also selects the subject whose turn it is.
     async fn verify(&self, map: &ClusterMap, id: Option<&str>) -> Result<Option<VerifyReport>, ApiError> {
         let target = map.backup_targets.get(self.name).ok_or_else(deleted)?;
         let turn = target.integrity.slices_read;

@@ -123,7 +123,7 @@ impl Checks {
             }
 
             for (id, qemu) in host.processes.iter().filter(|(_, qemu)| qemu.life.is_alive()) {
-                // A doomed process was asked to stop. Its time runs only while its host can act on that.
+                // A doomed process was asked to stop. Its time starts again whenever its host cannot act on that.
                 if let Some(waited) = self.doomed.get_mut(id) {
                     waited.0 = if host.has_control && !has_fault(HostFault::ControlThreadStuck) {
                         waited.0 + super::TICK.0

@@ -35,7 +35,7 @@ impl Cluster {
         self.forget_failures();
     }
 
-    /// Clears the recorded outages of all hosts. A real cluster does this after half an hour, and the mover then trusts
+    /// Clears the recent failures of all hosts. A real cluster does this after half an hour, and the mover then trusts
     /// the hosts again.
     fn forget_failures(&mut self) {
         for (host, outages) in Vec::from_iter(self.map.hosts.values().map(|host| (host.id, host.outages))) {

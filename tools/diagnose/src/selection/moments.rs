@@ -17,8 +17,8 @@ const MIN_SCORE: f64 = 2.0;
 const NOTICED_WITHIN: i64 = 6 * 60 * MICROS;
 /// Score that files get because a person has chosen them. It equals that of a few errors.
 const CHOSEN_SCORE: f64 = 10.0;
-/// If the operator has given a time or chosen files, another moment is quoted only if it reaches this share of their
-/// score.
+/// If the operator has given a time or chosen files, another moment must reach this share of their score to be quoted
+/// for its score alone.
 const RIVAL_SHARE: f64 = 0.7;
 
 /// Candidates that are close together on one axis.

@@ -35,7 +35,7 @@ const BACKUP_ENDINGS: [&str; 11] = [
 const UNUSUAL_ENDINGS: [&str; 5] = [".orig", ".save", ".disabled", ".tmp", ".swx"];
 /// Maximum number of home folders that are searched.
 const MAX_HOMES: usize = 1000;
-/// Maximum number of paths that the search finds below one home folder.
+/// Limit on the paths that the search visits in the subfolders of one home folder. `.ssh` and a home of `/` are exempt.
 const MAX_HOME_PATHS: usize = 300;
 
 static PATTERNS: LazyLock<Vec<(Pattern, &Place)>> = LazyLock::new(|| {
