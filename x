@@ -39,6 +39,7 @@ Demo cluster:
   intrude          plant a cron job in the guard's tree, where nothing runs it, and show what the guard says
   down, clean      stop the cluster; clean also deletes its data
   These commands accept --dir D, the cluster's directory (default: $HOLDFAST_DEMO_DIR, or ./.holdfast).
+  HOLDFAST_BIN=PROGRAM runs that holdfast instead of building one. Holdfast's other programs must be beside it.
   holdfast ARGS    run the holdfast command on a running host; ./holdfast ARGS is the same
 
 The incident:
