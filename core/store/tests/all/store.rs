@@ -457,9 +457,9 @@ fn a_full_disk_takes_new_data_once_its_device_has_grown() {
     assert!(u64::from(extent) > 2 * GROWTH_MIN_BYTES / EXTENT_BYTES as u64);
 
     // Either superblock alone must be enough to find the data in every region.
-    for lost in 0..2 {
+    for offset in SUPERBLOCK_OFFSETS {
         let mut disk = rig.disk.clone();
-        disk.flip_bit(SUPERBLOCK_OFFSETS[lost] + 40, 1);
+        disk.flip_bit(offset + 40, 1);
         core::mem::swap(&mut rig.disk, &mut disk);
         rig.reopen();
 

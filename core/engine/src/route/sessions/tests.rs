@@ -177,8 +177,8 @@ fn initiators_that_never_return_do_not_fill_the_unanswered_set() {
 /// Makes the volume a disk of a VM that runs as `process`, under the given generation.
 fn set_writer(engine: &mut Engine, process: Option<ProcessId>, generation: u64) {
     let mut map = ClusterMap::clone(&engine.map);
-    let mut vm = Vm::default();
-    vm.run = process.map(|process| VmRun { process, ..VmRun::default() });
+    let run = process.map(|process| VmRun { process, ..VmRun::default() });
+    let mut vm = Vm { run, ..Vm::default() };
     vm.spec.make_mut().disks.push(VmDisk { volume: VolumeId(1), ..VmDisk::default() }.into());
     map.vms.insert(vm.id, vm.into());
     map.writers.insert(
