@@ -273,7 +273,8 @@ fn an_approved_command_covers_neither_a_server_that_it_started_nor_a_crowd_with_
 
     // A child of the command is covered, but not on another host, before the approval begins, or after it ends.
     let child = start(&mut table, at(6), 3, 2, "sed");
-    let (own_host, other_host) = (true, false);
+    let own_host = true;
+    let other_host = false;
     assert!(covers(own_host, 10, &child));
     assert!(!covers(other_host, 10, &child), "the approval is from another host");
     assert!(!covers(own_host, 9, &child), "the approval has not begun");

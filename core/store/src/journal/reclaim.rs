@@ -276,7 +276,9 @@ impl Disk {
                 let nothing = QueuedEntry::Encoded { entry: Vec::new(), data: Bytes::new() };
                 let moves_tail = Completion::Superseded { before: step.before };
                 // The entry belongs to no copy and takes no room.
-                let (no_key, no_life, no_cost) = (SegmentKey::default(), 0, 0);
+                let no_key = SegmentKey::default();
+                let no_life = 0;
+                let no_cost = 0;
                 journal.push(no_key, no_life, nothing, no_cost, Some(moves_tail));
                 step.stage = Stage::Superblocks;
                 break;

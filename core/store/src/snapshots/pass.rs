@@ -153,7 +153,8 @@ impl Disk {
             Step::Finish | Step::Done => {
                 self.writeback.note_pages_flushed();
                 for work in work.drain(..) {
-                    let (key, life) = (work.key, work.life);
+                    let key = work.key;
+                    let life = work.life;
                     let has_changed = work.pages.values().any(|open| open.is_changed);
                     self.finish_versions(work, out);
                     if has_changed {

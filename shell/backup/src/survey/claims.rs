@@ -60,7 +60,8 @@ impl Survey<'_> {
         claims.dedup();
         let mut contested: BTreeSet<u64> = BTreeSet::new();
         for pair in claims.windows(2) {
-            let ((chunk, _), (next_chunk, _)) = (pair[0], pair[1]);
+            let (chunk, _) = pair[0];
+            let (next_chunk, _) = pair[1];
             if chunk == next_chunk {
                 contested.insert(chunk);
             }

@@ -54,7 +54,8 @@ pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
         return (BalanceState::Balanced, "the disks are about equally full".into());
     }
     // Try to plan a single move.
-    let (turn, limit) = (0, 1);
+    let turn = 0;
+    let limit = 1;
     if plan_balance(map, pool, turn, limit).is_empty() {
         let reason = "no move would help: the emptier disks are too small for the copies, slow or failing, or \
                       their hosts already have a copy of each segment; add a disk to the host with the fullest disk";
