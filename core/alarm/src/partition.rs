@@ -1,6 +1,6 @@
 //! The alarms that a host raises by itself, because it has no quorum to update the cluster's registry.
 //!
-//! Such a host sees too little to end the leader's alarms, so it sends notifications only about its own alarms.
+//! This host sees too little to end the leader's alarms, so it sends notifications only about its own alarms.
 
 use crate::message::KnownCauses;
 use crate::{Alarm, AlarmChange, AlarmRegistry, Debouncer, Problem};

@@ -39,7 +39,7 @@ pub enum Obstacle {
     Unsupported(String),
     /// The host lacks one of the VM's networks, for the given reason.
     Network(String),
-    /// One of the VM's networks works on the VM's current host, but has an alarm on the target host.
+    /// A network of the VM works on the VM's current host, but has an alarm on the target host.
     NetworkBroken,
     /// The host has too little free memory.
     Memory {

@@ -382,7 +382,7 @@ impl<'a> Fault<'a> {
 
     /// Returns true if `effect` follows from this fault.
     ///
-    /// That needs four things: this fault can account for the effect's severity and duration, both concern a common host
+    /// Four things must hold: this fault can account for the effect's severity and duration, both concern a common host
     /// (or one names no host), this fault did not begin clearly later, and its code is a known cause of the effect's code.
     fn explains(&self, facts: &AccountFacts, effect: &Fault) -> bool {
         if matches!(effect.sign, Sign::NoMajority(_)) {

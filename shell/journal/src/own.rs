@@ -35,7 +35,7 @@ fn stamp(about: &Metadata) -> (u64, u64, i64, i64) {
 impl Journal {
     /// Opens or creates the journal in a folder.
     ///
-    /// Whatever follows the valid entries is moved to the file `REJECTED`.
+    /// Any bytes after the valid entries are moved to the file `REJECTED`.
     pub fn open(folder: &Path) -> io::Result<Journal> {
         let file = open(folder, NAME)?;
         let mut bytes = Vec::new();

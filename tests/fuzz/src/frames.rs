@@ -328,7 +328,7 @@ fn command_seeds() -> Vec<Script> {
 
 /// Returns commands that are meant to succeed on [`MAP`].
 ///
-/// That map has the volume `a`, the VM `b` with ID 1 on host 1, and a join token whose hash consists of ones. New objects
+/// The map has the volume `a`, the VM `b` with ID 1 on host 1, and a join token whose hash consists of ones. New objects
 /// are named `c`.
 fn valid_commands() -> [Command; 8] {
     let segment = MAP.segments.values().next().expect("the map has a volume");

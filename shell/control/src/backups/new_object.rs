@@ -21,7 +21,7 @@ pub fn chosen_disk(manifest: &Manifest, request: &RestoreBackup) -> Result<Optio
 
 /// Returns the object that a backup becomes.
 ///
-/// That is a volume if the backup is of a volume or the request chooses a single disk, and otherwise a VM. A disk's
+/// It is a volume if the backup is of a volume or the request chooses a single disk, and otherwise a VM. A disk's
 /// position is its index among the disks that the backup stores. An excluded disk has none.
 pub fn restored(
     map: &ClusterMap,

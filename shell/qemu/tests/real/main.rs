@@ -200,7 +200,7 @@ async fn a_process_that_is_killed_has_crashed() {
     assert!(how.starts_with("ended with status 0: terminating on signal 15 from pid"), "{how}");
 }
 
-/// Of four processes, one runs, one is paused, one is killed while no daemon watches, and one is stopped. Each call of
+/// Four processes start: one runs, one is paused, one is killed while no daemon watches, and one is stopped. Each call of
 /// `stage.processes()` stands for a new daemon.
 #[tokio::test]
 async fn the_next_daemon_finds_what_runs_and_what_ended() {

@@ -96,7 +96,7 @@ fn a_rebuild_pauses_while_its_disk_is_nearly_full() {
     });
 }
 
-/// One of six hosts loses a disk with copies of many small volumes. No host may take part in more than four rebuilds at
+/// A host among six loses a disk with copies of many small volumes. No host may take part in more than four rebuilds at
 /// once, yet at least seven must run in parallel at some point.
 #[test]
 fn all_disks_share_a_rebuild_within_their_limits() {
