@@ -141,7 +141,8 @@ pub(crate) struct Journal {
     unmarked: BTreeSet<SegmentKey>,
     /// The copies that want a new state entry as soon as the ledger has room.
     outdated: BTreeSet<SegmentKey>,
-    /// The drops that wait for room, as (segment, life, charge of the copy).
+    /// The drops that wait for room in the ring, as (segment, life ID, charge). The charge is the number of ring bytes
+    /// that the ledger has reserved for the copy's state entry. These bytes stay reserved until the drop is queued.
     deferred_drops: VecDeque<(SegmentKey, u64, u64)>,
     /// The copies whose drop is not durable yet, as (segment, life ID).
     dropping: BTreeSet<(SegmentKey, u64)>,

@@ -152,10 +152,11 @@ impl Search {
     }
 }
 
-/// Resolves a block from the overlay or the live extent, or marks it as sought among the versions.
+/// Decides whether the target's snapshot reads the block from the live data, which is the overlay or the live extent.
 ///
-/// `target.end` is the LSN at which the wanted snapshot was taken. If the block is marked as sought, the `Fallback` says
-/// what applies when no version is found.
+/// If it does, `slot` gets the result. Otherwise, or if that is uncertain, the slot stays pending and `target.sought` is
+/// set, so that the caller searches the saved old versions of the block. Its `Fallback` is the result in case no version
+/// is found. Fails if the live extent's page is not cached.
 fn resolve_live(
     slot: &mut Slot,
     target: &mut Target,
@@ -174,12 +175,15 @@ fn resolve_live(
         return Ok(());
     }
 
-    // An absent block may have been discarded after the boundary, if the copy has forgotten such tombstones.
+    // `is_current` is true if `view` shows the block as it was when the snapshot was taken, at LSN `target.end`. An absent
+    // block also needs `s.floor` to be earlier: the copy keeps no trace of some discards up to that LSN, so one of them
+    // may have removed the block after the snapshot.
     let is_current =
         view.lsn < target.end && (!matches!(view.source, Source::Absent) || s.floor < target.end);
 
-    // A block that lies in its extent is due to be overwritten if the overlay has newer data. The current round, or one
-    // that a crash interrupted, may have done so already.
+    // If `view` points into the live extent and the overlay has a newer change, writeback is due to overwrite that place.
+    // The current writeback round may have done so already, and so may an interrupted round (`may_repeat`). A round saves
+    // the old block as a version before it overwrites it.
     let i = slot.block.in_extent();
     let overlay = s.overlay.extent(extent);
     let is_in_place =
@@ -193,15 +197,18 @@ fn resolve_live(
     let newer_data = overlay.filter(is_due);
     let is_being_replaced = || round.is_some_and(|round| round.replaces(key, s.life, slot.block, view.lsn));
     target.sought = match newer_data {
-        // The block has changed since the snapshot. Without a version, it was absent then.
+        // The block may have changed since the snapshot. If no version is found, the block was absent in the snapshot.
         _ if !is_current => Some(Fallback::Absent),
-        // The current round is overwriting the block, so only a version can be trusted.
+        // The current round is overwriting the block, so only a version can be trusted. If none is found, the block counts
+        // as damaged.
         Some(_) if is_being_replaced() => Some(Fallback::Damaged),
-        // An interrupted round may have overwritten the block. Without a version, it has not.
+        // An interrupted round may have overwritten the block. If no version is found, it has not, and the next call uses
+        // the live block.
         Some(part) if may_repeat(part) && !target.has_survived_crash => Some(Fallback::InPlace),
         _ => {
             slot.take(view);
-            // A check repairs a snapshot's damaged live block by installing a version.
+            // The live block is the right one. If it is damaged, search the versions too, because a repair stores the
+            // snapshot's intact data as a version.
             matches!(slot.state, SlotState::Bad(_)).then_some(Fallback::Damaged)
         }
     };

@@ -85,7 +85,9 @@ fn a_drop_a_reset_and_a_truncation_behind_a_full_ring_do_not_stop_the_disk() {
     assert!(matches!(flood.rig.outcomes[&cut], StoreOutcome::Appended { .. }));
 }
 
-/// No owner returns for most copies, so their last records stay uncommitted.
+/// Eight volumes fill the journal's ring while writeback is stalled. The stall then ends, and the power is cut four times
+/// at random moments. Afterwards only volume 0 writes and commits again, so the last records of the other seven stay
+/// uncommitted. Those records must not keep the store from freeing the ring for volume 0's writes.
 #[test]
 fn a_start_frees_a_full_ring_wherever_the_power_was_cut() {
     for seed in 1..=6 {
