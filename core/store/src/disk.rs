@@ -138,7 +138,8 @@ impl Disk {
     /// Handles the completion of a disk I/O request.
     ///
     /// The completion goes to the part of the store that made the request. A read is overtaken if a write has reused its
-    /// place meanwhile. Its data is then discarded. A failed read of metadata yields no bytes, and so counts as damage.
+    /// place meanwhile. Jobs and the journal's scrub then discard its data. A failed read of metadata yields no bytes, and
+    /// so counts as damage.
     pub(crate) fn disk_done(&mut self, now: Time, done: DiskDone, out: &mut Vec<StoreOutput>) {
         let (purpose, is_overtaken) = match self.device.complete(now, &done, out) {
             Ok(Some(completed)) => completed,

@@ -178,7 +178,8 @@ impl Disk {
     }
 
     /// Empties a copy's log and restarts it at `base`, in preparation for a resync. The copy becomes incomplete: it lacks
-    /// the changes after the LSN `since`, up to which it had written back.
+    /// the changes after the LSN `since`, up to which it had written back. A copy that is already incomplete keeps its
+    /// earlier `since`.
     fn reset(&mut self, key: SegmentKey, token: OrderToken, base: LogPosition, sealed: Epoch) {
         let Some(segment) = self.segments.get_mut(&key) else { return };
         let life = segment.life;

@@ -39,7 +39,7 @@ impl Generation {
         if self.0 & HAS_SNAPSHOT == 0 { self.0 } else { (self.0 & !HAS_SNAPSHOT) >> SnapshotNumber::BITS }
     }
 
-    /// Returns the last snapshot that was taken before this generation began.
+    /// Returns the last snapshot that does not contain the writes of this generation.
     pub const fn snapshot(self) -> SnapshotNumber {
         if self.0 & HAS_SNAPSHOT == 0 { SnapshotNumber::NONE } else { SnapshotNumber::unpack(self.0) }
     }

@@ -52,7 +52,7 @@ pub fn limit_files(command: &mut Command, readable: &[PathBuf]) -> io::Result<bo
         _ => 17,
     };
 
-    // Deny all rights that this kernel knows: those on files, on the network (from version 4), and on scopes (from 6).
+    // Deny the rights on files, on TCP (from version 4), and on scopes (from version 6).
     let since = |first, rights| if version >= first { rights } else { 0 };
     let denied =
         [(1 << file_right_count) - 1, since(4, BIND_AND_CONNECT_TCP), since(6, ABSTRACT_SOCKETS_AND_SIGNALS)];

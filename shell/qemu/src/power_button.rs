@@ -54,7 +54,8 @@ pub async fn shut_down_guest(dir: &Path) -> io::Result<()> {
             }
         }
 
-        // Ask for the status once the monitor is ready, and after each quiet interval. The answer triggers the button.
+        // Ask for the status once the monitor is ready, and after each quiet interval. The button is pressed if the answer
+        // says that the guest runs.
         if is_ready && (!was_ready || is_quiet) {
             let (id, question) = qmp.command("query-status", Value::Null);
             status_query = Some(id);

@@ -323,8 +323,9 @@ impl Gateway {
 
     /// Handles a reply from an owner.
     ///
-    /// The reply answers one part of a client's request. The part then ends, is sent again later under the same ID, or is
-    /// requeued to get a new ID.
+    /// The reply answers one part of a request. The part may end, be sent again later under the same ID, or be requeued to
+    /// get a new ID. An outdated reply is ignored. If the part's session is fenced, the gateway only reports that the
+    /// session has moved.
     pub fn reply(&mut self, now: Time, reply: SegmentReply, out: &mut Vec<GatewayOutput>) {
         let Some(queue) = self.queues.get_mut(&reply.segment) else { return };
 
@@ -534,8 +535,8 @@ impl Gateway {
     /// Assigns sequence numbers to a segment's waiting parts, as far as the window allows, and sends all
     /// ready parts.
     ///
-    /// A part is the share of a client's request that addresses this segment. The window is the range of write numbers
-    /// that the owner remembers in order to recognise retries.
+    /// A part is a piece of a request that lies within one segment. The window (`WRITE_SEQ_WINDOW`) limits the range of
+    /// unanswered write numbers, so that the owner can still recognise every retry.
     fn send(&mut self, now: Time, key: SegmentKey, out: &mut Vec<GatewayOutput>) {
         let Some(queue) = self.queues.get_mut(&key) else { return };
         if queue.needs_notice(self.id) {

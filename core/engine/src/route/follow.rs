@@ -72,7 +72,7 @@ impl IoSourceTracker {
     /// Ends the current window and returns the segments that should move, with their target hosts.
     ///
     /// A window is a period in which requests are counted by the host that sent them. A segment should move to a host that
-    /// has sent most of its requests in several consecutive windows.
+    /// has sent at least `SHARE_PERCENT` percent of its requests in several consecutive windows.
     pub fn end_window(
         &mut self,
         now: Time,

@@ -157,7 +157,7 @@ impl Disk {
 
     /// Starts a read, status, image, digest or heal job.
     ///
-    /// The job looks up where each of its blocks is stored, and reads it. It keeps the state of each block in a `Slot`. A
+    /// A status job only looks up which blocks are present. The other jobs keep the state of each block in a `Slot`. A
     /// heal job replaces a damaged block, and is rejected if the replacement fails its checksum.
     pub(crate) fn start_job(
         &mut self,

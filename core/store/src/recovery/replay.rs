@@ -313,8 +313,8 @@ impl Recovered {
 
     /// Takes the result of reading the page with this number.
     ///
-    /// The page is attached to its copy. It is ignored if that copy no longer exists, and counts as lost if it does not
-    /// match the journal.
+    /// The page is attached to its copy, unless it is contested. It is ignored if that copy no longer exists, and counts
+    /// as lost if it does not match the journal.
     pub(crate) fn add_page(&mut self, number: u32, PageVerdict { found, lost, newest, .. }: PageVerdict) {
         self.newest_page = self.newest_page.max(newest);
         let has_lost_slot = !lost.is_empty();
@@ -347,7 +347,8 @@ impl Recovered {
             tallies.entry(key).or_default().merge(page.tally);
         }
 
-        // `older` holds the blocks that precede a snapshot, and may need a version when they are overwritten.
+        // `older` holds the blocks that precede the last snapshot boundary below the page's newest block, or all blocks if
+        // that boundary is unknown.
         let older = segment.older_blocks(&page, segment.marked);
         if self.awaits_versions(key, page.extent, page.applied) {
             let present = page.blocks_before(Lsn(u64::MAX));

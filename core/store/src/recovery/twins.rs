@@ -201,8 +201,8 @@ mod tests {
     /// number), the lost pages, and the repairs. A repair names the first slot by `false` and the second by `true`.
     ///
     /// `sound` and `body` take an extent and a sequence number, and return an intact slot and one with a damaged body.
-    /// `blank` is all zeros, and `nothing` is garbage. Sequence number 11 is not yet durable, so damage to it is a torn
-    /// write and loses nothing.
+    /// `blank` is all zeros, and `nothing` is garbage. Sequence number 11 is not yet durable, so in these cases damage to
+    /// it counts as a torn write.
     #[test]
     fn the_newer_page_wins_and_torn_slots_are_repaired() {
         use SlotRepair::{Copy, Erase};

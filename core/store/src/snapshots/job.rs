@@ -93,8 +93,8 @@ impl Disk {
 
     /// Continues a job that has nothing left to wait for, and has been removed from `Disk::jobs`.
     ///
-    /// The job either gets its answer, or stops for a reason that says what it must wait for next: a page, disk reads, the
-    /// writeback of its records, or the installation of versions.
+    /// The job gets its answer, is refused, or stops to wait again: for a page, disk reads, the writeback of its records,
+    /// or the installation of versions.
     pub(crate) fn advance_snapshot_job(&mut self, id: u64, mut job: Job, out: &mut Vec<StoreOutput>) {
         let key = job.key;
         let life = job.life;
@@ -197,7 +197,8 @@ impl Disk {
                 changed(segment, *since).map(SnapshotAnswer::Changed).ok_or(NOT_YET)
             }
 
-            // These requests must wait until the copy has committed and written back enough records.
+            // These requests are refused for now if the copy has not committed enough records, and wait if it has not
+            // written enough back.
             SnapshotOp::Resume { after, .. } | SnapshotOp::List { after, .. } if segment.commit < *after => {
                 Err(NOT_YET)
             }
@@ -241,7 +242,8 @@ struct Lookup<'a> {
 }
 
 impl Lookup<'_> {
-    /// Adds a slot for each block that a new request names. Skips the versions that no kept snapshot reads.
+    /// Adds a slot for each block of a new request that reads blocks or names versions. Skips the versions that no kept
+    /// snapshot reads.
     fn begin(&mut self, op: &SnapshotOp) -> Result<(), Stop> {
         let segment = self.copy.segment;
         match op {

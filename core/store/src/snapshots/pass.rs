@@ -380,7 +380,8 @@ impl Disk {
             copy.versions.index.set(extent, PageIndex::of(&page), entry.location.is_some());
             self.space.retire(work.key, work.life, old_location.filter(|_| entry.present == 0), None);
 
-            // Snapshots were deleted during the pass, so the extent may hold versions that are no longer needed.
+            // The list of snapshots has changed during the pass, so the extent may hold versions that are no longer
+            // needed.
             if copy.versions.kept != work.kept {
                 copy.versions.to_sweep.insert(extent);
             }

@@ -199,8 +199,8 @@ impl Work {
         let mut has_removed = false;
         let compares = self.may_repeat || self.compacted.is_some();
 
-        // Each stored version is removed, moved out of the extent that is being compacted, or noted for the comparison
-        // below.
+        // Remove the obsolete versions, and move the others out of the extent that is being compacted. If duplicates are
+        // possible, note the remaining versions for the comparison below.
         for (extent, open) in &mut self.pages {
             let (Some(page), Some(old)) = (&mut open.page, open.old) else { continue };
             for (i, version) in page.versions().collect::<Vec<_>>() {

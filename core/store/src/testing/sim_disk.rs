@@ -153,7 +153,7 @@ impl SimDisk {
         Some(DiskDone { token: order.token, result: self.execute(order.kind) })
     }
 
-    /// Executes one request, or fails it with error 5 (`EIO`) if a fault is injected. A failed write or flush may leave
+    /// Executes one request, or fails it if a fault is injected. Error 5 is `EIO`. A failed write or flush may leave
     /// traces on the disk. Written blocks stay volatile until a flush or a durable write hardens them.
     fn execute(&mut self, kind: DiskOrderKind) -> Result<Bytes, DiskFault> {
         match kind {

@@ -170,7 +170,8 @@ fn incomplete_data_counts_as_torn_in_the_last_batch_and_as_damaged_before_it() {
     for is_last in [true, false] {
         let mut rig = rig();
 
-        // Record 2 is large, so its data bypasses the journal. A third record gives it a later batch.
+        // Record 2 is large, so its data bypasses the journal. Unless `is_last` is set, a third record follows in a later
+        // batch.
         put(&mut rig, write(1, 1, EXTENT_BLOCKS * 3, 1));
         assert!(matches!(rig.run(key(0), append(vec![write(1, 2, 0, STEP)])), StoreOutcome::Appended { .. }));
         if !is_last {

@@ -195,7 +195,7 @@ fn a_write_that_was_applied_and_discarded_claims_nothing_after_a_restart() {
         assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, 1));
     }
 
-    // After copy 0 has freed another extent, it can write there again, without harm to copy 1.
+    // After copy 0 has freed another extent, it can write to the discarded extent again, without harm to copy 1.
     put(&mut rig, zero(1, lsn + 3, 0, EXTENT_BLOCKS));
     put(&mut rig, write(1, lsn + 4, EXTENT_BLOCKS, 1));
     rig.idle();

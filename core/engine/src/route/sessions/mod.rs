@@ -410,7 +410,8 @@ impl Engine {
         }
 
         let generation = match (writer.process, is_read) {
-            // The reads of a volume that a VM process writes carry no generation.
+            // While a VM process is the writer, the reads of other clients carry no generation. The gateway gives the
+            // requests of a VM process that process's own generation.
             (Some(_), true) => Generation::NONE,
             // A client may write back what it has read, so its reads must fence the previous process too
             // (replication.md W1). A reservation must be able to fence them in turn (P1).
