@@ -94,7 +94,11 @@ fn introduces_key(before: &Reservations, change: ReservationChange) -> bool {
 /// Applies an initiator's change to the SCSI reservations of a volume, if it is still acceptable. `version` is the version
 /// on which the proposal is based.
 ///
-/// The barrier is the version of the last change that did more than add a key. Earlier proposals are void.
+/// The barrier is the version of the last change that did more than add a key. A proposal that is based on an earlier
+/// version is rejected, so that it cannot take effect late (replication.md P6).
+///
+/// A rejected change returns `Done` too, because the proposer ignores the result. It reads the newest map and calls
+/// `judge_change` again, which tells it whether to answer the initiator, to wait or to propose again.
 pub(super) fn change(
     map: &mut ClusterMap,
     from: &Requester,
@@ -118,11 +122,15 @@ pub(super) fn change(
         && before.registrations().iter().all(|(nexus, old)| state.registrations().get(nexus) == Some(old));
     let barrier = if only_adds_key { barrier } else { state.version() };
 
-    // Until every segment has the new fence, the change is pending and initiators still see the state `before`.
+    // A new key raises the generation even if it needs no fence. A gateway shows its generation to a segment before it
+    // reports the keys. If its map is too old to have the new key, it must then wait for a newer one (replication.md P9).
     let fence = map.next_generation(volume);
     if outcome.needs_fence || introduces_key(&before, change) {
         map.writers.entry(volume).or_default().make_mut().generation = fence;
     }
+
+    // A change that needs a fence is pending until every segment has that fence. Meanwhile, all initiators except its
+    // victims still see the state `before`.
     let pending = outcome.needs_fence.then(|| {
         let losers = outcome.removed.iter().map(|(nexus, _)| initiator_of(nexus));
         let victims = losers.filter(|name| *name != from.key.initiator()).map(String::from).collect();

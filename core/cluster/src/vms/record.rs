@@ -131,7 +131,8 @@ pub enum VmStall {
 }
 
 impl Vm {
-    /// Returns true if a VM with this UUID and this history cannot exist beside this one.
+    /// Returns true if another VM with this `uuid` and `history` cannot exist beside this VM. A history is the number that
+    /// identifies a VM in backups. Two VMs may share neither value.
     pub fn clashes_with(&self, uuid: u128, history: u128) -> bool {
         self.uuid == uuid || self.history == history
     }
