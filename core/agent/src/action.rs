@@ -44,7 +44,8 @@ pub enum Action {
 }
 
 impl Action {
-    /// Returns true if the action may begin while a non-urgent action on the same process is in progress.
+    /// Returns true if the action may begin while a non-urgent action other than `Start` is in progress on the same
+    /// process.
     pub(crate) fn is_urgent(&self) -> bool {
         matches!(self, Action::Stop | Action::Pause)
     }

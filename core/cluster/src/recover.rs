@@ -34,7 +34,7 @@ const SNAPSHOT_LEAP: u32 = 4096;
 /// Rewrites the map so that the cluster continues without the `lost` hosts and reuses no epoch, incarnation,
 /// host ID or volume ID.
 ///
-/// The end of the control plane's log may be lost with these hosts. Each counter therefore leaps past any value that the
+/// The end of the control plane's log may be lost with these hosts. These numbers therefore leap past the values that the
 /// lost part could have assigned.
 pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     // The lost part of the log may have made any lease endless.

@@ -284,7 +284,8 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// Returns the largest VM and its failover host, if only one host has enough free memory for that VM.
+    /// Returns the largest running VM with high availability and its failover host, if only one other host has enough free
+    /// memory for that VM.
     fn last_refuge(&self) -> Option<(&'a Vm, HostId)> {
         let protected =
             self.hosts.map.real_vms().filter(|vm| vm.run.is_some() && vm.spec.settings.high_availability);

@@ -124,7 +124,8 @@ pub fn place_segments(
                 return Err(PlaceError::TooManyCopies(disks[best].replica));
             }
 
-            // The last copy goes to the VM's host if that host has no copy yet, and has a disk that ranks no worse.
+            // The last copy goes to the VM's host if that host has no copy yet. Its disk must rank no worse, and must not
+            // be too far above its share of the copies.
             if nth == copies && chosen.iter().all(|copy| Some(copy.host) != near) {
                 let is_allowed = |i: &usize| rank(*i) <= rank(best) && shares.allow_another_copy(&disks[*i]);
                 let allowed = nearby.iter().copied().filter(is_allowed);
@@ -139,7 +140,8 @@ pub fn place_segments(
             chosen.push(disks[best].replica);
         }
 
-        // The VM's host owns the segment if it has a copy. Otherwise the host with the fewest segments does.
+        // The VM's host owns the segment if it has a copy on a disk that is up and not slow. Otherwise `least_owning`
+        // chooses among the copies.
         let local = chosen.iter().position(|copy| nearby.iter().any(|index| disks[*index].replica == *copy));
         let owner = local.unwrap_or_else(|| least_owning(&chosen, &owned, &disks));
         chosen.swap(0, owner);

@@ -208,8 +208,8 @@ impl Procedure for AcceptDisk {
     type Outcome = Result<OpenOutcome, AcceptError>;
 
     /// Reports the opened disk to the control plane, and formats it if the answer is a new incarnation. Each opening has a
-    /// nonce, by which the control plane detects a disk that has returned to an older state. An obstacle is reported once,
-    /// and the procedure tries again after a pause.
+    /// nonce, by which the control plane detects a disk that has returned to an older state. After an obstacle, the
+    /// procedure pauses and tries again. Only the first obstacle is reported.
     fn advance(&mut self, cx: &mut Context<'_, DiskAction>) -> Poll<Self::Outcome> {
         let DiskIdentity { disk, boot_nonce: new_nonce, .. } = self.identity;
         Poll::Ready(loop {

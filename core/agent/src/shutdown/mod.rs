@@ -222,8 +222,8 @@ impl Participant {
         self.reports.get(&host).map(|(report, _)| report).filter(|it| it.order.is_some() || it.is_halting)
     }
 
-    /// Proposes the shutdown's next command, and halts this host once its guests have ended and the wait for other hosts
-    /// and clients is over. At the latest time that `table` allows, the host halts in any case.
+    /// Proposes the shutdown's next command, and halts this host once the guests of all hosts have ended and the wait for
+    /// other hosts and clients is over. At the latest time that `table` allows, the host halts in any case.
     fn approach_halt(
         &mut self,
         facts: &Facts<'_>,

@@ -33,8 +33,8 @@ impl ClusterMap {
 }
 
 impl<'a> Reach<'a> {
-    /// Collects the objects for which `rights` give at least `role`: the VMs, also those in the recycle bin, with their
-    /// volumes, tasks and active alarms. A role for the whole cluster reaches everything.
+    /// Collects the objects for which `rights` give at least `role`: the VMs with their volumes, tasks and active alarms.
+    /// A VM in the recycle bin counts without its volumes and alarms. A role for the whole cluster reaches everything.
     pub fn new(map: &'a ClusterMap, rights: &Rights, role: Role) -> Self {
         let mut reach = Self { is_everything: rights.cluster_role() >= Some(role), ..Self::default() };
         if reach.is_everything {

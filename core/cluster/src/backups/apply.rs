@@ -325,7 +325,8 @@ fn stored(
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// Records damage in the backup target `name`, withdraws the affected backups, and stops a pruning that runs there.
+/// Records damage in the backup target `name`, and stops a pruning that runs there. The backups in `differing` and
+/// `vanished` no longer count as verified.
 ///
 /// `differing` is a backup that differs from its snapshots, and `vanished` describes missing backups by their IDs. If
 /// `has_spread` is true, it is no longer known which backups are affected. A pack is a file of data chunks.

@@ -93,7 +93,7 @@ pub fn start_localizing(
         return Vec::new();
     }
 
-    // Only a good target that holds less than its share of the pool's copies offers its room.
+    // Only a good target offers its room, and only if it is not too far above its share of the pool's copies.
     let room = Room::new(map);
     let candidates = candidates(map, pool);
     let shares = Shares::new(&candidates);

@@ -330,7 +330,7 @@ pub struct VmChange {
     /// The volume to create if the VM gets UEFI for the first time.
     pub uefi_variables: Option<Growing<NewDisk>>,
     pub disk: Option<Growing<VmDiskChange>>,
-    /// The new name of the VM. Its own volumes are renamed with it.
+    /// The new name of the VM. Its own volumes are renamed with it if they are named after it.
     pub name: Option<String>,
     pub labels: Growing<LabelChange>,
     pub start_order: Growing<crate::StartOrderChange>,

@@ -51,8 +51,8 @@ pub(crate) fn declare_lost(map: &mut ClusterMap, lost: &BTreeSet<DiskId>, accept
     Ok((SingleResult::Done, changed))
 }
 
-/// Lets a volume continue with the best copies that are left, although they may lack writes. Segments without any copy are
-/// recreated. A stray copy is one that a recovery of the cluster has made the map forget.
+/// Lets a volume continue with the best copies that are left, although they may lack writes. From format 0.2 on, segments
+/// without any copy are recreated. A stray copy is one that a recovery of the cluster has made the map forget.
 pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) -> Outcome {
     let name = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name.clone();
     map.segments_of(volume).try_for_each(|info| map.check_strays_known(info))?;

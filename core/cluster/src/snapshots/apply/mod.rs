@@ -130,7 +130,7 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
 }
 
 /// Checks that `volume` can take the snapshot `new`: nothing is creating, migrating, restoring or rolling it back, no
-/// other snapshot is pending, the name is free, and the limits allow one more.
+/// other snapshot is pending, the name is free, and the limits allow one more. A rollback may take its own snapshot.
 fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> Result<(), CommandError> {
     let name = volume.name.clone();
     let is_busy = |vm: &crate::Vm| vm.creation_task.is_some() || vm.migration.is_some();

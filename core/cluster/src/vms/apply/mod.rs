@@ -87,7 +87,7 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     }
     map.last_vm = id.0;
 
-    // The first VM of a cluster starts without the CPU baselines that earlier VMs have left.
+    // The CPU baselines that deleted VMs have left do not bind the only VM of a cluster.
     if map.vms.is_empty() {
         map.cpu_baselines.clear();
     }
@@ -290,8 +290,8 @@ fn hardware(qemu: &str) -> String {
     qemu.split('.').take(2).collect::<Vec<_>>().join(".")
 }
 
-/// Records the exit of one of a VM's processes. If it was the current one, this releases the disks, counts crashes in a
-/// row, and decides whether the VM should run again.
+/// Records the exit of one of a VM's processes. If it was the current one, and the VM cannot fall back to the source of a
+/// migration, this releases the disks, counts crashes in a row, and decides whether the VM should run again.
 pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &VmExit) -> Outcome {
     let Some(vm) = map.vms.get(&id) else { return Ok((SingleResult::Done, Changed::No)) };
     let Some(run) = vm.run.filter(|run| run.process == process) else {

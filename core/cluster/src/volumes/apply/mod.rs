@@ -31,7 +31,7 @@ pub(crate) struct NewVolume {
     pub(crate) near: Option<HostId>,
 }
 
-/// Creates a volume and places its segments. A clone inherits the size of its origin, and must be at least as large.
+/// Creates a volume and places its segments. A clone must be at least as large as its origin.
 pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
     check_name("volume", &new.name)?;
     check_blocks(new.size)?;
