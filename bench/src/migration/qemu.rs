@@ -62,7 +62,7 @@ pub fn wait_until_full(folder: &Path) -> Result<(), BenchError> {
     wait_for("the guest fills its memory", || log()?.contains(&FULL).then_some(()))
 }
 
-/// A connection to QEMU's second monitor, which Holdfast's daemon does not use.
+/// A connection to QEMU's second monitor, which Holdfast uses only at host shutdown.
 pub struct Monitor(BufReader<UnixStream>);
 
 impl Monitor {

@@ -53,8 +53,8 @@ impl Client {
         self.in_flight == 0 && self.handshake_left == 0
     }
 
-    /// Returns the requests that fill the queue, or `None` if this client's volume is not one of `volumes`. A sequential
-    /// row passes over the volume only once.
+    /// Returns the requests that fill the queue, or `None` if there is nothing to send. A client sends only after its
+    /// handshake, and only if its volume is one of `volumes`. A sequential row passes over the volume only once.
     pub fn requests(&mut self, volumes: Volumes, row: Row) -> Option<Bytes> {
         if self.handshake_left > 0 || volumes != self.volumes {
             return None;

@@ -209,8 +209,8 @@ fn boot_disk(vm: &Description) -> Option<&Disk> {
     vm.disks.iter().min_by_key(|disk| (disk.boot_order.is_none(), disk.boot_order))
 }
 
-/// Plans the disks. If the firmware cannot boot from the boot disk's bus, all disks on that bus move to another. They thus
-/// keep their order, and the boot loader still finds a second disk.
+/// Plans the disks. A `chosen` bus applies to all of them. Otherwise, if the firmware cannot boot from the boot disk's
+/// bus, all disks on that bus move to SATA. They thus keep their order, and the boot loader still finds a second disk.
 fn disks(vm: &Description, chosen: Option<DiskBus>, uefi: bool) -> Vec<PlannedDisk> {
     let boot_bus = boot_disk(vm).map(|disk| &disk.bus);
     let planned = |disk: &Disk| {

@@ -196,7 +196,8 @@ impl FullFeature {
     }
 
     //= RFC 7143 11.14, 11.15
-    /// Handles a Logout Request, which closes the session. Only a logout for connection recovery is declined.
+    /// Handles a Logout Request, which closes the session. A logout for connection recovery is declined, and one with an
+    /// unknown reason is rejected.
     fn logout(&mut self, pdu: &Pdu, out: &mut Vec<SessionOutput>) {
         const REMOVE_FOR_RECOVERY: u8 = 2;
         const RECOVERY_NOT_SUPPORTED: u8 = 2;

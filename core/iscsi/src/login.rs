@@ -198,8 +198,8 @@ impl Login {
         header
     }
 
-    /// Processes one Login Request. Returns the text of the response, and the next stage if the login advances. A login
-    /// passes from the security stage through the operational stage to the full feature phase.
+    /// Processes one Login Request. Returns the text of the response, and the next stage if the login advances. The stages
+    /// are security, operational and full feature, in that order. A login may skip one of the first two.
     fn decide(&mut self, pdu: &Pdu, exports: &Exports) -> Result<Decision, Refusal> {
         let flags = pdu.header.flags();
         let wants_transit = flags & FINAL != 0;

@@ -63,7 +63,7 @@ fn descriptor(blocks: u64, long: bool) -> Vec<u8> {
 /// Handles MODE SENSE (6) and (10).
 ///
 /// The reply consists of a header, an optional block descriptor with the capacity, and the requested mode pages, which are
-/// groups of device settings. `control` selects their current, changeable, default or saved values.
+/// groups of device settings. `control` selects their current, changeable or default values. Saved values are refused.
 pub(crate) fn mode_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let is_six_byte_command = cdb.opcode() == MODE_SENSE_6;
     let control = cdb.byte(2) >> 6;

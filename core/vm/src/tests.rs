@@ -203,7 +203,7 @@ fn lives() -> Vec<Lifecycle> {
     ]
 }
 
-/// Applies every input to every state of a VM process from `lives()`. The table shows the next state, or `-` if it is
+/// Applies the inputs below to every state of a VM process from `lives()`. The table shows the next state, or `-` if it is
 /// unchanged.
 #[test]
 fn every_state_transition_matches_the_snapshot() {

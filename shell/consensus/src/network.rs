@@ -103,8 +103,8 @@ impl Peers {
         self.map.borrow().hosts.get(&host).map_or_else(|| otherwise.to_owned(), |n| n.address.clone())
     }
 
-    /// Sends a request to a peer and returns its response. Records any fault that the peer reports, such as this host's
-    /// removal.
+    /// Sends a request to a peer and returns its response. Records it if the peer reports that this host was removed, that
+    /// this host's group was superseded, or that the peer has lost its Raft state.
     pub(crate) async fn call(
         &self,
         to: HostId,

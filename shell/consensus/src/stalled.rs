@@ -75,8 +75,10 @@ impl Following {
         }))
     }
 
-    /// Sends the first chunk of an encoded map that is newer than version `than`. If no offer is new enough, encodes `map`
-    /// and offers it until nobody reads it. At the limit, the new offer displaces the oldest.
+    /// Sends to `first` the first chunk of an encoded map that is newer than version `than`. The leader caches encoded
+    /// maps in `offers`, so that stalled hosts can fetch them in chunks. If no cached map is new enough, encodes `map` and
+    /// caches it until it has not been read for `OFFER_TIMEOUT`. If the cache then holds more than `MAX_OFFERS` maps, the
+    /// map with the lowest version is dropped.
     async fn offer(self: Arc<Self>, map: Arc<ClusterMap>, than: u64, first: oneshot::Sender<Response>) {
         let turn = self.encoding.lock().await;
         let newest = self.offers().keys().next_back().copied();

@@ -76,7 +76,7 @@ pub fn describe(kind: Received, bytes: &[u8]) -> Option<String> {
     })
 }
 
-/// Returns each message whose layout openraft defines. All fields have different values, to reveal swapped fields.
+/// Returns each message whose layout openraft defines. The fields have different values, to reveal swapped fields.
 pub fn raft_samples() -> Vec<(Received, Vec<u8>)> {
     let vote = Vote::new_committed(7, 2);
     let at = |index| LogId::new(CommittedLeaderId::new(6, 3), index);

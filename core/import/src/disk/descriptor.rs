@@ -51,7 +51,7 @@ impl Descriptor {
     pub const MAX_BYTES: u64 = 1 << 20;
 
     /// Parses a VMDK descriptor, which may be padded with zeros. It consists of `key = value` lines and of extent lines,
-    /// which name the files with the disk's data. A disk that cannot be imported still parses, with the reason in
+    /// which name the files with the disk's data. Some disks that cannot be imported still parse, with the reason in
     /// `refusal`.
     pub fn parse(bytes: &[u8]) -> Result<Self, DiskError> {
         let bytes = bytes.split(|byte| *byte == 0).next().unwrap_or_default();

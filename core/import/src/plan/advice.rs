@@ -27,7 +27,7 @@ fn applicable<const N: usize>(all: [(bool, &str); N]) -> impl Iterator<Item = St
     all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.into())
 }
 
-/// Returns one sentence for each way in which the planned VM differs from its source `vm`.
+/// Returns sentences about the hardware and identifiers that change between the source `vm` and the planned VM.
 fn changed(vm: &Description, plan: &Plan) -> Vec<String> {
     let mut changes = vm.changed.clone();
     for (old, new) in vm.disks.iter().zip(&plan.disks) {

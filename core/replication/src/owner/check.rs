@@ -394,7 +394,7 @@ impl Owner {
 
     /// Compares the digests that the copies sent for the current extent, reports differences and repairs damaged blocks.
     /// The copies answer at different commit LSNs, so a block that changed after the lowest of them cannot be judged yet.
-    /// It is compared again in a later round.
+    /// It is compared again in a later round, or counts as unsettled after `MAX_ROUNDS`.
     fn compare(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let Some(check) = &mut self.check else { return };
         let lowest_commit = check.replies.values().map(|(at, _)| *at).min().unwrap_or_default();

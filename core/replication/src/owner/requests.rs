@@ -293,8 +293,8 @@ impl Owner {
         }
     }
 
-    /// Appends queued writes to the log in order, until the queue is empty or its first write must wait. Nothing is
-    /// appended during a merge, in which the first write reads the blocks that it changes partially.
+    /// Appends queued writes to the log in order, until the queue is empty or its first write must wait. No write is
+    /// appended during a merge, in which the first write reads the existing blocks that it depends on.
     fn advance_writes(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         while self.active() && self.requests.merge.is_none() {
             self.readmit();

@@ -367,8 +367,9 @@ impl Owner {
         self.event(event, out);
     }
 
-    /// Decides a pending space reservation if the answers so far allow it. One full copy in S fails it. It succeeds once a
-    /// write quorum has granted it, and the other copies have answered or their grace period has ended.
+    /// Decides a pending space reservation if the answers so far allow it. It fails if a copy in S that needs the space is
+    /// full, and it waits while such a copy answers `Backlog` or, for a limited time, `Later`. Otherwise it succeeds once
+    /// a write quorum has granted it, and the other responsive copies have answered or their grace period has ended.
     fn resolve_reservation(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         let quorum = self.write_quorum_size();
         let Some(ask) = self.reservations.pending.get_mut(&extent) else { return };

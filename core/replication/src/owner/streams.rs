@@ -293,8 +293,8 @@ impl Owner {
         self.copies.get(&copy).is_some_and(|c| c.regress_hints >= REGRESSED_AFTER)
     }
 
-    /// Handles a copy's report that its store refused an operation. Records lost data or a full disk, and resends the
-    /// unacknowledged records after a pause.
+    /// Handles a copy's report that its store refused an operation. Records lost data or a full disk. Resends the
+    /// unacknowledged records after a pause, unless the reason is `Incomplete`.
     pub(super) fn refused(
         &mut self,
         now: Time,

@@ -203,7 +203,7 @@ impl VersionSync {
                     self.listed += versions.len() as u64;
                 }
 
-                // When verifying, only the copy that listed this group checks it. Otherwise all other copies do.
+                // When verifying, only the copy that listed this group checks it. Otherwise all other targets do.
                 let is_verifying = self.verifies();
                 let must_check =
                     |target: &ReplicaRef| if is_verifying { target == copy } else { target != copy };

@@ -322,8 +322,8 @@ impl Replica {
         self.send_ready_acks(now, out);
     }
 
-    /// Handles the store's refusal of log order `number`. Undoes the order's effects in memory, drops the acknowledgements
-    /// that depend on it, and tells the current owner.
+    /// Handles the store's refusal of log order `number`. Undoes a refused append in memory, and drops the
+    /// acknowledgements that depend on the order. Tells the order's sender if it is still the owner.
     fn log_refused(
         &mut self,
         now: Time,

@@ -43,7 +43,7 @@ impl Service {
 }
 
 impl Replica {
-    /// Serves an owner's request that does not change the log. The request is answered at once, or becomes a store order
+    /// Serves an owner's request that does not change the log. The request is handled at once, or becomes a store order
     /// whose outcome `served` sends back. It is ignored unless this copy is durably sealed at the owner's epoch and has
     /// capacity.
     pub(super) fn serve(&mut self, peer: Peer, body: Body, now: Time, out: &mut Vec<ReplicaOutput>) {

@@ -41,8 +41,8 @@ impl Reservations {
         Ok(Outcome { needs_fence, removed })
     }
 
-    /// Applies a change that `nexus` has sent to the registrations and the reservation. A release by a nexus that holds
-    /// nothing succeeds without effect. The variants ending in 6 are the older RESERVE (6) and RELEASE (6).
+    /// Applies a change that `nexus` has sent to the registrations and the reservation. A release by a registrant that
+    /// holds nothing succeeds without effect. The variants ending in 6 are the older RESERVE (6) and RELEASE (6).
     fn change(&mut self, nexus: &str, change: Change) -> Result<(), Error> {
         self.check_sender(nexus, change)?;
 

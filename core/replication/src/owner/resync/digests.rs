@@ -49,7 +49,7 @@ pub(super) fn differences(own: &(Lsn, Vec<BlockDigest>), theirs: &(Lsn, Vec<Bloc
             found.their_bad.push(own.block);
         }
 
-        // Different content is a conflict unless their block is simply older.
+        // Two intact blocks that differ are a conflict, unless their block is simply older.
         let are_intact = [own, theirs].iter().all(|digest| matches!(digest.content, BlockContent::Good(_)));
         found.has_conflict |= are_intact && theirs.lsn >= own.lsn && !own.agrees(theirs);
 

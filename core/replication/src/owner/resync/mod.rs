@@ -368,7 +368,8 @@ impl Owner {
             resync.to_compare = maybe_discarded.into();
         }
 
-        // A first attempt copies the listed extents. Otherwise the learner may have them, so they are compared first.
+        // Copy the listed extents, unless the learner may have them from an earlier attempt or from the log. In that case,
+        // compare them first.
         if resync.learned && !resync.resumed {
             resync.to_copy = extents.into();
         } else {
