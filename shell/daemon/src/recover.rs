@@ -224,7 +224,7 @@ impl StoppedHost {
         let survivors: Vec<(HostId, RaftPosition)> =
             choice.survivors.iter().map(find).collect::<Result<_, RecoverError>>()?;
 
-        // The plan must name every other host exactly once.
+        // The plan must name no host twice, and must name each host that `others` returns.
         let mut named = BTreeSet::from([self.host]);
         for host in lost.iter().chain(survivors.iter().map(|(host, _)| host)) {
             if !named.insert(*host) {

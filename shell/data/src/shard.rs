@@ -351,8 +351,8 @@ impl Shard {
         }
     }
 
-    /// Executes an output of the engine. I/O is queued on this thread, and everything else becomes a report to the control
-    /// thread.
+    /// Executes an output of the engine. This thread handles I/O, messages to other shards, transfers of sessions and the
+    /// closing of disks and connections. The other outputs become reports to the control thread.
     fn execute(&mut self, output: Output) {
         let report = match output {
             Output::Disk { disk, order } => {

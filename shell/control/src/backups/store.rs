@@ -245,7 +245,8 @@ impl Repository<'_> {
     }
 
     /// Returns what the worker needs to store the snapshots `ids` as a backup of `subject`. `existing` has the backups in
-    /// the repository. The subject's last backup is the parent, and only the changes since then are read.
+    /// the repository. The subject's last backup is the parent. If a disk's changes since then are known, only they are
+    /// read.
     async fn source(
         &self,
         map: &ClusterMap,

@@ -166,8 +166,8 @@ impl DiskSearch {
 /// hint if it may be opened anyway. Otherwise fails with advice for the operator.
 ///
 /// The hint is the path at which the disk was last seen. The first three cases find this disk there: reverted to an
-/// earlier state, copied to another medium, or as an image from before an earlier opening. Only the last may be opened,
-/// which empties it, and only if the `heard` hosts have all data.
+/// earlier state, copied to another medium, or as an image from before an earlier opening. Among these three, only the
+/// image may be opened, which empties it, and only if the `heard` hosts have all data.
 fn judge_hint(
     map: &ClusterMap,
     heard: &BTreeSet<HostId>,

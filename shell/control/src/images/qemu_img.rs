@@ -222,7 +222,8 @@ fn trusted(shared: &Shared, program: &str) -> Command {
 /// Returns a command that runs its further arguments with as few rights as the daemon can arrange.
 ///
 /// As root, it leaves the host's network and IPC namespaces, drops all capabilities, and changes to the user `PARSER_ID`,
-/// as far as the system allows. Its memory and the files that it may read are limited for any user.
+/// as far as the system allows. Its memory is limited for any user. The files that it may read are limited too, if the
+/// kernel has Landlock.
 async fn confined() -> Result<Command, String> {
     const NAMESPACES: [&str; 2] = ["--net", "--ipc"];
     let mut command = piped("setpriv");

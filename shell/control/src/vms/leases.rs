@@ -106,7 +106,7 @@ async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receive
             });
         }
 
-        // The watchdog has now been sent the extended leases. Dropping the sender lets a waiting stop go on.
+        // The attempt to send the extended leases to the watchdog is over. Dropping the sender lets a waiting stop go on.
         drop(stopping.take());
         tokio::select! {
             Some(Ok((asked_at, Some(map)))) = grants.join_next() => leases.grant(asked_at, &map),

@@ -62,7 +62,7 @@ pub async fn run(shared: Arc<Shared>, scrubbed: Arc<ScrubCounters>) -> anyhow::R
 
     let look_every = (shared.options.scrub_every / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
 
-    // All segments that were due up to this time have been scrubbed. It is saved, so that a restart skips none.
+    // Only segments that become due after this time are scrubbed. It is saved, so that a restart can catch up.
     let mut through = match shared.with_dir(|dir| dir.load_scrub()).await {
         Ok(kept) => kept.map_or_else(unix_seconds, |kept| UnixSeconds(kept.through_unix_seconds)),
         Err(error) => {

@@ -33,7 +33,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             let others = [ANONYMOUS].into_iter().chain((method != "get").then_some(VIEWER));
             requests.extend(others.map(|caller| (caller, format!("{start}\n\n{}", body(false)))));
 
-            // Add one request for each query parameter and each header.
+            // Add one request for each header, and for each query parameter except `dry_run`.
             for parameter in operation["parameters"].as_array().into_iter().flatten() {
                 let name = text(&parameter["name"]);
                 let value = text(&example(&document, &name, &parameter["schema"], true));

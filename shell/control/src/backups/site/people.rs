@@ -1,7 +1,7 @@
 //! Describes the users and grants of a cluster, and plans their restore.
 //!
-//! A forged or old description lets nobody in. Users are restored without passwords, and grants only for a provider that
-//! has no client secret yet.
+//! A forged or old description lets nobody in. Users are restored with their roles, but without passwords. A login
+//! provider's grants are restored only while it has no client secret.
 
 use super::plan::Planner;
 use super::some_names;

@@ -184,8 +184,10 @@ impl Sparse {
         Ok(listed)
     }
 
-    /// The file stores its data in units called grains, which its tables locate. A piece is a range of the extent with the
-    /// way in which it is stored, and a place is a range of the file.
+    /// Reads `range` of the extent into `data`, which has the same length. The parts that come from the parent stay
+    /// unchanged. `range` and each piece's range are relative to the start of the extent, and `data` begins at
+    /// `range.start`. A place is a range of the file, and is relative to the start of the file. A piece consists of whole
+    /// grains, which are the file's units of storage, so it may reach beyond `range`.
     async fn read(&self, files: &Files, range: Range<u64>, data: &mut [u8]) -> Result<(), ApiError> {
         let mut wanted = Vec::new();
         for (table, part) in self.tables(range.clone()) {

@@ -252,8 +252,8 @@ impl Notifier {
         }
     }
 
-    /// Sends the open alarms again to each Alertmanager that has received them. Only the leader repeats the cluster's
-    /// alarms, because only it knows that they are still open.
+    /// Repeats the open alarms that were already sent, to each Alertmanager. Only the leader repeats the cluster's alarms,
+    /// because only it knows that they are still open.
     async fn renew_alerts(&self, cluster: &AlarmRegistry, is_leader: bool) {
         let open = cluster.active().filter(|_| is_leader).chain(self.own.registry().active());
         let alarms = open.filter(|alarm| alarm.was_sent()).cloned().collect();

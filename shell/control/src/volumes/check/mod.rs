@@ -207,8 +207,9 @@ fn in_snapshots(map: &ClusterMap, volume: VolumeId, range: &RangeInclusive<Snaps
 /// Checks the segments of a volume, or `only` those with these ascending indexes. Returns the report as JSON, or an error
 /// message.
 ///
-/// Each segment's owner compares its copies. A segment stays at the front of the queue, and is checked again, while it is
-/// worth waiting for a skipped copy or for its activation.
+/// Each segment's owner compares its copies. If no owner does so in time, `owners.check` returns `None`. The segment then
+/// does not count as checked, and `owners.report_unchecked` reports it at the end. A segment stays at the front of the
+/// queue, and is checked again, while it is worth waiting for a skipped copy or for its activation.
 pub(crate) async fn volume(
     shared: &Shared,
     id: VolumeId,
@@ -253,11 +254,13 @@ pub(crate) async fn volume(
         };
 
         let current = map.segments.get(&info.key.segment).unwrap_or(info);
-        // Equal copies prove nothing if they cannot be activated, because all of them may be outdated.
+        // `info` dates from the start of the check. If the active epoch is still below the epoch that was granted then,
+        // neither that grant nor a later one has been activated. Equal copies prove nothing in that case, because all of
+        // them may be outdated.
         let is_stuck = checked.skipped.is_empty() && current.active.epoch < info.granted.epoch;
         let is_worth_waiting = is_stuck || !worth_waiting(&map, &checked.skipped).is_empty();
         if is_worth_waiting {
-            // All segments share one deadline, which the first wait sets.
+            // Only a wait that finds no deadline sets one, so consecutive segments that wait share it.
             let deadline = || Instant::now() + WAIT_FOR_COPIES;
             if Instant::now() < *wait_deadline.get_or_insert_with(deadline) {
                 earlier_findings = checked.findings;
