@@ -34,8 +34,8 @@ fn time_or_day(text: &str) -> Result<u64, String> {
 
 /// Returns the analyser's exit code. `arguments` were parsed as [`for_cluster`] says.
 ///
-/// Collects the logs of all hosts and the cluster's conclusion about the incident, and passes them to the analyser
-/// program.
+/// Collects the logs of all hosts, and passes them to the analyser program. Adds the cluster's conclusion about the
+/// incident, unless the arguments name a host.
 pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failure> {
     let [at_ms, since_ms, until_ms] =
         ["at", "since", "until"].map(|name| arguments.get_one::<u64>(name).copied());

@@ -71,7 +71,7 @@ fn unknown_word<'a>(mut command: &Command, arguments: &'a str) -> Option<&'a str
     None
 }
 
-/// Checks that every `holdfast` command line in the sources and the manual uses only existing subcommands and options.
+/// Checks that the `holdfast` command lines in the places listed below use only existing subcommands and options.
 #[test]
 fn mentioned_commands_and_options_exist() {
     let mut grammar = crate::grammar::tree();

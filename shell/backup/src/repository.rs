@@ -306,7 +306,7 @@ impl Repository {
     }
 }
 
-/// Fails unless the location is empty for a new repository, or has both keys and a configuration for an existing one.
+/// Fails unless the location has neither keys nor a configuration for a new repository, or both for an existing one.
 fn check_presence(files: &dyn Files, location: &str, is_new: bool) -> Result<()> {
     let has_keys = !files.list(FileType::Key)?.is_empty();
     let has_config = !files.list(FileType::Config)?.is_empty();

@@ -92,7 +92,8 @@ impl Repository {
         Err(Error::new(ErrorKind::WrongRepository, message))
     }
 
-    /// Stores a description, unless its cluster's latest description has the same text. Deletes expired descriptions.
+    /// Stores a description, unless its cluster's latest description has the same text and adoption. After storing one,
+    /// deletes the expired descriptions.
     ///
     /// A description records a cluster's configuration for a restore of the whole site. It is stored as a restic snapshot,
     /// whose tag `text` has the hash of its text.

@@ -50,8 +50,8 @@ pub struct Dialled {
 /// Connects to host `to`, directly or through a relay as needed. `address` is the host's own address, with
 /// the port for `purpose`.
 ///
-/// Heartbeats determine the known path. If that path fails, the other one is tried, and such a connection is called a
-/// detour.
+/// Heartbeats determine the known path. After some kinds of failure on that path, the other one is tried. Such a
+/// connection is called a detour.
 pub async fn dial(
     identity: &Identity,
     to: HostId,
@@ -101,8 +101,8 @@ pub async fn dial(
 /// Waits until a connection should be replaced, because the path has changed or its relay is lost. Poll this
 /// for the lifetime of the connection. Cancel safe.
 ///
-/// A detour is a connection that uses another path than the heartbeats do. It is outdated once the preferred path works,
-/// which is probed with growing pauses.
+/// A detour is a connection that was made after the preferred path had failed. It is outdated once that path works, which
+/// is probed with growing pauses.
 pub async fn outdated(identity: &Identity, route: Route, to: HostId, address: SocketAddr, purpose: Purpose) {
     let paths = identity.paths();
     let path_changed = async {

@@ -48,8 +48,8 @@ pub struct Set {
 }
 
 impl Set {
-    /// Changes a VM's settings and its number of copies. These are two requests, and each is sent only if it changes
-    /// something.
+    /// Changes a VM's settings and its number of copies. These are two requests, and each is sent only if one of its
+    /// options is given.
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
         let request = ChangeVm {
             settings: self.settings.patch(),

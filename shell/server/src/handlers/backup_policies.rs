@@ -30,8 +30,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 /// Returns an entry for each target of the subject, or one without a target.
 ///
-/// The subject is a VM or a volume. Its backup targets are those that have its backups, and those for which a policy plans
-/// some.
+/// The subject is a VM or a volume. Its backup targets are those for which the map has a state of its backups, and those
+/// for which a policy plans some.
 fn statuses(map: &ClusterMap, subject: Subject, now: Moment) -> Vec<BackupStatus> {
     let bare = BackupStatus {
         subject_type: subject_type(subject),

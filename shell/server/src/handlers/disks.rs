@@ -83,7 +83,7 @@ impl Context {
     }
 
     /// Formats a device or file of this host, and adds it to a pool. If it already holds a disk of this cluster, that disk
-    /// is taken back instead, unless `wipe` is set.
+    /// is taken back instead, unless it was discarded or `wipe` is set.
     async fn add_disk(self, request: AddDisk) -> Result<Disk, ApiError> {
         self.shared.check_membership()?;
         let shared = &self.shared;

@@ -31,7 +31,7 @@ impl Context {
     /// before `since_ms`.
     ///
     /// The cursor holds the last event that was read from each host. A follower is a client that streams events.
-    /// `since_ms` is 0 for other clients, whose own limit is `query.since_ms`.
+    /// `since_ms` is the time of its last poll, and is 0 in its first poll and for other clients.
     async fn events_after(&self, read_to: &EventCursor, query: &EventQuery, since_ms: u64) -> Events {
         let map = view::observed_map(&self.shared);
         let hosts = map.hosts.keys().copied().filter(|host| query.host.is_none_or(|only| host.0 == only));

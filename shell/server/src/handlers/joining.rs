@@ -146,7 +146,8 @@ impl Context {
             Some(_) => self.audit(AccessAction::HostRejoined { name: before.host_name(host) }),
         }
 
-        // A new host may raise the default number of copies. Outgrown volumes are those that now have fewer.
+        // A new host may raise the default number of copies. Outgrown volumes are those of the default pool that now have
+        // fewer.
         let after = self.newest_map().await;
         let outgrown = after.outgrown_volumes(&before).count();
         if outgrown > 0 {

@@ -309,7 +309,7 @@ impl Context {
             SnapshotCommand::Rollback { subject, snapshots: snapshots.clone(), task, now: unix_seconds() };
         let mut commands = vec![SingleCommand::Snapshot(begin)];
 
-        // Nothing may use the volumes during the rollback. `run_of` returns the running process of a VM, with its host.
+        // Check who uses the volumes. `run_of` returns the running process of a VM, with its host.
         match (subject, run_of(&map, subject)) {
             (_, Some(run)) if !map.is_responsive(run.host) => {
                 let what = format!(

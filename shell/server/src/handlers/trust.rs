@@ -41,7 +41,7 @@ impl Context {
     }
 
     /// Begins a trust reset, which ends all tokens and replaces the cluster's keys. Returns what the operator must review.
-    /// Only a local caller may do this; `from` is the address of a remote one.
+    /// Only a local caller may do this, except in a dry run. `from` is the address of a remote caller.
     async fn reset_trust(self, request: ResetTrust) -> Result<TrustReport, ApiError> {
         if self.caller().from.is_some() && !self.caller().dry_run {
             let what = "a trust reset ends this token, and the old authority cannot prove who answers";

@@ -294,7 +294,7 @@ impl Context {
         self.show_vm(&map, name).await
     }
 
-    /// Attaches an existing volume to a VM, or creates one if the request has a size. Waits until the disk is attached.
+    /// Attaches an existing volume to a VM, or creates one if the request has a size. Waits briefly for the attachment.
     async fn add_disk_to_vm(&self, name: &str, request: AddVmDisk) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;

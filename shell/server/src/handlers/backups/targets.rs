@@ -45,8 +45,8 @@ impl Context {
         tokio::join!(open_elsewhere(&self.shared, name, within), tokio::time::timeout(within, reserve)).0
     }
 
-    /// Changes a backup target, if its repository opens with the new settings. An omitted setting keeps its value. A limit
-    /// of zero and an empty credential are removed.
+    /// Changes a backup target, if its repository opens with the new settings. An omitted setting keeps its value, but a
+    /// new location drops the stored credentials. A limit of zero and an empty credential are removed.
     async fn change_backup_target(
         self,
         name: String,
