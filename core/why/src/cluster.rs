@@ -382,8 +382,9 @@ impl<'a> Fault<'a> {
 
     /// Returns true if `effect` follows from this fault.
     ///
-    /// Four things must hold: this fault can account for the effect's severity and duration, both concern a common host
-    /// (or one names no host), this fault did not begin clearly later, and its code is a known cause of the effect's code.
+    /// A lost majority follows from each outage that covers its start. Any other effect needs all of these: this fault can
+    /// account for the effect's severity and duration, both concern a common host (or one names no host), their times
+    /// overlap or nearly do, this fault did not begin clearly later, and its code is a known cause of the effect's code.
     fn explains(&self, facts: &AccountFacts, effect: &Fault) -> bool {
         if matches!(effect.sign, Sign::NoMajority(_)) {
             return matches!(self.sign, Sign::Outage(outage) if outage.covers(effect.since_ms));

@@ -207,7 +207,7 @@ fn started(facts: &AccountFacts, name: &str, start: &Record) -> Explanation {
             )
     };
 
-    // If the VM had ended shortly before, that end is the incident.
+    // If the VM's last end is related to this start, that end is the incident.
     if let Some(end) = facts.before(start.at_ms, u64::MAX, is_end).filter(is_related)
         && let Some(mut account) = explain(facts, name, end)
     {

@@ -302,8 +302,8 @@ pub fn reachable_from(from: impl Iterator<Item = usize>, next: &Neighbours) -> B
 
 /// Ranks the causes that the facts support.
 ///
-/// Each cause rule whose root facts are present gets a score from 0 to 1. The score grows with the share of the damage
-/// that `edges` lead to from these roots.
+/// A cause rule whose conditions are met gets a score from 0 to 1, provided that it explains some damage or is
+/// self-evident. The score grows with the share of the damage that `edges` lead to from the rule's root facts.
 pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause> {
     let mut out_of: BTreeMap<usize, Vec<&Edge>> = BTreeMap::new();
     for edge in edges {

@@ -334,7 +334,7 @@ struct Bundle<'a, W: Write> {
 }
 
 impl<W: Write> Bundle<'_, W> {
-    /// Adds a command's output, a link or a file to the bundle. An item that does not fit or cannot be read is only noted,
+    /// Adds a command's output, a link or a file to the bundle. An item that does not fit or cannot be read is left out,
     /// so an error means that the bundle could not be written.
     fn add(&mut self, item: &Item) -> io::Result<()> {
         let refusal = self.limit.as_mut().and_then(|limit| limit.begin(item).err());

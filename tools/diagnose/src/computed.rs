@@ -433,7 +433,7 @@ fn is_continuous_log(file: &FileReport) -> bool {
 
 /// Finds the periods in which all logs of a host are silent.
 ///
-/// A gap counts only if it has no boot in it, is unusual for the log, and no other log of the host has lines in it.
+/// A gap counts only if it has no boot in it, is unusual for the log, and no other busy log of the host runs through it.
 fn silences(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fact> {
     // Group by host the files that are long enough to judge and have wall-clock times.
     let mut logs_by_host: BTreeMap<&str, Vec<usize>> = BTreeMap::new();

@@ -295,8 +295,8 @@ impl<'r> Scanner<'r> {
     }
 
     /// Scans a text file block by block, and notes what could not be read. In a long file, further threads search the
-    /// coming blocks for the rules' literals. Some files, such as configuration, are also kept whole for the rules that
-    /// judge a file's content.
+    /// coming blocks for the rules' literals. Of some files, such as configuration, the first `MAX_KEPT` bytes are also
+    /// kept, so that their content can be judged.
     fn read_text(&mut self, body: &mut dyn std::io::Read, threads: usize) {
         let rules = self.rules;
         let path = &self.report.path;

@@ -185,7 +185,8 @@ impl HostProbes {
             .map(|(id, _)| *id)
             .collect();
 
-        // Remove the probe taps that are no longer needed, and maintain one for each network that this host provides.
+        // Remove the probe taps that are no longer needed. If this host has peers, maintain a tap for each network that it
+        // provides.
         let Some(status) = status.filter(|_| !self.address.ip().is_loopback()) else { return };
         let mut kept = self
             .taps

@@ -107,7 +107,7 @@ impl Limit {
             }
             Some(last_stamp_before(file, high)?.0)
         };
-        // Never cut the guard's journal, because a later acceptance changes the meaning of its findings.
+        // Keep the end of the guard's journal, because a later acceptance changes the meaning of its findings.
         let is_cut = !self.has_room_for(item.bytes) && !item.name.ends_with(GUARD_JOURNAL);
         is_cut.then(search).flatten().unwrap_or(item.bytes)
     }

@@ -41,7 +41,7 @@ const NOT_NAMES: [&str; 17] = [
 
 /// Returns the pack, with as many of the most important lines as fit.
 ///
-/// The pack is a short text for a ticket, in which stand-ins replace all names and addresses.
+/// The pack is a short text for a ticket, in which stand-ins replace the names and addresses that are recognised.
 pub fn render(report: &Report) -> Result<String, regex::Error> {
     let mut names = StandIns::new(report)?;
     let mut section = |title: &str, entries: Vec<String>| {
@@ -142,7 +142,8 @@ impl StandIns {
             }
         }
 
-        // Add the short name of every host that any part of the report names.
+        // Add the short names of the report's hosts, and of the hosts that its facts, quotes, notices and conclusion refer
+        // to.
         let peers = report
             .facts
             .iter()

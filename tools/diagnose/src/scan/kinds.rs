@@ -25,8 +25,8 @@ const MAX_KINDS: usize = 8192;
 const MAX_SAMPLES: usize = 6;
 /// Maximum number of samples of a warning or error. An operator may ask about any of its occasions.
 const MAX_COMPLAINT_SAMPLES: usize = 256;
-/// Number of samples that each warning or error is guaranteed, and the number of further samples that the kinds of a file
-/// share.
+/// Number of samples that each kind of warning or error is guaranteed, and the number of further samples that the kinds of
+/// a file share.
 const OWN_COMPLAINT_SAMPLES: usize = 16;
 const SHARED_SAMPLES: usize = 8192;
 /// Maximum number of days on which a kind remembers the times of its dropped samples.

@@ -45,8 +45,9 @@ impl Selection<'_> {
     /// Returns true if the headline may name this cause, because no unexplained line of the moment speaks against it.
     ///
     /// The cause's story consists of the facts that are connected to its roots or support it. The moment's complaints are
-    /// split into those that the story explains and the open ones. The cause fails if an open one is heavier, if it is a
-    /// bystander, if it is itself an effect, or if another complaint is nearer to the asked time.
+    /// split into those that the story explains and the open ones. The cause fails if an open complaint is heavier, or if
+    /// the cause is a bystander or itself an effect. A weak or late cause can also fail because an open complaint is
+    /// nearer to the asked time.
     fn may_lead(&self, cause: &Cause, facts: &[Fact], edges: &[Edge]) -> bool {
         let story = connected(edges, cause.roots.iter().copied());
         let story = BTreeSet::from_iter(story.iter().chain(&cause.supports).map(|fact| &facts[*fact].id));

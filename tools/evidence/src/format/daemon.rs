@@ -31,7 +31,7 @@ pub(super) fn bracketed(line: &[u8]) -> Option<Record<'_>> {
         return Some(out);
     }
 
-    // The brackets hold a date. Only the kernel's log has it in the form of ctime.
+    // The brackets hold a date. A date in the form of ctime is taken to be from the kernel's log.
     let close = memchr::memchr(b']', &line[..line.len().min(64)])?;
     let inner = &line[1..close];
     let rest = skip_spaces(&line[close + 1..]);
