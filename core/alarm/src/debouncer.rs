@@ -46,7 +46,7 @@ impl Debouncer {
         // Iterate in reverse, so that the first of several problems with the same key wins.
         let by_key: BTreeMap<_, _> = problems.iter().rev().map(|problem| (problem.key(), problem)).collect();
 
-        // Update or end each active alarm. A worse problem counts at once, and other changes after a delay.
+        // Update or end each active alarm. A higher severity counts at once, and other changes after a delay.
         let active: Vec<&Alarm> = registry.active().collect();
         let mut changed = Vec::new();
         let mut ended = Vec::new();

@@ -300,7 +300,8 @@ pub fn summarise(findings: &[Finding], not_checked: Vec<String>) -> GuardSummary
         });
     }
 
-    // If there are too many IDs, keep the oldest findings, because those may already have an alarm.
+    // If there are too many IDs, keep the end of the list. Within a level, those findings are the oldest, and may already
+    // have an alarm.
     summary.unlisted.drain(..summary.unlisted.len().saturating_sub(MAX_UNLISTED_FINDINGS));
     summary
 }

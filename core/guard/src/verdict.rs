@@ -422,7 +422,8 @@ impl Judge<'_> {
         };
         let mut earlier =
             file.history.versions().iter().rev().skip_while(|version| version.file == file.file);
-        // Never restore a version from before the file was removed or emptied, because that was done on purpose.
+        // If the newest good version is a removed or empty file, do not look further back. The versions before it were
+        // switched off on purpose.
         let good = earlier.find(is_good).filter(|version| version.file != file.file);
         good.filter(|version| version.file.as_ref().is_some_and(|state| state.size > 0 && !state.is_large))
     }

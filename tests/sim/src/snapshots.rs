@@ -26,7 +26,7 @@ use std::ops::Range;
 
 /// Number of snapshots that the operator takes at the same time, perhaps of the same volume.
 const MAX_CONCURRENT: usize = 2;
-/// Maximum number of snapshots to keep. At this number, the operator deletes a snapshot before taking another.
+/// Number of kept snapshots at which the operator deletes one before taking another.
 const MAX_KEPT: usize = 6;
 /// Maximum pause between two turns of the operator, in milliseconds.
 const MAX_PAUSE_MS: u64 = 100;
@@ -139,7 +139,8 @@ impl World {
         (number != DISK_NUMBER && number != SHARED_NUMBER).then_some((id, number, values))
     }
 
-    /// Returns a snapshot's values. If they are not known yet, starts reading them as soon as no other read is running.
+    /// Returns a snapshot's values. If they are not known yet, returns `None`, and starts reading them unless a read is
+    /// already running.
     pub(crate) fn ask_for_values(
         &mut self,
         id: SnapshotId,

@@ -36,7 +36,7 @@ const LOCAL_TYPES: [&str; 14] = [
     "ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "jfs", "tmpfs", "devtmpfs", "overlay",
     "vfat", "rootfs",
 ];
-/// The folders that are skipped, because they hold other systems and only root may enter them.
+/// The folders that are skipped: the kernel's file systems, and folders that hold other systems and only root may enter.
 const SKIPPED: [&str; 10] = [
     "/proc",
     "/sys",

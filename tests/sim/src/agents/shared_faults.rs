@@ -76,7 +76,8 @@ impl Simulation {
         let vm = VmId(1 + cluster.rng.below(VMS.into()));
         let now = cluster.clock();
 
-        // Only one host may leave for good. It must be down and have no vote, and the map must be right about every host.
+        // A host may be expelled or declared lost only if no host is gone yet. It must be down and have no vote, and the
+        // map must be right about every host.
         let has_majority = self.hosts.values().any(|host| host.has_control);
         let is_whole = self.hosts.values().all(|host| !host.is_gone);
         let is_down = |host_id: &HostId| !cluster.map.hosts[host_id].state.is_responsive();

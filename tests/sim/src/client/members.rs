@@ -27,8 +27,8 @@ impl World {
         if is_iscsi && !is_busy && self.rng.one_in(2) {
             return self.reservation_command(client, connection);
         }
-        // A request also fences its segment. While a host has an old map, only that host's members use the second segment.
-        // The segment is then protected by the procedure's fence alone.
+        // A request also fences its segment. While a host has an old map, the other hosts' members therefore rarely use
+        // the second segment, so that only the procedure's fence protects it.
         let host = self.connections.get(&connection).map(|(_, host)| *host);
         let (first, count) = match self.host_behind().filter(|_| !self.rng.one_in(40)) {
             Some(behind) if Some(behind) == host => self.any_of(&RANGES[4..]),
