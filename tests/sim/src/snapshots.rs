@@ -218,7 +218,10 @@ impl World {
         }
     }
 
-    /// Records when the map begins and finishes a snapshot, whether or not its host learns that.
+    /// Records the period between a snapshot's `Begin` and `Finish` commands. The history check later demands that the
+    /// snapshot shows the volume at one instant of that period.
+    ///
+    /// The control plane calls this when it applies a command, because its reply to the host may get lost.
     pub(crate) fn watch_snapshot(&mut self, command: &SnapshotCommand, result: &CommandResult) {
         match (command, result) {
             (SnapshotCommand::Begin(new), CommandResult::Snapshots(ids)) => {

@@ -52,17 +52,18 @@ fn lose_first_segment(world: &mut World) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The first segment loses both copies and is rebuilt without its data. Reads of a cell must then fail until the cell is
-/// written again. The test rewrites cells 0 and 1, so exactly these must stay readable.
+/// The first segment loses both copies, and the operator recreates it without its data. Reads of each block (a "cell") must
+/// then fail until the block is written again. The test writes cells 0 and 1 again, but not cells 2 and 3. Exactly the
+/// first two must be readable, also after a resync and after a power cut.
 #[test]
 fn lost_blocks_fail_until_they_are_written_even_after_a_resync_and_a_power_cut() -> Result<(), Failure> {
-    // This kind of fault gives the volume two copies. No random faults are injected.
+    // `LastCopy` is listed only because it makes the set-up create two copies. No random faults are injected.
     let mut world =
         World::new(&Options { hosts: 5, faults: [FaultKind::LastCopy].into(), ..Options::default() })?;
     world.watch.think_us = 20_000;
     each(&mut world, Verb::Write, 0..CELLS - 1)?;
 
-    // Let the client accept errors for these blocks.
+    // Lose the segment. Marking the cells as destroyed keeps the simulator from treating their read errors as a bug.
     world.faults.destroyed.extend(0..CELLS as u32);
     lose_first_segment(&mut world)?;
     let first = first_segment(&world).active.set[0];
@@ -73,7 +74,8 @@ fn lost_blocks_fail_until_they_are_written_even_after_a_resync_and_a_power_cut()
     each(&mut world, Verb::WriteZeroes, [1])?;
     assert_eq!(readable_cells(&mut world)?, [0, 1]);
 
-    // Two of the five hosts are gone, so the control plane needs this host for its majority.
+    // Destroy the recreated segment's first copy, so that only copies from a resync remain. Only its disk is lost: two of
+    // the five hosts are already gone, so the control plane needs the disk's host for its majority.
     world.lose(PermanentLoss::Disk(first.disk));
     world.run_until(LIMIT, "the first copy has left the in-sync set", |world| {
         !first_segment(world).active.set.contains(&first)
@@ -81,6 +83,7 @@ fn lost_blocks_fail_until_they_are_written_even_after_a_resync_and_a_power_cut()
     await_rebuild(&mut world)?;
     assert_eq!(readable_cells(&mut world)?, [0, 1], "only resynced copies are left");
 
+    // Cut the power of all remaining hosts, and start them again.
     let running: Vec<HostId> =
         world.hosts.values().filter(|host| host.is_running()).map(|host| host.id).collect();
     running.iter().for_each(|host| world.crash(*host, Cut::Torn));

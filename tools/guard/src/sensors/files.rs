@@ -55,7 +55,9 @@ pub struct FileSensor {
 pub struct RawEvent {
     pub mask: MaskFlags,
     pub pid: u32,
-    /// The handle of each record. A folder's handle may come with the name of an entry.
+    /// The files and folders that the event concerns, as pairs of a file handle and a name. A file handle is the kernel's
+    /// ID of a file or folder (name_to_handle_at(2)). If there is a name, the handle is a folder's, and the event concerns
+    /// the entry with that name in it.
     pub objects: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
