@@ -33,7 +33,7 @@ fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it(
         // A change of a document repeats nothing, and neither does a commit that affects no check.
         ("echo >README.md; git add .; git commit -qm Words".into(), "", true),
         (fix("Affects: none"), "", true),
-        // A seed that has failed is tried again, and fails again.
+        // This run fails without naming a seed, like a simulator that has crashed. A later pass does not make up for that.
         (fix("Affects: seeds") + "; export FAILS=seeds", "seeds", false),
         (String::new(), "seeds", false),
         // A misspelt or missing trailer repeats every check.

@@ -142,7 +142,7 @@ fn log_in(cluster: &Cluster, user: &str) -> (Client, String) {
 
 /// Alice is an admin only for the tag `office`, which the VM `mine` has. The foreign VM and its objects have `FOREIGN` in
 /// their names. Every operation of the OpenAPI document is aimed at them, and must neither change nor reveal them. The
-/// same operations must work on her own VM.
+/// operations that concern a VM must then be admitted for her own.
 #[test]
 fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
     let cluster = Cluster::start(1);
@@ -230,9 +230,9 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
 
 /// Aims an operation at the foreign VM.
 ///
-/// The answer must reveal nothing. A request that names a foreign object must get the same 404 as one for an object that
-/// does not exist (`absent`). If both requests are equal, the operation names no object, and must list only the user's
-/// own.
+/// The answer must reveal nothing. An operation on the whole cluster must get 403, unless it needs no role. Any other
+/// request that names a foreign object must get the same 404 as one for an object that does not exist (`absent`). If both
+/// requests are equal, the operation names no object, and must list only the user's own.
 fn attack(cluster: &Cluster, user: &Client, operation: &Operation, foreign: &Objects) {
     let vm = "nothing".to_owned();
     let number = "9999".to_owned();

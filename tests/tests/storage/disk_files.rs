@@ -27,8 +27,8 @@ fn sparse(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// Each command that takes a disk gets a sparse file of 1 GiB. It must refuse the file on a file system of 512 MiB, and
-/// allocate all of it where there is room.
+/// Each command that takes a disk gets a sparse file of 1 GiB. It must refuse the file on a file system of 512 MiB. Where
+/// there is room, `init` and `disk add` must allocate all of it.
 #[test]
 fn a_sparse_file_is_filled_or_refused_with_the_reason() {
     let cluster = Cluster::start(1);

@@ -129,8 +129,9 @@ impl Soak {
     }
 }
 
-/// Each round hangs a data directory and kills the leader, under a workload. Afterwards each verdict that a host was dead
-/// is judged. It is `starved` if the daemon lacked processor time, and `mistaken` if nothing excuses it.
+/// Each round hangs a data directory and kills the leader, under a workload. Afterwards each verdict that a running host
+/// was dead is judged. It is `starved` if that host or its observer waited long enough for a processor, and `mistaken`
+/// otherwise.
 #[test]
 #[ignore = "takes an hour: ./x test soak"]
 fn no_running_host_is_declared_dead() {

@@ -225,7 +225,7 @@ fn no_stale_copy_and_no_changed_source_passes_as_imported() {
         // An OVF is imported, and then its disk changes.
         ("", "c/shop.ovf", "imported", ""),
         ("touch c/vm-flat.vmdk", "c/shop.ovf", "refused", "have changed"),
-        // A libvirt domain is imported twice, and then its disk changes.
+        // A libvirt domain is imported, is recognised at the second attempt, and then its disk changes.
         ("cp a/vm-flat.vmdk x.raw", "x.xml", "imported", ""),
         ("", "x.xml", "already-imported", ""),
         ("cp c/vm-flat.vmdk x.raw", "x.xml", "refused", "have changed"),

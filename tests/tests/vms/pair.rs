@@ -157,8 +157,8 @@ fn a_read_waits_for_the_survivor_instead_of_getting_stale_data() {
     wait_for_health(&cluster);
 }
 
-/// The `survivor` takes version 2 of a block alone, and then fails too. The operator salvages the stale copy of `other`,
-/// which has version 1. When the survivor returns, its later write must not reappear.
+/// The `survivor` runs the VM, takes version 2 of a block alone, and then fails too. The operator salvages the stale copy
+/// of `other`, which has version 1. When the survivor returns, its later write must not reappear.
 #[test]
 fn an_operator_accepts_the_loss_and_the_old_survivor_returns_without_its_writes() {
     let mut cluster = pair(Options::new(2));
@@ -180,7 +180,7 @@ fn an_operator_accepts_the_loss_and_the_old_survivor_returns_without_its_writes(
 
     assert!(refusal(&cluster, "volume salvage --all --yes").contains("confirm-off"));
     cluster.run(other, &format!("host confirm-off host-{survivor} --yes"));
-    // This process hangs on its disk, and must not outlive the salvage.
+    // The VM now starts on `other`. Its process hangs on the stale disk, and must not outlive the salvage.
     until("the VM has a new process", LIMIT, || !cluster.vm_pids(other).is_empty());
     let hanging = cluster.vm("web")["generation"].as_u64().unwrap();
     assert!(hanging > generation);

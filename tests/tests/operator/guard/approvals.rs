@@ -208,8 +208,9 @@ fn forge_approval(desk: &GuardedTree, third: &GuardedTree, web: &WebServer) {
 }
 
 /// `guard expect` runs a command whose changes are approved. The command pauses at `read line`, while a stranger changes
-/// some of the same files. Each file that the stranger has touched stays a finding, and so does the command's critical job
-/// in `/tmp`.
+/// some of the same files. Each file that the stranger has touched stays a finding, and so does older content that the
+/// command only moves, copies or extends. The command's own job `grave` is critical, because it runs a program in `/tmp`,
+/// so the approval does not cover it.
 #[test]
 fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
     let mut tree = GuardedTree::new();

@@ -19,7 +19,7 @@ fn version(format: &str) -> Option<u16> {
 }
 
 /// A line of `roots.txt` has a format, a path prefix and type names, or lists opaque types, which need no definition. A
-/// `+` marks a type that can grow. `pending` holds a format, a definition and that mark.
+/// `+` marks a struct whose reader allows new fields at its end. `pending` holds a format, a definition and that mark.
 fn current() -> Types {
     let source = Source::read();
     let roots = read(&in_tree("tests/samples/roots.txt"));
