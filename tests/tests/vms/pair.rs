@@ -159,6 +159,11 @@ fn a_read_waits_for_the_survivor_instead_of_getting_stale_data() {
 
 /// The `survivor` runs the VM, takes version 2 of a block alone, and then fails too. The operator salvages the stale copy
 /// of `other`, which has version 1. When the survivor returns, its later write must not reappear.
+///
+/// The VM has three processes in turn. The first, `old_guest`, remains on the survivor, because only that host's daemon is
+/// killed. The salvage is therefore refused until the operator confirms that the host is off. The second process then
+/// starts on `other` with the generation `hanging`, and waits for its disk. The salvage ends it, and a third one boots
+/// from the salvaged copy. The first process must end once the survivor's daemon is back.
 #[test]
 fn an_operator_accepts_the_loss_and_the_old_survivor_returns_without_its_writes() {
     let mut cluster = pair(Options::new(2));
