@@ -279,10 +279,11 @@ pub fn summarise(findings: &[Finding], not_checked: Vec<String>) -> GuardSummary
     let mut summary =
         GuardSummary { is_running: true, total: open.len() as u32, not_checked, ..GuardSummary::default() };
     let mut per_path = BTreeMap::new();
+    let mut unlisted = Vec::new();
     for finding in open {
         let of_path = per_path.entry(&finding.path).and_modify(|count| *count += 1).or_insert(1);
         if *of_path > MAX_SUMMARISED_PER_PATH || summary.findings.len() == MAX_GUARD_FINDINGS {
-            summary.unlisted.push(finding.id().into());
+            unlisted.push(finding);
             continue;
         }
 
@@ -300,8 +301,43 @@ pub fn summarise(findings: &[Finding], not_checked: Vec<String>) -> GuardSummary
         });
     }
 
-    // If there are too many IDs, keep the end of the list. Within a level, those findings are the oldest, and may already
-    // have an alarm.
-    summary.unlisted.drain(..summary.unlisted.len().saturating_sub(MAX_UNLISTED_FINDINGS));
+    // If there are too many IDs, keep the most severe. Within a level, keep the oldest, which may already have an alarm.
+    unlisted.sort_by_key(|finding| (Reverse(finding.fact.level), finding.since));
+    summary.unlisted =
+        unlisted.iter().take(MAX_UNLISTED_FINDINGS).map(|finding| finding.id().into()).collect();
     summary
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finding(level: Level, since: u64) -> Finding {
+        let fingerprint = Fingerprint::of(&[&since.to_le_bytes()]);
+        Finding {
+            fact: Fact::new(FindingCode::FileInvalid, fingerprint, level, String::new()),
+            path: "/etc/crontab".into(),
+            since: Some(UnixSeconds(since)),
+            authors: Vec::new(),
+            covers: Vec::new(),
+            version: 0,
+            owner: 0,
+            details: Vec::new(),
+            advice: String::new(),
+        }
+    }
+
+    #[test]
+    fn a_flood_of_warnings_pushes_out_neither_a_critical_finding_nor_the_oldest_warning() {
+        let critical = (0..10).map(|since| finding(Level::Critical, since));
+        let warnings = (10..1000).map(|since| finding(Level::Warning, since));
+        let findings = Vec::from_iter(critical.chain(warnings));
+
+        let summary = summarise(&findings, Vec::new());
+
+        let listed = summary.findings.iter().map(|finding| finding.id.as_str());
+        let ids = Vec::from_iter(listed.chain(summary.unlisted.iter().map(String::as_str)));
+        assert!(findings[..=10].iter().all(|finding| ids.contains(&finding.id())));
+        assert_eq!(summary.unlisted.len(), MAX_UNLISTED_FINDINGS);
+    }
 }
