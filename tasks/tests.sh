@@ -129,6 +129,9 @@ selects_tests() {
 
 # Lets the tests that need a browser run, if there is one. They are marked as ignored. Sets the caller's arrays.
 use_browser() {
+    # The lock starts this command again. That run would take the exported name for the user's own browser, and not install it.
+    lock_tests
+
     if [ -z "${HOLDFAST_BROWSER:-}" ] && is_available $BROWSER; then
         packages=("$BROWSER")
         export HOLDFAST_BROWSER=$BROWSER
