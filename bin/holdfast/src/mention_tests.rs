@@ -91,13 +91,13 @@ fn mentioned_commands_and_options_exist() {
         ("bin/holdfast", "rs"),
         ("tools", "rs"),
         ("console/src", "tsx"),
-        ("x", ""),
+        ("tasks", "sh"),
         ("README.md", "md"),
         ("docs/manual", "md"),
     ] {
         let mut checked = 0;
-        // Markdown and the script `x` also have commands in lines of code, outside backticks.
-        let has_code_lines = matches!(extension, "md" | "");
+        // Markdown and the scripts of `./x` also have commands in lines of code, outside backticks.
+        let has_code_lines = matches!(extension, "md" | "sh");
         for file in files(&root.join(place), extension) {
             for mention in mentions(&std::fs::read_to_string(&file).unwrap(), has_code_lines) {
                 checked += 1;
