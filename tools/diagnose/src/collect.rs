@@ -350,6 +350,7 @@ impl<W: Write> Bundle<'_, W> {
                 let fits =
                     self.limit.as_mut().is_none_or(|limit| limit.take(&item.name, target_bytes).is_some());
                 if !fits {
+                    self.done.left_out.push(format!("{}: {FULL}", item.name));
                     return Ok(());
                 }
 

@@ -221,3 +221,13 @@ fn a_file_that_was_replaced_after_the_listing_is_refused() {
         assert!(open_listed(&root.join("var/log").join(name)).is_err(), "{name}");
     }
 }
+
+#[test]
+fn a_link_that_does_not_fit_is_listed_as_left_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = host(dir.path());
+    std::os::unix::fs::symlink("/dev/null", root.join("var/log/auth.log")).unwrap();
+
+    let done = collect(Sources::below(&root), Some(Limit::new(0, None)), &dir.path().join("out")).unwrap();
+    assert!(done.left_out.contains(&format!("var/log/auth.log: {FULL}")), "{done:?}");
+}
