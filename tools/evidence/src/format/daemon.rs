@@ -31,17 +31,28 @@ pub(super) fn bracketed(line: &[u8]) -> Option<Record<'_>> {
         return Some(out);
     }
 
-    // The brackets hold a date. A date in the form of ctime is taken to be from the kernel's log.
+    // The brackets hold a date. Both `dmesg -T` and Apache write it in the form of ctime.
     let close = memchr::memchr(b']', &line[..line.len().min(64)])?;
     let inner = &line[1..close];
     let rest = skip_spaces(&line[close + 1..]);
     if let Some((stamp, _)) = stamp::ctime(inner) {
         let mut out = record(stamp, rest);
-        out.program = b"kernel";
+        out.priority = apache_level(rest);
+        // Only Apache writes fractions of a second.
+        if out.priority.is_none() && !inner.contains(&b'.') {
+            out.program = b"kernel";
+        }
         return Some(out);
     }
     let (stamp, _) = stamp::iso(inner)?;
     Some(record(stamp, rest))
+}
+
+/// Reads `[error]` or `[core:error]`. The kernel's graphics drivers write a function's name in that place.
+fn apache_level(message: &[u8]) -> Option<Level> {
+    let tag = word(message).0.strip_prefix(b"[")?.strip_suffix(b"]")?;
+    let level = tag.rsplit(|byte| *byte == b':').next()?;
+    Level::of_name(level).filter(|_| level.iter().all(u8::is_ascii_lowercase))
 }
 
 /// Parses a line that starts with an ISO date or with epoch seconds.

@@ -248,3 +248,17 @@ fn no_prefix_of_any_line_panics() {
         }
     }
 }
+
+#[test]
+fn apaches_lines_are_not_taken_for_the_kernels() {
+    for (line, is_kernel) in [
+        ("[Wed Oct 11 14:32:52 2000] [error] [client 192.0.2.1] File does not exist: /Kernel panic", false),
+        ("[Fri Sep 09 10:42:29.902022 2011] [core:error] [pid 35708] AH00124: I/O error", false),
+        ("[Fri Sep 09 10:42:29.902022 2011] [ssl:trace3] [pid 35708] handshake", false),
+        ("[Sat Dec 24 08:03:14 2016] e1000e: eth1 NIC Link is Down", true),
+        ("[Sat Dec 24 08:03:14 2016] [drm:error_state_read] *ERROR* GPU hang", true),
+        ("[Sat Dec 24 08:03:14 2016] [Hardware Error]: Machine check events logged", true),
+    ] {
+        assert_eq!(parse_line(line.as_bytes()).unwrap().program == b"kernel", is_kernel, "{line}");
+    }
+}
