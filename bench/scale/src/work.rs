@@ -10,7 +10,7 @@ use holdfast_cluster::{SingleCommand, VmCommand};
 use holdfast_control::view;
 use holdfast_control::vms::view::Reports;
 use holdfast_control::vms::{Plugged, ProcessReport, ProcessState};
-use holdfast_director::ha::has_failover_capacity_for;
+use holdfast_director::fit::{Demand, check_fit};
 use holdfast_health::{HealthFacts, SegmentHealth, problems};
 use holdfast_server::handlers::watch::WatchedState;
 use holdfast_types::HostId;
@@ -85,7 +85,7 @@ pub fn vm_run(cluster: &Cluster) -> Duration {
     let mut new = new_vm(cluster.map.vms.len());
     median_time(|| {
         new.hosts = holdfast_director::new_vm::expected_hosts(&cluster.map, &new);
-        let fits = has_failover_capacity_for(&cluster.map, &new, cluster.clock());
+        let fits = check_fit(&cluster.map, Demand::New(&new), cluster.clock()).is_ok();
         cluster.clone().commit([SingleCommand::Vm(VmCommand::Create(new.clone().into()))]);
         fits
     })

@@ -74,7 +74,10 @@ export const vmActions = [
         run: (vm) => openDialog({
             title: `Change ${vm.name}`,
             about: isOff(vm) ? undefined : !may("admin") ? "The changes take effect at the next start." : "CD-ROMs, priority and the restart on another host change at once. The rest takes effect at the next start.",
-            fields: permittedFields("PATCH /vms/{vm}", settingFields(vm.pending_config ?? vm)),
+            fields: permittedFields("PATCH /vms/{vm}", [
+                ...settingFields(vm.pending_config ?? vm),
+                { name: "overcommit", label: "Overcommit: change it even if some VMs could not restart after a host failure", kind: "check" },
+            ]),
             verb: "Change",
             request: (values) => ["PATCH", vmPath(vm), { ...changedSettings(vm.pending_config ?? vm, values), ...(!may("admin") && { cdroms: undefined }) }],
         }),

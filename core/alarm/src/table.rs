@@ -249,6 +249,11 @@ codes! {
         advice: "remove the cause, then run `holdfast cluster update --resume`; `holdfast cluster update --cancel` \
             ends the update",
     }
+    EvacuationFailed = "evacuation-failed", Warning after 0 s, Healthy {
+        title: "Virtual machines cannot leave a host in maintenance",
+        impact: "The VMs keep running there, and their migrations are no longer retried. Stopping the host stops them.",
+        advice: "`holdfast task ls` shows the errors; remove the cause, and run `holdfast vm migrate VM`",
+    }
     UpgradeUnconfirmed = "upgrade-unconfirmed", Info after 0 s, Healthy {
         title: "An upgrade waits for its confirmation",
         impact: "The cluster keeps the formats of the earlier version, so any host can still go back to it. The \
@@ -583,13 +588,13 @@ codes! {
         impact: "The VMs and clients of these volumes hang, and their own timeouts may expire.",
         advice: "look for the cause in the other problems and in `holdfast why volume:NAME`; if there is none \
             and the wait lasts, keep `holdfast collect -o FILE`, and restart the daemons one at a time",
-        explains: [&[VmUnresponsive, TpmUnresponsive]],
+        explains: [&[VmUnresponsive, TpmUnresponsive, VmThawOverdue]],
     }
     VmFrozen = "vm-frozen", Critical after 15 s, Stalled {
         title: "Guests are frozen",
         impact: "The guests stand still, because their host cannot rule out that they are started elsewhere.",
         advice: "they continue when their host reaches a majority; check the network and the other hosts",
-        explains: [&[VmUnresponsive, TpmUnresponsive]],
+        explains: [&[VmUnresponsive, TpmUnresponsive, VmThawOverdue]],
     }
     // Wait longer than a failover takes by default.
     VmDown = "vm-down", Critical after 25 s, Degraded {
@@ -621,6 +626,25 @@ codes! {
         impact: "The limit of its wait has passed. Its programs may have failed without the VMs that they need.",
         advice: "`holdfast vm show VM` lists its predecessors; once these work, check its programs or run \
             `holdfast vm restart VM`",
+    }
+    // A dead host's alarm is raised shortly before this hold time ends, so both share one message. No alarm explains this
+    // one, because it would then stay unsent.
+    VmRestarted = "vm-restarted", Warning after 15 s, Healthy {
+        title: "Virtual machines were restarted after a failure",
+        impact: "The guests have lost what they had not written to their disks, as in a power cut.",
+        advice: "check the guests' programs; `holdfast why VM` shows the cause",
+    }
+    VmThawOverdue = "vm-thaw-overdue", Critical after 15 s, Stalled {
+        title: "A guest's file systems may still be frozen",
+        impact: "Programs in the guest cannot write to frozen file systems. The thaw is repeated until the guest \
+            confirms it.",
+        advice: "check qemu-guest-agent and its freeze hooks in the guest; `holdfast vm stop VM` and \
+            `holdfast vm start VM` end the freeze like a power cut",
+    }
+    VmShutdownWaiting = "vm-shutdown-waiting", Warning after 600 s, Healthy {
+        title: "A guest has not obeyed a request to shut down",
+        impact: "The guest keeps running, but it cannot migrate, and is not restarted after a failure.",
+        advice: "`holdfast vm start VM` cancels the shutdown, and `holdfast vm stop VM` cuts the power",
     }
     VmRestartWaiting = "vm-restart-waiting", Warning after 600 s, Healthy {
         title: "A restart waits for its guest to shut down",

@@ -41,7 +41,13 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "volume clones with fewer copies than their origin"),
     (Format::V0_2, "snapshots that wait for slow disks"),
     (Format::V0_2, "fast checks of empty space"),
+    (Format::V0_2, "the alarm for file systems that stay frozen"),
     (Format::V0_2, "alarms and refusals before copies fill a journal"),
+    (Format::V0_2, "failovers that leave added memory pending"),
+    (Format::V0_2, "new attempts at a failed evacuation"),
+    (Format::V0_2, "the start of a guest that obeys a cancelled shutdown late"),
+    (Format::V0_2, "rollbacks that stop a running VM, or continue after an interruption"),
+    (Format::V0_2, "a single verified backup in the status of backups"),
 ];
 
 /// A daemon's statement in its heartbeats about the formats that it supports.

@@ -4,15 +4,11 @@
 use crate::HostIndex;
 use crate::migration::PlannedMigration;
 use crate::outage::has_majority_without;
-use crate::vms::PendingReason;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::cmp::Reverse;
-use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DesiredState, NewVm, UnixSeconds, Vm, VmCommand, VmRun, apply,
-};
+use holdfast_cluster::{ClusterMap, DesiredState, UnixSeconds, Vm};
 use holdfast_types::{HostId, VolumeId};
 
 /// Predicts where the VMs of `host` would restart if it died now. None restarts unless the other `voters`
@@ -106,7 +102,7 @@ fn restart<'a>(
     outage: Outage,
     clock: UnixSeconds,
 ) -> impl Iterator<Item = Restart<'a>> {
-    vms.sort_by_cached_key(|vm| (Reverse(vm.spec.settings.priority), hosts.turn(vm)));
+    vms.sort_by_cached_key(|vm| hosts.start_rank(vm));
     vms.into_iter().map(move |vm| {
         if outage.lacks_majority {
             return (vm, Err("the control plane would have no majority without this host".to_string()), None);
@@ -131,47 +127,6 @@ fn restart<'a>(
 
 fn planned((vm, to, breaks): Restart<'_>) -> PlannedMigration {
     PlannedMigration { vm: vm.id, name: vm.name.clone(), to, breaks: breaks.map(String::from) }
-}
-
-/// Returns true if adding `new` does not increase the number of VMs that could not restart after a host
-/// failure. VMs that are about to start count as running. Always returns true for a pinned VM or a single-host cluster, because neither can fail over.
-pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSeconds) -> bool {
-    if map.all_capabilities().count() < 2 || !new.spec.settings.high_availability {
-        return true;
-    }
-    let map = &with_waiting_vms_started(map, clock);
-    let mut next = map.clone();
-    let made = NewVm { task: None, checked_after: None, wanted: DesiredState::Running, ..new.clone() };
-    let Ok(CommandResult::Vm(id)) = apply(&mut next, Command::Vm(VmCommand::Create(made.into()))) else {
-        return true;
-    };
-    let host = match next.vms.get(&id).map(|vm| HostIndex::new(&next).place(vm, clock)) {
-        Some(Ok(host)) => host,
-        // The new VM cannot be placed at all. Return false only if the reason is a lack of memory.
-        waits => return !matches!(waits, Some(Err(PendingReason::NoHost { lacks: None, .. }))),
-    };
-    let start = Command::Vm(VmCommand::Start { vm: id, expect: None, host, now: clock });
-    if apply(&mut next, start).is_err() {
-        return true;
-    }
-    let after = vms_without_capacity(&next, clock).count();
-    vms_without_capacity(map, clock).take(after).count() == after
-}
-
-/// Returns the map as it will be when the VMs that wait for their disks or their turn have started.
-fn with_waiting_vms_started(map: &ClusterMap, clock: UnixSeconds) -> ClusterMap {
-    let mut hosts = HostIndex::new(map);
-    let mut next = map.clone();
-    for vm in map.real_vms().filter(|vm| vm.wanted == DesiredState::Running && vm.run.is_none()) {
-        let mut ready = Vm { creation_task: None, ..Vm::clone(vm) };
-        ready.ended.iter_mut().for_each(|ended| ended.crashes = 0);
-        if let Ok(host) = hosts.place(&ready, clock) {
-            hosts.start(&ready, host);
-            ready.run = Some(VmRun { host, ..VmRun::default() });
-            next.vms.insert(vm.id, ready.into());
-        }
-    }
-    next
 }
 
 /// A host's knowledge of the others, from their recent heartbeats.

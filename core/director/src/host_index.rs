@@ -6,8 +6,10 @@
 use crate::migration::has_hardware;
 use crate::network_faults::NetworkFaults;
 use crate::rules::{Position, Wishes};
+use crate::update::yielding_host;
 use crate::vms::{PendingReason, restart_delay};
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -102,37 +104,55 @@ impl<'a> HostIndex<'a> {
             return Err(delay);
         }
 
-        // The wishes are what the placement rules ask for this VM. A pinned VM can start only on its own host.
-        let wishes = self.wishes(vm);
-        if let Some(home) = self.pinned_host(vm) {
-            // A pinned VM keeps running during maintenance, so it may also resume there after a cluster shutdown.
-            if self.map.is_in_maintenance(home) && vm.resumes_on() != Some(home) {
-                return Err(PendingReason::Maintenance(home));
-            }
-            if !self.is_up(home) {
-                return Err(PendingReason::HostDown(home));
-            }
-            let is_pinned = true;
-            let obstacle = self
-                .host(home)
-                .and_then(|load| self.obstacle_to_start(vm, load).or_else(|| wishes.bans([home], is_pinned)));
-            return obstacle.map_or(Ok(home), Err);
-        }
+        // A pinned VM keeps running during maintenance, so it may also resume there after a cluster shutdown.
+        let home = self.pinned_host(vm);
+        let is_candidate =
+            |host: &HostLoad| home.map_or(host.capabilities.lacks.is_empty(), |home| home == host.host);
+        let resumes_at_home = home.is_some_and(|home| vm.resumes_on() == Some(home) && self.is_up(home));
+        let is_open = |host: &HostLoad| host.is_available || resumes_at_home;
 
+        // The wishes are what the placement rules ask for this VM.
+        let wishes = self.wishes(vm);
         let refused =
             vm.ended.as_ref().filter(|ended| ended.ending == VmExitKind::Refused).map(|ended| ended.host);
-        let needed_mib = needed_mib(vm.memory_at_start());
+        let needed_mib = needed_mib(self.map.memory_at_start(vm));
         let is_eligible = |host: &HostLoad| self.obstacle_to_start(vm, host).is_none();
-        let roomy = || self.usable().filter(|host| host.free_mib() >= needed_mib);
-        let allowed = roomy().filter(|host| wishes.forbids_start(host.host).is_none());
+        let roomy = || self.all().filter(|host| is_candidate(host) && host.free_mib() >= needed_mib);
+        let allowed = || roomy().filter(|host| wishes.forbids_start(host.host).is_none());
         let suits_group = |host: &HostLoad| self.can_start_group(vm, &wishes, host);
 
-        // If no host qualifies, blame the strict rules that forbid an otherwise able host, or else the hosts.
-        self.best(vm, &wishes, allowed, refused, is_eligible, suits_group).ok_or_else(|| {
-            let able = roomy().filter(|host| is_eligible(host)).map(|host| host.host);
-            let is_pinned = false;
-            wishes.bans(able, is_pinned).unwrap_or_else(|| self.why_no_host(vm))
-        })
+        let open = allowed().filter(|host| is_open(host));
+        if let Some(host) = self.best(vm, &wishes, open, refused, is_eligible, suits_group) {
+            return Ok(host);
+        }
+
+        if let Some(held) = yielding_host(self.map, vm).filter(|held| self.is_up(*held))
+            && allowed().any(|host| host.host == held && is_eligible(host))
+        {
+            return Err(PendingReason::Update(held));
+        }
+
+        // Blame the strict rules that forbid an otherwise able host, or else the hosts.
+        let able = roomy().filter(|host| is_open(host) && is_eligible(host)).map(|host| host.host);
+        Err(wishes.bans(able, home.is_some()).unwrap_or_else(|| match home {
+            Some(home) => self.why_not_at_home(vm, home),
+            None => self.why_no_host(vm),
+        }))
+    }
+
+    /// Explains why no other host takes a VM whose host is down. Returns `None` for a pinned VM, which waits by choice.
+    pub fn obstacle_to_failover(&self, vm: &Vm, clock: UnixSeconds) -> Option<String> {
+        let reason = self.place(vm, clock).err().filter(|_| self.pinned_host(vm).is_none())?;
+        Some(reason.describe(self.map))
+    }
+
+    /// Returns the sort key of the order in which VMs get their hosts.
+    pub(crate) fn start_rank(&self, vm: &Vm) -> impl Ord + use<'a> {
+        // After a shutdown, a VM gets its old place before one whose host stays away, or one that did not run.
+        let claim = vm.resumes_on().map(|host| self.map.is_responsive(host));
+        // A pinned VM has no other host to go to.
+        let is_pinned = self.pinned_host(vm).is_some();
+        (Reverse((vm.spec.settings.priority, claim, is_pinned)), self.turn(vm))
     }
 
     /// Returns the only host on which a VM without high availability starts: its previous one, unless that has left
@@ -194,6 +214,17 @@ impl<'a> HostIndex<'a> {
         best.map(|(.., host_id)| host_id)
     }
 
+    fn why_not_at_home(&self, vm: &Vm, home: HostId) -> PendingReason {
+        if self.map.is_in_maintenance(home) && vm.resumes_on() != Some(home) {
+            return PendingReason::Maintenance(home);
+        }
+        let Some(load) = self.host(home).filter(|_| self.is_up(home)) else {
+            return PendingReason::HostDown(home);
+        };
+        let memory_mib = needed_mib(self.map.memory_at_start(vm));
+        self.obstacle_to_start(vm, load).unwrap_or(PendingReason::HostFull { host: home, memory_mib })
+    }
+
     pub(crate) fn why_no_host(&self, vm: &Vm) -> PendingReason {
         let missing = || self.usable().map(|host| self.obstacle_to_start(vm, host));
         let first_missing = missing().flatten().next();
@@ -214,7 +245,7 @@ impl<'a> HostIndex<'a> {
             self.hosts.iter().find(|host| host.is_available).filter(|_| self.usable().next().is_none());
         let lacks = first.map(|host| host.capabilities.lacks.clone());
 
-        let memory_mib = needed_mib(vm.memory_at_start());
+        let memory_mib = needed_mib(self.map.memory_at_start(vm));
         let fits =
             |host: &HostLoad| host.free_mib() >= memory_mib && self.obstacle_to_start(vm, host).is_none();
         let in_maintenance =
@@ -270,7 +301,7 @@ impl<'a> HostIndex<'a> {
     /// Records that the VM starts on `host`, which frees the memory of its earlier processes.
     pub(crate) fn start(&mut self, vm: &Vm, host_id: HostId) {
         vm.hosts().for_each(|earlier| self.release(earlier, vm));
-        self.assign(host_id, vm.memory_at_start());
+        self.assign(host_id, self.map.memory_at_start(vm));
         self.planned.insert(vm.id, Position { host: host_id, leaves: None });
     }
 

@@ -140,6 +140,7 @@ impl Leader {
         decision.commands.extend(self.vms.ended_with_their_host(now, clock, &next));
         decision.commands.extend(self.vms.lost_migrations(now, clock, &next));
         decision.commands.extend(self.vms.count_waits(now, clock, &next));
+        decision.commands.extend(self.vms.free_held_host(now, clock, &next));
 
         for command in self.vms.migrations(clock, &next) {
             // The starts must see where these VMs go. A command that fails here fails in the batch too.

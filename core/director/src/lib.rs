@@ -15,6 +15,7 @@ pub mod backup_losses;
 mod candidacy;
 mod decision;
 mod disks;
+pub mod fit;
 pub mod ha;
 mod hearing;
 mod host_index;

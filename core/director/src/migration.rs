@@ -148,7 +148,7 @@ impl<'a> HostIndex<'a> {
             needed += needed_mib(other.spec.settings.memory_mib());
             let may_move = match motive {
                 Motive::Request => true,
-                Motive::Evacuation => other.spec.settings.high_availability,
+                Motive::Evacuation => other.spec.settings.high_availability && !is_stranded(self.map, other),
                 Motive::Improvement => why_unmovable(other).is_none(),
             };
             let follows = may_move
@@ -262,7 +262,7 @@ pub fn check_can_leave(vm: &Vm) -> Result<(), String> {
             Err("a disk error has paused it, and its pvscsi disks cannot migrate until that error is gone"
                 .into())
         }
-        Some(VmStall::DiskError) | None => Ok(()),
+        Some(VmStall::DiskError | VmStall::ThawOverdue) | None => Ok(()),
     }
 }
 
@@ -313,6 +313,16 @@ pub fn evacuation(map: &ClusterMap, host: HostId) -> Vec<PlannedMigration> {
     evacuate(map, &[host])
 }
 
+/// Returns the VMs that the evacuation of a host has given up, because their migrations keep failing.
+pub fn stranded_on(map: &ClusterMap, host: HostId) -> impl Iterator<Item = &Vm> {
+    let here = map.real_vms().filter(move |vm| vm.run.is_some_and(|run| run.host == host));
+    here.map(|vm| &**vm).filter(|vm| is_stranded(map, vm))
+}
+
+fn is_stranded(map: &ClusterMap, vm: &Vm) -> bool {
+    vm.has_exhausted_migrations() && vm.run.is_some_and(|run| map.is_in_maintenance(run.host))
+}
+
 /// Plans the evacuation of several hosts together, so that VMs which a rule keeps apart do not get the same target.
 fn evacuate(map: &ClusterMap, sources: &[HostId]) -> Vec<PlannedMigration> {
     let is_here = |vm: &&Vm| vm.run.is_some_and(|run| sources.contains(&run.host)) && vm.migration.is_none();
@@ -327,6 +337,10 @@ fn evacuate(map: &ClusterMap, sources: &[HostId]) -> Vec<PlannedMigration> {
         false => Err(
             "it has no high availability and stays on its host: stop it or migrate it manually".to_string(),
         ),
+        true if is_stranded(map, vm) => Err(format!(
+            "its last {} migrations have failed; see `holdfast task ls`, and then migrate it manually",
+            vm.failed_migrations
+        )),
         true => hosts.target(vm, Motive::Evacuation).inspect(|to| hosts.begin_migration(vm, *to)),
     }));
     let plan = |(vm, to): (&Vm, Result<HostId, String>)| {

@@ -4,7 +4,8 @@
 
 use crate::migration::{command, has_just_failed};
 use crate::moves::{Move, Plan, expected_hosts, hold};
-use crate::{Decision, HostObservation};
+use crate::vms::PendingReason;
+use crate::{Decision, HostIndex, HostObservation, needed_mib};
 use alloc::collections::BTreeMap;
 use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{ClusterMap, HostState, PlacementCommand, SingleCommand, StartGraph, UnixSeconds};
@@ -102,7 +103,7 @@ fn next_step(map: &ClusterMap, clock: UnixSeconds) -> Option<(SingleCommand, Mov
     };
     // A VM that is waiting for its predecessors to start may need the target's memory. That wait has a time limit.
     let order = StartGraph::new(map);
-    if map.real_vms().any(|vm| order.is_waiting(vm)) {
+    if map.real_vms().any(|vm| order.is_waiting(vm)) || takes_awaited_room(map, &next, clock) {
         return None;
     }
     let vm = &map.vms[&next.vm];
@@ -110,4 +111,21 @@ fn next_step(map: &ClusterMap, clock: UnixSeconds) -> Option<(SingleCommand, Mov
         return None;
     }
     Some((command(map, vm, next.to, clock)?, MoverStep::Move(next)))
+}
+
+/// Returns true if the move would take the memory that VMs have left only for a rollback, or for their delay after a crash.
+fn takes_awaited_room(map: &ClusterMap, next: &Move, clock: UnixSeconds) -> bool {
+    let hosts = HostIndex::new(map);
+    let waiting = map.real_vms().filter(|vm| vm.should_run() && vm.run.is_none());
+    let returning = waiting.filter(|vm| {
+        vm.ended.as_ref().is_some_and(|ended| ended.host == next.to)
+            && matches!(
+                hosts.place(vm, clock),
+                Err(PendingReason::Backoff { .. } | PendingReason::Rollback(Some(_)))
+            )
+    });
+
+    let awaited_mib: u64 = returning.map(|vm| needed_mib(map.memory_at_start(vm))).sum();
+    let moving_mib = needed_mib(map.vms[&next.vm].spec.settings.memory_mib());
+    hosts.host(next.to).is_some_and(|host| host.free_mib() < awaited_mib + moving_mib)
 }

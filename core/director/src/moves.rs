@@ -91,7 +91,7 @@ pub fn why_avoided(map: &ClusterMap, host: HostId) -> Option<String> {
 pub fn why_unmovable(vm: &Vm) -> Option<String> {
     if !vm.spec.settings.high_availability || vm.is_temporary {
         Some("it has no high availability".into())
-    } else if vm.failed_migrations >= MAX_FAILED_MIGRATIONS {
+    } else if vm.has_exhausted_migrations() {
         Some(format!("its last {} migrations have failed", vm.failed_migrations))
     } else if !vm.should_run() || vm.stall.is_some() {
         Some("it is stopping or paused".into())

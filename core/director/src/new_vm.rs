@@ -1,7 +1,7 @@
 //! Builds the record of a new VM, whether it is created, cloned, restored or rehearsed, and checks that the cluster
 //! has room for it. The caller supplies everything that is random or comes from a file.
 
-use crate::ha::has_failover_capacity_for;
+use crate::fit::{Demand, NoRoom, check_fit};
 use crate::{HostIndex, needed_mib, usable_mib};
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 use holdfast_cluster::{ClusterMap, DiskContent, NewDisk, NewVm, Vm};
@@ -19,19 +19,6 @@ pub struct FirstBoot {
     /// The address of the first interface. The others use DHCP.
     pub address: SeedAddress,
     pub name_servers: Vec<core::net::IpAddr>,
-}
-
-/// The reason why the cluster cannot take a VM.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NoRoom {
-    /// No host has reported its capabilities yet.
-    NoReport,
-    /// No host can run VMs. The text says what the first host lacks.
-    NoHypervisor(String),
-    /// The VM needs more bytes of memory than the largest host offers.
-    Memory { wanted: u64, largest: u64 },
-    /// The cluster could no longer restart all VMs after a host failure.
-    Failover,
 }
 
 /// Returns the name that a VM's volume should get. `earlier` is the number of ordinary disks before it.
@@ -93,7 +80,7 @@ pub fn expected_hosts(map: &ClusterMap, new: &NewVm) -> Vec<HostId> {
     // VMs that are imported or restored together all get their volumes before the first one starts.
     for vm in map.real_vms().filter(|vm| vm.run.is_none() && vm.ended.is_none()) {
         if let Some(host) = vm.first_host {
-            index.assign(host, vm.memory_at_start());
+            index.assign(host, map.memory_at_start(vm));
         }
     }
     let disks = new.disks.first().into_iter().flat_map(|disk| map.disks_to_balance(&disk.pool));
@@ -101,7 +88,7 @@ pub fn expected_hosts(map: &ClusterMap, new: &NewVm) -> Vec<HostId> {
     map.hosts.keys().filter(|host| !with_disks.contains(host)).for_each(|host| index.exclude(*host));
     let vm = Vm { spec: new.spec.clone(), ..Vm::default() };
     let next =
-        |_| index.place(&vm, new.created).ok().inspect(|host| index.assign(*host, vm.memory_at_start()));
+        |_| index.place(&vm, new.created).ok().inspect(|host| index.assign(*host, map.memory_at_start(&vm)));
     let mut hosts: Vec<HostId> = (0..TURNS).map_while(next).collect();
     let first = map.last_vm as usize % hosts.len().max(1);
     hosts.rotate_right(first);
@@ -138,5 +125,5 @@ pub fn check_memory(map: &ClusterMap, wanted: u64) -> Result<(), NoRoom> {
 /// another VM is created first.
 pub fn within_capacity(map: &ClusterMap, new: &NewVm) -> Result<NewVm, NoRoom> {
     let checked = NewVm { checked_after: Some(map.last_vm), ..new.clone() };
-    has_failover_capacity_for(map, new, new.created).then_some(checked).ok_or(NoRoom::Failover)
+    check_fit(map, Demand::New(new), new.created).map(|()| checked)
 }

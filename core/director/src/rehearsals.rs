@@ -75,7 +75,8 @@ impl HostIndex<'_> {
     }
 
     fn fits(&self, copy: &Vm, host: &HostLoad) -> bool {
-        host.free_mib() >= needed_mib(copy.memory_at_start()) && self.obstacle_to_start(copy, host).is_none()
+        host.free_mib() >= needed_mib(self.map.memory_at_start(copy))
+            && self.obstacle_to_start(copy, host).is_none()
     }
 }
 

@@ -6,7 +6,7 @@ use crate::vms::PendingReason;
 use crate::{HostIndex, needed_mib};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
-use holdfast_cluster::{BoundRule, MAX_GROUP_VMS, RuleKind, UnixSeconds, Vm};
+use holdfast_cluster::{BoundRule, MAX_GROUP_VMS, RuleKind, Vm};
 use holdfast_types::HostId;
 
 /// The location of a VM that has a process, or that the current plan starts.
@@ -150,14 +150,6 @@ impl<'a> HostIndex<'a> {
         wishes
     }
 
-    /// Returns the explanation if only a strict rule keeps the VM from starting, or from failing over.
-    pub fn kept_off_by_rule(&self, vm: &Vm, clock: UnixSeconds) -> Option<String> {
-        self.rules.of(vm.id).find(|bound| bound.rule.is_strict)?;
-        let reason =
-            self.place(vm, clock).err().filter(|reason| matches!(reason, PendingReason::Rule { .. }))?;
-        Some(reason.describe(self.map))
-    }
-
     /// Returns true if hosts could start VMs, but strict rules keep this VM off all of them, whatever memory they have.
     pub(crate) fn is_banned_everywhere(&self, vm: &Vm) -> bool {
         let wishes = self.wishes(vm);
@@ -181,9 +173,9 @@ impl<'a> HostIndex<'a> {
     /// Returns true if the VMs of the group that wait for a start could join `vm` on the host.
     pub(crate) fn can_start_group(&self, vm: &Vm, wishes: &Wishes, host: &HostLoad) -> bool {
         let waiting = wishes.companions.iter().filter(|(other, at)| at.is_none() && other.should_run());
-        let mut needed = needed_mib(vm.memory_at_start());
+        let mut needed = needed_mib(self.map.memory_at_start(vm));
         waiting.map(|(other, _)| other).all(|other| {
-            needed += needed_mib(other.memory_at_start());
+            needed += needed_mib(self.map.memory_at_start(other));
             needed <= host.free_mib()
                 && self.pinned_host(other).is_none_or(|pinned| pinned == host.host)
                 && self.obstacle_to_start(other, host).is_none()

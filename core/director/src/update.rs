@@ -10,14 +10,16 @@
 //!
 //! Promise: the cluster is checked right before each order, and every wait has a limit. The planner keeps only timers.
 
-use crate::migration::evacuation;
+use crate::HostIndex;
+use crate::migration::{evacuation, stranded_on};
 use crate::moves::hold;
 use crate::outage::{has_majority_without, volumes_blocked_without};
+use crate::vms::{PendingReason, VmScheduler};
 use alloc::collections::BTreeSet;
 use alloc::{format, string::String, vec::Vec};
 use holdfast_cluster::{
-    ClusterMap, HostState, MAX_FAILED_MIGRATIONS, RebootPolicy, TurnEnd, UpdateChange, UpdateStep,
-    UpdateTurn, Vm,
+    ClusterMap, HostState, PlacementCommand, RebootPolicy, SingleCommand, TurnEnd, UpdateChange,
+    UpdateCommand, UpdateStep, UpdateTurn, Vm,
 };
 use holdfast_types::text::name_some;
 use holdfast_types::{Duration, HostId, ProcessIncarnation, Time, UnixSeconds, VolumeId};
@@ -134,6 +136,43 @@ impl Updater {
         }
         self.next_reason = now + REASON_INTERVAL;
         Some(UpdateChange::Wait(reason))
+    }
+}
+
+/// Returns the host whose maintenance the update gives up if the VM has no other host.
+pub(crate) fn yielding_host(map: &ClusterMap, vm: &Vm) -> Option<HostId> {
+    let host = map.host_held_by_update()?;
+    // The operator has agreed that the VMs which cannot leave are off until the end of their host's turn.
+    let has_stayed = vm.run.is_none() && vm.ended.as_ref().is_some_and(|ended| ended.host == host);
+    let is_accepted = has_stayed && map.update.terms.allows_downtime && map.updating_host().is_some();
+    (!is_accepted && !vm.is_temporary).then_some(host)
+}
+
+impl VmScheduler {
+    /// Returns the next command that frees the host of an update for a VM that has no other.
+    ///
+    /// The update is stopped first, which fails if it has taken another step. Only a later decision ends the maintenance,
+    /// when no order to install or to reboot can follow any more.
+    pub(crate) fn free_held_host(
+        &self,
+        now: Time,
+        clock: UnixSeconds,
+        map: &ClusterMap,
+    ) -> Option<SingleCommand> {
+        let host = map.host_held_by_update()?;
+        let hosts = core::cell::LazyCell::new(|| HostIndex::new(map));
+        let mut due = map.real_vms().filter(|vm| self.is_due(now, clock, map, vm));
+        let vm = due.find(|vm| hosts.place(vm, clock) == Err(PendingReason::Update(host)))?;
+
+        if map.updating_host().is_none() {
+            return Some(SingleCommand::Placement(PlacementCommand::Recall { host }));
+        }
+        let change = UpdateChange::Stop(format!("virtual machine {} had no other host to start on", vm.name));
+        Some(SingleCommand::Update(UpdateCommand::Advance {
+            attempt: map.update.attempt,
+            change,
+            now: clock,
+        }))
     }
 }
 
@@ -277,8 +316,7 @@ impl UpdateFacts<'_> {
         if self.map.update.step == UpdateStep::Preparing && self.map.real_vms().any(|vm| is_on(vm, host)) {
             check_returns_possible(self.map, self.clock)?;
         }
-        let fails = |vm: &&Vm| is_on(vm, host) && vm.failed_migrations >= MAX_FAILED_MIGRATIONS;
-        let failing = self.map.real_vms().map(|vm| &**vm).find(fails);
+        let failing = stranded_on(self.map, host).next();
         if let Some(vm) = failing.filter(|_| self.map.update.step == UpdateStep::Draining) {
             let reason = format!("the migrations of {} fail; `holdfast task ls` shows why", vm.name);
             return Err(Delay::Obstacle(reason));

@@ -11,10 +11,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 use holdfast_cluster::{
-    BackupCommand, CRASH_RESET_SECONDS, ClusterMap, RestoreCommand, SingleCommand, Task, TaskCommand, TaskId,
-    UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun,
+    BackupCommand, CRASH_RESET_SECONDS, ClusterMap, RestoreCommand, SingleCommand, SnapshotCommand, Task,
+    TaskCommand, TaskId, UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun,
 };
 use holdfast_types::{Duration, Growing, HostId, Time, VmId};
 
@@ -48,6 +47,10 @@ pub enum PendingReason {
     HostDown(HostId),
     /// The VM is pinned to this host, which is in maintenance.
     Maintenance(HostId),
+    /// The VM is pinned to `host`, which lacks the memory that the VM needs together with its QEMU.
+    HostFull { host: HostId, memory_mib: u64 },
+    /// The VM fits only on this host, which an update holds in maintenance and gives up for the VM.
+    Update(HostId),
     /// No host can run the VM.
     NoHost {
         /// Memory that the VM needs together with its QEMU.
@@ -97,6 +100,11 @@ pub(crate) const NO_UEFI: &str = "it has no UEFI for guests: apt-get install ovm
 pub(crate) const NO_TPM: &str = "that host has no TPM emulator: apt-get install swtpm";
 
 impl PendingReason {
+    /// Returns true if the hosts in service have too little free memory for the VM.
+    pub fn is_lack_of_memory(&self) -> bool {
+        matches!(self, Self::NoHost { lacks: None, .. } | Self::HostFull { .. } | Self::Update(_))
+    }
+
     /// Returns the reason as text, with the hosts' names from `map`.
     pub fn describe(&self, map: &ClusterMap) -> String {
         let name_of = |host: &HostId| map.host_name(*host);
@@ -115,6 +123,17 @@ impl PendingReason {
             PendingReason::HostDown(host) => format!("it stays on {}, which does not answer", name_of(host)),
             PendingReason::Maintenance(host) => {
                 format!("it stays on {}, which is in maintenance", name_of(host))
+            }
+            PendingReason::HostFull { host, memory_mib } => format!(
+                "it stays on {}, which does not have {memory_mib} MiB of memory free for it and its QEMU; migrate \
+                 other VMs away, or run `holdfast vm set VM --ha`",
+                name_of(host)
+            ),
+            PendingReason::Update(host) => {
+                format!(
+                    "only {} can take it, and the update must first give up that host's maintenance",
+                    name_of(host)
+                )
             }
             PendingReason::NoHost { in_maintenance: Some(host), .. } => {
                 format!("{} is in maintenance, and no host in service has room for it", name_of(host))
@@ -242,7 +261,7 @@ impl VmScheduler {
     }
 
     /// Returns true if the VM needs a new process.
-    fn is_due(&self, now: Time, clock: UnixSeconds, map: &ClusterMap, vm: &Vm) -> bool {
+    pub(crate) fn is_due(&self, now: Time, clock: UnixSeconds, map: &ClusterMap, vm: &Vm) -> bool {
         let has_host = vm.run.is_some_and(|run| {
             !self.is_guest_lost(now, map, vm, run.host)
                 || clock < map.disarmed_until && !map.is_former_member(run.host)
@@ -275,9 +294,7 @@ impl VmScheduler {
         let mut hosts = HostIndex::new(map);
         let mut just_started = just_started(map, clock);
 
-        // After a shutdown, a VM gets its old place before one whose host stays away, or one that did not run.
-        let claim = |vm: &Vm| vm.resumes_on().map(|host| map.is_responsive(host));
-        due.sort_by_cached_key(|vm| (Reverse((vm.spec.settings.priority, claim(vm))), hosts.turn(vm)));
+        due.sort_by_cached_key(|vm| hosts.start_rank(vm));
 
         let mut starts = Vec::new();
         let is_open =
@@ -343,16 +360,22 @@ impl VmScheduler {
     }
 
     /// Returns commands that fail the tasks whose host is lost or has restarted. Their unfinished VMs and
-    /// images are deleted. A restore moves to another daemon instead.
+    /// images are deleted. A restore or a rollback moves to another daemon instead.
     pub fn lost_tasks(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<SingleCommand> {
         let has_ended = |host: HostId, run| map.hosts.get(&host).is_none_or(|n| n.incarnation != run);
         let goes_on = map.tasks.values().filter(|task| task.ended.is_none());
         let lost = goes_on.filter(|task| has_ended(task.host, task.run) || self.is_lost(now, map, task.host));
         let end = |task: &Growing<Task>| {
+            let up = map.working_hosts().filter(|host| host.state.is_responsive()).map(|host| host.id);
+            let successor = up.min_by_key(|id| *id != task.host);
+            if map.may_move_rollback(task) {
+                return Some(SingleCommand::Snapshot(SnapshotCommand::MoveRollback {
+                    task: task.id,
+                    host: successor?,
+                }));
+            }
             if map.restore_state(task.id).is_some_and(|state| state.may_move()) {
-                let up = map.working_hosts().filter(|host| host.state.is_responsive()).map(|host| host.id);
-                let command =
-                    RestoreCommand::Move { task: task.id, host: up.min_by_key(|id| *id != task.host)? };
+                let command = RestoreCommand::Move { task: task.id, host: successor? };
                 return Some(SingleCommand::Backup(BackupCommand::Restoring(command)));
             }
             let host = map.host_name(task.host);

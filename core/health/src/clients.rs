@@ -4,7 +4,7 @@ use crate::HealthFacts;
 use crate::segments::name_list;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
-use holdfast_alarm::{Code, ObjectType, Problem, Subject};
+use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
 use holdfast_cluster::{ClientReport, ClusterMap, DesiredState, StartGraph, Vm};
 use holdfast_director::HostIndex;
 use holdfast_director::ha::needs_confirmation;
@@ -88,11 +88,13 @@ fn overdue<T>(now: Time, waiting: impl IntoIterator<Item = (T, Time)>) -> Vec<T>
 fn should_run(map: &ClusterMap, graph: &StartGraph, vm: &Vm) -> bool {
     vm.wanted == DesiredState::Running
         && vm.creation_task.is_none()
-        && map.rollback_of(vm).is_none()
+        // A rollback does not begin while the host of the old process is silent.
+        && (map.rollback_of(vm).is_none() || vm.run.is_some_and(|run| !map.is_responsive(run.host)))
         && !graph.is_waiting(vm)
 }
 
-/// Returns the problems of guests and clients. A VM that has one of the `known` problems gets no second one.
+/// Returns the problems of guests and clients. A VM with a critical problem among the `known` ones gets no second one,
+/// unless its host is away.
 pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec<Problem> {
     let map = facts.map;
     let mut found = Vec::new();
@@ -110,7 +112,7 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
         known
             .iter()
             .filter(|problem| {
-                problem.subject.object_type == ObjectType::Vm && problem.code != Code::VmStartedEarly
+                problem.subject.object_type == ObjectType::Vm && problem.severity == Severity::Critical
             })
             .map(|problem| &problem.subject.id),
     );
@@ -131,22 +133,23 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
         // A host without a majority does not know what has become of the other hosts' VMs.
         let is_away = facts.isolation.is_none() && host.is_some_and(|host_id| !map.is_responsive(host_id));
         let is_frozen = reports().any(|report| report.frozen.contains(&vm.id));
-        let is_down = is_away || reports().any(|report| report.down.contains(&vm.id));
+        let is_reported = reports().any(|report| report.down.contains(&vm.id));
+        let is_down = is_away || is_reported && !explained.contains(&vm.name);
         if is_frozen {
             groups.entry((Code::VmFrozen, host)).or_default().push(vm);
-        } else if is_down && should_run(map, &graph, vm) && !explained.contains(&vm.name) {
+        } else if is_down && should_run(map, &graph, vm) {
             groups.entry((Code::VmDown, host)).or_default().push(vm);
         }
     }
 
-    // Report each group once, and say so if a placement rule prevents a failover.
+    // Report each group once, and say what prevents a failover.
     let hosts = core::cell::LazyCell::new(|| HostIndex::new(map));
     for ((code, host), vms) in groups {
         let mut problem = describe(map, code, host, &vms);
         if problem.code == Code::VmDown
             && host.is_some_and(|host| !map.is_responsive(host))
             && let Some((vm, why)) =
-                vms.iter().find_map(|vm| Some((vm, hosts.kept_off_by_rule(vm, facts.now)?)))
+                vms.iter().find_map(|vm| Some((vm, hosts.obstacle_to_failover(vm, facts.now)?)))
         {
             problem = problem.advice(format!("{} cannot fail over, because {why}", vm.name));
         }

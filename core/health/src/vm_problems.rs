@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{CRASH_RESET_SECONDS, ClusterMap, DesiredState, Host, UnixSeconds, Vm, VmStall};
+use holdfast_director::migration::stranded_on;
 use holdfast_director::moves::Plan;
 use holdfast_director::vms::PendingReason;
 use holdfast_director::{HostIndex, ha, has_kvm};
@@ -15,9 +16,10 @@ pub(crate) fn check_vms(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
     let hosts = HostIndex::new(map);
     let mut found: Vec<Problem> = map.real_vms().filter_map(|vm| check_vm(map, &hosts, vm, now)).collect();
     found.extend(map.real_vms().filter_map(|vm| stall(map, vm)));
-    found.extend(map.real_vms().filter_map(|vm| waiting_restart(vm)));
+    found.extend(map.real_vms().filter_map(|vm| waiting_shutdown(map, vm)));
     found.extend(map.real_vms().filter_map(|vm| early_start(map, vm, now)));
     found.extend(unfit_hosts(map));
+    found.extend(map.hosts.values().filter_map(|host| failed_evacuation(map, host)));
     found.extend(broken_rules(map, &hosts, now));
     if map.disarmed_until > now {
         let what = format!("high availability is disarmed for another {} s", map.disarmed_until.0 - now.0);
@@ -37,6 +39,18 @@ fn broken_rules(map: &ClusterMap, hosts: &HostIndex, now: UnixSeconds) -> Vec<Pr
         Some(Problem::new(Code::RuleBroken, Subject::new(ObjectType::Rule, rule.name), what).advice(advice))
     });
     problems.collect()
+}
+
+fn failed_evacuation(map: &ClusterMap, Host { id, name, .. }: &Host) -> Option<Problem> {
+    if !map.is_in_maintenance(*id) || !map.is_responsive(*id) {
+        return None;
+    }
+    let stranded = Vec::from_iter(stranded_on(map, *id).map(|vm| &vm.name));
+    (!stranded.is_empty()).then(|| {
+        let names = holdfast_types::text::name_some(stranded.iter(), 5);
+        let what = format!("{name} is not evacuated, because the migrations of {names} keep failing");
+        Problem::new(Code::EvacuationFailed, Subject::new(ObjectType::Host, id), what)
+    })
 }
 
 /// Returns a problem if the host was reset repeatedly.
@@ -80,6 +94,10 @@ fn stall(map: &ClusterMap, vm: &Vm) -> Option<Problem> {
             (Code::VmUnresponsive, format!("the QEMU of virtual machine {name} does not answer"))
         }
         VmStall::Tpm => (Code::TpmUnresponsive, format!("the TPM of virtual machine {name} does not answer")),
+        VmStall::ThawOverdue => (
+            Code::VmThawOverdue,
+            format!("virtual machine {name} has not confirmed the thaw of its file systems"),
+        ),
         VmStall::DiskError => (Code::VmPaused, format!("virtual machine {name} is paused by a disk error")),
     };
     if !map.is_responsive(host) {
@@ -114,12 +132,25 @@ fn early_start(map: &ClusterMap, vm: &Vm, now: UnixSeconds) -> Option<Problem> {
     Some(Problem::new(Code::VmStartedEarly, Subject::new(ObjectType::Vm, name), what).advice(advice))
 }
 
-fn waiting_restart(Vm { name, is_restarting, .. }: &Vm) -> Option<Problem> {
-    is_restarting.then(|| {
-        let what = format!("the restart of virtual machine {name} waits for its guest to shut down");
-        let advice = Code::VmRestartWaiting.entry().advice.replace("VM", name);
-        Problem::new(Code::VmRestartWaiting, Subject::new(ObjectType::Vm, name), what).advice(advice)
-    })
+/// Returns a problem while a guest runs that is being asked to shut down.
+fn waiting_shutdown(map: &ClusterMap, vm: &Vm) -> Option<Problem> {
+    if vm.wanted_of_process() != DesiredState::ShutDown || !map.is_responsive(vm.run?.host) {
+        return None;
+    }
+
+    let name = &vm.name;
+    let (code, what) = match vm.should_run() {
+        true => (
+            Code::VmRestartWaiting,
+            format!("the restart of virtual machine {name} waits for its guest to shut down"),
+        ),
+        false => (
+            Code::VmShutdownWaiting,
+            format!("virtual machine {name} was asked to shut down, but still runs"),
+        ),
+    };
+    let advice = code.entry().advice.replace("VM", name);
+    Some(Problem::new(code, Subject::new(ObjectType::Vm, name), what).advice(advice))
 }
 
 fn check_vm(map: &ClusterMap, hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) -> Option<Problem> {
@@ -170,16 +201,57 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restart_is_a_problem_while_its_guest_keeps_running() {
-        let codes = |is_restarting| {
-            let wanted = DesiredState::Running;
-            let run = Some(Default::default());
+    fn an_evacuation_that_has_given_up_is_a_problem() {
+        use holdfast_cluster::{HostState, NewHost, VmRun};
+        for (failed_migrations, maintenance_since, expected) in
+            [(3, Some(UnixSeconds(0)), true), (2, Some(UnixSeconds(0)), false), (3, None, false)]
+        {
             let mut map = ClusterMap::default();
-            let vm = Vm { wanted, run, is_restarting, ..Vm::default() };
+            let run = VmRun::default();
+            let new = NewHost { name: "n".into(), address: "a".into(), key: Default::default() };
+            map.hosts.insert(
+                run.host,
+                Host { maintenance_since, state: HostState::Up, ..Host::new(run.host, new) },
+            );
+            let vm = Vm { run: Some(run), failed_migrations, ..Vm::default() };
             map.vms.insert(vm.id, vm.into());
-            Vec::from_iter(check_vms(&map, UnixSeconds(1)).iter().map(|problem| problem.code))
-        };
-        assert_eq!(codes(true), [Code::VmRestartWaiting]);
-        assert!(codes(false).is_empty());
+
+            let found = check_vms(&map, UnixSeconds(1));
+            assert_eq!(found.iter().any(|it| it.code == Code::EvacuationFailed), expected);
+        }
+    }
+
+    /// Returns the problems of a VM that has a process on a host in this state.
+    fn codes_of(vm: &Vm, state: holdfast_cluster::HostState) -> Vec<Code> {
+        let run = holdfast_cluster::VmRun::default();
+        let new =
+            holdfast_cluster::NewHost { name: "n".into(), address: "a".into(), key: Default::default() };
+        let mut map = ClusterMap::default();
+        map.hosts.insert(run.host, Host { state, ..Host::new(run.host, new) });
+        let mut vm = Vm { run: Some(run), ..vm.clone() };
+        vm.settings_mut().high_availability = false;
+        map.vms.insert(vm.id, vm.into());
+
+        let found = crate::problems(&crate::HealthFacts::from_map(&map, run.host));
+        found.iter().map(|problem| problem.code).filter(|code| *code != Code::HostDown).collect()
+    }
+
+    #[test]
+    fn a_guest_that_does_not_obey_is_a_problem_which_never_hides_the_death_of_its_host() {
+        use Code::*;
+        use holdfast_cluster::HostState::{Down, Up};
+        let running = Vm { wanted: DesiredState::Running, ..Vm::default() };
+        let restarting = Vm { is_restarting: true, ..running.clone() };
+        let shutting_down = Vm { wanted: DesiredState::ShutDown, ..Vm::default() };
+        let frozen = Vm { stall: Some(VmStall::ThawOverdue), ..running.clone() };
+        let ended = Some(holdfast_cluster::VmExit { crashes: 2, ..Default::default() });
+        let crashing = Vm { ended, ..running.clone() };
+
+        assert_eq!(codes_of(&running, Up), []);
+        assert_eq!(codes_of(&restarting, Up), [VmRestartWaiting]);
+        assert_eq!(codes_of(&shutting_down, Up), [VmShutdownWaiting]);
+        assert_eq!(codes_of(&frozen, Up), [VmThawOverdue]);
+        assert_eq!(codes_of(&restarting, Down), [VmDown]);
+        assert_eq!(codes_of(&crashing, Down), [VmCrashing, VmDown]);
     }
 }

@@ -25,6 +25,9 @@ pub struct ChangeVm {
     /// Rename it even if an NBD or iSCSI client may use its volumes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
+    /// Change it even if the cluster could then no longer restart all virtual machines after a host failure.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overcommit: bool,
     /// Tags that replace the current ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tags: Option<Vec<String>>,

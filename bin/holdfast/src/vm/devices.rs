@@ -30,6 +30,9 @@ pub struct Set {
     /// Give a Windows guest its host's newest virtual hardware at the next start
     #[arg(long)]
     upgrade_hardware: bool,
+    /// Proceed even if the cluster could then no longer restart all virtual machines after a host failure
+    #[arg(long)]
+    overcommit: bool,
     /// Replace the tags; an empty list removes them all
     #[arg(long, value_name = "TAG,...", value_delimiter = ',')]
     tags: Option<Vec<String>>,
@@ -57,6 +60,7 @@ impl Set {
             upgrade_hardware: self.upgrade_hardware,
             name: None,
             force: false,
+            overcommit: self.overcommit,
             tags: self.tags.map(|tags| tags.into_iter().filter(|tag| !tag.is_empty()).collect()),
             add_tags: self.add_tags,
             remove_tags: self.remove_tags,
@@ -64,7 +68,7 @@ impl Set {
         };
 
         let name = self.name;
-        let changes_settings = request != ChangeVm::default();
+        let changes_settings = request != ChangeVm { overcommit: self.overcommit, ..ChangeVm::default() };
 
         // If both requests are needed, begin with a dry run for the copies, so that their refusal leaves the settings
         // unchanged.

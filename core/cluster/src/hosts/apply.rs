@@ -3,7 +3,7 @@
 use super::expel::{check_not_expelled, yielding_name};
 use super::leases;
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_path, set};
-use crate::placement::apply::{forget_homes, note_homes};
+use crate::placement::apply::{forget_homes, note_homes, renew_attempts};
 use crate::{
     ClusterMap, CommandError, DEFAULT_POOL, Format, Host, HostService, HostState, MAX_HOSTS, NameFault,
     NewHost, ObjectType, Pool, SingleResult, UnixSeconds,
@@ -202,8 +202,9 @@ pub(crate) fn maintain(map: &mut ClusterMap, host: HostId, on: bool, now: UnixSe
     // An update must not end a maintenance that an operator has asked for.
     let mut was_held = false;
     map.change_turn(host, |turn| was_held = core::mem::take(&mut turn.holds_maintenance));
+    let is_renewed = on && renew_attempts(map, host);
     if is_repeated {
-        return Ok((SingleResult::Done, if was_held { Changed::Yes } else { Changed::No }));
+        return Ok((SingleResult::Done, if was_held || is_renewed { Changed::Yes } else { Changed::No }));
     }
     find(map, host)?.maintenance_since = on.then_some(now);
     match on {

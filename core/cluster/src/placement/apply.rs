@@ -107,6 +107,21 @@ pub(crate) fn note_homes(map: &mut ClusterMap, host: HostId) {
     }
 }
 
+/// Forgets the failed migrations of a host's VMs, so that its evacuation gets all attempts. Returns true if there were any.
+pub(crate) fn renew_attempts(map: &mut ClusterMap, host: HostId) -> bool {
+    if map.format < crate::Format::V0_2 {
+        return false;
+    }
+
+    let has_failed = |vm: &Vm| vm.failed_migrations > 0 && vm.run.is_some_and(|run| run.host == host);
+    let mut has_changed = false;
+    for vm in map.vms.values_mut().filter(|vm| has_failed(vm)) {
+        vm.make_mut().failed_migrations = 0;
+        has_changed = true;
+    }
+    has_changed
+}
+
 pub(crate) fn forget_homes(map: &mut ClusterMap, host: HostId) {
     map.vms.values_mut().filter(|vm| is_from(vm, host)).for_each(|vm| vm.make_mut().home = None);
 }

@@ -4,7 +4,7 @@ use alloc::collections::BTreeSet;
 use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
 
-/// Number of failed migrations in a row after which only maintenance or an operator moves a VM.
+/// Number of failed migrations in a row after which only an operator moves a VM.
 pub const MAX_FAILED_MIGRATIONS: u32 = 3;
 
 /// A rule about the hosts on which some VMs run.
@@ -66,6 +66,11 @@ impl crate::Vm {
     /// Returns the host that has recalled the VM, unless the VM is there.
     pub fn awaited_at(&self) -> Option<HostId> {
         self.recalled_to().filter(|home| !self.hosts().eq([*home]))
+    }
+
+    /// Returns true if so many migrations have failed that the cluster starts no further one. Each attempt slows the guest.
+    pub fn has_exhausted_migrations(&self) -> bool {
+        self.failed_migrations >= MAX_FAILED_MIGRATIONS
     }
 
     /// Ends the recall and the count of failures, because the VM has left its host or has stopped.

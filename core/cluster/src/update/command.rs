@@ -144,6 +144,8 @@ fn advance(map: &mut ClusterMap, change: UpdateChange, now: UnixSeconds) -> Outc
                     map.change_turn(host, |turn| turn.holds_maintenance = true);
                 }
                 (UpdateStep::Refreshing, _) => {
+                    // A repeated turn finds its host in maintenance already.
+                    crate::placement::apply::renew_attempts(map, host);
                     let capabilities = map.capabilities(host).cloned();
                     map.change_turn(host, |turn| turn.before = turn.before.take().or(capabilities));
                 }

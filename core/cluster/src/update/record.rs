@@ -151,6 +151,20 @@ impl ClusterMap {
         self.updating_host().filter(|_| self.update.step == UpdateStep::Rebooting)
     }
 
+    /// Returns the host that only an update keeps in maintenance, if it is certain neither to install nor to reboot.
+    pub fn host_held_by_update(&self) -> Option<HostId> {
+        let is_idle = match self.update.step {
+            UpdateStep::Preparing | UpdateStep::Draining | UpdateStep::Settling | UpdateStep::Returning => {
+                true
+            }
+            UpdateStep::Installing => self.update.outcome.is_some(),
+            // A host finishes an order that was withdrawn, even if its turn has begun anew.
+            UpdateStep::Rebooting | UpdateStep::Checking | UpdateStep::Refreshing => false,
+        };
+        let turn = self.update.turn().filter(|turn| is_idle && turn.holds_maintenance)?;
+        self.is_in_maintenance(turn.host).then_some(turn.host)
+    }
+
     /// Returns the order on which the host has yet to report.
     pub fn update_order(&self, host: HostId) -> Option<UpdateOrder> {
         let turn =

@@ -29,8 +29,8 @@ pub struct Vm {
     pub image: Option<String>,
     pub spec: Growing<VmSpec>,
     pub wanted: DesiredState,
-    /// Time of the last start request that arrived while the VM was stopping. If the guest shuts
-    /// down within `RESTART_WINDOW_SECONDS` of this time, the VM is started again.
+    /// The mark of a guest that was asked to power off, and may still obey although the request has ended. It follows the
+    /// guest through migrations, and ends with it. The time matters only in format 54 (docs/decisions/0154).
     pub restart: Option<UnixSeconds>,
     /// The task that is still filling the VM's disks. The VM cannot start until this task ends.
     pub creation_task: Option<TaskId>,
@@ -49,7 +49,8 @@ pub struct Vm {
     /// The QEMU version that started the VM, such as `7.2`. The guest keeps this version's virtual hardware
     /// across migrations. A Windows guest also keeps it across starts.
     pub hardware: Option<String>,
-    /// The settings for the next start, if they differ from the current ones.
+    /// The settings for the next start, if they differ from the current ones. More memory may wait longer: see
+    /// [`ClusterMap::memory_at_start`].
     #[serde(with = "holdfast_types::growing::optional")]
     pub pending_config: Option<VmSettings>,
     /// True from a stop request until the process has exited, even if `wanted` changes in between.
@@ -90,6 +91,9 @@ pub struct Vm {
     pub resumes_in_place: bool,
     /// The host on which the VM was expected to start when its first volumes were placed.
     pub first_host: Option<HostId>,
+    /// The last start that followed a failure. Read it with [`Vm::last_unplanned_boot`].
+    #[serde(with = "holdfast_types::growing::optional")]
+    pub unplanned_boot: Option<crate::UnplannedBoot>,
 }
 
 /// The operator's own description of a VM. Backups store it as JSON, so its fields are never renamed.
@@ -128,6 +132,8 @@ pub enum VmStall {
     DiskError,
     /// The guest's TPM does not answer.
     Tpm,
+    /// The guest has not confirmed a thaw in time, so its file systems may still be frozen.
+    ThawOverdue,
 }
 
 impl Vm {
@@ -147,6 +153,13 @@ impl Vm {
     /// Returns true if the VM is meant to run, and no stop is under way. A VM that restarts is meant to run.
     pub fn should_run(&self) -> bool {
         self.wanted == DesiredState::Running && !self.is_stopping
+    }
+    /// Returns true if a guest that powers off at this time does so on request. It then starts again if it should run.
+    pub(crate) fn was_asked_to_power_off(&self, format: crate::Format, at: UnixSeconds) -> bool {
+        let is_valid = |marked: UnixSeconds| {
+            format >= crate::Format::V0_2 || at.0 <= marked.0 + crate::RESTART_WINDOW_SECONDS
+        };
+        self.is_restarting || self.restart.is_some_and(is_valid)
     }
     /// Returns true if a restart has an effect. It never starts a VM that an operator has switched off.
     pub fn can_restart(&self) -> bool {
@@ -170,10 +183,6 @@ impl Vm {
     pub(crate) fn renew_generation_id(&mut self, version: u64) {
         let high = mix(mix((self.uuid >> 64) as u64, self.created.0), version);
         self.generation_id = u128::from(high) << 64 | u128::from(mix(self.uuid as u64, high));
-    }
-    /// Returns the memory size that the VM will have at its next start, in MiB.
-    pub fn memory_at_start(&self) -> u32 {
-        self.settings_at_start().memory_mib()
     }
     /// Returns each of the VM's volumes with the way in which it is attached.
     pub fn attachments(&self) -> impl Iterator<Item = (VolumeId, Attachment)> {
@@ -490,6 +499,25 @@ pub struct NewDisk {
 }
 
 impl ClusterMap {
+    /// Returns the memory that the VM gets if it starts now, in MiB.
+    ///
+    /// More memory waits until the guest is shut down, stopped or restarted. After a failure it might not fit, or might
+    /// take the room of another VM (docs/decisions/0153).
+    pub fn memory_at_start(&self, vm: &Vm) -> u32 {
+        if self.defers_memory(vm) {
+            vm.spec.settings.memory_mib()
+        } else {
+            vm.settings_at_start().memory_mib()
+        }
+    }
+
+    pub(crate) fn defers_memory(&self, vm: &Vm) -> bool {
+        let now = &vm.spec.settings;
+        let next = vm.settings_at_start();
+        // Another firmware may not boot with the old memory.
+        self.format >= crate::Format::V0_2 && next.memory > now.memory && next.uefi == now.uefi
+    }
+
     pub fn vm_named(&self, name: &str) -> Option<&Growing<Vm>> {
         self.vms.values().find(|vm| vm.name == name)
     }

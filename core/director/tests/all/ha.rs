@@ -3,9 +3,8 @@
 use crate::common::{CLOCK, TERMS, all_alive, at, cluster, contact, must_apply, vms, vms_with_copies};
 use holdfast_cluster::*;
 use holdfast_director::Leader;
-use holdfast_director::ha::{
-    has_failover_capacity_for, may_run_elsewhere, predict_failover, unprotected_vms, vms_without_capacity,
-};
+use holdfast_director::fit::{Demand, check_fit};
+use holdfast_director::ha::{may_run_elsewhere, predict_failover, unprotected_vms, vms_without_capacity};
 use holdfast_director::outage::volumes_blocked_without;
 use holdfast_liveness::Liveness;
 use holdfast_types::*;
@@ -69,11 +68,14 @@ fn a_new_vm_leaves_room_for_the_loss_of_a_host() {
         let spec = VmSpec::sized(1, memory_mib).into();
         NewVm { name: "new".into(), uuid: 1000, spec, disks: vec![disk.into()], ..NewVm::default() }
     };
-    assert!(has_failover_capacity_for(&map, &new(100), CLOCK));
-    assert!(!has_failover_capacity_for(&map, &new(450), CLOCK), "the two of host 2 would not find a place");
+    assert!(check_fit(&map, Demand::New(&new(100)), CLOCK).is_ok());
+    assert!(
+        check_fit(&map, Demand::New(&new(450)), CLOCK).is_err(),
+        "the two of host 2 would not find a place"
+    );
     let mut without_ha = new(450);
     without_ha.spec.make_mut().settings.make_mut().high_availability = false;
-    assert!(has_failover_capacity_for(&map, &without_ha, CLOCK));
+    assert!(check_fit(&map, Demand::New(&without_ha), CLOCK).is_err(), "it takes the same memory");
 }
 
 #[test]
@@ -190,7 +192,7 @@ fn vms_that_are_still_being_created_use_up_failover_capacity() {
         NewDisk { name: "c".into(), size: 1 << 20, copies: 1, pool: "default".into(), ..NewDisk::default() };
     let spec = VmSpec::sized(1, 400).into();
     let new = NewVm { name: "c".into(), uuid: 1000, spec, disks: vec![disk.into()], ..NewVm::default() };
-    assert!(!has_failover_capacity_for(&map, &new, CLOCK));
+    assert!(check_fit(&map, Demand::New(&new), CLOCK).is_err());
     let outdated = NewVm { checked_after: Some(1), ..new };
     assert_eq!(
         apply(&mut map, Command::Vm(VmCommand::Create(outdated.into()))),

@@ -5,6 +5,7 @@ mod common;
 mod cpus;
 mod damage;
 mod disks;
+mod fit;
 mod ha;
 mod leader;
 mod locality;

@@ -166,7 +166,7 @@ fn potential(map: &ClusterMap) -> [u128; 5] {
     let denominator: u128 = map.all_capabilities().map(|(_, it)| u128::from(usable_mib(it))).product();
     for (id, capabilities) in map.all_capabilities() {
         let here = map.vms.values().filter(|vm| host(vm) == *id);
-        let assigned: u64 = here.map(|vm| needed_mib(vm.memory_at_start())).sum();
+        let assigned: u64 = here.map(|vm| needed_mib(vm.spec.settings.memory_mib())).sum();
         assert!(assigned <= usable_mib(capabilities));
         terms[IMBALANCE] +=
             u128::from(assigned).pow(2) * (denominator / u128::from(usable_mib(capabilities)));

@@ -2,7 +2,8 @@
 
 use crate::common::*;
 use holdfast_cluster::*;
-use holdfast_director::new_vm::{FirstBoot, NoRoom, build, check_memory};
+use holdfast_director::fit::NoRoom;
+use holdfast_director::new_vm::{FirstBoot, build, check_memory};
 use holdfast_types::DiskRole::{Disk, Seed, Uefi};
 
 fn web(first_boot: Option<&FirstBoot>) -> (NewVm, Vec<Option<u16>>) {

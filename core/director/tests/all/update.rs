@@ -253,3 +253,61 @@ fn a_vm_that_an_operator_has_moved_stays_and_a_shutdown_withdraws_the_order() {
         (UpdatePhase::Stopped, None)
     );
 }
+
+/// The other hosts are full once host 1 is evacuated. The update either runs, or is cancelled in the given step.
+#[test]
+fn an_update_gives_its_host_to_a_failover_unless_that_host_installs_or_reboots() {
+    for (step, yields) in [(Installing, false), (Draining, true), (Rebooting, false), (Settling, true)] {
+        for is_cancelled in [false, true] {
+            let mut site = Site::new("|abcd|efgh", UpdateTerms::default());
+            site.predicts_reboot = true;
+            site.reach(step);
+            if is_cancelled {
+                site.order(UpdateCommand::Cancel { number: 1 });
+            }
+
+            site.rig.dead = vec![2];
+            assert_eq!(site.rig.run(60), if yields { "abcd||efgh" } else { "|abcd|efgh" }, "{step:?}");
+            assert_eq!(site.rig.map.update.phase == UpdatePhase::Stopped, yields && !is_cancelled);
+        }
+    }
+}
+
+#[test]
+fn a_maintenance_stays_if_the_vms_fit_elsewhere_or_an_operator_has_asked_for_it() {
+    for (layout, is_taken, expected) in [("|a|b", false, "||ab"), ("|a|bcde", true, "|a|bcde")] {
+        let mut site = Site::new(layout, UpdateTerms::default());
+        site.reach(Draining);
+        if is_taken {
+            site.rig.maintain(1, true);
+        }
+        site.rig.dead = vec![2];
+        assert_eq!((site.rig.run(60).as_str(), site.rig.map.updating_host()), (expected, Some(HostId(1))));
+    }
+}
+
+#[test]
+fn an_accepted_downtime_does_not_stop_the_update() {
+    let mut site = Site::new("a||", UpdateTerms { allows_downtime: true, ..UpdateTerms::default() });
+    site.rig.settings('a').high_availability = false;
+    site.reach(Rebooting);
+    site.rig.end('a', VmExitKind::Lost);
+    assert_eq!((site.finish().as_str(), site.rig.run(0).as_str()), ("", "a||"));
+}
+
+#[test]
+fn a_failing_evacuation_gives_up_until_an_operator_asks_again() {
+    let retries: [fn(&mut Site); 2] = [|site| site.resume(false), |site| site.rig.maintain(1, true)];
+    for retry in retries {
+        let mut site = Site::new("a||", UpdateTerms::default());
+        site.rig.map.format = Format::V0_2;
+        site.rig.migrations_fail = true;
+        site.finish();
+        assert_eq!((site.rig.run(600).as_str(), site.rig.migrations.0), ("a||", 3));
+
+        site.rig.migrations_fail = false;
+        retry(&mut site);
+        (0..3).for_each(|_| site.tick());
+        assert_eq!(site.rig.run(20), "||a");
+    }
+}

@@ -230,6 +230,9 @@ fn state(
         _ if vm.is_restarting => (VmState::Restarting, Some("it waits for its guest to shut down".into())),
         Some(_) if vm.wanted_of_process() != DesiredState::Running => (VmState::ShuttingDown, None),
         None | Some(ProcessState::Starting) => (VmState::Starting, last_failure(map, vm)),
+        Some(ProcessState::Running) if vm.stall == Some(VmStall::ThawOverdue) => {
+            (VmState::Running, Some("its file systems may still be frozen".into()))
+        }
         Some(ProcessState::Running) => (
             VmState::Running,
             vm.migration.map(|target| format!("migrating to {}", map.host_name(target.host))),
@@ -254,7 +257,8 @@ fn outlook_on_silent_host(
         && !map.is_expelled(host_id);
     let host = map.host_name(host_id);
     let takeover = map.takeover_time_of(host_id).as_millis() / 1000;
-    let obstacle = || hosts.kept_off_by_rule(vm, clock).or_else(|| wait_text(map, &hosts.start_graph, vm));
+    let obstacle =
+        || hosts.obstacle_to_failover(vm, clock).or_else(|| wait_text(map, &hosts.start_graph, vm));
 
     let has_stopped_daemon = map.hosts.get(&host_id).is_some_and(|it| matches!(it.state, HostState::Stopped));
 
@@ -265,15 +269,18 @@ fn outlook_on_silent_host(
     } else if vm.wanted != DesiredState::Running {
         "the VM was requested to stop, and will be marked as stopped".into()
     } else if has_majority && map.is_expelled(host_id) {
-        "it was expelled; after the takeover time, the VM will restart on another host that has capacity"
-            .into()
+        let restart = "after the takeover time, the VM will restart on another host that has capacity";
+        format!("it was expelled; {}", obstacle().as_deref().unwrap_or(restart))
     } else if !vm.spec.settings.high_availability {
         format!(
             "the VM has no high availability and waits for that host; `holdfast vm set {} --ha` lets it move",
             vm.name
         )
     } else if has_stopped_daemon && !hosts.start_graph.is_waiting(vm) {
-        "its daemon was stopped; the VM continues when the daemon is back, or restarts elsewhere if that takes long".into()
+        let otherwise = obstacle().map_or("or restarts elsewhere if that takes long".into(), |why| {
+            format!("and cannot restart elsewhere: {why}")
+        });
+        format!("its daemon was stopped; the VM continues when the daemon is back, {otherwise}")
     } else if !has_majority {
         "the VM cannot restart elsewhere until the control plane has a majority".into()
     } else if map.is_shut_down() {

@@ -39,7 +39,7 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
 
     let failure = |vm: &Vm| {
         let has_failed = map.maintenance_since(host).is_some_and(|since| Some(since) <= vm.migration_failed);
-        let why = "its migration failed and is retried every minute; `holdfast task ls` shows the error";
+        let why = "its migration failed and is retried after a minute; `holdfast task ls` shows the error";
         (has_failed && has_just_failed(vm, unix_seconds())).then(|| why.to_owned())
     };
 

@@ -10,8 +10,8 @@ use holdfast_api::placement::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    BoundRule, ClusterMap, Command, CommandError, MAX_FAILED_MIGRATIONS, ObjectType, PlacementCommand, Rule,
-    RuleBook, RuleChange, RuleFault, RuleKind,
+    BoundRule, ClusterMap, Command, CommandError, ObjectType, PlacementCommand, Rule, RuleBook, RuleChange,
+    RuleFault, RuleKind,
 };
 use holdfast_control::rejection::rejected;
 use holdfast_control::{unix_seconds, view};
@@ -89,7 +89,7 @@ fn balance(map: &ClusterMap) -> VmBalance {
     let avoided = map.working_hosts().filter_map(|host| {
         Some(format!("No VM moves to {}, because {}.", host.name, why_avoided(map, host.id)?))
     });
-    let failed = map.real_vms().filter(|vm| vm.failed_migrations >= MAX_FAILED_MIGRATIONS);
+    let failed = map.real_vms().filter(|vm| vm.has_exhausted_migrations());
     let failed =
         failed.filter_map(|vm| Some(format!("VM {} stays, because {}.", vm.name, why_unmovable(vm)?)));
 

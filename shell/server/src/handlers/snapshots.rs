@@ -1,6 +1,7 @@
 //! API handlers for snapshots and their schedules.
 
 use super::bin::api_holders;
+use super::vms::require_fit;
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
@@ -9,19 +10,18 @@ use holdfast_api::snapshots::{
     SnapshotQuery, SpaceUsage, SubjectType,
 };
 use holdfast_api::tasks::Task;
-use holdfast_api::vms::VmAction;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DesiredState, Holders, LeftOut, NewSnapshot, SingleCommand,
-    SnapshotCommand, Subject, VmCommand,
+    ClusterMap, Command, CommandError, Format, Holders, LeftOut, NewSnapshot, SnapshotCommand, Subject,
 };
 use holdfast_control::events::object_of;
-use holdfast_control::rejection::{TypedResult, unexpected_result};
+use holdfast_control::rejection::{TypedResult, rejected, unexpected_result};
 use holdfast_control::snapshots::rollback::check_before_stop;
 use holdfast_control::snapshots::{queries, take_new, timed_name};
 use holdfast_control::unix_seconds;
 use holdfast_control::view::schedules::{api_schedule, cluster_schedule};
-use holdfast_events::SnapshotAction;
+use holdfast_director::fit::Demand;
+use holdfast_events::{PowerRequest, SnapshotAction, VmEvent};
 use holdfast_procedures::snapshot::run_of;
 use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
 use std::collections::BTreeMap;
@@ -30,8 +30,6 @@ use tokio::time::timeout;
 
 /// Time after which snapshots are listed without their sizes.
 pub(super) const USAGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Time that a rollback waits for the host of a running VM to stop it.
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const SILENT_HOST_HINT: &str =
     "try again when that host answers, after the failover, or after `holdfast host confirm-off`";
 
@@ -305,9 +303,7 @@ impl Context {
         let what = format!("roll {} back to snapshot {name}", map.describe(subject));
         let task = self.new_task(&map, what).into();
         let volumes: Vec<_> = snapshots.iter().map(|id| id.volume).collect();
-        let begin =
-            SnapshotCommand::Rollback { subject, snapshots: snapshots.clone(), task, now: unix_seconds() };
-        let mut commands = vec![SingleCommand::Snapshot(begin)];
+        let mut stopping = None;
 
         // Check who uses the volumes. `run_of` returns the running process of a VM, with its host.
         match (subject, run_of(&map, subject)) {
@@ -325,34 +321,21 @@ impl Context {
                     ApiError::new(ErrorKind::Conflict, what).hint("shut it down first, or use `restart`")
                 );
             }
+            (Subject::Vm(_), Some(_)) if map.format < Format::V0_2 => {
+                return Err(rejected(CommandError::FormatNotAgreed)
+                    .hint("stop the VM first, or run `holdfast cluster confirm-upgrade` once all hosts are upgraded"));
+            }
             (Subject::Vm(vm), Some(_)) => {
                 if !self.caller().dry_run {
                     // The check must delete its snapshot even if the client goes away.
-                    let check = tokio::spawn(check_before_stop(self.shared.clone(), subject, snapshots));
+                    let check =
+                        tokio::spawn(check_before_stop(self.shared.clone(), subject, snapshots.clone()));
                     check.await.map_err(|_| unexpected_result())??;
                 }
-
-                // The event names the author of the stop, even if this daemon ends before the rollback begins.
-                let vms = Vec::from_iter(map.vms.get(&vm).map(|vm| &**vm));
-                self.request_power(&vms, VmAction::Stop).await?;
-
-                // `run_after` returns the process if it still runs after the timeout.
-                if self.caller().dry_run {
-                    self.wait_for_exit(vm, "stopped for a rollback").await?;
-                } else if self.run_after(vm, STOP_TIMEOUT).await.is_some() {
-                    // The guest may still be on the network, so only its host or a failover may end it.
-                    self.request_power(&vms, VmAction::Start).await?;
-                    let what = format!(
-                        "the host of {} has not stopped it in time; it will restart, but is not rolled back",
-                        map.describe(subject)
-                    );
-                    return Err(ApiError::new(ErrorKind::Conflict, what).hint(SILENT_HOST_HINT));
+                stopping = map.vms.get(&vm);
+                if let Some(vm) = stopping {
+                    require_fit(&*self.newest_map().await, Demand::Restart(&[&**vm]))?;
                 }
-
-                // The VM starts when the rollback has ended, or at once if the rollback is refused.
-                let start =
-                    VmCommand::SetDesiredState { vm, wanted: DesiredState::Running, now: unix_seconds() };
-                commands.push(SingleCommand::Vm(start));
             }
             _ if request.force => {}
             (Subject::Volume(volume), _) if map.writers.get(&volume).is_some_and(|w| w.process.is_some()) => {
@@ -361,9 +344,16 @@ impl Context {
             _ => self.check_no_clients(&map, &volumes, "force").await?,
         }
 
-        let begun = self.propose(Command::Batch(commands)).await?.into_first_of_batch()?;
-        let task = CommandResult::from(begun).into_task()?;
+        let now = unix_seconds();
+        let begin = match stopping {
+            Some(vm) => SnapshotCommand::StopAndRollBack { vm: vm.id, snapshots, task, now },
+            None => SnapshotCommand::Rollback { subject, snapshots, task, now },
+        };
+        let task = self.propose(Command::Snapshot(begin)).await?.into_task()?;
 
+        if let Some(vm) = stopping {
+            self.audit(VmEvent::PowerRequested { request: PowerRequest::Stop }.of(&vm.name));
+        }
         self.audit(SnapshotAction::RollingBack { of: object_of(&map, subject), name: name.to_owned() });
         self.show_new_task(task).await
     }

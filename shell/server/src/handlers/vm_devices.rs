@@ -1,7 +1,7 @@
 //! API handlers that change a VM's hardware.
 
 use super::stated::stated;
-use super::vms::{fits_a_host, uefi_variables};
+use super::vms::{fits_a_host, require_fit, uefi_variables};
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::start_order::ChangeStartOrder;
@@ -22,6 +22,7 @@ use holdfast_control::vms::blueprint::new_mac;
 use holdfast_control::vms::view;
 use holdfast_control::volumes::defaults::pool_and_copies;
 use holdfast_director::backup_losses::by_rename;
+use holdfast_director::fit::Demand;
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_settings::{EditedList, PortSettings, Rate, mac_text};
 use holdfast_types::VmId;
@@ -116,6 +117,7 @@ impl Context {
             upgrade_hardware,
             name: new_name,
             force,
+            overcommit,
             tags,
             add_tags,
             remove_tags,
@@ -144,6 +146,9 @@ impl Context {
         super::vms::check_hardware(&map, &settings)?;
         super::vm_defaults::check_firmware(current.settings_at_start(), &settings)?;
         super::vm_defaults::check_nothing_is_dropped(current.settings_at_start(), &settings)?;
+        if !overcommit {
+            require_fit(&map, Demand::Settings(current, &current.settings_at_start().patched(&settings)))?;
+        }
 
         // Describe the given settings for the event log.
         let mut settings_text = stated(&settings);

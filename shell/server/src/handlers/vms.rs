@@ -31,7 +31,8 @@ use holdfast_control::vms::blueprint::new_uuid;
 use holdfast_control::vms::guest_agent::{Freeze, MAX_FREEZE, Thaw};
 use holdfast_control::vms::view::{self, Reports};
 use holdfast_control::{unix_seconds, view as cluster_view};
-use holdfast_director::new_vm::{self, FirstBoot, NoRoom};
+use holdfast_director::fit::{Demand, NoRoom, check_fit};
+use holdfast_director::new_vm::{self, FirstBoot};
 use holdfast_director::{HostIndex, migration};
 use holdfast_events::{PowerRequest, VmEvent};
 use holdfast_net::Purpose;
@@ -259,7 +260,8 @@ impl Context {
         // Only one of several concurrent proposals could succeed, so take turns.
         let _turn = self.server.creations.0.lock().await;
         for _ in 0..CREATE_ATTEMPTS {
-            let checked = new_vm::within_capacity(&*self.newest_map().await, &new).map_err(no_room)?;
+            let map = self.newest_map().await;
+            let checked = new_vm::within_capacity(&map, &new).map_err(|reason| no_room(&map, reason))?;
             match self.propose_volume(Command::Vm(VmCommand::Create(checked.into())), pool).await {
                 Err(error) if error.kind == ErrorKind::Changed => {}
                 result => return result,
@@ -308,7 +310,7 @@ impl Context {
     }
 
     /// Returns the run of a VM that was told to stop, if its host does not report the exit within `limit`.
-    pub(super) async fn run_after(&self, id: VmId, limit: Duration) -> Option<VmRun> {
+    async fn run_after(&self, id: VmId, limit: Duration) -> Option<VmRun> {
         let until = Instant::now() + limit;
         loop {
             let run = self.newest_map().await.vms.get(&id)?.run?;
@@ -381,11 +383,7 @@ impl Context {
     }
 
     /// Records an action in the map, from which the leader and the hosts carry it out.
-    pub(super) async fn request_power(
-        &self,
-        vms: &[&holdfast_cluster::Vm],
-        action: VmAction,
-    ) -> Result<(), ApiError> {
+    async fn request_power(&self, vms: &[&holdfast_cluster::Vm], action: VmAction) -> Result<(), ApiError> {
         let (request, wanted) = match action {
             VmAction::Start => (PowerRequest::Start, Some(DesiredState::Running)),
             VmAction::Shutdown => (PowerRequest::ShutDown, Some(DesiredState::ShutDown)),
@@ -396,6 +394,10 @@ impl Context {
                 return Err(error.field("action").hint("reset them one by one, or restart them"));
             }
         };
+        if action == VmAction::Restart {
+            require_fit(&*self.newest_map().await, Demand::Restart(vms))?;
+        }
+
         let command = |vm| match wanted {
             Some(wanted) => VmCommand::SetDesiredState { vm, wanted, now: unix_seconds() },
             None => VmCommand::Restart { vm },
@@ -631,10 +633,14 @@ pub(super) fn check_hardware(map: &ClusterMap, given: &VmSettingsPatch) -> Resul
 }
 
 pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError> {
-    new_vm::check_memory(map, memory).map_err(no_room)
+    new_vm::check_memory(map, memory).map_err(|reason| no_room(map, reason))
 }
 
-fn no_room(reason: NoRoom) -> ApiError {
+pub(super) fn require_fit(map: &ClusterMap, demand: Demand) -> Result<(), ApiError> {
+    check_fit(map, demand, unix_seconds()).map_err(|reason| no_room(map, reason))
+}
+
+fn no_room(map: &ClusterMap, reason: NoRoom) -> ApiError {
     let refused = |what: &str| ApiError::new(ErrorKind::Refused, what);
     match reason {
         NoRoom::NoReport => {
@@ -649,6 +655,10 @@ fn no_room(reason: NoRoom) -> ApiError {
             show(largest)
         ))
         .hint("specify a smaller `memory`").field("memory"),
+        NoRoom::StaysOff { name, reason } => {
+            refused(&format!("virtual machine {name} could not start again: {}", reason.describe(map)))
+                .hint(format!("nothing was stopped; remove the cause, or accept the downtime with `holdfast vm shutdown {name}`"))
+        }
         NoRoom::Failover => refused("with this VM, the cluster could not restart all VMs after a host failure").hint(
             "give the VM less memory, add a host, or accept the risk with `overcommit`; see `holdfast ha show`",
         ),

@@ -67,6 +67,10 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
         vm.ejecting.retain(|old| map.cdrom_volumes(&wanted).all(|volume| volume != *old));
         *vm.settings_mut() = vm.spec.settings.with_live_changes(&wanted);
         vm.pending_config = (wanted != *vm.spec.settings).then_some(wanted);
+    } else if map.defers_memory(vm) {
+        vm.pending_config = Some(wanted);
+        let keeps_memory = map.defers_memory(vm) && change.settings.memory.is_none();
+        apply_pending_settings(vm, keeps_memory);
     } else {
         *vm.settings_mut() = wanted;
     }
@@ -338,14 +342,14 @@ pub(crate) fn unplugged(map: &mut ClusterMap, id: VmId, device: VmDevice, proces
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// Applies pending device removals and hardware changes after the VM's process has exited.
-pub(crate) fn apply_pending_changes(map: &mut ClusterMap, id: VmId) {
+/// Applies pending device removals and hardware changes after the VM's process has exited. More memory stays pending
+/// unless the VM `may_grow`.
+pub(crate) fn apply_pending_changes(map: &mut ClusterMap, id: VmId, may_grow: bool) {
+    let keeps_memory = !may_grow && map.vms.get(&id).is_some_and(|vm| map.defers_memory(vm));
     detach_marked(map, id, |_| true);
     change_vm(map, id, |vm| {
         vm.ejecting.clear();
-        if let Some(settings) = vm.pending_config.take() {
-            *vm.settings_mut() = settings;
-        }
+        apply_pending_settings(vm, keeps_memory);
         let VmSpec { disks, interfaces, .. } = vm.spec.make_mut();
         for disk in disks.iter_mut().map(Growing::make_mut) {
             disk.bus = disk.pending_bus.take().unwrap_or(disk.bus);
@@ -354,6 +358,13 @@ pub(crate) fn apply_pending_changes(map: &mut ClusterMap, id: VmId) {
             interface.model = interface.pending_model.take().unwrap_or(interface.model);
         }
     });
+}
+
+fn apply_pending_settings(vm: &mut Vm, keeps_memory: bool) {
+    let Some(next) = vm.pending_config.take() else { return };
+    let memory = if keeps_memory { vm.spec.settings.memory } else { next.memory };
+    *vm.settings_mut() = VmSettings { memory, ..next.clone() };
+    vm.pending_config = keeps_memory.then_some(next);
 }
 
 fn mark_for_removal(vm: &mut Vm, device: VmDevice) {

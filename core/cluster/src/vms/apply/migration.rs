@@ -160,7 +160,7 @@ pub(crate) fn abort(map: &mut ClusterMap, id: VmId, why: &str, now: UnixSeconds)
 
 fn mark_failed(map: &mut ClusterMap, id: VmId, now: UnixSeconds) {
     // If the migrations of one VM keep failing, the VM is the likely cause, so do not blame the target host.
-    let telling = map.vms.get(&id).filter(|vm| vm.failed_migrations < crate::MAX_FAILED_MIGRATIONS);
+    let telling = map.vms.get(&id).filter(|vm| !vm.has_exhausted_migrations());
     if let Some(target) = telling.and_then(|vm| map.hosts.get_mut(&vm.migration?.host)) {
         target.failed_arrivals = target.failed_arrivals.saturating_add(1);
     }
@@ -178,7 +178,8 @@ fn hand_over(map: &mut ClusterMap, id: VmId, run: VmRun, to: Migration, loads: b
     let generation = assign_disks(map, id, Some(to.process));
     change(map, id, |vm| {
         vm.run = Some(VmRun { process: to.process, host: to.host, generation, loading_memory: loads, ..run });
-        vm.stall = None;
+        // Frozen file systems move with the guest. Every other stall belongs to its process.
+        vm.stall = vm.stall.filter(|stall| *stall == crate::VmStall::ThawOverdue);
         vm.migration =
             Some(Migration { process: run.process, host: run.host, task: to.task, has_exited: false });
     });

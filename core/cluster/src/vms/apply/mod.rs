@@ -9,11 +9,12 @@ mod naming;
 pub(crate) mod order;
 
 use crate::apply::{Changed, Outcome, check_limit, check_text};
+use crate::snapshots::apply::rollback;
 use crate::volumes::{self, NewVolume};
 use crate::{
     CRASH_RESET_SECONDS, ClusterMap, CommandError, DesiredState, DiskContent, MAX_SEED_BYTES, MAX_VM_DISKS,
-    MAX_VM_INTERFACES, MAX_VMS, NewDisk, NewVm, RESTART_WINDOW_SECONDS, SingleResult, Subject, TaskWork,
-    UnixSeconds, Vm, VmDisk, VmExit, VmExitKind, VmRun, VmSpec, VmStall, VolumeWriter, networks, tasks,
+    MAX_VM_INTERFACES, MAX_VMS, NewDisk, NewVm, SingleResult, Subject, TaskWork, UnixSeconds, Vm, VmDisk,
+    VmExit, VmExitKind, VmRun, VmSpec, VmStall, VolumeWriter, networks, tasks,
 };
 use crate::{ObjectType, VmResource};
 use alloc::string::String;
@@ -199,6 +200,10 @@ pub(crate) fn set_desired_state(
         return Ok((SingleResult::Done, Changed::No));
     }
     let stops = wanted == DesiredState::Stopped && vm.run.is_some();
+    if vm.run.is_none() && map.defers_memory(vm) {
+        let may_grow = wanted == DesiredState::Stopped;
+        devices::apply_pending_changes(map, id, may_grow);
+    }
     change(map, id, |vm| {
         vm.is_stopping |= stops;
         vm.resumes_in_place &= wanted == DesiredState::Running;
@@ -258,7 +263,8 @@ pub(crate) fn start(
     map.check_rules_of_start(vm, host_id)?;
 
     migration::abort(map, id, "the machine was started anew meanwhile", now);
-    devices::apply_pending_changes(map, id);
+    let may_grow = false;
+    devices::apply_pending_changes(map, id, may_grow);
     let process = ProcessId(map.version + 1);
     let generation = assign_disks(map, id, Some(process));
 
@@ -266,8 +272,12 @@ pub(crate) fn start(
     let settings = find(map, id)?.spec.settings.clone();
     let cpu = map.assign_cpu(host_id, &settings.cpu);
     let progress = order::progress_at_start(map, find(map, id)?);
+    let records_boots = map.format >= crate::Format::V0_2;
+    let format = map.format;
 
     change(map, id, |vm| {
+        // The new guest knows nothing of a request to the one that a failover replaces.
+        vm.restart.take_if(|_| format >= crate::Format::V0_2);
         vm.cpu = cpu;
         vm.start_progress = progress;
         vm.forget_moves();
@@ -280,6 +290,9 @@ pub(crate) fn start(
         vm.is_restarting = false;
         vm.stall = None;
         vm.upgrades_hardware = false;
+        if records_boots {
+            vm.unplanned_boot = vm.last_unplanned_boot();
+        }
     });
     Ok((SingleResult::Done, Changed::Yes))
 }
@@ -299,12 +312,14 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
         // migration. Otherwise it was superseded or already reported.
         return Ok((SingleResult::Done, migration::other_ended(map, id, process, ended)));
     };
+    let is_requested = vm.wanted_of_process() != DesiredState::Running;
     if migration::try_roll_back(map, id, ended) {
         return Ok((SingleResult::Done, Changed::Yes));
     }
 
     migration::abort(map, id, "the machine has ended", ended.at);
     let is_shut_down = map.is_shut_down();
+    let format = map.format;
     assign_disks(map, id, None);
     change(map, id, |vm| {
         vm.forget_moves();
@@ -319,10 +334,9 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
             VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked => crashes_before + 1,
         };
 
-        // A guest that powers itself off stays off, unless it does so for a requested restart.
-        let is_restart = vm.is_restarting
-            || vm.restart.is_some_and(|asked| ended.at.0 <= asked.0 + RESTART_WINDOW_SECONDS);
-        let has_powered_off = ended.ending == VmExitKind::ShutDown && !is_restart;
+        // A guest that powers off of its own accord stays off.
+        let has_powered_off =
+            ended.ending == VmExitKind::ShutDown && !vm.was_asked_to_power_off(format, ended.at);
         if vm.wanted == DesiredState::ShutDown || has_powered_off {
             vm.wanted = DesiredState::Stopped;
         }
@@ -341,7 +355,9 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
         vm.stall = None;
     });
 
-    devices::apply_pending_changes(map, id);
+    let may_grow = is_requested || !find(map, id)?.should_run();
+    devices::apply_pending_changes(map, id, may_grow);
+    rollback::guest_ended(map, id);
     Ok((SingleResult::Done, Changed::Yes))
 }
 

@@ -133,17 +133,17 @@ fn cpu_and_memory_changes_take_effect_at_the_next_start() {
     ok(&mut map, start(1, None, 1));
     ok(&mut map, memory(1024));
     ok(&mut map, set(VmSettingsPatch { cpus: Some(2), priority: Some(3), ..Default::default() }));
-    assert_eq!((vm(&map).spec.settings.memory_mib(), vm(&map).memory_at_start()), (512, 1024));
+    assert_eq!((vm(&map).spec.settings.memory_mib(), vm(&map).settings_at_start().memory_mib()), (512, 1024));
     assert_eq!(vm(&map).spec.settings.priority, 3);
 
-    // Restart the VM on host 2, as after a host failure. The pending CPU and memory changes must take effect.
+    // Restart the VM on host 2, as after a host failure. The CPUs change, but the added memory stays pending.
     let first = run_of(&map).process;
     ok(&mut map, start(1, Some(first), 2));
     let spec = &vm(&map).spec;
-    assert_eq!((spec.settings.cpus, spec.settings.memory_mib(), &vm(&map).pending_config), (2, 1024, &None));
+    assert_eq!((spec.settings.cpus, spec.settings.memory_mib()), (2, 512));
+    assert_eq!(vm(&map).settings_at_start().memory_mib(), 1024);
 
     ok(&mut map, memory(512));
-    ok(&mut map, memory(1024));
     assert_eq!(vm(&map).pending_config, None, "the VM already has this much memory");
 
     let no_image = set(VmSettingsPatch { cdroms: Some(vec!["cd".into()]), ..Default::default() });

@@ -18,7 +18,6 @@ use holdfast_control::callers::Caller;
 use holdfast_control::rejection::TypedResult;
 use holdfast_control::unix_seconds;
 use holdfast_director::HostIndex;
-use holdfast_director::vms::PendingReason;
 use holdfast_events::ClusterAction;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -87,7 +86,7 @@ impl Context {
             let vms = map.vms.values().filter(|vm| vm.wanted == DesiredState::Running && !vm.is_temporary);
             let vms = vms.filter(|vm| vm.run.is_none_or(|run| !map.is_responsive(run.host)));
             let vms =
-                vms.filter(|vm| matches!(hosts.place(vm, unix_seconds()), Err(PendingReason::NoHost { .. })));
+                vms.filter(|vm| hosts.place(vm, unix_seconds()).is_err_and(|why| why.is_lack_of_memory()));
             BTreeSet::from_iter(vms.map(|vm| vm.name.clone()))
         };
         let at_first = waiting();

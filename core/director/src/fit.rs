@@ -1,0 +1,154 @@
+//! Decides whether VMs fit, before a request adds memory or stops a guest in order to start it (docs/decisions/0153).
+//!
+//! The check plays the request on a copy of the map, with the scheduler's own placement and order. It reserves nothing.
+
+use crate::HostIndex;
+use crate::ha::vms_without_capacity;
+use crate::vms::PendingReason;
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use holdfast_cluster::{
+    ClusterMap, Command, CommandResult, DesiredState, NewVm, UnixSeconds, Vm, VmCommand, VmExit, VmRun,
+    VmSettings, apply,
+};
+use holdfast_types::VmId;
+
+/// A request that needs room on the hosts.
+#[derive(Clone, Copy, Debug)]
+pub enum Demand<'a> {
+    /// A new VM. It counts as running, even if it is created stopped.
+    New(&'a NewVm),
+    /// The settings for a VM's next start.
+    Settings(&'a Vm, &'a VmSettings),
+    /// The guests of these VMs end, and start again with their pending settings.
+    Restart(&'a [&'a Vm]),
+}
+
+/// The reason why the cluster cannot take a VM.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NoRoom {
+    /// No host has reported its capabilities yet.
+    NoReport,
+    /// No host can run VMs. The text says what the first host lacks.
+    NoHypervisor(String),
+    /// The VM needs more bytes of memory than the largest host offers.
+    Memory { wanted: u64, largest: u64 },
+    /// The cluster could no longer restart all VMs after a host failure.
+    Failover,
+    /// The named VM could not start again.
+    StaysOff { name: String, reason: PendingReason },
+}
+
+/// Checks that the cluster has room for a request.
+///
+/// A restart needs a host for each of its VMs. The other requests must not increase the number of VMs that could not
+/// restart after a host failure. A single host has no such reserve to keep.
+pub fn check_fit(map: &ClusterMap, demand: Demand, clock: UnixSeconds) -> Result<(), NoRoom> {
+    let keeps_reserve = match demand {
+        Demand::Restart(vms) => {
+            let mut after =
+                Forecast::with(map, vms.iter().map(|vm| ended(vm, vm.settings_at_start())), clock);
+            let stays_off = vms.iter().find_map(|vm| {
+                Some(NoRoom::StaysOff { reason: after.pending.remove(&vm.id)?, name: vm.name.clone() })
+            });
+            return stays_off.map_or(Ok(()), Err);
+        }
+        _ if map.all_capabilities().count() < 2 => true,
+        Demand::New(new) => keeps_reserve_with_vm(map, new, clock),
+        Demand::Settings(vm, settings) => keeps_reserve_with_settings(map, vm, settings, clock),
+    };
+    keeps_reserve.then_some(()).ok_or(NoRoom::Failover)
+}
+
+fn keeps_reserve_with_vm(map: &ClusterMap, new: &NewVm, clock: UnixSeconds) -> bool {
+    let before = Forecast::with(map, [], clock);
+    let mut next = before.map.clone();
+    let made = NewVm { task: None, checked_after: None, wanted: DesiredState::Running, ..new.clone() };
+    // The real command reports why the VM cannot be created.
+    let Ok(CommandResult::Vm(id)) = apply(&mut next, Command::Vm(VmCommand::Create(made.into()))) else {
+        return true;
+    };
+
+    let after = Forecast::with(&next, [], clock);
+    match after.pending.get(&id) {
+        None => after.is_as_safe_as(&before, clock),
+        // A new VM may wait for anything but memory, such as a network that the hosts have yet to get.
+        Some(reason) => !reason.is_lack_of_memory(),
+    }
+}
+
+fn keeps_reserve_with_settings(map: &ClusterMap, vm: &Vm, new: &VmSettings, clock: UnixSeconds) -> bool {
+    // Live changes count on both sides. An operator must be able to turn high availability on during an outage.
+    let old = vm.settings_at_start().with_live_changes(new);
+    let needs_other_hosts = (&new.cpu, new.uefi, new.tpm) != (&old.cpu, old.uefi, old.tpm);
+    if new.memory <= old.memory && !needs_other_hosts {
+        return true;
+    }
+
+    let before = Forecast::with(map, [ended(vm, &old)], clock);
+    let after = Forecast::with(map, [ended(vm, new)], clock);
+    // The change may be the remedy for a VM that cannot start as it is.
+    before.pending.contains_key(&vm.id)
+        || !after.pending.contains_key(&vm.id) && after.is_as_safe_as(&before, clock)
+}
+
+/// Returns the VM as it is when its guest has ended, and it waits for a start with `settings`.
+fn ended(vm: &Vm, settings: &VmSettings) -> Vm {
+    let exit = vm.run.map(|run| VmExit { host: run.host, ..VmExit::default() });
+    let mut ended = Vm {
+        wanted: DesiredState::Running,
+        run: None,
+        migration: None,
+        pending_config: None,
+        ended: exit.or_else(|| vm.ended.clone()),
+        ..vm.clone()
+    };
+    *ended.settings_mut() = settings.clone();
+    ended
+}
+
+/// The cluster as it will be when the VMs that wait for their disks, their turn or their failover have started.
+struct Forecast {
+    map: ClusterMap,
+    /// The VMs that find no host.
+    pending: BTreeMap<VmId, PendingReason>,
+}
+
+impl Forecast {
+    /// Returns the forecast for a map in which `changed` replaces the records of some VMs.
+    fn with(map: &ClusterMap, changed: impl IntoIterator<Item = Vm>, clock: UnixSeconds) -> Self {
+        let mut map = map.clone();
+        for vm in changed {
+            map.vms.insert(vm.id, vm.into());
+        }
+
+        let mut hosts = HostIndex::new(&map);
+        let waits = |vm: &Vm| {
+            vm.wanted == DesiredState::Running && vm.run.is_none_or(|run| !map.is_responsive(run.host))
+        };
+        let mut waiting = Vec::from_iter(map.real_vms().filter(|vm| waits(vm)));
+        waiting.sort_by_cached_key(|vm| hosts.start_rank(vm));
+
+        let mut forecast = Self { map: map.clone(), pending: BTreeMap::new() };
+        for vm in waiting {
+            let mut ready = Vm { creation_task: None, ..Vm::clone(vm) };
+            ready.ended.iter_mut().for_each(|ended| ended.crashes = 0);
+            match hosts.place(&ready, clock) {
+                Ok(host) => {
+                    hosts.start(&ready, host);
+                    ready.run = Some(VmRun { host, ..VmRun::default() });
+                    forecast.map.vms.insert(vm.id, ready.into());
+                }
+                Err(reason) => {
+                    forecast.pending.insert(vm.id, reason);
+                }
+            }
+        }
+        forecast
+    }
+
+    /// Returns true if host failures leave no more VMs without a host than in `other`.
+    fn is_as_safe_as(&self, other: &Self, clock: UnixSeconds) -> bool {
+        let at_risk = vms_without_capacity(&self.map, clock).count();
+        vms_without_capacity(&other.map, clock).take(at_risk).count() == at_risk
+    }
+}

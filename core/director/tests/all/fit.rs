@@ -1,0 +1,160 @@
+//! Tests that no host is overfilled, and that no request leaves a VM without a host. A host holds four VMs of the usual size.
+
+use crate::common::{CLOCK, must_apply};
+use crate::rules::{Rig, only_on};
+use holdfast_cluster::*;
+use holdfast_director::HostIndex;
+use holdfast_director::fit::{Demand, NoRoom, check_fit};
+use holdfast_director::vms::PendingReason;
+
+impl Rig {
+    fn change(&mut self, name: char, patch: VmSettingsPatch) {
+        let change = VmCommand::Change { vm: self.vm(name).id, change: VmChange::from(patch).into() };
+        must_apply(&mut self.map, Command::Vm(change));
+    }
+
+    fn resize(&mut self, name: char, mib: u64) {
+        self.change(name, VmSettingsPatch { memory: Some(mib << 20), ..Default::default() });
+    }
+
+    pub fn end(&mut self, name: char, ending: VmExitKind) {
+        let vm = self.vm(name).id;
+        let VmRun { process, host, .. } = self.vm(name).run.unwrap();
+        let ended = VmExit { ending, host, at: CLOCK, ..VmExit::default() }.into();
+        must_apply(&mut self.map, Command::Vm(VmCommand::Ended { vm, process, ended }));
+    }
+
+    fn want(&mut self, name: char, wanted: DesiredState) {
+        let vm = self.vm(name).id;
+        must_apply(&mut self.map, Command::Vm(VmCommand::SetDesiredState { vm, wanted, now: CLOCK }));
+    }
+
+    /// Returns the current and the pending memory, in MiB.
+    fn memory(&self, name: char) -> (u32, Option<u32>) {
+        let vm = self.vm(name);
+        (vm.spec.settings.memory_mib(), vm.pending_config.as_ref().map(VmSettings::memory_mib))
+    }
+}
+
+#[test]
+fn a_pinned_vm_waits_until_its_host_has_the_memory() {
+    let mut rig = Rig::new("abcd||", "e").rule(only_on(&[1]), "e", true);
+    rig.settings('a').high_availability = false;
+    rig.end('a', VmExitKind::ShutDown);
+    assert_eq!(rig.run(10), "bcde||");
+
+    rig.want('a', DesiredState::Running);
+    assert_eq!(rig.run(10), "bcde||");
+    let place = HostIndex::new(&rig.map).place(rig.vm('a'), CLOCK);
+    assert!(matches!(place, Err(PendingReason::HostFull { .. })), "{place:?}");
+
+    rig.end('b', VmExitKind::ShutDown);
+    assert_eq!(rig.run(10), "acde||");
+}
+
+#[test]
+fn a_pinned_vm_gets_its_host_before_a_vm_that_has_a_choice() {
+    let mut rig = Rig::new("a|bcde|", "").rule(only_on(&[2]), "a", false);
+    rig.settings('e').high_availability = false;
+    rig.end('a', VmExitKind::Lost);
+    rig.end('e', VmExitKind::Lost);
+    assert_eq!(rig.run(10), "|bcde|a");
+}
+
+#[test]
+fn a_restart_is_refused_exactly_if_a_vm_would_stay_off() {
+    type Cause = fn(&mut Rig);
+    let cases: [(&str, Cause, Option<&str>); 7] = [
+        ("a", |_| (), None),
+        ("a", |rig| rig.resize('a', 400), None),
+        ("a", |rig| rig.resize('a', 600), Some("of memory free")),
+        ("ab", |rig| "ab".chars().for_each(|name| rig.resize(name, 400)), Some("of memory free")),
+        ("a", |rig| rig.maintain(1, true), Some("is in maintenance")),
+        ("a", |rig| rig.try_rule(only_on(&[2]), "a", true).unwrap(), Some("strict rule")),
+        ("d", |rig| rig.settings('d').high_availability = false, None),
+    ];
+    for (names, cause, expected) in cases {
+        let mut rig = Rig::new("abc|defg|hijk", "");
+        rig.map.format = Format::V0_2;
+        cause(&mut rig);
+        let vms = Vec::from_iter(names.chars().map(|name| rig.vm(name)));
+        match (check_fit(&rig.map, Demand::Restart(&vms), CLOCK), expected) {
+            (Ok(()), None) => {}
+            (Err(NoRoom::StaysOff { reason, .. }), Some(text))
+                if reason.describe(&rig.map).contains(text) => {}
+            other => panic!("{names}: {other:?}"),
+        }
+
+        for name in names.chars() {
+            let vm = rig.vm(name).id;
+            must_apply(&mut rig.map, Command::Vm(VmCommand::Restart { vm }));
+            rig.end(name, VmExitKind::ShutDown);
+        }
+        rig.run(10);
+        assert_eq!(names.chars().all(|name| rig.vm(name).run.is_some()), expected.is_none(), "{expected:?}");
+    }
+}
+
+#[test]
+fn new_settings_must_keep_the_failover_capacity() {
+    type Change = fn(&mut VmSettings);
+    let cases: [(&str, Change, bool); 6] = [
+        ("a|bc|de", |it| it.memory = 400 << 20, true),
+        ("a|bc|de", |it| it.memory = 800 << 20, false),
+        ("ab|cd|ef", |it| it.memory = 1000 << 20, false),
+        ("a|bc|de", |it| it.tpm = true, false),
+        ("abcd|efgh|ijkl", |it| it.memory = 100 << 20, true),
+        ("abcd|efgh|ijkl", |it| it.priority = 5, true),
+    ];
+    for (layout, change, fits) in cases {
+        let rig = Rig::new(layout, "");
+        let mut settings = rig.vm('a').settings_at_start().clone();
+        change(&mut settings);
+        let verdict = check_fit(&rig.map, Demand::Settings(rig.vm('a'), &settings), CLOCK);
+        assert_eq!(verdict.is_ok(), fits, "{layout}: {settings:?}");
+    }
+}
+
+#[test]
+fn a_failover_leaves_added_memory_pending_once_the_format_allows_it() {
+    for (format, expected) in [(Format::FIRST, "a|bc|de"), (Format::V0_2, "|bc|ade")] {
+        let mut rig = Rig::new("a|bc|de", "");
+        rig.map.format = format;
+        rig.resize('a', 800);
+        rig.dead = vec![1];
+        assert_eq!((rig.run(60).as_str(), rig.memory('a')), (expected, (190, Some(800))));
+
+        let obstacle = HostIndex::new(&rig.map).obstacle_to_failover(rig.vm('a'), CLOCK);
+        assert_eq!(obstacle.is_some_and(|why| why.contains("memory")), format == Format::FIRST);
+    }
+}
+
+#[test]
+fn added_memory_outlasts_failures_and_arrives_with_a_stop() {
+    for ending in [VmExitKind::Crashed, VmExitKind::Lost, VmExitKind::WithCluster] {
+        let mut rig = Rig::new("abcd|efgh|ijkl", "");
+        rig.map.format = Format::V0_2;
+        rig.resize('a', 800);
+        rig.end('a', ending);
+        rig.change('a', VmSettingsPatch { cpus: Some(2), ..Default::default() });
+        assert_eq!((rig.run(10).as_str(), rig.memory('a')), ("abcd|efgh|ijkl", (190, Some(800))));
+        assert_eq!(rig.vm('a').spec.settings.cpus, 2);
+
+        rig.end('a', ending);
+        rig.want('a', DesiredState::Stopped);
+        assert_eq!(rig.memory('a'), (800, None));
+    }
+}
+
+#[test]
+fn balancing_leaves_a_crashed_vm_its_room() {
+    let mut rig = Rig::new("a|bcde|fghi", "");
+    rig.settings('a').memory = 1000 << 20;
+    rig.order(PlacementCommand::SetAutomatic { on: true });
+    rig.end('a', VmExitKind::Crashed);
+
+    // After so many crashes, the next start waits for five minutes.
+    let id = rig.vm('a').id;
+    rig.map.vms.get_mut(&id).unwrap().make_mut().ended.as_mut().unwrap().crashes = 9;
+    assert_eq!(rig.run(400), "a|bcde|fghi");
+}
