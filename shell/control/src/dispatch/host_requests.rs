@@ -3,7 +3,7 @@
 use crate::access::{login_links, token_sync, trust};
 use crate::backups::{pictures, rehearsal, site::devices, targets};
 use crate::imports;
-use crate::liveness::PeerWork;
+use crate::liveness::{PeerWork, rpc::NoReply};
 use crate::membership::{members, raft_group};
 use crate::observe::{guard, history, load, log_bundles, measurements, network_check, recorder, report};
 use crate::rpc::peers::OwnRequest;
@@ -32,10 +32,10 @@ pub async fn work_for_peers(
             match work {
                 PeerWork::Request { from, reply, .. } if services.shared.map().is_former_member(from) => {
                     // A removed host must not receive any information.
-                    drop(reply.send(Bytes::new()));
+                    drop(reply.send(Err(NoReply::FormerMember)));
                 }
                 PeerWork::Request { request, reply, .. } => {
-                    drop(reply.send(handle_request(&services, request).await.unwrap_or_default()));
+                    drop(reply.send(handle_request(&services, request).await.ok_or(NoReply::UnknownRequest)));
                 }
                 PeerWork::Stream(accepted) => match accepted.purpose {
                     Purpose::Memory => {

@@ -61,7 +61,7 @@ impl Drop for LivenessThread {
 /// Work from another host that the control thread must do.
 pub enum PeerWork {
     /// An encoded `HostRequest`.
-    Request { from: HostId, request: Bytes, reply: oneshot::Sender<Bytes> },
+    Request { from: HostId, request: Bytes, reply: oneshot::Sender<Result<Bytes, rpc::NoReply>> },
     /// A connection that carries a VM's console, screen or memory.
     Stream(Box<Accepted>),
 }

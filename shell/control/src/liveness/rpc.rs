@@ -2,7 +2,7 @@
 //! proposals and `HostRequest`s.
 //!
 //! A frame's header holds the request ID and, in a request, the kind. The payload is the request or the
-//! reply. An empty reply means that the host has too many `HostRequest`s in progress.
+//! reply. An empty reply is a refusal, and its header has the reason.
 
 use super::PeerWork;
 use bytes::Bytes;
@@ -51,6 +51,43 @@ impl RpcKind {
     fn from_code(code: u8) -> Option<Self> {
         [RpcKind::Consensus, RpcKind::Host].into_iter().find(|k| k.code() == code)
     }
+}
+
+/// The reason why a host gives no reply. The numbers are part of the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoReply {
+    Busy = 1,
+    Stopping = 2,
+    FormerMember = 3,
+    UnknownRequest = 4,
+}
+
+impl NoReply {
+    const ALL: [Self; 4] = [Self::Busy, Self::Stopping, Self::FormerMember, Self::UnknownRequest];
+
+    fn text(self) -> &'static str {
+        match self {
+            Self::Busy => "it has too many requests in progress",
+            Self::Stopping => "its daemon is stopping",
+            Self::FormerMember => "it says that this host was expelled or removed",
+            Self::UnknownRequest => "its version does not know the request",
+        }
+    }
+}
+
+/// Returns the header and the payload of the reply to request `number`.
+fn encode_reply(number: [u8; 8], reply: Result<Bytes, NoReply>) -> (Bytes, Bytes) {
+    let reason = reply.as_ref().err().map(|reason| *reason as u8);
+    (number.into_iter().chain(reason).collect(), reply.unwrap_or_default())
+}
+
+/// Interprets a reply. `reason` is the header after the number, which is empty in version 0.1.
+fn decode_reply(reason: &[u8], payload: Bytes) -> Result<Bytes, TransportFault> {
+    if !payload.is_empty() {
+        return Ok(payload);
+    }
+    let known = NoReply::ALL.into_iter().find(|known| reason.first() == Some(&(*known as u8)));
+    Err(TransportFault::NoAnswer { why: known.map_or("it refused the request", NoReply::text).into() })
 }
 
 /// Client for requests to other hosts. Cheap to clone.
@@ -115,12 +152,8 @@ impl RpcClient {
             RpcKind::Host => HOST_TIMEOUT,
         };
 
-        // The three results are those of the timeout, the reply channel and the request. An empty reply means that the
-        // peer is busy.
+        // The three results are those of the timeout, the reply channel and the request.
         match tokio::time::timeout(limit, wait).await {
-            Ok(Ok(Ok(reply))) if reply.is_empty() => {
-                Err(fault(TransportFault::NoAnswer { why: "it has too many requests in progress".into() }))
-            }
             Ok(Ok(result)) => result.map_err(fault),
             Ok(Err(_)) => Err(no_answer()),
             Err(_) => Err(fault(TransportFault::NoAnswer { why: "no answer in time".into() })),
@@ -176,11 +209,11 @@ async fn run_peer(
     let answers = async {
         let mut reader = FrameReader::new(read);
         while let Ok(Some(frame)) = reader.read().await {
-            let Some(number) = frame.header.first_chunk::<8>() else { return };
+            let Some((number, reason)) = frame.header.split_first_chunk::<8>() else { return };
             let number = u64::from_le_bytes(*number);
             let answer = waiting.lock().remove(&number);
             if let Some(answer) = answer {
-                let _ = answer.send(Ok(frame.payload));
+                let _ = answer.send(decode_reply(reason, frame.payload));
             }
         }
     };
@@ -270,7 +303,7 @@ pub(super) async fn serve(from: HostId, stream: HostStream, control: Control, wo
     while let Ok(Some(frame)) = reader.read().await {
         let Some((number, rest)) = frame.header.split_first_chunk::<8>() else { break };
         let Some(kind) = rest.first().and_then(|code| RpcKind::from_code(*code)) else { break };
-        let header = Bytes::copy_from_slice(number);
+        let number = *number;
 
         // Further consensus requests wait in the socket. Further host requests are refused instead, because
         // a busy control thread would otherwise hold up the consensus requests behind them.
@@ -280,7 +313,7 @@ pub(super) async fn serve(from: HostId, stream: HostStream, control: Control, wo
         };
         let Some(permit) = permit else {
             // The peer may have disconnected; ignore the error.
-            let _ = answers.send((header, Bytes::new())).await;
+            let _ = answers.send(encode_reply(number, Err(NoReply::Busy))).await;
             continue;
         };
 
@@ -288,11 +321,11 @@ pub(super) async fn serve(from: HostId, stream: HostStream, control: Control, wo
         let work = work.clone();
         let answers = answers.clone();
         tokio::spawn(async move {
-            let payload = match kind {
-                RpcKind::Consensus => control.serve(from, frame.payload).await,
-                RpcKind::Host => ask_control_thread(&work, from, frame.payload).await.unwrap_or_default(),
+            let reply = match kind {
+                RpcKind::Consensus => Ok(control.serve(from, frame.payload).await),
+                RpcKind::Host => ask_control_thread(&work, from, frame.payload).await,
             };
-            let _ = answers.send((header, payload)).await;
+            let _ = answers.send(encode_reply(number, reply)).await;
             drop(permit);
         });
     }
@@ -300,8 +333,27 @@ pub(super) async fn serve(from: HostId, stream: HostStream, control: Control, wo
     writing.abort();
 }
 
-async fn ask_control_thread(work: &mpsc::Sender<PeerWork>, from: HostId, request: Bytes) -> Option<Bytes> {
+async fn ask_control_thread(
+    work: &mpsc::Sender<PeerWork>,
+    from: HostId,
+    request: Bytes,
+) -> Result<Bytes, NoReply> {
     let (reply, replied) = oneshot::channel();
-    work.send(PeerWork::Request { from, request, reply }).await.ok()?;
-    replied.await.ok()
+    work.send(PeerWork::Request { from, request, reply }).await.map_err(|_| NoReply::Stopping)?;
+    replied.await.map_err(|_| NoReply::Stopping)?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stopping_daemon_says_so_and_a_missing_reason_is_not_guessed() {
+        let (work, _) = mpsc::channel(1);
+        let (header, payload) =
+            encode_reply([0; 8], ask_control_thread(&work, HostId(1), Bytes::new()).await);
+        let said = |reason: &[u8]| decode_reply(reason, payload.clone()).unwrap_err().to_string();
+        assert_eq!(said(&header[8..]), "did not answer: its daemon is stopping");
+        assert_eq!(said(&[]), "did not answer: it refused the request");
+    }
 }
