@@ -56,7 +56,9 @@ def wait_until_told(known, code):
 def wait_until_healthy():
     def check():
         status = SERVERS[0].ask("status")
-        require(status["health"] == "healthy" and not status["problems"], [it["summary"] for it in status["problems"]])
+        # A restart stays listed for some minutes after the cluster has recovered.
+        problems = [it["summary"] for it in status["problems"] if it["code"] != "vm-restarted"]
+        require(status["health"] == "healthy" and not problems, problems)
         return status
 
     return until("the cluster is healthy, and has no problem", check)

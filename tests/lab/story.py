@@ -214,7 +214,7 @@ def power_cut():
     on_all(lambda server: server is host or server.run("kill $(cat hung.pid); umount --lazy --no-canonicalize /mnt"))
     host.power_on()
     host.wait_until_booted()
-    return {"host-down", "vm-down"}
+    return {"host-down", "vm-down", "vm-restarted"}
 
 
 def blackout():
@@ -225,7 +225,7 @@ def blackout():
     on_all(lambda server: server.wait_until_booted())
     goes_on(before, booted_again=True)
     # The servers boot at different speeds, so each of these can be true for a while.
-    return {"host-down", "vm-down", "no-quorum", "writes-blocked"}
+    return {"host-down", "vm-down", "vm-restarted", "no-quorum", "writes-blocked"}
 
 
 def add_backup_target():
@@ -452,7 +452,7 @@ def secure_boot():
     ALPHA.run("holdfast vm rm signed --force --now --yes; holdfast backup restore signed; holdfast vm start signed")
     unseal(booted(host_of("signed")))
     ALPHA.run("holdfast vm rm signed --force --now --yes; holdfast image rm signed --yes; holdfast image rm unsigned --yes")
-    return {"host-down", "vm-down", "backup-password-unconfirmed"}
+    return {"host-down", "vm-down", "vm-restarted", "backup-password-unconfirmed"}
 
 
 def failing_disk():

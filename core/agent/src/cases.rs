@@ -59,6 +59,10 @@ impl Case<'_> {
             }
             // A new process would lack the guest's memory.
             (Some(Outgoing | Loading), None, _) => Action::ReportExit(VmExitKind::Lost, PROCESS_LOST.into()),
+            // No operator has asked for this stop. The guest boots again if its source is gone too.
+            (Some(Loading), Some(Ended(reason @ ExitReason::Hung)), Running) => {
+                Action::ReportExit(VmExitKind::Crashed, reason.to_string())
+            }
             (Some(_), Some(Ended(reason)), _) => Action::ReportExit(exit_kind(reason), reason.to_string()),
             (Some(_), Some(_), Stopped) => Action::Stop,
 

@@ -1,6 +1,7 @@
 //! Decides from the current problems which alarms begin and end. A brief problem raises no alarm, and a
 //! flapping problem raises only one.
 
+use crate::message::COLLECT_SECONDS;
 use crate::{Alarm, AlarmChange, AlarmRegistry, Code, Problem, Subject};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -68,9 +69,15 @@ impl Debouncer {
             };
 
             self.last_seen.insert(alarm.id, now);
-            let is_worse = problem.severity > alarm.severity;
+
+            // The first message must name everything that the problem has reached by then.
+            let has_spread = problem.affected > alarm.affected;
+            let is_collecting = !alarm.was_sent() && now.0.abs_diff(alarm.raised.0) <= COLLECT_SECONDS;
+            let is_worse = problem.severity > alarm.severity || has_spread && is_collecting;
+
             let updated = *self.last_updated.entry(alarm.id).or_insert(now);
-            let is_outdated = problem.summary != alarm.summary || alarm.has_receded_to(problem, now);
+            let is_outdated =
+                has_spread || problem.summary != alarm.summary || alarm.has_receded_to(problem, now);
             let is_due = now.0 >= updated.0 + SUMMARY_UPDATE_SECONDS && is_outdated;
             if (is_worse || is_due) && changed.len() < MAX_PER_CHANGE {
                 self.last_updated.insert(alarm.id, now);

@@ -151,6 +151,7 @@ pub use vms::command::*;
 pub use vms::locality::start_localizing;
 pub use vms::record::*;
 pub use vms::start_order::*;
+pub use vms::unplanned_boot::*;
 pub use volumes::command::*;
 pub use volumes::names::follow_owner;
 pub use volumes::record::*;

@@ -1,7 +1,6 @@
 //! Judges a VM for lists and for the overview: how well backups protect it, and whether a failure restarted it.
 
-use holdfast_cluster::{ClusterMap, Moment, Subject, UnixSeconds, Vm, VmExitKind};
-use holdfast_types::HostId;
+use holdfast_cluster::{ClusterMap, Moment, Subject, UnixSeconds, UnplannedBoot, Vm};
 
 /// Time for which the overview names a restarted VM. It spans a weekend.
 const RECENT_SECONDS: u64 = 3 * 24 * 3600;
@@ -51,37 +50,19 @@ pub fn protection(map: &ClusterMap, vm: &Vm, now: Moment) -> Protection {
     }
 }
 
-/// A start that followed a failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Restart {
-    pub at: UnixSeconds,
-    /// The host on which the VM ran until the failure.
-    pub from: HostId,
-    /// True if that host failed. Otherwise the guest or its QEMU crashed.
-    pub has_host_failed: bool,
-}
-
 /// Returns the start of the VM's current run, if that start followed a recent failure.
-pub fn recent_restart(vm: &Vm, now: UnixSeconds) -> Option<Restart> {
-    let is_recent = |at: UnixSeconds| at.0.abs_diff(now.0) < RECENT_SECONDS;
-    let run = vm.run.filter(|run| is_recent(run.since))?;
-    if let Some(from) = run.taken_from {
-        return Some(Restart { at: run.since, from, has_host_failed: true });
-    }
-    let ended = vm.ended.as_ref().filter(|ended| is_recent(ended.at))?;
-    let has_host_failed = match ended.ending {
-        VmExitKind::Lost => true,
-        VmExitKind::Crashed | VmExitKind::Panicked => false,
-        VmExitKind::Stopped | VmExitKind::ShutDown | VmExitKind::Refused => return None,
-        VmExitKind::WithCluster | VmExitKind::ForcedOff => return None,
-    };
-    Some(Restart { at: run.since, from: ended.host, has_host_failed })
+pub fn recent_restart(vm: &Vm, now: UnixSeconds) -> Option<UnplannedBoot> {
+    vm.current_unplanned_boot().filter(|boot| boot.at.0.abs_diff(now.0) < RECENT_SECONDS)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_cluster::{Attempt, BackupPolicy, BackupState, StoredBackup, VmDisk, VmExit, VmRun, VmSpec};
+    use holdfast_cluster::{
+        Attempt, BackupPolicy, BackupState, BootCause, StoredBackup, VmDisk, VmExit, VmExitKind, VmRun,
+        VmSpec,
+    };
+    use holdfast_types::HostId;
 
     #[test]
     fn a_backup_is_current_only_while_a_policy_renews_it_in_time() {
@@ -115,9 +96,10 @@ mod tests {
     #[test]
     fn only_a_recent_start_after_a_failure_counts_as_a_restart() {
         let restart = |ending, taken_from, now| {
-            let ended = Some(VmExit { ending, host: HostId(1), ..VmExit::default() });
+            let ended = Some(VmExit { ending, host: HostId(1), crashes: 1, ..VmExit::default() });
             let vm = Vm { run: Some(VmRun { taken_from, ..VmRun::default() }), ended, ..Vm::default() };
-            recent_restart(&vm, UnixSeconds(now)).map(|restart| (restart.from.0, restart.has_host_failed))
+            recent_restart(&vm, UnixSeconds(now))
+                .map(|restart| (restart.from.0, restart.cause == BootCause::HostFailure))
         };
         assert_eq!(restart(VmExitKind::ShutDown, None, 60), None);
         assert_eq!(restart(VmExitKind::Panicked, None, 60), Some((1, false)));

@@ -5,6 +5,7 @@ pub(crate) mod command;
 pub(crate) mod locality;
 pub(crate) mod record;
 pub(crate) mod start_order;
+pub(crate) mod unplanned_boot;
 
 pub(crate) use apply::*;
 

@@ -86,9 +86,10 @@ fn protection(map: &ClusterMap, vm: &Vm, now: Moment) -> Protection {
 fn restarts(map: &ClusterMap, now: UnixSeconds) -> Vec<Restarts> {
     let mut groups = BTreeMap::new();
     for (vm, restart) in map.real_vms().filter_map(|vm| Some((vm, health::recent_restart(vm, now)?))) {
-        let group = groups.entry((restart.from, restart.has_host_failed)).or_insert_with(|| Restarts {
+        let host_failed = restart.cause == holdfast_cluster::BootCause::HostFailure;
+        let group = groups.entry((restart.from, host_failed)).or_insert_with(|| Restarts {
             host_name: map.host_name(restart.from),
-            host_failed: restart.has_host_failed,
+            host_failed,
             ..Restarts::default()
         });
         group.at_ms = group.at_ms.max(restart.at.as_millis());

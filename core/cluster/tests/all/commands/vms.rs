@@ -56,6 +56,25 @@ fn a_vm_is_made_with_its_disks_or_not_at_all() {
 }
 
 #[test]
+fn a_boot_after_a_failure_is_remembered_although_its_first_start_is_refused() {
+    use holdfast_cluster::Format;
+    for format in [Format::FIRST, Format::V0_2] {
+        let mut map = cluster(3);
+        map.format = format;
+        ok(&mut map, new_vm("web", &["web"], false));
+        ok(&mut map, start(1, None, 1));
+        assert_eq!(map.vms[&VmId(1)].last_unplanned_boot(), None);
+
+        for (ending, is_known) in [(VmExitKind::Lost, true), (VmExitKind::Refused, format == Format::V0_2)] {
+            let process = run_of(&map).process;
+            ok(&mut map, end(process, ending, NOW.0));
+            ok(&mut map, start(1, None, 1));
+            assert_eq!(map.vms[&VmId(1)].last_unplanned_boot().is_some(), is_known, "{ending:?} in {format}");
+        }
+    }
+}
+
+#[test]
 fn a_new_vm_process_gets_all_disks_under_a_new_generation() {
     let mut map = cluster(3);
     ok(&mut map, new_vm("web", &["web", "data"], false));
@@ -169,8 +188,14 @@ fn the_task_that_fills_a_disk_is_its_only_writer_until_it_ends() {
 #[test]
 fn a_restart_waits_for_a_slow_guest_and_yields_to_any_later_request() {
     use DesiredState::{Running, ShutDown, Stopped};
-    for (later, outcome) in [(None, Running), (Some(Running), Stopped), (Some(ShutDown), Stopped)] {
+    for (format, later, outcome) in [
+        (Format::KNOWN, None, Running),
+        (Format::KNOWN, Some(Running), Running),
+        (Format::KNOWN, Some(ShutDown), Stopped),
+        (Format::FIRST, Some(Running), Stopped),
+    ] {
         let mut map = cluster(3);
+        map.format = format;
         let vm = VmId(1);
         ok(&mut map, new_vm("web", &["web"], false));
         ok(&mut map, start(1, None, 1));
@@ -184,6 +209,28 @@ fn a_restart_waits_for_a_slow_guest_and_yields_to_any_later_request() {
         // A VM without a process ignores the request.
         ok(&mut map, Command::Vm(VmCommand::Restart { vm }));
         assert_eq!(map.vms[&vm].wanted_of_process(), outcome);
+    }
+}
+
+#[test]
+fn a_request_to_power_off_does_not_pass_to_the_next_guest() {
+    for is_failover in [false, true] {
+        let mut map = cluster(3);
+        ok(&mut map, new_vm("web", &["web"], false));
+        ok(&mut map, start(1, None, 1));
+        let first = run_of(&map).process;
+        let asked = Command::Shutdown(ShutdownCommand::Asked { processes: [first].into(), now: NOW });
+        ok(&mut map, asked.clone());
+
+        if !is_failover {
+            ok(&mut map, end(first, VmExitKind::ShutDown, 9000));
+        }
+        ok(&mut map, start(1, is_failover.then_some(first), 2));
+        ok(&mut map, asked);
+
+        let second = run_of(&map).process;
+        ok(&mut map, end(second, VmExitKind::ShutDown, NOW.0));
+        assert_eq!(map.vms[&VmId(1)].wanted, DesiredState::Stopped);
     }
 }
 
