@@ -22,6 +22,8 @@ pub enum Action {
     RetryDisk,
     /// Sets the guest's clock from its hardware clock, which has kept running during a pause.
     SetClock,
+    /// Thaws the guest's file systems. It is done only if the guest confirms that they are not frozen.
+    Thaw,
     ChangeDevice(DeviceChange),
     /// Tells the guest the sizes of all its disks, as `(slot, bytes)`.
     Grow(Vec<(u8, u64)>),
@@ -44,9 +46,17 @@ pub enum Action {
 }
 
 impl Action {
-    /// Returns true if the action may begin while a non-urgent action other than `Start` is in progress on the same
-    /// process.
-    pub(crate) fn is_urgent(&self) -> bool {
+    /// Returns true if the action must wait while `running` is in progress on the same process.
+    pub(crate) fn waits_for(&self, running: &Action) -> bool {
+        match (self, running) {
+            (_, Action::Start) | (Action::Thaw, Action::Thaw) => true,
+            // A frozen guest must not wait for a report, and a silent guest agent must not delay anything else.
+            (Action::Thaw, _) | (_, Action::Thaw) => false,
+            _ => !self.is_urgent() || running.is_urgent(),
+        }
+    }
+
+    fn is_urgent(&self) -> bool {
         matches!(self, Action::Stop | Action::Pause)
     }
 }
@@ -90,6 +100,8 @@ pub enum Outcome {
     Done,
     /// The action got no answer within its timeout, and may be repeated at once.
     TimedOut,
+    /// The action needs the guest's agent, and QEMU has not reported that one listens.
+    NoGuestAgent,
     /// The action failed for this reason.
     Failed(String),
 }

@@ -4,10 +4,10 @@ use crate::cases::PROCESS_LOST;
 use crate::devices::device_actions;
 use crate::isolation::Isolation;
 use crate::readiness::Signs;
-use crate::{Action, Case, HostFeatures, Outcome, Role, Step, launch};
+use crate::{Action, Case, Freeze, HostFeatures, Outcome, Role, Step, launch};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, sync::Arc, vec::Vec};
-use holdfast_cluster::{ClusterMap, DesiredState, HostState, StartGraph, Vm, VmExitKind, VmStall};
+use holdfast_cluster::{ClusterMap, DesiredState, Format, HostState, StartGraph, Vm, VmExitKind, VmStall};
 use holdfast_director::ha::{Contact, may_run_elsewhere};
 use holdfast_types::{Duration, HostId, ProcessId, Time};
 use holdfast_vm::{Launch, Lifecycle, PauseReason};
@@ -49,7 +49,7 @@ struct Delay {
 /// The agent's memory of one process.
 #[derive(Debug, Default)]
 struct History {
-    /// The actions in progress: at most one that is urgent, and one that is not.
+    /// The actions in progress: at most one that is urgent, one that is not, and a thaw.
     running: Vec<Action>,
     delays: Vec<Delay>,
     /// The exit to report if the process disappears. It is `None` until the process has been started or seen.
@@ -64,6 +64,7 @@ struct History {
     /// The last time at which a disk error kept the guest paused.
     disk_error: Option<Time>,
     signs: Signs,
+    freeze: Freeze,
 }
 
 /// The decision state of one host's daemon.
@@ -119,6 +120,9 @@ impl Agent {
             processes.iter().map(|p| (ProcessId(p.launch.process), p)).collect();
         let all: BTreeSet<ProcessId> = existing.keys().chain(assigned.keys()).copied().collect();
         self.histories.retain(|id, history| all.contains(id) || !history.running.is_empty());
+        for (_, history) in self.histories.iter_mut().filter(|(id, _)| !all.contains(id)) {
+            history.freeze = Freeze::default();
+        }
 
         // Each process that exists or is assigned to this host gets at most one step: its first action that may begin.
         let graph = StartGraph::new(map);
@@ -145,11 +149,13 @@ impl Agent {
                 history.exit = Some((VmExitKind::Stopped, START_RETURNED.into()));
             }
             history.observe(now, &case);
+            history.freeze.observe(now, &case, vm.and_then(|vm| vm.stall));
 
             // List the possible actions, the most urgent first. Those for the devices come last.
             let mut actions = Vec::from_iter(history.lifecycle_action(&case));
             if let (Some(vm), Some(process)) = (vm, process) {
-                actions.extend(history.stall_report(now, vm, &case, process));
+                actions.extend(history.stall_report(now, map, vm, &case, process));
+                actions.extend(history.freeze.is_thaw_due(&case).then_some(Action::Thaw));
                 if runs_undisturbed(&case) {
                     actions.extend(history.signs.action(now, map, &graph, vm));
                     if history.needs_clock && !process.launch.windows {
@@ -175,6 +181,10 @@ impl Agent {
         let action = &step.action;
         history.running.retain(|running| running != action);
         let earlier = history.delays.extract_if(.., |delay| delay.action == *action).last();
+        if *action == Action::Thaw {
+            history.freeze.finish_thaw(now, &outcome);
+        }
+
         let length = match (action, outcome) {
             (Action::Start, Outcome::Failed(reason)) => {
                 return history.exit = Some((VmExitKind::Refused, reason));
@@ -182,15 +192,31 @@ impl Agent {
             (Action::Grow(sizes), Outcome::Done) => return history.sizes = sizes.clone(),
             (Action::PingAgent, Outcome::Done) => return history.signs.answered = Some(now),
             (Action::PingAgent, _) => FIRST_DELAY,
+            (Action::Thaw, Outcome::Done) => return,
+            (Action::Thaw, _) if !history.freeze.is_unknown() => FIRST_DELAY,
             // Do not retry after a failure. A guest without a working agent has to correct its clock by itself.
             (Action::SetClock, Outcome::Done | Outcome::Failed(_)) => return history.needs_clock = false,
-            (_, Outcome::Failed(_)) => {
+            (_, Outcome::Failed(_) | Outcome::NoGuestAgent) => {
                 earlier.map_or(FIRST_DELAY, |delay| MAX_DELAY.min(Duration(2 * delay.length.0)))
             }
             (Action::ShutDown | Action::Pause | Action::RetryDisk | Action::SetClock, _) => REQUEST_INTERVAL,
             _ => return,
         };
         history.delays.push(Delay { action: action.clone(), length, until: now + length });
+    }
+
+    /// Returns the record in which a freeze must be begun before the guest is asked. Plan again after changing it.
+    pub fn freeze(&mut self, process: ProcessId) -> Option<&mut Freeze> {
+        let history = self.histories.get_mut(&process)?;
+        // The backoff from a time without a guest agent must not prolong a freeze.
+        history.delays.retain(|delay| delay.action != Action::Thaw || delay.length <= FIRST_DELAY);
+        Some(&mut history.freeze)
+    }
+
+    /// Returns the time after which [`Agent::plan`] must be called again.
+    pub fn next_plan_in(&self, now: Time) -> Duration {
+        let deadlines = self.histories.values().filter_map(|history| history.freeze.deadline());
+        deadlines.map(|at| at.max(now).since(now)).fold(PLAN_INTERVAL, Duration::min)
     }
 
     /// Returns true if the guest was told to pause because this host is cut off. QEMU's state does not show this: QEMU
@@ -232,22 +258,29 @@ impl History {
         }
     }
 
-    fn stall_report(&self, now: Time, vm: &Vm, case: &Case<'_>, process: &LocalProcess) -> Option<Action> {
+    fn stall_report(
+        &self,
+        now: Time,
+        map: &ClusterMap,
+        vm: &Vm,
+        case: &Case<'_>,
+        process: &LocalProcess,
+    ) -> Option<Action> {
         let has_disk_error = self.disk_error.is_some_and(|at| now.since(at) < RECOVERED_AFTER);
+        let is_thaw_overdue = self.freeze.is_overdue() && map.format >= Format::V0_2;
         let stall = case
             .is_unresponsive
             .then_some(VmStall::Unresponsive)
             .or(has_disk_error.then_some(VmStall::DiskError))
-            .or(process.is_tpm_stalled.then_some(VmStall::Tpm));
+            .or(process.is_tpm_stalled.then_some(VmStall::Tpm))
+            .or(is_thaw_overdue.then_some(VmStall::ThawOverdue));
         let is_current = matches!(case.role, Some(Role::Active | Role::Sending)) && case.life?.is_alive();
         let may_report = is_current && !case.is_cut_off;
         (may_report && stall != vm.stall).then_some(Action::ReportStall(stall))
     }
 
     fn may_begin(&self, now: Time, action: &Action) -> bool {
-        let blocks =
-            |running: &Action| !action.is_urgent() || running.is_urgent() || *running == Action::Start;
-        !self.running.iter().any(blocks)
+        !self.running.iter().any(|running| action.waits_for(running))
             && !self.delays.iter().any(|delay| delay.action == *action && now < delay.until)
     }
 
@@ -255,6 +288,9 @@ impl History {
     fn begin(&mut self, action: &Action) -> bool {
         self.exit.get_or_insert_with(lost);
         self.is_held |= *action == Action::Pause;
+        if *action == Action::Thaw {
+            self.freeze.begin_thaw();
+        }
         self.running.push(action.clone());
         self.delays.iter().any(|delay| delay.action == *action)
     }

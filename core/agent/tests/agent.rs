@@ -2,6 +2,7 @@
 
 #[path = "../../director/tests/all/common/mod.rs"]
 mod common;
+mod freeze;
 mod shutdown;
 
 use common::{CLOCK, at, cluster, must_apply, vms};
@@ -40,7 +41,7 @@ impl Host {
         }];
         let mut host =
             Self { map, agent: Agent::new(HOST, HostFeatures::default()), processes, hears_others: true };
-        assert!(matches!(host.run(1..3, Outcome::Done)[..], [(1, Action::Grow(_))]));
+        assert!(matches!(host.run(1..3, Outcome::Done)[..], [(1, Action::Thaw), (2, Action::Grow(_))]));
         host
     }
 

@@ -12,8 +12,6 @@ use holdfast_cluster::ProposeError;
 use holdfast_types::{Duration, Time};
 use holdfast_vm::{CONVERGE_MINUTES, MemoryTransfer, downtime_limit_ms};
 
-/// Timeout for thawing the guest's file systems before a migration.
-const THAW_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time to wait for the target host to report why it rejected the guest.
 const TARGET_ERROR_WAIT: Duration = Duration::from_secs(3);
 /// Time for which a paused guest waits for its TPM, before it resumes on the source.
@@ -26,8 +24,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// The work that a migration leaves to its driver.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum MigrationAction {
-    /// Thaws the guest's file systems, because the timer that ends a freeze exists only on this host.
-    Thaw(Reply<Fallible>),
     /// Connects to the target process, waiting until it has started.
     Connect(Reply<Fallible>),
     /// Makes QEMU send the memory over that connection.
@@ -92,7 +88,6 @@ pub struct SendVm {
 }
 
 enum State {
-    Thawing,
     Copying(Precopy),
     HandingOver {
         paused_at: Time,
@@ -111,7 +106,13 @@ enum State {
 
 impl SendVm {
     pub fn new(now: Time, migration: OutgoingMigration) -> Self {
-        Self { migration, began: now, state: State::Thawing }
+        let precopy = Precopy {
+            repeats_since: None,
+            paused_at: None,
+            downtime_ms: downtime_limit_ms(0),
+            step: CopyStep::Connecting,
+        };
+        Self { migration, began: now, state: State::Copying(precopy) }
     }
 }
 
@@ -126,15 +127,6 @@ impl Procedure for SendVm {
 
         Poll::Ready(loop {
             self.state = match &mut self.state {
-                State::Thawing => {
-                    ready!(cx.act_before(self.began + THAW_TIMEOUT, MigrationAction::Thaw));
-                    State::Copying(Precopy {
-                        repeats_since: None,
-                        paused_at: None,
-                        downtime_ms: downtime_limit_ms(0),
-                        step: CopyStep::Connecting,
-                    })
-                }
                 State::Copying(_) if migration.state(cx.map) != MigrationState::UnderWay => {
                     State::Failed(MigrationError::Aborted)
                 }

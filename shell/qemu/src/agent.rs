@@ -84,20 +84,32 @@ impl Process {
         self.ask_agent("guest-ping", Value::Null, QUERY_TIMEOUT).await.map(drop)
     }
 
-    /// Flushes and freezes the guest's file systems. Returns how many were frozen.
-    pub async fn freeze(&self) -> Result<u64, AgentError> {
-        let frozen = self.ask_agent("guest-fsfreeze-freeze", Value::Null, WORK_TIMEOUT).await;
-        if frozen.is_err() {
-            // Thaw after a failed freeze: some file systems may be frozen already, or may still freeze.
-            let _ = self.thaw().await;
-        }
-        Ok(frozen?.as_u64().unwrap_or_default())
+    /// Succeeds if QEMU reports that an agent listens. The guest is not asked.
+    pub async fn find_agent(&self) -> Result<(), AgentError> {
+        let ports = self.execute("query-chardev", Value::Null).await?;
+        let listens = |port: &Value| port["label"] == "agent" && port["frontend-open"] == true;
+        ports.as_array().is_some_and(|all| all.iter().any(listens)).then_some(()).ok_or(AgentError::None)
     }
 
-    /// Thaws the guest's file systems. Returns how many were thawed.
+    /// Flushes and freezes the guest's file systems. Returns how many were frozen. They may still freeze after an error.
+    pub async fn freeze(&self) -> Result<u64, AgentError> {
+        let frozen = self.ask_agent("guest-fsfreeze-freeze", Value::Null, WORK_TIMEOUT).await?;
+        Ok(frozen.as_u64().unwrap_or_default())
+    }
+
+    /// Thaws the guest's file systems. Returns how many were thawed. Success means that none is frozen.
     pub async fn thaw(&self) -> Result<u64, AgentError> {
-        let thawed = self.ask_agent("guest-fsfreeze-thaw", Value::Null, WORK_TIMEOUT).await?;
-        Ok(thawed.as_u64().unwrap_or_default())
+        let refusal = match self.ask_agent("guest-fsfreeze-thaw", Value::Null, WORK_TIMEOUT).await {
+            Err(refusal @ AgentError::Refused(_)) => refusal,
+            answer => return Ok(answer?.as_u64().unwrap_or_default()),
+        };
+
+        // An agent that cannot freeze refuses every thaw, and may refuse this query too.
+        match self.ask_agent("guest-fsfreeze-status", Value::Null, WORK_TIMEOUT).await {
+            Ok(status) if status == "frozen" => Err(refusal),
+            Ok(_) | Err(AgentError::Refused(_)) => Ok(0),
+            Err(error) => Err(error),
+        }
     }
 
     /// Sets the guest's clock from its hardware clock. Does nothing if the guest has no agent.
@@ -122,15 +134,15 @@ impl Process {
         arguments: Value,
         within: Duration,
     ) -> Result<Value, AgentError> {
-        let ports = self.execute("query-chardev", Value::Null).await?;
-        let listens = |port: &Value| port["label"] == "agent" && port["frontend-open"] == true;
-        if !ports.as_array().is_some_and(|all| all.iter().any(listens)) {
-            return Err(AgentError::None);
-        }
+        self.find_agent().await?;
+
         // The socket serves one client at a time.
-        let _turn = self.agent.lock().await;
+        let mut turn = self.agent.lock().await;
+        *turn = turn.wrapping_add(1);
+        let id = self.launch().process << u16::BITS | u64::from(*turn);
+
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-        let answer = timeout(within, self.agent_round_trip(command, arguments)).await.map_err(late)??;
+        let answer = timeout(within, self.agent_round_trip(id, command, arguments)).await.map_err(late)??;
         match answer.get("error") {
             Some(error) => Err(AgentError::Refused(
                 error["desc"].as_str().unwrap_or_default().chars().take(MAX_ERROR_CHARS).collect(),
@@ -139,15 +151,20 @@ impl Process {
         }
     }
 
-    async fn agent_round_trip(&self, command: &str, arguments: Value) -> io::Result<Value> {
+    async fn agent_round_trip(&self, id: u64, command: &str, arguments: Value) -> io::Result<Value> {
         let mut stream = self.folder().connect(AGENT).await?;
         // Synchronise with the agent first, to skip stale responses to earlier, abandoned requests.
-        let begin =
-            json!({ "execute": "guest-sync-delimited", "arguments": { "id": self.launch().process } });
+        let begin = json!({ "execute": "guest-sync-delimited", "arguments": { "id": id } });
         stream.write_all(&[&[SYNC_DELIMITER], begin.to_string().as_bytes(), b"\n"].concat()).await?;
         let mut stream = BufReader::new(stream);
-        read_to(&mut stream, SYNC_DELIMITER).await?;
-        read_to(&mut stream, b'\n').await?;
+        loop {
+            read_to(&mut stream, SYNC_DELIMITER).await?;
+            let answer = serde_json::from_slice::<Value>(&read_to(&mut stream, b'\n').await?);
+            if answer.is_ok_and(|answer| answer["return"] == id) {
+                break;
+            }
+        }
+
         let mut request = json!({ "execute": command });
         if !arguments.is_null() {
             request["arguments"] = arguments;

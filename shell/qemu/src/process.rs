@@ -36,8 +36,8 @@ pub struct Process {
     consoles: Consoles,
     /// Lock that serialises screenshots, which all use the same file.
     picture: Mutex<()>,
-    /// Lock that serialises requests to the guest agent.
-    pub(crate) agent: Mutex<()>,
+    /// Lock that serialises requests to the guest agent, and counts them.
+    pub(crate) agent: Mutex<u16>,
     pub(crate) address_cache: Mutex<AddressCache>,
     pub(crate) tpm: TpmActivity,
 }

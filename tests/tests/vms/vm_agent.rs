@@ -86,9 +86,9 @@ fn the_guest_agent_reports_addresses_freezes_and_shuts_down() {
 
     let said = cluster.json(1, &["vm", "freeze", "web", "--for", "60s"]);
     assert_eq!(said["file_systems"], 1);
-    // While the guest's file systems are frozen, the agent rejects another freeze. A restarted daemon must
+    // While the guest's file systems are frozen, another freeze is refused. A restarted daemon must
     // thaw them, which the test detects by a freeze succeeding again.
-    assert!(cluster.refused(1, &["vm", "freeze", "web"]).contains("has been disabled"));
+    assert!(cluster.refused(1, &["vm", "freeze", "web"]).contains("frozen already"));
     cluster.kill(1);
     cluster.start_host(1);
     until("they go on", LIMIT, || cluster.try_cli(1, &["vm", "freeze", "web", "--for", "1s"]).is_ok());

@@ -68,6 +68,7 @@ impl VmCommand {
         match self {
             // Each repeat inserts the CD-ROMs again.
             Self::Change { change, .. } if change.settings.cdroms.is_some() => Handling::once(Format::FIRST),
+            Self::Stalled { stall: Some(VmStall::ThawOverdue), .. } => Handling::idempotent(Format::V0_2),
             Self::Create(..)
             | Self::Change { .. }
             | Self::SetDesiredState { .. }

@@ -9,7 +9,7 @@ use crate::procedures::drive;
 use crate::rejection::{api_error, unexpected_result};
 use crate::rpc::host_requests;
 use crate::vms::LocalVms;
-use crate::vms::guest_agent::SnapshotFreeze;
+use crate::vms::guest_agent::Frozen;
 use crate::{Shared, unix_seconds};
 use futures::future::BoxFuture;
 use holdfast_api::{ApiError, ErrorKind};
@@ -81,12 +81,12 @@ pub(super) fn take_here(
 async fn act(
     shared: &Shared,
     vms: &LocalVms,
-    freeze: &Mutex<Option<SnapshotFreeze>>,
+    freeze: &Mutex<Option<Frozen>>,
     action: SnapshotAction,
 ) -> Answer {
     match action {
         SnapshotAction::Freeze(process, reply) => {
-            *freeze.lock().await = Some(SnapshotFreeze::begin(vms, Some(process)).await);
+            *freeze.lock().await = Frozen::for_snapshot(vms, process).await;
             reply.done()
         }
         SnapshotAction::UpdateEngine(reply) => {
@@ -94,7 +94,7 @@ async fn act(
             reply.done()
         }
         SnapshotAction::Thaw(reply) => {
-            reply.with(freeze.lock().await.take().is_some_and(SnapshotFreeze::end))
+            reply.with(freeze.lock().await.take().is_some_and(|frozen| frozen.end(vms)))
         }
     }
 }

@@ -1,27 +1,26 @@
 //! Freezes a guest's file systems through the QEMU guest agent, so that a copy of its disks is consistent.
 //!
-//! The file systems are always thawed again: after the requested time, after a daemon restart, and before a
-//! migration.
+//! Each freeze is first recorded with this host's VM agent, which thaws the guest whatever becomes of the caller
+//! (docs/decisions/0151).
 
 use super::LocalVms;
 use crate::rpc::host_requests;
-use holdfast_qemu::Process;
-use holdfast_types::{Duration as Pace, ProcessId};
-use std::sync::Arc;
+use holdfast_agent::{Freeze as Record, FreezeId, FreezeRefusal};
+use holdfast_types::{Duration as Pace, ProcessId, Time};
 use std::time::Duration;
-use tokio::sync::oneshot;
-use tokio::task::AbortHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Maximum duration of a freeze, because programs in the guest block until the thaw.
 pub const MAX_FREEZE: Duration = Duration::from_secs(60);
-const MAX_SNAPSHOT_FREEZE: Duration = Duration::from_secs(2);
+const MAX_SNAPSHOT_FREEZE: Pace = Pace::from_secs(2);
 /// Time for a guest to flush its file systems, after which a snapshot is taken without a freeze.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
-/// Delay between attempts to thaw a guest's file systems. The number of attempts is limited, because the
-/// guest agent may never reply again.
-const THAW_RETRY_DELAY: Duration = Duration::from_secs(1);
-const MAX_THAW_ATTEMPTS: usize = 60;
+const SNAPSHOT_FLUSH_TIMEOUT: Pace = Pace::from_secs(10);
+/// Time for a guest to flush its file systems for an operator.
+const FLUSH_TIMEOUT: Pace = Pace::from_secs(20);
+/// Interval between checks whether the thaw of an earlier freeze has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const NO_PROCESS: &str = "the VM has no process yet";
+const TOO_SLOW: &str = "the guest did not freeze its file systems in time";
 
 host_requests! {
     /// Freezes a guest's file systems. The reply is their number, as for `Thaw`.
@@ -31,79 +30,73 @@ host_requests! {
 
 /// Freezes a local guest's file systems for at most `time`. Returns the number of frozen file systems.
 pub(crate) async fn freeze(vms: &LocalVms, process: ProcessId, time: Pace) -> Result<u64, String> {
-    let process = vms.process(process).ok_or("the VM has no process yet")?;
-    let frozen = process.freeze().await.map_err(|e| e.to_string())?;
-    let time = Duration::from_nanos(time.0).min(MAX_FREEZE);
-    let number = process.launch().process;
-    let timer = tokio::spawn(async move {
-        sleep(time).await;
-        thaw_with_retries(process).await;
-    });
-    // Cancel the timer of any earlier freeze, so that it cannot end this freeze early.
-    let mut timers = vms.thaws.lock();
-    timers.retain(|_, timer| !timer.is_finished());
-    if let Some(earlier) = timers.insert(number, timer.abort_handle()) {
-        earlier.abort();
-    }
-    Ok(frozen)
+    let time = time.min(Pace::from_secs(MAX_FREEZE.as_secs()));
+    Ok(Frozen::begin(vms, process, FLUSH_TIMEOUT, time).await?.file_systems)
 }
 
 /// Thaws a local guest's file systems. Returns the number of thawed file systems.
 pub(crate) async fn thaw(vms: &LocalVms, process: ProcessId) -> Result<u64, String> {
-    let process = vms.process(process).ok_or("the VM has no process yet")?;
-    let thawed = process.thaw().await.map_err(|e| e.to_string())?;
-    let timer = vms.thaws.lock().remove(&process.launch().process);
-    timer.inspect(AbortHandle::abort);
-    Ok(thawed)
-}
-
-/// A freeze for a snapshot. The guest is thawed when this is dropped, and after [`MAX_SNAPSHOT_FREEZE`] at the latest.
-pub(crate) struct SnapshotFreeze {
-    /// The sender whose drop thaws the guest. `None` if the guest was not frozen in time.
-    hold: Option<oneshot::Sender<()>>,
-}
-
-impl SnapshotFreeze {
-    /// Tries to freeze a guest. Does nothing if it runs elsewhere, has no agent, or was frozen by `vm freeze`.
-    pub async fn begin(vms: &LocalVms, process: Option<ProcessId>) -> Self {
-        let is_frozen = |id: &ProcessId| vms.thaws.lock().get(&id.0).is_some_and(|t| !t.is_finished());
-        let Some(process) = process.filter(|id| !is_frozen(id)).and_then(|id| vms.process(id)) else {
-            return Self { hold: None };
-        };
-        let (hold, released) = oneshot::channel();
-        let (tell, frozen) = oneshot::channel();
-        tokio::spawn(async move {
-            // A freeze that fails has thawed the guest already.
-            if process.freeze().await.is_ok() {
-                let _ = tell.send(());
-                let _ = timeout(MAX_SNAPSHOT_FREEZE, released).await;
-                thaw_with_retries(process).await;
-            }
+    let qemu = vms.process(process).ok_or(NO_PROCESS)?;
+    let held = record(vms, process, |freeze, _| freeze.held()).flatten();
+    let thawed = qemu.thaw().await;
+    if let Some(id) = held {
+        record(vms, process, |freeze, now| match thawed {
+            Ok(_) => freeze.confirm_thaw(id),
+            Err(_) => _ = freeze.release(now, id),
         });
-        Self { hold: matches!(timeout(FLUSH_TIMEOUT, frozen).await, Ok(Ok(()))).then_some(hold) }
+    }
+    thawed.map_err(|e| e.to_string())
+}
+
+/// A freeze that the guest has confirmed. It ends by itself when its time is up.
+pub(crate) struct Frozen {
+    process: ProcessId,
+    id: FreezeId,
+    file_systems: u64,
+}
+
+impl Frozen {
+    /// Tries to freeze a guest. Returns `None` if it runs elsewhere, migrates, has no agent, is slow, or is frozen already.
+    pub async fn for_snapshot(vms: &LocalVms, process: ProcessId) -> Option<Self> {
+        Self::begin(vms, process, SNAPSHOT_FLUSH_TIMEOUT, MAX_SNAPSHOT_FREEZE).await.ok()
     }
 
-    /// Thaws the guest. Returns true if it was frozen until now.
-    pub fn end(self) -> bool {
-        self.hold.is_some_and(|hold| !hold.is_closed())
+    /// Gives the guest `limit` to freeze, and then keeps it frozen for `time`.
+    async fn begin(vms: &LocalVms, process: ProcessId, limit: Pace, time: Pace) -> Result<Self, String> {
+        let qemu = vms.process(process).ok_or(NO_PROCESS)?;
+        let deadline = Instant::now() + Duration::from_nanos(limit.0);
+
+        // A guest without an agent could never confirm a thaw, so it must not owe one.
+        let found = timeout_at(deadline, qemu.find_agent()).await.map_err(|_| "its QEMU does not answer")?;
+        found.map_err(|e| e.to_string())?;
+
+        let id = loop {
+            match record(vms, process, |freeze, now| freeze.begin(now, limit)).ok_or(NO_PROCESS)? {
+                Err(FreezeRefusal::Thawing) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+                begun => break begun.map_err(|refusal| refusal.to_string())?,
+            }
+        };
+
+        let hold = || record(vms, process, |freeze, now| freeze.hold(now, id, time)) == Some(true);
+        let error = match timeout_at(deadline, qemu.freeze()).await {
+            Ok(Ok(file_systems)) if hold() => return Ok(Self { process, id, file_systems }),
+            Ok(Err(error)) => error.to_string(),
+            Ok(Ok(_)) | Err(_) => TOO_SLOW.into(),
+        };
+        record(vms, process, |freeze, now| freeze.release(now, id));
+        Err(error)
+    }
+
+    /// Makes the thaw due. Returns true if the guest was frozen until now.
+    pub fn end(self, vms: &LocalVms) -> bool {
+        record(vms, self.process, |freeze, now| freeze.release(now, self.id)) == Some(true)
     }
 }
 
-/// Thaws a guest's file systems, retrying if the guest agent fails. A guest without an agent cannot be frozen
-/// and is skipped.
-pub(super) async fn thaw_with_retries(process: Arc<Process>) {
-    use holdfast_qemu::AgentError::{None, Qemu};
-    for _ in 0..MAX_THAW_ATTEMPTS {
-        if !process.state().borrow().is_alive() {
-            return;
-        }
-        match process.thaw().await {
-            Ok(_) | Err(None | Qemu(_)) => return,
-            Err(error) => {
-                let vm = &process.launch().name;
-                tracing::warn!(vm, %error, "cannot thaw a guest's file systems; they may still be frozen");
-                sleep(THAW_RETRY_DELAY).await;
-            }
-        }
-    }
+/// Changes the agent's record of a guest, and wakes the agent. Returns `None` if it does not know the process.
+fn record<T>(vms: &LocalVms, process: ProcessId, change: impl FnOnce(&mut Record, Time) -> T) -> Option<T> {
+    let driver = vms.driver.get()?;
+    let result = change(driver.agent().freeze(process)?, driver.now());
+    vms.changed.notify_one();
+    Some(result)
 }

@@ -84,7 +84,6 @@ impl Source<'_> {
     async fn act(&self, action: MigrationAction) -> Answer {
         let process = &self.process;
         match action {
-            MigrationAction::Thaw(reply) => reply.with_result(process.thaw().await.map(drop)),
             MigrationAction::Connect(reply) => reply.with_result(self.connect().await),
             MigrationAction::SendMemory(reply) => reply.with_result(self.send_memory().await),
             MigrationAction::QueryProgress(reply) => reply.with(self.query_progress().await),

@@ -20,7 +20,7 @@ pub mod view;
 use crate::membership::raft_group::awaits_vote;
 use crate::rpc::host_requests;
 use crate::{RETRY_DELAY, Shared, images, unix_seconds};
-use holdfast_agent::{Agent, HostFeatures, LocalProcess, PLAN_INTERVAL};
+use holdfast_agent::{Agent, HostFeatures, LocalProcess};
 use holdfast_bridges::{BridgeStatus, Bridges, Drops};
 use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, HostCommand, HostCpu};
 use holdfast_consensus::blocking;
@@ -32,11 +32,10 @@ use holdfast_types::{ProcessId, Time};
 use holdfast_vm::{Launch, LaunchInterface, Lifecycle, Medium, PauseReason};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
-use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 /// Timeout for a guest to report its network addresses. Addresses that arrive too late appear in a later
@@ -62,8 +61,6 @@ pub struct LocalVms {
     driver: OnceLock<Arc<Driver>>,
     /// Signal that wakes the VM agent after local changes that do not appear in the cluster map.
     changed: Notify,
-    /// Timers that thaw frozen guest file systems, by process ID.
-    thaws: Mutex<BTreeMap<u64, AbortHandle>>,
     bridges: Arc<Bridges>,
     migrations: migration::Migrations,
     renewals: watch::Sender<bool>,
@@ -327,10 +324,11 @@ pub async fn run(
 
         driver.plan(&shared, &vms);
         start_tasks(&map);
+        let pause = driver.agent().next_plan_in(driver.now());
         tokio::select! {
             changed = maps.changed() => changed?,
             () = vms.changed.notified() => {}
-            () = tokio::time::sleep(Duration::from_nanos(PLAN_INTERVAL.0)) => {}
+            () = tokio::time::sleep(Duration::from_nanos(pause.0)) => {}
         }
     }
 }
@@ -366,7 +364,6 @@ async fn find_processes(
     let processes = Processes::open(shared.dir.vms(), host.clone(), sockets.clone(), vms.bridges.clone())?;
     for process in processes.adopt().await? {
         watch_process(vms, &process);
-        tokio::spawn(guest_agent::thaw_with_retries(process));
     }
     Ok(processes)
 }

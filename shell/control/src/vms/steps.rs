@@ -15,6 +15,8 @@ use tokio::time::timeout;
 /// Time limit for pausing or resuming a guest. QEMU answers only when the guest's disk requests have completed.
 const QUICK_LIMIT: Duration = Duration::from_secs(2);
 const LIMIT: Duration = Duration::from_secs(10);
+/// Time limit for a thaw, which may run hooks in the guest.
+const THAW_LIMIT: Duration = Duration::from_secs(20);
 /// Interval between checks whether the host is still shutting down.
 const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -66,6 +68,10 @@ pub(super) async fn execute(
         (Action::PingAgent, Some(process)) => match timeout(LIMIT, process.ping_agent()).await {
             Ok(Ok(())) => Outcome::Done,
             _ => Outcome::TimedOut,
+        },
+        (Action::Thaw, Some(process)) => match timeout(LIMIT, process.find_agent()).await {
+            Ok(Ok(())) => within(THAW_LIMIT, process.thaw()).await,
+            _ => Outcome::NoGuestAgent,
         },
         (Action::SetClock, Some(process)) => within(LIMIT, process.set_clock()).await,
         (Action::ChangeDevice(change), Some(process)) => {

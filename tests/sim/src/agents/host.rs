@@ -413,6 +413,7 @@ impl Host {
             (Action::Start, _, Some(vm)) => {
                 self.start_qemu(cluster, daemon, step.process, vm, planned)?;
             }
+            (Action::Thaw, ..) => {}
             (Action::Forget, ..) => drop(self.processes.remove(&step.process)),
             (Action::Stop, Some(qemu), _) => qemu.stop(cluster.now),
             (Action::ReportStall(stall), ..) => cluster.counts.stalls += u64::from(stall.is_some()),

@@ -178,7 +178,7 @@ impl Stream {
             QueryProgress(reply) => {
                 return Some(reply.with_result(qemu.map(|_| self.progress()).ok_or("QEMU has exited")));
             }
-            Thaw(reply) | Connect(reply) | SendMemory(reply) | SwitchOver(reply) | Cancel(reply) => reply,
+            Connect(reply) | SendMemory(reply) | SwitchOver(reply) | Cancel(reply) => reply,
             AllowDowntime { reply, .. } => reply,
         };
 
