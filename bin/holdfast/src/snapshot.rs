@@ -168,9 +168,14 @@ impl Rollback {
                     &snapshots::Rollback { restart, force, partial },
                 )
                 .await?;
+            // The task outlives a lost connection.
+            let next = format!(
+                "if `holdfast task show {}` says that it failed, remove the cause and run the rollback again",
+                begun.id
+            );
             let done = task::follow(&client, begun.id, context.json())
                 .await
-                .map_err(|failure| failure.hint("remove the cause, then run the rollback again"))?;
+                .map_err(|failure| failure.hint(&next))?;
 
             // The rollback has saved the previous state as the newest snapshot of the kind `Rollback`.
             let all = snapshots_after_task(&client, subject_type, &name).await?;

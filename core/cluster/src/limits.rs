@@ -87,8 +87,10 @@ pub const MAX_NETWORKS: usize = 1024;
 pub const MAX_TASKS: usize = 256;
 /// Number of ended tasks that the map retains.
 pub const ENDED_TASKS: usize = 200;
-/// Time window after a start request for a VM that is still shutting down. If the guest powers off within the
-/// window, the VM restarts. A later shutdown counts as deliberate, and the VM stays stopped.
+/// Maximum number of times that a task moves to another daemon without recorded progress. The task itself may be crashing
+/// the hosts.
+pub const MAX_TASK_MOVES: u8 = 3;
+/// Time after which the mark [`crate::Vm::restart`] expires in format 54.
 pub const RESTART_WINDOW_SECONDS: u64 = 120;
 /// Uptime after which a VM's crash count resets, so that it restarts immediately after the next crash.
 pub const CRASH_RESET_SECONDS: u64 = 600;

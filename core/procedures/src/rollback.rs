@@ -1,13 +1,18 @@
 //! The task of a rollback (docs/decisions/0058). It keeps the current state as a snapshot, claims the space, and
 //! then overwrites the blocks that differ from the wanted snapshot.
+//!
+//! An attempt may end anywhere. The next one compares the same two snapshots, and so repeats the same writes
+//! (docs/decisions/0155).
 
 use crate::{Context, Procedure, Reply};
 use alloc::vec::Vec;
-use core::marker::PhantomData;
 use core::ops::Range;
 use core::task::{Poll, ready};
-use holdfast_cluster::{ClusterMap, Command, ProposeError, SpaceNeed, TaskCommand, TaskId};
-use holdfast_types::SnapshotId;
+use holdfast_cluster::{ClusterMap, Command, Format, ProposeError, SpaceNeed, TaskCommand, TaskId};
+use holdfast_types::{Duration, SnapshotId, Time};
+
+/// Pauses before the further attempts of one daemon. Together they outlast the start or the stop of a host.
+const PAUSE_SECONDS: [u64; 8] = [1, 2, 4, 8, 15, 30, 30, 30];
 
 /// The difference between a volume's current state and the wanted snapshot.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,10 +50,14 @@ pub struct RollBack<E> {
     task: TaskId,
     volumes: Vec<Difference>,
     state: State,
-    error: PhantomData<E>,
+    /// The driver's test for an error that may pass by itself.
+    may_pass: fn(&E) -> bool,
+    failures: usize,
 }
 
 enum State {
+    Pausing(Time),
+    AwaitingVolumes,
     Keeping,
     ReadingMap(Vec<SnapshotId>),
     /// The index of the volume whose changes are being listed.
@@ -59,11 +68,33 @@ enum State {
 }
 
 impl<E> RollBack<E> {
-    pub fn new(task: TaskId) -> Self {
-        Self { task, volumes: Vec::new(), state: State::Keeping, error: PhantomData }
+    pub fn new(task: TaskId, may_pass: fn(&E) -> bool) -> Self {
+        Self { task, volumes: Vec::new(), state: State::AwaitingVolumes, may_pass, failures: 0 }
+    }
+
+    /// Returns the snapshot that an earlier attempt took before the first write.
+    fn kept(&self, map: &ClusterMap) -> Option<Vec<SnapshotId>> {
+        let parts =
+            map.rollbacks_by(self.task).map(|(volume, it)| Some(SnapshotId { volume, number: it.kept? }));
+        parts.collect::<Option<Vec<_>>>().filter(|parts| !parts.is_empty())
+    }
+
+    /// Returns the pause before the next attempt, or `None` if the error ends the task.
+    fn pause_after(&self, map: &ClusterMap, error: &RollbackError<E>) -> Option<Duration> {
+        let RollbackError::Action(error) = error else { return None };
+        // Giving up on a half-written volume costs more than any futile attempt.
+        let is_worthwhile = matches!(self.state, State::Overwriting) || (self.may_pass)(error);
+        let is_possible = map.format >= Format::V0_2 && map.rollbacks_by(self.task).next().is_some();
+
+        let seconds = PAUSE_SECONDS.get(self.failures).filter(|_| is_worthwhile && is_possible)?;
+        Some(Duration::from_secs(*seconds))
     }
 
     fn estimate(&self, map: &ClusterMap) -> State {
+        if map.tasks.get(&self.task).is_some_and(|task| task.claim.is_some()) {
+            return State::Overwriting;
+        }
+
         let mut need = SpaceNeed::default();
         for volume in &self.volumes {
             need.add_ranges(volume.wanted.volume, volume.changed.iter().cloned());
@@ -78,20 +109,40 @@ impl<E: Clone + PartialEq + 'static> Procedure for RollBack<E> {
     type Action = RollbackAction<E>;
     type Outcome = Result<(), RollbackError<E>>;
 
+    fn advance(&mut self, cx: &mut Context<'_, RollbackAction<E>>) -> Poll<Self::Outcome> {
+        while let Err(error) = ready!(self.attempt(cx)) {
+            let pause = self.pause_after(cx.map, &error).ok_or(error)?;
+            self.failures += 1;
+            self.volumes.clear();
+            self.state = State::Pausing(cx.now + pause);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<E: Clone + PartialEq + 'static> RollBack<E> {
     /// Returns the task's volumes to their snapshots. It first keeps the current state as a snapshot, lists what differs
     /// from the wanted one, and claims the space. Only then does it overwrite the differences.
-    fn advance(&mut self, cx: &mut Context<'_, RollbackAction<E>>) -> Poll<Self::Outcome> {
+    fn attempt(&mut self, cx: &mut Context<'_, RollbackAction<E>>) -> Poll<Result<(), RollbackError<E>>> {
         let task = self.task;
         Poll::Ready(loop {
             self.state = match &self.state {
+                State::Pausing(until) => {
+                    ready!(cx.wait_until(*until));
+                    State::AwaitingVolumes
+                }
+                State::AwaitingVolumes => {
+                    if cx.map.rollbacks_by(task).any(|(volume, _)| cx.map.is_held_by_guest(volume)) {
+                        return Poll::Pending;
+                    }
+                    self.kept(cx.map).map_or(State::Keeping, State::ReadingMap)
+                }
                 State::Keeping => State::ReadingMap(
                     ready!(cx.act(RollbackAction::KeepCurrentState)).map_err(RollbackError::Action)?,
                 ),
                 State::ReadingMap(kept) => {
                     let map = ready!(cx.newest_map());
-                    for (&volume, rollback) in
-                        map.rollbacks.iter().filter(|(_, rollback)| rollback.task == Some(task))
-                    {
+                    for (volume, rollback) in map.rollbacks_by(task) {
                         let wanted = SnapshotId { volume, number: rollback.snapshot };
                         let current =
                             *kept.iter().find(|id| id.volume == volume).ok_or(RollbackError::VolumeGone)?;
@@ -121,5 +172,62 @@ impl<E: Clone + PartialEq + 'static> Procedure for RollBack<E> {
                 }
             };
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Order, Output, Running};
+    use holdfast_cluster::{Rollback, Vm, VmRun, VmSpec};
+    use holdfast_types::{SnapshotNumber, VmId, VolumeId};
+
+    const TASK: TaskId = TaskId(1);
+    const VOLUME: VolumeId = VolumeId(1);
+
+    fn map_with(kept: Option<SnapshotNumber>) -> ClusterMap {
+        let mut map = ClusterMap { format: Format::KNOWN, ..ClusterMap::default() };
+        map.rollbacks.insert(VOLUME, Rollback { task: Some(TASK), kept, ..Rollback::default() }.into());
+        map
+    }
+
+    fn first_output(map: &ClusterMap) -> Option<Output<RollbackAction<()>>> {
+        let mut out = Vec::new();
+        Running::new(RollBack::new(TASK, |()| false)).handle(Time(0), map, None, &mut out);
+        out.pop()
+    }
+
+    #[test]
+    fn a_rollback_does_nothing_while_the_guest_runs() {
+        let mut map = map_with(None);
+        let spec = VmSpec { uefi_variables: Some(VOLUME), ..VmSpec::default() }.into();
+        map.vms.insert(VmId(1), Vm { spec, run: Some(VmRun::default()), ..Vm::default() }.into());
+        assert!(first_output(&map).is_none());
+    }
+
+    #[test]
+    fn a_later_attempt_takes_no_snapshot_of_the_mixed_state() {
+        let first = first_output(&map_with(Some(SnapshotNumber(2))));
+        assert!(matches!(first, Some(Output::Start(_, Order::ReadMap { .. }))));
+    }
+
+    #[test]
+    fn only_an_error_that_may_pass_is_retried_and_not_for_ever() {
+        for (may_pass, retries) in [(false, 0), (true, PAUSE_SECONDS.len())] {
+            let map = map_with(None);
+            let mut running = Running::new(RollBack::new(TASK, |may_pass: &bool| *may_pass));
+            let mut out = Vec::new();
+
+            for attempt in 0..=retries {
+                let now = running.next_timer().unwrap_or(Time(0));
+                running.handle(now, &map, None, &mut out);
+                let Some(Output::Start(_, Order::Act(RollbackAction::KeepCurrentState(reply)))) = out.pop()
+                else {
+                    panic!("attempt {attempt} has not begun")
+                };
+                let outcome = running.handle(now, &map, Some(reply.with(Err(may_pass))), &mut out);
+                assert_eq!(outcome.is_some(), attempt == retries);
+            }
+        }
     }
 }

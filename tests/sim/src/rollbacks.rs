@@ -134,9 +134,10 @@ impl World {
         let command =
             SnapshotCommand::Rollback { subject, snapshots: vec![wanted], task, now: UnixSeconds(0) };
         let Some(CommandResult::Task(id)) = self.apply_snapshot_command(command) else { return };
-        let procedure = self.spawn(host, RollBack::new(id), World::act_for_rollback, |world, outcome| {
-            world.end_rollback(&outcome.err().map(|error| format!("{error:?}")).unwrap_or_default())
-        });
+        let procedure =
+            self.spawn(host, RollBack::new(id, |_| false), World::act_for_rollback, |world, outcome| {
+                world.end_rollback(&outcome.err().map(|error| format!("{error:?}")).unwrap_or_default())
+            });
         let since = self.queue.now();
         let current = Vec::new();
         let stage = Stage::Idle;

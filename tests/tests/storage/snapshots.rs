@@ -254,20 +254,25 @@ fn a_rollback_keeps_the_previous_state_and_sizes_add_up() {
 }
 
 #[test]
-fn an_interrupted_rollback_leaves_the_volume_read_only_until_it_is_repeated() {
+fn a_cancelled_rollback_leaves_the_volume_read_only_and_an_interrupted_one_continues() {
     let mut cluster = start(Options { volume: "64M".into(), ..Options::new(3) });
     cluster.fill(VOLUME, 0..8192, 1);
     cluster.run(1, "volume snapshot create demo good");
     cluster.fill(VOLUME, 0..8192, 2);
 
-    let begun =
-        cluster.post(2, "/v1/volumes/demo/snapshots/good/rollback", &serde_json::json!({ "force": true }));
-    cluster.stop_worker(2, || true);
-    assert!(cluster.run(2, "volume ls").contains("rolling back"));
-    cluster.cut_power(2);
-    cluster.refused(1, &["task", "wait", &begun.expect("the rollback starts")["id"].to_string()]);
+    let begin_and_hold = |cluster: &Cluster, host| {
+        let begun = cluster.post(
+            host,
+            "/v1/volumes/demo/snapshots/good/rollback",
+            &serde_json::json!({ "force": true }),
+        );
+        cluster.stop_worker(host, || true);
+        assert!(cluster.run(host, "volume ls").contains("rolling back"));
+        begun.expect("the rollback starts")["id"].to_string()
+    };
 
-    cluster.start_host(2);
+    let task = begin_and_hold(&cluster, 3);
+    cluster.run(1, &format!("task cancel {task}"));
     until("the problem is shown", LIMIT, || {
         cluster.run(1, "status").contains("rollback of volume demo was interrupted")
     });
@@ -281,7 +286,12 @@ fn an_interrupted_rollback_leaves_the_volume_read_only_until_it_is_repeated() {
         cluster.refused(1, &["volume", "snapshot", "rm", VOLUME, "good", "--yes"]).contains("interrupted")
     );
 
-    cluster.run(1, "volume rollback demo good --force");
+    let task = begin_and_hold(&cluster, 2);
+    cluster.cut_power(2);
+    cluster.run(1, &format!("task wait {task}"));
+    assert_eq!(cluster.snapshots(VOLUME).len(), 3, "each of the two tasks has kept one state");
+
+    cluster.start_host(2);
     assert!(!cluster.run(1, "volume ls").contains("roll"));
     cluster.assert_content(3, VOLUME, &[(0..8192, 1)]);
     cluster.fill(VOLUME, 0..1, 3);

@@ -16,9 +16,6 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of lost ranges, so that they fit into the result of a task.
 const MAX_LOST_RANGES: usize = 400;
-/// Maximum number of times that a restore moves to another host without progress. The restore itself may be crashing the
-/// hosts.
-const MAX_MOVES: u8 = 3;
 
 /// The options and the progress of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +39,7 @@ impl RestoreState {
     }
 
     pub fn may_move(&self) -> bool {
-        self.moves < MAX_MOVES && self.rehearsal.is_none()
+        self.moves < crate::MAX_TASK_MOVES && self.rehearsal.is_none()
     }
 }
 
@@ -189,7 +186,7 @@ fn hold(map: &mut ClusterMap, volume: VolumeId, task: TaskId) {
     let former = map.rollbacks.get(&volume).and_then(|earlier| earlier.former);
     map.rollbacks.insert(
         volume,
-        Rollback { snapshot, task: Some(task), has_begun, unused_snapshot: Vec::new(), former }.into(),
+        Rollback { snapshot, task: Some(task), has_begun, former, ..Rollback::default() }.into(),
     );
     vms::reserve_for_task(map, volume);
 }

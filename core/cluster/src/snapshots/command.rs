@@ -1,9 +1,9 @@
 //! The commands for snapshots, clones and rollbacks.
 
 use crate::format::{Format, Handling};
-use crate::{NewClone, NewSnapshot, NewTask, Schedule, Subject};
+use crate::{NewClone, NewSnapshot, NewTask, Schedule, Subject, TaskId};
 use alloc::{string::String, vec::Vec};
-use holdfast_types::{Growing, SnapshotId, UnixSeconds, VolumeId};
+use holdfast_types::{Growing, HostId, SnapshotId, UnixSeconds, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// A change to snapshots, clones or schedules. The order of variants is part of the log format.
@@ -31,6 +31,11 @@ pub enum SnapshotCommand {
     Progress { snapshots: Vec<SnapshotId>, fenced: u32 },
     /// Works like `Clone`, with options. Returns `Volume`.
     CreateClone(Growing<NewClone>),
+    /// Works like `Rollback`, but also stops the VM if it runs. The task gets the volumes when the process has ended, and
+    /// the VM starts again after the task. Returns `Task`.
+    StopAndRollBack { vm: VmId, snapshots: Vec<SnapshotId>, task: Growing<NewTask>, now: UnixSeconds },
+    /// Gives the task of a rollback to the current daemon of `host`, and fences its former worker.
+    MoveRollback { task: TaskId, host: HostId },
 }
 
 impl SnapshotCommand {
@@ -42,8 +47,8 @@ impl SnapshotCommand {
             | Self::SetSchedule { .. }
             | Self::Flattened { .. } => Handling::idempotent(Format::FIRST),
             Self::Begin(..) | Self::Clone { .. } | Self::Rollback { .. } => Handling::once(Format::FIRST),
-            Self::Progress { .. } => Handling::idempotent(Format::V0_2),
-            Self::CreateClone(..) => Handling::once(Format::V0_2),
+            Self::Progress { .. } | Self::MoveRollback { .. } => Handling::idempotent(Format::V0_2),
+            Self::CreateClone(..) | Self::StopAndRollBack { .. } => Handling::once(Format::V0_2),
         }
     }
 }

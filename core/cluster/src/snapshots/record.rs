@@ -40,7 +40,7 @@ pub struct NewClone {
 pub struct Rollback {
     /// The snapshot to return to.
     pub snapshot: SnapshotNumber,
-    /// The task that does the work. `None` after an interruption.
+    /// The task that does the work. `None` after it has failed.
     pub task: Option<TaskId>,
     /// True once the task may have changed the volume. An interruption then leaves the volume read-only.
     pub has_begun: bool,
@@ -49,6 +49,10 @@ pub struct Rollback {
     pub unused_snapshot: Vec<SnapshotId>,
     /// A part of the snapshot from before the first attempt that may have changed the volume.
     pub former: Option<SnapshotId>,
+    /// The task's snapshot of the state before its first write. A later attempt of the task compares with it again.
+    pub kept: Option<SnapshotNumber>,
+    /// Number of times that the task has moved to another daemon.
+    pub moves: u8,
 }
 
 /// A disk of a VM's snapshot that a rollback or a clone cannot simply use.
@@ -222,7 +226,35 @@ impl ClusterMap {
         else {
             return false;
         };
-        rollback.snapshot == id.number || rollback.task.is_some() && lineage.last == id.number
+        let is_compared = lineage.last == id.number || rollback.kept == Some(id.number);
+        rollback.snapshot == id.number || rollback.task.is_some() && is_compared
+    }
+
+    /// Returns the volumes that a task rolls back, or restores in place.
+    pub fn rollbacks_by(&self, task: TaskId) -> impl Iterator<Item = (VolumeId, &Rollback)> {
+        let all = self.rollbacks.iter().map(|(volume, rollback)| (*volume, &**rollback));
+        all.filter(move |(_, rollback)| rollback.task == Some(task))
+    }
+
+    /// Returns the snapshots that an interrupted attempt has begun. They would block the next attempt until they time out.
+    pub fn unfinished_rollback_snapshots(&self, subject: Subject) -> Vec<SnapshotId> {
+        let unfinished = |&volume: &VolumeId| {
+            let pending = self.lineages.get(&volume)?.pending()?;
+            (pending.kind == SnapshotKind::Rollback).then_some(SnapshotId { volume, number: pending.number })
+        };
+        self.volumes_of(subject).iter().filter_map(unfinished).collect()
+    }
+
+    /// Returns true if the task is a rollback that another daemon may continue.
+    pub fn may_move_rollback(&self, task: &crate::Task) -> bool {
+        self.format >= crate::Format::V0_2
+            && matches!(task.work, crate::TaskWork::Rollback(_))
+            && self.rollbacks_by(task.id).any(|(_, rollback)| rollback.moves < crate::MAX_TASK_MOVES)
+    }
+
+    /// Returns true if the volume belongs to a VM that has a process. A rollback must wait for the end of that process.
+    pub fn is_held_by_guest(&self, volume: VolumeId) -> bool {
+        self.vms.values().any(|vm| vm.run.is_some() && vm.spec.volumes().any(|id| id == volume))
     }
 
     /// Returns the rollback that keeps a VM from starting.

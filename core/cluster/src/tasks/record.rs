@@ -133,10 +133,7 @@ impl crate::ClusterMap {
                 let images = self.images.values().filter(|image| image.creation_task == Some(task.id));
                 images.map(|image| image.volume).collect()
             }
-            TaskWork::Rollback(_) => {
-                let rollbacks = self.rollbacks.iter().filter(|(_, rollback)| rollback.task == Some(task.id));
-                rollbacks.map(|(volume, _)| *volume).collect()
-            }
+            TaskWork::Rollback(_) => self.rollbacks_by(task.id).map(|(volume, _)| volume).collect(),
             TaskWork::Backup(BackupJob { work: BackupWork::Restore { volumes, .. }, .. }) => {
                 volumes.iter().map(|(volume, _)| *volume).collect()
             }

@@ -42,6 +42,41 @@ fn decide(leader: &mut Leader, map: &mut ClusterMap, seconds: u64) {
 }
 
 #[test]
+fn a_rollback_outlives_a_few_daemons_but_no_recovery() {
+    for (format, is_recovered, moves) in
+        [(Format::KNOWN, false, MAX_TASK_MOVES), (Format::KNOWN, true, 0), (Format::FIRST, false, 0)]
+    {
+        let mut map = start();
+        map.format = format;
+        let mut leader = Leader::new(TERMS);
+        let host = HostId(1);
+
+        let snapshots = take(&mut map, "good", SnapshotKind::Manual, 0);
+        let task = NewTask { host, run: map.hosts[&host].incarnation, ..NewTask::default() }.into();
+        must_apply(
+            &mut map,
+            Command::Snapshot(SnapshotCommand::Rollback {
+                subject: DEMO,
+                snapshots,
+                task,
+                now: UnixSeconds(0),
+            }),
+        );
+        if is_recovered {
+            recover(&mut map, &Default::default());
+        }
+
+        for death in 0..=moves {
+            let started =
+                HostCommand::Started { host, boot_nonce: 900 + u64::from(death), address: "n1".into() };
+            must_apply(&mut map, Command::Host(started));
+            decide(&mut leader, &mut map, death.into());
+            assert_eq!(map.tasks[&TaskId(1)].ended.is_some(), death == moves);
+        }
+    }
+}
+
+#[test]
 fn a_snapshot_whose_host_has_died_is_aborted_and_releases_the_writers() {
     let mut map = start();
     let mut leader = Leader::new(TERMS);

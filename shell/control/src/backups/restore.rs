@@ -12,7 +12,7 @@ use holdfast_backup_core::{ErrorKind as Kind, Manifest};
 use holdfast_cluster::{
     ClusterMap, Command, RestorePoint, RestoreState, SnapshotCommand, SpaceNeed, Subject, TaskId, Vm,
 };
-use holdfast_types::{DiskRole, SnapshotId, SnapshotKind, VolumeId};
+use holdfast_types::{DiskRole, SnapshotKind, VolumeId};
 use holdfast_worker::Operation;
 use serde::de::DeserializeOwned;
 use std::ops::Range;
@@ -31,15 +31,6 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 fn former_snapshot(map: &ClusterMap, volumes: &[(VolumeId, u16)]) -> Option<String> {
     let all = volumes.iter().filter_map(|(volume, _)| map.snapshot(map.rollbacks.get(volume)?.former?));
     all.min_by_key(|snapshot| snapshot.generation.version()).map(|snapshot| snapshot.name.clone())
-}
-
-/// Returns the snapshots that an interrupted attempt has begun. They would block the next attempt until they time out.
-fn unfinished_snapshots(map: &ClusterMap, subject: Subject) -> Vec<SnapshotId> {
-    let unfinished = |&volume: &VolumeId| {
-        let pending = map.lineages.get(&volume)?.pending()?;
-        (pending.kind == SnapshotKind::Rollback).then_some(SnapshotId { volume, number: pending.number })
-    };
-    map.volumes_of(subject).iter().filter_map(unfinished).collect()
 }
 
 /// Fails if the backup lacks blocks of the chosen disks. A restore would turn them into zeros.
@@ -108,7 +99,7 @@ impl Repository<'_> {
 
             // A restore in place overwrites existing volumes, so keep their content in a snapshot first.
             if let Some(subject) = state.in_place {
-                let snapshots = unfinished_snapshots(&map, subject);
+                let snapshots = map.unfinished_rollback_snapshots(subject);
                 if !snapshots.is_empty() {
                     let abort = Command::Snapshot(SnapshotCommand::Abort { snapshots });
                     self.shared.control.propose(abort).await.map_err(crate::rejection::api_error)?;

@@ -29,6 +29,7 @@ pub fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
 async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, work: TaskWork) {
     let shared = &services.shared;
     let logs_success = matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_));
+    let can_move = matches!(work, TaskWork::Rollback(_)) || map.restore_state(task).is_some();
     let done = match work {
         TaskWork::TestCluster(_) | TaskWork::Import { .. } => return,
         TaskWork::Check(volume) => check::volume(shared, volume, None, task).await,
@@ -51,10 +52,10 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
         }
     };
 
-    if map.restore_state(task).is_some()
+    if can_move
         && shared.wait_for_newest_map().await.tasks.get(&task).is_some_and(|now| now.host != shared.host)
     {
-        // Another host continues the restore.
+        // Another host continues the task.
         shared.tasks.end(task);
         return;
     }
@@ -86,16 +87,19 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
     shared.tasks.end(task);
 }
 
-/// Runs `work`, and drops it if the task is cancelled or its space runs out.
+/// Runs `work`, and drops it if the task is cancelled or moved, or if its space runs out.
 async fn until_ended<T>(
     shared: &Shared,
     task: TaskId,
     work: impl Future<Output = Result<T, ApiError>>,
 ) -> Result<T, String> {
     let mut maps = shared.control.map();
+    let is_over = |map: &Arc<ClusterMap>| {
+        map.tasks.get(&task).is_none_or(|task| task.ended.is_some() || task.host != shared.host)
+    };
     tokio::select! {
         done = work => done.map_err(|error| error.to_string()),
         error = space::exhausted(shared, task) => Err(error.to_string()),
-        _ = maps.wait_for(|map| map.tasks.get(&task).is_none_or(|task| task.ended.is_some())) => Err("cancelled".into()),
+        _ = maps.wait_for(is_over) => Err("cancelled".into()),
     }
 }

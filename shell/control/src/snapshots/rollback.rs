@@ -92,7 +92,11 @@ fn part_of(parts: &[SnapshotId], other: SnapshotId) -> Result<SnapshotId, ApiErr
 
 /// Drives the task of a rollback.
 pub(crate) async fn execute(shared: &Shared, subject: Subject, task: TaskId) -> Result<(), ApiError> {
-    let ended = drive(shared, RollBack::new(task), |action| Box::pin(act(shared, subject, task, action)));
+    let may_pass = |error: &ApiError| {
+        matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Unknown | ErrorKind::Internal)
+    };
+    let ended =
+        drive(shared, RollBack::new(task, may_pass), |action| Box::pin(act(shared, subject, task, action)));
     ended.await.map_err(|error| match error {
         RollbackError::Action(error) => error,
         RollbackError::VolumeGone => deleted(),
@@ -168,7 +172,7 @@ async fn lose_again(
     let mut offset = bytes.start;
     while offset < bytes.end {
         let map = shared.map();
-        check_holds(&map, task, volume)?;
+        check_holds(shared, &map, task, volume)?;
         let generation = map.writers.get(&volume).ok_or_else(deleted)?.generation;
 
         // The disks copy these blocks for the snapshots, so each request covers one extent at most.
@@ -200,9 +204,11 @@ async fn measure(shared: &Shared, task: TaskId, volumes: &[Difference]) -> Resul
     Ok(need)
 }
 
-/// Fails unless the task is still the volume's writer.
-fn check_holds(map: &ClusterMap, task: TaskId, volume: VolumeId) -> Result<(), ApiError> {
-    map.rollbacks.get(&volume).filter(|rollback| rollback.task == Some(task)).map(drop).ok_or_else(deleted)
+/// Fails unless the task is still the volume's writer, and has not moved to another host.
+fn check_holds(shared: &Shared, map: &ClusterMap, task: TaskId, volume: VolumeId) -> Result<(), ApiError> {
+    let is_here = map.tasks.get(&task).is_some_and(|task| task.host == shared.host);
+    let holds = map.rollbacks_by(task).any(|(held, _)| held == volume);
+    if is_here && holds { Ok(()) } else { Err(deleted()) }
 }
 
 async fn exports(
@@ -214,7 +220,7 @@ async fn exports(
     let mut jobs = Vec::new();
 
     for Difference { wanted, current, changed } in volumes {
-        check_holds(&map, task, wanted.volume)?;
+        check_holds(shared, &map, task, wanted.volume)?;
         jobs.push(VolumeRollback {
             volume: task_export(&map, wanted.volume)?,
             current: snapshot_export(&map, *current)?,

@@ -40,8 +40,12 @@ pub(crate) fn apply(map: &mut ClusterMap, command: SnapshotCommand) -> Outcome {
         }
         SnapshotCommand::CreateClone(new) => clone(map, &new),
         SnapshotCommand::Rollback { subject, snapshots, task, now } => {
-            rollback::begin(map, subject, &snapshots, &task, now)
+            rollback::begin(map, subject, &snapshots, None, &task, now)
         }
+        SnapshotCommand::StopAndRollBack { vm, snapshots, task, now } => {
+            rollback::stop_and_begin(map, vm, &snapshots, &task, now)
+        }
+        SnapshotCommand::MoveRollback { task, host } => rollback::move_task(map, task, host),
         SnapshotCommand::SetSchedule { subject, schedule } => set_schedule(map, subject, schedule),
         SnapshotCommand::Flattened { volume, salvages } => flattened(map, volume, salvages),
         SnapshotCommand::Progress { snapshots, fenced } => note_progress(map, snapshots, fenced),

@@ -2,7 +2,7 @@
 
 use super::clones::take;
 use super::devices::{add, attach, remove};
-use super::vms::{NOW, new_vm, start};
+use super::vms::{NOW, end, new_vm, run_of, start};
 use super::*;
 
 const WEB: Subject = Subject::Vm(VmId(1));
@@ -70,6 +70,80 @@ fn a_disk_is_left_out_of_a_rollback_as_soon_as_its_detaching_is_requested() {
 
     ok(&mut stopped, remove(2));
     assert!(refused(&mut stopped, roll_back(&both)).contains("web has no disk later"));
+}
+
+fn stop_and_roll_back(snapshots: &[SnapshotId]) -> Command {
+    let task = NewTask::default().into();
+    Command::Snapshot(SnapshotCommand::StopAndRollBack {
+        vm: VmId(1),
+        snapshots: snapshots.to_vec(),
+        task,
+        now: NOW,
+    })
+}
+
+fn move_to(host: u16) -> Command {
+    Command::Snapshot(SnapshotCommand::MoveRollback { task: TaskId(1), host: HostId(host) })
+}
+
+fn writer(map: &ClusterMap) -> Option<ProcessId> {
+    map.writers[&VolumeId(1)].process
+}
+
+#[test]
+fn one_command_stops_a_vm_rolls_it_back_and_lets_it_start_again() {
+    let (mut map, old) = with_later_disk();
+    ok(&mut map, start(1, None, 1));
+    let guest = run_of(&map).process;
+    refused(&mut map, stop_and_roll_back(&[SnapshotId { number: SnapshotNumber(9), ..old[0] }]));
+
+    ok(&mut map, stop_and_roll_back(&old));
+    ok(&mut map, move_to(2));
+    assert_eq!(map.vms[&VmId(1)].wanted_of_process(), DesiredState::Stopped);
+    assert_eq!(writer(&map), Some(guest));
+    refused(&mut map, stop_and_roll_back(&old));
+    refused(&mut map, start(1, Some(guest), 2));
+
+    let mut cancelled = map.clone();
+    cancel(&mut cancelled);
+    assert_eq!(writer(&cancelled), Some(guest));
+    ok(&mut cancelled, end(guest, VmExitKind::Stopped, NOW.0));
+    ok(&mut cancelled, start(1, None, 1));
+
+    // The guest happens to power off by itself before its host stops it.
+    ok(&mut map, end(guest, VmExitKind::ShutDown, 9000));
+    assert!(writer(&map).is_some_and(|task| task != guest));
+    refused(&mut map, start(1, None, 1));
+    ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(1), error: None, now: NOW }));
+    ok(&mut map, start(1, None, 1));
+}
+
+#[test]
+fn a_moved_rollback_fences_its_worker_and_keeps_only_its_own_finished_snapshot() {
+    let (mut map, old) = with_later_disk();
+    let begin = |map: &mut ClusterMap, name: &str| {
+        let new = NewSnapshot {
+            subject: WEB,
+            name: name.into(),
+            description: None,
+            kind: SnapshotKind::Rollback,
+            now: NOW,
+        };
+        ok(map, Command::Snapshot(SnapshotCommand::Begin(new.into())));
+        map.unfinished_rollback_snapshots(WEB)
+    };
+
+    let snapshots = begin(&mut map, "foreign");
+    ok(&mut map, roll_back(&old));
+    ok(&mut map, Command::Snapshot(SnapshotCommand::Finish { subject: WEB, snapshots, was_frozen: false }));
+    begin(&mut map, "half");
+    ok(&mut map, move_to(2));
+
+    let kept = take(&mut map, WEB, "before", SnapshotKind::Rollback);
+    let former = writer(&map);
+    ok(&mut map, move_to(3));
+    assert!(writer(&map) > former);
+    assert_eq!(map.rollbacks[&VolumeId(1)].kept, Some(kept[0].number));
 }
 
 fn disk_names(map: &ClusterMap, vm: &str) -> Vec<String> {
