@@ -1,7 +1,7 @@
 //! Recovers the cluster map from one host's log after a majority of the control plane is permanently lost.
 //!
 //! The log may lack the last committed commands. To avoid reusing values that they assigned, recovery skips
-//! ahead in epochs, daemon incarnations, host IDs, volume IDs and the map version. The next epoch is thus
+//! ahead in epochs, daemon incarnations, the map version and all IDs. The next epoch is thus
 //! higher than any epoch that a copy has seen, and gateway IDs stay unique (replication.md, H4, H12). Join
 //! tokens are dropped, because they may have been used.
 //!
@@ -16,15 +16,15 @@
 use crate::hosts::leases;
 use crate::segments::loss::{continue_with, disown, is_exchanging, too_few_survivors};
 use crate::snapshots::mark_doubtful;
-use crate::{ClusterMap, Disk, HostState};
+use crate::{ClusterMap, Disk, Format, HostState, MAX_TASK_MOVES};
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{Generation, HostId, LogPosition, Lsn, ProcessIncarnation, SnapshotNumber};
 
 /// Amount by which recovery raises epochs, daemon incarnations and the map version. No cluster assigns this
 /// many values, so none from the lost part of the log is reused.
 pub(crate) const LEAP: u64 = 1 << 32;
-/// Number of volume IDs that recovery skips, because the lost part of the log may have assigned them.
-const VOLUME_LEAP: u64 = 1 << 20;
+/// Number of volume, VM and task IDs that recovery skips, because the lost part of the log may have assigned them.
+const ID_LEAP: u64 = 1 << 20;
 /// Number of host IDs that recovery skips, for hosts that joined in the lost part of the log. It is small
 /// because host IDs are scarce.
 const HOST_LEAP: u16 = 16;
@@ -32,7 +32,7 @@ const HOST_LEAP: u16 = 16;
 const SNAPSHOT_LEAP: u32 = 4096;
 
 /// Rewrites the map so that the cluster continues without the `lost` hosts and reuses no epoch, incarnation,
-/// host ID or volume ID.
+/// or ID of a host, volume, VM or task.
 ///
 /// The end of the control plane's log may be lost with these hosts. These numbers therefore leap past the values that the
 /// lost part could have assigned.
@@ -42,11 +42,18 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     leases::remember_endless(map, all_guests);
 
     map.version += LEAP;
-    map.next_volume += VOLUME_LEAP;
+    map.next_volume += ID_LEAP;
+    map.last_vm += ID_LEAP;
+    map.last_task += ID_LEAP;
     map.next_host = map.next_host.saturating_add(HOST_LEAP);
     map.tokens.clear();
     map.stop_update("the cluster was recovered");
     map.update.make_mut().attempt += LEAP;
+
+    if map.format >= Format::V0_2 {
+        // The lost part of the log may have finished a rollback. Continuing it would overwrite later writes.
+        map.rollbacks.values_mut().for_each(|rollback| rollback.make_mut().moves = MAX_TASK_MOVES);
+    }
 
     map.disks.values_mut().filter(|d| lost.contains(&d.host)).for_each(Disk::give_up);
     // The lost part of the log may have repaired these copies. Hosts report again what is still true.

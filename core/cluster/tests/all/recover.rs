@@ -261,3 +261,10 @@ fn survivors_keep_their_disks_and_tokens_are_forgotten() {
         assert!(!active || info.active.set.iter().all(|r| r.host.0 <= 2), "{info:?}");
     }
 }
+
+#[test]
+fn a_recovery_reuses_no_id_of_a_vm_or_task_from_the_lost_part_of_the_log() {
+    let mut map = cluster(2, 2, 1);
+    recover(&mut map, &lost([2]));
+    assert!(map.last_vm.min(map.last_task) > MAX_VMS as u64);
+}
