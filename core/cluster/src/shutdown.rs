@@ -89,6 +89,8 @@ pub enum ShutdownCommand {
     Cancel { number: u64 },
     /// Ends the wait for the hosts.
     Resume { number: u64, now: UnixSeconds },
+    /// Sets the mark [`crate::Vm::restart`] for the guests of these processes, even if the shutdown is over.
+    Asked { processes: BTreeSet<ProcessId>, now: UnixSeconds },
 }
 
 impl ShutdownCommand {
@@ -97,6 +99,7 @@ impl ShutdownCommand {
             Self::Begin { .. } | Self::Halt { .. } | Self::Cancel { .. } | Self::Resume { .. } => {
                 Handling::idempotent(Format::FIRST)
             }
+            Self::Asked { .. } => Handling::idempotent(Format::V0_2),
         }
     }
 
@@ -104,6 +107,9 @@ impl ShutdownCommand {
         use ShutdownPhase::{Halted, Over, Stopping};
         let current = map.shutdown.number;
         let phase = match (self, map.shutdown.phase) {
+            (Self::Asked { processes, now }, _) => {
+                return Ok((SingleResult::Done, mark_asked(map, &processes, now)));
+            }
             (Self::Begin { order, now }, before) if order.number > current => {
                 begin(map, order, now);
                 // A halted cluster stays halted. While it waits for its hosts, new grants would drop the copies on the
@@ -154,7 +160,22 @@ fn begin(map: &mut ClusterMap, order: ShutdownOrder, now: UnixSeconds) {
     }
 }
 
+fn mark_asked(map: &mut ClusterMap, processes: &BTreeSet<ProcessId>, now: UnixSeconds) -> Changed {
+    let mut changed = Changed::No;
+    for vm in map.vms.values_mut().filter(|vm| vm.unmarked_processes().any(|id| processes.contains(&id))) {
+        vm.make_mut().restart = Some(now);
+        changed = Changed::Yes;
+    }
+    changed
+}
+
 impl crate::Vm {
+    /// Returns the processes of a guest that lacks the mark [`Self::restart`]. A migrating guest has two.
+    pub fn unmarked_processes(&self) -> impl Iterator<Item = ProcessId> {
+        let both = [self.run.map(|run| run.process), self.migration.map(|other| other.process)];
+        both.into_iter().flatten().filter(|_| self.restart.is_none())
+    }
+
     /// Returns the host on which the VM ran until the cluster shut down, unless it has started since.
     pub fn resumes_on(&self) -> Option<HostId> {
         self.ended.as_ref().filter(|_| self.resumes_in_place && self.run.is_none()).map(|ended| ended.host)

@@ -11,8 +11,8 @@ use crate::Action;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use holdfast_cluster::{
-    ClusterMap, ShutdownCommand, ShutdownMemory, ShutdownOrder, ShutdownPhase, ShutdownReport, VmExitKind,
-    VmRun,
+    ClusterMap, Format, ShutdownCommand, ShutdownMemory, ShutdownOrder, ShutdownPhase, ShutdownReport,
+    VmExitKind, VmRun,
 };
 use holdfast_types::{Duration, HostId, ProcessId, Time, UnixSeconds, VmId, VolumeId};
 use holdfast_vm::Lifecycle;
@@ -20,6 +20,7 @@ use holdfast_vm::Lifecycle;
 /// Interval between two requests to a guest. A guest that is still booting ignores them.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(3);
 /// Time for which a guest's exit is still attributed to a shutdown that was cancelled after the guest was asked.
+/// The VM also starts again after a later exit, because the map has marked it.
 const LATE_EXIT: Duration = Duration::from_secs(3600);
 /// Maximum age of a report that still proves that its host is back.
 const FRESH: Duration = Duration::from_secs(5);
@@ -170,7 +171,20 @@ impl Participant {
             Activity::AwaitingHosts => round.propose = self.await_hosts(facts, since_last_round),
             _ => (self.waited, self.waited_alone) = Default::default(),
         }
+        round.propose = round.propose.or_else(|| self.report_requests(facts));
         round
+    }
+
+    /// Returns the command that marks the guests that were asked, until the map has them. The requests themselves cannot
+    /// wait for a majority.
+    fn report_requests(&self, facts: &Facts<'_>) -> Option<ShutdownCommand> {
+        if self.asked.is_empty() || !facts.has_majority || facts.map.format < Format::V0_2 {
+            return None;
+        }
+
+        let unmarked = facts.map.vms.values().flat_map(|vm| vm.unmarked_processes());
+        let processes = BTreeSet::from_iter(unmarked.filter(|process| self.asked.contains_key(process)));
+        (!processes.is_empty()).then_some(ShutdownCommand::Asked { processes, now: facts.clock })
     }
 
     fn stop_guests(

@@ -304,6 +304,25 @@ fn after_a_cancellation_a_guest_that_was_asked_starts_again_and_another_may_powe
 }
 
 #[test]
+fn after_a_cancellation_a_guest_that_was_asked_starts_again_although_it_has_migrated() {
+    let mut site = Site { deaf: "web", ..Site::new() };
+    let vm = VmId(3);
+    site.request(1, 300);
+    site.run(10);
+    must_apply(&mut site.map, Command::Shutdown(ShutdownCommand::Cancel { number: 1 }));
+
+    let migrate: Command = migration::command(&site.map, &site.map.vms[&vm], HostId(2), CLOCK).unwrap();
+    must_apply(&mut site.map, migrate);
+    let process = site.map.vms[&vm].migration.unwrap().process;
+    must_apply(&mut site.map, Command::Vm(VmCommand::Switch { vm, process }));
+    must_apply(&mut site.map, Command::Vm(VmCommand::Loaded { vm, process, now: CLOCK }));
+
+    site.exits.insert(process, ExitReason::ShutDownByGuest);
+    site.run(5);
+    assert!(site.map.vms[&vm].run.is_some_and(|run| run.process != process));
+}
+
+#[test]
 fn a_migration_ends_at_once_and_a_client_is_served_while_there_is_time() {
     let mut site = Site { clients: [VolumeId(1)].into(), deaf: "web", ..Site::new() };
     let migrate: Command = migration::command(&site.map, &site.map.vms[&VmId(1)], HostId(2), CLOCK).unwrap();

@@ -157,12 +157,17 @@ fn a_failed_task_deletes_its_unfinished_vm_or_image() {
 }
 
 #[test]
-fn a_start_while_the_guest_shuts_down_is_a_start_and_a_later_shutdown_is_the_guests_own() {
+fn a_start_while_the_guest_shuts_down_is_a_start_and_expires_only_in_the_first_format() {
     let mut map = cluster(3);
     ok(&mut map, new_vm("web", &["web"], false));
     let want =
         |wanted, now| Command::Vm(VmCommand::SetDesiredState { vm: VmId(1), wanted, now: UnixSeconds(now) });
-    for (ended_at, wanted) in [(2010, DesiredState::Running), (5000, DesiredState::Stopped)] {
+    for (format, ended_at, wanted) in [
+        (Format::KNOWN, 5000, DesiredState::Running),
+        (Format::FIRST, 2010, DesiredState::Running),
+        (Format::FIRST, 5000, DesiredState::Stopped),
+    ] {
+        map.format = format;
         ok(&mut map, start(1, None, 1));
         ok(&mut map, want(DesiredState::ShutDown, 2000));
         ok(&mut map, want(DesiredState::Running, 2001));
