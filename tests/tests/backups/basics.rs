@@ -76,6 +76,8 @@ fn only_changes_are_read_and_a_backup_outlives_its_cluster() {
         "two parts have changed"
     );
     assert_eq!(cluster.snapshots(VOLUME).len(), 1, "only the last backup keeps its snapshot");
+    cluster.run(1, "backup verify demo");
+    assert!(cluster.json(1, &["backup", "status"])[0]["verified_age_seconds"].is_u64());
     assert_eq!(cluster.json(3, &["backup", "verify"])[0]["compared"], true);
 
     let first = backups(&cluster)[0]["id"].as_str().expect("an ID")[..8].to_owned();

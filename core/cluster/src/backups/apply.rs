@@ -37,6 +37,9 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
         BackupCommand::RemovePolicy { name } => remove_policy(map, name),
         BackupCommand::Prepare { subject, target, snapshot } => prepare(map, subject, target, snapshot),
         BackupCommand::Begin { job, task, now } => begin(map, job, &task, now),
+        BackupCommand::Passed { target, id, subject, backup } => {
+            integrity::passed(map, &target, &id, subject, backup)
+        }
         BackupCommand::Expired { target, backup } => integrity::expired(map, &target, backup),
         BackupCommand::Restoring(command) => command.apply(map),
         BackupCommand::Site(command) => command.apply(map),

@@ -121,6 +121,14 @@ pub enum BackupCommand {
         target: String,
         backup: String,
     },
+    /// Records that the backup with the full ID `id` was read back, and is the newest verified one of its subject.
+    /// Ignored if known damage may affect it.
+    Passed {
+        target: String,
+        id: String,
+        subject: Subject,
+        backup: crate::PassedBackup,
+    },
 }
 
 impl BackupCommand {
@@ -144,6 +152,7 @@ impl BackupCommand {
             | Self::Restore { .. }
             | Self::AcceptLoss { .. }
             | Self::SetTarget { .. } => Handling::once(Format::FIRST),
+            Self::Passed { .. } => Handling::idempotent(Format::V0_2),
             Self::Restoring(command) => command.handling(),
             Self::Site(command) => command.handling(),
             Self::Rehearsal(command) => command.handling(),

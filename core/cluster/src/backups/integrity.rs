@@ -2,7 +2,7 @@
 //!
 //! Any job may report damage. A check then finds the affected backups, and only a check can clear the damage.
 
-use crate::apply::{Changed, Outcome};
+use crate::apply::{Changed, Outcome, set};
 use crate::{BackupWork, ClusterMap, Moment, SingleResult, Subject};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
@@ -26,7 +26,7 @@ pub struct Integrity {
     pub bad_packs: BTreeSet<String>,
     /// The ID of the newest task at the time when a bad pack was last found.
     last_task_at_finding: u64,
-    /// The newest backup of each subject that the last check has passed.
+    /// The newest backup of each subject that has passed the last check, or was read back since.
     passed: BTreeMap<Subject, PassedBackup>,
     /// The IDs in `passed` that retention has deleted since.
     expired: BTreeSet<String>,
@@ -110,6 +110,22 @@ pub(super) fn add_bad_packs(map: &mut ClusterMap, name: &str, mut packs: BTreeSe
     integrity.bad_packs.extend(packs.into_iter().take(room));
     integrity.last_task_at_finding = map.last_task;
     true
+}
+
+pub(super) fn passed(
+    map: &mut ClusterMap,
+    name: &str,
+    id: &str,
+    subject: Subject,
+    backup: PassedBackup,
+) -> Outcome {
+    let is_trusted = map.backup_warning(name, id).is_none();
+    match map.backup_targets.get_mut(name).filter(|_| is_trusted) {
+        Some(target) => {
+            set(target.make_mut().integrity.make_mut().passed.entry(subject).or_default(), backup)
+        }
+        None => Ok((SingleResult::Done, Changed::No)),
+    }
 }
 
 pub(super) fn expired(map: &mut ClusterMap, name: &str, backup: String) -> Outcome {

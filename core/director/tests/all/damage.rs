@@ -212,6 +212,27 @@ fn further_damage_or_a_new_location_puts_all_backups_in_doubt_and_is_checked_soo
 }
 
 #[test]
+fn a_backup_that_was_read_back_counts_as_verified_unless_damage_affects_it() {
+    for (affected, counts) in [("other", true), ("first", false)] {
+        let mut map = with_backup();
+        let result = CheckResult {
+            begun: map.version,
+            reason: Some("lost".into()),
+            affected: [affected.into()].into(),
+            ..CheckResult::default()
+        };
+        check(&mut map, result);
+
+        let backup = PassedBackup { id: "first".into(), created: map.moment(NOW) };
+        change(
+            &mut map,
+            BackupCommand::Passed { target: "nas".into(), id: "first".into(), subject: DEMO, backup },
+        );
+        assert_eq!(map.last_verified_backup(DEMO, "nas").is_some(), counts);
+    }
+}
+
+#[test]
 fn a_target_that_came_with_backups_is_checked() {
     let mut map = start();
     change(

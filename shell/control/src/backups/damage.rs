@@ -9,7 +9,7 @@ use holdfast_api::ApiError;
 use holdfast_api::backups::TargetReport;
 use holdfast_backup_core::{Backup, Error, ErrorKind, Findings, Reading};
 use holdfast_cluster::{
-    BackupCommand, BackupKey, CheckResult, ClusterMap, Command, MAX_FINDINGS, MAX_VANISHED_BACKUPS,
+    BackupCommand, BackupKey, CheckResult, ClusterMap, Command, Format, MAX_FINDINGS, MAX_VANISHED_BACKUPS,
     PassedBackup, Subject,
 };
 use holdfast_worker::{Ended, Operation};
@@ -284,6 +284,21 @@ impl Repository<'_> {
             Some(damage) => {
                 Err(worker::api_error(Error { kind: ErrorKind::Damaged, message: damage.reason.clone() }))
             }
+        }
+    }
+
+    /// Counts a backup that was read back as verified, unless one of the `later` backups of its subject already is.
+    pub(super) async fn record_passed(&self, read: &Backup, later: &[Backup]) {
+        let map = self.shared.wait_for_newest_map().await;
+        let Some((subject, backup)) = newest(&map, std::iter::once(read)).pop() else { return };
+        let known = map.passed_backup(subject, self.name);
+        let is_superseded = known.is_some_and(|known| later.iter().any(|it| it.id.starts_with(&known.id)));
+
+        if map.format >= Format::V0_2 && !is_superseded {
+            let command =
+                BackupCommand::Passed { target: self.name.into(), id: read.id.clone(), subject, backup };
+            // This command is never refused.
+            let _ = self.shared.propose_until_done(Command::Backup(command)).await;
         }
     }
 }

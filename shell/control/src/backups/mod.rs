@@ -312,12 +312,14 @@ impl Repository<'_> {
         // Find it in the repository. A file that the target withholds is an error only if it may be this backup.
         let mut listing = self.list().await?;
         listing.withheld.retain(|listed_id, _| id.is_none_or(|id| listed_id == id));
-        let mut all = listing.complete()?;
-        all.retain(|backup| id.is_none_or(|id| backup.ids().any(|listed_id| listed_id == id)));
+        let all = listing.complete()?;
+        let matching = all
+            .iter()
+            .enumerate()
+            .filter(|(_, backup)| id.is_none_or(|id| backup.ids().any(|listed_id| listed_id == id)));
 
         // Any snapshot file can claim `id` as a former ID, so prefer the backup whose current ID it is.
-        all.sort_by_key(|backup| id == Some(&backup.id));
-        let Some(backup) = all.pop() else {
+        let Some((position, backup)) = matching.max_by_key(|(_, backup)| id == Some(&backup.id)) else {
             let Some(id) = id else { return Ok(None) };
             let what = format!("the repository has no readable backup {id:.8}");
             return Err(ApiError::new(ErrorKind::NotFound, what));
@@ -329,7 +331,8 @@ impl Repository<'_> {
 
         let last = recorded.iter().find(|last| last.id == backup.id);
         let compared = self.read_back(map, &backup.id, last.map_or(&[], |last| &last.snapshots)).await?;
-        Ok(Some(VerifyReport { compared, backup: self.show(backup) }))
+        self.record_passed(backup, &all[position + 1..]).await;
+        Ok(Some(VerifyReport { compared, backup: self.show(backup.clone()) }))
     }
 
     /// Reads a backup, and compares it with `snapshots` if they are intact. Returns true if it was compared.
