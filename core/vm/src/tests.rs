@@ -198,6 +198,7 @@ fn lives() -> Vec<Lifecycle> {
         Lifecycle::Running,
         Lifecycle::Paused(PauseReason::ByUs),
         Lifecycle::Paused(PauseReason::IoError),
+        Lifecycle::Paused(PauseReason::Outgoing),
         Lifecycle::Stopping(ExitReason::ShutDownByGuest),
         Lifecycle::Ended(ExitReason::Stopped),
     ]
@@ -231,6 +232,8 @@ fn every_state_transition_matches_the_snapshot() {
     facts.extend([
         ProcessInput::StopAsked { is_unresponsive: false },
         ProcessInput::StopAsked { is_unresponsive: true },
+        ProcessInput::TpmEnded,
+        ProcessInput::SilentWithTpm,
         ProcessInput::Gone { how: "signal 9" },
         ProcessInput::GoneWithHost,
     ]);

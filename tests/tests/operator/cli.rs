@@ -132,9 +132,18 @@ fn a_join_token_works_once_and_a_wrong_one_never() {
         println!("{}", refused(&args.iter().map(String::as_str).collect::<Vec<_>>()).trim_end());
     }
 
+    // A good token fails only for as long as the cluster is down.
+    let fresh = cluster.json(1, &["join-token", "create"]);
+    let args = join(fresh["token"].as_str().expect("a token is text"), &third, 13);
+    let args = args.each_ref().map(String::as_str);
     cluster.kill(1);
-    let args = join(&token, &third, 13);
-    refused(&args.iter().map(String::as_str).collect::<Vec<_>>());
+    let said = refused(&args);
+    assert!(said.contains(cluster.address(1)), "{said}");
+
+    cluster.start_host(1);
+    until("the cluster accepts changes", LIMIT, || cluster.try_json(1, &["join-token", "create"]).is_some());
+    let joined = output_of(&bin, &args);
+    assert!(joined.status.success(), "{joined:?}");
 }
 
 #[test]
