@@ -100,21 +100,28 @@ pub enum ReplicationEvent {
         /// The current end of the copy's log.
         last: LogPosition,
     },
-    /// An owner tried to truncate records that a copy had already applied. The copy refuses all further
-    /// requests.
-    Diverged {
-        replica: ReplicaRef,
-        /// The highest LSN that the copy applied.
-        applied: Lsn,
-        /// The LSN at which the owner's log diverges from the copy's.
-        at: Lsn,
-    },
+    /// A copy or its owner has found an invariant broken. The copy keeps its data, and ignores all further requests.
+    Breached { replica: ReplicaRef, breach: Breach },
     /// A copy's disk has no space for new data.
     DiskFull { replica: ReplicaRef },
     /// A copy's disk that was full has free space again.
     SpaceAvailable { replica: ReplicaRef },
     /// A copy's store refused an operation.
     StoreRefused { replica: ReplicaRef, reason: holdfast_types::StoreRefusal },
+}
+
+/// A broken invariant of the replication (docs/decisions/0159). The host that finds it need not be at fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Breach {
+    /// A gap in a log, or a falling epoch (I4).
+    #[error("record {next} cannot follow {last}")]
+    OutOfOrder { last: LogPosition, next: LogPosition },
+    /// The truncation of applied records (I6).
+    #[error("the log is applied up to {applied}, but was to be truncated after {at}")]
+    Diverged { applied: Lsn, at: Lsn },
+    /// The commit of a record that the log lacks (I7).
+    #[error("record {commit} was to be committed, but the log ends at {last}")]
+    CommitBeyondLog { commit: Lsn, last: Lsn },
 }
 
 /// The reason why a copy is dropped from the in-sync set S.
@@ -216,12 +223,8 @@ impl fmt::Display for ReplicationEvent {
                     host_of(replica)
                 )
             }
-            E::Diverged { replica, applied, at } => {
-                write!(
-                    f,
-                    "copy on host {} applied {applied}, but the owner's log diverges at {at}",
-                    host_of(replica)
-                )
+            E::Breached { replica, breach } => {
+                write!(f, "copy on host {} is halted: {breach}", host_of(replica))
             }
             E::DiskFull { replica } => write!(
                 f,

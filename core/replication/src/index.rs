@@ -3,6 +3,7 @@
 //! Two logs are equal up to any LSN at which both have the same epoch (replication.md I4, after Raft §5.3).
 //! Comparing two indexes therefore shows where the logs diverge, without reading any record.
 
+use crate::event::Breach;
 use alloc::vec::Vec;
 use holdfast_types::{Epoch, LogPosition, Lsn, ReplicaState};
 use serde::{Deserialize, Serialize};
@@ -81,10 +82,22 @@ impl LogIndex {
         self.epoch_at(position.lsn) == Some(position.epoch)
     }
 
-    /// Adds the next record.
+    /// Checks that a record at `next` continues the log.
+    pub(crate) fn check_next(&self, next: LogPosition) -> Result<(), Breach> {
+        let last = self.last;
+        let follows = next.lsn == last.lsn.next() && next.epoch >= last.epoch;
+        if follows { Ok(()) } else { Err(Breach::OutOfOrder { last, next }) }
+    }
+
+    /// Checks that the log reaches `commit`.
+    pub(crate) fn check_commit(&self, commit: Lsn) -> Result<(), Breach> {
+        let last = self.last.lsn;
+        if commit <= last { Ok(()) } else { Err(Breach::CommitBeyondLog { commit, last }) }
+    }
+
+    /// Adds the next record. The caller has checked its position, or has derived it from the log's end.
     pub fn push(&mut self, position: LogPosition) {
-        assert_eq!(position.lsn, self.last.lsn.next(), "a log has no gaps");
-        assert!(position.epoch >= self.last.epoch, "epochs never fall along a log");
+        assert_eq!(self.check_next(position), Ok(()));
         if self.runs.last().is_none_or(|(_, epoch)| *epoch != position.epoch) {
             self.runs.push((position.lsn, position.epoch));
         }

@@ -20,7 +20,7 @@ pub mod replica;
 pub mod wire;
 
 pub use config::{OwnerConfig, ReadCheck, ReplicaConfig};
-pub use event::{DropReason, ReplicationEvent};
+pub use event::{Breach, DropReason, ReplicationEvent};
 pub use message::{
     Body, Envelope, Message, SealState, SegmentOp, SegmentReply, SegmentRequest, SegmentResult,
 };

@@ -225,6 +225,17 @@ pub enum DiskActivity {
     ReadBack,
 }
 
+/// A broken invariant of the store. It shows a bug in Holdfast or bad memory, not a fault of the device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum StoreBreach {
+    #[error("the journal lacks its reserve")]
+    Reserve,
+    #[error("a committed record was to be truncated")]
+    CutsCommitted,
+    #[error("a record was to leave the journal before its writeback")]
+    TrimsUnsettled,
+}
+
 /// An event to report to the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreEvent {
@@ -265,6 +276,8 @@ pub enum StoreEvent {
         /// The device error. `None` means that the returned data failed its checksum.
         fault: Option<DiskFault>,
     },
+    /// The store has stopped as if the disk had failed.
+    Breached(StoreBreach),
     /// A record was refused because its data did not match its checksums.
     DamagedRecord { segment: SegmentKey, lsn: Lsn },
     /// A block in the journal failed its checksum during writeback. The block is written in place unchanged,
@@ -339,6 +352,13 @@ impl fmt::Display for StoreEvent {
                     None => f.write_str("the data read has a wrong checksum")?,
                 }
                 f.write_str("; its copies are not used, and `holdfast status` names the next step")
+            }
+            StoreEvent::Breached(breach) => {
+                write!(
+                    f,
+                    "was stopped by an internal check: {breach}; the device is not at fault and keeps its data; "
+                )?;
+                f.write_str("report this as a bug, and restart this host's daemon")
             }
             StoreEvent::DamagedRecord { segment, lsn } => {
                 write!(

@@ -179,20 +179,35 @@ impl Disk {
         fault: Option<DiskFault>,
         out: &mut Vec<StoreOutput>,
     ) {
+        self.stop(StoreEvent::DiskFailed { activity, fault }, out);
+    }
+
+    fn stop(&mut self, cause: StoreEvent, out: &mut Vec<StoreOutput>) {
         if !self.device.fail() {
             return;
         }
-        out.push(StoreOutput::Event(StoreEvent::DiskFailed { activity, fault }));
+        out.push(StoreOutput::Event(cause));
         for (key, token) in [self.journal.abandon(), self.jobs.abandon(), self.writeback.abandon()].concat() {
             refuse(key, token, StoreRefusal::Failed, out);
         }
     }
 
-    /// Starts pending work: a journal batch, a superblock write and a writeback round.
+    /// Starts pending work, and stops the store if an invariant is broken.
     pub(crate) fn pump(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         if self.device.has_failed() {
             return;
         }
+        if self.device.breach().is_none() {
+            self.start_work(now, out);
+            self.check_reserve();
+        }
+        if let Some(breach) = self.device.breach() {
+            self.stop(StoreEvent::Breached(breach), out);
+        }
+    }
+
+    /// Starts a journal batch, a superblock write and a writeback round, if they are due.
+    fn start_work(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         self.expire_reservations(now);
         self.resume_round(now, out);
         self.unpin_retired_locations(out);

@@ -11,6 +11,7 @@
 //! - Damage to four adjacent blocks costs at most the copies whose data they held (`recovery/mod.rs`).
 //! - Every block that the store returns has passed its checksum.
 //! - A failed write or flush fails the disk permanently, unless the write only lacked space (`no_space.rs`).
+//! - A [`StoreBreach`] fails the disk too, and nothing is written after it (docs/decisions/0159).
 //!
 //! The store does not decide what to replicate or repair.
 //!
@@ -268,13 +269,18 @@ impl Store {
         self.disk().is_some_and(|d| !d.device.has_failed())
     }
 
-    /// Returns true if an I/O error has ended the use of the disk, or its opening.
+    /// Returns true if an I/O error or a breach has ended the use of the disk, or its opening.
     pub fn has_failed(&self) -> bool {
         match &self.phase {
             Phase::Open(disk) => disk.device.has_failed(),
             Phase::Opening(_) => false,
             Phase::Refused(error) => matches!(error, OpenError::Io(_)),
         }
+    }
+
+    /// Returns true if the store has found one of its invariants broken.
+    pub fn is_breached(&self) -> bool {
+        self.disk().is_some_and(|disk| disk.device.breach().is_some())
     }
 
     /// Notes that the caller did not look for completions for this long. The disk does not count as slow for that time.
@@ -337,6 +343,13 @@ impl Store {
         self.disk()
             .filter(|d| !d.device.has_failed())
             .map_or(Ok(()), |d| d.check_journal().and_then(|()| d.check_space()))
+    }
+
+    /// Charges more to the journal's reserve than the ring holds, as a bug might.
+    pub fn overdraw_journal(&mut self) {
+        if let Some(disk) = self.disk_mut() {
+            disk.overdraw_journal();
+        }
     }
 
     /// Starts writing back all currently committed data.

@@ -1,7 +1,7 @@
 //! Requests that change a segment's log: seal, append, truncate and commit, and creating or dropping a copy.
 //! A record is charged for its space when it enters the log, so a commit never runs out of space.
 
-use crate::api::{StoreEvent, StoreOutput};
+use crate::api::{StoreBreach, StoreEvent, StoreOutput};
 use crate::disk::{Disk, refuse};
 use crate::format::journal::{Entry, is_intact};
 use crate::journal::{Account, Completion};
@@ -62,6 +62,10 @@ impl Disk {
         }
 
         let cut = cut_after.filter(|after| *after < segment.last().lsn);
+        if cut.is_some_and(|after| after < segment.commit) {
+            self.device.note_breach(StoreBreach::CutsCommitted);
+            return Err(StoreRefusal::Failed);
+        }
         if let Err(refusal) = self.accept(key, cut, &records, out) {
             self.refusing.insert(key, refusal);
             return Err(refusal);
@@ -127,7 +131,6 @@ impl Disk {
     /// Removes records after `after` from the log.
     fn cut(&mut self, key: SegmentKey, after: Lsn) {
         let Some(s) = self.segments.get_mut(&key) else { return };
-        assert!(after >= s.commit, "a committed record is never cut");
         let life = s.life;
         let marked = s.marked;
         s.durable = s.durable.min(after);

@@ -370,7 +370,6 @@ impl Segment {
 
     /// Removes records up to `lsn` from the log, and passes each to `removed`. They must have been written back.
     pub(crate) fn trim_to(&mut self, lsn: Lsn, mut removed: impl FnMut(&LogEntry)) {
-        debug_assert!(lsn <= self.settled);
         while self.trim.lsn < lsn {
             let Some(entry) = self.log.pop_front() else { break };
             Self::absorb(&mut self.repeats, &entry.record);

@@ -46,6 +46,8 @@ pub enum Checker {
     Space,
     /// After all faults have healed, each disk writes back all committed records although nothing is deleted.
     Settling,
+    /// No store, owner or replica finds one of its invariants broken.
+    NoBreach,
     /// The engine does not panic.
     NoPanic,
 }
@@ -71,6 +73,7 @@ impl fmt::Display for Checker {
             Checker::Placement => "placement",
             Checker::Shutdown => "shutdown",
             Checker::NoError => "no error",
+            Checker::NoBreach => "no breach",
             Checker::NoPanic => "no panic",
         })
     }

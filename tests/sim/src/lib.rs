@@ -16,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 pub mod agents;
+mod breaches;
 pub mod client;
 pub mod control;
 pub mod disk;

@@ -152,7 +152,7 @@ impl World {
         }
     }
 
-    fn shard_of_disk(&self, disk: DiskId) -> Option<ShardRef> {
+    pub(crate) fn shard_of_disk(&self, disk: DiskId) -> Option<ShardRef> {
         let host = host_of(disk);
         Some(ShardRef { host, shard: self.hosts[&host].process.as_ref()?.dispatcher.layout().of_disk(disk)? })
     }

@@ -88,6 +88,8 @@ pub struct Watch {
     pub timer_events: u64,
     /// The outcome of the last attempt to take a snapshot.
     pub last_snapshot: Option<Result<(), SnapshotError>>,
+    /// Number of breaches that a scripted test is about to cause. Any other breach fails the run.
+    pub expected_breaches: u64,
     pub shards: ShardCounts,
     activated: BTreeMap<(SegmentKey, Epoch), (ShardRef, Option<ProcessIncarnation>)>,
     second: u64,
@@ -121,6 +123,15 @@ impl World {
         let fail = |checker, text: String| Err(Failure::new(checker, format!("host {host}: {text}")));
 
         match event {
+            // No fault excuses a breach.
+            EngineEvent::Replication { event: ReplicationEvent::Breached { .. }, .. }
+            | EngineEvent::Store { event: StoreEvent::Breached(_), .. } => {
+                self.note(|| format!("host {host}: {event:?}"));
+                if self.watch.expected_breaches == 0 {
+                    return fail(Checker::NoBreach, format!("{event:?}"));
+                }
+                self.watch.expected_breaches -= 1;
+            }
             EngineEvent::Replication { segment, event } => {
                 self.watch_replication_event(at, *segment, event)?
             }
@@ -193,7 +204,7 @@ impl World {
                 }
             }
             ReplicationEvent::ResyncFinished { .. } => self.watch.resyncs += 1,
-            ReplicationEvent::Diverged { .. } | ReplicationEvent::Regressed { .. } if !damaged => {
+            ReplicationEvent::Regressed { .. } if !damaged => {
                 return fail(Checker::NoError, event.to_string());
             }
             ReplicationEvent::Unreadable { block } if self.may_have_lost(block.in_extent()) => {}

@@ -22,11 +22,10 @@ impl Engine {
     ) {
         let copies = (segment, DiskId(0))..=(segment, DiskId(u128::MAX));
         let answers = |disk: &DiskId| self.disks.slots.get(disk).is_some_and(|slot| !slot.store.is_silent());
-        let copy = self
-            .copies
-            .replicas
-            .range(copies)
-            .find(|((_, disk), replica)| replica.status().incomplete_since.is_none() && answers(disk));
+        let copy = self.copies.replicas.range(copies).find(|((_, disk), replica)| {
+            let is_sound = replica.status().incomplete_since.is_none() && replica.breached_in().is_none();
+            is_sound && answers(disk)
+        });
         match copy.filter(|_| self.reader.serving.len() < MAX_SERVING) {
             Some((copy, _)) => self.serve_from(now, from, *copy, op, out),
             None => {

@@ -3,7 +3,7 @@
 use crate::Engine;
 use crate::Work;
 use crate::gateway::{Gateway, GatewayOutput};
-use crate::io::{EngineEvent, Output, Outputs};
+use crate::io::{Output, Outputs};
 use crate::route::resyncs::ResyncQueue;
 use crate::timers::TimerKey;
 use alloc::collections::BTreeSet;
@@ -185,9 +185,7 @@ impl Engine {
                     out.push(Output::Checked { number, report: Some(report.clone()) });
                 }
             }
-            OwnerOutput::Event(event) => {
-                out.push(Output::Event(EngineEvent::Replication { segment, event }));
-            }
+            OwnerOutput::Event(event) => self.replication_event(now, segment, event, out),
         }
     }
 
@@ -209,9 +207,7 @@ impl Engine {
                     let token = OrderToken { source: OrderSource::Replica, number };
                     self.store_order(now, copy, token, order, out);
                 }
-                ReplicaOutput::Event(event) => {
-                    out.push(Output::Event(EngineEvent::Replication { segment: copy.0, event }));
-                }
+                ReplicaOutput::Event(event) => self.replication_event(now, copy.0, event, out),
             }
         }
         self.buffers.replica.put(orders);

@@ -11,7 +11,9 @@ impl Engine {
     pub fn copy_reports(&self) -> Vec<SingleCommand> {
         let members = self.copies.replicas.iter().filter_map(|((segment, _), replica)| {
             let status = replica.status();
-            self.copy_report(*segment, replica.me(), status.incomplete_since.is_some(), status.last)
+            self.breach_report(*segment, replica).or_else(|| {
+                self.copy_report(*segment, replica.me(), status.incomplete_since.is_some(), status.last)
+            })
         });
         let strays = self
             .map

@@ -140,8 +140,8 @@ impl Engine {
         self.with_store(now, disk, out, |store, o| store.disk_done(now, done, o));
     }
 
-    /// Calls a disk's store and executes its outputs.
-    pub(crate) fn with_store(
+    /// Calls a disk's store and executes its outputs. The simulator injects faults through this.
+    pub fn with_store(
         &mut self,
         now: Time,
         disk: DiskId,
@@ -193,7 +193,9 @@ impl Engine {
                         | StoreEvent::PagesMissing { segment, .. } => {
                             self.with_replica(now, (segment, disk), out, |replica, o| replica.lost_part(o));
                         }
-                        StoreEvent::DiskSilent { .. } => self.disk_silent(now, disk, true, out),
+                        StoreEvent::DiskSilent { .. } | StoreEvent::Breached(_) => {
+                            self.disk_silent(now, disk, true, out)
+                        }
                         StoreEvent::DiskAnswers { .. } => self.disk_silent(now, disk, false, out),
                         _ => {}
                     }
@@ -260,7 +262,13 @@ impl Engine {
 
     /// Returns the phase and space usage of each disk.
     pub fn disk_usage(&self) -> Vec<(DiskId, DiskPhase, Usage)> {
-        self.disks.slots.iter().map(|(disk, s)| (*disk, s.phase, s.store.usage())).collect()
+        let describe = |(disk, slot): (&DiskId, &Slot)| {
+            let mut usage = slot.store.usage();
+            // A breached store counts as silent until the map shows its disk as failed.
+            usage.is_silent |= slot.store.is_breached() && self.disk_in_use(*disk).is_some();
+            (*disk, slot.phase, usage)
+        };
+        self.disks.slots.iter().map(describe).collect()
     }
 
     /// Returns the store of each attached disk.

@@ -19,6 +19,8 @@ impl Engine {
             let is_news = match slot.phase {
                 // In the cluster's first format, a failure would be final. The disk is therefore left to count as missing.
                 DiskPhase::Refused => self.map.format >= Format::V0_2,
+                // For the same reason, a breached store is left to count as silent.
+                _ if slot.store.is_breached() && self.map.format < Format::V0_2 => false,
                 _ => self.disk_in_use(*id).is_some(),
             };
             is_news.then_some(SingleCommand::Disk(DiskCommand::Failed {

@@ -1,6 +1,7 @@
 //! The engine's routing logic, with one module per kind of component or input.
 
 pub(crate) mod activations;
+mod breaches;
 mod changed;
 pub mod copies;
 mod damage;

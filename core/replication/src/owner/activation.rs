@@ -5,7 +5,7 @@
 //! Queued ──its turn, a request, a session's fence or a check──> Sealing
 //! Sealing ──r(base) seals, including the local copy──> Fetching ──local log holds the best tail──> Equalising
 //!    Equalising ──w(S') hold START──> Leases ──r(base) have no lease left──> Recording ──recorded──> Active
-//!    any ──another grant──> Ended
+//!    any ──another grant, or a breach──> Ended
 //! ```
 //!
 //! The `Leases` phase waits until no previous owner can read. A previous owner needs leases from w(base)
@@ -364,6 +364,10 @@ impl Owner {
     /// to any log that ends in an older epoch (replication.md H2).
     fn start(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let position = LogPosition { epoch: self.epoch, lsn: self.log.last().lsn.next() };
+        if let Err(breach) = self.log.index().check_next(position) {
+            return self.report_breach(breach, out);
+        }
+
         self.log.push(now, Record { position, body: RecordBody::Start, request: None });
         self.activation.start = position;
         self.phase(now, Phase::Equalising, out);

@@ -27,7 +27,9 @@ impl Owner {
 
     /// Commits all records up to `lsn` and replies to the requests that were waiting for them.
     pub(super) fn commit_to(&mut self, now: Time, lsn: Lsn, out: &mut Vec<OwnerOutput>) {
-        assert!(lsn <= self.log.last().lsn, "I7: only what is in the log is committed");
+        if let Err(breach) = self.log.index().check_commit(lsn) {
+            return self.report_breach(breach, out);
+        }
         if lsn <= self.commit {
             return;
         }

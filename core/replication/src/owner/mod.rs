@@ -43,7 +43,7 @@ mod writers;
 
 use crate::config::OwnerConfig;
 use crate::dedup::DedupTable;
-use crate::event::ReplicationEvent;
+use crate::event::{Breach, ReplicationEvent};
 use crate::message::{Body, Envelope, SegmentReply, SegmentRequest};
 use activation::{Activation, Phase};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -530,9 +530,21 @@ impl Owner {
 
     /// Stops this owner after a newer grant. The gateways retry their pending requests with the next owner.
     fn end(&mut self, out: &mut Vec<OwnerOutput>) {
-        self.phase = Phase::Ended;
         self.event(ReplicationEvent::Superseded { epoch: self.epoch }, out);
-        self.fail_all_requests(out);
+        self.halt(out);
+    }
+
+    /// Stops this owner for good. The gateways retry their pending requests until there is another owner.
+    pub fn halt(&mut self, out: &mut Vec<OwnerOutput>) {
+        if !self.ended() {
+            self.phase = Phase::Ended;
+            self.fail_all_requests(out);
+        }
+    }
+
+    fn report_breach(&mut self, breach: Breach, out: &mut Vec<OwnerOutput>) {
+        self.halt(out);
+        self.event(ReplicationEvent::Breached { replica: self.own, breach }, out);
     }
 
     fn send(&mut self, copy: ReplicaRef, body: Body, out: &mut Vec<OwnerOutput>) {

@@ -7,7 +7,7 @@
 
 use super::{Peer, Replica, ReplicaOutput};
 use crate::dedup::DedupTable;
-use crate::event::ReplicationEvent;
+use crate::event::Breach;
 use crate::index::LogIndex;
 use crate::message::Body;
 use alloc::vec::Vec;
@@ -148,9 +148,10 @@ impl Replica {
         // Committed records must never be cut off. Halt this copy if the owner's log contradicts them.
         let cuts = keep < self.index.last().lsn;
         if cuts && keep < self.committed {
-            self.halted = true;
-            let event = ReplicationEvent::Diverged { replica: self.me, applied: self.committed, at: keep };
-            return out.push(ReplicaOutput::Event(event));
+            return self.report_breach(Breach::Diverged { applied: self.committed, at: keep }, out);
+        }
+        if !cuts && let Err(breach) = self.index.check_next(first.position) {
+            return self.report_breach(breach, out);
         }
 
         // Update the state in memory now, and remember how to undo that if the store refuses the append.
@@ -335,6 +336,9 @@ impl Replica {
         match order.kind {
             LogOrderKind::Append { before, .. } => {
                 match before {
+                    Rollback::End(at) if at < self.committed => {
+                        return self.report_breach(Breach::Diverged { applied: self.committed, at }, out);
+                    }
                     Rollback::End(end) => {
                         self.index.cut_after(end);
                         self.dedup.cut_after(end);
@@ -404,6 +408,9 @@ impl Replica {
         // may differ from it (replication.md H8).
         let commit = self.owner_commit.min(self.matched);
         if commit > self.committed {
+            if let Err(breach) = self.index.check_commit(commit) {
+                return self.report_breach(breach, out);
+            }
             self.committed = commit;
             self.dedup.fold(commit);
             self.submit(StoreOrder::Commit { lsn: commit }, out);

@@ -17,7 +17,7 @@ mod serve;
 
 use crate::config::ReplicaConfig;
 use crate::dedup::DedupTable;
-use crate::event::ReplicationEvent;
+use crate::event::{Breach, ReplicationEvent};
 use crate::index::LogIndex;
 use crate::message::{Body, Envelope, SealState};
 use crate::owner::RecordTimes;
@@ -59,8 +59,7 @@ pub struct ReplicaStatus {
     pub committed: Lsn,
     /// For an unfinished learner, the LSN up to which it was complete. `None` if the copy is complete.
     pub incomplete_since: Option<Lsn>,
-    /// True if the replica ignores all requests, because its disk failed or an owner tried to truncate
-    /// applied records.
+    /// True if the replica ignores all requests, because its disk failed or an invariant is broken.
     pub halted: bool,
 }
 
@@ -107,6 +106,8 @@ pub struct Replica {
     acks: VecDeque<(u64, Ack)>,
     services: BTreeMap<u64, Service>,
     halted: bool,
+    /// True if a breach has halted this copy.
+    is_breached: bool,
     times: RecordTimes,
 }
 
@@ -140,6 +141,7 @@ impl Replica {
             acks: VecDeque::new(),
             services: BTreeMap::new(),
             halted: false,
+            is_breached: false,
             times: RecordTimes::default(),
         }
     }
@@ -170,6 +172,22 @@ impl Replica {
         if let Some(owner) = self.owner {
             self.report_incomplete(owner, out);
         }
+    }
+
+    /// Halts this copy after a breach. Its data stays as it is, and a new replica starts from the stored state.
+    pub fn halt(&mut self) {
+        self.halted = true;
+        self.is_breached = true;
+    }
+
+    /// Returns the epoch in which a breach has halted this copy. No later epoch relies on the copy.
+    pub fn breached_in(&self) -> Option<Epoch> {
+        self.is_breached.then_some(self.promised)
+    }
+
+    fn report_breach(&mut self, breach: Breach, out: &mut Vec<ReplicaOutput>) {
+        self.halt();
+        out.push(ReplicaOutput::Event(ReplicationEvent::Breached { replica: self.me, breach }));
     }
 
     /// Notifies the owner if this copy has lost data, because the owner may still count it as in sync.

@@ -231,7 +231,7 @@ impl World {
                 OwnerOutput::Reply { to, reply } => self.send(id, to, Message::Reply(reply)),
                 OwnerOutput::Propose { number, command } => self.propose(n, number, command),
                 OwnerOutput::Event(ReplicationEvent::ResyncFinished { .. }) => self.resyncs += 1,
-                OwnerOutput::Event(ReplicationEvent::Diverged { .. }) => panic!("I6: a copy diverged"),
+                OwnerOutput::Event(ReplicationEvent::Breached { breach, .. }) => panic!("{breach}"),
                 _ => {}
             }
         }
@@ -247,8 +247,8 @@ impl World {
                     self.send(HostId(n as u16 + 1), to, Message::Replication(message));
                 }
                 ReplicaOutput::Store { number, order } => self.store(n, (false, number, Epoch(0), order)),
-                ReplicaOutput::Event(ReplicationEvent::Diverged { applied, at, .. }) => {
-                    panic!("I6: host {} applied {applied} and is to cut after {at}", n + 1)
+                ReplicaOutput::Event(ReplicationEvent::Breached { breach, .. }) => {
+                    panic!("host {}: {breach}", n + 1)
                 }
                 ReplicaOutput::Event(_) => {}
             }

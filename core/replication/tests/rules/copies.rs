@@ -3,7 +3,7 @@
 use crate::script::{at, copy, empty_record, key, milliseconds};
 use bytes::Bytes;
 use holdfast_checksum::block_checksum;
-use holdfast_replication::{Body, Envelope, Replica, ReplicaConfig, ReplicaOutput, ReplicationEvent};
+use holdfast_replication::{Body, Breach, Envelope, Replica, ReplicaConfig, ReplicaOutput, ReplicationEvent};
 use holdfast_types::*;
 
 const OLD: HostId = HostId(1);
@@ -184,9 +184,22 @@ fn a_copy_halts_if_it_is_asked_to_truncate_applied_records() {
     copy.stored(1, StoreOutcome::Appended { last: at(8, 2) });
     assert_eq!(copy.replica.status().committed, Lsn(2));
     let out = copy.append(NEW, 9, at(8, 1), &[at(9, 2)], 0);
-    let diverged = |o: &ReplicaOutput| matches!(o, ReplicaOutput::Event(ReplicationEvent::Diverged { .. }));
+    let diverged = |o: &ReplicaOutput| {
+        matches!(o, ReplicaOutput::Event(ReplicationEvent::Breached { breach: Breach::Diverged { .. }, .. }))
+    };
     assert!(out.iter().any(diverged), "{out:?}");
     assert!(copy.replica.status().halted && orders(&out).is_empty());
+}
+
+#[test]
+fn a_copy_halts_if_an_append_would_leave_a_gap() {
+    let mut here = Copy::settled();
+    let out = here.append(OLD, 8, LogPosition::ZERO, &[at(8, 2)], 0);
+
+    let breach = Breach::OutOfOrder { last: LogPosition::ZERO, next: at(8, 2) };
+    assert_eq!(out, [ReplicaOutput::Event(ReplicationEvent::Breached { replica: copy(2), breach })]);
+    assert_eq!(here.replica.breached_in(), Some(Epoch(8)));
+    assert_eq!(here.append(NEW, 9, LogPosition::ZERO, &[at(9, 1)], 0), []);
 }
 
 /// A copy ignores messages for another incarnation of the segment or the disk (replication.md H19).

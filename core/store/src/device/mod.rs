@@ -15,7 +15,7 @@ pub use silence::SILENT_AFTER;
 pub(crate) use silence::SilenceDetector;
 pub(crate) use unreadable::{UNREADABLE, is_medium_error};
 
-use crate::api::StoreOutput;
+use crate::api::{StoreBreach, StoreOutput};
 use crate::format::page::Page;
 use crate::journal::ScrubRead;
 use crate::writeback::{PageRead, RoundOrder};
@@ -70,6 +70,7 @@ pub(crate) struct Device {
     /// Number of journal blocks that writeback could not read.
     unreadable_blocks: u32,
     has_failed: bool,
+    breach: Option<StoreBreach>,
 }
 
 impl Device {
@@ -85,6 +86,7 @@ impl Device {
             pace: LatencyMonitor::new(now),
             unreadable_blocks: 0,
             has_failed: false,
+            breach: None,
         }
     }
 
@@ -117,6 +119,9 @@ impl Device {
     }
 
     fn issue(&mut self, order: DiskOrder, out: &mut Vec<StoreOutput>) {
+        if self.breach.is_some() {
+            return;
+        }
         self.silence.submitted(matches!(order.kind, DiskOrderKind::Read { .. }));
         self.retries.submitted(order.token, &order.kind);
         out.push(StoreOutput::Disk(order));
@@ -189,6 +194,15 @@ impl Device {
     pub(crate) fn fail(&mut self) -> bool {
         (self.silence, self.retries, self.background) = Default::default();
         !core::mem::replace(&mut self.has_failed, true)
+    }
+
+    /// Withholds all further requests, so that the disk stays as after a power cut. The next pump stops the store.
+    pub(crate) fn note_breach(&mut self, breach: StoreBreach) {
+        self.breach.get_or_insert(breach);
+    }
+
+    pub(crate) fn breach(&self) -> Option<StoreBreach> {
+        self.breach
     }
 
     pub(crate) fn burst_ended(&mut self, now: Time) {

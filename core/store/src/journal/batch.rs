@@ -186,7 +186,8 @@ impl Disk {
             bytes: len,
             has_entries: builder.batch.count > 0,
         });
-        debug_assert!(journal.keeps_invariant(), "a batch takes no more room than its entries were charged");
+        // A batch that takes more room than its entries were charged must not reach the disk.
+        self.check_reserve();
 
         let mut data = builder.data;
         data.insert(0, header);

@@ -17,6 +17,8 @@
 //! refused while a part of that half is still left for records (docs/decisions/0149).
 
 use super::{BURST_BLOCKS, Journal, max_batch};
+use crate::api::StoreBreach;
+use crate::disk::Disk;
 use crate::format::journal::{BATCH_HEADER_BYTES, MAX_ENTRIES_BYTES};
 use crate::layout::{BLOCK, Layout};
 use crate::segment::{LogEntry, Segment};
@@ -307,12 +309,11 @@ impl Journal {
         if core::mem::take(&mut self.ledger.debt) > 0 {
             self.accept_shortfall();
         }
-        debug_assert!(self.keeps_invariant(), "moving the tail restores the reserve");
     }
 
     /// Returns true if the ledger's invariant holds. A batch in flight has taken its room, but not released its
     /// charges yet.
-    pub(super) fn keeps_invariant(&self) -> bool {
+    fn keeps_invariant(&self) -> bool {
         let in_flight = self.in_flight.as_ref().map_or(0, |batch| batch.bytes);
         self.shortfall() <= self.ledger.debt + self.reclaim.cost() + in_flight
     }
@@ -324,8 +325,21 @@ impl Journal {
     }
 }
 
+impl Disk {
+    /// Checks the ledger's invariant from its totals, in constant time.
+    pub(crate) fn check_reserve(&mut self) {
+        if !self.journal.keeps_invariant() {
+            self.device.note_breach(StoreBreach::Reserve);
+        }
+    }
+}
+
 #[cfg(any(test, feature = "testing"))]
-impl crate::disk::Disk {
+impl Disk {
+    pub(crate) fn overdraw_journal(&mut self) {
+        self.journal.ledger.direct += 2 * self.journal.ring.capacity();
+    }
+
     /// Computes the ledger from scratch, and checks its invariant.
     pub(crate) fn check_journal(&self) -> Result<(), crate::SpaceError> {
         let journal = &self.journal;

@@ -295,6 +295,11 @@ impl Disk {
                 .records_before(segment.trim.lsn.next(), step.before)
                 .last()
                 .map(|entry| entry.record.position.lsn);
+            if trim > Some(segment.settled) {
+                self.device.note_breach(crate::StoreBreach::TrimsUnsettled);
+                continue;
+            }
+
             let marked = segment.marked;
             segment.trim_to(trim.unwrap_or_default(), |entry| journal.ledger.release(entry, marked));
             let is_reset = false;

@@ -85,6 +85,7 @@ impl Rig {
         f(&mut self.store, self.now, &mut out);
         if self.checks_space {
             assert_eq!(self.store.check_space(), Ok(()));
+            assert!(!self.store.is_breached(), "{out:?}");
         }
         self.take(out);
     }

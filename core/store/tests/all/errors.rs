@@ -1,8 +1,8 @@
 //! Tests of transient errors, such as those during a reset of the disk's controller.
 
 use crate::common::*;
-use holdfast_store::StoreEvent;
 use holdfast_store::testing::{Cut, Rig, Traces};
+use holdfast_store::{StoreBreach, StoreEvent};
 use holdfast_types::*;
 
 /// Number of extents that the tests write.
@@ -79,4 +79,31 @@ fn committed_data_outlasts_an_error_at_any_step_of_writeback_whatever_it_leaves(
         );
     }
     assert!(failures > 50, "only {failures} runs met the error");
+}
+
+#[test]
+fn a_breach_stops_the_store_before_it_writes_and_loses_nothing() {
+    for breach in [StoreBreach::Reserve, StoreBreach::CutsCommitted] {
+        let mut rig = rig();
+        rig.unchecked();
+        write_round(&mut rig, 0);
+
+        let request = if breach == StoreBreach::Reserve {
+            let request = rig.order(key(0), append(vec![write(1, lsn_of(1, 0), 0, 1)]));
+            rig.store.overdraw_journal();
+            request
+        } else {
+            let records = vec![write(2, 1, 0, 1)];
+            rig.order(key(0), StoreOrder::Append { cut_after: Some(Lsn(0)), records, sealed: Epoch(2) })
+        };
+        rig.settle();
+        assert_eq!(rig.outcomes[&request], StoreOutcome::Refused(StoreRefusal::Failed));
+        assert_eq!(rig.events, [StoreEvent::Breached(breach)]);
+
+        rig.reopen();
+        let last = LogPosition { epoch: Epoch(1), lsn: Lsn(EXTENTS.into()) };
+        assert_eq!(rig.store.replica_state(key(0)).map(|state| state.last), Some(last));
+        rig.order(key(0), StoreOrder::Commit { lsn: last.lsn });
+        assert_rounds_are_read(&mut rig, 1);
+    }
 }

@@ -108,9 +108,13 @@ fn handle_event(services: &Services, event: EngineEvent) {
                 StoreEvent::DiskSilent { .. }
                 | StoreEvent::DiskAnswers { .. }
                 | StoreEvent::DiskSlow { .. }
-                | StoreEvent::DiskKeepsUp { .. },
+                | StoreEvent::DiskKeepsUp { .. }
+                | StoreEvent::Breached(_),
             ..
-        } => services.disk_reports.note_health_change(),
+        }
+        | EngineEvent::Replication { event: ReplicationEvent::Breached { .. }, .. } => {
+            services.disk_reports.note_health_change()
+        }
         EngineEvent::Replication { segment, event: ReplicationEvent::Unreadable { .. } } => {
             services.disk_reports.note_unreadable(segment.segment);
         }

@@ -366,7 +366,7 @@ impl Events {
             ReplicationEvent::Phase { .. } => return,
             ReplicationEvent::Unreadable { .. }
             | ReplicationEvent::Regressed { .. }
-            | ReplicationEvent::Diverged { .. }
+            | ReplicationEvent::Breached { .. }
             | ReplicationEvent::DiskFull { .. }
             | ReplicationEvent::CopiesOutdated { .. }
             | ReplicationEvent::OneCopyLeft { .. } => EventLevel::Error,
@@ -514,7 +514,7 @@ fn disk_event(disk: DiskId, event: &StoreEvent) -> Event {
         StoreEvent::BackingSpaceAvailable => DiskEvent::BackingRecovered { disk, report }.into(),
         StoreEvent::JournalFull => DiskEvent::JournalFull { disk, report }.into(),
         StoreEvent::GrowthLimited { .. } => DiskEvent::GrowthLimited { disk, report }.into(),
-        StoreEvent::DiskFailed { .. } => DiskEvent::Failed { disk, report }.into(),
+        StoreEvent::DiskFailed { .. } | StoreEvent::Breached(_) => DiskEvent::Failed { disk, report }.into(),
         _ => DiskEvent::Damaged { disk, report }.into(),
     }
 }

@@ -35,9 +35,11 @@ pub(super) fn report(event: &E, name_of: impl Fn(HostId) -> String) -> String {
         E::Regressed { replica, acknowledged, last } => {
             format!("copy on {} acknowledged {acknowledged} and now ends at {last}", on(replica))
         }
-        E::Diverged { replica, applied, at } => {
-            format!("copy on {} applied {applied}, but the owner's log diverges at {at}", on(replica))
-        }
+        E::Breached { replica, breach } => format!(
+            "copy on {} was stopped by an internal check: {breach}; it keeps its data; report this as a bug, and \
+             restart that host's daemon",
+            on(replica)
+        ),
         E::DiskFull { replica } => format!(
             "disk of {} is full: new data is refused with \"no space\"; `holdfast status` says how \
              to free space",

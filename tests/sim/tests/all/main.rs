@@ -1,6 +1,7 @@
 //! Tests of the engine and the agents in the simulator.
 
 mod agents;
+mod breaches;
 mod bursts;
 mod common;
 mod disks;

@@ -19,7 +19,7 @@ pub const LIMIT: Duration = Duration::from_secs(60);
 pub const IDLE: Duration = Duration::from_secs(2);
 
 /// Runs a scenario for each seed, followed by the simulator's final checks.
-fn play(seeds: Range<u64>, options: Options, scenario: impl Fn(&mut World) -> Result<(), Failure>) {
+pub fn play(seeds: Range<u64>, options: Options, scenario: impl Fn(&mut World) -> Result<(), Failure>) {
     for seed in seeds {
         let mut world = World::new(&Options { seed, ..options.clone() }).expect("a cluster starts");
         world.watch.think_us = 20_000;
