@@ -45,7 +45,7 @@ export const DANGERS: Record<string, Danger[]> = {
   "DELETE /users/{user}": [{"harm":"disruptive","warning":"User {user} loses all roles, and their sessions end.","when":"always"}],
   "POST /vm-actions": [{"field":"action","harm":"disruptive","value":"stop","warning":"This cuts the power of the selected guests. They lose unsaved data.","when":"field"},{"field":"action","harm":"disruptive","value":"shutdown","warning":"The selected guests shut down.","when":"field"},{"field":"action","harm":"disruptive","value":"restart","warning":"The selected guests shut down and start again.","when":"field"}],
   "DELETE /vms/{vm}": [{"field":"force","harm":"disruptive","value":"true","warning":"If {vm} runs, it stops as in a power cut.","when":"field"},{"field":"now","harm":"irreversible","value":"true","warning":"Virtual machine {vm} and its own disks are deleted permanently.","when":"field"}],
-  "PATCH /vms/{vm}": [{"harm":"irreversible","warning":"","when":"losses"}],
+  "PATCH /vms/{vm}": [{"harm":"irreversible","warning":"","when":"losses"},{"field":"lower","harm":"irreversible","value":"true","warning":"The surplus copies of the disks of {vm} are deleted.","when":"field"}],
   "PUT /vms/{vm}/copies": [{"field":"lower","harm":"irreversible","value":"true","warning":"The surplus copies of the disks of {vm} are deleted.","when":"field"}],
   "DELETE /vms/{vm}/disks/{volume}": [{"harm":"disruptive","warning":"The guest of {vm} loses access to disk {volume}.","when":"always"}],
   "DELETE /vms/{vm}/interfaces/{mac}": [{"harm":"disruptive","warning":"The guest of {vm} loses the interface {mac}.","when":"always"}],

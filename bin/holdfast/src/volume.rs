@@ -8,6 +8,7 @@ use crate::host_names::HostNames;
 use crate::{bin, host, output, snapshot, value};
 use clap::Subcommand;
 use holdfast_api::backups::LostRange;
+use holdfast_api::endpoint::{Empty, Endpoint};
 use holdfast_api::reservations::{Reservations, UNRESERVE_VOLUME};
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VOLUME, SubjectType};
@@ -375,13 +376,24 @@ pub fn set_copies(
     match context.send(endpoint, name, &request(false)) {
         Err(Failure::Api(refusal)) if refusal.field.as_deref() == Some("lower") => {
             let volumes = context.dry_run(true).send(endpoint, name, &request(true))?.volumes;
-            let client = context.about(name, &format!("The {}.", refusal.message)).client()?;
-            let client = client.confirm_ahead(endpoint, name, &request(true))?;
-            volumes.iter().try_for_each(|volume| check::require_intact(context, volume))?;
-            context.block_on(async { Ok(client.send(endpoint, name, &request(true)).await?) })
+            let context = context.about(name, &format!("The {}.", refusal.message));
+            lower_copies(&context, endpoint, name, &request(true), &volumes)
         }
         result => result,
     }
+}
+
+/// Asks the question of a request that drops copies of `volumes`, checks these volumes, and sends the request.
+pub fn lower_copies<B: serde::Serialize, A: serde::de::DeserializeOwned>(
+    context: &Context,
+    endpoint: &Endpoint<String, Empty, B, A>,
+    name: &str,
+    request: &B,
+    volumes: &[String],
+) -> Result<A, Failure> {
+    let client = context.client()?.confirm_ahead(endpoint, name, request)?;
+    volumes.iter().try_for_each(|volume| check::require_intact(context, volume))?;
+    context.block_on(async { Ok(client.send(endpoint, name, request).await?) })
 }
 
 pub fn changed_copies_text(changed: &ChangedCopies, copies: u8) -> String {

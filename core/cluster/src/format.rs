@@ -47,6 +47,7 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "new attempts at a failed evacuation"),
     (Format::V0_2, "the start of a guest that obeys a cancelled shutdown late"),
     (Format::V0_2, "rollbacks that stop a running VM, or continue after an interruption"),
+    (Format::V0_2, "deletions of VMs and disks that continue after an interruption"),
     (Format::V0_2, "a single verified backup in the status of backups"),
 ];
 

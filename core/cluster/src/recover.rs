@@ -53,6 +53,8 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     if map.format >= Format::V0_2 {
         // The lost part of the log may have finished a rollback. Continuing it would overwrite later writes.
         map.rollbacks.values_mut().for_each(|rollback| rollback.make_mut().moves = MAX_TASK_MOVES);
+        // It may also have withdrawn a deletion.
+        crate::vms::deletion::cancel_all(map);
     }
 
     map.disks.values_mut().filter(|d| lost.contains(&d.host)).for_each(Disk::give_up);

@@ -38,6 +38,7 @@ mod start_order;
 mod stays;
 pub mod update;
 mod uptime;
+pub mod vm_requests;
 pub mod vms;
 mod voters;
 

@@ -1,10 +1,10 @@
-//! Builds the record of a new VM, whether it is created, cloned, restored or rehearsed, and checks that the cluster
-//! has room for it. The caller supplies everything that is random or comes from a file.
+//! Builds the record of a new VM, whether it is created, cloned, restored or rehearsed, and checks that some host
+//! is large enough for it. The caller supplies everything that is random or comes from a file.
 
-use crate::fit::{Demand, NoRoom, check_fit};
+use crate::fit::NoRoom;
 use crate::{HostIndex, needed_mib, usable_mib};
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
-use holdfast_cluster::{ClusterMap, DiskContent, NewDisk, NewVm, Vm};
+use holdfast_cluster::{ClusterMap, DEFAULT_POOL, DiskContent, NewDisk, NewVm, Vm};
 use holdfast_types::{DiskRole, HostId};
 use holdfast_vm::{Seed, SeedAddress, SeedError, SeedInterface, SeedUser, uuid_text};
 
@@ -28,6 +28,27 @@ pub fn volume_name(vm: &str, role: DiskRole, earlier: usize) -> String {
         DiskRole::Disk => format!("{vm}-{}", earlier + 1),
         DiskRole::Seed => format!("{vm}-seed"),
         DiskRole::Uefi => format!("{vm}-uefi"),
+    }
+}
+
+/// Returns the pool and the copies of a new disk. What the request leaves open follows a `related` disk.
+///
+/// In the default pool the copies follow the size of the cluster, which may have changed.
+pub fn pool_and_copies(
+    map: &ClusterMap,
+    pool: Option<String>,
+    copies: Option<u8>,
+    related: Option<(String, u8)>,
+) -> (String, u8) {
+    match related {
+        Some((its_pool, its_copies))
+            if its_pool != DEFAULT_POOL && pool.as_ref().is_none_or(|pool| *pool == its_pool) =>
+        {
+            // A backup from a larger cluster may have more copies than a pair can ever hold.
+            let most = if map.is_pair() { map.default_copies() } else { its_copies };
+            (its_pool, copies.unwrap_or(its_copies.min(most)))
+        }
+        _ => (pool.unwrap_or_else(|| DEFAULT_POOL.into()), copies.unwrap_or_else(|| map.default_copies())),
     }
 }
 
@@ -119,11 +140,4 @@ pub fn check_memory(map: &ClusterMap, wanted: u64) -> Result<(), NoRoom> {
     }
     let needed = needed_mib(u32::try_from(wanted >> 20).unwrap_or(u32::MAX)) << 20;
     if needed > largest { Err(NoRoom::Memory { wanted, largest }) } else { Ok(()) }
-}
-
-/// Checks that the cluster keeps its failover capacity with the new VM. The control plane refuses the returned record if
-/// another VM is created first.
-pub fn within_capacity(map: &ClusterMap, new: &NewVm) -> Result<NewVm, NoRoom> {
-    let checked = NewVm { checked_after: Some(map.last_vm), ..new.clone() };
-    check_fit(map, Demand::New(new), new.created).map(|()| checked)
 }

@@ -5,6 +5,7 @@ use crate::bin::Deleted;
 use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role, Scope};
 use crate::vms::{CreateInterface, DiskBus, InterfaceModel, Vm, VmSettingsPatch};
+use crate::volumes::{ChangedCopies, FEWER_VM_COPIES};
 use holdfast_settings::Allowance;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,12 @@ pub struct ChangeVm {
     /// New note; an empty text removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// Number of copies of each disk, from 1 to 5. If it is refused, the other fields have no effect either.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u8>,
+    /// Confirms that the disks may get fewer copies. They must have been checked in the last 24 hours, except in a dry run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lower: bool,
 }
 
 /// A virtual machine after a change.
@@ -53,6 +60,9 @@ pub struct ChangedVm {
     /// Sentences that say what the virtual machine does not inherit with its new name, or which setting has no effect.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The effect of `copies`, if the request has that field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed_copies: Option<ChangedCopies>,
 }
 
 /// A request to add a disk to a virtual machine.
@@ -136,7 +146,7 @@ pub const CHANGE_VM: Endpoint<String, Empty, ChangeVm, ChangedVm> =
     Endpoint::patch("/v1/vms/{vm}", Role::Admin, "Change a virtual machine's settings, name, tags or note")
         .dry_run()
         .if_match()
-        .dangerous(&[Danger::LOSSES])
+        .dangerous(&[Danger::LOSSES, FEWER_VM_COPIES])
         .scoped_with(
             Scope::Vm,
             &[

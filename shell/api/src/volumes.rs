@@ -310,13 +310,15 @@ pub const SET_VOLUME_COPIES: Endpoint<String, Empty, SetCopies, ChangedCopies> =
         .dangerous(&[
             Danger::irreversible("The surplus copies of volume {volume} are deleted.").when("lower")
         ]);
+pub(crate) const FEWER_VM_COPIES: Danger =
+    Danger::irreversible("The surplus copies of the disks of {vm} are deleted.").when("lower");
 pub const SET_VM_COPIES: Endpoint<String, Empty, SetCopies, ChangedCopies> = Endpoint::put(
     "/v1/vms/{vm}/copies",
     Role::Admin,
     "Change the number of copies of a virtual machine's disks",
 )
 .dry_run()
-.dangerous(&[Danger::irreversible("The surplus copies of the disks of {vm} are deleted.").when("lower")]);
+.dangerous(&[FEWER_VM_COPIES]);
 pub const RESOLVE_VOLUME: Endpoint<String, Empty, ResolveVolume, Empty> = Endpoint::post(
     "/v1/volumes/{volume}/resolve",
     Role::Admin,

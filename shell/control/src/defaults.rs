@@ -26,33 +26,6 @@ pub const REBOOT_SECONDS: u64 = 1800;
 /// Period that a query for statistics covers.
 pub const STATS_HOURS: u16 = 1;
 
-/// The hardware of a new VM, as far as its request states none.
-#[derive(Default, Serialize)]
-pub struct NewHardware {
-    pub settings: VmSettings,
-    pub bus: DiskBus,
-    pub model: InterfaceModel,
-}
-
-impl NewHardware {
-    /// Gives Windows what the installer of Windows 11 demands, and devices for which it has drivers.
-    pub fn of_guest(windows: bool) -> Self {
-        if !windows {
-            return Self::default();
-        }
-        let settings = VmSettings {
-            windows,
-            cpus: 2,
-            memory: 4 << 30,
-            uefi: true,
-            secure_boot: true,
-            tpm: true,
-            ..VmSettings::default()
-        };
-        Self { settings, bus: DiskBus::Sata, model: InterfaceModel::E1000e }
-    }
-}
-
 /// Returns the name and the text of each default.
 pub fn texts() -> Vec<(&'static str, String)> {
     let vm = VmSettings::default();

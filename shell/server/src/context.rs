@@ -3,14 +3,14 @@
 //! Any host can serve a request, because proposals are forwarded to the leader.
 
 use crate::handlers::joining::JoinLookup;
-use crate::handlers::vms::Creations;
+use crate::handlers::vm_creation::Creations;
 use crate::handlers::watch::WatchState;
 use crate::lifetime::Lifetime;
 use crate::quotas::Quotas;
 use crate::routes::no_longer_valid;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, Role, SingleCommand, SingleResult, apply,
+    ClusterMap, Command, CommandError, CommandResult, MAX_BATCH, Role, SingleCommand, SingleResult, apply,
 };
 use holdfast_consensus::ProposeError;
 use holdfast_control::Shared;
@@ -18,11 +18,12 @@ use holdfast_control::callers::Caller;
 use holdfast_control::images::uploads::Uploads;
 use holdfast_control::rejection::{TypedResult, api_error, rejected};
 use holdfast_control::services::Services;
+use holdfast_director::vm_requests::map_after;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// Maximum number of attempts for a request with `If-Match`. An attempt fails if anything in the cluster map
-/// changes between the revision check and the proposal.
+/// Maximum number of attempts for a request with `If-Match` or several commands. An attempt fails if anything in the
+/// cluster map changes between the check and the proposal.
 const MAX_ATTEMPTS: usize = 50;
 
 /// The caller of a request and, in a dry run, the simulated cluster map.
@@ -49,6 +50,7 @@ pub(crate) struct Context {
 pub(crate) struct ServerState {
     pub(crate) joins: JoinLookup,
     pub(crate) creations: Creations,
+    pub(crate) imports: crate::handlers::imports::Offers,
     pub(crate) watched: WatchState,
     pub(crate) providers: holdfast_control::access::oidc::Clients,
     pub(crate) quotas: Quotas,
@@ -146,6 +148,30 @@ impl Context {
         self.propose(Command::Batch(vec![command])).await?.into_first_of_batch()
     }
 
+    /// Proposes the commands of one operation in one log entry, so that no interruption separates them. Only more than
+    /// [`MAX_BATCH`] commands need further entries.
+    ///
+    /// Nothing is proposed if the latest map refuses a command. A concurrent change may still make some of them fail, so
+    /// `on_applied` gets the position of each command that took effect.
+    pub(crate) async fn propose_together(
+        &self,
+        commands: Vec<SingleCommand>,
+        mut on_applied: impl FnMut(usize),
+    ) -> Result<Vec<SingleResult>, ApiError> {
+        map_after(&*self.newest_map().await, &commands).map_err(rejected)?;
+
+        let mut results = Vec::new();
+        for batch in commands.chunks(MAX_BATCH) {
+            for result in self.propose(Command::Batch(batch.to_vec())).await?.into_batch()? {
+                if result.is_ok() {
+                    on_applied(results.len());
+                }
+                results.push(result.map_err(rejected));
+            }
+        }
+        results.into_iter().collect()
+    }
+
     /// Simulates `command` for a dry run, by applying it to this request's private copy of the cluster map.
     pub(crate) async fn simulate(&self, command: Command) -> Result<CommandResult, ApiError> {
         let mut map = ClusterMap::clone(&*self.newest_map().await);
@@ -165,21 +191,33 @@ impl Context {
         revision: impl Fn(&ClusterMap) -> Option<String>,
         command: SingleCommand,
     ) -> Result<SingleResult, ApiError> {
+        self.propose_all_if_match(revision, vec![command]).await
+    }
+
+    /// Works like [`Self::propose_if_match`], and applies all commands or none. Returns the result of the first.
+    pub(crate) async fn propose_all_if_match(
+        &self,
+        revision: impl Fn(&ClusterMap) -> Option<String>,
+        commands: Vec<SingleCommand>,
+    ) -> Result<SingleResult, ApiError> {
         self.confirm_caller().await?;
+        let seen = &self.caller().if_match;
         for _ in 0..MAX_ATTEMPTS {
             let map = self.newest_map().await;
-            let commands = vec![command.clone()];
-            let command = match &self.caller().if_match {
-                None => Command::Batch(commands),
-                Some(seen) if revision(&map).as_ref() == Some(seen) => {
-                    Command::AtVersion { version: map.version, commands }
-                }
-                Some(_) => {
-                    let what = "the object has changed since you read it; the request was not applied";
-                    return Err(
-                        ApiError::new(ErrorKind::Changed, what).hint("review its current state, then retry")
-                    );
-                }
+            if seen.is_some() && revision(&map) != *seen {
+                let what = "the object has changed since you read it; the request was not applied";
+                return Err(
+                    ApiError::new(ErrorKind::Changed, what).hint("review its current state, then retry")
+                );
+            }
+
+            let are_several = commands.len() > 1;
+            if are_several {
+                map_after(&map, &commands).map_err(rejected)?;
+            }
+            let command = match are_several || seen.is_some() {
+                true => Command::AtVersion { version: map.version, commands: commands.clone() },
+                false => Command::Batch(commands.clone()),
             };
 
             self.shared.check_membership()?;

@@ -47,7 +47,7 @@ pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
         certificate::follow_map(shared),
         serve_tls(config.api_address(), router.clone()),
         joins,
-        Box::pin(host.clone().run_cluster_tests()),
+        Box::pin(host.clone().run_assigned_tasks()),
         http::serve_unix(unix, http::router(host, Access::Socket)),
         metrics,
     );

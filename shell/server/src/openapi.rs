@@ -5,6 +5,7 @@ use holdfast_api::ApiError;
 use holdfast_api::danger::Danger;
 use holdfast_api::endpoint::{Endpoint, LimitedBody, PathParams, Role, Scope, Verb};
 use holdfast_control::defaults;
+use holdfast_director::vm_requests::NewHardware;
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
@@ -229,7 +230,7 @@ pub fn document(version: &str) -> Value {
         "security": [{"token": []}],
         "x-defaults": Value::from_iter(defaults::texts()),
         "x-vm-settings": holdfast_api::vms::VmSettings::default(),
-        "x-windows": defaults::NewHardware::of_guest(true),
+        "x-windows": windows_hardware(),
         "paths": paths,
         "components": {
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
@@ -296,6 +297,11 @@ fn fill_defaults(value: &mut Value) {
         Value::Object(fields) => fields.values_mut().for_each(fill_defaults),
         _ => {}
     }
+}
+
+fn windows_hardware() -> Value {
+    let NewHardware { settings, bus, model } = NewHardware::of_guest(true);
+    json!({"settings": settings, "bus": bus, "model": model})
 }
 
 #[cfg(test)]

@@ -278,7 +278,7 @@ fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
     );
 
     let said = cluster.refused(1, &["vm", "disk", "rm", "new", "new-2", "--delete", "--yes"]);
-    assert!(said.contains("uses sata, so it stays") && said.contains("holdfast volume rm new-2"), "{said}");
+    assert!(said.contains("uses sata, so it stays") && said.contains("goes to the recycle bin"), "{said}");
 
     cluster.cli(1, &["vm", "set", "new", "--boot", "cdrom,disk"]);
     let mac = cluster.vm("new")["interfaces"][0]["mac"].as_str().expect("an address").to_owned();
@@ -286,6 +286,7 @@ fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
     assert!(cluster.run(1, "vm disk set new new --bus virtio").contains("sata, virtio at the next start"));
 
     restart(&|| {});
+    assert!(cluster.run(1, "bin ls").contains("new-2"));
     let devices = guest("cat /sys/bus/pci/devices/*/device; ls /sys/block");
     assert!(!devices.contains("0x10d3") && devices.contains("vda"), "{devices}");
     assert!(guest("cat /proc/cmdline").contains("from=cdrom"));

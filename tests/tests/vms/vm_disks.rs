@@ -72,7 +72,7 @@ fn volumes_in_use_are_neither_attached_nor_deleted_and_an_attached_volume_outliv
     assert!(said.contains("is in use") && said.contains("holdfast volume rm demo"), "{said}");
     drop(client);
 
-    insist(&cluster, &attach);
+    // The refused request has left the disk attached.
     let said = insist(&cluster, &delete);
     assert!(said.contains("Volumes deleted: web. Volumes kept: demo."), "{said}");
     let mut kept = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");

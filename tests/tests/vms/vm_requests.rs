@@ -78,6 +78,18 @@ fn vms_that_are_created_at_once_keep_the_failover_capacity() {
         .iter()
         .filter(|result| result.as_ref().is_err_and(|said| said.contains("could not restart all VMs")));
     assert_eq!(refusals.count(), 6, "{results:?}");
+
+    // Settings and copies change together or not at all. Fewer copies need a confirmation.
+    let name = format!("m{}", results.iter().position(Result::is_ok).expect("two were admitted"));
+    let state = || {
+        let volume = cluster.query_any(&["volume", "show", &name]);
+        format!("{} {}", cluster.vm(&name)["note"], volume["copies"])
+    };
+    let set = ["vm", "set", &name, "--note", "new", "--copies", "1"];
+    cluster.refused(1, &set);
+    assert_eq!(state(), r#""" 2"#);
+    cluster.cli(1, &[&set[..], &["--yes"]].concat());
+    until("the note and the copies have changed", LIMIT, || state() == r#""new" 1"#);
 }
 
 #[test]

@@ -10,10 +10,9 @@ use clap::{Args, Subcommand};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::vm_devices::{
     ADD_VM_DISK, ADD_VM_INTERFACE, AddVmDisk, CHANGE_VM, CHANGE_VM_DISK, CHANGE_VM_INTERFACE,
-    ChangeInterface, ChangeVm, ChangeVmDisk, REMOVE_VM_DISK, REMOVE_VM_INTERFACE, RemoveVmDisk,
+    ChangeInterface, ChangeVm, ChangeVmDisk, ChangedVm, REMOVE_VM_DISK, REMOVE_VM_INTERFACE, RemoveVmDisk,
 };
 use holdfast_api::vms::{CreateInterface, DiskBus, InterfaceModel, VM, Vm};
-use holdfast_api::volumes::{SET_VM_COPIES, SetCopies};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_settings::{Allowance, Rate};
 
@@ -51,8 +50,7 @@ pub struct Set {
 }
 
 impl Set {
-    /// Changes a VM's settings and its number of copies. These are two requests, and each is sent only if one of its
-    /// options is given.
+    /// Changes a VM's settings and its number of copies. A single request changes all of them or none.
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
         let request = ChangeVm {
             settings: self.settings.patch(),
@@ -65,15 +63,18 @@ impl Set {
             add_tags: self.add_tags,
             remove_tags: self.remove_tags,
             note: self.note,
+            copies: self.copies,
+            lower: false,
         };
 
         let name = self.name;
-        let changes_settings = request != ChangeVm { overcommit: self.overcommit, ..ChangeVm::default() };
-
-        // If both requests are needed, begin with a dry run for the copies, so that their refusal leaves the settings
-        // unchanged.
-        if changes_settings && let Some(copies) = self.copies {
-            context.dry_run(true).send(&SET_VM_COPIES, &name, &SetCopies { copies, lower: true })?;
+        if request == (ChangeVm { overcommit: self.overcommit, copies: self.copies, ..ChangeVm::default() }) {
+            let copies = self.copies.ok_or_else(|| {
+                ApiError::new(ErrorKind::Invalid, "no setting was given")
+                    .hint("`holdfast vm set --help` lists them")
+            })?;
+            let changed = volume::set_copies(context, SubjectType::Vm, &name, copies)?;
+            return output::done(context.json(), &changed, &volume::changed_copies_text(&changed, copies));
         }
 
         // Read the lists before the change, so that the output can name the entries that it removes.
@@ -85,34 +86,42 @@ impl Set {
         let (old_tags, old_cdroms, old_after) =
             old.map(|vm| (vm.tags, vm.settings.cdroms, vm.start_order.after)).unwrap_or_default();
 
-        // The settings go first, because dropped copies cannot be brought back if one of them is refused.
-        let vm = if changes_settings { Some(context.send(&CHANGE_VM, &name, &request)?) } else { None };
-        let copies_change = match self.copies {
-            Some(copies) => Some((volume::set_copies(context, SubjectType::Vm, &name, copies)?, copies)),
-            None => None,
-        };
+        let changed = send_change(context, &name, &request)?;
+        let removed = crate::lists::removed_text("tags", &old_tags, &changed.vm.tags)
+            + &crate::lists::removed_text("predecessors", &old_after, &changed.vm.start_order.after)
+            + &request
+                .settings
+                .cdroms
+                .map(|new| crate::lists::removed_text("CD-ROM drives", &old_cdroms, &new))
+                .unwrap_or_default();
+        let remarks = format!("{removed} {}", [&changed.losses[..], &changed.warnings].concat().join(" "));
+        let text = format!("{}\n\n{}", super::text(&changed.vm), remarks.trim());
+        output::done(context.json(), &changed, text.trim_end())
+    }
+}
 
-        match (vm, copies_change) {
-            (Some(changed), _) => {
-                let removed = crate::lists::removed_text("tags", &old_tags, &changed.vm.tags)
-                    + &crate::lists::removed_text("predecessors", &old_after, &changed.vm.start_order.after)
-                    + &request
-                        .settings
-                        .cdroms
-                        .map(|new| crate::lists::removed_text("CD-ROM drives", &old_cdroms, &new))
-                        .unwrap_or_default();
-                let remarks =
-                    format!("{removed} {}", [&changed.losses[..], &changed.warnings].concat().join(" "));
-                let text = format!("{}\n\n{}", super::text(&changed.vm), remarks.trim());
-                output::done(context.json(), &changed, text.trim_end())
-            }
-            (None, Some((changed, copies))) => {
-                output::done(context.json(), &changed, &volume::changed_copies_text(&changed, copies))
-            }
-            (None, None) => Err(ApiError::new(ErrorKind::Invalid, "no setting was given")
-                .hint("`holdfast vm set --help` lists them")
-                .into()),
+/// Sends a change. If it lowers the number of copies, asks and checks the volumes first.
+fn send_change(context: &Context, name: &str, request: &ChangeVm) -> Result<ChangedVm, Failure> {
+    if request.copies.is_none() {
+        return context.send(&CHANGE_VM, name, request);
+    }
+
+    let lowering = ChangeVm { lower: true, ..request.clone() };
+    let plan = context.dry_run(true).send(&CHANGE_VM, name, &lowering)?;
+    // A host with version 0.1 ignores the field.
+    let affected = plan.changed_copies.ok_or_else(|| {
+        ApiError::new(ErrorKind::Refused, "the host's version cannot change copies and settings together")
+            .hint("nothing was changed; use --copies in a command of its own")
+    })?;
+
+    match context.send(&CHANGE_VM, name, request) {
+        Err(Failure::Api(refusal)) if refusal.field.as_deref() == Some("lower") => {
+            let facts = format!("The {}. {}", refusal.message, plan.losses.join(" "));
+            let context = context.about(name, facts.trim_end());
+            let changed = volume::lower_copies(&context, &CHANGE_VM, name, &lowering, &affected.volumes)?;
+            Ok(ChangedVm { losses: plan.losses, ..changed })
         }
+        result => result,
     }
 }
 

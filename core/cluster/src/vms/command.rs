@@ -3,13 +3,14 @@
 use crate::apply::Outcome;
 use crate::format::{Format, Handling};
 use crate::hosts::leases;
+use crate::vms::apply::deletion;
 use crate::vms::apply::devices;
 use crate::vms::apply::migration;
 use crate::{
     AddedDisk, ClusterMap, DesiredState, Interface, InterfaceChange, NewTask, NewVm, VmChange, VmDevice,
     VmExit, VmStall, vms,
 };
-use holdfast_types::{Growing, HostId, ProcessId, ProcessIncarnation, UnixSeconds, VmId};
+use holdfast_types::{Growing, HostId, ProcessId, ProcessIncarnation, UnixSeconds, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// A change to VMs. The order of variants is part of the log format.
@@ -61,6 +62,10 @@ pub enum VmCommand {
     Ready { vm: VmId, process: ProcessId, daemon: ProcessIncarnation },
     /// Reports that a guest still runs, although its VM has begun to wait for a start elsewhere. This ends the wait.
     Survived { vm: VmId, process: ProcessId },
+    /// Stops a VM, and deletes it as soon as it has no process.
+    StopAndDelete { vm: VmId, deletion: crate::Deletion },
+    /// Works like `RemoveDevice`, and moves the volume to the recycle bin as soon as it is detached.
+    DetachAndDelete { vm: VmId, volume: VolumeId, now: UnixSeconds },
 }
 
 impl VmCommand {
@@ -69,6 +74,7 @@ impl VmCommand {
             // Each repeat inserts the CD-ROMs again.
             Self::Change { change, .. } if change.settings.cdroms.is_some() => Handling::once(Format::FIRST),
             Self::Stalled { stall: Some(VmStall::ThawOverdue), .. } => Handling::idempotent(Format::V0_2),
+            Self::StopAndDelete { .. } | Self::DetachAndDelete { .. } => Handling::once(Format::V0_2),
             Self::Create(..)
             | Self::Change { .. }
             | Self::SetDesiredState { .. }
@@ -99,6 +105,7 @@ impl VmCommand {
         | Self::Migrate { vm, .. }
         | Self::AddDisk { vm, .. }
         | Self::AddInterface { vm, .. }
+        | Self::DetachAndDelete { vm, .. }
         | Self::RemoveDevice { vm, .. } = &self
             && let Some(copy) = map.vms.get(vm).filter(|vm| vm.is_rehearsal)
         {
@@ -116,7 +123,9 @@ impl VmCommand {
             Self::SetDesiredState { vm, wanted, now } => vms::set_desired_state(map, vm, wanted, now),
             Self::Start { vm, expect, host, now } => vms::start(map, vm, expect, host, now),
             Self::Stalled { vm, process, stall } => Ok(vms::stalled(map, vm, process, stall)),
-            Self::Ended { vm, process, ended } => vms::ended(map, vm, process, &ended),
+            Self::Ended { vm, process, ended } => {
+                vms::ended(map, vm, process, &ended).inspect(|_| deletion::finish(map, vm))
+            }
             Self::Migrate { vm, expect, host, task, now } => {
                 migration::begin(map, vm, expect, (host, &task), now)
             }
@@ -125,7 +134,9 @@ impl VmCommand {
             Self::AddDisk { vm, disk } => devices::add_disk(map, vm, &disk),
             Self::AddInterface { vm, interface } => devices::add_interface(map, vm, interface),
             Self::ChangeInterface { vm, change } => devices::change_interface(map, vm, &change),
-            Self::RemoveDevice { vm, device } => devices::remove(map, vm, device),
+            Self::RemoveDevice { vm, device } => devices::remove(map, vm, device, None),
+            Self::DetachAndDelete { vm, volume, now } => deletion::detach_and_delete(map, vm, volume, now),
+            Self::StopAndDelete { vm, deletion } => deletion::stop_and_delete(map, vm, deletion),
             Self::DeviceGone { vm, device, process } => devices::unplugged(map, vm, device, process),
             Self::CountWaits(waits) => Ok(vms::order::count_waits(map, &waits)),
             Self::Ready { vm, process, daemon } => Ok(vms::order::ready(map, vm, (process, daemon))),

@@ -94,6 +94,18 @@ pub struct Vm {
     /// The last start that followed a failure. Read it with [`Vm::last_unplanned_boot`].
     #[serde(with = "holdfast_types::growing::optional")]
     pub unplanned_boot: Option<crate::UnplannedBoot>,
+    /// The deletion that follows the exit of the VM's process. A request to start the VM withdraws it.
+    pub deletion: Option<Deletion>,
+    /// The volumes that go to the recycle bin once they are detached, each with the time of that request.
+    pub disk_deletions: alloc::collections::BTreeMap<VolumeId, UnixSeconds>,
+}
+
+/// A request to delete a VM.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deletion {
+    pub requested: UnixSeconds,
+    /// True if the VM skips the recycle bin.
+    pub is_permanent: bool,
 }
 
 /// The operator's own description of a VM. Backups store it as JSON, so its fields are never renamed.

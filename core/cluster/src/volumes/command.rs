@@ -4,7 +4,7 @@ use crate::apply::Outcome;
 use crate::format::{Format, Handling};
 use crate::segments::apply::{differences, lost};
 use crate::volumes::apply::{copies, space};
-use crate::{ClusterMap, Subject, volumes};
+use crate::{ClusterMap, Subject, vms, volumes};
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{HostId, SegmentId, UnixSeconds, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,13 @@ impl VolumeCommand {
             ),
             Self::Resize { volume, size } => volumes::resize(map, volume, size),
             Self::ReportSizes(sizes) => space::report_sizes(map, sizes),
-            Self::Salvage { volume, now } => lost::salvage(map, volume, now),
+            Self::Salvage { volume, now } => {
+                // A salvage may end the process of the volume's VM.
+                let vm = map.vm_with_disk(volume).map(|vm| vm.id);
+                let outcome = lost::salvage(map, volume, now)?;
+                vm.into_iter().for_each(|vm| vms::deletion::finish(map, vm));
+                Ok(outcome)
+            }
             Self::Delete { volume } => volumes::delete(map, volume),
             Self::SetCopies { subject, copies, may_lower } => {
                 copies::set_copies(map, subject, copies, may_lower)

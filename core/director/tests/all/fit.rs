@@ -13,7 +13,7 @@ impl Rig {
         must_apply(&mut self.map, Command::Vm(change));
     }
 
-    fn resize(&mut self, name: char, mib: u64) {
+    pub fn resize(&mut self, name: char, mib: u64) {
         self.change(name, VmSettingsPatch { memory: Some(mib << 20), ..Default::default() });
     }
 
@@ -24,7 +24,7 @@ impl Rig {
         must_apply(&mut self.map, Command::Vm(VmCommand::Ended { vm, process, ended }));
     }
 
-    fn want(&mut self, name: char, wanted: DesiredState) {
+    pub fn want(&mut self, name: char, wanted: DesiredState) {
         let vm = self.vm(name).id;
         must_apply(&mut self.map, Command::Vm(VmCommand::SetDesiredState { vm, wanted, now: CLOCK }));
     }

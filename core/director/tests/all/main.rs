@@ -20,5 +20,6 @@ mod rules;
 mod service;
 mod start_order;
 mod update;
+mod vm_requests;
 mod vms;
 mod voters;

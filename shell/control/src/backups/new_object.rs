@@ -3,11 +3,11 @@
 use super::Description;
 use super::networks::{self, MissingNetworks};
 use crate::vms::blueprint::Identity;
-use crate::volumes::defaults::pool_and_copies;
 use holdfast_api::backups::RestoreBackup;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::Manifest;
 use holdfast_cluster::{ClusterMap, DEFAULT_POOL, NewDisk, ObjectType, Restored, follow_owner};
+use holdfast_director::new_vm::pool_and_copies;
 
 /// Returns the position of the only disk that the request wants, if it names one.
 pub fn chosen_disk(manifest: &Manifest, request: &RestoreBackup) -> Result<Option<u16>, ApiError> {

@@ -13,25 +13,53 @@ use std::sync::Arc;
 
 /// Starts each task that the map assigns to this daemon incarnation, exactly once.
 pub fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
-    let shared = &services.shared;
-    for task in map.tasks.values().filter(|task| services.executes(task)) {
-        // The API's server executes tests and imports, because they make the requests that an operator would.
-        if !matches!(task.work, TaskWork::TestCluster(_) | TaskWork::Import { .. })
-            && shared.tasks.begin(task.id)
-        {
-            tokio::spawn(execute(services.clone(), map.clone(), task.id, task.work.clone()));
-        }
+    for task in map.tasks.values().filter(|task| services.executes(task) && !uses_api(&task.work)) {
+        let work = || execute(services.clone(), map.clone(), task.id, task.work.clone());
+        start(&services.shared, map, task.id, FailureLog::Event, work);
     }
 }
 
-/// Does the `work` of a task that is assigned to this host, and reports its end to the control plane. The work yields a
-/// result text, which is empty if there is nothing to report. Cluster tests and imports are not run from here.
-async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, work: TaskWork) {
+/// Returns true if the work makes the requests that an operator would. The API's server passes it to [`start`].
+pub fn uses_api(work: &TaskWork) -> bool {
+    matches!(work, TaskWork::TestCluster(_) | TaskWork::Import { .. })
+}
+
+/// The place where a task's failure appears, besides the task's record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum FailureLog {
+    Event,
+    /// A dry run leaves no event.
+    Nowhere,
+}
+
+/// Runs the work of a task in `map`, unless it runs already, and records its end. The work yields a result text, which is
+/// empty if there is nothing to report.
+pub fn start<Work>(
+    shared: &Arc<Shared>,
+    map: &Arc<ClusterMap>,
+    task: TaskId,
+    log: FailureLog,
+    work: impl FnOnce() -> Work,
+) where
+    Work: Future<Output = Result<String, String>> + Send + 'static,
+{
+    if shared.tasks.begin(task) {
+        let shared = shared.clone();
+        let map = map.clone();
+        let work = Box::pin(work());
+        tokio::spawn(async move { report_end(&shared, map, task, log, work.await).await });
+    }
+}
+
+async fn execute(
+    services: Arc<Services>,
+    map: Arc<ClusterMap>,
+    task: TaskId,
+    work: TaskWork,
+) -> Result<String, String> {
     let shared = &services.shared;
-    let logs_success = matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_));
-    let can_move = matches!(work, TaskWork::Rollback(_)) || map.restore_state(task).is_some();
-    let done = match work {
-        TaskWork::TestCluster(_) | TaskWork::Import { .. } => return,
+    match work {
+        TaskWork::TestCluster(_) | TaskWork::Import { .. } => Err("this task needs the API's server".into()),
         TaskWork::Check(volume) => check::volume(shared, volume, None, task).await,
         TaskWork::CheckSegments(volume, ref only) => check::volume(shared, volume, Some(only), task).await,
         TaskWork::Rollback(subject) => {
@@ -50,7 +78,20 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
         TaskWork::CreateVm(_) | TaskWork::CreateImage => {
             images::fill(shared, &services.offers, &map, task).await.map(|()| String::new())
         }
-    };
+    }
+}
+
+/// Reports the end of a task to the control plane. The task began in `map`.
+async fn report_end(
+    shared: &Shared,
+    map: Arc<ClusterMap>,
+    task: TaskId,
+    log: FailureLog,
+    done: Result<String, String>,
+) {
+    let work = &map.tasks[&task].work;
+    let logs_success = matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_));
+    let can_move = matches!(work, TaskWork::Rollback(_)) || map.restore_state(task).is_some();
 
     if can_move
         && shared.wait_for_newest_map().await.tasks.get(&task).is_some_and(|now| now.host != shared.host)
@@ -67,7 +108,9 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
         Err(error) => {
             // If the cluster has ended the task, the map has the cause and `error` is only its effect.
             let cause = shared.map().tasks.get(&task).and_then(|task| task.error.clone());
-            shared.events.task_failed(&map, task, cause.as_ref().unwrap_or(&error));
+            if log == FailureLog::Event {
+                shared.events.task_failed(&map, task, cause.as_ref().unwrap_or(&error));
+            }
             Command::Task(TaskCommand::End { task, error: Some(error), now })
         }
     };

@@ -158,6 +158,8 @@ impl Blueprint {
             cpu: _,
             stall: _,
             is_stopping: _,
+            deletion: _,
+            disk_deletions: _,
             is_restarting: _,
             start_progress: _,
             resumes_in_place: _,

@@ -1,7 +1,6 @@
 //! The services of volumes: sessions, reservations, checks, scrubs, and the proposals of segment owners.
 
 pub mod check;
-pub mod defaults;
 pub mod proposals;
 pub mod reservations;
 pub mod scrub;

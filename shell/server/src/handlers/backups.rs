@@ -15,7 +15,7 @@ use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     self as cluster, Attempt, BackupCommand, BackupJob, BackupWork, ClusterMap, Command, ObjectType,
-    Restored, Subject,
+    Restored, SingleCommand, Subject,
 };
 use holdfast_control::backups::new_object::restored;
 use holdfast_control::backups::{Repository, begin_command, losses};
@@ -267,9 +267,8 @@ impl Context {
                 .see(format!("/v1/backup-targets/{target}/backups")));
         };
         // Forget the backups in the map first, so that the daily check does not report them as missing.
-        for id in &ids {
-            self.propose(Command::Backup(BackupCommand::Forget { backup: id.clone() })).await?;
-        }
+        let forget = |backup| SingleCommand::Backup(BackupCommand::Forget { backup });
+        self.propose_together(ids.iter().cloned().map(forget).collect(), drop).await?;
         repository.release(&ids).await;
         repository.ask::<()>(Operation::Forget { backups: vec![backup.clone()] }).await?;
         self.audit(BackupAction::Deleted { backup, target });

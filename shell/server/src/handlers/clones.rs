@@ -16,7 +16,7 @@ use holdfast_control::tasks::worker::deleted;
 use holdfast_control::vms::blueprint::{Blueprint, Identity};
 use holdfast_control::{unix_seconds, view};
 use holdfast_events::{VmEvent, VolumeAction};
-use holdfast_types::{SnapshotId, SnapshotKind};
+use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
 
 /// Name of the snapshot from which the disks of an image's VMs are cloned.
 const IMAGE_SNAPSHOT: &str = "image";
@@ -123,19 +123,10 @@ impl Context {
         task
     }
 
-    /// Returns the snapshot from which `disk` is cloned, and takes it at the image's first use. Returns `None` if
-    /// the image must be copied, because a clone would be less safe than requested, or is not supported yet.
-    pub(super) async fn image_origin(
-        &self,
-        image: &str,
-        disk: &NewDisk,
-    ) -> Result<Option<SnapshotId>, ApiError> {
+    /// Returns the snapshot from which an image's volume is cloned, and takes it at the first use. A dry run takes none.
+    pub(super) async fn image_origin(&self, volume: VolumeId) -> Result<Option<SnapshotId>, ApiError> {
         let map = self.newest_map().await;
-        let source = map.images.get(image).and_then(|image| map.volumes.get(&image.volume));
-        let source = source.filter(|source| source.pool == disk.pool && source.copies >= disk.copies);
-        let Some(subject) = source.map(|v| Subject::Volume(v.id)) else {
-            return Ok(None);
-        };
+        let subject = Subject::Volume(volume);
         let found = match find_snapshot(&map, subject, IMAGE_SNAPSHOT) {
             Ok(found) => found,
             Err(_) if self.caller().dry_run => return Ok(None),

@@ -6,7 +6,7 @@ use crate::routes::Routes;
 use holdfast_api::backups::LostRange;
 use holdfast_api::volumes::{LossQuery, Losses, SALVAGE_ALL, SALVAGE_VOLUME, Salvaged, VOLUME_LOSSES};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, CommandError, Format, Subject, VolumeCommand, apply};
+use holdfast_cluster::{ClusterMap, CommandError, Format, SingleCommand, Subject, VolumeCommand, apply};
 use holdfast_control::rejection::rejected;
 use holdfast_control::{snapshots, unix_seconds};
 use holdfast_events::VolumeAction;
@@ -56,8 +56,8 @@ fn refusal(map: &ClusterMap, volume: VolumeId, error: CommandError) -> ApiError 
     }
 }
 
-fn command(volume: VolumeId) -> Command {
-    Command::Volume(VolumeCommand::Salvage { volume, now: unix_seconds() })
+fn command(volume: VolumeId) -> SingleCommand {
+    SingleCommand::Volume(VolumeCommand::Salvage { volume, now: unix_seconds() })
 }
 
 impl Context {
@@ -83,7 +83,6 @@ impl Context {
     /// A stray copy is one that a recovery of the control plane has forgotten. A volume is mixed if its segments may now
     /// be from different times.
     async fn salvage(&self, map: &ClusterMap, volumes: BTreeSet<VolumeId>) -> Result<Salvaged, ApiError> {
-        // A refusal for one volume must come before the others are changed.
         let volumes = try_out(map, volumes)?;
 
         let mut stale = map.stale_volumes();
@@ -91,15 +90,20 @@ impl Context {
         let mut done = Salvaged { losses: holdfast_health::stale_losses(map, &stale), ..Salvaged::default() };
         done.losses.extend(holdfast_health::lost_disk_losses(map, &volumes));
 
-        for volume in volumes.iter().filter_map(|id| map.volumes.get(id)) {
-            if !self.caller().dry_run {
-                self.propose(command(volume.id)).await?;
+        let volumes = Vec::from_iter(volumes.iter().filter_map(|id| map.volumes.get(id)));
+        if !self.caller().dry_run {
+            let on_salvaged = |position: usize| {
+                let volume = volumes[position];
                 if map.format < Format::V0_2 {
                     tokio::spawn(snapshots::restore_boundary(self.shared.clone(), volume.id));
                 }
                 self.audit(VolumeAction::Salvaged { name: volume.name.clone() });
-            }
+            };
+            let commands = volumes.iter().map(|volume| command(volume.id)).collect();
+            self.propose_together(commands, on_salvaged).await?;
+        }
 
+        for volume in volumes {
             done.losses.extend(holdfast_health::gone_losses(map, volume));
             if let Some(advice) = holdfast_health::awaited_copies_advice(map, volume.id) {
                 done.losses.push(format!("A part of volume {} keeps waiting: {advice}.", volume.name));

@@ -6,7 +6,7 @@ use holdfast_api::shutdown::{
     RESUME_CLUSTER, SHUT_DOWN_CLUSTER, SHUTDOWN, ShutDownCluster, ShutdownState, ShutdownStatus,
 };
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, CommandError, SHUTDOWN_SECONDS, ShutdownCommand, ShutdownOrder};
+use holdfast_cluster::{CommandError, SHUTDOWN_SECONDS, ShutdownCommand, ShutdownOrder, SingleCommand};
 use holdfast_control::rejection::rejected;
 use holdfast_control::vms::shutdown::preview;
 use holdfast_control::{defaults, unix_seconds};
@@ -70,9 +70,7 @@ impl Context {
             }
             (_, None) => vec![ShutdownCommand::Resume { number: map.shutdown.number, now }],
         };
-        for command in commands {
-            self.propose(Command::Shutdown(command)).await?;
-        }
+        self.propose_together(commands.into_iter().map(SingleCommand::Shutdown).collect(), drop).await?;
         self.audit(ClusterAction::ResumeRequested);
         Ok(local.status(&*self.newest_map().await))
     }

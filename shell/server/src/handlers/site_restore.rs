@@ -8,7 +8,7 @@ use holdfast_api::site_restore::{
 };
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{BackupJob, BackupWork, ClusterMap, Command};
+use holdfast_cluster::{BackupJob, BackupWork, ClusterMap, SingleCommand};
 use holdfast_control::backups::site::{adoption, with_earlier_choices};
 use holdfast_control::backups::{Repository, losses};
 use holdfast_events::BackupAction;
@@ -73,12 +73,21 @@ impl Context {
         let request = with_earlier_choices(&map, RestoreSite { cluster, force, ..RestoreSite::default() });
         let inventory = Repository::find(&self.shared, &map, &target)?.inventory(request.before_ms).await?;
         let (commands, mut adoption) = adoption::plan(&map, &target, inventory, &request)?;
-        for command in commands {
-            self.propose(Command::Backup(command)).await?;
-        }
-        self.audit(BackupAction::Adopted { cluster: adoption.cluster.clone(), target: target.clone() });
+
+        // The first command is the adoption, and the others add the policies.
+        let audit = |position| {
+            if position == 0 {
+                self.audit(BackupAction::Adopted {
+                    cluster: adoption.cluster.clone(),
+                    target: target.clone(),
+                });
+            }
+        };
+        self.propose_together(commands.into_iter().map(SingleCommand::Backup).collect(), audit).await?;
+
         if !self.caller().dry_run {
             // Write a new site description, from which the old cluster learns that it was replaced.
+            // The adoption has made it due, so the schedule writes it if this request ends here.
             let task = self.begin_backup_job(BackupJob { target, work: BackupWork::Describe }).await?;
             return Ok(Adoption { task: Some(task.id), losses: Vec::new(), ..adoption });
         }

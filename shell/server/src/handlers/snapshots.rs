@@ -1,7 +1,7 @@
 //! API handlers for snapshots and their schedules.
 
 use super::bin::api_holders;
-use super::vms::require_fit;
+use super::vm_refusals::require_fit;
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;

@@ -8,6 +8,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, NewTask, ObjectType, Reach, Role, TaskCommand, TaskId, TaskWork,
 };
+use holdfast_control::dispatch::tasks::{FailureLog, start, uses_api};
 use holdfast_control::rejection::{TypedResult, unexpected_result};
 use holdfast_control::tasks::local_task;
 use holdfast_control::vms::view;
@@ -60,6 +61,41 @@ impl Context {
             map.last_task >= id.0 && map.tasks.get(&id).is_none_or(|task| task.ended.is_some())
         };
         self.shared.control.map().wait_for(has_ended).await.ok()?.tasks.get(&id)?.error.clone()
+    }
+
+    /// Starts each test and import that the map assigns to this daemon, also if its request was never answered.
+    pub(crate) async fn run_assigned_tasks(self) {
+        drop(self.services.incarnation.subscribe().wait_for(Option::is_some).await);
+        let mut maps = self.shared.control.map();
+        loop {
+            let map = maps.borrow_and_update().clone();
+            for task in map.tasks.values().filter(|task| uses_api(&task.work) && self.services.executes(task))
+            {
+                let is_plan = self.server.imports.is_plan(&task.work);
+                let log = if is_plan { FailureLog::Nowhere } else { FailureLog::Event };
+                start(&self.shared, &map, task.id, log, || self.clone().execute(task.clone()));
+            }
+
+            if maps.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Does the work of a task. The work is dropped if the task ends first, because the map has then cleaned up.
+    async fn execute(self, task: Growing<holdfast_cluster::Task>) -> Result<String, String> {
+        let work = async {
+            match &task.work {
+                TaskWork::TestCluster(guest) => self.run_cluster_test(&task, guest.clone()).await,
+                TaskWork::Import { request, .. } => self.run_import(&task, *request).await,
+                _ => Err("the API's server cannot execute this task".into()),
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = self.end_of_task(task.id) => Err("cancelled".into()),
+            done = Box::pin(work) => done,
+        }
     }
 
     async fn wait_for_task(&self, id: u64, wait: Wait) -> Result<Task, ApiError> {

@@ -1,7 +1,7 @@
 //! API handlers that change a VM's hardware.
 
 use super::stated::stated;
-use super::vms::{fits_a_host, require_fit, uefi_variables};
+use super::vm_refusals::explain;
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::start_order::ChangeStartOrder;
@@ -9,21 +9,22 @@ use holdfast_api::vm_devices::{
     ADD_VM_DISK, ADD_VM_INTERFACE, AddVmDisk, CHANGE_VM, CHANGE_VM_DISK, CHANGE_VM_INTERFACE,
     ChangeInterface, ChangeVm, ChangeVmDisk, ChangedVm, REMOVE_VM_DISK, REMOVE_VM_INTERFACE, VmAfterDetach,
 };
-use holdfast_api::vms::{CreateInterface, InterfaceModel, Vm, VmState};
+use holdfast_api::vms::{
+    CreateInterface, InterfaceModel, PHYSICAL_BLOCK_SIZES, Vm, VmSettingsPatch, VmState,
+};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AddedDisk, ClusterMap, Command, Interface, InterfaceChange, LabelChange, NewDisk, ObjectType,
-    SingleCommand, StartGraph, StartOrderChange, VmChange, VmCommand, VmDevice, VmDiskChange,
+    ClusterMap, Command, Format, Interface, InterfaceChange, LabelChange, NewDisk, ObjectType, StartGraph,
+    StartOrderChange, VmChange, VmCommand, VmDevice, VmDiskChange,
 };
 use holdfast_control::backups::losses;
-use holdfast_control::rejection::unexpected_result;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_mac;
 use holdfast_control::vms::view;
-use holdfast_control::volumes::defaults::pool_and_copies;
 use holdfast_director::backup_losses::by_rename;
-use holdfast_director::fit::Demand;
+use holdfast_director::vm_requests::{self, Change, Copies, DiskAddition};
 use holdfast_events::{VmEvent, VolumeAction};
+use holdfast_qemu::{UEFI_VARIABLES, UEFI_VOLUME_BYTES};
 use holdfast_settings::{EditedList, PortSettings, Rate, mac_text};
 use holdfast_types::VmId;
 use std::time::Duration;
@@ -72,6 +73,34 @@ pub(super) fn interface(
     })
 }
 
+pub(super) fn check_block_size(given: &VmSettingsPatch) -> Result<(), ApiError> {
+    match given.physical_block_size.filter(|bytes| !PHYSICAL_BLOCK_SIZES.contains(bytes)) {
+        Some(bytes) => {
+            Err(ApiError::new(ErrorKind::Invalid, format!("a physical block cannot have {bytes} bytes"))
+                .field("physical_block_size")
+                .hint("use 512 or 4096"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the size of a volume for UEFI variables, if the settings ask for the firmware and this host has it.
+pub(super) async fn uefi_bytes(given: &VmSettingsPatch) -> Option<u64> {
+    if !vm_requests::asks_for_uefi(given) {
+        return None;
+    }
+    tokio::fs::metadata(UEFI_VARIABLES).await.ok().map(|_| UEFI_VOLUME_BYTES)
+}
+
+/// Describes the settings of a request for the event log.
+fn settings_text(request: &ChangeVm) -> String {
+    match stated(&request.settings) {
+        text if !request.upgrade_hardware => text,
+        text if text.is_empty() => "the newest hardware".into(),
+        text => text + ", the newest hardware",
+    }
+}
+
 fn interface_change(mac: &str, request: ChangeInterface) -> Result<InterfaceChange, ApiError> {
     let ChangeInterface { network, model, down, rate, allow, deny } = request;
     let invalid = |what: String| ApiError::new(ErrorKind::Invalid, what);
@@ -108,71 +137,25 @@ fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
 }
 
 impl Context {
-    /// Changes a VM's name, labels, start order and settings in one command, and logs an event for each kind of change.
+    /// Changes a VM's name, labels, start order, settings and copies in one proposal, and logs each kind of change.
     async fn change(&self, name: &str, request: ChangeVm) -> Result<ChangedVm, ApiError> {
         let map = self.newest_map().await;
-        let ChangeVm {
-            settings,
-            start_order,
-            upgrade_hardware,
-            name: new_name,
-            force,
-            overcommit,
-            tags,
-            add_tags,
-            remove_tags,
-            note,
-        } = request;
-
-        // A tag that is to be removed must exist.
         let current = self.find_vm(&map, name)?;
-        let old_tags = Vec::from_iter(current.labels.tags.iter().cloned());
-        if let Some(tag) = EditedList::new(&old_tags, tags.clone(), &add_tags, &remove_tags).absent {
-            return Err(ApiError::not_among(&tag, &format!("tags of virtual machine {name}"), &old_tags)
-                .field("remove_tags"));
-        }
-        let labels = LabelChange { tags, add_tags, remove_tags, note }.into();
+        let change = self.translate_change(&map, current, request.clone()).await?;
 
-        let new_name = new_name.filter(|new| *new != current.name);
-        let mut warnings = Vec::from_iter(new_name.as_ref().and_then(|_| by_rename(&map, current.id)));
+        let is_renamed = change.record.name.is_some();
+        let mut warnings = Vec::from_iter(is_renamed.then(|| by_rename(&map, current.id)).flatten());
         // A client reconnects by name, and would reach the next volume with it.
-        if new_name.is_some() && !force {
+        if is_renamed && !request.force {
             self.check_no_clients(&map, &Vec::from_iter(current.spec.own_volumes()), "force").await?;
         }
 
-        if let Some(memory) = settings.memory {
-            fits_a_host(&map, memory)?;
+        let commands = vm_requests::change(&map, current, change).map_err(|why| explain(&map, why))?;
+        if request.copies.is_some() {
+            self.check_remaining_copies(&map, &commands)?;
         }
-        super::vms::check_hardware(&map, &settings)?;
-        super::vm_defaults::check_firmware(current.settings_at_start(), &settings)?;
-        super::vm_defaults::check_nothing_is_dropped(current.settings_at_start(), &settings)?;
-        if !overcommit {
-            require_fit(&map, Demand::Settings(current, &current.settings_at_start().patched(&settings)))?;
-        }
-
-        // Describe the given settings for the event log.
-        let mut settings_text = stated(&settings);
-        if upgrade_hardware {
-            settings_text +=
-                if settings_text.is_empty() { "the newest hardware" } else { ", the newest hardware" };
-        }
-
         let vm = current.id;
-        let has_cdroms = settings.cdroms.is_some();
-        let mut change =
-            VmChange { upgrade_hardware, name: new_name, labels, now: unix_seconds(), ..settings.into() };
-        change.start_order = self.start_order_change(&map, current, start_order.clone())?.into();
-
-        // A VM that changes to UEFI needs a volume for its variables, which is placed like its first disk.
-        if change.settings.uefi == Some(true) && current.spec.uefi_variables.is_none() {
-            let disk =
-                current.spec.volumes().find_map(|id| map.volumes.get(&id)).ok_or_else(unexpected_result)?;
-            change.uefi_variables = Some(uefi_variables(name, &disk.pool, disk.copies).await?.into());
-        }
-
-        let revision = |map: &ClusterMap| map.vms.get(&vm).map(|vm| view::revision(vm));
-        self.propose_if_match(revision, SingleCommand::Vm(VmCommand::Change { vm, change: change.into() }))
-            .await?;
+        self.propose_all_if_match(|map| map.vms.get(&vm).map(|vm| view::revision(vm)), commands).await?;
 
         let after = self.newest_map().await;
         let changed = after.vms.get(&vm).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
@@ -184,13 +167,15 @@ impl Context {
             false => Vec::new(),
         };
 
-        self.audit_name_order_and_labels(&after, current, changed, &start_order);
-        if upgrade_hardware
+        let start_order = &request.start_order;
+        self.audit_name_order_and_labels(&after, current, changed, start_order);
+        if request.upgrade_hardware
             || changed.spec != current.spec
             || changed.pending_config != current.pending_config
         {
-            self.audit(VmEvent::Changed { settings: settings_text }.of(name));
+            self.audit(VmEvent::Changed { settings: settings_text(&request) }.of(name));
         }
+        let changed_copies = request.copies.map(|copies| self.audit_copies(&map, &after, copies));
 
         let vm = self.show_vm(&after, name).await?;
 
@@ -204,8 +189,36 @@ impl Context {
             ));
         }
 
-        let vm = self.wait_for_cdroms(name, vm, has_cdroms).await?;
-        Ok(ChangedVm { vm, losses, warnings })
+        let vm = self.wait_for_cdroms(name, vm, request.settings.cdroms.is_some()).await?;
+        Ok(ChangedVm { vm, losses, warnings, changed_copies })
+    }
+
+    /// Converts a request, and looks up the tags and VMs that it names.
+    async fn translate_change(
+        &self,
+        map: &ClusterMap,
+        vm: &holdfast_cluster::Vm,
+        request: ChangeVm,
+    ) -> Result<Change, ApiError> {
+        let ChangeVm { tags, add_tags, remove_tags, note, .. } = request;
+        let old_tags = Vec::from_iter(vm.labels.tags.iter().cloned());
+        if let Some(tag) = EditedList::new(&old_tags, tags.clone(), &add_tags, &remove_tags).absent {
+            let list = format!("tags of virtual machine {}", vm.name);
+            return Err(ApiError::not_among(&tag, &list, &old_tags).field("remove_tags"));
+        }
+        check_block_size(&request.settings)?;
+
+        let uefi_bytes = uefi_bytes(&request.settings).await;
+        let record = VmChange {
+            upgrade_hardware: request.upgrade_hardware,
+            name: request.name.filter(|new| *new != vm.name),
+            labels: LabelChange { tags, add_tags, remove_tags, note }.into(),
+            start_order: self.start_order_change(map, vm, request.start_order)?.into(),
+            now: unix_seconds(),
+            ..request.settings.into()
+        };
+        let copies = request.copies.map(|count| Copies { count, may_lower: request.lower });
+        Ok(Change { record, copies, overcommit: request.overcommit, uefi_bytes })
     }
 
     /// Logs an event for each change of a VM's name, start order or labels. `after` is the map with the change.
@@ -302,43 +315,19 @@ impl Context {
     /// Attaches an existing volume to a VM, or creates one if the request has a size. Waits briefly for the attachment.
     async fn add_disk_to_vm(&self, name: &str, request: AddVmDisk) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
-        let vm = self.find_vm(&map, name)?.id;
-
-        let volume = request.volume.unwrap_or_else(|| map.next_disk_name(name));
-        let existing = map.volume_named(&volume).map(|volume| volume.id);
-        let size = match (existing, request.size) {
-            (Some(_), Some(_)) => {
-                let what = format!("volume {volume} already exists, so a size cannot be specified");
-                return Err(ApiError::new(ErrorKind::Conflict, what)
-                    .hint("omit the size to attach the existing volume, or choose another name"));
-            }
-            (None, None) => {
-                let what = format!("volume {volume} does not exist");
-                return Err(ApiError::new(ErrorKind::Invalid, what)
-                    .hint("specify `size` to create it")
-                    .field("size"));
-            }
-            (_, size) => size.unwrap_or_default(),
-        };
+        let vm = self.find_vm(&map, name)?;
+        let AddVmDisk { volume, size, copies, pool, bus, force } = request;
+        let request = DiskAddition { volume, size, pool, copies, bus };
+        let disk =
+            vm_requests::add_disk(&map, vm, request, unix_seconds()).map_err(|why| explain(&map, why))?;
 
         // Other clients lose their write access to the volume.
-        if !request.force
-            && let Some(volume) = existing
-        {
+        if !force && let Some(volume) = disk.volume {
             self.check_unused(volume, "force").await?;
         }
 
-        // A new volume takes its default pool and copies from the VM's first disk.
-        let first =
-            self.find_vm(&map, name)?.spec.disks.first().and_then(|disk| map.volumes.get(&disk.volume));
-        let related = first.map(|first| (first.pool.clone(), first.copies));
-        let (pool, copies) = pool_and_copies(&map, request.pool, request.copies, related);
-        let bus = request.bus.unwrap_or_default();
-        let new =
-            NewDisk { name: volume.clone(), size, bus, copies, pool: pool.clone(), ..NewDisk::default() };
-
-        let disk = AddedDisk { volume: existing, new, created: unix_seconds() };
-        self.propose_volume(Command::Vm(VmCommand::AddDisk { vm, disk: disk.into() }), &pool).await?;
+        let NewDisk { name: volume, pool, .. } = disk.new.clone();
+        self.propose_volume(Command::Vm(VmCommand::AddDisk { vm: vm.id, disk: disk.into() }), &pool).await?;
         self.wait_until_attached(self.audit_and_show(name, VmEvent::DiskAdded { volume }).await?).await
     }
 
@@ -424,7 +413,7 @@ impl Context {
     }
 
     /// Detaches the device `what`, logs `event`, and waits for the guest to release the device.
-    /// `to_delete` is the volume that the caller deletes if this succeeds.
+    /// `to_delete` is the name of a disk's volume that then goes to the recycle bin.
     async fn detach_device(
         &self,
         name: &str,
@@ -440,7 +429,17 @@ impl Context {
         // Some buses and models cannot be unplugged from a running VM, so there is nothing to wait for.
         let non_removable_model = fixed_model(current, device);
 
-        self.propose(Command::Vm(VmCommand::RemoveDevice { vm, device })).await?;
+        // An earlier format cannot record the deletion with the removal.
+        let is_recorded = map.format >= Format::V0_2;
+        let doomed = match device {
+            VmDevice::Disk(volume) if to_delete.is_some() => Some(volume),
+            _ => None,
+        };
+        let command = match doomed {
+            Some(volume) if is_recorded => VmCommand::DetachAndDelete { vm, volume, now: unix_seconds() },
+            _ => VmCommand::RemoveDevice { vm, device },
+        };
+        self.propose(Command::Vm(command)).await?;
 
         let mut maps = self.shared.control.map();
         let has = |map: &ClusterMap| map.vms.get(&vm).is_some_and(|vm| vm.has_device(device));
@@ -449,6 +448,10 @@ impl Context {
         let shown = self.audit_and_show(name, event).await?;
 
         if is_gone {
+            if let Some(volume) = doomed.filter(|_| !is_recorded) {
+                self.propose_one(Self::delete_command(holdfast_cluster::Subject::Volume(volume), false))
+                    .await?;
+            }
             return Ok(shown);
         }
 
@@ -462,7 +465,11 @@ impl Context {
             }
         };
         let rest = to_delete.map(|volume| {
-            format!(", but its volume will not be deleted; run `holdfast volume rm {volume}` then")
+            if is_recorded {
+                ", and its volume then goes to the recycle bin".into()
+            } else {
+                format!(", but its volume will not be deleted; run `holdfast volume rm {volume}` then")
+            }
         });
         Err(ApiError::new(ErrorKind::Conflict, why)
             .hint(format!("it is detached when {when}{}", rest.unwrap_or_default())))
@@ -477,6 +484,12 @@ impl Context {
         let map = self.newest_map().await;
         let id = map.volume_named(volume).map(|volume| volume.id);
         let id = id.ok_or_else(|| ApiError::not_found(ObjectType::Volume, volume))?;
+        if delete && self.find_vm(&map, name)?.has_device(VmDevice::Disk(id)) {
+            let way_out =
+                format!("holdfast vm disk rm {name} {volume} && holdfast volume rm {volume} --force");
+            self.check_no_clients(&map, &[id], &way_out).await?;
+        }
+
         let event = VmEvent::DiskDetaching { volume: volume.into() };
         let vm = self
             .detach_device(
@@ -487,11 +500,11 @@ impl Context {
                 delete.then_some(volume),
             )
             .await?;
-        if !delete {
+
+        // A later request may have withdrawn the deletion.
+        if !delete || self.newest_map().await.volumes.get(&id).is_some_and(|it| !it.is_hidden()) {
             return Ok(VmAfterDetach { vm, deleted: None });
         }
-        self.check_unused(id, &format!("holdfast volume rm {volume} --force")).await?;
-        self.propose_one(Self::delete_command(holdfast_cluster::Subject::Volume(id), false)).await?;
         let deleted = self.show_deleted(&[id]).await;
         self.audit(VolumeAction::Deleted { name: volume.into(), held_by: deleted.holders() });
         Ok(VmAfterDetach { vm, deleted: Some(deleted) })

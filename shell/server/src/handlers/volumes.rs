@@ -22,6 +22,7 @@ use holdfast_control::observe::report::{HostReport, ask_for_reports};
 use holdfast_control::rejection::{TypedResult, rejected, unexpected_result};
 use holdfast_control::rpc::peers::Answers;
 use holdfast_control::{unix_seconds, view};
+use holdfast_director::vm_requests::map_after;
 use holdfast_events::VolumeAction;
 use holdfast_health::SegmentHealth;
 use holdfast_types::{HostId, VolumeId};
@@ -199,27 +200,41 @@ impl Context {
             SubjectType::Vm => find_subject(&before, of, &name)?,
         };
 
-        // Find the volumes that would lose copies. A recent check must have read the copies that may stay, because the
-        // dropped ones can no longer repair them.
-        let command = Command::Volume(VolumeCommand::SetCopies { subject, copies, may_lower: lower });
-        let mut planned = ClusterMap::clone(&before);
-        holdfast_cluster::apply(&mut planned, command.clone()).map_err(rejected)?;
-        for volume in before.volumes.values().filter(|v| planned.volumes[&v.id].copies < v.copies) {
-            let in_sync = before.segments_of(volume.id).flat_map(|info| &info.active.set);
-            let may_stay = in_sync.filter(|copy| before.reachable(copy)).map(|copy| copy.host);
-            self.require_check(&before, volume, None, may_stay)?;
-        }
+        let command = VolumeCommand::SetCopies { subject, copies, may_lower: lower };
+        self.check_remaining_copies(&before, &[SingleCommand::Volume(command.clone())])?;
+        self.propose(Command::Volume(command)).await?;
 
-        self.propose(command).await?;
         let after = self.newest_map().await;
+        Ok(self.audit_copies(&before, &after, copies))
+    }
 
+    /// Finds the volumes that would lose copies by the commands. A recent check must have read the copies that may stay,
+    /// because the dropped ones can no longer repair them.
+    pub(super) fn check_remaining_copies(
+        &self,
+        map: &ClusterMap,
+        commands: &[SingleCommand],
+    ) -> Result<(), ApiError> {
+        let planned = map_after(map, commands).map_err(rejected)?;
+        for volume in map.volumes.values() {
+            if planned.volumes.get(&volume.id).is_some_and(|after| after.copies < volume.copies) {
+                let in_sync = map.segments_of(volume.id).flat_map(|info| &info.active.set);
+                let may_stay = in_sync.filter(|copy| map.reachable(copy)).map(|copy| copy.host);
+                self.require_check(map, volume, None, may_stay)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Logs and returns the volumes whose number of copies has changed.
+    pub(super) fn audit_copies(&self, before: &ClusterMap, after: &ClusterMap, copies: u8) -> ChangedCopies {
         let changed = after
             .volumes
             .values()
             .filter(|v| before.volumes.get(&v.id).is_some_and(|b| b.copies != v.copies));
         let volumes: Vec<_> = changed.map(|volume| volume.name.clone()).collect();
         volumes.iter().for_each(|name| self.audit(VolumeAction::CopiesSet { name: name.clone(), copies }));
-        Ok(ChangedCopies { volumes })
+        ChangedCopies { volumes }
     }
 
     /// Refuses to drop copies unless a recent check has read those on the `staying` hosts, while the others could

@@ -4,7 +4,7 @@
 //! Unplugging needs the guest's cooperation. A device marked for removal therefore stays attached until the
 //! host reports that the guest released it, or the process exits.
 
-use super::naming;
+use super::{deletion, naming};
 use crate::apply::{Changed, Outcome};
 use crate::snapshots::apply::rollback;
 use crate::vms::{change as change_vm, check, create_derived_volume, create_volume, find, set_writer};
@@ -18,7 +18,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use holdfast_settings::CDROM_DRIVES;
 use holdfast_settings::mac_text;
-use holdfast_types::{DiskRole, Growing, ProcessId, VmId, VolumeId};
+use holdfast_types::{DiskRole, Growing, ProcessId, UnixSeconds, VmId, VolumeId};
 
 /// Changes a VM's settings, disk options, labels, start order or name. It works on a copy of the VM, so that a refused
 /// change leaves the VM as it was.
@@ -302,7 +302,13 @@ pub(super) fn free_slot(taken: impl Iterator<Item = u8> + Clone) -> u8 {
     (0..u8::MAX).find(|slot| taken.clone().all(|other| other != *slot)).unwrap_or(u8::MAX)
 }
 
-pub(crate) fn remove(map: &mut ClusterMap, id: VmId, device: VmDevice) -> Outcome {
+/// Marks a device for removal. The latest request decides whether a disk's volume is deleted.
+pub(crate) fn remove(
+    map: &mut ClusterMap,
+    id: VmId,
+    device: VmDevice,
+    deletion_requested: Option<UnixSeconds>,
+) -> Outcome {
     let vm = find_reconfigurable(map, id)?;
     if !vm.has_device(device) {
         let what = match device {
@@ -322,7 +328,7 @@ pub(crate) fn remove(map: &mut ClusterMap, id: VmId, device: VmDevice) -> Outcom
     }
 
     let is_running = vm.run.is_some();
-    change_vm(map, id, |vm| mark_for_removal(vm, device));
+    change_vm(map, id, |vm| mark_for_removal(vm, device, deletion_requested));
     if !is_running {
         detach_marked(map, id, |its| its == device);
     }
@@ -367,12 +373,14 @@ fn apply_pending_settings(vm: &mut Vm, keeps_memory: bool) {
     vm.pending_config = keeps_memory.then_some(next);
 }
 
-fn mark_for_removal(vm: &mut Vm, device: VmDevice) {
+fn mark_for_removal(vm: &mut Vm, device: VmDevice, deletion_requested: Option<UnixSeconds>) {
     let VmSpec { disks, interfaces, .. } = vm.spec.make_mut();
     match device {
         VmDevice::Disk(volume) => {
             let disk = disks.iter_mut().find(|disk| disk.volume == volume);
             disk.into_iter().for_each(|disk| disk.make_mut().detaching = true);
+            vm.disk_deletions.remove(&volume);
+            vm.disk_deletions.extend(deletion_requested.map(|time| (volume, time)));
         }
         VmDevice::Interface(mac) => {
             let interface = interfaces.iter_mut().find(|interface| interface.mac == mac);
@@ -382,8 +390,8 @@ fn mark_for_removal(vm: &mut Vm, device: VmDevice) {
     }
 }
 
-/// Detaches the devices that are marked for removal and match `is_meant`. Detached volumes are kept and
-/// become writable by any client.
+/// Detaches the devices that are marked for removal and match `is_meant`. Detached volumes become writable by any
+/// client, or go to the recycle bin if that was requested.
 fn detach_marked(map: &mut ClusterMap, id: VmId, is_meant: impl Fn(VmDevice) -> bool) {
     let Some(vm) = map.vms.get(&id) else { return };
     let disk_goes = |disk: &VmDisk| disk.detaching && is_meant(VmDevice::Disk(disk.volume));
@@ -393,12 +401,19 @@ fn detach_marked(map: &mut ClusterMap, id: VmId, is_meant: impl Fn(VmDevice) -> 
     if volumes.is_empty() && !interfaces.iter().any(|i| interface_goes(i)) {
         return;
     }
+
+    let to_delete = Vec::from_iter(volumes.iter().filter_map(|id| Some((*id, *vm.disk_deletions.get(id)?))));
     let detached = map.detached_after(vm, &volumes);
     volumes.iter().for_each(|volume| set_writer(map, *volume, None));
     change_vm(map, id, |vm| {
         vm.detached = detached;
+        vm.disk_deletions.retain(|volume, _| !volumes.contains(volume));
         let VmSpec { disks, interfaces, .. } = vm.spec.make_mut();
         disks.retain(|disk| !disk_goes(disk));
         interfaces.retain(|interface| !interface_goes(interface));
     });
+
+    for (volume, requested) in to_delete {
+        deletion::move_to_bin(map, Subject::Volume(volume), requested);
+    }
 }

@@ -3,6 +3,7 @@
 //! A process receives all of a VM's disks at once, under a new generation. The generation is the map version
 //! that records the change, so it is never reused.
 
+pub(crate) mod deletion;
 pub(crate) mod devices;
 pub(crate) mod migration;
 mod naming;
@@ -212,6 +213,7 @@ pub(crate) fn set_desired_state(
             vm.restart = Some(now);
         }
         vm.wanted = wanted;
+        vm.deletion.take_if(|_| wanted == DesiredState::Running);
         vm.is_restarting = false;
         // Reset the crash count, so that a manual start is not delayed by the backoff from earlier crashes.
         vm.ended.iter_mut().for_each(|ended| ended.crashes = 0);

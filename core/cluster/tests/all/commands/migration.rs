@@ -13,7 +13,7 @@ fn begin(expect: ProcessId, host: u16) -> Command {
     Command::Vm(VmCommand::Migrate { vm: VmId(1), expect, host: HostId(host), task: task.into(), now: NOW })
 }
 
-fn switch(process: ProcessId) -> Command {
+pub(super) fn switch(process: ProcessId) -> Command {
     Command::Vm(VmCommand::Switch { vm: VmId(1), process })
 }
 
@@ -22,7 +22,7 @@ fn loaded(process: ProcessId) -> Command {
 }
 
 /// Starts migrating a VM from host 1 to host 2. Returns the map, the source and the target.
-fn moving() -> (ClusterMap, VmRun, Migration) {
+pub(super) fn moving() -> (ClusterMap, VmRun, Migration) {
     let mut map = cluster(3);
     ok(&mut map, new_vm("web", &["web", "data"], false));
     ok(&mut map, start(1, None, 1));

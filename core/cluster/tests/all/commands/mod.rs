@@ -5,6 +5,7 @@ use holdfast_types::*;
 
 mod access;
 mod clones;
+mod deletion;
 mod devices;
 mod encoding;
 mod migration;

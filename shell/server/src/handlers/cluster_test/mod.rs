@@ -4,7 +4,7 @@
 mod guest;
 mod hardware;
 
-use super::vms::{fits_a_host, size_by_image};
+use super::vm_refusals::{explain, fits_a_host};
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_alarm::{Problem, Severity};
@@ -18,6 +18,7 @@ use holdfast_control::callers::Caller;
 use holdfast_control::rejection::TypedResult;
 use holdfast_control::unix_seconds;
 use holdfast_director::HostIndex;
+use holdfast_director::vm_requests::size_by_image;
 use holdfast_events::ClusterAction;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +40,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 impl Context {
     async fn test_cluster(self, request: TestCluster) -> Result<Task, ApiError> {
         let map = self.confirmed_map().await?;
-        size_by_image(&map, &request.image, None)?;
+        size_by_image(&map, &request.image, None).map_err(|why| explain(&map, why))?;
         request.memory.iter().try_for_each(|memory| fits_a_host(&map, *memory))?;
         let TestCluster { image, memory, uefi } = request;
         let work = TaskWork::TestCluster(TestGuest { image, memory, uefi });
@@ -50,24 +51,23 @@ impl Context {
         self.show_new_task(task).await
     }
 
-    /// Runs each test that the map assigns to this daemon, also if its request was never answered.
-    pub(crate) async fn run_cluster_tests(self) {
-        drop(self.services.incarnation.subscribe().wait_for(Option::is_some).await);
-        let own_test = |map: &ClusterMap| {
-            let task = map.cluster_test().filter(|task| self.services.executes(task))?;
-            Some((task.id, task.actor.clone()?, task.work.test_guest()?.clone()))
-        };
-        let mut maps = self.shared.control.map();
-        while let Ok(Some((task, who, guest))) =
-            maps.wait_for(|map| own_test(map).is_some()).await.map(|map| own_test(&map))
-        {
-            let host = self.with_caller(Caller {
-                who,
-                rights: holdfast_cluster::Role::Admin.into(),
-                ..Caller::default()
-            });
-            Test { host, task, guest, rows: Vec::new(), reported: Vec::new() }.run().await;
-            self.end_of_task(task).await;
+    /// Does the work of a test's task, and returns its report.
+    pub(super) async fn run_cluster_test(
+        &self,
+        task: &holdfast_cluster::Task,
+        guest: TestGuest,
+    ) -> Result<String, String> {
+        let who = task.actor.clone().ok_or("nobody has asked for this test")?;
+        let host = self.with_caller(Caller {
+            who,
+            rights: holdfast_cluster::Role::Admin.into(),
+            ..Caller::default()
+        });
+        let test = Test { host, task: task.id, guest, rows: Vec::new(), reported: Vec::new() };
+
+        tokio::select! {
+            name = self.vm_without_memory() => Err(format!("it has made room for virtual machine {name}")),
+            report = Box::pin(test.run()) => Ok(report),
         }
     }
 
@@ -161,31 +161,14 @@ struct Test {
 }
 
 impl Test {
-    async fn run(mut self) {
-        let host = self.host.clone();
-        let task = self.task;
-        let steps = async {
-            self.check_hosts().await;
-            self.check_disks().await;
-            self.check_links().await;
-            self.check_guest().await;
-            self.check_notifications().await;
-            self.check_health().await;
-        };
-
-        let error = tokio::select! {
-            _ = host.end_of_task(task) => return,
-            name = host.vm_without_memory() => Some(format!("it has made room for virtual machine {name}")),
-            () = Box::pin(steps) => None,
-        };
-
-        let done = match error {
-            None => TaskCommand::Done { task, result: encode(None, self.rows), now: unix_seconds() },
-            error => TaskCommand::End { task, error, now: unix_seconds() },
-        };
-        if let Err(error) = host.shared.propose_until_done(Command::Task(done)).await {
-            tracing::warn!(%error, task = task.0, "cannot report a finished test to the control plane");
-        }
+    async fn run(mut self) -> String {
+        self.check_hosts().await;
+        self.check_disks().await;
+        self.check_links().await;
+        self.check_guest().await;
+        self.check_notifications().await;
+        self.check_health().await;
+        encode(None, self.rows)
     }
 
     /// Publishes the results so far and the next step, and returns the map for that step.

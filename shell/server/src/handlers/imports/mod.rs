@@ -9,7 +9,8 @@ use holdfast_api::imports::{
 };
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, ObjectType, TaskCommand, TaskId, TaskWork};
+use holdfast_cluster::{Command, ObjectType, TaskCommand, TaskId, TaskWork};
+use holdfast_control::callers::Caller;
 use holdfast_control::images::sources::OFFER_GRACE;
 use holdfast_control::imports::{GetImportReport, LiveReport, Source, digest, source_keys};
 use holdfast_control::rejection::TypedResult;
@@ -17,7 +18,9 @@ use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_uuid;
 use holdfast_events::ClusterAction;
 use holdfast_import::printable;
+use parking_lot::Mutex;
 use run::Import;
+use std::collections::BTreeMap;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
@@ -25,6 +28,34 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&PLAN_IMPORT, |ask| ask.host.import_vms(ask.body, true))
         .on(&IMPORT_REPORT, |ask| ask.host.import_report(TaskId(ask.path)))
         .on(&SCAN_SOURCE, |ask| async move { source_keys(ask.host.caller(), &ask.body.source).await })
+}
+
+/// The part of an import's request that the map must not hold (docs/decisions/0082).
+struct Offer {
+    caller: Caller,
+    source: Source,
+    report: LiveReport,
+    is_plan: bool,
+}
+
+/// The offers that wait for their tasks, by the IDs of their requests.
+#[derive(Default)]
+pub(crate) struct Offers(Mutex<BTreeMap<u128, Offer>>);
+
+impl Offers {
+    fn add(&self, request: u128, offer: Offer) {
+        self.0.lock().insert(request, offer);
+    }
+
+    fn take(&self, request: u128) -> Option<Offer> {
+        self.0.lock().remove(&request)
+    }
+
+    /// Returns true if this work has not begun, and only plans an import.
+    pub(super) fn is_plan(&self, work: &TaskWork) -> bool {
+        let TaskWork::Import { request, .. } = work else { return false };
+        self.0.lock().get(request).is_some_and(|offer| offer.is_plan)
+    }
 }
 
 impl Context {
@@ -49,30 +80,37 @@ impl Context {
         let what = format!("{verb} {}", printable(&source.request.source));
 
         let import_id = new_uuid();
-        let task = self.new_task(&map, what.clone()).into();
+        let task = self.new_task(&map, what).into();
         let work = TaskWork::Import { request: import_id, digest: request_digest };
-        let begin = TaskCommand::Begin { task, work: work.clone(), now: unix_seconds() };
+        let begin = TaskCommand::Begin { task, work, now: unix_seconds() };
         self.services.imports.add(import_id, &report);
 
-        let host = self.clone();
-        // The task must run even if this request is never answered. Its executor therefore starts before the proposal, and
-        // waits until the task appears.
+        // The offer outlives this request, because the proposal may succeed after the client has left.
+        self.server.imports.add(import_id, Offer { caller: self.caller().clone(), source, report, is_plan });
+        let server = self.server.clone();
         tokio::spawn(async move {
-            let Some(task) = host.task_with(&work).await else { return };
-            host.audit(ClusterAction::ImportStarted { task: task.0, work: what });
-            Import { host, task, source, report, is_plan }.run().await;
+            tokio::time::sleep(OFFER_GRACE).await;
+            server.imports.take(import_id);
         });
 
         let task = self.propose(Command::Task(begin)).await?.into_task()?;
         self.show_new_task(task).await
     }
 
-    /// Waits for a task that is being proposed. Returns `None` if the proposal has failed.
-    async fn task_with(&self, work: &TaskWork) -> Option<TaskId> {
-        let find = |map: &ClusterMap| map.tasks.values().find(|task| task.work == *work).map(|task| task.id);
-        _ = tokio::time::timeout(OFFER_GRACE, self.shared.control.map().wait_for(|map| find(map).is_some()))
-            .await;
-        find(&*self.shared.wait_for_newest_map().await)
+    /// Does the work of an import's task.
+    pub(super) async fn run_import(
+        &self,
+        task: &holdfast_cluster::Task,
+        request: u128,
+    ) -> Result<String, String> {
+        let offer = self.server.imports.take(request);
+        let Offer { caller, source, report, is_plan } =
+            offer.ok_or("no recent request to this host has named the source; repeat the command")?;
+
+        let host = self.with_caller(caller);
+        host.audit(ClusterAction::ImportStarted { task: task.id.0, work: task.description.clone() });
+        Import { host, task: task.id, source, report, is_plan }.all_vms().await?;
+        Ok(String::new())
     }
 
     async fn import_report(self, id: TaskId) -> Result<ImportReport, ApiError> {

@@ -25,30 +25,9 @@ pub(super) struct Import {
 }
 
 impl Import {
-    pub(super) async fn run(self) {
-        let shared = &self.host.shared;
-        let task = self.task;
-        let done = tokio::select! {
-            biased;
-            _ = self.host.end_of_task(task) => None,
-            done = Box::pin(self.all_vms()) => Some(done),
-        };
-        if let Some(done) = done {
-            let error = done.err();
-            if let Some(error) = error.as_ref().filter(|_| !self.is_plan) {
-                shared.events.task_failed(&shared.map(), task, error);
-            }
-            // This fails only for a task that has ended and is forgotten.
-            _ = shared
-                .propose_until_done(Command::Task(TaskCommand::End { task, error, now: unix_seconds() }))
-                .await;
-        }
-        shared.tasks.end(task);
-    }
-
     /// Imports or plans each VM of the source in turn, and publishes its row of the report. A VM that fails does not stop
     /// the others. It fails an import at the end, but not a plan.
-    async fn all_vms(&self) -> Result<(), String> {
+    pub(super) async fn all_vms(&self) -> Result<(), String> {
         // A failed search is stored in the report, and also becomes the task's error.
         let candidates = search(&self.source)
             .await

@@ -1,0 +1,57 @@
+//! Deletions that wait for a guest (docs/decisions/0157).
+//!
+//! The request marks the VM or the disk. The command that records the guest's exit, or its release of the disk, then
+//! deletes it. Nothing depends on the daemon that took the request.
+
+use super::{change, devices, find, set_desired_state};
+use crate::apply::{Changed, Outcome};
+use crate::{ClusterMap, Deletion, DesiredState, SingleResult, Subject, UnixSeconds, VmDevice, trash};
+use holdfast_types::{VmId, VolumeId};
+
+pub(crate) fn stop_and_delete(map: &mut ClusterMap, id: VmId, deletion: Deletion) -> Outcome {
+    set_desired_state(map, id, DesiredState::Stopped, deletion.requested)?;
+    change(map, id, |vm| vm.deletion = Some(deletion));
+    finish(map, id);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Deletes the VM if it is marked and has no process.
+pub(crate) fn finish(map: &mut ClusterMap, id: VmId) {
+    let Some(deletion) = find(map, id).ok().filter(|vm| vm.run.is_none()).and_then(|vm| vm.deletion) else {
+        return;
+    };
+
+    change(map, id, |vm| vm.deletion = None);
+    if deletion.is_permanent {
+        super::delete_with_disks(map, id);
+    } else {
+        move_to_bin(map, Subject::Vm(id), deletion.requested);
+    }
+}
+
+pub(crate) fn detach_and_delete(
+    map: &mut ClusterMap,
+    id: VmId,
+    volume: VolumeId,
+    now: UnixSeconds,
+) -> Outcome {
+    crate::volumes::check_unreserved(map, volume)?;
+    devices::remove(map, id, VmDevice::Disk(volume), Some(now))
+}
+
+/// Moves the subject to the bin as a part of another command. A volume that the bin refuses is kept.
+pub(super) fn move_to_bin(map: &mut ClusterMap, subject: Subject, requested: UnixSeconds) {
+    if trash::add(map, subject, requested).is_ok() {
+        // The version is the entry's ID, and one exit may delete a VM and several disks.
+        map.version += 1;
+    }
+}
+
+/// Withdraws all deletions that wait.
+pub(crate) fn cancel_all(map: &mut ClusterMap) {
+    for vm in map.vms.values_mut() {
+        let vm = vm.make_mut();
+        vm.deletion = None;
+        vm.disk_deletions.clear();
+    }
+}

@@ -1,0 +1,89 @@
+//! Tests for deletions that wait for a guest.
+
+use super::migration::{moving, switch};
+use super::vms::{NOW, end, new_vm, run_of, start};
+use super::*;
+
+const VM: VmId = VmId(1);
+
+fn delete_vm(is_permanent: bool) -> Command {
+    Command::Vm(VmCommand::StopAndDelete { vm: VM, deletion: Deletion { requested: NOW, is_permanent } })
+}
+
+fn delete_disk(volume: u64) -> Command {
+    Command::Vm(VmCommand::DetachAndDelete { vm: VM, volume: VolumeId(volume), now: NOW })
+}
+
+fn want(wanted: DesiredState) -> Command {
+    Command::Vm(VmCommand::SetDesiredState { vm: VM, wanted, now: NOW })
+}
+
+fn exit(process: ProcessId) -> Command {
+    end(process, VmExitKind::Stopped, NOW.0)
+}
+
+/// Returns a map in which the VM runs. Its disks a, b and c are the volumes 1, 2 and 3.
+fn running() -> (ClusterMap, ProcessId) {
+    let mut map = cluster(3);
+    ok(&mut map, new_vm("web", &["a", "b", "c"], false));
+    ok(&mut map, start(1, None, 1));
+    let process = run_of(&map).process;
+    (map, process)
+}
+
+#[test]
+fn a_deletion_takes_effect_when_the_guest_lets_go_unless_it_was_withdrawn() {
+    let (before, process) = running();
+    let released =
+        Command::Vm(VmCommand::DeviceGone { vm: VM, device: VmDevice::Disk(VolumeId(2)), process });
+
+    // Each case has the commands, the number of disks that the VM keeps, and the entries of the bin.
+    let cases: [(Vec<Command>, Option<usize>, &[&str]); 12] = [
+        (vec![delete_vm(false)], Some(3), &[]),
+        (vec![delete_vm(false), exit(process)], None, &["web"]),
+        (vec![delete_vm(true), exit(process)], None, &[]),
+        (vec![exit(process), delete_vm(false)], None, &["web"]),
+        (vec![delete_vm(true), want(DesiredState::Running), exit(process)], Some(3), &[]),
+        (vec![delete_vm(false), want(DesiredState::ShutDown), exit(process)], None, &["web"]),
+        (vec![delete_disk(2)], Some(3), &[]),
+        (vec![delete_disk(2), delete_disk(3), released.clone()], Some(2), &["b"]),
+        (vec![exit(process), delete_disk(2)], Some(2), &["b"]),
+        (vec![delete_disk(2), start(1, Some(process), 2)], Some(2), &["b"]),
+        (vec![delete_disk(2), super::devices::remove(2), released], Some(2), &[]),
+        (vec![delete_disk(2), delete_disk(3), delete_vm(false), exit(process)], None, &["b", "c", "web"]),
+    ];
+
+    for (commands, disks, binned) in cases {
+        let mut map = before.clone();
+        for command in &commands {
+            ok(&mut map, command.clone());
+        }
+
+        assert_eq!(map.vms.get(&VM).map(|vm| vm.spec.disks.len()), disks, "{commands:?}");
+        assert_eq!(Vec::from_iter(map.bin.values().map(|entry| entry.name.as_str())), binned, "{commands:?}");
+        assert!(map.bin.values().flat_map(|entry| &entry.vm).all(|vm| vm.deletion.is_none()));
+    }
+}
+
+#[test]
+fn the_deletion_of_a_migrating_vm_waits_for_its_source_too() {
+    let (mut map, source, target) = moving();
+    ok(&mut map, switch(target.process));
+    ok(&mut map, delete_vm(true));
+
+    ok(&mut map, exit(target.process));
+    assert_eq!(map.vms[&VM].wanted_of_process(), DesiredState::Stopped);
+    ok(&mut map, exit(source.process));
+    assert!(map.vms.is_empty() && map.volumes.is_empty());
+}
+
+#[test]
+fn no_deletion_continues_after_a_recovery() {
+    let (mut map, process) = running();
+    ok(&mut map, delete_disk(2));
+    ok(&mut map, delete_vm(true));
+
+    recover(&mut map, &[HostId(3)].into());
+    ok(&mut map, exit(process));
+    assert!(map.vms.contains_key(&VM) && map.bin.is_empty());
+}
