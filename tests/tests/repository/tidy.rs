@@ -58,7 +58,14 @@ const LAYERS: &[&[&str]] = &[
     &["holdfast-control", "holdfast-backup-worker"],
     &["holdfast-server"],
     &["holdfast-daemon"],
-    &["holdfast", "holdfast-scale", "holdfast-sim", "holdfast-powercut", "holdfast-fuzz"],
+    &[
+        "holdfast",
+        "holdfast-scale",
+        "holdfast-sim",
+        "holdfast-cluster-sim",
+        "holdfast-powercut",
+        "holdfast-fuzz",
+    ],
     &["holdfast-tests"],
     &["holdfast-bench", "holdfast-incident"],
 ];
@@ -156,6 +163,7 @@ const UNSAFE_ALLOWED: &[&str] = &[
     "shell/bridges/src/probes/clock.rs",
     "shell/bridges/src/probes/sys.rs",
     "tools/guard/src/sensors/sys.rs",
+    "tests/cluster-sim/src/kernel/sys.rs",
     "tests/src/libiscsi.rs",
     "tests/src/tap.rs",
     "bench/src/interrupt.rs",

@@ -1,0 +1,180 @@
+//! Holdfast on the simulated hosts: its daemons, its command line, and the reading half of its API.
+
+use crate::kernel::{HostIndex, Kernel, Network, Pid};
+use crate::sandbox;
+use anyhow::{Context, Result, bail, ensure};
+use nix::sys::signal::Signal;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::fs::File;
+use std::io::{ErrorKind, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+/// The folder with the data directories, disks and logs of all hosts.
+pub const FOLDER: &str = "/run/cluster";
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const ANSWER_POLL: Duration = Duration::from_millis(10);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub fn host_name(host: HostIndex) -> String {
+    format!("host-{}", host + 1)
+}
+
+pub fn data_directory(host: HostIndex) -> PathBuf {
+    Path::new(FOLDER).join(host_name(host))
+}
+
+pub fn disk_file(host: HostIndex) -> PathBuf {
+    data_directory(host).with_extension("img")
+}
+
+pub fn raft_database(host: HostIndex) -> PathBuf {
+    data_directory(host).join("control/control.redb")
+}
+
+pub fn log_file(host: HostIndex) -> PathBuf {
+    data_directory(host).with_extension("log")
+}
+
+/// A command line that has been started.
+pub struct Invocation {
+    pub process: Pid,
+    output: PathBuf,
+}
+
+impl Invocation {
+    pub fn output(&self) -> String {
+        std::fs::read_to_string(&self.output).unwrap_or_default()
+    }
+}
+
+/// The hosts and their daemons.
+pub struct Cluster {
+    pub kernel: Kernel,
+    /// The latest daemon of each host, which may have ended.
+    pub daemons: Vec<Pid>,
+    invocations: u32,
+}
+
+impl Cluster {
+    /// Installs a cluster on all hosts of the kernel.
+    pub fn install(kernel: Kernel) -> Result<Self> {
+        std::fs::create_dir_all(Path::new(FOLDER).join("commands"))?;
+        let mut cluster = Self { kernel, daemons: Vec::new(), invocations: 0 };
+
+        for host in cluster.hosts() {
+            cluster.kernel.power_on(host);
+            let verb =
+                if host == 0 { "init --name sim".into() } else { format!("join {}", cluster.join_token()?) };
+            let identity = format!("--addr {} --host-name {}", Network::address(host), host_name(host));
+            cluster.run(host, &format!("{verb} {identity} --disk {}:1G", disk_file(host).display()))?;
+
+            // A data thread that polls would only cost time.
+            let config = data_directory(host).join("holdfast.toml");
+            std::fs::write(&config, format!("busy_poll_us = 0\n{}", std::fs::read_to_string(&config)?))?;
+
+            let daemon = cluster.spawn_daemon(host)?;
+            cluster.daemons.push(daemon);
+            cluster.wait_until_disk_is_up(host)?;
+        }
+        Ok(cluster)
+    }
+
+    fn join_token(&mut self) -> Result<String> {
+        let answer: Value = serde_json::from_str(&self.run(0, "join-token create --json")?)?;
+        Ok(answer["token"].as_str().context("join-token create prints no token")?.into())
+    }
+
+    fn wait_until_disk_is_up(&mut self, host: HostIndex) -> Result<()> {
+        let deadline = self.kernel.now() + SETUP_TIMEOUT;
+        while !self
+            .list::<Value>(0, "disks")?
+            .is_some_and(|disks| disks.get(host).is_some_and(|disk| disk["state"] == "ok"))
+        {
+            ensure!(self.kernel.now() < deadline, "the disk of {} does not come up", host_name(host));
+            self.kernel.run_until(self.kernel.now() + Duration::from_millis(300), |_| false)?;
+        }
+        Ok(())
+    }
+
+    pub fn hosts(&self) -> std::ops::Range<HostIndex> {
+        0..self.kernel.hosts.len()
+    }
+
+    fn spawn(&mut self, host: HostIndex, line: &str, output: &Path) -> Result<Pid> {
+        let output = File::options().append(true).create(true).open(output)?;
+        let mut command = Command::new(Path::new(sandbox::PROGRAMS).join("holdfast"));
+        command.args(line.split_whitespace()).arg("--dir").arg(data_directory(host)).current_dir(FOLDER);
+        command.env_clear().envs([
+            ("PATH", sandbox::PROGRAMS),
+            ("HOME", FOLDER),
+            ("TMPDIR", FOLDER),
+            ("TZ", "UTC"),
+        ]);
+        command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
+        self.kernel.spawn(host, &mut command)
+    }
+
+    fn spawn_daemon(&mut self, host: HostIndex) -> Result<Pid> {
+        self.spawn(host, "host run --demo", &log_file(host))
+    }
+
+    pub fn start_daemon(&mut self, host: HostIndex) -> Result<()> {
+        self.daemons[host] = self.spawn_daemon(host)?;
+        Ok(())
+    }
+
+    pub fn signal_daemon(&mut self, host: HostIndex, signal: Signal) -> Result<()> {
+        self.kernel.signal(self.daemons[host], signal)
+    }
+
+    pub fn start(&mut self, host: HostIndex, line: &str) -> Result<Invocation> {
+        self.invocations += 1;
+        let output = Path::new(FOLDER).join(format!("commands/{}", self.invocations));
+        Ok(Invocation { process: self.spawn(host, &format!("{line} --yes"), &output)?, output })
+    }
+
+    /// Runs a command that must succeed, and returns its output.
+    pub fn run(&mut self, host: HostIndex, line: &str) -> Result<String> {
+        let invocation = self.start(host, line)?;
+        let deadline = self.kernel.now() + SETUP_TIMEOUT;
+        self.kernel.run_until(deadline, |kernel| kernel.exit_code(invocation.process).is_some())?;
+
+        match self.kernel.exit_code(invocation.process) {
+            Some(0) => Ok(invocation.output()),
+            Some(_) => bail!("`holdfast {line}` fails: {}", invocation.output()),
+            None => bail!("`holdfast {line}` does not end: {}", invocation.output()),
+        }
+    }
+
+    /// Reads an object of the API. Returns `None` if the host gives an error, or no answer.
+    pub fn get(&mut self, host: HostIndex, path: &str) -> Result<Option<Value>> {
+        let Ok(mut stream) = UnixStream::connect(data_directory(host).join("run/api.sock")) else {
+            return Ok(None);
+        };
+        stream.set_nonblocking(true)?;
+        stream.write_all(format!("GET /v1/{path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes())?;
+
+        let deadline = self.kernel.now() + ANSWER_TIMEOUT;
+        let mut response = Vec::new();
+        while stream.read_to_end(&mut response).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+            && self.kernel.now() < deadline
+        {
+            self.kernel.run_until(self.kernel.now() + ANSWER_POLL, |_| false)?;
+        }
+
+        let response = String::from_utf8_lossy(&response);
+        let parts = response.split_once("\r\n\r\n").filter(|(head, _)| head.split(' ').nth(1) == Some("200"));
+        Ok(parts.and_then(|(_, body)| serde_json::from_str(body).ok()))
+    }
+
+    pub fn list<T: DeserializeOwned>(&mut self, host: HostIndex, path: &str) -> Result<Option<Vec<T>>> {
+        let Some(mut page) = self.get(host, path)? else { return Ok(None) };
+        Ok(Some(
+            serde_json::from_value(page["items"].take()).with_context(|| format!("cannot decode {path}"))?,
+        ))
+    }
+}

@@ -1,0 +1,169 @@
+//! The random operator, and his luck. He knows nothing of any fault that Holdfast has had.
+
+use super::{History, Play};
+use crate::faults::Fault;
+use crate::guest::Behaviour;
+use crate::kernel::HostIndex;
+use crate::operations::{Operation, THEMES, Theme};
+use anyhow::Result;
+use std::time::Duration;
+
+const ROUNDS: u32 = 2;
+/// Time for which a move waits for the proposal that it should follow.
+const STEP_LIMIT: Duration = Duration::from_secs(2);
+
+enum Move<'a> {
+    Command(&'a Play, &'static str),
+    Fault,
+}
+
+impl History {
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.world.random.usize(..choices.len())]
+    }
+
+    fn one_in(&mut self, odds: u32) -> bool {
+        self.world.random.u32(..odds) == 0
+    }
+
+    pub(super) fn play_randomly(&mut self) -> Result<()> {
+        let count = self.pick(&[1, 1, 2, 2, 3]);
+        let themes = self.world.random.choose_multiple(THEMES, count);
+        let operations = Vec::from_iter(themes.iter().flat_map(|(_, operations)| operations.iter().copied()));
+
+        let vm_options = std::array::from_fn(|_| {
+            format!(
+                "--memory {}G {}",
+                self.pick(&[1, 2, 3, 5, 5]),
+                self.pick(&["--ha", "--ha", "--ha", "--no-ha"])
+            )
+        });
+        self.populate(themes.iter().any(|(theme, _)| *theme == Theme::Backups), vm_options)?;
+
+        for _ in 0..ROUNDS {
+            self.play_round(&operations)?;
+        }
+        self.tidy_up()
+    }
+
+    fn play_round(&mut self, operations: &[Operation]) -> Result<()> {
+        // Most moves of a round concern the same VM, so that they meet.
+        let subject = self.world.random.usize(..self.world.vms.len());
+        let mut plays = Vec::new();
+        for _ in 0..self.pick(&[1, 2, 2, 3, 3]) {
+            let operation = self.pick(operations);
+            let position = subject + self.pick(&[0, 0, 0, 0, 1, 2]);
+            let memory_gib = self.pick(&[1, 2, 4, 5, 6, 6, 12]);
+            plays.push(self.cast(operation, position, memory_gib));
+        }
+        self.prepare(&plays)?;
+        self.choose_behaviour(subject)?;
+
+        let mut lasting = Vec::new();
+        let mut asked = 0;
+        for next in self.choose_moves(&plays) {
+            let Some(any_host) = self.world.any_present_host() else { break };
+            match next {
+                Move::Command(play, template) => {
+                    asked = any_host;
+                    self.begin(play, asked, template)?;
+                }
+                Move::Fault => {
+                    let host = self.pick(&[asked, plays[0].host, any_host, any_host]);
+                    lasting.extend(self.inflict_any(host)?);
+                }
+            }
+            self.pause(asked)?;
+        }
+
+        self.endure(lasting)?;
+        // Only a patient operator waits until he is told of a guest that ignores him.
+        if !self.one_in(4) {
+            for vm in &self.world.vms {
+                let behaviour = Behaviour::load(&vm.uuid);
+                Behaviour { shutdown_seconds: behaviour.shutdown_seconds.or(Some(1)), ..behaviour }
+                    .store(&vm.uuid)?;
+            }
+        }
+        self.conclude(&plays)
+    }
+
+    fn choose_behaviour(&mut self, subject: usize) -> Result<()> {
+        let behaviour = Behaviour {
+            freeze_seconds: self.pick(&[None, Some(0), Some(0), Some(3), Some(15), Some(45)]),
+            shutdown_seconds: self.pick(&[None, Some(0), Some(1), Some(1), Some(5), Some(20), Some(140)]),
+            migration_seconds: self.pick(&[0, 0, 1, 3, 12]),
+        };
+        let vm = &self.world.vms[subject];
+        self.world.narrate(format_args!("The guest of {} now has {behaviour:?}", vm.name));
+        Ok(behaviour.store(&vm.uuid)?)
+    }
+
+    fn choose_moves<'a>(&mut self, plays: &'a [Play]) -> Vec<Move<'a>> {
+        let mut moves = Vec::new();
+        for play in plays {
+            let position = self.world.random.usize(..=moves.len());
+            moves.insert(position, Move::Command(play, play.operation.command));
+            if let Some(regret) = play.operation.regret.filter(|_| self.one_in(2)) {
+                moves
+                    .insert(self.world.random.usize(position + 1..=moves.len()), Move::Command(play, regret));
+            }
+        }
+
+        for _ in 0..self.pick(&[0, 0, 1, 1, 1, 2, 3]) {
+            let earliest = usize::from(!self.one_in(4));
+            moves.insert(self.world.random.usize(earliest..=moves.len()), Move::Fault);
+        }
+        moves
+    }
+
+    /// Waits for a few proposals, or for a time of any magnitude.
+    fn pause(&mut self, asked: HostIndex) -> Result<()> {
+        if self.one_in(2) {
+            let steps = self.world.random.u64(1..=6);
+            return self.world.pass_steps(asked, steps, STEP_LIMIT).map(drop);
+        }
+        let magnitude = self.pick(&[10, 100, 1000, 3000, 12_000]);
+        let milliseconds = self.world.random.u64(..magnitude);
+        self.world.pass(Duration::from_millis(milliseconds))
+    }
+
+    /// Inflicts a fault on this host, or sometimes on all. Returns what must be mended.
+    fn inflict_any(&mut self, host: HostIndex) -> Result<Vec<(Fault, HostIndex)>> {
+        let fault = Fault::choose(&mut self.world.random);
+        let victims = if self.one_in(6) { self.world.cluster.hosts() } else { host..host + 1 };
+        let gap = Duration::from_millis(self.pick(&[0, 0, 5, 2000]));
+
+        let mut lasting = Vec::new();
+        for victim in victims {
+            if self.world.present_hosts().contains(&victim) && self.world.inflict(fault, victim)? {
+                lasting.push((fault, victim));
+            }
+            self.world.pass(gap)?;
+        }
+        Ok(lasting)
+    }
+
+    /// Lets the faults last for a while, and mends them in any order.
+    fn endure(&mut self, mut lasting: Vec<(Fault, HostIndex)>) -> Result<()> {
+        // A single dead host must not keep a guest off, unless the operator has weakened the cluster.
+        let round = &self.world.round;
+        let is_weakened = ["cluster shutdown", "host stop", "--copies", "trust reset"]
+            .iter()
+            .any(|part| round.has_command(part));
+        if matches!(lasting[..], [(Fault::PowerCut, _)]) && round.faults == 1 && !is_weakened {
+            self.world.expect_guests()?;
+        } else if !lasting.is_empty() {
+            let seconds = self.pick(&[0, 1, 3, 8, 11, 14, 18, 40]);
+            self.world.pass(Duration::from_secs(seconds))?;
+        }
+
+        self.world.random.shuffle(&mut lasting);
+        for (fault, host) in lasting {
+            self.world.mend(fault, host)?;
+            let gap = self.pick(&[0, 100, 3000]);
+            self.world.pass(Duration::from_millis(gap))?;
+        }
+        Ok(())
+    }
+}

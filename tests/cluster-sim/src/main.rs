@@ -1,0 +1,124 @@
+//! The command line of the simulator of whole clusters. Each history runs in a process and a sandbox of its own.
+
+use anyhow::{Context, Result};
+use clap::{Parser, Subcommand};
+use holdfast_cluster_sim::history::{self, Plot};
+use holdfast_cluster_sim::{operations, sandbox};
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, Instant, SystemTime};
+
+/// Plays histories on a simulated cluster of real Holdfast daemons. It needs root.
+///
+/// HOLDFAST_BIN names the program under test. The default is the holdfast beside this program.
+#[derive(Parser)]
+struct Options {
+    #[command(subcommand)]
+    task: Task,
+    /// Copy the logs and the data directories of the hosts into this folder at the end.
+    #[arg(long, global = true, value_name = "FOLDER")]
+    keep: Option<PathBuf>,
+    /// Write a line for each system call to this file.
+    #[arg(long, global = true, value_name = "FILE")]
+    trace: Option<PathBuf>,
+}
+
+#[derive(Subcommand)]
+enum Task {
+    /// Play and print the random history of a seed.
+    Seed { seed: u64 },
+    /// Play random histories on one core, and print those that fail.
+    Search {
+        #[arg(long, default_value_t = 2)]
+        minutes: u64,
+        /// The first seed. The default comes from the clock.
+        #[arg(long)]
+        from: Option<u64>,
+    },
+    /// Interrupt an operation after each of its proposals. Without a name, do so for all, and print those that fail.
+    Interrupt {
+        operation: Option<String>,
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+    },
+    /// Play each operation once, and check that they use the whole API.
+    Tour,
+}
+
+fn main() -> ExitCode {
+    match run(&Options::parse()) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            println!("FAILED {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Returns true if every history has passed.
+fn run(options: &Options) -> Result<bool> {
+    let operations = operations::all();
+    match &options.task {
+        Task::Seed { seed } => play(options, *seed, &Plot::Random),
+        Task::Tour => play(options, 1, &Plot::Tour),
+        Task::Interrupt { operation: Some(name), seed } => {
+            let names = Vec::from_iter(operations.iter().map(|(_, operation)| operation.name)).join(", ");
+            let found = operations.into_iter().find(|(_, operation)| operation.name == name);
+            let (theme, operation) =
+                found.with_context(|| format!("{name} is none of the operations {names}"))?;
+            play(options, *seed, &Plot::Interruptions(theme, operation))
+        }
+        Task::Interrupt { operation: None, seed } => play_all(
+            operations.iter().map(|(_, operation)| format!("interrupt {} --seed {seed}", operation.name)),
+        ),
+        Task::Search { minutes, from } => {
+            let first = from.unwrap_or(SystemTime::UNIX_EPOCH.elapsed()?.as_micros() as u64);
+            let end = Instant::now() + Duration::from_secs(minutes * 60);
+            play_all((first..).take_while(|_| Instant::now() < end).map(|seed| format!("seed {seed}")))
+        }
+    }
+}
+
+fn play(options: &Options, seed: u64, plot: &Plot) -> Result<bool> {
+    if !sandbox::is_inside() {
+        return Ok(sandbox::command()?.args(std::env::args_os().skip(1)).status()?.success());
+    }
+
+    let beside = std::env::current_exe()?.with_file_name("holdfast");
+    sandbox::furnish(&std::env::var_os("HOLDFAST_BIN").map_or(beside, PathBuf::from))?;
+    let trace = options.trace.as_ref().map(std::fs::File::create).transpose()?;
+    let result = history::play(
+        seed,
+        plot,
+        trace.map(|file| Box::new(std::io::LineWriter::new(file)) as Box<dyn Write>),
+    );
+
+    if let Some(folder) = &options.keep {
+        sandbox::copy_out(folder)?;
+    }
+    result.map(|()| true)
+}
+
+/// Runs this program with each of these lines of arguments.
+fn play_all(lines: impl Iterator<Item = String>) -> Result<bool> {
+    let began = Instant::now();
+    let mut played = 0;
+    let mut failed = 0;
+    for line in lines {
+        let output = sandbox::command()?.args(line.split(' ')).output()?;
+        played += 1;
+        if !output.status.success() {
+            failed += 1;
+            std::io::stdout().write_all(&[output.stdout, output.stderr].concat())?;
+            println!("Repeat it with: holdfast-cluster-sim {line}\n");
+        }
+        if played % 20 == 0 {
+            eprintln!("{played} histories so far, and {failed} failed");
+        }
+    }
+
+    println!("{played} histories in {} s, and {failed} failed.", began.elapsed().as_secs());
+    Ok(failed == 0)
+}

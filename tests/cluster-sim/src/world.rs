@@ -1,0 +1,306 @@
+//! Lets time pass in a cluster. Meanwhile it follows the operator's commands, restarts stopped daemons as their
+//! hosts would, and compares the reported health with the truth.
+
+use crate::cluster::{Cluster, Invocation, host_name, log_file, raft_database};
+use crate::kernel::{HostIndex, Kernel};
+use crate::operations::Effect;
+use crate::witness::{Witness, narrate};
+use anyhow::{Result, bail, ensure};
+use nix::sys::signal::Signal;
+use serde::Deserialize;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Greatest delay between an event and its line in the history.
+const TICK: Duration = Duration::from_millis(250);
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// Time from a daemon's planned stop until its next start.
+const REBOOT_TIME: Duration = Duration::from_secs(4);
+/// Time without a daemon after which the cluster must not be healthy.
+const NOTICE_TIME: Duration = Duration::from_secs(30);
+const MAX_QUOTED_CHARS: usize = 200;
+
+/// A VM, as the API shows it.
+#[derive(Clone, Deserialize)]
+pub struct Vm {
+    pub name: String,
+    pub uuid: String,
+    pub state: String,
+    pub reason: Option<String>,
+    pub memory: u64,
+    pub tags: Vec<String>,
+    pub high_availability: bool,
+    pub disks: Vec<Value>,
+    pub interfaces: Vec<Value>,
+    host: Option<usize>,
+}
+
+impl Vm {
+    pub fn host(&self) -> Option<HostIndex> {
+        self.host.map(|id| id - 1)
+    }
+
+    pub fn is_waiting_for_guest(&self) -> bool {
+        self.state == "shutting-down" || self.state == "restarting"
+    }
+}
+
+struct RunningCommand {
+    line: String,
+    invocation: Invocation,
+    /// The UUIDs of the guests that should run if the command succeeds.
+    starts: BTreeSet<String>,
+}
+
+/// The state of the current round of a history.
+#[derive(Default)]
+pub struct Round {
+    /// The command lines that have been given, and those that have failed.
+    pub commands: Vec<String>,
+    pub failed_commands: Vec<String>,
+    pub faults: u32,
+    pub may_stop_daemons: bool,
+}
+
+impl Round {
+    pub fn has_command(&self, part: &str) -> bool {
+        self.commands.iter().any(|line| line.contains(part))
+    }
+}
+
+/// A cluster with its surroundings.
+pub struct World {
+    pub cluster: Cluster,
+    pub witness: Witness,
+    pub random: fastrand::Rng,
+    pub round: Round,
+    /// The VMs, as the operator has seen them last.
+    pub vms: Vec<Vm>,
+    /// The hosts whose daemons a fault keeps away, with the time at which that began.
+    pub absent: BTreeMap<HostIndex, Duration>,
+    stopped: BTreeMap<HostIndex, Duration>,
+    commands: Vec<RunningCommand>,
+    next_look: Duration,
+}
+
+impl World {
+    pub fn new(kernel: Kernel, random: fastrand::Rng) -> Result<Self> {
+        Ok(Self {
+            cluster: Cluster::install(kernel)?,
+            witness: Witness::new()?,
+            random,
+            round: Round::default(),
+            vms: Vec::new(),
+            absent: BTreeMap::new(),
+            stopped: BTreeMap::new(),
+            commands: Vec::new(),
+            next_look: Duration::ZERO,
+        })
+    }
+
+    pub fn now(&self) -> Duration {
+        self.cluster.kernel.now()
+    }
+
+    pub fn narrate(&self, text: impl std::fmt::Display) {
+        narrate(self.now(), text);
+    }
+
+    pub fn present_hosts(&self) -> Vec<HostIndex> {
+        let is_present =
+            |host: &HostIndex| !self.absent.contains_key(host) && !self.stopped.contains_key(host);
+        self.cluster.hosts().filter(is_present).collect()
+    }
+
+    pub fn any_present_host(&mut self) -> Option<HostIndex> {
+        self.random.choice(self.present_hosts())
+    }
+
+    /// Starts a command line, and notes what it asks of the guests.
+    pub fn command(&mut self, host: HostIndex, line: &str) -> Result<()> {
+        self.witness.observe(&self.cluster.kernel)?;
+        self.narrate(format_args!("{}$ holdfast {line}", host_name(host)));
+
+        let now = self.now();
+        let effect = Effect::of(line);
+        let is_calm = self.round.faults == 0 && self.commands.is_empty();
+        let is_stop_pending = self.commands.iter().any(|other| Effect::of(&other.line).stops());
+        let mut starts = BTreeSet::new();
+        for (uuid, guest) in &mut self.witness.guests {
+            guest.wish.has_reserved_room = false;
+            if !Effect::concerns(line, &guest.names) {
+                continue;
+            }
+
+            let is_undisturbed = is_calm && guest.is_running(now);
+            effect.apply(&mut guest.wish, is_undisturbed);
+            match effect {
+                Effect::Starts if !is_stop_pending && !line.contains("--tag") => {
+                    _ = starts.insert(uuid.clone())
+                }
+                _ if effect.stops() => {
+                    self.commands.iter_mut().for_each(|other| _ = other.starts.remove(uuid))
+                }
+                _ => {}
+            }
+        }
+
+        self.round.may_stop_daemons |= matches!(effect, Effect::StopsDaemons | Effect::StopsCluster);
+        self.round.commands.push(line.into());
+        let invocation = self.cluster.start(host, line)?;
+        self.commands.push(RunningCommand { line: line.into(), invocation, starts });
+        Ok(())
+    }
+
+    pub fn has_running_commands(&self) -> bool {
+        !self.commands.is_empty()
+    }
+
+    /// Waits for all commands, and kills those that need longer than `patience`.
+    pub fn finish_commands(&mut self, patience: Duration) -> Result<()> {
+        let end = self.now() + patience;
+        while let Some(process) = self.commands.first().map(|command| command.invocation.process) {
+            self.run_until(end, |kernel| kernel.exit_code(process).is_some())?;
+            self.cluster.kernel.kill(process)?;
+            self.follow_commands()?;
+        }
+        Ok(())
+    }
+
+    fn follow_commands(&mut self) -> Result<()> {
+        let kernel = &self.cluster.kernel;
+        let exit_code = |command: &RunningCommand| kernel.exit_code(command.invocation.process);
+        for command in self.commands.extract_if(.., |command| exit_code(command).is_some()) {
+            let output = command.invocation.output();
+            ensure!(!output.contains("panicked"), "panic: {output}");
+            let last_line = output.lines().last().unwrap_or("(no output)");
+            let verb = Vec::from_iter(command.line.split(' ').take(2)).join(" ");
+            narrate(kernel.now(), format_args!("    {verb}: {last_line:.MAX_QUOTED_CHARS$}"));
+
+            if exit_code(&command) != Some(0) {
+                self.round.failed_commands.push(command.line);
+                continue;
+            }
+            for (_, guest) in
+                self.witness.guests.iter_mut().filter(|(uuid, _)| command.starts.contains(*uuid))
+            {
+                guest.wish.should_run = true;
+                guest.wrote_at = kernel.now();
+            }
+        }
+        Ok(())
+    }
+
+    pub fn pass(&mut self, time: Duration) -> Result<()> {
+        self.run_until(self.now() + time, |_| false).map(drop)
+    }
+
+    /// Runs until a host has stored this many further proposals. Returns false if it has not within `limit`.
+    pub fn pass_steps(&mut self, host: HostIndex, steps: u64, limit: Duration) -> Result<bool> {
+        let database = raft_database(host);
+        let flushes = |kernel: &Kernel| kernel.hosts[host].storage.flushes(&database);
+        let goal = flushes(&self.cluster.kernel) + steps;
+        self.run_until(self.now() + limit, |kernel| flushes(kernel) >= goal)
+    }
+
+    fn run_until(&mut self, end: Duration, is_done: impl Fn(&Kernel) -> bool) -> Result<bool> {
+        while !is_done(&self.cluster.kernel) && self.now() < end {
+            self.cluster.kernel.run_until(end.min(self.now() + TICK), &is_done)?;
+            self.witness.observe(&self.cluster.kernel)?;
+            self.follow_commands()?;
+            self.follow_daemons()?;
+
+            if self.now() >= self.next_look && !is_done(&self.cluster.kernel) {
+                self.next_look = self.now() + LOOK_INTERVAL;
+                self.check_health()?;
+                self.reboot_for_update()?;
+            }
+        }
+        Ok(is_done(&self.cluster.kernel))
+    }
+
+    fn follow_daemons(&mut self) -> Result<()> {
+        for host in self.present_hosts() {
+            match self.cluster.kernel.exit_code(self.cluster.daemons[host]) {
+                None => {}
+                Some(0) if self.round.may_stop_daemons => {
+                    self.narrate(format_args!("    the daemon of {} has stopped", host_name(host)));
+                    self.stopped.insert(host, self.now());
+                }
+                Some(code) => {
+                    let log = std::fs::read_to_string(log_file(host))?;
+                    bail!(
+                        "daemon-ended: {}, with {code}: {}",
+                        host_name(host),
+                        log.lines().last().unwrap_or_default()
+                    );
+                }
+            }
+        }
+
+        let now = self.now();
+        self.stopped.retain(|host, _| !self.absent.contains_key(host));
+        for (host, _) in self.stopped.extract_if(.., |_, since| now >= *since + REBOOT_TIME) {
+            self.cluster.start_daemon(host)?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a host calls the cluster healthy although it is not.
+    fn check_health(&mut self) -> Result<()> {
+        let now = self.now();
+        let lost = self.absent.iter().find(|(_, since)| now > **since + NOTICE_TIME);
+        let lost = lost.map(|(host, _)| format!("{} is away", host_name(*host)));
+        let stalled =
+            self.witness.guests.values().find(|guest| guest.is_stalled(now) && !guest.wish.may_vanish);
+        let stalled = stalled.map(|guest| format!("{} has stopped writing", guest.name()));
+
+        if let Some(trouble) = stalled.or(lost)
+            && let Some(host) = self.any_present_host()
+            && let Some(status) = self.cluster.get(host, "status")?
+        {
+            ensure!(
+                status["health"] != "healthy",
+                "untrue-health: {} says healthy, but {trouble}",
+                host_name(host)
+            );
+        }
+        Ok(())
+    }
+
+    /// Restarts the daemon whose host an update wants to reboot. In a demo, that stands for the reboot.
+    fn reboot_for_update(&mut self) -> Result<()> {
+        let Some(asked) = self.any_present_host().filter(|_| self.round.has_command("cluster update")) else {
+            return Ok(());
+        };
+        let update = self.cluster.get(asked, "cluster/update")?.unwrap_or_default();
+        let hosts = update["hosts"].as_array().into_iter().flatten();
+        let is_rebooting =
+            |host: &&Value| host["state"] == "running" && host["summary"].to_string().contains("reboots");
+
+        for entry in hosts.filter(is_rebooting) {
+            if let Some(host) =
+                self.present_hosts().into_iter().find(|host| entry["name"] == host_name(*host))
+            {
+                self.cluster.signal_daemon(host, Signal::SIGTERM)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the list of VMs. Returns false if the host does not answer.
+    pub fn look_at_vms(&mut self, host: HostIndex) -> Result<bool> {
+        let Some(vms) = self.cluster.list(host, "vms")? else { return Ok(false) };
+        self.vms = vms;
+        self.witness.observe(&self.cluster.kernel)?;
+
+        for vm in &self.vms {
+            let guest = self.witness.guests.entry(vm.uuid.clone()).or_default();
+            if guest.name() != vm.name {
+                guest.names.push(vm.name.clone());
+            }
+        }
+        Ok(true)
+    }
+}
