@@ -9,13 +9,10 @@
 //! can be slow, unavailable or lose replies. A link is a FIFO queue that loses all frames in flight when it
 //! breaks.
 //!
-//! [`agents`] is a second simulation. It has no storage, and runs the decisions about VM processes.
-//!
 //! [`faults`] describes the limits on injected faults, which stay within the tolerance of the replication
 //! rules.
 #![forbid(unsafe_code)]
 
-pub mod agents;
 mod breaches;
 pub mod client;
 pub mod control;

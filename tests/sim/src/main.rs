@@ -3,7 +3,7 @@
 
 use clap::Parser;
 use holdfast_sim::options::{CommandLine, FIRST_SMALL_SEED};
-use holdfast_sim::{agents, run_seed};
+use holdfast_sim::run_seed;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
@@ -52,10 +52,7 @@ impl Runs {
     /// Runs one seed, and prints its result in one piece.
     fn run(&self, seed: u64) {
         let options = self.line.options(seed);
-        let result = match self.line.agents {
-            true => agents::run(seed, options.verbose).map(|counts| format!("{counts:?}")),
-            false => run_seed(&options).map(|summary| summary.to_string()),
-        };
+        let result = run_seed(&options);
 
         self.total.fetch_add(1, Relaxed);
         match result {

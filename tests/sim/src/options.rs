@@ -412,9 +412,6 @@ pub struct CommandLine {
     /// Derives the cluster, the workload and the faults from each seed. Seeds from 10^18 have small worlds.
     #[arg(long)]
     pub mixed: bool,
-    /// Simulates the VM agents instead of the storage. Only the seeds and --verbose apply.
-    #[arg(long)]
-    pub agents: bool,
     /// Runs consecutive seeds for this long, on all cores. With --mixed, small worlds get half of the time.
     #[arg(long, conflicts_with_all = ["seeds", "verbose"])]
     pub seconds: Option<u64>,

@@ -1,4 +1,4 @@
-//! Performs the actions of a planned stop. [`crate::agents`] performs those that concern VMs.
+//! Performs the actions of a planned stop. This simulation has no VMs.
 
 use super::{Acted, Caller, ProcedureEvent, ProcedureId};
 use crate::event::Event;

@@ -1,6 +1,5 @@
-//! Tests of the engine and the agents in the simulator.
+//! Tests of the engine in the simulator.
 
-mod agents;
 mod breaches;
 mod bursts;
 mod common;
