@@ -69,6 +69,8 @@ Development:
   sim              run the simulator's tests with all fixed seeds, and then new seeds
     --minutes N      time for the new seeds, which use all cores (default: 2); taskset -c 0 ./x sim uses one
   seeds            simulate only the last ten failed seeds, and then new ones; takes --minutes too
+  histories        play new random histories on simulated clusters of the real programs (needs root); takes --minutes too
+    --interrupt      instead, interrupt each operation after each of its steps
   fuzz [TARGET]    fuzz the parsers of untrusted input, and store the corpus: iscsi, nbd, frames, http, import (default: all)
     --minutes N      time for each target (default: 20)
   scale [HOSTS]    measure the control plane's work for clusters of 5 to HOSTS hosts (default: 100; about 8 minutes)
@@ -102,7 +104,7 @@ USAGE
 verb=${1:-help}
 [ $# = 0 ] || shift
 case $verb in
-up | down | clean | status | intrude | lint | deny | bench | sim | seeds | scale | fuzz | incident | lab | release) "$verb" "$@" ;;
+up | down | clean | status | intrude | lint | deny | bench | sim | seeds | histories | scale | fuzz | incident | lab | release) "$verb" "$@" ;;
 package) make_package "$@" ;;
 dependencies) [ $# = 0 ] || bad "dependencies takes no arguments"; install_all_packages ;;
 backup-worker) run_backup_worker ;;

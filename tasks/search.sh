@@ -1,13 +1,13 @@
 # shellcheck shell=bash
-# Searches for new failures with random input: `./x sim` and `./x seeds` with the simulator, and `./x fuzz`.
+# Searches for new failures with random input: `./x sim`, `./x seeds` and `./x histories` with the simulators, and `./x fuzz`.
 
 readonly FUZZERS="iscsi nbd frames http import"
 
 # Prints the path of the simulator. The tests' build has all assertions, the map's invariants and the overflow checks.
 simulator() { echo "$(target_dir)/debug/holdfast-sim"; }
 
-# Builds the simulator, and sets the caller's variable `minutes` from the arguments.
-prepare_simulator() {
+# Sets the caller's variable `minutes` from the arguments, and installs the compiler.
+prepare_search() {
     if [ $# -gt 0 ]; then
         [ $# = 2 ] && [ "$1" = --minutes ] && [[ $2 =~ ^[1-9][0-9]{0,4}$ ]] || bad "$verb takes --minutes and a number, such as --minutes 60"
         minutes=$2
@@ -16,6 +16,10 @@ prepare_simulator() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES
     install_toolchain
+}
+
+prepare_simulator() {
+    prepare_search "$@"
     build holdfast-sim --workspace --bin=holdfast-sim
 }
 
@@ -56,6 +60,17 @@ sim() {
     HOLDFAST_SIM_SEARCH=1 run_selected --profile search -E 'package(holdfast-sim) | package(holdfast-cluster)' || failed=1
     try_new_seeds $((minutes * 60))
     [ $failed = 0 ] || fail "the new seeds passed, but a test with fixed seeds failed; see the output above"
+}
+
+# Plays histories of whole clusters (docs/cluster-simulator.md). A search runs on each core that this process may use.
+histories() {
+    local minutes=2 program; program=$(target_dir)/debug/holdfast-cluster-sim
+    if [ "$*" = --interrupt ]; then prepare_search; else prepare_search "$@"; fi
+    install_packages qemu-utils
+    HOLDFAST_BIN='' build_programs holdfast "$BACKUP_WORKER" holdfast-cluster-sim qemu-model
+
+    if [ "$*" = --interrupt ]; then set -- interrupt; else set -- search --minutes "$minutes"; fi
+    as_root env HOLDFAST_BIN="$(binary)" "$program" "$@" || fail "a history has failed; see the output above"
 }
 
 fuzz() {

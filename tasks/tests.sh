@@ -117,6 +117,7 @@ ignored_tests() {
 quick_tests() {
     local slow='package(holdfast-tests) & kind(test) - binary_id(holdfast-tests::repository)'
     slow+=' | binary_id(holdfast-backup::repository) | binary_id(holdfast-qemu::real) | binary_id(holdfast-recorder::host)'
+    slow+=' | binary_id(holdfast-cluster-sim::histories)'
     echo "not ($slow) | $(sed -n 's/^[^#].*/test(=&)/p' tests/promises.txt | paste -sd '|')"
 }
 

@@ -21,6 +21,7 @@ pub const FIRST_VMS: [&str; 3] = ["ledger", "shop", "wiki"];
 
 /// Problems that rightly outlast their causes, or that follow from the operator's own choices.
 const LASTING_PROBLEMS: &[&str] = &[
+    "disk-failing",
     "ha-no-capacity",
     "vm-forced-off",
     "host-crashing",
@@ -79,12 +80,17 @@ impl World {
         })?;
 
         let boot = self.witness.harms.iter().find(|(harm, ..)| *harm == Harm::UnaskedBoot);
-        if let Some((_, uuid, _)) = boot.filter(|_| self.round.faults == 0) {
-            bail!("needless-boot: {} was booted again without a fault", self.witness.guests[uuid].name());
+        if let Some((_, uuid, _)) = boot.filter(|_| !self.round.may_cost_guests) {
+            bail!(
+                "needless-boot: {} was booted again although no fault called for that",
+                self.witness.guests[uuid].name()
+            );
         }
         for host in self.cluster.hosts() {
             let log = std::fs::read_to_string(log_file(host))?;
-            let panic = Vec::from_iter(log.lines().skip_while(|line| !line.contains("panicked")).take(2));
+            let is_bug =
+                |line: &str| line.contains("panicked") || line.contains("stopped by an internal check");
+            let panic = Vec::from_iter(log.lines().skip_while(|line| !is_bug(line)).take(2));
             ensure!(panic.is_empty(), "panic: {}: {}", host_name(host), panic.join(" "));
         }
 
@@ -154,7 +160,7 @@ impl World {
 
         // The exact reserve of a host is the product's business.
         let has_room = |host: HostIndex| {
-            self.witness.used_memory_mib(kernel, host) + needed <= kernel.hosts[host].memory_mib * 3 / 4
+            self.witness.used_memory_mib(kernel, host) + needed <= kernel.hosts[host].memory_mib * 2 / 3
         };
         let is_allowed = |host| !self.round.has_command(&format!("maintenance on {}", host_name(host)));
         let is_usable = |host| !self.absent.contains_key(&host) && is_allowed(host) && has_room(host);
@@ -205,6 +211,10 @@ impl World {
                 devices.filter(|device| device["attaching"] == true || device["detaching"] == true);
             left.extend(changing.map(|device| format!("a change of {}: {device}", vm.name)));
         }
+
+        let survivors =
+            self.round.stopped_processes.iter().filter(|id| self.cluster.kernel.host_of(**id).is_some());
+        left.extend(survivors.map(|id| format!("the QEMU {id}, whose VM was stopped")));
 
         let mut shown = Vec::from_iter(vms.iter().filter_map(|vm| Some((vm.uuid.clone(), vm.host()?))));
         shown.sort();

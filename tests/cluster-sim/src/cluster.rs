@@ -114,6 +114,8 @@ impl Cluster {
             ("TMPDIR", FOLDER),
             ("TZ", "UTC"),
         ]);
+        // Linux would clear a huge page for each new thread.
+        command.envs([("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "-1")]);
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         self.kernel.spawn(host, &mut command)
     }

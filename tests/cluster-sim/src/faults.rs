@@ -12,6 +12,8 @@ use std::time::Duration;
 
 const SLOW_FLUSH: DiskFault = DiskFault::FlushesIn(Duration::from_millis(400));
 const SLOW_NETWORK: Duration = Duration::from_millis(80);
+/// Length of an outage that ends well before the takeover time, even with TCP's backoff.
+const BRIEF_OUTAGE: Duration = Duration::from_secs(4);
 const CLOCK_ERROR: Duration = Duration::from_secs(2 * 3600);
 
 /// A fault of one host, or of one of its guests.
@@ -90,6 +92,7 @@ impl World {
         self.witness.observe(&self.cluster.kernel)?;
         self.narrate(format_args!("FAULT {} {}", host_name(host), fault.words()));
         self.round.faults += 1;
+        self.weigh(fault);
         self.witness.guests.values_mut().for_each(|guest| guest.wish.has_reserved_room = false);
 
         match fault {
@@ -111,7 +114,22 @@ impl World {
 
     pub fn mend(&mut self, fault: Fault, host: HostIndex) -> Result<()> {
         self.narrate(format_args!("MENDED {} {}", host_name(host), fault.words()));
+        self.weigh(fault);
         self.switch(fault, host, false)
+    }
+
+    /// Decides, at the beginning and at the end of a fault, whether it may cost a guest its life.
+    fn weigh(&mut self, fault: Fault) {
+        let now = self.now();
+        self.round.may_cost_guests |= match fault {
+            Fault::PowerCut | Fault::QemuCrash | Fault::GuestPanic => true,
+            Fault::DataDisk(_) | Fault::SystemDisk(SLOW_FLUSH) | Fault::SlowNetwork | Fault::ClockJump => {
+                false
+            }
+            Fault::ConnectionsReset | Fault::GuestPowerOff | Fault::CommandsKilled => false,
+            Fault::BrokenLink if self.round.faults == 1 => false,
+            _ => now > *self.round.outage_began.get_or_insert(now) + BRIEF_OUTAGE,
+        };
     }
 
     /// Begins or ends a fault that lasts.

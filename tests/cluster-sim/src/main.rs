@@ -4,10 +4,16 @@ use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
 use holdfast_cluster_sim::history::{self, Plot};
 use holdfast_cluster_sim::{operations, sandbox};
+use nix::sys::resource::{UsageWho, getrusage};
+use parking_lot::Mutex;
+use rustix::thread::CpuSet;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
+
+/// Number of histories between two lines of progress.
+const PROGRESS_INTERVAL: u32 = 20;
 
 /// Plays histories on a simulated cluster of real Holdfast daemons. It needs root.
 ///
@@ -28,7 +34,7 @@ struct Options {
 enum Task {
     /// Play and print the random history of a seed.
     Seed { seed: u64 },
-    /// Play random histories on one core, and print those that fail.
+    /// Play random histories on all cores, and print those that fail.
     Search {
         #[arg(long, default_value_t = 2)]
         minutes: u64,
@@ -101,24 +107,46 @@ fn play(options: &Options, seed: u64, plot: &Plot) -> Result<bool> {
     result.map(|()| true)
 }
 
-/// Runs this program with each of these lines of arguments.
-fn play_all(lines: impl Iterator<Item = String>) -> Result<bool> {
-    let began = Instant::now();
+/// Runs this program with each of these lines of arguments, on all cores that it may use.
+fn play_all(lines: impl Iterator<Item = String> + Send) -> Result<bool> {
+    let lines = &Mutex::new(lines);
+    let allowed = rustix::thread::sched_getaffinity(None)?;
+    let (results, outputs) = std::sync::mpsc::channel();
     let mut played = 0;
     let mut failed = 0;
-    for line in lines {
-        let output = sandbox::command()?.args(line.split(' ')).output()?;
-        played += 1;
-        if !output.status.success() {
-            failed += 1;
-            std::io::stdout().write_all(&[output.stdout, output.stderr].concat())?;
-            println!("Repeat it with: holdfast-cluster-sim {line}\n");
-        }
-        if played % 20 == 0 {
-            eprintln!("{played} histories so far, and {failed} failed");
-        }
-    }
 
-    println!("{played} histories in {} s, and {failed} failed.", began.elapsed().as_secs());
-    Ok(failed == 0)
+    std::thread::scope(|threads| {
+        for core in (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)) {
+            let results = results.clone();
+            let play = move |line: String| {
+                sandbox::stay_on(core)?;
+                anyhow::Ok((sandbox::command()?.args(line.split(' ')).output()?, line))
+            };
+            threads.spawn(move || {
+                std::iter::from_fn(|| lines.lock().next()).all(|line| results.send(play(line)).is_ok())
+            });
+        }
+        drop(results);
+
+        for result in outputs {
+            let (output, line) = result?;
+            played += 1;
+            if !output.status.success() {
+                failed += 1;
+                std::io::stdout().write_all(&[output.stdout, output.stderr].concat())?;
+                println!("Repeat it with: holdfast-cluster-sim {line}\n");
+            }
+            if played % PROGRESS_INTERVAL == 0 || !output.status.success() {
+                print_totals(played, failed)?;
+            }
+        }
+        print_totals(played, failed).map(|()| failed == 0)
+    })
+}
+
+fn print_totals(played: u32, failed: u32) -> Result<()> {
+    let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
+    let seconds = (usage.user_time() + usage.system_time()).tv_sec();
+    println!("{played} histories have taken {seconds} processor seconds, and {failed} have failed.");
+    Ok(())
 }

@@ -30,12 +30,17 @@ pub fn command() -> Result<Command> {
     Ok(command)
 }
 
+/// Binds this thread and its future children to a core.
+pub fn stay_on(core: usize) -> Result<()> {
+    let mut cores = CpuSet::new();
+    cores.set(core);
+    Ok(sched_setaffinity(None, &cores)?)
+}
+
 /// Fills the new namespaces. `holdfast` is the program under test.
 pub fn furnish(holdfast: &Path) -> Result<()> {
     // Only one thread runs at a time, and waking it on another core takes longer than most turns.
-    let mut core = CpuSet::new();
-    core.set(sched_getcpu());
-    sched_setaffinity(None, &core)?;
+    stay_on(sched_getcpu())?;
 
     let holdfast = holdfast.canonicalize().with_context(|| format!("cannot find {}", holdfast.display()))?;
     for folder in ["/run", "/sys"] {

@@ -132,7 +132,12 @@ impl Witness {
         }
         for (index, host) in kernel.hosts.iter().enumerate() {
             let used = self.used_memory_mib(kernel, index);
-            ensure!(used <= host.memory_mib, "overfilled: {} runs guests with {used} MiB", host_name(index));
+            // The manual promises the host at least a tenth of its memory.
+            ensure!(
+                used <= host.memory_mib * 9 / 10,
+                "overfilled: {} runs guests with {used} MiB",
+                host_name(index)
+            );
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 //! hosts would, and compares the reported health with the truth.
 
 use crate::cluster::{Cluster, Invocation, host_name, log_file, raft_database};
-use crate::kernel::{HostIndex, Kernel};
+use crate::kernel::{HostIndex, Kernel, Pid};
 use crate::operations::Effect;
 use crate::witness::{Witness, narrate};
 use anyhow::{Result, bail, ensure};
@@ -51,6 +51,8 @@ struct RunningCommand {
     invocation: Invocation,
     /// The UUIDs of the guests that should run if the command succeeds.
     starts: BTreeSet<String>,
+    /// The QEMU that must end if the command succeeds.
+    ends: Option<Pid>,
 }
 
 /// The state of the current round of a history.
@@ -60,7 +62,12 @@ pub struct Round {
     pub commands: Vec<String>,
     pub failed_commands: Vec<String>,
     pub faults: u32,
+    /// A fault has ended a guest, or has given Holdfast a reason to replace one.
+    pub may_cost_guests: bool,
+    /// The time of the first fault that has kept a host from serving.
+    pub outage_began: Option<Duration>,
     pub may_stop_daemons: bool,
+    pub stopped_processes: Vec<Pid>,
 }
 
 impl Round {
@@ -127,12 +134,14 @@ impl World {
         let is_calm = self.round.faults == 0 && self.commands.is_empty();
         let is_stop_pending = self.commands.iter().any(|other| Effect::of(&other.line).stops());
         let mut starts = BTreeSet::new();
+        let mut ends = None;
         for (uuid, guest) in &mut self.witness.guests {
             guest.wish.has_reserved_room = false;
             if !Effect::concerns(line, &guest.names) {
                 continue;
             }
 
+            ends = guest.process.filter(|_| line.starts_with("vm stop"));
             let is_undisturbed = is_calm && guest.is_running(now);
             effect.apply(&mut guest.wish, is_undisturbed);
             match effect {
@@ -149,7 +158,7 @@ impl World {
         self.round.may_stop_daemons |= matches!(effect, Effect::StopsDaemons | Effect::StopsCluster);
         self.round.commands.push(line.into());
         let invocation = self.cluster.start(host, line)?;
-        self.commands.push(RunningCommand { line: line.into(), invocation, starts });
+        self.commands.push(RunningCommand { line: line.into(), invocation, starts, ends });
         Ok(())
     }
 
@@ -182,6 +191,7 @@ impl World {
                 self.round.failed_commands.push(command.line);
                 continue;
             }
+            self.round.stopped_processes.extend(command.ends);
             for (_, guest) in
                 self.witness.guests.iter_mut().filter(|(uuid, _)| command.starts.contains(*uuid))
             {

@@ -3,6 +3,7 @@
 
 mod guest;
 mod migration;
+mod model;
 
 use holdfast_qemu::{CommandError, DiskSockets, Hypervisor, Process, Processes, StartError, shut_down_guest};
 use holdfast_vm::{

@@ -14,7 +14,7 @@ use blanks::Play;
 use std::io::Write;
 use std::time::Duration;
 
-const HOST_MEMORY_MIB: u64 = 8192;
+const HOST_MEMORY_MIB: u64 = 9 << 10;
 /// Greatest error of a host's clock. NTP corrects up to this rate.
 const MAX_DRIFT_PPM: u32 = 500;
 /// Time after which the operator stops waiting for a command.
@@ -62,6 +62,11 @@ pub fn play(seed: u64, plot: &Plot, trace: Option<Box<dyn Write>>) -> Result<()>
         "The history ends with the digest {:016x}.",
         history.world.cluster.kernel.digest()
     ));
+
+    // Linux counts the processor time of a child only if its parent has waited for it.
+    for host in history.world.cluster.hosts() {
+        history.world.cluster.kernel.power_off(host)?;
+    }
     result
 }
 

@@ -1,0 +1,27 @@
+//! Runs the other tests of this program against the model of QEMU in `tests/cluster-sim`, so that it stays true.
+
+use std::process::Command;
+
+/// The tests that need more than the model has.
+const REAL_ONLY: [&str; 3] = [
+    // The model has no handler for SIGTERM.
+    "a_process_that_is_killed_has_crashed",
+    // The model has no machine types, memory or firmware.
+    "an_invalid_launch_reports_why",
+    // The model has no disk controllers.
+    "a_failed_pvscsi_request",
+];
+
+#[test]
+fn the_model_of_qemu_passes_the_same_tests() {
+    let tests = std::env::current_exe().unwrap();
+    let model = tests.parent().unwrap().with_file_name("qemu-model");
+    assert!(model.exists(), "build {} first", model.display());
+    let folder = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink(model, folder.path().join("qemu-system-x86_64")).unwrap();
+
+    let mut command = Command::new(tests);
+    command.env("PATH", format!("{}:{}", folder.path().display(), std::env::var("PATH").unwrap()));
+    command.args(["--test-threads=1", "--skip=model::"]).args(REAL_ONLY.map(|name| format!("--skip={name}")));
+    assert!(command.status().unwrap().success());
+}

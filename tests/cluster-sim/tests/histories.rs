@@ -1,0 +1,38 @@
+//! Fixed histories of whole clusters. `./x histories` plays many more.
+
+use std::process::Command;
+
+/// Plays a history that must pass, and returns its text.
+fn play(arguments: &str) -> String {
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_holdfast-cluster-sim")).args(arguments.split(' ')).output().unwrap();
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success(), "{text}Repeat it, as root, with: holdfast-cluster-sim {arguments}");
+    text
+}
+
+/// The text ends with a digest of all system calls and all traffic.
+#[test]
+fn a_seed_repeats_exactly() {
+    let has_fault = |(_, text): &(u64, String)| text.contains("FAULT");
+    let (seed, first) = (1..).map(|seed| (seed, play(&format!("seed {seed}")))).find(has_fault).unwrap();
+    assert!(first.contains("digest"), "{first}");
+    assert_eq!(first, play(&format!("seed {seed}")));
+}
+
+#[test]
+fn each_endpoint_that_changes_something_is_played_or_has_a_reason() {
+    play("tour");
+}
+
+#[test]
+fn a_rollback_survives_an_interruption_at_each_step() {
+    let history = play("interrupt rollback");
+    assert!(history.contains("Step 4 is stored"), "{history}");
+}
+
+#[test]
+fn a_migration_survives_an_interruption_at_each_step() {
+    let history = play("interrupt migrate");
+    assert!(history.contains("Step 3 is stored"), "{history}");
+}
