@@ -2,16 +2,19 @@
 //!
 //! The checks use only the API, the notifications and the guests' own reports. Each flaw begins with its rule's name.
 
-use crate::cluster::{host_name, log_file};
+use crate::cluster::{disk_file, host_name, log_file};
 use crate::kernel::HostIndex;
 use crate::witness::{Guest, Harm, Wish};
 use crate::world::{Round, Vm, World};
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
+use std::path::Path;
 use std::time::Duration;
 
-/// Time for which the same flaws may last. It covers the longest timers of the product.
+/// Time for which the same flaws may last. It covers the product's longest backoff.
 const PATIENCE: Duration = Duration::from_secs(330);
+/// The same, while a guest shuts down. Holdfast reports that only after ten minutes.
+const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(700);
 /// Time for which changing flaws may last.
 const SETTLE_LIMIT: Duration = Duration::from_secs(1200);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -56,7 +59,9 @@ impl World {
                 changed = self.now();
                 earlier = shapes;
             }
-            if self.now() > changed + PATIENCE || self.now() > began + SETTLE_LIMIT {
+            let patience =
+                if self.vms.iter().any(Vm::is_waiting_for_guest) { SHUTDOWN_PATIENCE } else { PATIENCE };
+            if self.now() > changed + patience || self.now() > began + SETTLE_LIMIT {
                 bail!("{}", flaws.join("\n"));
             }
         }
@@ -89,7 +94,7 @@ impl World {
         for host in self.cluster.hosts() {
             let log = std::fs::read_to_string(log_file(host))?;
             let is_bug =
-                |line: &str| line.contains("panicked") || line.contains("stopped by an internal check");
+                |line: &str| line.contains("panicked at") || line.contains("stopped by an internal check");
             let panic = Vec::from_iter(log.lines().skip_while(|line| !is_bug(line)).take(2));
             ensure!(panic.is_empty(), "panic: {}: {}", host_name(host), panic.join(" "));
         }
@@ -104,12 +109,14 @@ impl World {
     pub fn adopt_wishes(&mut self) {
         let now = self.now();
         for (uuid, guest) in &mut self.witness.guests {
-            if self.vms.iter().any(|vm| vm.uuid == *uuid && vm.state == "running") {
+            let vm = self.vms.iter().find(|vm| vm.uuid == *uuid);
+            if vm.is_some_and(|vm| vm.state == "running") {
                 guest.wish = Wish { should_run: true, ..Wish::default() };
                 guest.wrote_at = now;
             } else {
                 guest.wish.should_run = false;
             }
+            guest.wish.should_exist = vm.is_some();
         }
     }
 
@@ -118,9 +125,7 @@ impl World {
         for (uuid, guest) in &self.witness.guests {
             let name = guest.name();
             let Some(vm) = self.vms.iter().find(|vm| vm.uuid == *uuid) else {
-                flaws.extend(
-                    (guest.wish.should_run && !guest.wish.may_vanish).then(|| format!("vm-lost: {name}")),
-                );
+                flaws.extend(guest.wish.should_exist.then(|| format!("vm-lost: {name}")));
                 continue;
             };
 
@@ -150,11 +155,12 @@ impl World {
     /// Returns true if a VM may be off, because no host that the operator allows is sure to have room for it.
     fn may_wait_for_host(&self, vm: &Vm, guest: &Guest) -> bool {
         let kernel = &self.cluster.kernel;
-        let needed = vm.memory >> 20;
-        let is_on_absent_host = vm.host().is_some_and(|host| self.absent.contains_key(&host));
+        // Memory that was added for the next start must not keep a guest off after a failure.
+        let has_failed = guest.wish.should_run && !guest.wish.may_boot && !guest.will_power_off;
+        let needed = if has_failed { guest.memory_mib.min(vm.memory >> 20) } else { vm.memory >> 20 };
+        let is_on_absent_host = vm.host().is_some_and(|host| self.absent.contains(&host));
         let is_waiting = vm.state == "pending" || is_on_absent_host;
-        let could_ever_fit = needed < kernel.hosts[0].memory_mib;
-        if !is_waiting || guest.wish.has_reserved_room || guest.wish.should_run && !could_ever_fit {
+        if !is_waiting || guest.wish.has_reserved_room {
             return false;
         }
 
@@ -163,7 +169,7 @@ impl World {
             self.witness.used_memory_mib(kernel, host) + needed <= kernel.hosts[host].memory_mib * 2 / 3
         };
         let is_allowed = |host| !self.round.has_command(&format!("maintenance on {}", host_name(host)));
-        let is_usable = |host| !self.absent.contains_key(&host) && is_allowed(host) && has_room(host);
+        let is_usable = |host| !self.absent.contains(&host) && is_allowed(host) && has_room(host);
         let is_bound = !vm.high_availability || !guest.wish.should_run || self.round.has_command("--strict");
         if is_bound { !self.cluster.hosts().all(is_usable) } else { !self.cluster.hosts().any(is_usable) }
     }
@@ -229,6 +235,15 @@ impl World {
             return Ok(vec!["no-answer: a daemon is away".into()]);
         };
 
+        // A failed disk returns by itself only if it is needed. The manual tells the operator to add it again.
+        for path in self.select(host, "disks", "path", |disk| disk["state"] == "failed")? {
+            let owner = self.cluster.hosts().find(|host| disk_file(*host) == Path::new(&path));
+            if let Some(owner) = owner.filter(|_| self.round.has_disk_errors && !self.has_running_commands())
+            {
+                self.command(owner, &format!("disk add {path}"))?;
+            }
+        }
+
         let is_passing = |problem: &&Value| !LASTING_PROBLEMS.iter().any(|code| problem["code"] == *code);
         let problems = status["problems"].as_array().into_iter().flatten().filter(is_passing);
         Ok(problems
@@ -240,18 +255,26 @@ impl World {
         let mut flaws = Vec::new();
         for (harm, uuid, since) in &self.witness.harms {
             let guest = &self.witness.guests[uuid];
+            let told_of = |topic, since| self.witness.has_message(guest, topic, since);
             let (is_told, what) = match harm {
-                Harm::UnaskedBoot => (self.witness.has_message_about(guest, *since), "was booted again"),
-                Harm::Stall => (self.witness.has_message_since(*since), "stood still"),
+                // A series of crashes has one message.
+                Harm::UnaskedBoot => {
+                    (told_of("restarted", *since) || told_of("crashing", Duration::ZERO), "was booted again")
+                }
+                Harm::Stall => {
+                    (told_of("vm-", *since) || self.witness.has_critical_message(*since), "stood still")
+                }
             };
-            if !is_told && !guest.wish.may_vanish {
+            if !is_told && guest.wish.should_exist {
                 flaws.push(format!("nobody-told: {} {what}", guest.name()));
             }
         }
 
         for vm in self.vms.iter().filter(|vm| vm.is_waiting_for_guest()) {
             let guest = &self.witness.guests[&vm.uuid];
-            if !guest.asked_to_power_off_at.is_some_and(|since| self.witness.has_message_about(guest, since))
+            if !guest
+                .asked_to_power_off_at
+                .is_some_and(|since| self.witness.has_message(guest, "waiting", since))
             {
                 flaws.push(format!("nobody-told: {} is {}, but its guest ignores that", vm.name, vm.state));
             }

@@ -1,11 +1,12 @@
 //! Holdfast on the simulated hosts: its daemons, its command line, and the reading half of its API.
 
-use crate::kernel::{HostIndex, Kernel, Network, Pid};
+use crate::kernel::{DiskFault, HostIndex, Kernel, Network, Pid};
 use crate::sandbox;
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -17,6 +18,7 @@ use std::time::Duration;
 pub const FOLDER: &str = "/run/cluster";
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const ANSWER_POLL: Duration = Duration::from_millis(10);
+const START_TIME: Duration = Duration::from_secs(4);
 const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub fn host_name(host: HostIndex) -> String {
@@ -56,6 +58,7 @@ pub struct Cluster {
     pub kernel: Kernel,
     /// The latest daemon of each host, which may have ended.
     pub daemons: Vec<Pid>,
+    restarted_at: BTreeMap<HostIndex, Duration>,
     invocations: u32,
 }
 
@@ -63,7 +66,7 @@ impl Cluster {
     /// Installs a cluster on all hosts of the kernel.
     pub fn install(kernel: Kernel) -> Result<Self> {
         std::fs::create_dir_all(Path::new(FOLDER).join("commands"))?;
-        let mut cluster = Self { kernel, daemons: Vec::new(), invocations: 0 };
+        let mut cluster = Self { kernel, daemons: Vec::new(), restarted_at: BTreeMap::new(), invocations: 0 };
 
         for host in cluster.hosts() {
             cluster.kernel.power_on(host);
@@ -126,7 +129,16 @@ impl Cluster {
 
     pub fn start_daemon(&mut self, host: HostIndex) -> Result<()> {
         self.daemons[host] = self.spawn_daemon(host)?;
+        self.restarted_at.insert(host, self.kernel.now());
         Ok(())
+    }
+
+    /// Returns true if the daemon is just starting, and cannot read its data directory.
+    pub fn cannot_start_daemon(&self, host: HostIndex) -> bool {
+        let is_starting =
+            self.restarted_at.get(&host).is_some_and(|time| self.kernel.now() < *time + START_TIME);
+        is_starting
+            && self.kernel.hosts[host].storage.faults.get(&data_directory(host)) == Some(&DiskFault::Fails)
     }
 
     pub fn signal_daemon(&mut self, host: HostIndex, signal: Signal) -> Result<()> {

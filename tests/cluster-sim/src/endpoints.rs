@@ -19,12 +19,12 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
         "POST /alarms/{alarm}/acknowledge", "POST /mutes", "DELETE /mutes/{mute}",
     ]),
     ("They follow a loss or damage that lasts, but each fault of a history passes.", &[
-        "POST /disks/{disk}/lost", "POST /hosts/{host}/lost", "POST /hosts/{host}/expel", "POST /hosts/{host}/confirm-off",
+        "POST /disks/{disk}/lost", "POST /hosts/{host}/lost", "POST /hosts/{host}/expel",
         "POST /salvage", "POST /volumes/{volume}/salvage", "POST /volumes/{volume}/resolve",
         "POST /volumes/{volume}/check-differences", "DELETE /backup-targets/{target}/vanished",
     ]),
     ("A history keeps the hosts, disks, pool and backups that its checks know.", &[
-        "DELETE /hosts/{host}", "PUT /hosts/{host}/name", "POST /disks", "DELETE /disks/{disk}", "POST /pools",
+        "DELETE /hosts/{host}", "PUT /hosts/{host}/name", "DELETE /disks/{disk}", "POST /pools",
         "DELETE /pools/{pool}", "PUT /pools/{pool}/reclaim", "PATCH /backup-targets/{target}",
         "DELETE /backup-targets/{target}", "DELETE /backup-targets/{target}/backups/{backup}",
     ]),
@@ -42,6 +42,7 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
     ("They share their handlers with those for a VM.", &[
         "PUT /volumes/{volume}/snapshot-schedule", "DELETE /volumes/{volume}/snapshot-schedule",
     ]),
+    ("Random histories send them, but only after a fault.", &["POST /disks", "POST /hosts/{host}/confirm-off"]),
     ("Each installation sends it, but inside TLS.", &["POST /join"]),
 ];
 

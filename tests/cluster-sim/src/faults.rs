@@ -92,6 +92,7 @@ impl World {
         self.witness.observe(&self.cluster.kernel)?;
         self.narrate(format_args!("FAULT {} {}", host_name(host), fault.words()));
         self.round.faults += 1;
+        self.round.has_disk_errors |= fault == Fault::DataDisk(DiskFault::Fails);
         self.weigh(fault);
         self.witness.guests.values_mut().for_each(|guest| guest.wish.has_reserved_room = false);
 
@@ -121,6 +122,7 @@ impl World {
     /// Decides, at the beginning and at the end of a fault, whether it may cost a guest its life.
     fn weigh(&mut self, fault: Fault) {
         let now = self.now();
+        self.round.changed_at = now;
         self.round.may_cost_guests |= match fault {
             Fault::PowerCut | Fault::QemuCrash | Fault::GuestPanic => true,
             Fault::DataDisk(_) | Fault::SystemDisk(SLOW_FLUSH) | Fault::SlowNetwork | Fault::ClockJump => {
@@ -137,7 +139,7 @@ impl World {
         let now = self.now();
         if matches!(fault, Fault::PowerCut | Fault::DaemonAway | Fault::DaemonPause) {
             self.absent.remove(&host);
-            self.absent.extend(is_on.then_some((host, now)));
+            self.absent.extend(is_on.then_some(host));
         }
 
         let kernel = &mut self.cluster.kernel;

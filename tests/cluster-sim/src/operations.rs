@@ -200,7 +200,7 @@ impl Effect {
         wish.may_boot |= is_reboot || self == Self::StopsCluster || self == Self::Starts && !wish.should_run;
         wish.has_reserved_room = is_reboot && is_undisturbed;
         wish.may_lose_writes |= self == Self::Rewinds;
-        wish.may_vanish |= self == Self::Deletes;
+        wish.should_exist &= self != Self::Deletes;
         wish.should_run &= self != Self::Stops;
     }
 }

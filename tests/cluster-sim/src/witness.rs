@@ -29,7 +29,7 @@ pub struct Wish {
     pub should_run: bool,
     pub may_boot: bool,
     pub may_lose_writes: bool,
-    pub may_vanish: bool,
+    pub should_exist: bool,
     /// Holdfast has agreed to stop the guest in order to start it, and nothing has happened since.
     pub has_reserved_room: bool,
 }
@@ -42,11 +42,15 @@ pub struct Guest {
     pub wish: Wish,
     /// The QEMU that has executed the guest last.
     pub process: Option<Pid>,
+    pub memory_mib: u64,
     earlier_processes: BTreeSet<Pid>,
     ran_at: Duration,
     /// The time of its last write, or of the last moment at which none was due.
     pub wrote_at: Duration,
     record: u64,
+    /// A rollback has succeeded. Its snapshot was taken before the first write.
+    pub must_boot_blank: bool,
+    pub booted_blank_at: Duration,
     pub is_frozen: bool,
     pub asked_to_power_off_at: Option<Duration>,
     pub will_power_off: bool,
@@ -88,7 +92,8 @@ pub struct Witness {
     /// The harms of this round, with the UUIDs of their guests and the times at which they began.
     pub harms: BTreeSet<(Harm, String, Duration)>,
     qemus: BTreeMap<Pid, Qemu>,
-    messages: Vec<(Duration, String)>,
+    /// The alarms in all messages, with the times of their arrival.
+    told: Vec<(Duration, Value)>,
     reports: File,
     inbox: File,
 }
@@ -99,7 +104,7 @@ impl Witness {
             guests: BTreeMap::new(),
             harms: BTreeSet::new(),
             qemus: BTreeMap::new(),
-            messages: Vec::new(),
+            told: Vec::new(),
             reports: File::open(REPORTS)?,
             inbox: File::open(MESSAGES)?,
         })
@@ -115,15 +120,11 @@ impl Witness {
         for line in read_to_string(&self.inbox)?.lines() {
             let message: Value = serde_json::from_str(line)?;
             let text = message["text"].as_str().context("a notification has no text")?;
-            // A forecast names VMs too, but tells of no harm.
-            let is_forecast = message["alarms"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .all(|alarm| alarm["code"] == "ha-no-capacity");
-            if message["kind"] != "ended" && !is_forecast {
+            if message["kind"] != "ended" {
                 narrate(now, format_args!("    message: {}", text.lines().next().unwrap_or_default()));
-                self.messages.push((now, text.into()));
+                let alarms =
+                    ["alarms", "effects"].into_iter().filter_map(|list| message[list].as_array()).flatten();
+                self.told.extend(alarms.map(|alarm| (now, alarm.clone())));
             }
         }
 
@@ -165,6 +166,7 @@ impl Witness {
                 );
                 if guest.process != Some(process) {
                     tell("runs");
+                    guest.memory_mib = self.qemus[&process].memory_mib;
                     guest.earlier_processes.extend(guest.process.replace(process));
                 }
                 guest.ran_at = now;
@@ -173,6 +175,11 @@ impl Witness {
                 tell(&format!("boots with record {record}"));
                 let has_all_writes = record >= guest.record || guest.wish.may_lose_writes;
                 ensure!(has_all_writes, "lost-write: {name} has written record {}", guest.record);
+                ensure!(record == 0 || !guest.must_boot_blank, "wrong-data: {name} was not rolled back");
+                if record == 0 {
+                    guest.booted_blank_at = now;
+                    guest.must_boot_blank = false;
+                }
                 if guest.wish.should_run && !guest.wish.may_boot && !guest.has_powered_off {
                     self.harms.insert((Harm::UnaskedBoot, uuid, self.qemus[&process].follows));
                 }
@@ -184,6 +191,7 @@ impl Witness {
                 guest.has_powered_off = false;
             }
             Experience::Wrote { record } => {
+                ensure!(!guest.must_boot_blank, "wrong-data: {name} writes on after its rollback");
                 guest.record = record;
                 guest.wrote_at = now;
             }
@@ -210,8 +218,8 @@ impl Witness {
 
     /// Returns the memory of the guests that this host executes.
     pub fn used_memory_mib(&self, kernel: &Kernel, host: HostIndex) -> u64 {
-        let processes = self.guests.values().filter_map(|guest| guest.process);
-        processes.filter(|id| kernel.host_of(*id) == Some(host)).map(|id| self.qemus[&id].memory_mib).sum()
+        let is_here = |guest: &&Guest| guest.process.and_then(|id| kernel.host_of(id)) == Some(host);
+        self.guests.values().filter(is_here).map(|guest| guest.memory_mib).sum()
     }
 
     /// Returns the UUID and the host of each QEMU process that exists, in ascending order.
@@ -223,14 +231,16 @@ impl Witness {
         living
     }
 
-    pub fn has_message_since(&self, since: Duration) -> bool {
-        self.messages.iter().any(|(time, _)| *time >= since)
+    pub fn has_critical_message(&self, since: Duration) -> bool {
+        self.told.iter().any(|(time, alarm)| *time >= since && alarm["severity"] == "critical")
     }
 
-    pub fn has_message_about(&self, guest: &Guest, since: Duration) -> bool {
-        let names_it = |text: &str| {
+    /// Returns true if a message has named the guest, in an alarm whose code contains `topic`.
+    pub fn has_message(&self, guest: &Guest, topic: &str, since: Duration) -> bool {
+        let names_it = |text: String| {
             text.split(|c: char| !c.is_alphanumeric()).any(|word| guest.names.iter().any(|name| name == word))
         };
-        self.messages.iter().any(|(time, text)| *time >= since && names_it(text))
+        let mut recent = self.told.iter().filter(|(time, _)| *time >= since);
+        recent.any(|(_, alarm)| alarm["code"].to_string().contains(topic) && names_it(alarm.to_string()))
     }
 }

@@ -17,7 +17,7 @@ const TICK: Duration = Duration::from_millis(250);
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time from a daemon's planned stop until its next start.
 const REBOOT_TIME: Duration = Duration::from_secs(4);
-/// Time without a daemon after which the cluster must not be healthy.
+/// Time in which the health must follow the beginning or the end of a fault.
 const NOTICE_TIME: Duration = Duration::from_secs(30);
 const MAX_QUOTED_CHARS: usize = 200;
 
@@ -48,6 +48,7 @@ impl Vm {
 
 struct RunningCommand {
     line: String,
+    began: Duration,
     invocation: Invocation,
     /// The UUIDs of the guests that should run if the command succeeds.
     starts: BTreeSet<String>,
@@ -62,10 +63,13 @@ pub struct Round {
     pub commands: Vec<String>,
     pub failed_commands: Vec<String>,
     pub faults: u32,
+    /// The time at which a fault last began or ended.
+    pub changed_at: Duration,
     /// A fault has ended a guest, or has given Holdfast a reason to replace one.
     pub may_cost_guests: bool,
     /// The time of the first fault that has kept a host from serving.
     pub outage_began: Option<Duration>,
+    pub has_disk_errors: bool,
     pub may_stop_daemons: bool,
     pub stopped_processes: Vec<Pid>,
 }
@@ -84,8 +88,8 @@ pub struct World {
     pub round: Round,
     /// The VMs, as the operator has seen them last.
     pub vms: Vec<Vm>,
-    /// The hosts whose daemons a fault keeps away, with the time at which that began.
-    pub absent: BTreeMap<HostIndex, Duration>,
+    /// The hosts whose daemons a fault keeps away.
+    pub absent: BTreeSet<HostIndex>,
     stopped: BTreeMap<HostIndex, Duration>,
     commands: Vec<RunningCommand>,
     next_look: Duration,
@@ -99,7 +103,7 @@ impl World {
             random,
             round: Round::default(),
             vms: Vec::new(),
-            absent: BTreeMap::new(),
+            absent: BTreeSet::new(),
             stopped: BTreeMap::new(),
             commands: Vec::new(),
             next_look: Duration::ZERO,
@@ -115,8 +119,7 @@ impl World {
     }
 
     pub fn present_hosts(&self) -> Vec<HostIndex> {
-        let is_present =
-            |host: &HostIndex| !self.absent.contains_key(host) && !self.stopped.contains_key(host);
+        let is_present = |host: &HostIndex| !self.absent.contains(host) && !self.stopped.contains_key(host);
         self.cluster.hosts().filter(is_present).collect()
     }
 
@@ -142,6 +145,7 @@ impl World {
             }
 
             ends = guest.process.filter(|_| line.starts_with("vm stop"));
+            guest.must_boot_blank &= effect != Effect::Rewinds;
             let is_undisturbed = is_calm && guest.is_running(now);
             effect.apply(&mut guest.wish, is_undisturbed);
             match effect {
@@ -158,7 +162,7 @@ impl World {
         self.round.may_stop_daemons |= matches!(effect, Effect::StopsDaemons | Effect::StopsCluster);
         self.round.commands.push(line.into());
         let invocation = self.cluster.start(host, line)?;
-        self.commands.push(RunningCommand { line: line.into(), invocation, starts, ends });
+        self.commands.push(RunningCommand { line: line.into(), began: now, invocation, starts, ends });
         Ok(())
     }
 
@@ -166,15 +170,22 @@ impl World {
         !self.commands.is_empty()
     }
 
+    /// Waits for all commands, but no longer than `patience`.
+    pub fn await_commands(&mut self, patience: Duration) -> Result<()> {
+        let processes = Vec::from_iter(self.commands.iter().map(|command| command.invocation.process));
+        self.run_until(self.now() + patience, |kernel| {
+            processes.iter().all(|id| kernel.exit_code(*id).is_some())
+        })?;
+        self.follow_commands()
+    }
+
     /// Waits for all commands, and kills those that need longer than `patience`.
     pub fn finish_commands(&mut self, patience: Duration) -> Result<()> {
-        let end = self.now() + patience;
-        while let Some(process) = self.commands.first().map(|command| command.invocation.process) {
-            self.run_until(end, |kernel| kernel.exit_code(process).is_some())?;
-            self.cluster.kernel.kill(process)?;
-            self.follow_commands()?;
+        self.await_commands(patience)?;
+        for command in &self.commands {
+            self.cluster.kernel.kill(command.invocation.process)?;
         }
-        Ok(())
+        self.follow_commands()
     }
 
     fn follow_commands(&mut self) -> Result<()> {
@@ -182,7 +193,7 @@ impl World {
         let exit_code = |command: &RunningCommand| kernel.exit_code(command.invocation.process);
         for command in self.commands.extract_if(.., |command| exit_code(command).is_some()) {
             let output = command.invocation.output();
-            ensure!(!output.contains("panicked"), "panic: {output}");
+            ensure!(!output.contains("panicked at"), "panic: {output}");
             let last_line = output.lines().last().unwrap_or("(no output)");
             let verb = Vec::from_iter(command.line.split(' ').take(2)).join(" ");
             narrate(kernel.now(), format_args!("    {verb}: {last_line:.MAX_QUOTED_CHARS$}"));
@@ -192,11 +203,14 @@ impl World {
                 continue;
             }
             self.round.stopped_processes.extend(command.ends);
-            for (_, guest) in
-                self.witness.guests.iter_mut().filter(|(uuid, _)| command.starts.contains(*uuid))
-            {
-                guest.wish.should_run = true;
-                guest.wrote_at = kernel.now();
+            for (uuid, guest) in &mut self.witness.guests {
+                if command.starts.contains(uuid) {
+                    guest.wish.should_run = true;
+                    guest.wrote_at = kernel.now();
+                }
+                if command.line.starts_with("vm rollback") && Effect::concerns(&command.line, &guest.names) {
+                    guest.must_boot_blank = guest.booted_blank_at <= command.began;
+                }
             }
         }
         Ok(())
@@ -238,6 +252,9 @@ impl World {
                     self.narrate(format_args!("    the daemon of {} has stopped", host_name(host)));
                     self.stopped.insert(host, self.now());
                 }
+                Some(1) if self.cluster.cannot_start_daemon(host) => {
+                    _ = self.stopped.insert(host, self.now())
+                }
                 Some(code) => {
                     let log = std::fs::read_to_string(log_file(host))?;
                     bail!(
@@ -250,7 +267,7 @@ impl World {
         }
 
         let now = self.now();
-        self.stopped.retain(|host, _| !self.absent.contains_key(host));
+        self.stopped.retain(|host, _| !self.absent.contains(host));
         for (host, _) in self.stopped.extract_if(.., |_, since| now >= *since + REBOOT_TIME) {
             self.cluster.start_daemon(host)?;
         }
@@ -260,10 +277,13 @@ impl World {
     /// Fails if a host calls the cluster healthy although it is not.
     fn check_health(&mut self) -> Result<()> {
         let now = self.now();
-        let lost = self.absent.iter().find(|(_, since)| now > **since + NOTICE_TIME);
-        let lost = lost.map(|(host, _)| format!("{} is away", host_name(*host)));
+        if now < self.round.changed_at + NOTICE_TIME {
+            return Ok(());
+        }
+
+        let lost = self.absent.first().map(|host| format!("{} is away", host_name(*host)));
         let stalled =
-            self.witness.guests.values().find(|guest| guest.is_stalled(now) && !guest.wish.may_vanish);
+            self.witness.guests.values().find(|guest| guest.is_stalled(now) && guest.wish.should_exist);
         let stalled = stalled.map(|guest| format!("{} has stopped writing", guest.name()));
 
         if let Some(trouble) = stalled.or(lost)

@@ -18,7 +18,7 @@ const HOST_MEMORY_MIB: u64 = 9 << 10;
 /// Greatest error of a host's clock. NTP corrects up to this rate.
 const MAX_DRIFT_PPM: u32 = 500;
 /// Time after which the operator stops waiting for a command.
-const COMMAND_PATIENCE: Duration = Duration::from_secs(30);
+const COMMAND_PATIENCE: Duration = Duration::from_secs(20);
 const MAX_VMS: usize = 4;
 const LIBVIRT_DOMAIN: &str = "<domain type='kvm'><name>old</name><memory unit='MiB'>512</memory><vcpu>1</vcpu>\
     <os><type arch='x86_64'>hvm</type></os><devices><disk type='file' device='disk'><driver name='qemu' type='raw'/>\

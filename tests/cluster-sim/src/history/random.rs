@@ -1,6 +1,7 @@
 //! The random operator, and his luck. He knows nothing of any fault that Holdfast has had.
 
 use super::{History, Play};
+use crate::cluster::host_name;
 use crate::faults::Fault;
 use crate::guest::Behaviour;
 use crate::kernel::HostIndex;
@@ -8,14 +9,19 @@ use crate::operations::{Operation, THEMES, Theme};
 use anyhow::Result;
 use std::time::Duration;
 
-const ROUNDS: u32 = 2;
+const ROUNDS: u32 = 3;
+/// Time for which the operator may wait for a command before his next move.
+const BRIEF_PATIENCE: Duration = Duration::from_secs(4);
 /// Time for which a move waits for the proposal that it should follow.
-const STEP_LIMIT: Duration = Duration::from_secs(2);
+const STEP_LIMIT: Duration = Duration::from_millis(500);
 
 enum Move<'a> {
     Command(&'a Play, &'static str),
     Fault,
 }
+
+/// The faults that have yet to be mended, with their hosts.
+type Lasting = Vec<(Fault, HostIndex)>;
 
 impl History {
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
@@ -27,8 +33,9 @@ impl History {
     }
 
     pub(super) fn play_randomly(&mut self) -> Result<()> {
+        // The first three themes move guests the most, and so count twice.
         let count = self.pick(&[1, 1, 2, 2, 3]);
-        let themes = self.world.random.choose_multiple(THEMES, count);
+        let themes = self.world.random.choose_multiple(THEMES.iter().chain(&THEMES[..3]), count);
         let operations = Vec::from_iter(themes.iter().flat_map(|(_, operations)| operations.iter().copied()));
 
         let vm_options = std::array::from_fn(|_| {
@@ -50,7 +57,7 @@ impl History {
         // Most moves of a round concern the same VM, so that they meet.
         let subject = self.world.random.usize(..self.world.vms.len());
         let mut plays = Vec::new();
-        for _ in 0..self.pick(&[1, 2, 2, 3, 3]) {
+        for _ in 0..self.pick(&[1, 2, 3, 4, 6, 9]) {
             let operation = self.pick(operations);
             let position = subject + self.pick(&[0, 0, 0, 0, 1, 2]);
             let memory_gib = self.pick(&[1, 2, 4, 5, 6, 6, 12]);
@@ -59,14 +66,38 @@ impl History {
         self.prepare(&plays)?;
         self.choose_behaviour(subject)?;
 
+        let lasting = self.make_moves(&plays)?;
+        self.endure(lasting)?;
+        // Only a patient operator waits until he is told of a guest that ignores him.
+        if !self.one_in(3) {
+            for vm in &self.world.vms {
+                let behaviour = Behaviour::load(&vm.uuid);
+                Behaviour { shutdown_seconds: behaviour.shutdown_seconds.or(Some(1)), ..behaviour }
+                    .store(&vm.uuid)?;
+            }
+        }
+        self.conclude(&plays)
+    }
+
+    fn make_moves(&mut self, plays: &[Play]) -> Result<Lasting> {
+        let interrupts_commands = self.one_in(3);
         let mut lasting = Vec::new();
         let mut asked = 0;
-        for next in self.choose_moves(&plays) {
+
+        for next in self.choose_moves(plays) {
             let Some(any_host) = self.world.any_present_host() else { break };
             match next {
                 Move::Command(play, template) => {
                     asked = any_host;
                     self.begin(play, asked, template)?;
+                    if interrupts_commands
+                        && self.pass_some_steps(asked)?
+                        && self.world.present_hosts().contains(&asked)
+                    {
+                        let fault =
+                            self.pick(&[Fault::DaemonCrash, Fault::DaemonCrash, Fault::ConnectionsReset]);
+                        self.world.inflict(fault, asked)?;
+                    }
                 }
                 Move::Fault => {
                     let host = self.pick(&[asked, plays[0].host, any_host, any_host]);
@@ -75,17 +106,7 @@ impl History {
             }
             self.pause(asked)?;
         }
-
-        self.endure(lasting)?;
-        // Only a patient operator waits until he is told of a guest that ignores him.
-        if !self.one_in(4) {
-            for vm in &self.world.vms {
-                let behaviour = Behaviour::load(&vm.uuid);
-                Behaviour { shutdown_seconds: behaviour.shutdown_seconds.or(Some(1)), ..behaviour }
-                    .store(&vm.uuid)?;
-            }
-        }
-        self.conclude(&plays)
+        Ok(lasting)
     }
 
     fn choose_behaviour(&mut self, subject: usize) -> Result<()> {
@@ -117,19 +138,39 @@ impl History {
         moves
     }
 
-    /// Waits for a few proposals, or for a time of any magnitude.
+    fn pass_some_steps(&mut self, asked: HostIndex) -> Result<bool> {
+        let steps = self.world.random.u64(1..=5);
+        self.world.pass_steps(asked, steps, STEP_LIMIT)
+    }
+
+    /// Waits for a few proposals, for the running commands, or for a time of any magnitude.
     fn pause(&mut self, asked: HostIndex) -> Result<()> {
-        if self.one_in(2) {
-            let steps = self.world.random.u64(1..=6);
-            return self.world.pass_steps(asked, steps, STEP_LIMIT).map(drop);
+        match self.world.random.u8(..3) {
+            0 => _ = self.pass_some_steps(asked)?,
+            1 => self.world.await_commands(BRIEF_PATIENCE)?,
+            _ => {
+                let magnitude = self.pick(&[10, 100, 1000, 3000, 12_000]);
+                let milliseconds = self.world.random.u64(..magnitude);
+                self.world.pass(Duration::from_millis(milliseconds))?;
+            }
         }
-        let magnitude = self.pick(&[10, 100, 1000, 3000, 12_000]);
-        let milliseconds = self.world.random.u64(..magnitude);
-        self.world.pass(Duration::from_millis(milliseconds))
+
+        // The next move would give a guest an excuse to stay off after its restart.
+        let now = self.world.now();
+        if self
+            .world
+            .witness
+            .guests
+            .values()
+            .any(|guest| guest.wish.has_reserved_room && !guest.is_running(now))
+        {
+            self.world.expect_guests()?;
+        }
+        Ok(())
     }
 
     /// Inflicts a fault on this host, or sometimes on all. Returns what must be mended.
-    fn inflict_any(&mut self, host: HostIndex) -> Result<Vec<(Fault, HostIndex)>> {
+    fn inflict_any(&mut self, host: HostIndex) -> Result<Lasting> {
         let fault = Fault::choose(&mut self.world.random);
         let victims = if self.one_in(6) { self.world.cluster.hosts() } else { host..host + 1 };
         let gap = Duration::from_millis(self.pick(&[0, 0, 5, 2000]));
@@ -145,13 +186,23 @@ impl History {
     }
 
     /// Lets the faults last for a while, and mends them in any order.
-    fn endure(&mut self, mut lasting: Vec<(Fault, HostIndex)>) -> Result<()> {
+    fn endure(&mut self, mut lasting: Lasting) -> Result<()> {
         // A single dead host must not keep a guest off, unless the operator has weakened the cluster.
         let round = &self.world.round;
         let is_weakened = ["cluster shutdown", "host stop", "--copies", "trust reset"]
             .iter()
             .any(|part| round.has_command(part));
-        if matches!(lasting[..], [(Fault::PowerCut, _)]) && round.faults == 1 && !is_weakened {
+        if let [(Fault::PowerCut, host)] = lasting[..]
+            && round.faults == 1
+            && !is_weakened
+        {
+            // A guest that has just got high availability may still have an endless lease.
+            if round.has_command("-ha") || self.one_in(8) {
+                self.world.pass(BRIEF_PATIENCE)?;
+                if let Some(asked) = self.world.any_present_host() {
+                    self.world.command(asked, &format!("host confirm-off {}", host_name(host)))?;
+                }
+            }
             self.world.expect_guests()?;
         } else if !lasting.is_empty() {
             let seconds = self.pick(&[0, 1, 3, 8, 11, 14, 18, 40]);
