@@ -852,7 +852,7 @@ export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; changing
 export type VmBalance = { automatic: boolean; has_more: boolean; hosts: (HostMemory)[]; left_out: (string)[]; migrating: (string)[]; moves: (VmMove)[]; requested: boolean; waiting_reason?: string | null; };
 
 /** A disk of a virtual machine. */
-export type VmDisk = { attaching: boolean; bus: DiskBus; detaching: boolean; outlives_vm: boolean; pending_bus?: DiskBus | null; read_only: boolean; size: number; volume: string; };
+export type VmDisk = { attaching: boolean; bus: DiskBus; deleting?: boolean; detaching: boolean; outlives_vm: boolean; pending_bus?: DiskBus | null; read_only: boolean; size: number; volume: string; };
 
 /** Details of how a virtual machine stopped. */
 export type VmEnded = { at_ms: number; cause: string; host: number; host_name: string; reason: string; };

@@ -683,7 +683,14 @@ fn number(value: &Value) -> usize {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let failed = std::thread::panicking();
+        // A daemon survives a failed internal check, and the other copies hide it from the test.
+        let breach = (1..=self.size()).find_map(|n| {
+            let log = std::fs::read_to_string(self.log(n)).ok()?;
+            let line = log.lines().find(|line| line.contains("stopped by an internal check"))?;
+            Some(format!("host {n} failed an internal check: {line}"))
+        });
+
+        let failed = std::thread::panicking() || breach.is_some();
         if failed {
             for n in 1..=self.size() {
                 eprintln!("---- the end of host {n}'s log ----\n{}", self.log_tail(n));
@@ -702,6 +709,12 @@ impl Drop for Cluster {
                 let _ = std::fs::remove_file(&host.disk);
             }
             eprintln!("---- everything else of this cluster is kept in {} ----", folder.keep().display());
+        }
+
+        match breach {
+            Some(breach) if std::thread::panicking() => record_violation(breach),
+            Some(breach) => fail_run(breach),
+            None => {}
         }
     }
 }

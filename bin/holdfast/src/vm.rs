@@ -470,12 +470,13 @@ fn text(vm: &vms::Vm) -> String {
     };
     rows.extend(vm.disks.iter().map(|disk| {
         let pending = pending_text(disk.pending_bus);
+        let deletion = if disk.deleting { ", then deleted" } else { "" };
         let read_only = if disk.read_only { ", read-only" } else { "" };
         let bus = if disk.bus == DiskBus::Virtio { String::new() } else { format!(", {}", disk.bus.name()) };
         (
             "disk",
             format!(
-                "volume {}, {}{read_only}{bus}{pending}{}",
+                "volume {}, {}{read_only}{bus}{pending}{}{deletion}",
                 disk.volume,
                 show(disk.size),
                 plug_state_text(disk.attaching, disk.detaching)

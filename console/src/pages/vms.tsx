@@ -111,7 +111,7 @@ export function Machine({ name }: { name: string }) {
             act={(disk) => <><ChangeDisk vm={vm} it={disk} /><Remove vm={vm} what={`disk ${disk.volume}`} path={`disks/${encodeURIComponent(disk.volume)}`} /></>}
             columns={[
               { title: "Volume", by: (disk) => disk.volume, show: (disk) => <a href={`/volumes/${disk.volume}`}>{disk.volume}</a> },
-              { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => <State of={disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown")}>{disk.detaching ? "detaching" : undefined}</State> },
+              { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => <State of={disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown")}>{disk.deleting ? "detaching, then deleted" : disk.detaching ? "detaching" : undefined}</State> },
               { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true },
               { title: "Bus", by: (disk) => disk.bus, show: (disk) => <>{disk.bus}{disk.pending_bus && <div class="dim">{disk.pending_bus} at next start</div>}</>, wide: true },
             ]} />

@@ -146,8 +146,8 @@ codes! {
         title: "A disk has failed",
         impact: "Its copies are rebuilt on other disks if there is space. I/O continues where enough copies \
             are left.",
-        advice: "add a replacement with `holdfast disk add`, then remove the failed disk with `holdfast disk \
-            rm`",
+        advice: "if `holdfast events` blames an internal check, keep the disk and restart its host's daemon; otherwise \
+            add a replacement with `holdfast disk add`, then remove the failed disk with `holdfast disk rm`",
         explains: [DISK_EFFECTS],
     }
     DiskMissing = "disk-missing", Warning after 30 s, Healthy {

@@ -7,8 +7,8 @@ use crate::ha::vms_without_capacity;
 use crate::vms::PendingReason;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DesiredState, NewVm, UnixSeconds, Vm, VmCommand, VmExit, VmRun,
-    VmSettings, apply,
+    ClusterMap, Command, CommandResult, DesiredState, Downtime, Format, NewVm, UnixSeconds, Vm, VmCommand,
+    VmExit, VmRun, VmSettings, apply,
 };
 use holdfast_types::VmId;
 
@@ -46,17 +46,33 @@ pub fn check_fit(map: &ClusterMap, demand: Demand, clock: UnixSeconds) -> Result
     let keeps_reserve = match demand {
         Demand::Restart(vms) => {
             let mut after =
-                Forecast::with(map, vms.iter().map(|vm| ended(vm, vm.settings_at_start())), clock);
+                Forecast::with(map, vms.iter().map(|vm| ended(map, vm, vm.settings_at_start())), clock);
             let stays_off = vms.iter().find_map(|vm| {
                 Some(NoRoom::StaysOff { reason: after.pending.remove(&vm.id)?, name: vm.name.clone() })
             });
             return stays_off.map_or(Ok(()), Err);
         }
         _ if map.all_capabilities().count() < 2 => true,
-        Demand::New(new) => keeps_reserve_with_vm(map, new, clock),
-        Demand::Settings(vm, settings) => keeps_reserve_with_settings(map, vm, settings, clock),
+        Demand::New(new) => holds_now_and_grown(map, |map| keeps_reserve_with_vm(map, new, clock)),
+        Demand::Settings(vm, settings) => {
+            holds_now_and_grown(map, |map| keeps_reserve_with_settings(map, vm, settings, clock))
+        }
     };
     keeps_reserve.then_some(()).ok_or(NoRoom::Failover)
+}
+
+/// Returns true if `check` passes now, and also after the VMs with pending memory have restarted to get it.
+fn holds_now_and_grown(map: &ClusterMap, check: impl Fn(&ClusterMap) -> bool) -> bool {
+    let grows = |vm: &Vm| {
+        vm.wanted == DesiredState::Running && vm.settings_at_start().memory > vm.spec.settings.memory
+    };
+    let mut grown = None;
+    for vm in map.real_vms().filter(|vm| grows(vm)) {
+        let restarting = ended(map, vm, vm.settings_at_start());
+        grown.get_or_insert_with(|| map.clone()).vms.insert(vm.id, restarting.into());
+    }
+
+    check(map) && grown.as_ref().is_none_or(check)
 }
 
 fn keeps_reserve_with_vm(map: &ClusterMap, new: &NewVm, clock: UnixSeconds) -> bool {
@@ -84,15 +100,15 @@ fn keeps_reserve_with_settings(map: &ClusterMap, vm: &Vm, new: &VmSettings, cloc
         return true;
     }
 
-    let before = Forecast::with(map, [ended(vm, &old)], clock);
-    let after = Forecast::with(map, [ended(vm, new)], clock);
+    let before = Forecast::with(map, [ended(map, vm, &old)], clock);
+    let after = Forecast::with(map, [ended(map, vm, new)], clock);
     // The change may be the remedy for a VM that cannot start as it is.
     before.pending.contains_key(&vm.id)
         || !after.pending.contains_key(&vm.id) && after.is_as_safe_as(&before, clock)
 }
 
 /// Returns the VM as it is when its guest has ended, and it waits for a start with `settings`.
-fn ended(vm: &Vm, settings: &VmSettings) -> Vm {
+fn ended(map: &ClusterMap, vm: &Vm, settings: &VmSettings) -> Vm {
     let exit = vm.run.map(|run| VmExit { host: run.host, ..VmExit::default() });
     let mut ended = Vm {
         wanted: DesiredState::Running,
@@ -102,6 +118,9 @@ fn ended(vm: &Vm, settings: &VmSettings) -> Vm {
         ended: exit.or_else(|| vm.ended.clone()),
         ..vm.clone()
     };
+    if vm.run.is_some() && map.format >= Format::V0_2 {
+        ended.downtime = Downtime::Interruption;
+    }
     *ended.settings_mut() = settings.clone();
     ended
 }
@@ -132,9 +151,9 @@ impl Forecast {
         for vm in waiting {
             let mut ready = Vm { creation_task: None, ..Vm::clone(vm) };
             ready.ended.iter_mut().for_each(|ended| ended.crashes = 0);
-            match hosts.place(&ready, clock) {
+            let placed = hosts.place(&ready, clock).inspect(|host| hosts.start(&ready, *host));
+            match placed.or_else(|reason| hosts.keep_room(&ready, &reason).ok_or(reason)) {
                 Ok(host) => {
-                    hosts.start(&ready, host);
                     ready.run = Some(VmRun { host, ..VmRun::default() });
                     forecast.map.vms.insert(vm.id, ready.into());
                 }
@@ -146,9 +165,10 @@ impl Forecast {
         forecast
     }
 
-    /// Returns true if host failures leave no more VMs without a host than in `other`.
+    /// Returns true if no more VMs lack a host than in `other`, both now and after a host failure.
     fn is_as_safe_as(&self, other: &Self, clock: UnixSeconds) -> bool {
         let at_risk = vms_without_capacity(&self.map, clock).count();
-        vms_without_capacity(&other.map, clock).take(at_risk).count() == at_risk
+        self.pending.len() <= other.pending.len()
+            && vms_without_capacity(&other.map, clock).take(at_risk).count() == at_risk
     }
 }

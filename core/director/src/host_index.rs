@@ -103,7 +103,20 @@ impl<'a> HostIndex<'a> {
         if let Some(delay) = restart_delay(vm, clock) {
             return Err(delay);
         }
+        self.choose_host(vm)
+    }
 
+    /// Reserves the memory of a VM that is pending only for a rollback, or for its delay after a crash. Returns its host.
+    pub(crate) fn keep_room(&mut self, vm: &Vm, reason: &PendingReason) -> Option<HostId> {
+        if !matches!(reason, PendingReason::Backoff { .. } | PendingReason::Rollback(Some(_))) {
+            return None;
+        }
+        let host = self.choose_host(vm).ok()?;
+        self.start(vm, host);
+        Some(host)
+    }
+
+    fn choose_host(&self, vm: &Vm) -> Result<HostId, PendingReason> {
         // A pinned VM keeps running during maintenance, so it may also resume there after a cluster shutdown.
         let home = self.pinned_host(vm);
         let is_candidate =
@@ -148,8 +161,8 @@ impl<'a> HostIndex<'a> {
 
     /// Returns the sort key of the order in which VMs get their hosts.
     pub(crate) fn start_rank(&self, vm: &Vm) -> impl Ord + use<'a> {
-        // After a shutdown, a VM gets its old place before one whose host stays away, or one that did not run.
-        let claim = vm.resumes_on().map(|host| self.map.is_responsive(host));
+        // A VM that ended while it should run gets its place before one whose host stays away, or one that did not run.
+        let claim = vm.interrupted_on().map(|host| self.map.is_responsive(host));
         // A pinned VM has no other host to go to.
         let is_pinned = self.pinned_host(vm).is_some();
         (Reverse((vm.spec.settings.priority, claim, is_pinned)), self.turn(vm))

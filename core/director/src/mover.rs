@@ -4,7 +4,6 @@
 
 use crate::migration::{command, has_just_failed};
 use crate::moves::{Move, Plan, expected_hosts, hold};
-use crate::vms::PendingReason;
 use crate::{Decision, HostIndex, HostObservation, needed_mib};
 use alloc::collections::BTreeMap;
 use alloc::{string::String, vec::Vec};
@@ -115,17 +114,15 @@ fn next_step(map: &ClusterMap, clock: UnixSeconds) -> Option<(SingleCommand, Mov
 
 /// Returns true if the move would take the memory that VMs have left only for a rollback, or for their delay after a crash.
 fn takes_awaited_room(map: &ClusterMap, next: &Move, clock: UnixSeconds) -> bool {
-    let hosts = HostIndex::new(map);
-    let waiting = map.real_vms().filter(|vm| vm.should_run() && vm.run.is_none());
-    let returning = waiting.filter(|vm| {
-        vm.ended.as_ref().is_some_and(|ended| ended.host == next.to)
-            && matches!(
-                hosts.place(vm, clock),
-                Err(PendingReason::Backoff { .. } | PendingReason::Rollback(Some(_)))
-            )
-    });
+    let mut hosts = HostIndex::new(map);
+    let mut waiting = Vec::from_iter(map.real_vms().filter(|vm| vm.should_run() && vm.run.is_none()));
+    waiting.sort_by_cached_key(|vm| hosts.start_rank(vm));
+    for vm in waiting {
+        if let Err(reason) = hosts.place(vm, clock) {
+            hosts.keep_room(vm, &reason);
+        }
+    }
 
-    let awaited_mib: u64 = returning.map(|vm| needed_mib(map.memory_at_start(vm))).sum();
     let moving_mib = needed_mib(map.vms[&next.vm].spec.settings.memory_mib());
-    hosts.host(next.to).is_some_and(|host| host.free_mib() < awaited_mib + moving_mib)
+    hosts.host(next.to).is_some_and(|host| host.free_mib() < moving_mib)
 }

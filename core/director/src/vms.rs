@@ -309,7 +309,13 @@ impl VmScheduler {
                 continue;
             }
 
-            let Ok(host_id) = hosts.place(vm, clock) else { continue };
+            let host_id = match hosts.place(vm, clock) {
+                Ok(host_id) => host_id,
+                Err(reason) => {
+                    hosts.keep_room(vm, &reason);
+                    continue;
+                }
+            };
             if self.gate.holds(map, &hosts.start_graph, vm) {
                 // Reserve the waiting VM's memory. Otherwise VMs with a lower priority would take it during the wait.
                 hosts.start(vm, host_id);

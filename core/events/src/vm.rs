@@ -55,6 +55,12 @@ pub enum VmEvent {
     DiskAdded {
         volume: String,
     },
+    DeletionRequested {
+        is_permanent: bool,
+    },
+    DiskDeletionRequested {
+        volume: String,
+    },
     DiskDetaching {
         volume: String,
     },
@@ -147,6 +153,14 @@ impl VmEvent {
                 info("vm-changed", format!("virtual machine {vm} now has disk {volume}"))
                     .about("volume", volume)
             }
+            Self::DeletionRequested { is_permanent } => {
+                let fate = if is_permanent { "be deleted permanently" } else { "go to the recycle bin" };
+                info("vm-changed", format!("virtual machine {vm} was requested to stop and {fate}"))
+            }
+            Self::DiskDeletionRequested { volume } => info(
+                "vm-changed",
+                format!("virtual machine {vm} was requested to detach disk {volume} and delete it"),
+            ),
             Self::DiskDetaching { volume } => {
                 info("vm-changed", format!("virtual machine {vm} was requested to detach disk {volume}"))
                     .about("volume", volume)

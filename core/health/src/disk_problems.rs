@@ -127,7 +127,8 @@ fn way_back(map: &ClusterMap, disk: &Disk) -> Option<String> {
 
     if map.waits_for_disk(disk) {
         return Some(format!(
-            "keep this disk, because volumes need it; check its cable and controller: it returns with its data within \
+            "keep this disk, because volumes need it; unless `holdfast events` blames an internal check, \
+             check its cable and controller: it returns with its data within \
              {} s once it works, or at once with `holdfast disk add {path}` on {host}; only if it is beyond repair, run \
              `holdfast disk lost {id}`",
             disk.return_delay().0 / 1_000_000_000

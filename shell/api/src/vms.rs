@@ -134,6 +134,9 @@ pub struct VmDisk {
     pub attaching: bool,
     /// True if removal is pending. The disk is detached when the guest releases it or stops.
     pub detaching: bool,
+    /// True if the volume goes to the recycle bin once it is detached.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deleting: bool,
     /// True if the volume existed before it was attached. It is kept when the virtual machine is deleted.
     pub outlives_vm: bool,
 }

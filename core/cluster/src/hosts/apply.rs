@@ -38,6 +38,15 @@ pub(crate) fn raise_format(map: &mut ClusterMap, to: Format) -> (SingleResult, C
     if to <= map.format {
         return (SingleResult::Done, Changed::No);
     }
+
+    // The command has no date, so it cannot tell which marks have expired.
+    if map.format < Format::V0_2 {
+        for vm in map.vms.values_mut().filter(|vm| vm.restart.is_some()) {
+            let vm = vm.make_mut();
+            vm.expiring_restart = vm.restart.take();
+        }
+    }
+
     map.format = to;
     (SingleResult::Done, Changed::Yes)
 }

@@ -20,11 +20,7 @@ pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
         }
         Subject::Vm(id) => {
             let vm = vms::find(map, id)?;
-            if vm.run.is_some()
-                || vm.creation_task.is_some()
-                || vm.is_temporary
-                || vm.spec.disks.iter().all(|disk| disk.outlives_vm)
-            {
+            if vm.run.is_some() || vm.creation_task.is_some() || vm.is_temporary || !vm.keeps_own_disk() {
                 // The VM either cannot be deleted yet, or has no data of its own to keep.
                 return vms::delete(map, id);
             }

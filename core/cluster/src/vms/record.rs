@@ -98,6 +98,21 @@ pub struct Vm {
     pub deletion: Option<Deletion>,
     /// The volumes that go to the recycle bin once they are detached, each with the time of that request.
     pub disk_deletions: alloc::collections::BTreeMap<VolumeId, UnixSeconds>,
+    pub downtime: Downtime,
+    /// The mark [`Self::restart`] as it was when the upgrade from format 54 was confirmed. It keeps its time limit.
+    pub expiring_restart: Option<UnixSeconds>,
+}
+
+/// The nature of the time between a VM's last exit and its next start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Downtime {
+    /// The VM has never ended, or it ended in format 54.
+    #[default]
+    Unrecorded,
+    /// The VM was meant to run all the time.
+    Interruption,
+    /// The VM was meant to be off for some of that time.
+    SwitchedOff,
 }
 
 /// A request to delete a VM.
@@ -168,10 +183,26 @@ impl Vm {
     }
     /// Returns true if a guest that powers off at this time does so on request. It then starts again if it should run.
     pub(crate) fn was_asked_to_power_off(&self, format: crate::Format, at: UnixSeconds) -> bool {
-        let is_valid = |marked: UnixSeconds| {
-            format >= crate::Format::V0_2 || at.0 <= marked.0 + crate::RESTART_WINDOW_SECONDS
+        let is_recent = |marked: UnixSeconds| at.0 <= marked.0 + crate::RESTART_WINDOW_SECONDS;
+        self.is_restarting
+            || self.restart.is_some_and(|marked| format >= crate::Format::V0_2 || is_recent(marked))
+            || self.expiring_restart.is_some_and(is_recent)
+    }
+    /// Returns the host on which the VM ended while it should run, unless it has started or was switched off since.
+    pub fn interrupted_on(&self) -> Option<HostId> {
+        let ended = self.ended.as_ref().filter(|_| self.run.is_none() && self.should_run())?;
+        let is_interrupted = match self.downtime {
+            Downtime::Interruption => true,
+            Downtime::SwitchedOff => false,
+            Downtime::Unrecorded => {
+                self.resumes_in_place || ended.crashes > 0 || ended.ending == VmExitKind::Lost
+            }
         };
-        self.is_restarting || self.restart.is_some_and(is_valid)
+        is_interrupted.then_some(ended.host)
+    }
+    /// Returns true if the VM still has a disk of its own after its process has ended. The recycle bin keeps no other VM.
+    pub fn keeps_own_disk(&self) -> bool {
+        self.spec.disks.iter().any(|disk| !disk.outlives_vm && !disk.detaching)
     }
     /// Returns true if a restart has an effect. It never starts a VM that an operator has switched off.
     pub fn can_restart(&self) -> bool {

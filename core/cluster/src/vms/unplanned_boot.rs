@@ -1,6 +1,6 @@
 //! Recognises the boots that neither an operator nor the guest asked for (docs/decisions/0152).
 
-use crate::{Vm, VmExitKind};
+use crate::{Downtime, Vm, VmExitKind};
 use holdfast_types::{HostId, UnixSeconds};
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +33,9 @@ impl Vm {
         let run = self.run?;
         if let Some(from) = run.taken_from {
             return Some(UnplannedBoot { at: run.since, from, cause: BootCause::HostFailure });
+        }
+        if self.downtime == Downtime::SwitchedOff {
+            return None;
         }
 
         let ended = self.ended.as_ref().filter(|ended| ended.at.0.abs_diff(run.since.0) < RELATED_SECONDS)?;

@@ -1,11 +1,11 @@
 //! Tests that no host is overfilled, and that no request leaves a VM without a host. A host holds four VMs of the usual size.
 
-use crate::common::{CLOCK, must_apply};
+use crate::common::{CLOCK, at, must_apply};
 use crate::rules::{Rig, only_on};
 use holdfast_cluster::*;
 use holdfast_director::HostIndex;
 use holdfast_director::fit::{Demand, NoRoom, check_fit};
-use holdfast_director::vms::PendingReason;
+use holdfast_director::vms::{PendingReason, VmScheduler};
 
 impl Rig {
     fn change(&mut self, name: char, patch: VmSettingsPatch) {
@@ -157,4 +157,84 @@ fn balancing_leaves_a_crashed_vm_its_room() {
     let id = rig.vm('a').id;
     rig.map.vms.get_mut(&id).unwrap().make_mut().ended.as_mut().unwrap().crashes = 9;
     assert_eq!(rig.run(400), "a|bcde|fghi");
+}
+
+/// Returns a full cluster in which the pinned VM `a` waits for the first host.
+fn with_pending_vm(format: Format) -> Rig {
+    let mut rig = Rig::new("abcd|fghi|jklm", "e");
+    rig.map.format = format;
+    rig.settings('a').high_availability = false;
+    rig.end('a', VmExitKind::ShutDown);
+    rig.run(10);
+    rig.want('a', DesiredState::Running);
+    rig
+}
+
+#[test]
+fn a_pending_vm_does_not_get_the_room_of_a_vm_that_has_failed() {
+    for format in [Format::FIRST, Format::V0_2] {
+        for (ending, crashes) in [(VmExitKind::Lost, 0), (VmExitKind::Crashed, 1), (VmExitKind::Crashed, 5)] {
+            let mut rig = with_pending_vm(format);
+            rig.end('b', ending);
+            let id = rig.vm('b').id;
+            rig.map.vms.get_mut(&id).unwrap().make_mut().ended.as_mut().unwrap().crashes = crashes;
+
+            assert_eq!(rig.run(60), "bcde|fghi|jklm", "{ending:?} {crashes} in {format}");
+        }
+    }
+}
+
+#[test]
+fn a_vm_keeps_its_room_while_its_rollback_runs() {
+    for (task, expected) in [(Some(TaskId(1)), "bcde|fghi|jklm"), (None, "acde|fghi|jklm")] {
+        let mut rig = with_pending_vm(Format::V0_2);
+        assert_eq!(check_fit(&rig.map, Demand::Restart(&[rig.vm('b')]), CLOCK), Ok(()));
+        rig.end('b', VmExitKind::Stopped);
+
+        let mut rolling = rig.map.clone();
+        rolling
+            .rollbacks
+            .insert(rig.vm('b').spec.disks[0].volume, Rollback { task, ..Rollback::default() }.into());
+        for start in VmScheduler::default().plan(at(0), CLOCK, &rolling) {
+            must_apply(&mut rig.map, Command::Batch(vec![start.command]));
+        }
+        assert_eq!(rig.run(10), expected);
+    }
+}
+
+#[test]
+fn the_pending_memory_of_other_vms_counts() {
+    for (grown, fits) in [("", true), ("bc", false)] {
+        let mut rig = Rig::new("a|b|c", "");
+        rig.map.format = Format::V0_2;
+        grown.chars().for_each(|name| rig.resize(name, 700));
+
+        let settings = VmSettings { memory: 700 << 20, ..rig.vm('a').settings_at_start().clone() };
+        let disk = NewDisk {
+            name: "new".into(),
+            size: 1 << 20,
+            copies: 1,
+            pool: "default".into(),
+            ..NewDisk::default()
+        };
+        let spec = VmSpec::sized(1, 700).into();
+        let new = NewVm { name: "new".into(), uuid: 1, spec, disks: vec![disk.into()], ..NewVm::default() };
+        for demand in [Demand::Settings(rig.vm('a'), &settings), Demand::New(&new)] {
+            assert_eq!(check_fit(&rig.map, demand, CLOCK).is_ok(), fits, "{demand:?}");
+        }
+    }
+}
+
+#[test]
+fn a_failure_during_a_restart_leaves_added_memory_pending() {
+    for (ending, mib) in [(VmExitKind::ShutDown, 400), (VmExitKind::Crashed, 190), (VmExitKind::Lost, 190)] {
+        let mut rig = Rig::new("a||", "");
+        rig.map.format = Format::V0_2;
+        rig.resize('a', 400);
+        let vm = rig.vm('a').id;
+        must_apply(&mut rig.map, Command::Vm(VmCommand::Restart { vm }));
+
+        rig.end('a', ending);
+        assert_eq!(rig.memory('a').0, mib, "{ending:?}");
+    }
 }

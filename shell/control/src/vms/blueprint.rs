@@ -159,6 +159,8 @@ impl Blueprint {
             stall: _,
             is_stopping: _,
             deletion: _,
+            downtime: _,
+            expiring_restart: _,
             disk_deletions: _,
             is_restarting: _,
             start_progress: _,

@@ -45,6 +45,7 @@ pub fn vm(
             pending_bus: disk.pending_bus,
             read_only: disk.read_only,
             detaching: disk.detaching,
+            deleting: vm.disk_deletions.contains_key(&disk.volume),
             attaching: !disk.detaching && lacks_disk(disk.slot),
             outlives_vm: disk.outlives_vm,
         }
@@ -74,7 +75,7 @@ pub fn vm(
         id: vm.id.0,
         uuid: format!("{:032x}", vm.uuid),
         state,
-        reason,
+        reason: with_deletion(vm, reason),
         host: vm.run.map(|run| run.host.0),
         host_name: vm.run.map(|run| map.host_name(run.host)),
         generation: writer.map_or(0, |writer| writer.since.version()),
@@ -104,6 +105,14 @@ pub fn vm(
         created_ms: vm.created.as_millis(),
         revision: revision(vm),
     }
+}
+
+/// Adds a deletion that waits for the VM's exit to the reason for its state.
+fn with_deletion(vm: &holdfast_cluster::Vm, reason: Option<String>) -> Option<String> {
+    let Some(deletion) = vm.deletion else { return reason };
+    let fate = if deletion.is_permanent { "is deleted permanently" } else { "goes to the recycle bin" };
+    let first = reason.map(|reason| reason + "; ").unwrap_or_default();
+    Some(format!("{first}it {fate} once it has stopped, unless you run `holdfast vm start {}`", vm.name))
 }
 
 fn start_order(map: &ClusterMap, graph: &StartGraph, vm: &holdfast_cluster::Vm) -> StartOrder {

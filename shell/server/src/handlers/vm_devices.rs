@@ -440,12 +440,14 @@ impl Context {
             _ => VmCommand::RemoveDevice { vm, device },
         };
         self.propose(Command::Vm(command)).await?;
+        self.audit(event.of(name));
 
         let mut maps = self.shared.control.map();
         let has = |map: &ClusterMap| map.vms.get(&vm).is_some_and(|vm| vm.has_device(device));
         let limit = if non_removable_model.is_some() { Duration::ZERO } else { DETACH_TIMEOUT };
         let is_gone = timeout(limit, maps.wait_for(|map| !has(map))).await.is_ok();
-        let shown = self.audit_and_show(name, event).await?;
+        let map = self.newest_map().await;
+        let shown = self.show_vm(&map, name).await?;
 
         if is_gone {
             if let Some(volume) = doomed.filter(|_| !is_recorded) {
@@ -490,7 +492,11 @@ impl Context {
             self.check_no_clients(&map, &[id], &way_out).await?;
         }
 
-        let event = VmEvent::DiskDetaching { volume: volume.into() };
+        let event = if delete {
+            VmEvent::DiskDeletionRequested { volume: volume.into() }
+        } else {
+            VmEvent::DiskDetaching { volume: volume.into() }
+        };
         let vm = self
             .detach_device(
                 name,

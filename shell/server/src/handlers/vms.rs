@@ -99,8 +99,11 @@ impl Context {
             return Err(rejected(CommandError::VmRuns { name: name.into() }));
         }
         // Clients ask no question before a deletion into the bin, so it must not become a permanent one.
-        if !now && vm.spec.disks.iter().all(|disk| disk.outlives_vm) {
-            let what = format!("the bin cannot keep virtual machine {name}, which has no disk of its own");
+        if !now && !vm.keeps_own_disk() {
+            let is_detaching = vm.spec.disks.iter().any(|disk| !disk.outlives_vm);
+            let detail = if is_detaching { " that stays attached" } else { "" };
+            let what =
+                format!("the bin cannot keep virtual machine {name}, which has no disk of its own{detail}");
             return Err(ApiError::new(ErrorKind::Refused, what)
                 .hint("use `now` to delete it; its volumes stay")
                 .field("now"));
@@ -120,6 +123,9 @@ impl Context {
         };
         self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), SingleCommand::Vm(stop))
             .await?;
+        if vm.run.is_some() {
+            self.audit(VmEvent::DeletionRequested { is_permanent: now }.of(name));
+        }
         self.wait_for_exit(id, "deleted by force").await?;
 
         if !is_recorded {
@@ -133,7 +139,10 @@ impl Context {
             );
         }
 
-        let deleted = self.show_deleted(&Vec::from_iter(vm.spec.own_volumes())).await;
+        // A disk that was being detached has left the VM, and may have its own entry in the bin.
+        let mut volumes = Vec::from_iter(vm.spec.own_volumes());
+        volumes.retain(|volume| !vm.spec.disks.iter().any(|disk| disk.volume == *volume && disk.detaching));
+        let deleted = self.show_deleted(&volumes).await;
         self.audit(VmEvent::Deleted { held_by: deleted.holders() }.of(name));
         Ok(deleted)
     }

@@ -63,7 +63,9 @@ fn disk_row(disk: &VmDisk) -> [String; 5] {
         disk.volume.clone(),
         show(disk.size),
         output::api_name(&disk.bus) + &pending_text(disk.pending_bus),
-        state_text(disk.attaching, disk.detaching) + if disk.read_only { ", read-only" } else { "" },
+        state_text(disk.attaching, disk.detaching)
+            + if disk.deleting { ", then deleted" } else { "" }
+            + if disk.read_only { ", read-only" } else { "" },
         if disk.outlives_vm { "no" } else { "yes" }.into(),
     ]
 }

@@ -15,17 +15,18 @@ pub(crate) fn stop_and_delete(map: &mut ClusterMap, id: VmId, deletion: Deletion
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// Deletes the VM if it is marked and has no process.
+/// Deletes the VM if it is marked and has no process. A VM that is meant for the bin stays if the bin cannot keep it.
 pub(crate) fn finish(map: &mut ClusterMap, id: VmId) {
-    let Some(deletion) = find(map, id).ok().filter(|vm| vm.run.is_none()).and_then(|vm| vm.deletion) else {
-        return;
-    };
+    let Ok(vm) = find(map, id) else { return };
+    let Some(deletion) = vm.deletion.filter(|_| vm.run.is_none()) else { return };
+    let suits_bin = vm.keeps_own_disk();
+    let now = vm.ended.as_ref().map_or(deletion.requested, |ended| ended.at.max(deletion.requested));
 
     change(map, id, |vm| vm.deletion = None);
     if deletion.is_permanent {
         super::delete_with_disks(map, id);
-    } else {
-        move_to_bin(map, Subject::Vm(id), deletion.requested);
+    } else if suits_bin {
+        move_to_bin(map, Subject::Vm(id), now);
     }
 }
 
@@ -40,8 +41,8 @@ pub(crate) fn detach_and_delete(
 }
 
 /// Moves the subject to the bin as a part of another command. A volume that the bin refuses is kept.
-pub(super) fn move_to_bin(map: &mut ClusterMap, subject: Subject, requested: UnixSeconds) {
-    if trash::add(map, subject, requested).is_ok() {
+pub(super) fn move_to_bin(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) {
+    if trash::add(map, subject, now).is_ok() {
         // The version is the entry's ID, and one exit may delete a VM and several disks.
         map.version += 1;
     }

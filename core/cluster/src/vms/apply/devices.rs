@@ -330,7 +330,7 @@ pub(crate) fn remove(
     let is_running = vm.run.is_some();
     change_vm(map, id, |vm| mark_for_removal(vm, device, deletion_requested));
     if !is_running {
-        detach_marked(map, id, |its| its == device);
+        detach_marked(map, id, None, |its| its == device);
     }
     Ok((SingleResult::Done, Changed::Yes))
 }
@@ -343,16 +343,16 @@ pub(crate) fn unplugged(map: &mut ClusterMap, id: VmId, device: VmDevice, proces
     }
     match device {
         VmDevice::EjectedCdrom(volume) => change_vm(map, id, |vm| vm.ejecting.retain(|old| *old != volume)),
-        VmDevice::Disk(_) | VmDevice::Interface(_) => detach_marked(map, id, |its| its == device),
+        VmDevice::Disk(_) | VmDevice::Interface(_) => detach_marked(map, id, None, |its| its == device),
     }
     Ok((SingleResult::Done, Changed::Yes))
 }
 
 /// Applies pending device removals and hardware changes after the VM's process has exited. More memory stays pending
 /// unless the VM `may_grow`.
-pub(crate) fn apply_pending_changes(map: &mut ClusterMap, id: VmId, may_grow: bool) {
+pub(crate) fn apply_pending_changes(map: &mut ClusterMap, id: VmId, may_grow: bool, now: UnixSeconds) {
     let keeps_memory = !may_grow && map.vms.get(&id).is_some_and(|vm| map.defers_memory(vm));
-    detach_marked(map, id, |_| true);
+    detach_marked(map, id, Some(now), |_| true);
     change_vm(map, id, |vm| {
         vm.ejecting.clear();
         apply_pending_settings(vm, keeps_memory);
@@ -391,8 +391,13 @@ fn mark_for_removal(vm: &mut Vm, device: VmDevice, deletion_requested: Option<Un
 }
 
 /// Detaches the devices that are marked for removal and match `is_meant`. Detached volumes become writable by any
-/// client, or go to the recycle bin if that was requested.
-fn detach_marked(map: &mut ClusterMap, id: VmId, is_meant: impl Fn(VmDevice) -> bool) {
+/// client, or go to the recycle bin if that was requested. Without `now`, the bin records the time of the request.
+fn detach_marked(
+    map: &mut ClusterMap,
+    id: VmId,
+    now: Option<UnixSeconds>,
+    is_meant: impl Fn(VmDevice) -> bool,
+) {
     let Some(vm) = map.vms.get(&id) else { return };
     let disk_goes = |disk: &VmDisk| disk.detaching && is_meant(VmDevice::Disk(disk.volume));
     let interface_goes = |i: &Interface| i.detaching && is_meant(VmDevice::Interface(i.mac));
@@ -414,6 +419,6 @@ fn detach_marked(map: &mut ClusterMap, id: VmId, is_meant: impl Fn(VmDevice) -> 
     });
 
     for (volume, requested) in to_delete {
-        deletion::move_to_bin(map, Subject::Volume(volume), requested);
+        deletion::move_to_bin(map, Subject::Volume(volume), now.unwrap_or(requested));
     }
 }

@@ -13,9 +13,9 @@ use crate::apply::{Changed, Outcome, check_limit, check_text};
 use crate::snapshots::apply::rollback;
 use crate::volumes::{self, NewVolume};
 use crate::{
-    CRASH_RESET_SECONDS, ClusterMap, CommandError, DesiredState, DiskContent, MAX_SEED_BYTES, MAX_VM_DISKS,
-    MAX_VM_INTERFACES, MAX_VMS, NewDisk, NewVm, SingleResult, Subject, TaskWork, UnixSeconds, Vm, VmDisk,
-    VmExit, VmExitKind, VmRun, VmSpec, VmStall, VolumeWriter, networks, tasks,
+    CRASH_RESET_SECONDS, ClusterMap, CommandError, DesiredState, DiskContent, Downtime, MAX_SEED_BYTES,
+    MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VMS, NewDisk, NewVm, SingleResult, Subject, TaskWork, UnixSeconds,
+    Vm, VmDisk, VmExit, VmExitKind, VmRun, VmSpec, VmStall, VolumeWriter, networks, tasks,
 };
 use crate::{ObjectType, VmResource};
 use alloc::string::String;
@@ -201,9 +201,10 @@ pub(crate) fn set_desired_state(
         return Ok((SingleResult::Done, Changed::No));
     }
     let stops = wanted == DesiredState::Stopped && vm.run.is_some();
+    let records_downtime = vm.run.is_none() && vm.ended.is_some() && map.format >= crate::Format::V0_2;
     if vm.run.is_none() && map.defers_memory(vm) {
         let may_grow = wanted == DesiredState::Stopped;
-        devices::apply_pending_changes(map, id, may_grow);
+        devices::apply_pending_changes(map, id, may_grow, now);
     }
     change(map, id, |vm| {
         vm.is_stopping |= stops;
@@ -211,6 +212,9 @@ pub(crate) fn set_desired_state(
         vm.start_progress.wait = None;
         if wanted == DesiredState::Running && vm.run.is_some() {
             vm.restart = Some(now);
+        }
+        if records_downtime {
+            vm.downtime = Downtime::SwitchedOff;
         }
         vm.wanted = wanted;
         vm.deletion.take_if(|_| wanted == DesiredState::Running);
@@ -266,7 +270,7 @@ pub(crate) fn start(
 
     migration::abort(map, id, "the machine was started anew meanwhile", now);
     let may_grow = false;
-    devices::apply_pending_changes(map, id, may_grow);
+    devices::apply_pending_changes(map, id, may_grow, now);
     let process = ProcessId(map.version + 1);
     let generation = assign_disks(map, id, Some(process));
 
@@ -280,6 +284,7 @@ pub(crate) fn start(
     change(map, id, |vm| {
         // The new guest knows nothing of a request to the one that a failover replaces.
         vm.restart.take_if(|_| format >= crate::Format::V0_2);
+        vm.expiring_restart = None;
         vm.cpu = cpu;
         vm.start_progress = progress;
         vm.forget_moves();
@@ -314,7 +319,9 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
         // migration. Otherwise it was superseded or already reported.
         return Ok((SingleResult::Done, migration::other_ended(map, id, process, ended)));
     };
-    let is_requested = vm.wanted_of_process() != DesiredState::Running;
+    // A failure is no answer to a request that still waits for the guest.
+    let is_requested = vm.wanted_of_process() != DesiredState::Running
+        && matches!(ended.ending, VmExitKind::Stopped | VmExitKind::ShutDown);
     if migration::try_roll_back(map, id, ended) {
         return Ok((SingleResult::Done, Changed::Yes));
     }
@@ -349,7 +356,15 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
         let keeps_place = vm.resumes_in_place && (is_shut_down || ended.ending == VmExitKind::Lost);
         vm.resumes_in_place = vm.wanted == DesiredState::Running && (has_ended_with_cluster || keeps_place);
 
+        if format >= crate::Format::V0_2 {
+            vm.downtime = match vm.wanted {
+                DesiredState::Running => Downtime::Interruption,
+                DesiredState::ShutDown | DesiredState::Stopped => Downtime::SwitchedOff,
+            };
+        }
+
         vm.restart = None;
+        vm.expiring_restart = None;
         vm.is_restarting = false;
         vm.run = None;
         vm.ended = Some(ended);
@@ -358,7 +373,7 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
     });
 
     let may_grow = is_requested || !find(map, id)?.should_run();
-    devices::apply_pending_changes(map, id, may_grow);
+    devices::apply_pending_changes(map, id, may_grow, ended.at);
     rollback::guest_ended(map, id);
     Ok((SingleResult::Done, Changed::Yes))
 }

@@ -14,7 +14,7 @@ fn delete_disk(volume: u64) -> Command {
     Command::Vm(VmCommand::DetachAndDelete { vm: VM, volume: VolumeId(volume), now: NOW })
 }
 
-fn want(wanted: DesiredState) -> Command {
+pub(super) fn want(wanted: DesiredState) -> Command {
     Command::Vm(VmCommand::SetDesiredState { vm: VM, wanted, now: NOW })
 }
 
@@ -23,7 +23,7 @@ fn exit(process: ProcessId) -> Command {
 }
 
 /// Returns a map in which the VM runs. Its disks a, b and c are the volumes 1, 2 and 3.
-fn running() -> (ClusterMap, ProcessId) {
+pub(super) fn running() -> (ClusterMap, ProcessId) {
     let mut map = cluster(3);
     ok(&mut map, new_vm("web", &["a", "b", "c"], false));
     ok(&mut map, start(1, None, 1));
@@ -86,4 +86,29 @@ fn no_deletion_continues_after_a_recovery() {
     recover(&mut map, &[HostId(3)].into());
     ok(&mut map, exit(process));
     assert!(map.vms.contains_key(&VM) && map.bin.is_empty());
+}
+
+#[test]
+fn a_vm_that_loses_its_last_own_disk_is_not_deleted_permanently() {
+    for detach in [delete_disk(3), super::devices::remove(3)] {
+        let (mut map, process) = running();
+        for disk in &mut map.vms.get_mut(&VM).unwrap().make_mut().spec.make_mut().disks[..2] {
+            disk.make_mut().outlives_vm = true;
+        }
+
+        ok(&mut map, delete_vm(false));
+        ok(&mut map, detach);
+        assert!(!map.vms[&VM].keeps_own_disk());
+        ok(&mut map, exit(process));
+        assert_eq!(map.vms.get(&VM).map(|vm| vm.deletion), Some(None));
+    }
+}
+
+#[test]
+fn the_bin_records_the_time_of_the_exit() {
+    let (mut map, process) = running();
+    for command in [delete_disk(2), delete_vm(false), end(process, VmExitKind::Stopped, 9000)] {
+        ok(&mut map, command);
+    }
+    assert_eq!(Vec::from_iter(map.bin.values().map(|entry| entry.deleted.0)), [9000, 9000]);
 }

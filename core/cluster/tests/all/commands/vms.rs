@@ -1,5 +1,6 @@
 //! Tests for the commands on VMs, their disks, images and tasks.
 
+use super::deletion::{running, want};
 use super::*;
 use holdfast_alarm::{AlarmChange, Mute};
 
@@ -288,4 +289,35 @@ fn a_rename_takes_along_the_volumes_that_are_named_after_the_vm() {
     assert_eq!(muted, ["db-2", "db-2", "db-2-2", "db"]);
     let names = Vec::from_iter(map.volumes.values().map(|volume| volume.name.as_str()));
     assert_eq!(names, ["db-2", "db-2-2", "dbase", "web"]);
+}
+
+#[test]
+fn the_start_of_a_vm_that_was_switched_off_is_no_unplanned_boot() {
+    use DesiredState::{Running, ShutDown, Stopped};
+    for (before, after, is_unplanned) in
+        [(Running, Running, true), (ShutDown, Running, false), (Running, Stopped, false)]
+    {
+        let (mut map, process) = running();
+        map.format = Format::V0_2;
+        let lost = end(process, VmExitKind::Lost, NOW.0);
+        for command in [want(before), lost, want(after), want(Running), start(1, None, 1)] {
+            apply(&mut map, command).unwrap();
+        }
+        assert_eq!(map.vms[&VmId(1)].last_unplanned_boot().is_some(), is_unplanned, "{before:?}, {after:?}");
+    }
+}
+
+#[test]
+fn a_mark_from_before_an_upgrade_keeps_its_time_limit() {
+    use DesiredState::{Running, ShutDown, Stopped};
+    for (seconds, outcome) in [(60, Running), (9000, Stopped)] {
+        let (mut map, process) = running();
+        map.format = Format::FIRST;
+        for command in [want(ShutDown), want(Running), Command::RaiseFormat { to: Format::V0_2 }] {
+            ok(&mut map, command);
+        }
+
+        ok(&mut map, end(process, VmExitKind::ShutDown, NOW.0 + seconds));
+        assert_eq!(map.vms[&VmId(1)].wanted, outcome);
+    }
 }
