@@ -140,7 +140,9 @@ fn print_result(
         (true, true) => "would enter maintenance and has no VMs to migrate. Nothing was changed",
         (true, false) => "would enter maintenance. Nothing was changed",
         (false, true) => "is in maintenance and has no virtual machines",
-        (false, false) => "is in maintenance; the VMs above cannot migrate and stay on it",
+        (false, false) => {
+            "is in maintenance; the VMs above cannot migrate and stay on it until their guests stop"
+        }
     };
     output::line(&format!("Host {name} {said}."))?;
     warnings(status).iter().try_for_each(|warning| output::line(warning))

@@ -3,12 +3,13 @@
 //! Building the index reads every VM once. Build it once per map, never once per VM or host. A plan records
 //! its own placements in the index, so that later VMs see the remaining memory, and keep the rules.
 
-use crate::migration::has_hardware;
+use crate::migration::{Obstacle, has_hardware};
 use crate::network_faults::NetworkFaults;
 use crate::rules::{Position, Wishes};
 use crate::update::yielding_host;
 use crate::vms::{PendingReason, restart_delay};
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec;
@@ -147,10 +148,17 @@ impl<'a> HostIndex<'a> {
 
         // Blame the strict rules that forbid an otherwise able host, or else the hosts.
         let able = roomy().filter(|host| is_open(host) && is_eligible(host)).map(|host| host.host);
-        Err(wishes.bans(able, home.is_some()).unwrap_or_else(|| match home {
+        let bans = wishes.bans(able);
+        if !bans.is_empty() {
+            let allowed =
+                self.all().filter(|host| home.is_none() && wishes.forbids_start(host.host).is_none());
+            let allowed = allowed.map(|host| (host.host, self.why_not_on(vm, host))).collect();
+            return Err(PendingReason::Rule { bans, allowed, is_pinned: home.is_some() });
+        }
+        Err(match home {
             Some(home) => self.why_not_at_home(vm, home),
             None => self.why_no_host(vm),
-        }))
+        })
     }
 
     /// Explains why no other host takes a VM whose host is down. Returns `None` for a pinned VM, which waits by choice.
@@ -227,6 +235,29 @@ impl<'a> HostIndex<'a> {
         best.map(|(.., host_id)| host_id)
     }
 
+    /// Explains why [`Self::place`] has passed over a host that the rules allow.
+    fn why_not_on(&self, vm: &Vm, host: &HostLoad) -> Obstacle {
+        if !self.is_up(host.host) {
+            let fault = self.map.hosts.get(&host.host).and_then(|it| it.service.fault);
+            return fault.map_or(Obstacle::HostDown, |fault| Obstacle::Unsupported(format!("{fault}")));
+        }
+        if !host.is_available {
+            return Obstacle::Maintenance;
+        }
+        if !host.capabilities.lacks.is_empty() {
+            return Obstacle::Unsupported(host.capabilities.lacks.clone());
+        }
+
+        match self.obstacle_to_start(vm, host) {
+            Some(missing) => {
+                Obstacle::Unsupported(format!("it cannot give the VM {}", requirement_of(&missing)))
+            }
+            None => {
+                Obstacle::Memory { free: host.free_mib(), needs: needed_mib(self.map.memory_at_start(vm)) }
+            }
+        }
+    }
+
     fn why_not_at_home(&self, vm: &Vm, home: HostId) -> PendingReason {
         if self.map.is_in_maintenance(home) && vm.resumes_on() != Some(home) {
             return PendingReason::Maintenance(home);
@@ -241,14 +272,7 @@ impl<'a> HostIndex<'a> {
     pub(crate) fn why_no_host(&self, vm: &Vm) -> PendingReason {
         let missing = || self.usable().map(|host| self.obstacle_to_start(vm, host));
         let first_missing = missing().flatten().next();
-        let requirement = first_missing.as_ref().map(|missing| match missing {
-            PendingReason::Uefi { .. } => "UEFI",
-            PendingReason::Tpm { .. } => "swtpm",
-            PendingReason::NoKvm { .. } => "KVM",
-            PendingReason::OldQemu { .. } => "its virtual hardware",
-            PendingReason::CpuModel { .. } => "its CPU model",
-            _ => "its networks",
-        });
+        let requirement = first_missing.as_ref().map(requirement_of);
 
         if let Some(requirement) = first_missing.filter(|_| missing().all(|missing| missing.is_some())) {
             return requirement;
@@ -378,6 +402,18 @@ impl<'a> HostIndex<'a> {
         let is_up =
             self.map.hosts.get(&host).is_some_and(|n| n.state == HostState::Up && n.service.fault.is_none());
         is_up && self.failed != Some(host)
+    }
+}
+
+/// Names the requirement that [`HostIndex::obstacle_to_start`] has found missing.
+fn requirement_of(missing: &PendingReason) -> &'static str {
+    match missing {
+        PendingReason::Uefi { .. } => "UEFI",
+        PendingReason::Tpm { .. } => "swtpm",
+        PendingReason::NoKvm { .. } => "KVM",
+        PendingReason::OldQemu { .. } => "its virtual hardware",
+        PendingReason::CpuModel { .. } => "its CPU model",
+        _ => "its networks",
     }
 }
 

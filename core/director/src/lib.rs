@@ -28,6 +28,7 @@ pub mod moves;
 mod network_faults;
 pub mod new_vm;
 pub mod outage;
+pub mod outlook;
 pub mod protection;
 mod reclaim;
 pub mod rehearsals;

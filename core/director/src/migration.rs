@@ -7,7 +7,7 @@
 use crate::host_index::HostLoad;
 use crate::moves::why_unmovable;
 use crate::network_faults::NetworkRank;
-use crate::rules::Wishes;
+use crate::rules::{Position, Wishes};
 use crate::vms::{NO_TPM, NO_UEFI, PendingReason, VmScheduler};
 use crate::{HostIndex, needed_mib};
 use alloc::format;
@@ -26,7 +26,7 @@ const MAX_CONCURRENT_MIGRATIONS: usize = 2;
 /// Delay before a failed migration is retried automatically.
 const RETRY_DELAY_SECONDS: u64 = 60;
 
-/// The reason why a VM cannot migrate to a host.
+/// The reason why a host cannot take a VM.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// The VM already runs on this host.
@@ -61,6 +61,8 @@ pub enum Obstacle {
     Rule(String),
     /// The rule of this name keeps the VM together with others, which cannot all follow.
     Group(String),
+    /// The rule keeps the VM together with `other`, which cannot migrate at all.
+    Companion { rule: String, other: String, why: String },
 }
 
 /// The cause of a migration. It decides whether the migration may break a placement rule that is not strict.
@@ -91,6 +93,9 @@ impl fmt::Display for Obstacle {
             }
             Obstacle::Rule(rule) => write!(f, "the VM would break rule {rule} there"),
             Obstacle::Group(rule) => write!(f, "the other VMs of rule {rule} cannot follow it there"),
+            Obstacle::Companion { rule, other, why } => {
+                write!(f, "rule {rule} keeps the VM with {other}, which cannot migrate ({why})")
+            }
             Obstacle::Cpu(why) => write!(f, "it {why}"),
         }
     }
@@ -127,7 +132,11 @@ impl<'a> HostIndex<'a> {
         }
         match wishes.group_elsewhere(to).filter(|(_, is_strict)| *is_strict || !must_leave) {
             Some((rule, _)) if self.rest_of_group(vm, wishes, to, motive).is_none() => {
-                Err(Obstacle::Group(rule.into()))
+                let held = guests_elsewhere(wishes, to).find_map(|(other, _)| {
+                    let why = check_can_leave(other).err()?;
+                    Some(Obstacle::Companion { rule: rule.into(), other: other.name.clone(), why })
+                });
+                Err(held.unwrap_or_else(|| Obstacle::Group(rule.into())))
             }
             _ => Ok(()),
         }
@@ -143,8 +152,7 @@ impl<'a> HostIndex<'a> {
     ) -> Option<Vec<&'w Vm>> {
         let free = self.host(to)?.free_mib();
         let mut needed = needed_mib(vm.spec.settings.memory_mib());
-        let running = wishes.companions.iter().filter_map(|(other, at)| Some((*other, (*at)?)));
-        let rest = running.filter(|(other, at)| at.host != to && other.should_run()).map(|(other, at)| {
+        let rest = guests_elsewhere(wishes, to).map(|(other, at)| {
             needed += needed_mib(other.spec.settings.memory_mib());
             let may_move = match motive {
                 Motive::Request => true,
@@ -243,6 +251,13 @@ impl<'a> HostIndex<'a> {
             },
         )
     }
+}
+
+/// Returns the other guests of a VM's group that are not on `host`. A guest that was asked to shut down counts, because it
+/// may never obey.
+fn guests_elsewhere<'w>(wishes: &Wishes<'w>, host: HostId) -> impl Iterator<Item = (&'w Vm, Position)> {
+    let running = wishes.companions.iter().filter_map(|(other, at)| Some((*other, (*at)?)));
+    running.filter(move |(other, at)| at.host != host && other.wanted_of_process() != DesiredState::Stopped)
 }
 
 /// Checks that the VM's QEMU can send its guest. Returns a message with advice if it cannot.

@@ -2,7 +2,6 @@
 //! ask [`HostIndex::wishes`] what the rules say about each host for one VM.
 
 use crate::host_index::HostLoad;
-use crate::vms::PendingReason;
 use crate::{HostIndex, needed_mib};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
@@ -76,12 +75,9 @@ impl<'a> Wishes<'a> {
         self.at(host).forbidden_by.or(group.map(|(rule, _)| rule))
     }
 
-    /// Returns the strict rules that forbid a start on these hosts, if there are any.
-    pub fn bans(&self, hosts: impl IntoIterator<Item = HostId>, is_pinned: bool) -> Option<PendingReason> {
-        let banned =
-            hosts.into_iter().filter_map(|host| Some((String::from(self.forbids_start(host)?), host)));
-        let bans = BTreeMap::from_iter(banned);
-        (!bans.is_empty()).then_some(PendingReason::Rule { bans, is_pinned })
+    /// Returns the strict rules that forbid a start on these hosts, each with one of its hosts.
+    pub fn bans(&self, hosts: impl Iterator<Item = HostId>) -> BTreeMap<String, HostId> {
+        hosts.filter_map(|host| Some((String::from(self.forbids_start(host)?), host))).collect()
     }
 
     /// Returns the name of a non-strict rule that the VM would break on the host.

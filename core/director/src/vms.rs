@@ -6,6 +6,7 @@
 use crate::HostObservation;
 use crate::ha::is_silent;
 use crate::host_index::{HostIndex, HostLoad};
+use crate::migration::Obstacle;
 use crate::start_order::{StartGate, Waited};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -15,6 +16,7 @@ use holdfast_cluster::{
     BackupCommand, CRASH_RESET_SECONDS, ClusterMap, RestoreCommand, SingleCommand, SnapshotCommand, Task,
     TaskCommand, TaskId, UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun,
 };
+use holdfast_types::text::name_some;
 use holdfast_types::{Duration, Growing, HostId, Time, VmId};
 
 /// The least time that a host gets to return after an outage of the whole cluster. Switch ports and servers do not all
@@ -82,7 +84,8 @@ pub enum PendingReason {
         host: HostId,
     },
     /// Strict rules forbid all hosts that could run the VM. `bans` has each such rule with one of these hosts.
-    Rule { bans: BTreeMap<String, HostId>, is_pinned: bool },
+    /// `allowed` has the hosts that the rules allow, each with the reason why it cannot take the VM.
+    Rule { bans: BTreeMap<String, HostId>, allowed: Vec<(HostId, Obstacle)>, is_pinned: bool },
     /// The VM has a TPM, and no eligible host has the emulator. `host` is the first eligible host.
     Tpm { host: HostId },
     /// Some host has KVM, but no eligible host does. `host` is the first eligible host.
@@ -163,16 +166,7 @@ impl PendingReason {
             PendingReason::Network { name, host, why, .. } => {
                 format!("no host has network {name}: on {} {why}", name_of(host))
             }
-            PendingReason::Rule { bans, is_pinned } => {
-                let bans = bans
-                    .iter()
-                    .map(|(rule, host)| format!("the strict rule {rule} keeps it off {}", name_of(host)));
-                format!(
-                    "{}, and {}; `holdfast rule set RULE --no-strict` lifts a ban",
-                    holdfast_types::text::name_some(bans, 3),
-                    if *is_pinned { "it has no high availability" } else { "no allowed host can take it" }
-                )
-            }
+            PendingReason::Rule { bans, allowed, is_pinned } => describe_bans(map, bans, allowed, *is_pinned),
             PendingReason::Tpm { host } => format!("it cannot start on {}: {NO_TPM}", name_of(host)),
             PendingReason::Uefi { high_availability: false, host } => {
                 format!("it stays on {}: {NO_UEFI}", name_of(host))
@@ -182,6 +176,27 @@ impl PendingReason {
             }
         }
     }
+}
+
+fn describe_bans(
+    map: &ClusterMap,
+    bans: &BTreeMap<String, HostId>,
+    allowed: &[(HostId, Obstacle)],
+    is_pinned: bool,
+) -> String {
+    let bans = bans
+        .iter()
+        .map(|(rule, host)| format!("the strict rule {rule} keeps it off {}", map.host_name(*host)));
+    let bans = name_some(bans, 3);
+    let rest = if is_pinned { "it has no high availability" } else { "no allowed host can take it" };
+    let lift = "`holdfast rule set RULE --no-strict`";
+    if allowed.is_empty() {
+        return format!("{bans}, and {rest}; {lift} lifts a ban");
+    }
+
+    let obstacles =
+        name_some(allowed.iter().map(|(host, why)| format!("{}: {why}", map.host_name(*host))), 3);
+    format!("{bans}, and {rest} ({obstacles}); remove that obstacle, or lift a ban with {lift}")
 }
 
 /// A planned start of a VM.

@@ -57,7 +57,7 @@ pub struct ChangedVm {
     /// Sentences that say which backups the new tags delete or end. Only a dry run computes them.
     #[serde(default)]
     pub losses: Vec<String>,
-    /// Sentences that say what the virtual machine does not inherit with its new name, or which setting has no effect.
+    /// Sentences that say what a new name does not inherit, which setting has no effect, or that a restart will find no host.
     #[serde(default)]
     pub warnings: Vec<String>,
     /// The effect of `copies`, if the request has that field.

@@ -137,7 +137,7 @@ pub struct VmDisk {
     /// True if the volume goes to the recycle bin once it is detached.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleting: bool,
-    /// True if the volume existed before it was attached. It is kept when the virtual machine is deleted.
+    /// True if deleting the virtual machine keeps the volume: it existed before or is `detaching`, and is not `deleting`.
     pub outlives_vm: bool,
 }
 

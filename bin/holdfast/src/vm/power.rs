@@ -38,7 +38,7 @@ impl Selection {
 /// Acts on one VM. After a start or a restart, waits a while for it to run.
 pub(super) fn act(context: &Context, name: &str, action: VmAction) -> Result<(), Failure> {
     let mut vm = context.ask(action_endpoint(action), name)?;
-    if matches!(action, VmAction::Start | VmAction::Restart) {
+    if matches!(action, VmAction::Start | VmAction::Restart) && vm.state != VmState::Running {
         vm = context.block_on(async { Ok(until_running(&context.client()?, name).await?) })?;
     }
     if action == VmAction::Stop {

@@ -13,6 +13,7 @@ mod majority;
 mod migration;
 mod moves;
 mod new_vm;
+mod outlook;
 mod policies;
 mod protection;
 mod rehearsals;

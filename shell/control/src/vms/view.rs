@@ -47,7 +47,7 @@ pub fn vm(
             detaching: disk.detaching,
             deleting: vm.disk_deletions.contains_key(&disk.volume),
             attaching: !disk.detaching && lacks_disk(disk.slot),
-            outlives_vm: disk.outlives_vm,
+            outlives_vm: holdfast_director::outlook::is_kept(vm, disk),
         }
     };
 

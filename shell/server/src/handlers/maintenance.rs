@@ -9,6 +9,7 @@ use holdfast_cluster::{ClusterMap, Command, HostCommand, PlacementCommand, Vm};
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::migration::{PlannedMigration, evacuation, has_just_failed};
 use holdfast_director::outage::{has_majority_without, volumes_blocked_without};
+use holdfast_director::outlook::blocked_restart;
 use holdfast_events::HostEvent;
 use holdfast_types::HostId;
 
@@ -45,9 +46,11 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
 
     // For a VM that still waits, a recent failure of its migration replaces the planned destination.
     let waiting_vms = evacuation(map, host).into_iter().map(|planned| {
-        let failure = map.vms.get(&planned.vm).and_then(|vm| failure(vm));
+        let vm = map.vms.get(&planned.vm);
+        let failure = vm.and_then(|vm| failure(vm));
         let to = match (planned.to, failure) {
             (Ok(_), Some(failure)) => Err(failure),
+            (Err(why), _) => Err(vm.and_then(|vm| blocked_restart(map, vm, unix_seconds())).unwrap_or(why)),
             (to, _) => to,
         };
         leaving(PlannedMigration { to, ..planned })

@@ -21,6 +21,7 @@ use holdfast_control::snapshots::{queries, take_new, timed_name};
 use holdfast_control::unix_seconds;
 use holdfast_control::view::schedules::{api_schedule, cluster_schedule};
 use holdfast_director::fit::Demand;
+use holdfast_director::outlook::former_disk;
 use holdfast_events::{PowerRequest, SnapshotAction, VmEvent};
 use holdfast_procedures::snapshot::run_of;
 use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
@@ -104,15 +105,22 @@ pub(super) fn find_whole_snapshot(
     (purpose, partial): (Purpose, bool),
 ) -> Result<Vec<SnapshotId>, ApiError> {
     let mut ids = find_snapshot(map, subject, name)?;
+    let Subject::Vm(vm) = subject else { return Ok(ids) };
+
     let mut faults = Vec::new();
+    let mut remedies = Vec::new();
     for left_out in map.left_out(subject, &ids) {
         match left_out {
             LeftOut::Detached(_) if purpose == Purpose::Clone => {}
             LeftOut::Detached(volume) => {
                 ids.retain(|id| id.volume != volume);
-                let state =
-                    if map.volumes_of(subject).contains(&volume) { "being detached" } else { "detached" };
-                faults.push(format!("disk {} is {state}", volume_name(map, volume)));
+                let disk = map
+                    .vms
+                    .get(&vm)
+                    .and_then(|vm| former_disk(map, vm, volume))
+                    .ok_or_else(unexpected_result)?;
+                faults.push(disk.state);
+                remedies.push(disk.advice);
             }
             LeftOut::Deleted(volume) => {
                 faults.push(format!("its part on disk {} was deleted", volume_name(map, volume)))
@@ -131,11 +139,17 @@ pub(super) fn find_whole_snapshot(
         map.describe(subject),
         faults.join(", and ")
     );
-    Err(ApiError::new(ErrorKind::Conflict, what).hint(match purpose {
+    let other_way = match purpose {
         Purpose::Clone => "use `partial` to clone the other disks, or use another snapshot",
-        Purpose::Rollback if ids.is_empty() => "attach its disks again with `holdfast vm disk add`, or clone the snapshot",
-        Purpose::Rollback => "attach a detached disk again with `holdfast vm disk add`, or use `partial` to roll back only the other disks",
-    }))
+        Purpose::Rollback if ids.is_empty() => "clone the snapshot",
+        Purpose::Rollback => "use `partial` to roll back only the other disks",
+    };
+    // A deleted part has no remedy, so the snapshot cannot become whole again.
+    let hint = match remedies.len() == faults.len() {
+        true => format!("{}; or {other_way}", remedies.join("; ")),
+        false => other_way.into(),
+    };
+    Err(ApiError::new(ErrorKind::Conflict, what).hint(hint))
 }
 
 /// Lists the snapshots of a VM or a volume. A VM's snapshot has one ID for each disk. `usage` has the space of each ID, if

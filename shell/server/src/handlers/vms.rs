@@ -24,7 +24,7 @@ use holdfast_control::vms::guest_agent::{Freeze, MAX_FREEZE, Thaw};
 use holdfast_control::vms::view::{self, Reports};
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::vm_requests::{self, Power};
-use holdfast_director::{HostIndex, migration};
+use holdfast_director::{HostIndex, migration, outlook};
 use holdfast_events::{PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_types::{Growing, HostId, VmId};
@@ -139,10 +139,7 @@ impl Context {
             );
         }
 
-        // A disk that was being detached has left the VM, and may have its own entry in the bin.
-        let mut volumes = Vec::from_iter(vm.spec.own_volumes());
-        volumes.retain(|volume| !vm.spec.disks.iter().any(|disk| disk.volume == *volume && disk.detaching));
-        let deleted = self.show_deleted(&volumes).await;
+        let deleted = self.show_deleted(&outlook::deleted_with(vm)).await;
         self.audit(VmEvent::Deleted { held_by: deleted.holders() }.of(name));
         Ok(deleted)
     }
@@ -204,7 +201,8 @@ impl Context {
             }
             _ => self.request_power(&map, vec![&**vm], action).await?,
         }
-        self.show_vm(&*self.newest_map().await, &name).await
+        let shown = self.show_vm(&*self.newest_map().await, &name).await?;
+        Ok(with_cancellation(&map, action, shown))
     }
 
     async fn act_on_vms(self, ActOnVms { action, names, tags }: ActOnVms) -> Result<SelectedVms, ApiError> {
@@ -213,9 +211,11 @@ impl Context {
         selected.iter().try_for_each(|vm| self.require_vm(vm))?;
         let ids = Vec::from_iter(selected.iter().map(|vm| vm.id));
         self.request_power(&map, selected, action).await?;
-        let map = self.newest_map().await;
-        let vms = ids.iter().filter_map(|id| map.vms.get(id)).map(|vm| &**vm).collect();
-        Ok(SelectedVms { items: self.show_vms(&map, vms).await })
+
+        let after = self.newest_map().await;
+        let vms = ids.iter().filter_map(|id| after.vms.get(id)).map(|vm| &**vm).collect();
+        let shown = self.show_vms(&after, vms).await;
+        Ok(SelectedVms { items: shown.into_iter().map(|vm| with_cancellation(&map, action, vm)).collect() })
     }
 
     /// Records an action in the map, from which the leader and the hosts carry it out.
@@ -287,6 +287,9 @@ impl Context {
                     let next = match why {
                         migration::Obstacle::Rule(_) | migration::Obstacle::Group(_) => {
                             "choose another `host`, or change the rule with `holdfast rule set`"
+                        }
+                        migration::Obstacle::Companion { .. } => {
+                            "try again when that VM can migrate, or is off"
                         }
                         _ => "omit `host` to choose a host automatically",
                     };
@@ -371,6 +374,15 @@ fn select<'a>(
         return Err(error.field("tags").hint("`holdfast vm ls` shows the tags"));
     }
     names.pop_first().map_or(Ok(selected), |name| Err(ApiError::not_found(ObjectType::Vm, name)))
+}
+
+/// Adds the request that an action has cancelled to the reason in its answer.
+fn with_cancellation(before: &ClusterMap, action: VmAction, mut shown: Vm) -> Vm {
+    let started = before.vms.get(&VmId(shown.id)).filter(|_| action == VmAction::Start);
+    let remark = started.and_then(|vm| outlook::cancelled_by_start(before, vm));
+    shown.reason =
+        shown.reason.into_iter().chain(remark).reduce(|reason, remark| format!("{reason}; {remark}"));
+    shown
 }
 
 fn does_not_run(name: &str) -> ApiError {
