@@ -76,6 +76,8 @@ pub struct TakeSnapshot {
     /// The lowest number of segments that accepted no writes, and the time since which it has not fallen.
     fewest_stalled: u64,
     waits_since: Time,
+    /// The pending snapshots that were in the way at the first check, with their progress then.
+    obstacles: Option<Vec<(SnapshotId, u32)>>,
     snapshots: Vec<SnapshotId>,
     was_frozen: bool,
     state: State,
@@ -85,6 +87,8 @@ enum State {
     Checking {
         at: Time,
     },
+    /// The snapshots in the way are aborted, because their proposer has left them.
+    Clearing,
     Freezing(Option<ProcessId>),
     Beginning(UnixSeconds),
     ReadingMap,
@@ -167,6 +171,7 @@ impl TakeSnapshot {
             began: now,
             fewest_stalled: u64::MAX,
             waits_since: now,
+            obstacles: None,
             snapshots: Vec::new(),
             was_frozen: false,
             state: State::Checking { at: now },
@@ -188,12 +193,20 @@ impl TakeSnapshot {
         }
 
         let is_stalled = stalled > 0;
-        let is_pending =
-            volumes.iter().any(|volume| map.lineages.get(volume).is_some_and(|l| l.pending().is_some()));
+        let pending = Vec::from_iter(volumes.iter().filter_map(|&volume| {
+            let snapshot = map.lineages.get(&volume)?.pending()?;
+            Some((SnapshotId { volume, number: snapshot.number }, snapshot.progress))
+        }));
+        let is_pending = !pending.is_empty();
+        // Before format 55, a slow proposer cannot report its progress.
+        let is_abandoned =
+            *self.obstacles.get_or_insert(pending.clone()) == pending && map.format >= Format::V0_2;
         if self.may_wait(now) && (is_stalled || is_pending) {
             Ok(State::Checking { at: now + RETRY_DELAY })
         } else if is_stalled {
             Err(SnapshotError::Stalled)
+        } else if is_pending && is_abandoned {
+            Ok(State::Clearing)
         } else {
             Ok(State::Freezing(process_to_freeze(map, self.new.subject)))
         }
@@ -231,6 +244,12 @@ impl Procedure for TakeSnapshot {
                     ready!(cx.wait_until(*at));
                     ready!(cx.refresh_map());
                     self.check(cx.now, cx.map)?
+                }
+                State::Clearing => {
+                    let snapshots = self.obstacles.iter().flatten().map(|(id, _)| *id).collect();
+                    let abort = Command::Snapshot(SnapshotCommand::Abort { snapshots });
+                    ready!(cx.propose(abort)).map_err(SnapshotError::Proposal)?;
+                    State::Freezing(process_to_freeze(cx.map, self.new.subject))
                 }
                 State::Freezing(process) => {
                     if let Some(process) = *process {
