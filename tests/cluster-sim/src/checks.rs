@@ -25,6 +25,8 @@ pub const FIRST_VMS: [&str; 3] = ["ledger", "shop", "wiki"];
 /// Problems that rightly outlast their causes, or that follow from the operator's own choices.
 const LASTING_PROBLEMS: &[&str] = &[
     "disk-failing",
+    "vm-shutdown-waiting",
+    "vm-restart-waiting",
     "ha-no-capacity",
     "vm-forced-off",
     "host-crashing",

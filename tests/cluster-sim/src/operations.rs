@@ -49,6 +49,7 @@ impl Operation {
 
 const CANCEL: &str = "task cancel {task}";
 const START: &str = "vm start {vm}";
+const RESIZE: &str = "vm set {vm} --memory {memory} --overcommit";
 const SNAPSHOT: &str = "vm snapshot create {vm} {new}";
 const BACKUP: &str = "backup create {vm}";
 const VOLUME: &str = "volume create {new} --size 8M";
@@ -88,8 +89,8 @@ pub const THEMES: [(Theme, &[Operation]); 7] = [
         MAINTAIN,
         play("migrate-to", "vm migrate {other} --to {host}").regret(CANCEL),
         play("run", "vm run blank {new} --memory {memory} --overcommit"),
-        play("resize-and-start", START).before(&["vm stop {vm}", "vm set {vm} --memory {memory}"]),
-        play("resize-and-restart", "vm restart {vm}").before(&["vm set {vm} --memory {memory}"]),
+        play("resize-and-start", START).before(&["vm stop {vm}", RESIZE]),
+        play("resize-and-restart", "vm restart {vm}").before(&[RESIZE]),
         play("pin", "vm set {vm} --no-ha").regret("vm set {vm} --ha"),
         play("order", "vm set {vm} --after {other} --wait 20s").after(&["vm set {vm} --no-after"]),
         play("apart", "rule add {new} --apart {vm},{other}").regret("rule set {new} --strict").after(&["rule rm {new}"]),

@@ -180,7 +180,8 @@ impl Witness {
                     guest.booted_blank_at = now;
                     guest.must_boot_blank = false;
                 }
-                if guest.wish.should_run && !guest.wish.may_boot && !guest.has_powered_off {
+                let was_up = !guest.earlier_processes.is_empty() && !guest.has_powered_off;
+                if was_up && guest.wish.should_run && !guest.wish.may_boot {
                     self.harms.insert((Harm::UnaskedBoot, uuid, self.qemus[&process].follows));
                 }
 

@@ -36,3 +36,9 @@ fn a_migration_survives_an_interruption_at_each_step() {
     let history = play("interrupt migrate");
     assert!(history.contains("Step 3 is stored"), "{history}");
 }
+
+#[test]
+fn an_interrupted_snapshot_does_not_block_the_next_one() {
+    let history = play("interrupt snapshot");
+    assert!(history.contains("Step 2 is stored"), "{history}");
+}

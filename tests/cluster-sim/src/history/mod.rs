@@ -37,7 +37,12 @@ pub enum Plot {
 pub fn play(seed: u64, plot: &Plot, trace: Option<Box<dyn Write>>) -> Result<()> {
     let mut random = fastrand::Rng::with_seed(seed);
     let hosts = match plot {
-        Plot::Random => [3, 3, 3, 3, 3, 4, 4, 5][random.usize(..8)],
+        Plot::Random => match random.u8(..16) {
+            // The cost of a history grows with the square of its hosts.
+            0 => 5,
+            1 | 2 => 4,
+            _ => 3,
+        },
         // A disk can be evacuated only if there is a spare one.
         Plot::Tour | Plot::Interruptions(Theme::Storage, _) => 4,
         Plot::Interruptions(..) => 3,

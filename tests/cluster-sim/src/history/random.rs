@@ -9,11 +9,31 @@ use crate::operations::{Operation, THEMES, Theme};
 use anyhow::Result;
 use std::time::Duration;
 
-const ROUNDS: u32 = 3;
+/// Simulated time after which a history begins no further round. Time costs more than commands do.
+const LENGTH: Duration = Duration::from_secs(40);
 /// Time for which the operator may wait for a command before his next move.
 const BRIEF_PATIENCE: Duration = Duration::from_secs(4);
 /// Time for which a move waits for the proposal that it should follow.
 const STEP_LIMIT: Duration = Duration::from_millis(500);
+
+/// The character of a round. The fewer things happen at once, the more the checks can demand.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Style {
+    /// The operator waits for each command, and the guests are prompt.
+    Orderly,
+    /// The same, but each command loses its daemon or its connections after some steps.
+    Interrupted,
+    /// Commands overlap, and guests may be slow or deaf.
+    Overlapping,
+    /// The same, with faults.
+    Faulty,
+}
+
+impl Style {
+    fn overlaps(self) -> bool {
+        matches!(self, Self::Overlapping | Self::Faulty)
+    }
+}
 
 enum Move<'a> {
     Command(&'a Play, &'static str),
@@ -47,26 +67,33 @@ impl History {
         });
         self.populate(themes.iter().any(|(theme, _)| *theme == Theme::Backups), vm_options)?;
 
-        for _ in 0..ROUNDS {
-            self.play_round(&operations)?;
+        while self.world.now() < LENGTH {
+            let style = self.pick(&[
+                Style::Orderly,
+                Style::Interrupted,
+                Style::Overlapping,
+                Style::Faulty,
+                Style::Faulty,
+            ]);
+            self.play_round(&operations, style)?;
         }
         self.tidy_up()
     }
 
-    fn play_round(&mut self, operations: &[Operation]) -> Result<()> {
+    fn play_round(&mut self, operations: &[Operation], style: Style) -> Result<()> {
         // Most moves of a round concern the same VM, so that they meet.
         let subject = self.world.random.usize(..self.world.vms.len());
         let mut plays = Vec::new();
-        for _ in 0..self.pick(&[1, 2, 3, 4, 6, 9]) {
+        for _ in 0..self.pick(if style == Style::Faulty { &[1, 2, 3, 5] } else { &[2, 4, 6, 9] }) {
             let operation = self.pick(operations);
             let position = subject + self.pick(&[0, 0, 0, 0, 1, 2]);
             let memory_gib = self.pick(&[1, 2, 4, 5, 6, 6, 12]);
             plays.push(self.cast(operation, position, memory_gib));
         }
         self.prepare(&plays)?;
-        self.choose_behaviour(subject)?;
+        self.choose_behaviour(style)?;
 
-        let lasting = self.make_moves(&plays)?;
+        let lasting = self.make_moves(&plays, style)?;
         self.endure(lasting)?;
         // Only a patient operator waits until he is told of a guest that ignores him.
         if !self.one_in(3) {
@@ -79,24 +106,18 @@ impl History {
         self.conclude(&plays)
     }
 
-    fn make_moves(&mut self, plays: &[Play]) -> Result<Lasting> {
-        let interrupts_commands = self.one_in(3);
+    fn make_moves(&mut self, plays: &[Play], style: Style) -> Result<Lasting> {
         let mut lasting = Vec::new();
         let mut asked = 0;
 
-        for next in self.choose_moves(plays) {
+        for next in self.choose_moves(plays, style) {
             let Some(any_host) = self.world.any_present_host() else { break };
             match next {
                 Move::Command(play, template) => {
                     asked = any_host;
                     self.begin(play, asked, template)?;
-                    if interrupts_commands
-                        && self.pass_some_steps(asked)?
-                        && self.world.present_hosts().contains(&asked)
-                    {
-                        let fault =
-                            self.pick(&[Fault::DaemonCrash, Fault::DaemonCrash, Fault::ConnectionsReset]);
-                        self.world.inflict(fault, asked)?;
+                    if style == Style::Interrupted {
+                        self.interrupt_any_step(asked)?;
                     }
                 }
                 Move::Fault => {
@@ -104,23 +125,37 @@ impl History {
                     lasting.extend(self.inflict_any(host)?);
                 }
             }
-            self.pause(asked)?;
+            self.pause(asked, style)?;
         }
         Ok(lasting)
     }
 
-    fn choose_behaviour(&mut self, subject: usize) -> Result<()> {
-        let behaviour = Behaviour {
-            freeze_seconds: self.pick(&[None, Some(0), Some(0), Some(3), Some(15), Some(45)]),
-            shutdown_seconds: self.pick(&[None, Some(0), Some(1), Some(1), Some(5), Some(20), Some(140)]),
-            migration_seconds: self.pick(&[0, 0, 1, 3, 12]),
-        };
-        let vm = &self.world.vms[subject];
-        self.world.narrate(format_args!("The guest of {} now has {behaviour:?}", vm.name));
-        Ok(behaviour.store(&vm.uuid)?)
+    fn interrupt_any_step(&mut self, asked: HostIndex) -> Result<()> {
+        if self.pass_some_steps(asked)? && self.world.present_hosts().contains(&asked) {
+            let fault = self.pick(&[
+                Fault::DaemonCrash,
+                Fault::DaemonCrash,
+                Fault::DaemonCrash,
+                Fault::ConnectionsReset,
+            ]);
+            self.world.inflict(fault, asked)?;
+            self.world.pass(STEP_LIMIT)?;
+        }
+        Ok(())
     }
 
-    fn choose_moves<'a>(&mut self, plays: &'a [Play]) -> Vec<Move<'a>> {
+    fn choose_behaviour(&mut self, style: Style) -> Result<()> {
+        let any = Behaviour {
+            freeze_seconds: self.pick(&[None, Some(0), Some(3), Some(15), Some(45), Some(45)]),
+            shutdown_seconds: self.pick(&[None, Some(0), Some(3), Some(15), Some(140)]),
+            migration_seconds: self.pick(&[0, 0, 1, 3, 12]),
+        };
+        let behaviour = if style.overlaps() { any } else { Behaviour::PROMPT };
+        self.world.narrate(format_args!("A round begins. The guests have {behaviour:?}"));
+        Ok(self.world.vms.iter().try_for_each(|vm| behaviour.store(&vm.uuid))?)
+    }
+
+    fn choose_moves<'a>(&mut self, plays: &'a [Play], style: Style) -> Vec<Move<'a>> {
         let mut moves = Vec::new();
         for play in plays {
             let position = self.world.random.usize(..=moves.len());
@@ -131,7 +166,8 @@ impl History {
             }
         }
 
-        for _ in 0..self.pick(&[0, 0, 1, 1, 1, 2, 3]) {
+        let faults = if style == Style::Faulty { self.pick(&[1, 1, 1, 2, 3]) } else { 0 };
+        for _ in 0..faults {
             let earliest = usize::from(!self.one_in(4));
             moves.insert(self.world.random.usize(earliest..=moves.len()), Move::Fault);
         }
@@ -139,13 +175,14 @@ impl History {
     }
 
     fn pass_some_steps(&mut self, asked: HostIndex) -> Result<bool> {
-        let steps = self.world.random.u64(1..=5);
+        let steps = self.world.random.u64(1..=7);
         self.world.pass_steps(asked, steps, STEP_LIMIT)
     }
 
     /// Waits for a few proposals, for the running commands, or for a time of any magnitude.
-    fn pause(&mut self, asked: HostIndex) -> Result<()> {
+    fn pause(&mut self, asked: HostIndex, style: Style) -> Result<()> {
         match self.world.random.u8(..3) {
+            _ if !style.overlaps() => self.world.await_commands(BRIEF_PATIENCE)?,
             0 => _ = self.pass_some_steps(asked)?,
             1 => self.world.await_commands(BRIEF_PATIENCE)?,
             _ => {

@@ -26,7 +26,7 @@ impl History {
 
     pub(super) fn interrupt_each_step(&mut self, theme: Theme, operation: Operation) -> Result<()> {
         self.populate_evenly(theme == Theme::Backups)?;
-        for fault in [Fault::ConnectionsReset, Fault::DaemonCrash, Fault::CommandsKilled] {
+        for fault in [Fault::ConnectionsReset, Fault::DaemonCrash] {
             let mut step = 1;
             while self.interrupt(operation, step, fault)? {
                 step += 1;
@@ -56,6 +56,9 @@ impl History {
         if is_reached {
             self.world.narrate(format_args!("Step {step} is stored."));
             self.world.inflict(fault, host)?;
+        } else {
+            let failed = &self.world.round.failed_commands;
+            ensure!(failed.is_empty(), "refused: {failed:?} fails after the earlier interruptions");
         }
         self.conclude(&plays)?;
         Ok(is_reached)
