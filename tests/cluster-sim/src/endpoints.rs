@@ -37,7 +37,7 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
     ]),
     ("They change nothing, or only a label.", &[
         "POST /import-plans", "POST /import-fingerprints", "POST /backup-targets/{target}/plan-restore",
-        "POST /backup-targets/{target}/show-password", "POST /backup-targets/{target}/check", "PATCH /images/{image}",
+        "POST /backup-targets/{target}/show-password", "PATCH /images/{image}",
     ]),
     ("They share their handlers with those for a VM.", &[
         "PUT /volumes/{volume}/snapshot-schedule", "DELETE /volumes/{volume}/snapshot-schedule",

@@ -87,7 +87,7 @@ pub const THEMES: [(Theme, &[Operation]); 7] = [
     (Theme::Placement, &[
         RESTART,
         MAINTAIN,
-        play("migrate-to", "vm migrate {other} --to {host}").regret(CANCEL),
+        play("migrate-to", "vm migrate {vm} --to {next-host}").regret(CANCEL),
         play("run", "vm run blank {new} --memory {memory} --overcommit"),
         play("resize-and-start", START).before(&["vm stop {vm}", RESIZE]),
         play("resize-and-restart", "vm restart {vm}").before(&[RESIZE]),
@@ -128,7 +128,7 @@ pub const THEMES: [(Theme, &[Operation]); 7] = [
         play("balance", "pool rebalance --pause").after(&["pool rebalance --resume"]),
         play("grow", "volume resize {first-disk} --size {size}"),
         play("check", "volume check {first-disk}").regret(CANCEL),
-        play("flatten", "volume flatten {first-disk}").regret(CANCEL),
+        play("flatten", "volume flatten {new}").before(&[SPARE_VM]).regret(CANCEL),
         play("evacuate", "disk evacuate {disk}").after(&["disk evacuate {disk} --cancel"]),
         play("volume", VOLUME).regret("volume rm {new}"),
         play("volume-copies", "volume set {new} --copies 2").before(&[VOLUME]),

@@ -47,6 +47,7 @@ impl Play {
             "vm" => vm.map(|vm| vm.name.clone()),
             "other" => find(&self.other).map(|vm| vm.name.clone()),
             "host" => Some(host_name(self.host)),
+            "next-host" => Some(host_name((self.host + 1) % world.cluster.hosts().len())),
             "new" if self.operation.name.starts_with("volume") => {
                 Some(format!("{NEW_NAME}{}volume", self.number))
             }

@@ -43,9 +43,9 @@ pub fn play(seed: u64, plot: &Plot, trace: Option<Box<dyn Write>>) -> Result<()>
             1 | 2 => 4,
             _ => 3,
         },
-        // A disk can be evacuated only if there is a spare one.
-        Plot::Tour | Plot::Interruptions(Theme::Storage, _) => 4,
-        Plot::Interruptions(..) => 3,
+        // Copies move only if there is a spare disk.
+        Plot::Interruptions(Theme::Storage, _) => 4,
+        Plot::Tour | Plot::Interruptions(..) => 3,
     };
 
     let mut kernel = Kernel::new(random.u64(..), hosts, trace)?;

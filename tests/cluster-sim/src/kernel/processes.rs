@@ -29,8 +29,12 @@ pub struct Process {
 
 impl Kernel {
     pub fn spawn(&mut self, host: HostIndex, command: &mut Command) -> Result<Pid> {
+        // A traced child could not report a failed `exec`, and this process would wait for ever.
+        let program = command.get_program();
+        rustix::fs::access(program, rustix::fs::Access::EXEC_OK)
+            .with_context(|| format!("cannot start {program:?}"))?;
         sys::trace(command, &calls::handled());
-        let child = command.spawn().with_context(|| format!("cannot start {:?}", command.get_program()))?;
+        let child = command.spawn()?;
         let process = Pid::from_raw(child.id() as i32);
 
         next_stop(process)?;
