@@ -54,9 +54,15 @@ impl Found {
 
 type Probe = Shared<BoxFuture<'static, Content>>;
 
-/// The probes that have not ended, each with its start time. A device that hangs thus blocks only one thread.
+/// The state that the searches for a host's disks share.
 #[derive(Default)]
-pub struct DiskSearch(Mutex<BTreeMap<PathBuf, (Instant, Probe)>>);
+pub struct DiskSearch {
+    /// The probes that have not ended, each with its start time. A device that hangs thus blocks only one thread.
+    probes: Mutex<BTreeMap<PathBuf, (Instant, Probe)>>,
+    /// Every hint that a search has seen. When two disks swap their names, the first one to be found gives up the hint at
+    /// which the other is.
+    hints: Mutex<BTreeSet<PathBuf>>,
+}
 
 impl DiskSearch {
     /// Returns the path of a disk. It looks at the disk's hint, then at the hints of the `listed` disks and at all
@@ -136,7 +142,8 @@ impl DiskSearch {
             timeout_at(began + PROBE_TIMEOUT, probe)
                 .map(|content| content.ok().map(|content| (path, content)))
         };
-        let paths = listed.iter().map(|disk| disk.path.clone()).chain(devices);
+        self.hints.lock().extend(listed.iter().map(|disk| disk.path.clone()));
+        let paths = self.hints.lock().clone().into_iter().chain(devices);
         let answers = join_all(paths.map(answer)).await.into_iter().flatten();
         let mut found: Vec<_> = answers.filter(|(_, content)| is_wanted(content)).collect();
         let without_aliases = move || {
@@ -149,7 +156,7 @@ impl DiskSearch {
 
     /// Starts to read a device's superblocks, unless an earlier probe still does or its result was never taken.
     fn probe(&self, path: &Path) -> (Instant, Probe) {
-        let mut probes = self.0.lock();
+        let mut probes = self.probes.lock();
         probes.retain(|_, (_, probe)| probe.peek().is_none());
         let start = || {
             let path = path.to_owned();
@@ -258,4 +265,22 @@ fn foreign_signature(path: &Path) -> Option<String> {
     let [first, second] = &holdfast_disk::peek(path, &[0, BLOCK_BYTES as u64]).ok()?[..] else { return None };
     let is_untouched = Superblock::decode(first).is_ok() && second.iter().all(|byte| *byte == 0);
     if is_untouched { None } else { holdfast_disk::signatures(path).ok()?.into_iter().next() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_search_looks_at_a_hint_that_another_disk_has_given_up() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("first");
+        std::fs::write(&path, "").unwrap();
+        let listed = [LocalDisk { id: holdfast_types::DiskId(1), medium: None, path: path.clone() }];
+
+        let search = DiskSearch::default();
+        search.search(&listed, |_| false).await.unwrap();
+        let seen = search.search(&[], |_| true).await.unwrap();
+        assert!(seen.iter().any(|(at, _)| *at == path));
+    }
 }
