@@ -50,6 +50,8 @@ enum Task {
     },
     /// Play each operation once, and check that they use the whole API.
     Tour,
+    /// Play a fixed history.
+    Script { script: history::Script },
 }
 
 fn main() -> ExitCode {
@@ -68,6 +70,7 @@ fn run(options: &Options) -> Result<bool> {
     let operations = operations::all();
     match &options.task {
         Task::Seed { seed } => play(options, *seed, &Plot::Random),
+        Task::Script { script } => play(options, 1, &Plot::Script(*script)),
         Task::Tour => play(options, 1, &Plot::Tour),
         Task::Interrupt { operation: Some(name), seed } => {
             let names = Vec::from_iter(operations.iter().map(|(_, operation)| operation.name)).join(", ");

@@ -94,6 +94,7 @@ pub struct Witness {
     qemus: BTreeMap<Pid, Qemu>,
     /// The alarms in all messages, with the times of their arrival.
     told: Vec<(Duration, Value)>,
+    open_alarms: BTreeSet<String>,
     reports: File,
     inbox: File,
 }
@@ -105,6 +106,7 @@ impl Witness {
             harms: BTreeSet::new(),
             qemus: BTreeMap::new(),
             told: Vec::new(),
+            open_alarms: BTreeSet::new(),
             reports: File::open(REPORTS)?,
             inbox: File::open(MESSAGES)?,
         })
@@ -120,11 +122,18 @@ impl Witness {
         for line in read_to_string(&self.inbox)?.lines() {
             let message: Value = serde_json::from_str(line)?;
             let text = message["text"].as_str().context("a notification has no text")?;
-            if message["kind"] != "ended" {
-                narrate(now, format_args!("    message: {}", text.lines().next().unwrap_or_default()));
-                let alarms =
-                    ["alarms", "effects"].into_iter().filter_map(|list| message[list].as_array()).flatten();
-                self.told.extend(alarms.map(|alarm| (now, alarm.clone())));
+            narrate(now, format_args!("    message: {}", text.lines().next().unwrap_or_default()));
+
+            for alarm in
+                ["alarms", "effects"].into_iter().filter_map(|list| message[list].as_array()).flatten()
+            {
+                let code = alarm["code"].as_str().unwrap_or_default();
+                if message["kind"] == "ended" {
+                    self.open_alarms.remove(code);
+                } else {
+                    self.open_alarms.insert(code.into());
+                    self.told.push((now, alarm.clone()));
+                }
             }
         }
 
@@ -230,6 +239,11 @@ impl Witness {
         let mut living = Vec::from_iter(living);
         living.sort();
         living
+    }
+
+    /// Returns true if the last message with this code has not resolved it.
+    pub fn is_alarmed(&self, code: &str) -> bool {
+        self.open_alarms.contains(code)
     }
 
     pub fn has_critical_message(&self, since: Duration) -> bool {

@@ -42,3 +42,13 @@ fn an_interrupted_snapshot_does_not_block_the_next_one() {
     let history = play("interrupt snapshot");
     assert!(history.contains("Step 2 is stored"), "{history}");
 }
+
+#[test]
+fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
+    play("script stopped-daemon");
+}
+
+#[test]
+fn without_a_majority_a_host_keeps_its_guest_starts_none_and_sends_alarms() {
+    play("script lost-majority");
+}

@@ -148,28 +148,6 @@ fn kinds_posted_to(web: &WebServer, path: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_last_host_sends_alarms_without_a_majority() {
-    let mut cluster = Cluster::start(3);
-    let web = WebServer::start(cluster.address(1));
-    cluster.cli(1, &["alarm", "target", "add", "pager", "--webhook", &web.url()]);
-    // Wait until host 3, the only host that will survive, knows the alarm target.
-    until("it knows", LIMIT, || {
-        !cluster.json(3, &["alarm", "target", "ls"]).as_array().is_none_or(Vec::is_empty)
-    });
-    (1..=2).for_each(|host| cluster.kill(host));
-    until("somebody is told", NOTIFY_TIMEOUT, || !web.posts().is_empty());
-    let first = serde_json::from_str::<serde_json::Value>(&web.posts()[0].body).expect("JSON");
-    assert_eq!((&first["alarms"][0]["code"], &first["host"]), (&"no-quorum".into(), &3.into()), "{first:#}");
-    (1..=2).for_each(|host| cluster.start_host(host));
-    let ended = || {
-        web.posts()
-            .iter()
-            .any(|post| post.body.contains("\"kind\":\"ended\"") && post.body.contains("no-quorum"))
-    };
-    until("they hear that it is over", NOTIFY_TIMEOUT, ended);
-}
-
-#[test]
 fn no_mail_goes_to_an_smtps_server_with_an_unknown_certificate() {
     isolated(|| {
         let cluster = Cluster::start(1);

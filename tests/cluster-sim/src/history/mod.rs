@@ -3,7 +3,10 @@
 
 mod blanks;
 mod random;
+mod scripts;
 mod systematic;
+
+pub use scripts::Script;
 
 use crate::checks::FIRST_VMS;
 use crate::kernel::{HostIndex, Kernel};
@@ -31,6 +34,7 @@ pub enum Plot {
     Interruptions(Theme, Operation),
     /// Each operation runs once, without faults. Together they must use the whole API.
     Tour,
+    Script(Script),
 }
 
 /// Plays and prints a history, inside a furnished sandbox. The error begins with the name of the broken rule.
@@ -45,7 +49,7 @@ pub fn play(seed: u64, plot: &Plot, trace: Option<Box<dyn Write>>) -> Result<()>
         },
         // Copies move only if there is a spare disk.
         Plot::Interruptions(Theme::Storage, _) => 4,
-        Plot::Tour | Plot::Interruptions(..) => 3,
+        _ => 3,
     };
 
     let mut kernel = Kernel::new(random.u64(..), hosts, trace)?;
@@ -62,6 +66,7 @@ pub fn play(seed: u64, plot: &Plot, trace: Option<Box<dyn Write>>) -> Result<()>
         Plot::Random => history.play_randomly(),
         Plot::Interruptions(theme, operation) => history.interrupt_each_step(*theme, *operation),
         Plot::Tour => history.tour(),
+        Plot::Script(script) => history.follow(*script),
     };
     history.world.narrate(format_args!(
         "The history ends with the digest {:016x}.",

@@ -12,7 +12,7 @@ const QUIET_TIME: Duration = Duration::from_millis(500);
 const TOUR_PATIENCE: Duration = Duration::from_secs(300);
 
 impl History {
-    fn populate_evenly(&mut self, has_backups: bool) -> Result<()> {
+    pub(super) fn populate_evenly(&mut self, has_backups: bool) -> Result<()> {
         self.populate(has_backups, std::array::from_fn(|_| "--memory 1G".into()))
     }
 
