@@ -23,6 +23,8 @@ enum Style {
     Orderly,
     /// The same, but each command loses its daemon or its connections after some steps.
     Interrupted,
+    /// The same, but a single host dies at some point.
+    HostFailure,
     /// Commands overlap, and guests may be slow or deaf.
     Overlapping,
     /// The same, with faults.
@@ -53,17 +55,14 @@ impl History {
     }
 
     pub(super) fn play_randomly(&mut self) -> Result<()> {
-        // The first three themes move guests the most, and so count twice.
+        // The first three themes move guests the most, and so count three times.
         let count = self.pick(&[1, 1, 2, 2, 3]);
-        let themes = self.world.random.choose_multiple(THEMES.iter().chain(&THEMES[..3]), count);
+        let themes =
+            self.world.random.choose_multiple(THEMES.iter().chain(&THEMES[..3]).chain(&THEMES[..3]), count);
         let operations = Vec::from_iter(themes.iter().flat_map(|(_, operations)| operations.iter().copied()));
 
         let vm_options = std::array::from_fn(|_| {
-            format!(
-                "--memory {}G {}",
-                self.pick(&[1, 2, 3, 5, 5]),
-                self.pick(&["--ha", "--ha", "--ha", "--no-ha"])
-            )
+            format!("--memory {}G {}", self.pick(&[1, 2, 3, 5, 5]), self.pick(&["--ha", "--ha", "--no-ha"]))
         });
         self.populate(themes.iter().any(|(theme, _)| *theme == Theme::Backups), vm_options)?;
 
@@ -71,6 +70,7 @@ impl History {
             let style = self.pick(&[
                 Style::Orderly,
                 Style::Interrupted,
+                Style::HostFailure,
                 Style::Overlapping,
                 Style::Faulty,
                 Style::Faulty,
@@ -87,7 +87,7 @@ impl History {
         for _ in 0..self.pick(if style == Style::Faulty { &[1, 2, 3, 5] } else { &[2, 4, 6, 9] }) {
             let operation = self.pick(operations);
             let position = subject + self.pick(&[0, 0, 0, 0, 1, 2]);
-            let memory_gib = self.pick(&[1, 2, 4, 5, 6, 6, 12]);
+            let memory_gib = self.pick(&[1, 2, 4, 5, 6, 6]);
             plays.push(self.cast(operation, position, memory_gib));
         }
         self.prepare(&plays)?;
@@ -119,6 +119,10 @@ impl History {
                     if style == Style::Interrupted {
                         self.interrupt_any_step(asked)?;
                     }
+                }
+                Move::Fault if style == Style::HostFailure => {
+                    self.world.inflict(Fault::PowerCut, any_host)?;
+                    lasting.push((Fault::PowerCut, any_host));
                 }
                 Move::Fault => {
                     let host = self.pick(&[asked, plays[0].host, any_host, any_host]);
@@ -166,7 +170,11 @@ impl History {
             }
         }
 
-        let faults = if style == Style::Faulty { self.pick(&[1, 1, 1, 2, 3]) } else { 0 };
+        let faults = match style {
+            Style::Faulty => self.pick(&[1, 1, 1, 2, 3]),
+            Style::HostFailure => 1,
+            Style::Orderly | Style::Interrupted | Style::Overlapping => 0,
+        };
         for _ in 0..faults {
             let earliest = usize::from(!self.one_in(4));
             moves.insert(self.world.random.usize(earliest..=moves.len()), Move::Fault);
