@@ -5,6 +5,9 @@ use holdfast_tests::vms::{Console, HeartbeatReader};
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{fail_run, run, succeed, until, wait_for};
 
+/// Upper limit of a guest's heartbeats per second.
+const BEATS_PER_SECOND: u64 = 10;
+
 #[test]
 fn a_guest_keeps_its_process_and_its_disk_through_a_reboot_and_is_restarted_after_a_panic() {
     let cluster = Cluster::start(1);
