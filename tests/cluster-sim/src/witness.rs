@@ -16,6 +16,8 @@ use std::time::Duration;
 pub const HARMFUL_STALL: Duration = Duration::from_secs(120);
 /// Time since its last sign of life for which a guest counts as running.
 const LIVELY: Duration = Duration::from_secs(3);
+/// Memory that the manual promises to leave to a small host itself.
+const HOST_RESERVE_MIB: u64 = 2 << 10;
 
 /// Prints a line of the history.
 pub fn narrate(now: Duration, text: impl std::fmt::Display) {
@@ -142,9 +144,8 @@ impl Witness {
         }
         for (index, host) in kernel.hosts.iter().enumerate() {
             let used = self.used_memory_mib(kernel, index);
-            // The manual promises the host at least a tenth of its memory.
             ensure!(
-                used <= host.memory_mib * 9 / 10,
+                used + HOST_RESERVE_MIB <= host.memory_mib,
                 "overfilled: {} runs guests with {used} MiB",
                 host_name(index)
             );

@@ -121,8 +121,10 @@ impl History {
                     }
                 }
                 Move::Fault if style == Style::HostFailure => {
-                    self.world.inflict(Fault::PowerCut, any_host)?;
-                    lasting.push((Fault::PowerCut, any_host));
+                    let is_present = self.world.present_hosts().contains(&plays[0].host);
+                    let host = if is_present && self.one_in(2) { plays[0].host } else { any_host };
+                    self.world.inflict(Fault::PowerCut, host)?;
+                    lasting.push((Fault::PowerCut, host));
                 }
                 Move::Fault => {
                     let host = self.pick(&[asked, plays[0].host, any_host, any_host]);
