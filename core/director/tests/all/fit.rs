@@ -5,7 +5,9 @@ use crate::rules::{Rig, only_on};
 use holdfast_cluster::*;
 use holdfast_director::HostIndex;
 use holdfast_director::fit::{Demand, NoRoom, check_fit};
+use holdfast_director::ha::{predict_failover, vms_without_capacity};
 use holdfast_director::vms::{PendingReason, VmScheduler};
+use holdfast_types::HostId;
 
 impl Rig {
     fn change(&mut self, name: char, patch: VmSettingsPatch) {
@@ -22,6 +24,13 @@ impl Rig {
         let VmRun { process, host, .. } = self.vm(name).run.unwrap();
         let ended = VmExit { ending, host, at: CLOCK, ..VmExit::default() }.into();
         must_apply(&mut self.map, Command::Vm(VmCommand::Ended { vm, process, ended }));
+    }
+
+    /// Ends the VM's process with the last of several crashes. The fifth delays the start by 40 s, and the ninth by 5 minutes.
+    pub fn crash(&mut self, name: char, crashes: u32) {
+        self.end(name, VmExitKind::Crashed);
+        let id = self.vm(name).id;
+        self.map.vms.get_mut(&id).unwrap().make_mut().ended.as_mut().unwrap().crashes = crashes;
     }
 
     pub fn want(&mut self, name: char, wanted: DesiredState) {
@@ -151,12 +160,57 @@ fn balancing_leaves_a_crashed_vm_its_room() {
     let mut rig = Rig::new("a|bcde|fghi", "");
     rig.settings('a').memory = 1000 << 20;
     rig.order(PlacementCommand::SetAutomatic { on: true });
-    rig.end('a', VmExitKind::Crashed);
-
-    // After so many crashes, the next start waits for five minutes.
-    let id = rig.vm('a').id;
-    rig.map.vms.get_mut(&id).unwrap().make_mut().ended.as_mut().unwrap().crashes = 9;
+    rig.crash('a', 9);
     assert_eq!(rig.run(400), "a|bcde|fghi");
+}
+
+#[test]
+fn an_evacuation_takes_neither_the_memory_nor_the_only_allowed_host_of_a_waiting_vm() {
+    type Exit = fn(&mut Rig);
+    let restart: Exit = |rig| {
+        let vm = rig.vm('b').id;
+        must_apply(&mut rig.map, Command::Vm(VmCommand::Restart { vm }));
+        rig.end('b', VmExitKind::ShutDown);
+    };
+    let crash: Exit = |rig| rig.crash('b', 5);
+    for exit in [restart, crash] {
+        for (layout, is_apart) in [("a|bcde|wxyz", false), ("a|b|wxyz", true)] {
+            let mut rig = Rig::new(layout, "");
+            if is_apart {
+                rig = rig.rule(RuleKind::Apart, "ab", true);
+            }
+            rig.maintain(1, true);
+
+            exit(&mut rig);
+            assert_eq!(rig.run(60), layout);
+        }
+    }
+}
+
+#[test]
+fn an_evacuation_leaves_room_for_a_failover_that_is_not_due_yet() {
+    let mut rig = Rig::new("a|b|wxy", "");
+    rig.maintain(1, true);
+    rig.dead = vec![2];
+    assert_eq!(rig.run(60), "a||bwxy");
+}
+
+#[test]
+fn the_mover_does_not_ban_a_crashed_vm_from_its_host() {
+    let mut rig = Rig::new("a|b|wxyz", "").rule(RuleKind::Apart, "ab", true).rule(only_on(&[2]), "a", false);
+    rig.settings('b').high_availability = false;
+    rig.crash('b', 9);
+    assert_eq!(rig.run(400), "a|b|wxyz");
+}
+
+#[test]
+fn the_room_of_a_crashed_vm_is_no_failover_capacity() {
+    let mut rig = Rig::new("a|bcde|wxyz", "");
+    rig.crash('b', 5);
+
+    let restarts = predict_failover(&rig.map, &[1, 2, 3].map(HostId), HostId(1), CLOCK);
+    assert!(restarts.iter().any(|it| it.name == "a" && it.to.is_err()), "{restarts:?}");
+    assert!(vms_without_capacity(&rig.map, CLOCK).any(|(_, it)| it.name == "a"));
 }
 
 /// Returns a full cluster in which the pinned VM `a` waits for the first host.

@@ -190,10 +190,12 @@ fn a_group_fails_over_and_is_drained_in_one_piece() {
 
 #[test]
 fn two_evacuations_and_a_start_in_one_decision_do_not_meet() {
-    let mut rig = Rig::new("a|b|", "c").rule(Apart, "abc", true);
-    rig.maintain(1, true);
-    rig.maintain(2, true);
-    assert_eq!(rig.run(60), "|b|a");
+    for (waiting, apart, expected) in [("", "ab", "|b|a"), ("c", "abc", "a|b|c")] {
+        let mut rig = Rig::new("a|b|", waiting).rule(Apart, apart, true);
+        rig.maintain(1, true);
+        rig.maintain(2, true);
+        assert_eq!(rig.run(60), expected);
+    }
 }
 
 #[test]

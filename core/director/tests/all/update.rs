@@ -274,6 +274,59 @@ fn an_update_gives_its_host_to_a_failover_unless_that_host_installs_or_reboots()
 }
 
 #[test]
+fn an_update_gives_its_host_to_a_failover_after_a_refused_reboot() {
+    for format in [Format::FIRST, Format::V0_2] {
+        let mut site = Site::new("|abcd|efgh", UpdateTerms::default());
+        site.rig.map.format = format;
+        site.reach(Rebooting);
+        site.error = Some("systemd has refused".into());
+        assert_eq!(site.finish(), "systemd has refused");
+
+        site.rig.dead = vec![2];
+        assert_eq!(site.rig.run(60), "abcd||efgh");
+    }
+}
+
+#[test]
+fn an_update_gives_its_host_to_a_failover_once_a_withdrawn_order_has_ended() {
+    let sequels: [fn(&mut Site); 3] =
+        [|_| (), |site| site.resume(false), |site| site.order(UpdateCommand::Cancel { number: 1 })];
+    for (format, expected) in [(Format::FIRST, "|abcd|efgh"), (Format::V0_2, "abcd||efgh")] {
+        for sequel in sequels {
+            let mut site = Site::new("|abcd|efgh", UpdateTerms::default());
+            site.rig.map.format = format;
+            site.reach(Rebooting);
+            let change = UpdateChange::Stop("it is late".into());
+            site.order(UpdateCommand::Advance { attempt: site.rig.map.update.attempt, change, now: CLOCK });
+            sequel(&mut site);
+            site.rig.dead = vec![2];
+
+            // Neither an earlier report nor that of another host counts.
+            let current = site.rig.map.update.attempt;
+            for (host, attempt, layout) in
+                [(1, current - 1, "|abcd|efgh"), (3, current, "|abcd|efgh"), (1, current, expected)]
+            {
+                site.order(UpdateCommand::Report { host: HostId(host), attempt, report: Growing::default() });
+                assert_eq!(site.rig.run(60), layout, "host {host}, attempt {attempt} in {format}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_update_gives_its_host_to_a_vm_whose_other_room_is_kept_for_a_crashed_vm() {
+    let mut site = Site::new("|abcd|efgh", UpdateTerms::default());
+    site.reach(Draining);
+    site.rig.settings('a').priority = 1;
+    site.rig.crash('a', 9);
+    site.rig.end('b', VmExitKind::Lost);
+    site.rig.settings('b').memory = 400 << 20;
+
+    site.rig.run(30);
+    assert!(site.rig.vm('b').run.is_some());
+}
+
+#[test]
 fn a_maintenance_stays_if_the_vms_fit_elsewhere_or_an_operator_has_asked_for_it() {
     for (layout, is_taken, expected) in [("|a|b", false, "||ab"), ("|a|bcde", true, "|a|bcde")] {
         let mut site = Site::new(layout, UpdateTerms::default());
