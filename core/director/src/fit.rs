@@ -45,8 +45,7 @@ pub enum NoRoom {
 pub fn check_fit(map: &ClusterMap, demand: Demand, clock: UnixSeconds) -> Result<(), NoRoom> {
     let keeps_reserve = match demand {
         Demand::Restart(vms) => {
-            let mut after =
-                Forecast::with(map, vms.iter().map(|vm| ended(map, vm, vm.settings_at_start())), clock);
+            let mut after = Forecast::with(map, vms.iter().map(|vm| ended(map, vm, vm.settings_at_start())));
             let stays_off = vms.iter().find_map(|vm| {
                 Some(NoRoom::StaysOff { reason: after.pending.remove(&vm.id)?, name: vm.name.clone() })
             });
@@ -76,7 +75,7 @@ fn holds_now_and_grown(map: &ClusterMap, check: impl Fn(&ClusterMap) -> bool) ->
 }
 
 fn keeps_reserve_with_vm(map: &ClusterMap, new: &NewVm, clock: UnixSeconds) -> bool {
-    let before = Forecast::with(map, [], clock);
+    let before = Forecast::with(map, []);
     let mut next = before.map.clone();
     let made = NewVm { task: None, checked_after: None, wanted: DesiredState::Running, ..new.clone() };
     // The real command reports why the VM cannot be created.
@@ -84,7 +83,7 @@ fn keeps_reserve_with_vm(map: &ClusterMap, new: &NewVm, clock: UnixSeconds) -> b
         return true;
     };
 
-    let after = Forecast::with(&next, [], clock);
+    let after = Forecast::with(&next, []);
     match after.pending.get(&id) {
         None => after.is_as_safe_as(&before, clock),
         // A new VM may wait for anything but memory, such as a network that the hosts have yet to get.
@@ -100,8 +99,8 @@ fn keeps_reserve_with_settings(map: &ClusterMap, vm: &Vm, new: &VmSettings, cloc
         return true;
     }
 
-    let before = Forecast::with(map, [ended(map, vm, &old)], clock);
-    let after = Forecast::with(map, [ended(map, vm, new)], clock);
+    let before = Forecast::with(map, [ended(map, vm, &old)]);
+    let after = Forecast::with(map, [ended(map, vm, new)]);
     // The change may be the remedy for a VM that cannot start as it is.
     before.pending.contains_key(&vm.id)
         || !after.pending.contains_key(&vm.id) && after.is_as_safe_as(&before, clock)
@@ -134,31 +133,30 @@ struct Forecast {
 
 impl Forecast {
     /// Returns the forecast for a map in which `changed` replaces the records of some VMs.
-    fn with(map: &ClusterMap, changed: impl IntoIterator<Item = Vm>, clock: UnixSeconds) -> Self {
+    fn with(map: &ClusterMap, changed: impl IntoIterator<Item = Vm>) -> Self {
         let mut map = map.clone();
         for vm in changed {
             map.vms.insert(vm.id, vm.into());
         }
 
-        let mut hosts = HostIndex::new(&map);
-        let waits = |vm: &Vm| {
-            vm.wanted == DesiredState::Running && vm.run.is_none_or(|run| !map.is_responsive(run.host))
-        };
-        let mut waiting = Vec::from_iter(map.real_vms().filter(|vm| waits(vm)));
-        waiting.sort_by_cached_key(|vm| hosts.start_rank(vm));
+        let created = Vec::from_iter(map.real_vms().filter(|vm| vm.creation_task.is_some()).cloned());
+        for mut vm in created {
+            vm.make_mut().creation_task = None;
+            map.vms.insert(vm.id, vm);
+        }
 
+        let hosts = HostIndex::with_waiting_placed(&map);
         let mut forecast = Self { map: map.clone(), pending: BTreeMap::new() };
-        for vm in waiting {
-            let mut ready = Vm { creation_task: None, ..Vm::clone(vm) };
-            ready.ended.iter_mut().for_each(|ended| ended.crashes = 0);
-            let placed = hosts.place(&ready, clock).inspect(|host| hosts.start(&ready, *host));
-            match placed.or_else(|reason| hosts.keep_room(&ready, &reason).ok_or(reason)) {
+        for (id, result) in hosts.waiting.iter() {
+            match result {
                 Ok(host) => {
-                    ready.run = Some(VmRun { host, ..VmRun::default() });
-                    forecast.map.vms.insert(vm.id, ready.into());
+                    let mut started = Vm::clone(&map.vms[id]);
+                    started.run = Some(VmRun { host: *host, ..VmRun::default() });
+                    started.ended.iter_mut().for_each(|ended| ended.crashes = 0);
+                    forecast.map.vms.insert(*id, started.into());
                 }
                 Err(reason) => {
-                    forecast.pending.insert(vm.id, reason);
+                    forecast.pending.insert(*id, reason.clone());
                 }
             }
         }

@@ -40,6 +40,8 @@ pub struct HostIndex<'a> {
     pub rules: Arc<RuleBook<'a>>,
     /// The VMs that the current plan has placed.
     pub(crate) planned: BTreeMap<VmId, Position>,
+    /// The results of [`Self::place_waiting`].
+    pub(crate) waiting: Arc<BTreeMap<VmId, Result<HostId, PendingReason>>>,
 }
 
 /// A host and the memory that its VMs use.
@@ -62,6 +64,7 @@ impl HostLoad<'_> {
 }
 
 impl<'a> HostIndex<'a> {
+    /// Returns the index of the VMs that have a process. [`Self::with_waiting_placed`] also counts the others.
     pub fn new(map: &'a ClusterMap) -> Self {
         let mut index = Self {
             map,
@@ -72,6 +75,7 @@ impl<'a> HostIndex<'a> {
             network_faults: NetworkFaults::new(map),
             rules: RuleBook::new(map).into(),
             planned: BTreeMap::new(),
+            waiting: Arc::default(),
         };
 
         let hosts = map.all_capabilities().map(|(host, capabilities)| HostLoad {
@@ -92,32 +96,37 @@ impl<'a> HostIndex<'a> {
 
     /// Chooses a host for a VM that has no live process, or returns the reason why the VM is pending.
     pub fn place(&self, vm: &Vm, clock: UnixSeconds) -> Result<HostId, PendingReason> {
+        if let Some(reason) = self.hindrance(vm).or_else(|| restart_delay(vm, clock)) {
+            return Err(reason);
+        }
+        self.waiting.get(&vm.id).cloned().unwrap_or_else(|| self.choose_host(vm))
+    }
+
+    /// Returns the operation that keeps the VM from starting on any host.
+    pub(crate) fn hindrance(&self, vm: &Vm) -> Option<PendingReason> {
         if let Some(task) = vm.creation_task {
-            return Err(PendingReason::Task(task));
+            return Some(PendingReason::Task(task));
         }
         if let Some(rollback) = self.map.rollback_of(vm) {
-            return Err(PendingReason::Rollback(rollback.task));
+            return Some(PendingReason::Rollback(rollback.task));
         }
-        if self.map.is_shut_down() {
-            return Err(PendingReason::ClusterShutdown);
-        }
-        if let Some(delay) = restart_delay(vm, clock) {
-            return Err(delay);
-        }
-        self.choose_host(vm)
+        self.map.is_shut_down().then_some(PendingReason::ClusterShutdown)
     }
 
-    /// Reserves the memory of a VM that is pending only for a rollback, or for its delay after a crash. Returns its host.
-    pub(crate) fn keep_room(&mut self, vm: &Vm, reason: &PendingReason) -> Option<HostId> {
-        if !matches!(reason, PendingReason::Backoff { .. } | PendingReason::Rollback(Some(_))) {
-            return None;
+    /// Reserves room for a VM that is pending only for a rollback, or for its delay after a crash. Returns its host, or
+    /// the reason why it gets none.
+    pub(crate) fn keep_room(&mut self, vm: &Vm, reason: PendingReason) -> Result<HostId, PendingReason> {
+        match reason {
+            PendingReason::Backoff { .. } | PendingReason::Rollback(Some(_)) => self.take_room(vm),
+            _ => Err(reason),
         }
-        let host = self.choose_host(vm).ok()?;
-        self.start(vm, host);
-        Some(host)
     }
 
-    fn choose_host(&self, vm: &Vm) -> Result<HostId, PendingReason> {
+    pub(crate) fn take_room(&mut self, vm: &Vm) -> Result<HostId, PendingReason> {
+        self.choose_host(vm).inspect(|host| self.start(vm, *host))
+    }
+
+    pub(crate) fn choose_host(&self, vm: &Vm) -> Result<HostId, PendingReason> {
         // A pinned VM keeps running during maintenance, so it may also resume there after a cluster shutdown.
         let home = self.pinned_host(vm);
         let is_candidate =
@@ -337,7 +346,10 @@ impl<'a> HostIndex<'a> {
 
     /// Records that the VM starts on `host`, which frees the memory of its earlier processes.
     pub(crate) fn start(&mut self, vm: &Vm, host_id: HostId) {
-        vm.hosts().for_each(|earlier| self.release(earlier, vm));
+        // A VM is placed a second time if a prediction lets its first host fail.
+        if !self.planned.contains_key(&vm.id) {
+            vm.hosts().for_each(|earlier| self.release(earlier, vm));
+        }
         self.assign(host_id, self.map.memory_at_start(vm));
         self.planned.insert(vm.id, Position { host: host_id, leaves: None });
     }
@@ -363,7 +375,7 @@ impl<'a> HostIndex<'a> {
 
     /// Returns the index as it would be if `host` were down.
     pub(crate) fn without(&self, host_id: HostId) -> Self {
-        let mut index = Self { failed: Some(host_id), ..self.clone() };
+        let mut index = Self { failed: Some(host_id), waiting: Arc::default(), ..self.clone() };
         index.exclude(host_id);
         index
     }

@@ -142,13 +142,16 @@ impl Leader {
         decision.commands.extend(self.vms.count_waits(now, clock, &next));
         decision.commands.extend(self.vms.free_held_host(now, clock, &next));
 
-        for command in self.vms.migrations(clock, &next) {
-            // The starts must see where these VMs go. A command that fails here fails in the batch too.
-            let _ = apply(next.to_mut(), command.clone());
-            decision.commands.push(command);
+        // Starts come first. The evacuations continue with a decision whose map has them.
+        decision.starts = self.vms.plan(now, clock, &next);
+        if decision.starts.is_empty() {
+            for command in self.vms.migrations(clock, &next) {
+                // The later plans must see where these VMs go. A command that fails here fails in the batch too.
+                let _ = apply(next.to_mut(), command.clone());
+                decision.commands.push(command);
+            }
         }
 
-        decision.starts = self.vms.plan(now, clock, &next);
         decision.commands.extend(self.rehearser.plan(now, clock, &next, &decision.starts));
         decision.commands.extend(decision.starts.iter().map(|start| start.command.clone()));
 

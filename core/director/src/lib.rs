@@ -42,6 +42,7 @@ mod uptime;
 pub mod vm_requests;
 pub mod vms;
 mod voters;
+mod waiting;
 
 pub use candidacy::{Candidacy, is_majority};
 pub use decision::{Decision, DecisionOutcome};
@@ -55,3 +56,4 @@ pub use mover::{CALM_BEFORE_MOVES, MoverStep};
 pub use service::{PROBE_INTERVAL, Probes, ServiceMonitor};
 pub use start_order::Waited;
 pub use voters::{VoterPlanner, VoterSwap};
+pub use waiting::waits_for_host;

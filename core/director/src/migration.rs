@@ -9,7 +9,7 @@ use crate::moves::why_unmovable;
 use crate::network_faults::NetworkRank;
 use crate::rules::{Position, Wishes};
 use crate::vms::{NO_TPM, NO_UEFI, PendingReason, VmScheduler};
-use crate::{HostIndex, needed_mib};
+use crate::{HostIndex, needed_mib, waits_for_host};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -109,7 +109,9 @@ impl<'a> HostIndex<'a> {
 
     /// Returns the other VMs of the VM's group that must migrate too if an operator migrates the VM to `host`.
     pub fn followers(&self, vm: &Vm, host: HostId) -> Vec<&'a Vm> {
-        self.rest_of_group(vm, &self.wishes(vm), host, Motive::Request).unwrap_or_default()
+        let mut rest = self.rest_of_group(vm, &self.wishes(vm), host, Motive::Request).unwrap_or_default();
+        rest.retain(|other| !self.waiting.contains_key(&other.id));
+        rest
     }
 
     pub(crate) fn check_migration(
@@ -142,7 +144,7 @@ impl<'a> HostIndex<'a> {
         }
     }
 
-    /// Returns the running VMs of the group that are not on `to`, if they can all follow `vm` there.
+    /// Returns the VMs of the group that are not on `to`, if they can all follow `vm` there. A waiting VM follows by its start.
     fn rest_of_group<'w>(
         &self,
         vm: &Vm,
@@ -150,7 +152,8 @@ impl<'a> HostIndex<'a> {
         to: HostId,
         motive: Motive,
     ) -> Option<Vec<&'w Vm>> {
-        let free = self.host(to)?.free_mib();
+        let target = self.host(to)?;
+        let free = target.free_mib();
         let mut needed = needed_mib(vm.spec.settings.memory_mib());
         let rest = guests_elsewhere(wishes, to).map(|(other, at)| {
             needed += needed_mib(other.spec.settings.memory_mib());
@@ -159,11 +162,14 @@ impl<'a> HostIndex<'a> {
                 Motive::Evacuation => other.spec.settings.high_availability && !is_stranded(self.map, other),
                 Motive::Improvement => why_unmovable(other).is_none(),
             };
+            let can_arrive = || match self.waiting.contains_key(&other.id) {
+                true => self.pinned_host(other).is_none() && self.obstacle_to_start(other, target).is_none(),
+                false => check_can_leave(other).is_ok() && self.can_run(other, to).is_ok(),
+            };
             let follows = may_move
                 && needed <= free
                 && at.leaves.is_none()
-                && check_can_leave(other).is_ok()
-                && self.can_run(other, to).is_ok()
+                && can_arrive()
                 && self.wishes(other).at(to).forbidden_by.is_none();
             follows.then_some(other)
         });
@@ -339,6 +345,8 @@ fn is_stranded(map: &ClusterMap, vm: &Vm) -> bool {
 }
 
 /// Plans the evacuation of several hosts together, so that VMs which a rule keeps apart do not get the same target.
+///
+/// The VMs that wait for a start get their hosts first, because a VM that cannot leave still runs.
 fn evacuate(map: &ClusterMap, sources: &[HostId]) -> Vec<PlannedMigration> {
     let is_here = |vm: &&Vm| vm.run.is_some_and(|run| sources.contains(&run.host)) && vm.migration.is_none();
     let here = map.real_vms().map(|vm| &**vm).filter(is_here);
@@ -346,7 +354,14 @@ fn evacuate(map: &ClusterMap, sources: &[HostId]) -> Vec<PlannedMigration> {
     if vms.is_empty() {
         return Vec::new();
     }
+
+    // A pinned VM may stay for the whole maintenance. It needs no target, so it must not cost a placement of all waiting VMs.
     let mut hosts = HostIndex::new(map);
+    if vms.iter().any(|vm| vm.spec.settings.high_availability) {
+        sources.iter().for_each(|source| hosts.exclude(*source));
+        hosts = hosts.place_waiting(|vm| waits_for_host(map, vm) && !is_here(&vm));
+    }
+
     vms.sort_by_cached_key(|vm| hosts.turn(vm));
     let targets = Vec::from_iter(vms.iter().map(|vm| match vm.spec.settings.high_availability {
         false => Err(
@@ -369,13 +384,17 @@ impl VmScheduler {
     /// Returns the commands that start the next migrations away from hosts in maintenance.
     pub fn migrations(&self, clock: UnixSeconds, map: &ClusterMap) -> Vec<SingleCommand> {
         let under_way = map.vms.values().filter(|vm| vm.migration.is_some()).count();
+        if under_way >= MAX_CONCURRENT_MIGRATIONS {
+            return Vec::new();
+        }
+
         let start = |planned: PlannedMigration| {
             let vm = map.vms.get(&planned.vm)?;
             let to = planned.to.ok().filter(|_| !has_just_failed(vm, clock))?;
             command(map, vm, to, clock)
         };
         let planned = evacuate(map, &Vec::from_iter(map.in_maintenance())).into_iter();
-        planned.filter_map(start).take(MAX_CONCURRENT_MIGRATIONS.saturating_sub(under_way)).collect()
+        planned.filter_map(start).take(MAX_CONCURRENT_MIGRATIONS - under_way).collect()
     }
 
     /// Returns `VmEnded` commands for migration processes on lost hosts, which cannot report the exit

@@ -2,9 +2,9 @@
 //!
 //! Requests and failures are in the map. The mover keeps only timers, and a daemon that has lost them waits longer.
 
-use crate::migration::{command, has_just_failed};
+use crate::migration::{Motive, command, has_just_failed};
 use crate::moves::{Move, Plan, expected_hosts, hold};
-use crate::{Decision, HostIndex, HostObservation, needed_mib};
+use crate::{Decision, HostIndex, HostObservation};
 use alloc::collections::BTreeMap;
 use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{ClusterMap, HostState, PlacementCommand, SingleCommand, StartGraph, UnixSeconds};
@@ -102,7 +102,7 @@ fn next_step(map: &ClusterMap, clock: UnixSeconds) -> Option<(SingleCommand, Mov
     };
     // A VM that is waiting for its predecessors to start may need the target's memory. That wait has a time limit.
     let order = StartGraph::new(map);
-    if map.real_vms().any(|vm| order.is_waiting(vm)) || takes_awaited_room(map, &next, clock) {
+    if map.real_vms().any(|vm| order.is_waiting(vm)) || takes_awaited_room(map, &next) {
         return None;
     }
     let vm = &map.vms[&next.vm];
@@ -112,17 +112,9 @@ fn next_step(map: &ClusterMap, clock: UnixSeconds) -> Option<(SingleCommand, Mov
     Some((command(map, vm, next.to, clock)?, MoverStep::Move(next)))
 }
 
-/// Returns true if the move would take the memory that VMs have left only for a rollback, or for their delay after a crash.
-fn takes_awaited_room(map: &ClusterMap, next: &Move, clock: UnixSeconds) -> bool {
-    let mut hosts = HostIndex::new(map);
-    let mut waiting = Vec::from_iter(map.real_vms().filter(|vm| vm.should_run() && vm.run.is_none()));
-    waiting.sort_by_cached_key(|vm| hosts.start_rank(vm));
-    for vm in waiting {
-        if let Err(reason) = hosts.place(vm, clock) {
-            hosts.keep_room(vm, &reason);
-        }
-    }
-
-    let moving_mib = needed_mib(map.vms[&next.vm].spec.settings.memory_mib());
-    hosts.host(next.to).is_some_and(|host| host.free_mib() < moving_mib)
+/// Returns true if the move is possible only because some VMs wait for their start.
+fn takes_awaited_room(map: &ClusterMap, next: &Move) -> bool {
+    let hosts = HostIndex::with_waiting_placed(map);
+    let vm = &map.vms[&next.vm];
+    hosts.check_migration(vm, &hosts.wishes(vm), next.to, Motive::Improvement).is_err()
 }

@@ -156,7 +156,7 @@ impl<'a> HostIndex<'a> {
     /// Returns `None` for a VM that has no process, or whose host is down.
     pub(crate) fn position_of(&self, vm: &Vm) -> Option<Position> {
         if let Some(planned) = self.planned.get(&vm.id) {
-            return Some(*planned);
+            return Some(*planned).filter(|at| self.failed != Some(at.host));
         }
         let run = vm.run?;
         let is_up = |host: &HostId| self.failed != Some(*host) && self.map.is_responsive(*host);

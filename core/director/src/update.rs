@@ -160,8 +160,9 @@ impl VmScheduler {
         map: &ClusterMap,
     ) -> Option<SingleCommand> {
         let host = map.host_held_by_update()?;
-        let hosts = core::cell::LazyCell::new(|| HostIndex::new(map));
-        let mut due = map.real_vms().filter(|vm| self.is_due(now, clock, map, vm));
+        let is_due = |vm: &Vm| self.is_due(now, clock, map, vm);
+        let hosts = core::cell::LazyCell::new(|| HostIndex::new(map).place_waiting(is_due));
+        let mut due = map.real_vms().filter(|vm| is_due(vm));
         let vm = due.find(|vm| hosts.place(vm, clock) == Err(PendingReason::Update(host)))?;
 
         if map.updating_host().is_none() {

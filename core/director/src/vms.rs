@@ -53,6 +53,8 @@ pub enum PendingReason {
     HostFull { host: HostId, memory_mib: u64 },
     /// The VM fits only on this host, which an update holds in maintenance and gives up for the VM.
     Update(HostId),
+    /// The VM would start on `host`, but the room there is kept for the named VM.
+    RoomKept { host: HostId, name: String },
     /// No host can run the VM.
     NoHost {
         /// Memory that the VM needs together with its QEMU.
@@ -105,7 +107,13 @@ pub(crate) const NO_TPM: &str = "that host has no TPM emulator: apt-get install 
 impl PendingReason {
     /// Returns true if the hosts in service have too little free memory for the VM.
     pub fn is_lack_of_memory(&self) -> bool {
-        matches!(self, Self::NoHost { lacks: None, .. } | Self::HostFull { .. } | Self::Update(_))
+        matches!(
+            self,
+            Self::NoHost { lacks: None, .. }
+                | Self::HostFull { .. }
+                | Self::Update(_)
+                | Self::RoomKept { .. }
+        )
     }
 
     /// Returns the reason as text, with the hosts' names from `map`.
@@ -138,6 +146,11 @@ impl PendingReason {
                     name_of(host)
                 )
             }
+            PendingReason::RoomKept { host, name } => format!(
+                "the room on {} is kept for {name}, which keeps crashing or is being rolled back; \
+                 `holdfast vm stop {name}` frees it",
+                name_of(host)
+            ),
             PendingReason::NoHost { in_maintenance: Some(host), .. } => {
                 format!("{} is in maintenance, and no host in service has room for it", name_of(host))
             }
@@ -327,7 +340,8 @@ impl VmScheduler {
             let host_id = match hosts.place(vm, clock) {
                 Ok(host_id) => host_id,
                 Err(reason) => {
-                    hosts.keep_room(vm, &reason);
+                    // The VM does not start now, whether it gets its room or not.
+                    let _ = hosts.keep_room(vm, reason);
                     continue;
                 }
             };

@@ -276,14 +276,15 @@ impl Context {
             ApiError::new(ErrorKind::Refused, format!("virtual machine {name} cannot migrate: {why}"))
         })?;
 
+        let hosts = HostIndex::with_waiting_placed(&map);
         let to = match request.host {
-            None => HostIndex::new(&map).migration_target(vm).map_err(|why| {
+            None => hosts.migration_target(vm).map_err(|why| {
                 let next = "see `holdfast vm show` and `holdfast host ls`";
                 refused(format!("no other host can take virtual machine {name}: {why}"), next)
             })?,
             Some(host) => {
                 let to = self.find_host(&host)?;
-                HostIndex::new(&map).can_take(vm, to).map_err(|why| {
+                hosts.can_take(vm, to).map_err(|why| {
                     let next = match why {
                         migration::Obstacle::Rule(_) | migration::Obstacle::Group(_) => {
                             "choose another `host`, or change the rule with `holdfast rule set`"
@@ -300,7 +301,7 @@ impl Context {
         };
 
         let mut group = vec![&**vm];
-        for follower in HostIndex::new(&map).followers(vm, to) {
+        for follower in hosts.followers(vm, to) {
             // The caller needs the right to migrate each of them.
             group.push(self.find_vm(&map, &follower.name)?);
         }
