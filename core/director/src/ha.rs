@@ -4,6 +4,7 @@
 use crate::HostIndex;
 use crate::migration::PlannedMigration;
 use crate::outage::has_majority_without;
+use crate::waiting::keeps_room;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -19,10 +20,9 @@ pub fn predict_failover(
     host: HostId,
     clock: UnixSeconds,
 ) -> Vec<PlannedMigration> {
-    let vms = vms_by_host(map).remove(&host).unwrap_or_default();
-    restart(HostIndex::new(map).without(host), vms, Outage::of(map, voters, host), clock)
-        .map(planned)
-        .collect()
+    let hosts = with_kept_room(map);
+    let vms = vms_by_host(&hosts).remove(&host).unwrap_or_default();
+    restart(hosts.without(host), vms, Outage::of(map, voters, host), clock).map(planned).collect()
 }
 
 /// The effects of one host's failure, apart from the loss of its capacity.
@@ -73,20 +73,26 @@ fn left_behind(
     outage_of: impl Fn(HostId) -> Outage,
     clock: UnixSeconds,
 ) -> impl Iterator<Item = (HostId, PlannedMigration)> {
-    let hosts = HostIndex::new(map);
+    let hosts = with_kept_room(map);
     let is_running = |host: &HostId| map.capabilities(*host).is_some() && map.is_responsive(*host);
-    vms_by_host(map).into_iter().filter(move |(host, _)| is_running(host)).flat_map(move |(host, vms)| {
+    let by_host = vms_by_host(&hosts);
+    by_host.into_iter().filter(move |(host, _)| is_running(host)).flat_map(move |(host, vms)| {
         let restarts = restart(hosts.without(host), vms, outage_of(host), clock);
         let left = restarts.filter(|(vm, to, _)| to.is_err() && vm.spec.settings.high_availability);
         left.map(|left| (host, planned(left))).collect::<Vec<_>>()
     })
 }
 
+/// Returns the index in which a VM that keeps its room counts as running there, as it does between its crashes.
+fn with_kept_room(map: &ClusterMap) -> HostIndex<'_> {
+    HostIndex::new(map).place_waiting(|vm| keeps_room(map, vm))
+}
+
 /// Returns the VMs that should keep running on each host.
-fn vms_by_host(map: &ClusterMap) -> BTreeMap<HostId, Vec<&Vm>> {
+fn vms_by_host<'a>(hosts: &HostIndex<'a>) -> BTreeMap<HostId, Vec<&'a Vm>> {
     let mut by_host: BTreeMap<HostId, Vec<&Vm>> = BTreeMap::new();
-    for vm in map.real_vms().filter(|vm| vm.wanted == DesiredState::Running) {
-        vm.run.into_iter().for_each(|run| by_host.entry(run.host).or_default().push(vm));
+    for vm in hosts.map.real_vms().filter(|vm| vm.wanted == DesiredState::Running) {
+        hosts.source_of(vm).into_iter().for_each(|host| by_host.entry(host).or_default().push(vm));
     }
     by_host
 }
@@ -120,6 +126,7 @@ fn restart<'a>(
             return (vm, Err(why), None);
         }
         let to = hosts.place(vm, clock).inspect(|host| hosts.start(vm, *host));
+        let to = to.or_else(|reason| hosts.keep_room(vm, reason));
         let breaks = to.as_ref().ok().and_then(|to| hosts.wishes(vm).broken_at(*to));
         (vm, to.map_err(|reason| reason.describe(hosts.map)), breaks)
     })

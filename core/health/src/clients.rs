@@ -143,7 +143,7 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
     }
 
     // Report each group once, and say what prevents a failover.
-    let hosts = core::cell::LazyCell::new(|| HostIndex::new(map));
+    let hosts = core::cell::LazyCell::new(|| HostIndex::with_waiting_placed(map));
     for ((code, host), vms) in groups {
         let mut problem = describe(map, code, host, &vms);
         if problem.code == Code::VmDown

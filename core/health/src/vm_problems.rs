@@ -13,7 +13,7 @@ use holdfast_director::{HostIndex, ha, has_kvm};
 const EARLY_START_SECONDS: u64 = 600;
 
 pub(crate) fn check_vms(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
-    let hosts = HostIndex::new(map);
+    let hosts = HostIndex::with_waiting_placed(map);
     let mut found: Vec<Problem> = map.real_vms().filter_map(|vm| check_vm(map, &hosts, vm, now)).collect();
     found.extend(map.real_vms().filter_map(|vm| stall(map, vm)));
     found.extend(map.real_vms().filter_map(|vm| waiting_shutdown(map, vm)));

@@ -239,6 +239,30 @@ fn a_pending_vm_does_not_get_the_room_of_a_vm_that_has_failed() {
 }
 
 #[test]
+fn a_pending_vm_names_the_vm_that_keeps_its_room() {
+    let mut rig = with_pending_vm(Format::V0_2);
+    rig.crash('b', 5);
+
+    let hosts = HostIndex::with_waiting_placed(&rig.map);
+    assert_eq!(
+        hosts.place(rig.vm('a'), CLOCK),
+        Err(PendingReason::RoomKept { host: HostId(1), name: "b".into() })
+    );
+    assert!(matches!(hosts.place(rig.vm('b'), CLOCK), Err(PendingReason::Backoff { .. })));
+    assert!(hosts.can_take(rig.vm('f'), HostId(1)).is_err());
+}
+
+#[test]
+fn a_waiting_member_of_a_group_needs_room_on_the_target_but_no_migration() {
+    let mut rig = Rig::new("ab|xyz|", "").rule(RuleKind::Together, "ab", true);
+    rig.crash('b', 5);
+
+    let hosts = HostIndex::with_waiting_placed(&rig.map);
+    assert_eq!([2, 3].map(|host| hosts.can_take(rig.vm('a'), HostId(host)).is_ok()), [false, true]);
+    assert!(hosts.followers(rig.vm('a'), HostId(3)).is_empty());
+}
+
+#[test]
 fn a_vm_keeps_its_room_while_its_rollback_runs() {
     for (task, expected) in [(Some(TaskId(1)), "bcde|fghi|jklm"), (None, "acde|fghi|jklm")] {
         let mut rig = with_pending_vm(Format::V0_2);

@@ -24,7 +24,7 @@ use holdfast_control::vms::guest_agent::{Freeze, MAX_FREEZE, Thaw};
 use holdfast_control::vms::view::{self, Reports};
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::vm_requests::{self, Power};
-use holdfast_director::{HostIndex, migration, outlook};
+use holdfast_director::{HostIndex, migration, outlook, waits_for_host};
 use holdfast_events::{PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_types::{Growing, HostId, VmId};
@@ -253,7 +253,10 @@ impl Context {
         let (reports, _) = self.fetch_reports_of(map, asked).await;
         let clock = unix_seconds();
         let has_majority = cluster_view::Connectivity::now(&self.shared).hears_majority();
-        let hosts = HostIndex::new(map);
+
+        // After a power cut, thousands of VMs wait. Placing them tells nothing about a VM that runs.
+        let has_waiting = vms.iter().any(|vm| waits_for_host(map, vm));
+        let hosts = if has_waiting { HostIndex::with_waiting_placed(map) } else { HostIndex::new(map) };
         vms.into_iter().map(|vm| view::vm(map, &hosts, vm, &reports, clock, has_majority)).collect()
     }
 

@@ -84,7 +84,7 @@ pub struct WatchedState<'a> {
 impl WatchedState<'_> {
     pub fn objects(self) -> Objects {
         let Self { map, segments, summary, leader, voters, reports, progress, clock } = self;
-        let hosts = HostIndex::new(map);
+        let hosts = HostIndex::with_waiting_placed(map);
         let has_majority = summary.control_quorum;
         let vm = |vm| vm_view::vm(map, &hosts, vm, reports, clock, has_majority);
         let task = |task: &Task| vm_view::task(map, task, progress.get(&task.id.0).copied());

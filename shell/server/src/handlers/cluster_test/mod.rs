@@ -82,7 +82,7 @@ impl Context {
     async fn vm_without_memory(&self) -> String {
         let waiting = || {
             let map = self.shared.map();
-            let hosts = std::cell::LazyCell::new(|| HostIndex::new(&map));
+            let hosts = std::cell::LazyCell::new(|| HostIndex::with_waiting_placed(&map));
             let vms = map.vms.values().filter(|vm| vm.wanted == DesiredState::Running && !vm.is_temporary);
             let vms = vms.filter(|vm| vm.run.is_none_or(|run| !map.is_responsive(run.host)));
             let vms =
