@@ -45,6 +45,7 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "alarms and refusals before copies fill a journal"),
     (Format::V0_2, "failovers that leave added memory pending"),
     (Format::V0_2, "new attempts at a failed evacuation"),
+    (Format::V0_2, "failovers to a host whose update was interrupted"),
     (Format::V0_2, "the start of a guest that obeys a cancelled shutdown late"),
     (Format::V0_2, "rollbacks that stop a running VM, or continue after an interruption"),
     (Format::V0_2, "deletions of VMs and disks that continue after an interruption"),

@@ -20,7 +20,8 @@ pub enum UpdateCommand {
     Begin { number: u64, hosts: Vec<HostId>, terms: Growing<UpdateTerms>, now: UnixSeconds },
     /// Records a decision of the leader. Fails unless `attempt` is the update's current attempt.
     Advance { attempt: u64, change: UpdateChange, now: UnixSeconds },
-    /// Records the end of an order. Ignored if the host no longer has that order.
+    /// Records the end of an order. Ignored if the host no longer has that order, unless the map
+    /// [awaits the report](ClusterMap::awaits_idle_report) that the host is idle.
     Report { host: HostId, attempt: u64, report: Growing<UpdateReport> },
     /// Restarts the turn at which the update has stopped. With `skips_host`, continues with the next turn instead.
     Resume { attempt: u64, skips_host: bool },
@@ -63,6 +64,10 @@ impl UpdateCommand {
             Self::Report { host, attempt, report } => match map.update_order(host) {
                 Some(order) if order.attempt == attempt => {
                     record(map.update.make_mut(), order.action, &report)
+                }
+                None if attempt == map.update.attempt && map.awaits_idle_report(host) => {
+                    map.update.make_mut().outcome = Some(Ok(()));
+                    CHANGED
                 }
                 _ => UNCHANGED,
             },

@@ -1,6 +1,6 @@
 //! The record of the last update, and the queries about it.
 
-use crate::{BootId, ClusterMap, HostCapabilities, UpdateAction, UpdateOrder};
+use crate::{BootId, ClusterMap, Format, HostCapabilities, UpdateAction, UpdateOrder};
 use alloc::{string::String, vec::Vec};
 use holdfast_alarm::{Code, Subject};
 use holdfast_types::{Growing, HostId, UnixSeconds};
@@ -19,7 +19,7 @@ pub struct Update {
     /// The hosts in their order. The first turn that has not ended is the current one.
     pub turns: Vec<Growing<UpdateTurn>>,
     pub step: UpdateStep,
-    /// The result of the step's order, once the host has reported it.
+    /// The result of the step's order, once the host has reported it. See also [`ClusterMap::awaits_idle_report`].
     pub outcome: Option<Result<(), String>>,
     /// The reason why the step waits, or why the update has stopped.
     pub reason: Option<String>,
@@ -134,6 +134,16 @@ impl Update {
         self.turn().filter(|_| self.phase == UpdatePhase::Running)
     }
 
+    /// Returns true if the host of the current turn is certain neither to install nor to reboot.
+    fn is_host_idle(&self) -> bool {
+        use UpdateStep::*;
+        match self.step {
+            Preparing | Draining | Settling | Returning => true,
+            // A host finishes an order that was withdrawn, even if its turn has begun anew. It reports only after that.
+            Checking | Refreshing | Installing | Rebooting => self.outcome.is_some(),
+        }
+    }
+
     /// Returns true if the update runs, or can be resumed.
     pub fn is_open(&self) -> bool {
         matches!(self.phase, UpdatePhase::Running | UpdatePhase::Stopped)
@@ -153,15 +163,20 @@ impl ClusterMap {
 
     /// Returns the host that only an update keeps in maintenance, if it is certain neither to install nor to reboot.
     pub fn host_held_by_update(&self) -> Option<HostId> {
-        let is_idle = match self.update.step {
-            UpdateStep::Preparing | UpdateStep::Draining | UpdateStep::Settling | UpdateStep::Returning => {
-                true
-            }
-            UpdateStep::Installing => self.update.outcome.is_some(),
-            // A host finishes an order that was withdrawn, even if its turn has begun anew.
-            UpdateStep::Rebooting | UpdateStep::Checking | UpdateStep::Refreshing => false,
-        };
-        let turn = self.update.turn().filter(|turn| is_idle && turn.holds_maintenance)?;
+        self.host_in_update_maintenance().filter(|_| self.update.is_host_idle())
+    }
+
+    /// Returns true if the host has no order, but must report that it has finished any earlier one. Its report names the
+    /// update's current attempt, and becomes the outcome.
+    pub fn awaits_idle_report(&self, host: HostId) -> bool {
+        self.format >= Format::V0_2
+            && self.host_in_update_maintenance() == Some(host)
+            && !self.update.is_host_idle()
+            && self.update_order(host).is_none()
+    }
+
+    fn host_in_update_maintenance(&self) -> Option<HostId> {
+        let turn = self.update.turn().filter(|turn| turn.holds_maintenance)?;
         self.is_in_maintenance(turn.host).then_some(turn.host)
     }
 

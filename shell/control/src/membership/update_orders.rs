@@ -24,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs for as long as the daemon does.
 ///
-/// It executes the steps of a cluster update that the map orders for this host, and reports the result of each.
+/// It executes the steps of a cluster update that the map orders for this host, and reports the result of each. After a
+/// withdrawn order, it reports when the host is idle again.
 pub async fn follow(shared: Arc<Shared>) -> anyhow::Result<()> {
     let is_packaged = !shared.options.is_demo && unit::is_inside();
 
@@ -36,20 +37,24 @@ pub async fn follow(shared: Arc<Shared>) -> anyhow::Result<()> {
     let host = shared.host;
     let mut maps = shared.control.map();
     loop {
-        maps.wait_for(|map| map.update_order(host).is_some()).await?;
-        let Some(order) = shared.map().update_order(host) else { continue };
+        let (attempt, order) = {
+            let map =
+                maps.wait_for(|map| map.update_order(host).is_some() || map.awaits_idle_report(host)).await?;
+            (map.update.attempt, map.update_order(host))
+        };
 
         // The outcome is `None` while the step is still under way. A demo only pretends: its reboot is done once the
         // daemon has restarted.
-        let outcome = if is_packaged {
-            advance(&shared, order).await
-        } else if shared.is_demo() {
-            let is_done = order.action != UpdateAction::Reboot { from: demo_boot };
-            Ok(is_done.then(|| UpdateReport { boot: demo_boot, ..UpdateReport::default() }))
-        } else {
-            Err(io::Error::other(
+        let outcome = match order {
+            None => Ok((!is_packaged || has_finished_orders().await).then(UpdateReport::default)),
+            Some(order) if is_packaged => advance(&shared, order).await,
+            Some(order) if shared.is_demo() => {
+                let is_done = order.action != UpdateAction::Reboot { from: demo_boot };
+                Ok(is_done.then(|| UpdateReport { boot: demo_boot, ..UpdateReport::default() }))
+            }
+            Some(_) => Err(io::Error::other(
                 "its daemon does not run as the package's service. Update this host by hand",
-            ))
+            )),
         };
 
         let report = match outcome {
@@ -61,7 +66,7 @@ pub async fn follow(shared: Arc<Shared>) -> anyhow::Result<()> {
             Err(error) => UpdateReport { error: Some(error.to_string()), ..Default::default() },
         };
 
-        let report = UpdateCommand::Report { host, attempt: order.attempt, report: report.into() };
+        let report = UpdateCommand::Report { host, attempt, report: report.into() };
         if let Err(error) = shared.propose_until_done(Command::Update(report)).await {
             tracing::warn!(%error, "cannot report on a step of the update");
         }
@@ -99,6 +104,21 @@ async fn advance(shared: &Shared, order: UpdateOrder) -> io::Result<Option<Updat
         start(request).await.map_err(|error| io::Error::other(format!("cannot start {UNIT}: {error}")))?;
     }
     Ok(None)
+}
+
+/// Returns true if no step is under way, and no reboot is about to follow one.
+async fn has_finished_orders() -> bool {
+    if !is_idle().await {
+        return false;
+    }
+    let Ok(order) = read("order").await else { return false };
+    read("result").await.is_ok_and(|result| !is_going_down(&order, &result))
+}
+
+/// Returns true if the script's last order in this boot was a reboot that has not failed.
+fn is_going_down(order: &str, result: &str) -> bool {
+    let is_harmless = matches!(order.split_whitespace().next(), None | Some("refresh" | "install"));
+    !is_harmless && !result.starts_with("failed ")
 }
 
 /// Returns true if the unit neither runs nor is about to. systemd does not answer during its own upgrade.
@@ -153,4 +173,22 @@ fn parse_result(result: &str, boot: BootId) -> io::Result<UpdateReport> {
         let reason = reason.trim_end_matches(['\n', '.']);
         io::Error::other(format!("{reason}. `journalctl -u holdfast-update` on the host shows the log"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reboot_is_under_way_until_it_fails_or_the_boot_removes_its_files() {
+        for (order, result, expected) in [
+            ("", "", false),
+            ("install 1-2\n", "", false),
+            ("restart-host 1-3\n", "", true),
+            ("restart-host 1-3\n", "done 0 0 false false\n", true),
+            ("restart-host 1-3\n", "failed systemd has refused\n", false),
+        ] {
+            assert_eq!(is_going_down(order, result), expected, "{order}{result}");
+        }
+    }
 }
