@@ -143,17 +143,17 @@ mod tests {
     fn old_warnings_and_acknowledged_alarms_delay_no_update_but_missing_copies_do() {
         use Code::*;
         let mut map = ClusterMap::default();
-        let codes = [BackupOverdue, HostWithoutKvm, VmCrashing, CopiesMissing, WritesBlocked];
+        let codes = [BackupOverdue, HostWithoutKvm, VmCrashing, CopiesMissing, WritesBlocked, VmThawOverdue];
         let delays = |map: &ClusterMap| codes.map(|code| update_delay(map, &[problem(code)]).is_some());
-        assert_eq!(delays(&map), [false, true, true, true, true]);
+        assert_eq!(delays(&map), [false, true, true, true, true, true]);
         map.update.make_mut().terms.make_mut().known_warnings = warnings_before_update(&codes.map(problem));
-        assert_eq!(delays(&map), [false, false, true, true, true]);
+        assert_eq!(delays(&map), [false, false, true, true, true, true]);
         for (id, code) in (1..).zip(codes) {
             let alarm =
                 Alarm { acknowledged_by: "ada".into(), ..Alarm::new(id, problem(code), UnixSeconds(0)) };
             map.alarms.get_or_insert_default().make_mut().alarms.insert(id, alarm.into());
         }
-        assert_eq!(delays(&map), [false, false, false, true, true]);
+        assert_eq!(delays(&map), [false, false, false, true, true, false]);
     }
 
     #[test]

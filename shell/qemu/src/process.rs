@@ -265,3 +265,82 @@ impl Process {
         blocking(move || folder.forget()).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_vm::AGENT;
+    use std::path::Path;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::UnixListener;
+    use tokio::time::{Duration, timeout};
+
+    const THAW: &str = "guest-fsfreeze-thaw";
+    const STATUS: &str = "guest-fsfreeze-status";
+
+    /// Returns a process whose monitor accepts every command, and reports that an agent listens.
+    fn process_with_agent(dir: &Path) -> Process {
+        let (orders, mut taken) = mpsc::channel::<MonitorRequest>(1);
+        tokio::spawn(async move {
+            while let Some(order) = taken.recv().await {
+                let _ = order.answer.send(Ok(json!([{ "label": "agent", "frontend-open": true }])));
+            }
+        });
+        let folder = Arc::new(ProcessDir::open(dir).unwrap());
+        Process::new(Launch::default(), folder, None, watch::channel(Lifecycle::Running).1, orders)
+    }
+
+    /// Serves one client of the guest agent, and returns its command. `None` leaves the command unanswered.
+    async fn serve(listener: &UnixListener, answer: Option<&str>) -> String {
+        let (from, mut to) = listener.accept().await.unwrap().0.into_split();
+        let mut lines = BufReader::new(from).split(b'\n');
+
+        let line = lines.next_segment().await.unwrap().unwrap();
+        let sync: Value = serde_json::from_slice(&line[1..]).unwrap();
+        let synced = format!("{}\n", json!({ "return": sync["arguments"]["id"] }));
+        to.write_u8(line[0]).await.unwrap();
+        to.write_all(synced.as_bytes()).await.unwrap();
+
+        let line = lines.next_segment().await.unwrap().unwrap();
+        let request: Value = serde_json::from_slice(&line).unwrap();
+        if let Some(answer) = answer {
+            to.write_all(format!("{}\n", json!({ "return": answer })).as_bytes()).await.unwrap();
+        }
+        request["execute"].as_str().unwrap().to_owned()
+    }
+
+    #[tokio::test]
+    async fn an_unanswered_thaw_is_sent_again_only_if_the_guest_is_still_frozen() {
+        let dir = tempfile::tempdir().unwrap();
+        let process = process_with_agent(dir.path());
+        let listener = UnixListener::from_std(process.folder().listen(AGENT).unwrap()).unwrap();
+
+        for (answer, expected) in [
+            (None, vec![THAW]),
+            (None, vec![STATUS]),
+            (Some("thawed"), vec![STATUS]),
+            (None, vec![THAW]),
+            (Some("frozen"), vec![STATUS, THAW]),
+        ] {
+            let mut commands = Vec::new();
+            let agent = async {
+                loop {
+                    commands.push(serve(&listener, answer).await);
+                }
+            };
+            tokio::select! {
+                () = agent => {}
+                thawed = process.thaw() => assert_eq!(thawed.is_ok(), answer.is_some()),
+            }
+            assert_eq!(commands, expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_request_to_the_guest_agent_does_not_hold_up_the_power_button() {
+        let dir = tempfile::tempdir().unwrap();
+        let process = process_with_agent(dir.path());
+        let _turn = process.agent.lock().await;
+        assert!(matches!(timeout(Duration::from_secs(2), process.shutdown()).await, Ok(Ok(()))));
+    }
+}

@@ -108,3 +108,16 @@ fn a_thaw_in_progress_delays_no_other_action() {
     host.processes[0].life = Lifecycle::Paused(PauseReason::ByUs);
     assert_eq!(host.plan(22).map(|step| step.action), Some(Action::Resume));
 }
+
+#[test]
+fn the_alarm_for_a_precautionary_thaw_ends_with_the_guest_agent() {
+    let mut host = Host::new();
+    host.map.format = Format::V0_2;
+    host.agent = Agent::new(HOST, HostFeatures::default());
+    host.run(10..100, Outcome::TimedOut);
+    assert_eq!(host.map.vms[&VM].stall, Some(VmStall::ThawOverdue));
+
+    host.run(100..200, Outcome::NoGuestAgent);
+    assert_eq!(host.map.vms[&VM].stall, None);
+    assert!(host.run(200..240, Outcome::Done).iter().any(|(_, action)| *action == Action::Thaw));
+}
