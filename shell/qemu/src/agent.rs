@@ -128,6 +128,7 @@ impl Process {
         }
     }
 
+    /// Sends a command to the agent. The limit `within` includes the wait for earlier requests.
     async fn ask_agent(
         &self,
         command: &str,
@@ -137,12 +138,15 @@ impl Process {
         self.find_agent().await?;
 
         // The socket serves one client at a time.
-        let mut turn = self.agent.lock().await;
-        *turn = turn.wrapping_add(1);
-        let id = self.launch().process << u16::BITS | u64::from(*turn);
+        let request = async {
+            let mut turn = self.agent.lock().await;
+            *turn = turn.wrapping_add(1);
+            let id = self.launch().process << u16::BITS | u64::from(*turn);
+            self.agent_round_trip(id, command, arguments).await
+        };
 
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-        let answer = timeout(within, self.agent_round_trip(id, command, arguments)).await.map_err(late)??;
+        let answer = timeout(within, request).await.map_err(late)??;
         match answer.get("error") {
             Some(error) => Err(AgentError::Refused(
                 error["desc"].as_str().unwrap_or_default().chars().take(MAX_ERROR_CHARS).collect(),
