@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::io;
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -29,6 +30,8 @@ const MAX_ADDRESSES: usize = 32;
 const MAX_ERROR_CHARS: usize = 200;
 /// The byte that precedes the response to `guest-sync-delimited`.
 const SYNC_DELIMITER: u8 = 0xff;
+const FREEZE: &str = "guest-fsfreeze-freeze";
+const THAW: &str = "guest-fsfreeze-thaw";
 
 /// The reason why a guest agent request failed.
 #[derive(Debug, Error)]
@@ -93,22 +96,34 @@ impl Process {
 
     /// Flushes and freezes the guest's file systems. Returns how many were frozen. They may still freeze after an error.
     pub async fn freeze(&self) -> Result<u64, AgentError> {
-        let frozen = self.ask_agent("guest-fsfreeze-freeze", Value::Null, WORK_TIMEOUT).await?;
+        let frozen = self.ask_agent(FREEZE, Value::Null, WORK_TIMEOUT).await?;
         Ok(frozen.as_u64().unwrap_or_default())
     }
 
     /// Thaws the guest's file systems. Returns how many were thawed. Success means that none is frozen.
     pub async fn thaw(&self) -> Result<u64, AgentError> {
-        let refusal = match self.ask_agent("guest-fsfreeze-thaw", Value::Null, WORK_TIMEOUT).await {
+        // Each thaw runs the guest's hook before it is answered, so a slow hook would make every repetition late too.
+        // The first thaw is always sent: a freeze that fails, or finds no file system, has run its hook all the same.
+        let has_thawed = self.has_unconfirmed_thaw.load(Ordering::Relaxed) && !self.is_frozen().await?;
+        let count = if has_thawed { 0 } else { self.send_thaw().await? };
+        self.has_unconfirmed_thaw.store(false, Ordering::Relaxed);
+        Ok(count)
+    }
+
+    async fn send_thaw(&self) -> Result<u64, AgentError> {
+        let refusal = match self.ask_agent(THAW, Value::Null, WORK_TIMEOUT).await {
             Err(refusal @ AgentError::Refused(_)) => refusal,
             answer => return Ok(answer?.as_u64().unwrap_or_default()),
         };
+        if self.is_frozen().await? { Err(refusal) } else { Ok(0) }
+    }
 
-        // An agent that cannot freeze refuses every thaw, and may refuse this query too.
+    /// Returns true if the file systems are frozen once the agent has finished all earlier requests.
+    async fn is_frozen(&self) -> Result<bool, AgentError> {
         match self.ask_agent("guest-fsfreeze-status", Value::Null, WORK_TIMEOUT).await {
-            Ok(status) if status == "frozen" => Err(refusal),
-            Ok(_) | Err(AgentError::Refused(_)) => Ok(0),
-            Err(error) => Err(error),
+            // An agent that cannot freeze refuses every thaw, and may refuse this query too.
+            Err(AgentError::Refused(_)) => Ok(false),
+            status => Ok(status? == "frozen"),
         }
     }
 
@@ -169,6 +184,9 @@ impl Process {
             }
         }
 
+        if matches!(command, FREEZE | THAW) {
+            self.has_unconfirmed_thaw.store(command == THAW, Ordering::Relaxed);
+        }
         let mut request = json!({ "execute": command });
         if !arguments.is_null() {
             request["arguments"] = arguments;

@@ -16,6 +16,7 @@ use parking_lot::RwLock;
 use serde_json::{Value, json};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio::net::UnixStream;
 use tokio::sync::{Mutex, Notify, broadcast, mpsc, oneshot, watch};
 
@@ -38,6 +39,8 @@ pub struct Process {
     picture: Mutex<()>,
     /// Lock that serialises requests to the guest agent, and counts them.
     pub(crate) agent: Mutex<u16>,
+    /// True from the sending of a thaw until its confirmation, or until the next freeze is sent.
+    pub(crate) has_unconfirmed_thaw: AtomicBool,
     pub(crate) address_cache: Mutex<AddressCache>,
     pub(crate) tpm: TpmActivity,
 }
@@ -100,6 +103,7 @@ impl Process {
             consoles,
             picture,
             agent,
+            has_unconfirmed_thaw: AtomicBool::new(false),
             address_cache,
             tpm: TpmActivity::default(),
         }
