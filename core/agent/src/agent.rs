@@ -36,6 +36,8 @@ pub struct LocalProcess {
     pub is_unresponsive: bool,
     /// True if the guest's TPM has stopped answering.
     pub is_tpm_stalled: bool,
+    /// The number of resets that this daemon has seen, including the guest's own reboots.
+    pub resets: u64,
 }
 
 /// An action that must not be repeated yet.
@@ -149,7 +151,8 @@ impl Agent {
                 history.exit = Some((VmExitKind::Stopped, START_RETURNED.into()));
             }
             history.observe(now, &case);
-            history.freeze.observe(now, &case, vm.and_then(|vm| vm.stall));
+            let resets = process.map_or(0, |process| process.resets);
+            history.freeze.observe(now, &case, vm.and_then(|vm| vm.stall), resets);
 
             // List the possible actions, the most urgent first. Those for the devices come last.
             let mut actions = Vec::from_iter(history.lifecycle_action(&case));
@@ -274,7 +277,7 @@ impl History {
             .or(has_disk_error.then_some(VmStall::DiskError))
             .or(process.is_tpm_stalled.then_some(VmStall::Tpm))
             .or(is_thaw_overdue.then_some(VmStall::ThawOverdue));
-        let is_current = matches!(case.role, Some(Role::Active | Role::Sending)) && case.life?.is_alive();
+        let is_current = case.reports_stalls() && case.life?.is_alive();
         let may_report = is_current && !case.is_cut_off;
         (may_report && stall != vm.stall).then_some(Action::ReportStall(stall))
     }

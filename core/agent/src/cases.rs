@@ -38,6 +38,11 @@ pub struct Case<'a> {
 }
 
 impl Case<'_> {
+    /// Returns true if the VM's stall in the map is this process's to report.
+    pub(crate) fn reports_stalls(&self) -> bool {
+        matches!(self.role, Some(Role::Active | Role::Sending))
+    }
+
     /// Returns the action for this case. The first matching row decides.
     ///
     /// A row matches the process's role in the map (`None` if it is not assigned), its state on this host (`None` if it

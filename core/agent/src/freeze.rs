@@ -1,13 +1,15 @@
 //! The duty to thaw a guest's file systems (docs/decisions/0151).
 //!
-//! The duty is recorded before the guest is asked to freeze, and only the guest's confirmation ends it. A guest that this
-//! agent has not booted may have been frozen by another daemon, so it is thawed too.
+//! The duty is recorded before the guest is asked to freeze, and only its confirmation or a reset ends it. A guest that
+//! this agent has not booted may have been frozen by another daemon, so it is thawed too.
 //!
 //! ```text
 //! Thawed, Unknown --begin--> Asked --hold--> Held
 //! Asked, Held --time is up, or release--> Owed --the guest confirms--> Thawed
 //! Unknown --the guest confirms--> Thawed
-//! Unknown --its agent listens, but does not confirm--> Owed
+//! Unknown --its agent listens, but does not confirm--> Owed, as a precaution
+//! Owed, as a precaution --no agent listens--> Unknown
+//! Owed --the guest is reset--> Unknown
 //! ```
 
 use crate::{Case, Outcome, Role};
@@ -28,11 +30,15 @@ pub struct Freeze {
     /// True while an [`crate::Action::Thaw`] is in progress.
     is_thawing: bool,
     is_migrating: bool,
+    /// True once this agent reports the guest's stalls. A stall in the map is then its own, and tells it nothing.
+    has_taken_over: bool,
+    /// The number of the guest's resets that have been taken into account.
+    resets: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
-    /// The guest has arrived from another host, or was adopted from an earlier daemon.
+    /// The guest has arrived from another host, was adopted from an earlier daemon, or was reset while a thaw was owed.
     #[default]
     Unknown,
     Thawed,
@@ -46,6 +52,8 @@ enum State {
     Owed {
         since: Time,
         is_overdue: bool,
+        /// True if no daemon is known to have frozen the guest.
+        is_precaution: bool,
     },
 }
 
@@ -100,7 +108,7 @@ impl Freeze {
     pub fn release(&mut self, now: Time, id: FreezeId) -> bool {
         let was_frozen = self.held() == Some(id);
         if id == self.last && self.deadline().is_some() {
-            self.state = State::Owed { since: now, is_overdue: false };
+            self.state = State::Owed { since: now, is_overdue: false, is_precaution: false };
         }
         was_frozen
     }
@@ -125,19 +133,33 @@ impl Freeze {
         }
     }
 
-    /// Follows the time and the map. `stall` is the map's record of the VM.
-    pub(crate) fn observe(&mut self, now: Time, case: &Case<'_>, stall: Option<VmStall>) {
+    /// Follows the time, the map and the process. `stall` is the map's record of the VM.
+    pub(crate) fn observe(&mut self, now: Time, case: &Case<'_>, stall: Option<VmStall>, resets: u64) {
         self.is_migrating = case.role.is_some_and(|role| role != Role::Active);
         let will_boot = case.role == Some(Role::Active) && case.life.is_none();
-        let owed = |is_overdue| State::Owed { since: now, is_overdue };
+        let takes_over = case.reports_stalls() && !self.has_taken_over;
+        self.has_taken_over |= takes_over;
+
+        let owed = |is_overdue| State::Owed { since: now, is_overdue, is_precaution: false };
         self.state = match self.state {
             State::Unknown if will_boot => State::Thawed,
-            State::Unknown if !self.is_migrating && stall == Some(VmStall::ThawOverdue) => owed(true),
+            State::Unknown | State::Owed { .. } if takes_over && stall == Some(VmStall::ThawOverdue) => {
+                owed(true)
+            }
             State::Asked { until } | State::Held { until } if now >= until => owed(false),
             // A target of version 0.1 would not thaw the guest.
             State::Held { .. } if self.is_migrating => owed(false),
             state => state,
         };
+
+        // A reset counts only when a freeze in progress has ended, because the request may reach the new system.
+        // The thaw remains as a precaution: qemu-ga may remember the freeze, and refuse most commands until a thaw.
+        if self.has_taken_over && self.deadline().is_none() && resets > self.resets {
+            self.resets = resets;
+            if self.state != State::Thawed {
+                self.state = State::Unknown;
+            }
+        }
     }
 
     /// Returns true if the guest must be asked to thaw, and can answer.
@@ -159,10 +181,12 @@ impl Freeze {
         self.state = match (self.state, outcome) {
             (_, Outcome::Done) => State::Thawed,
             // Many guests have no agent, and so were never frozen.
-            (State::Unknown, Outcome::NoGuestAgent) => State::Unknown,
-            (State::Unknown, _) => State::Owed { since: now, is_overdue: false },
-            (State::Owed { since, .. }, _) if now.since(since) >= OVERDUE_AFTER => {
-                State::Owed { since, is_overdue: true }
+            (State::Unknown | State::Owed { is_precaution: true, .. }, Outcome::NoGuestAgent) => {
+                State::Unknown
+            }
+            (State::Unknown, _) => State::Owed { since: now, is_overdue: false, is_precaution: true },
+            (State::Owed { since, is_precaution, .. }, _) if now.since(since) >= OVERDUE_AFTER => {
+                State::Owed { since, is_overdue: true, is_precaution }
             }
             (state, _) => state,
         };

@@ -38,6 +38,7 @@ impl Host {
             life: Lifecycle::Running,
             is_unresponsive: false,
             is_tpm_stalled: false,
+            resets: 0,
         }];
         let mut host =
             Self { map, agent: Agent::new(HOST, HostFeatures::default()), processes, hears_others: true };

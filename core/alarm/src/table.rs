@@ -638,8 +638,8 @@ codes! {
         title: "A guest's file systems may still be frozen",
         impact: "Programs in the guest cannot write to frozen file systems. The thaw is repeated until the guest \
             confirms it.",
-        advice: "check qemu-guest-agent and its freeze hooks in the guest; `holdfast vm stop VM` and \
-            `holdfast vm start VM` end the freeze like a power cut",
+        advice: "check qemu-guest-agent and its freeze hooks in the guest; `holdfast vm reset VM` ends the \
+            freeze like a power cut",
     }
     VmShutdownWaiting = "vm-shutdown-waiting", Warning after 600 s, Healthy {
         title: "A guest has not obeyed a request to shut down",

@@ -32,6 +32,7 @@ pub struct Process {
     life: watch::Receiver<Lifecycle>,
     events: broadcast::Sender<Event>,
     is_unresponsive: watch::Sender<bool>,
+    resets: watch::Sender<u64>,
     orders: mpsc::Sender<MonitorRequest>,
     stop: Arc<Notify>,
     consoles: Consoles,
@@ -57,6 +58,7 @@ impl Process {
             system,
             life,
             is_unresponsive: process.is_unresponsive.clone(),
+            resets: process.resets.clone(),
             events: process.events.clone(),
             orders: taken,
             stop: Arc::clone(&process.stop),
@@ -98,6 +100,7 @@ impl Process {
             life,
             events,
             is_unresponsive: watch::Sender::new(false),
+            resets: watch::Sender::new(0),
             orders,
             stop,
             consoles,
@@ -164,6 +167,11 @@ impl Process {
     pub async fn until_unresponsive(&self) {
         // The wait cannot fail, because `self` holds the sender.
         let _ = self.is_unresponsive.subscribe().wait_for(|is_so| *is_so).await;
+    }
+
+    /// Returns the number of resets that this daemon has seen, including the guest's own reboots.
+    pub fn resets(&self) -> u64 {
+        *self.resets.borrow()
     }
 
     /// Subscribes to future QEMU events. A slow subscriber loses events and gets a `Lagged` error.

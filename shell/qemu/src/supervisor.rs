@@ -34,6 +34,7 @@ pub(crate) struct Supervisor {
     pub(crate) system: SystemProcess,
     pub(crate) life: watch::Sender<Lifecycle>,
     pub(crate) is_unresponsive: watch::Sender<bool>,
+    pub(crate) resets: watch::Sender<u64>,
     pub(crate) events: broadcast::Sender<Event>,
     pub(crate) orders: mpsc::Receiver<MonitorRequest>,
     pub(crate) stop: Arc<Notify>,
@@ -136,6 +137,9 @@ impl Supervisor {
             self.update_state(&ProcessInput::TpmEnded, monitor, kill_at);
         }
         if let MonitorEvent::Event(event) = news {
+            if matches!(event, Event::Reset { .. }) {
+                self.resets.send_modify(|count| *count += 1);
+            }
             // Ignore the error, which only means that there are no subscribers.
             let _ = self.events.send(event);
         }

@@ -121,3 +121,25 @@ fn the_alarm_for_a_precautionary_thaw_ends_with_the_guest_agent() {
     assert_eq!(host.map.vms[&VM].stall, None);
     assert!(host.run(200..240, Outcome::Done).iter().any(|(_, action)| *action == Action::Thaw));
 }
+
+#[test]
+fn a_reset_ends_the_alarm_for_its_own_freeze_but_not_for_a_later_one() {
+    // The guest is reset while it is asked to freeze, before the thaw is overdue, or afterwards.
+    for second in [15, 30, 100] {
+        let mut host = Host::new();
+        host.map.format = Format::V0_2;
+        host.freeze().begin(at(10), LIMIT).unwrap();
+        host.run(10..second, Outcome::NoGuestAgent);
+        assert_eq!(host.map.vms[&VM].stall.is_some(), second == 100);
+
+        host.processes[0].resets += 1;
+        let steps = host.run(second..200, Outcome::NoGuestAgent);
+        assert!(steps.iter().any(|(_, action)| *action == Action::Thaw));
+        assert!(steps.iter().all(|(time, action)| *time >= 20 && *action != OVERDUE));
+        assert_eq!(host.map.vms[&VM].stall, None);
+
+        host.freeze().begin(at(200), LIMIT).unwrap();
+        host.run(200..300, Outcome::NoGuestAgent);
+        assert_eq!(host.map.vms[&VM].stall, Some(VmStall::ThawOverdue));
+    }
+}

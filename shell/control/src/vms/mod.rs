@@ -93,6 +93,7 @@ impl Driver {
             launch: process.launch(),
             life: process.state().borrow().clone(),
             is_unresponsive: process.is_unresponsive(),
+            resets: process.resets(),
         };
 
         // Lock the agent first. The map and the processes then show the effects of all finished steps.

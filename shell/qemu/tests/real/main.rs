@@ -156,6 +156,7 @@ async fn a_vm_runs_pauses_resumes_resets_and_stops() {
     process.reset().await.unwrap();
     let event = timeout(DEADLINE, events.recv()).await.unwrap().unwrap();
     assert_eq!(event, holdfast_vm::Event::Reset { guest: false });
+    assert_ne!(process.resets(), 0);
     assert_eq!(*process.state().borrow(), Lifecycle::Running);
 
     // This only presses the power button, and the process keeps running.
