@@ -634,7 +634,8 @@ codes! {
         impact: "The guests have lost what they had not written to their disks, as in a power cut.",
         advice: "check the guests' programs; `holdfast why VM` shows the cause",
     }
-    VmThawOverdue = "vm-thaw-overdue", Critical after 15 s, Stalled {
+    // Any guest can cause this alarm, so an acknowledgement must let an update continue. A stall would not allow that.
+    VmThawOverdue = "vm-thaw-overdue", Critical after 15 s, Degraded {
         title: "A guest's file systems may still be frozen",
         impact: "Programs in the guest cannot write to frozen file systems. The thaw is repeated until the guest \
             confirms it.",
