@@ -19,6 +19,8 @@ mod running;
 pub mod session;
 pub mod snapshot;
 pub mod stop;
+#[cfg(test)]
+mod testing;
 
 pub use order::{Answer, Fallible, Order, Output, Proposed, Reply, Ticket};
 pub use running::{Context, Procedure, Running};

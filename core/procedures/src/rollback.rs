@@ -178,15 +178,15 @@ impl<E: Clone + PartialEq + 'static> RollBack<E> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{HOST, VOLUME, cluster};
     use crate::{Order, Output, Running};
-    use holdfast_cluster::{Rollback, Vm, VmRun, VmSpec};
-    use holdfast_types::{SnapshotNumber, VmId, VolumeId};
+    use holdfast_cluster::{HostState, Rollback, Vm, VmRun, VmSpec};
+    use holdfast_types::{SnapshotNumber, VmId};
 
     const TASK: TaskId = TaskId(1);
-    const VOLUME: VolumeId = VolumeId(1);
 
     fn map_with(kept: Option<SnapshotNumber>) -> ClusterMap {
-        let mut map = ClusterMap { format: Format::KNOWN, ..ClusterMap::default() };
+        let mut map = cluster();
         map.rollbacks.insert(VOLUME, Rollback { task: Some(TASK), kept, ..Rollback::default() }.into());
         map
     }
@@ -209,6 +209,18 @@ mod tests {
     fn a_later_attempt_takes_no_snapshot_of_the_mixed_state() {
         let first = first_output(&map_with(Some(SnapshotNumber(2))));
         assert!(matches!(first, Some(Output::Start(_, Order::ReadMap { .. }))));
+    }
+
+    #[test]
+    fn only_a_rollback_that_has_begun_waits_for_absent_copies() {
+        for (has_begun, state, waits) in
+            [(true, HostState::Down, true), (true, HostState::Up, false), (false, HostState::Down, false)]
+        {
+            let mut map = map_with(Some(SnapshotNumber(2)));
+            map.rollbacks.get_mut(&VOLUME).unwrap().make_mut().has_begun = has_begun;
+            map.hosts.get_mut(&HOST).unwrap().state = state;
+            assert_eq!(first_output(&map).is_none(), waits, "{has_begun} {state:?}");
+        }
     }
 
     #[test]
