@@ -6,9 +6,11 @@
 
 use crate::{Context, Procedure, Reply};
 use alloc::vec::Vec;
+use core::iter::successors;
 use core::ops::Range;
 use core::task::{Poll, ready};
 use holdfast_cluster::{ClusterMap, Command, Format, ProposeError, SpaceNeed, TaskCommand, TaskId};
+use holdfast_health::UnhealthySegments;
 use holdfast_types::{Duration, SnapshotId, Time};
 
 /// Pauses before the further attempts of one daemon. Together they outlast the start or the stop of a host.
@@ -43,6 +45,17 @@ pub enum RollbackError<E> {
     /// The snapshot of the current state lacks one of the volumes.
     VolumeGone,
     Claim(ProposeError),
+}
+
+/// Returns true if a rollback or a restore in place may have changed its volumes, and lacks the copies to continue.
+///
+/// The task must then wait without a limit, because its failure would keep the VM off after the copies have returned.
+pub fn awaits_copies(map: &ClusterMap, task: TaskId) -> bool {
+    map.rollbacks_by(task).filter(|(_, rollback)| rollback.has_begun).any(|(volume, rollback)| {
+        let wanted = SnapshotId { volume, number: rollback.snapshot };
+        successors(Some(wanted), |id| map.origin_at(*id))
+            .any(|id| UnhealthySegments::of_volume(map, id.volume).stalled > 0)
+    })
 }
 
 /// Executes a rollback that the map has recorded.
@@ -133,6 +146,11 @@ impl<E: Clone + PartialEq + 'static> RollBack<E> {
                 }
                 State::AwaitingVolumes => {
                     if cx.map.rollbacks_by(task).any(|(volume, _)| cx.map.is_held_by_guest(volume)) {
+                        return Poll::Pending;
+                    }
+                    if awaits_copies(cx.map, task) {
+                        // The outage explains the failures so far.
+                        self.failures = 0;
                         return Poll::Pending;
                     }
                     self.kept(cx.map).map_or(State::Keeping, State::ReadingMap)

@@ -12,6 +12,7 @@ use holdfast_backup_core::{ErrorKind as Kind, Manifest};
 use holdfast_cluster::{
     ClusterMap, Command, RestorePoint, RestoreState, SnapshotCommand, SpaceNeed, Subject, TaskId, Vm,
 };
+use holdfast_procedures::rollback::awaits_copies;
 use holdfast_types::{DiskRole, SnapshotKind, VolumeId};
 use holdfast_worker::Operation;
 use serde::de::DeserializeOwned;
@@ -195,11 +196,11 @@ impl Repository<'_> {
                 Err(error) => (LOCAL_PATIENCE, error),
             };
 
-            // The time limit starts anew after progress, and after another kind of failure.
-            let (_, state_after) = self.own_restore(task).await?;
-            let has_advanced = state_after.point != state.point;
+            // The time limit starts anew after progress, after another kind of failure, and while copies are away.
+            let (map_after, state_after) = self.own_restore(task).await?;
+            let starts_anew = state_after.point != state.point || awaits_copies(&map_after, task);
             let failing_since = match failing {
-                Some((earlier_patience, since)) if earlier_patience == patience && !has_advanced => since,
+                Some((earlier_patience, since)) if earlier_patience == patience && !starts_anew => since,
                 _ => Instant::now(),
             };
             failing = Some((patience, failing_since));
