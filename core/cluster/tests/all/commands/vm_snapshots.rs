@@ -119,6 +119,57 @@ fn one_command_stops_a_vm_rolls_it_back_and_lets_it_start_again() {
 }
 
 #[test]
+fn a_recovery_stops_a_restore_in_place() {
+    for format in [Format::FIRST, Format::KNOWN] {
+        let (mut map, _) = with_later_disk();
+        map.format = format;
+        let target =
+            BackupCommand::AddTarget { name: "nas".into(), target: Default::default(), last_sequence: 0 };
+        ok(&mut map, Command::Backup(target));
+        let restore = RestoreCommand::InPlace {
+            target: "nas".into(),
+            backup: "b1".into(),
+            subject: WEB,
+            volumes: vec![(VolumeId(1), 0)],
+            buses: Vec::new(),
+            accept_loss: false,
+            task: NewTask::default().into(),
+            now: NOW,
+        };
+        ok(&mut map, Command::Backup(BackupCommand::Restoring(restore)));
+        assert!(map.restore_state(TaskId(1)).unwrap().may_move());
+
+        recover(&mut map, &[HostId(3)].into());
+        assert!(!map.restore_state(TaskId(1)).unwrap().may_move());
+        assert!(map.rollbacks[&VolumeId(1)].has_begun);
+    }
+}
+
+#[test]
+fn after_a_recovery_a_rollback_counts_as_half_done() {
+    let fail = Command::Task(TaskCommand::End { task: TaskId(1), error: Some("lost".into()), now: NOW });
+
+    // The log ends before the claim.
+    let (mut map, old) = with_later_disk();
+    ok(&mut map, roll_back(&old));
+    take(&mut map, WEB, "before", SnapshotKind::Rollback);
+    recover(&mut map, &[HostId(3)].into());
+    ok(&mut map, fail.clone());
+    assert_eq!(writer(&map), Some(ProcessId::NOBODY));
+    assert_eq!(listed(&map, WEB).len(), 2, "the former content is kept");
+
+    // The log ends before the guest's exit.
+    let (mut map, old) = with_later_disk();
+    ok(&mut map, start(1, None, 1));
+    let guest = run_of(&map).process;
+    ok(&mut map, stop_and_roll_back(&old));
+    recover(&mut map, &[HostId(3)].into());
+    ok(&mut map, fail);
+    ok(&mut map, end(guest, VmExitKind::Stopped, NOW.0));
+    assert_eq!(writer(&map), Some(ProcessId::NOBODY));
+}
+
+#[test]
 fn a_moved_rollback_fences_its_worker_and_keeps_only_its_own_finished_snapshot() {
     let (mut map, old) = with_later_disk();
     let begin = |map: &mut ClusterMap, name: &str| {
