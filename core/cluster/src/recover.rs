@@ -13,8 +13,10 @@
 //! beforehand. A segment with no surviving copy of S keeps its set and waits, because its other copies were
 //! not in sync.
 
+use crate::backups::restore;
 use crate::hosts::leases;
 use crate::segments::loss::{continue_with, disown, is_exchanging, too_few_survivors};
+use crate::snapshots::apply::rollback::task_has_space;
 use crate::snapshots::mark_doubtful;
 use crate::{ClusterMap, Disk, Format, HostState, MAX_TASK_MOVES};
 use alloc::{collections::BTreeSet, vec::Vec};
@@ -50,10 +52,9 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     map.stop_update("the cluster was recovered");
     map.update.make_mut().attempt += LEAP;
 
+    stop_rollbacks(map);
     if map.format >= Format::V0_2 {
-        // The lost part of the log may have finished a rollback. Continuing it would overwrite later writes.
-        map.rollbacks.values_mut().for_each(|rollback| rollback.make_mut().moves = MAX_TASK_MOVES);
-        // It may also have withdrawn a deletion.
+        // The lost part of the log may have withdrawn a deletion.
         crate::vms::deletion::cancel_all(map);
     }
 
@@ -84,6 +85,21 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
 
     #[cfg(debug_assertions)]
     crate::apply::invariants::check(map);
+}
+
+/// Makes the leader fail all rollbacks and restores in place, and leaves their volumes read-only.
+fn stop_rollbacks(map: &mut ClusterMap) {
+    let tasks = BTreeSet::from_iter(map.rollbacks.values().filter_map(|rollback| rollback.task));
+    for task in tasks {
+        // The lost part of the log may have let the task write.
+        task_has_space(map, task);
+        // It may also have finished the task. Continuing would then overwrite later writes.
+        restore::forbid_moves(map, task);
+    }
+
+    if map.format >= Format::V0_2 {
+        map.rollbacks.values_mut().for_each(|rollback| rollback.make_mut().moves = MAX_TASK_MOVES);
+    }
 }
 
 /// Skips the numbers and generations of snapshots that the lost part of the log may have taken. It may also have

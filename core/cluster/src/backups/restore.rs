@@ -171,6 +171,15 @@ fn update(map: &mut ClusterMap, task: TaskId, host: HostId, point: Option<Restor
     Some(())
 }
 
+/// Makes the task end with its daemon, if it is a restore.
+pub(crate) fn forbid_moves(map: &mut ClusterMap, task: TaskId) {
+    if let Ok(task) = tasks::running(map, task)
+        && let TaskWork::Backup(BackupJob { work: BackupWork::Restore { state, .. }, .. }) = &mut task.work
+    {
+        state.make_mut().moves = crate::MAX_TASK_MOVES;
+    }
+}
+
 fn check_free(map: &ClusterMap, subject: Subject, volumes: &[VolumeId]) -> Result<(), CommandError> {
     let own = map.volumes_of(subject);
     volumes.iter().try_for_each(|&id| {

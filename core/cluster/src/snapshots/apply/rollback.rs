@@ -98,8 +98,11 @@ fn reserve(map: &mut ClusterMap, volume: VolumeId) {
 /// Hands the volumes of a VM whose process has ended to the rollback that waits for them.
 pub(crate) fn guest_ended(map: &mut ClusterMap, vm: VmId) {
     for volume in map.volumes_of(Subject::Vm(vm)) {
-        if map.rollbacks.contains_key(&volume) {
-            reserve(map, volume);
+        match map.rollbacks.get(&volume).map(|rollback| rollback.task) {
+            Some(Some(_)) => reserve(map, volume),
+            // A recovery has failed the task.
+            Some(None) => vms::make_read_only(map, volume),
+            None => {}
         }
     }
 }
