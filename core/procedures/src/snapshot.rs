@@ -352,3 +352,77 @@ fn boundary(map: &ClusterMap, id: SnapshotId) -> Option<Fences> {
     let target = FenceTarget::below(map.snapshot(id)?.generation);
     Some(Fences::of_volume(map, id.volume, &[target]))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{VOLUME, cluster};
+    use crate::{Answer, Order, Output, Running};
+    use alloc::sync::Arc;
+    use holdfast_cluster::{VolumeWriter, apply};
+    use holdfast_types::{SnapshotKind, SnapshotNumber};
+
+    const FIRST: SnapshotId = SnapshotId { volume: VOLUME, number: SnapshotNumber(1) };
+
+    fn snapshot(now: Time, name: &str) -> Running<TakeSnapshot> {
+        let new = NewSnapshot {
+            subject: Subject::Volume(VOLUME),
+            name: name.into(),
+            description: None,
+            kind: SnapshotKind::Manual,
+            now: UnixSeconds(0),
+        };
+        Running::new(TakeSnapshot::new(now, new))
+    }
+
+    /// Executes the orders that are due, but answers no fence. Returns true if the procedure has ended.
+    fn step(running: &mut Running<TakeSnapshot>, now: Time, map: &mut ClusterMap) -> bool {
+        let mut answer: Option<Answer> = None;
+        loop {
+            let mut out = Vec::new();
+            if running.handle(now, map, answer, &mut out).is_some() {
+                return true;
+            }
+
+            answer = out.into_iter().find_map(|output| match output {
+                Output::Start(_, Order::Propose(command, reply)) => {
+                    Some(reply.with(apply(map, *command).map_err(ProposeError::Rejected)))
+                }
+                Output::Start(_, Order::ReadMap { reply, .. }) => {
+                    Some(reply.with(Some(Arc::new(map.clone()))))
+                }
+                Output::Start(_, Order::Act(SnapshotAction::UpdateEngine(reply))) => Some(reply.done()),
+                Output::Start(_, Order::Act(SnapshotAction::Thaw(reply))) => Some(reply.with(false)),
+                _ => None,
+            });
+            if answer.is_none() {
+                return false;
+            }
+        }
+    }
+
+    #[test]
+    fn a_second_snapshot_aborts_a_stalled_one_only_if_its_proposer_is_gone() {
+        for is_alive in [true, false] {
+            let mut map = cluster();
+            let writer = VolumeWriter { process: Some(ProcessId(1)), ..VolumeWriter::default() };
+            map.writers.insert(VOLUME, writer.into());
+
+            let mut first = snapshot(Time(0), "first");
+            assert!(!step(&mut first, Time(0), &mut map));
+            assert!(map.snapshot(FIRST).is_some());
+
+            let mut second = snapshot(Time(0), "second");
+            for seconds in 0..15 {
+                let now = Time(0) + Duration::from_secs(seconds);
+                if is_alive {
+                    assert!(!step(&mut first, now, &mut map));
+                }
+                if step(&mut second, now, &mut map) {
+                    break;
+                }
+            }
+            assert_eq!(map.snapshot(FIRST).is_some(), is_alive);
+        }
+    }
+}
