@@ -14,7 +14,7 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, FenceTarget, Format, NewSnapshot, ProposeError,
     SnapshotCommand, Subject, UnixSeconds, VmRun,
 };
-use holdfast_director::protection::time_limit;
+use holdfast_director::protection::{HOLD_LIMIT, time_limit};
 use holdfast_health::UnhealthySegments;
 use holdfast_types::{Duration, HostId, ProcessId, SnapshotId, Time, VolumeId};
 
@@ -22,8 +22,11 @@ use holdfast_types::{Duration, HostId, ProcessId, SnapshotId, Time, VolumeId};
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time without progress of the fences. With the other steps, it stays below the timeout of API clients.
 const MAX_STALL: Duration = Duration::from_secs(30);
-/// Interval between reports of progress to the leader. Most snapshots finish before their first report.
+/// Interval between the reports to the map. Most snapshots finish before their first report.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+
+// The wait for another snapshot sees several of its reports, or outlasts its limit.
+const _: () = assert!(3 * REPORT_INTERVAL.0 < READY_TIMEOUT.0 && HOLD_LIMIT.0 <= READY_TIMEOUT.0);
 
 /// The work that a snapshot leaves to its driver.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -105,6 +108,8 @@ struct Boundaries {
     volumes: Vec<(SnapshotId, Fences)>,
     /// The number of fenced segments in the last report, or in the one that is being proposed.
     reported: u32,
+    /// The number of that report.
+    reports: u32,
     /// The earliest time of the next report. `None` while a report is being proposed.
     report_at: Option<Time>,
 }
@@ -112,7 +117,7 @@ struct Boundaries {
 impl Boundaries {
     fn new(now: Time, map: &ClusterMap, snapshots: &[SnapshotId]) -> Option<Self> {
         let volumes = snapshots.iter().map(|id| Some((*id, boundary(map, *id)?))).collect::<Option<_>>()?;
-        Some(Self { volumes, reported: 0, report_at: Some(now + REPORT_INTERVAL) })
+        Some(Self { volumes, reported: 0, reports: 0, report_at: Some(now + REPORT_INTERVAL) })
     }
 
     fn advance(&mut self, cx: &mut Context<'_, SnapshotAction>) -> Poll<Result<(), SnapshotError>> {
@@ -144,17 +149,21 @@ impl Boundaries {
         Poll::Pending
     }
 
-    /// Keeps the leader from aborting the snapshots while further segments log their boundaries.
+    /// Shows that the snapshots are not abandoned, so that neither the leader nor another snapshot aborts them.
     fn report_progress(&mut self, cx: &mut Context<'_, SnapshotAction>) {
-        let fenced = self.volumes.iter().map(|(_, fences)| fences.committed() as u32).sum();
-        if fenced > self.reported && self.report_at.is_some_and(|at| cx.has_passed(at)) {
+        let fenced: u32 = self.volumes.iter().map(|(_, fences)| fences.committed() as u32).sum();
+        // A report restarts the leader's limit. If clients wait for the snapshot, only progress justifies that.
+        let holds_writes = self.volumes.iter().any(|(id, _)| time_limit(cx.map, *id) == HOLD_LIMIT);
+        let may_report = fenced > self.reported || !holds_writes;
+        if may_report && self.report_at.is_some_and(|at| cx.has_passed(at)) {
             self.reported = fenced;
+            self.reports += 1;
             self.report_at = None;
         }
 
         if self.report_at.is_none() {
             let snapshots = self.volumes.iter().map(|(id, _)| *id).collect();
-            let progress = SnapshotCommand::Progress { snapshots, fenced: self.reported };
+            let progress = SnapshotCommand::Progress { snapshots, report: self.reports };
             if cx.propose(Command::Snapshot(progress)).is_ready() {
                 self.report_at = Some(cx.now + REPORT_INTERVAL);
                 self.report_progress(cx);
@@ -198,7 +207,7 @@ impl TakeSnapshot {
             Some((SnapshotId { volume, number: snapshot.number }, snapshot.progress))
         }));
         let is_pending = !pending.is_empty();
-        // Before format 55, a slow proposer cannot report its progress.
+        // A live proposer would have reported meanwhile, which it cannot before format 55.
         let is_abandoned =
             *self.obstacles.get_or_insert(pending.clone()) == pending && map.format >= Format::V0_2;
         if self.may_wait(now) && (is_stalled || is_pending) {

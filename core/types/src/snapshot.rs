@@ -121,7 +121,7 @@ pub struct Snapshot {
     /// `None` unless this is a part of a VM's snapshot.
     pub attachment: Option<Attachment>,
     pub description: Option<String>,
-    /// A number that rises while the segments of a slow pending snapshot log their boundaries. Zero before format 55.
+    /// A number that rises while the proposer works on a slow pending snapshot. Zero before format 55.
     pub progress: u32,
     /// The map version at which the snapshot stopped being pending. Zero before format 55.
     pub finished: u64,

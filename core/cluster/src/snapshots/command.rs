@@ -27,8 +27,8 @@ pub enum SnapshotCommand {
     /// Reports that all copies of a clone have the blocks that it inherited. `salvages` is the lineage's count of salvages
     /// before the flattening began.
     Flattened { volume: VolumeId, salvages: u32 },
-    /// Reports that `fenced` segments of pending snapshots have logged their boundaries, so that the leader keeps waiting.
-    Progress { snapshots: Vec<SnapshotId>, fenced: u32 },
+    /// Reports that the proposer still works on pending snapshots, so that nobody aborts them. `report` counts from 1.
+    Progress { snapshots: Vec<SnapshotId>, report: u32 },
     /// Works like `Clone`, with options. Returns `Volume`.
     CreateClone(Growing<NewClone>),
     /// Works like `Rollback`, but also stops the VM if it runs. The task gets the volumes when the process has ended, and

@@ -94,10 +94,10 @@ fn a_slow_snapshot_is_aborted_only_when_its_progress_ends() {
     let mut leader = Leader::new(TERMS);
     let id = begin(&mut map, "slow", SnapshotKind::Manual, 0)[0];
 
-    for (seconds, fenced, is_pending) in
+    for (seconds, report, is_pending) in
         [(1, 0, true), (9, 5, true), (18, 6, true), (27, 6, true), (28, 6, false)]
     {
-        must_apply(&mut map, Command::Snapshot(SnapshotCommand::Progress { snapshots: vec![id], fenced }));
+        must_apply(&mut map, Command::Snapshot(SnapshotCommand::Progress { snapshots: vec![id], report }));
         decide(&mut leader, &mut map, seconds);
         assert_eq!(map.snapshot(id).is_some(), is_pending, "after {seconds} s");
     }

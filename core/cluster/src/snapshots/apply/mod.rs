@@ -48,7 +48,7 @@ pub(crate) fn apply(map: &mut ClusterMap, command: SnapshotCommand) -> Outcome {
         SnapshotCommand::MoveRollback { task, host } => rollback::move_task(map, task, host),
         SnapshotCommand::SetSchedule { subject, schedule } => set_schedule(map, subject, schedule),
         SnapshotCommand::Flattened { volume, salvages } => flattened(map, volume, salvages),
-        SnapshotCommand::Progress { snapshots, fenced } => note_progress(map, snapshots, fenced),
+        SnapshotCommand::Progress { snapshots, report } => note_progress(map, snapshots, report),
     }
 }
 
@@ -202,12 +202,12 @@ fn finish(map: &mut ClusterMap, subject: Subject, ids: &[SnapshotId], was_frozen
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-fn note_progress(map: &mut ClusterMap, mut ids: Vec<SnapshotId>, fenced: u32) -> Outcome {
+fn note_progress(map: &mut ClusterMap, mut ids: Vec<SnapshotId>, report: u32) -> Outcome {
     ids.retain(|id| {
-        map.snapshot(*id).is_some_and(|snapshot| snapshot.is_pending && snapshot.progress < fenced)
+        map.snapshot(*id).is_some_and(|snapshot| snapshot.is_pending && snapshot.progress < report)
     });
     for id in &ids {
-        change(map, *id, |snapshot| snapshot.progress = fenced);
+        change(map, *id, |snapshot| snapshot.progress = report);
     }
 
     Ok((SingleResult::Done, if ids.is_empty() { Changed::No } else { Changed::Yes }))
