@@ -186,6 +186,7 @@ pub enum VolumeAction {
     Cloned { name: String, origin: String },
     Resized { name: String, size: u64, vm: Option<String> },
     Deleted { name: String, held_by: Option<String> },
+    DeletionFinished { name: String },
     Salvaged { name: String },
     Unreserved { name: String },
     CopiesSet { name: String, copies: u8 },
@@ -214,6 +215,10 @@ impl VolumeAction {
             }
             Self::Deleted { name, held_by } => info("volume-deleted", format!("volume {name} deleted"))
                 .held_by(held_by)
+                .about("volume", name),
+            Self::DeletionFinished { name } => info("volume-deleted", format!("volume {name} deleted"))
+                .by("control")
+                .because("its deletion was requested, and its guest has released it")
                 .about("volume", name),
             Self::Salvaged { name } => {
                 info("volume-salvaged", format!("volume {name} was salvaged from its remaining copies"))

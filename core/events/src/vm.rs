@@ -58,6 +58,8 @@ pub enum VmEvent {
     DeletionRequested {
         is_permanent: bool,
     },
+    /// A deletion that waited for the guest has taken effect.
+    DeletionFinished,
     DiskDeletionRequested {
         volume: String,
     },
@@ -156,6 +158,11 @@ impl VmEvent {
             Self::DeletionRequested { is_permanent } => {
                 let fate = if is_permanent { "be deleted permanently" } else { "go to the recycle bin" };
                 info("vm-changed", format!("virtual machine {vm} was requested to stop and {fate}"))
+            }
+            Self::DeletionFinished => {
+                info("vm-deleted", format!("virtual machine {vm} and its own disks deleted"))
+                    .by("control")
+                    .because("its deletion was requested, and its process has ended")
             }
             Self::DiskDeletionRequested { volume } => info(
                 "vm-changed",

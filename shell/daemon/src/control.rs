@@ -151,6 +151,7 @@ fn spawn_watchers(tasks: &mut Tasks, services: &Services) {
     tasks.spawn(token_sync::sync_admin_token(shared.clone(), accepted.clone()));
     tasks.spawn(token_sync::sync_named_tokens(shared.clone(), accepted.clone()));
     tasks.spawn(holdfast_control::access::trust::run(shared.clone(), accepted.clone()));
+    tasks.spawn(vms::deletions::log_finished(shared.clone()));
     tasks.spawn(alarms::run(shared.clone(), findings.clone()));
     tasks.spawn(findings.login_providers.clone().run(shared.clone()));
     tasks.spawn(health::watch_clients(shared.clone(), vms.clone(), findings.clone()));

@@ -6,6 +6,7 @@
 pub mod blueprint;
 pub mod boots;
 pub mod console;
+pub mod deletions;
 pub mod guest_agent;
 mod isolation;
 pub mod leases;

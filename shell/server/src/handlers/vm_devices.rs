@@ -515,7 +515,10 @@ impl Context {
             return Ok(VmAfterDetach { vm, deleted: None });
         }
         let deleted = self.show_deleted(&[id]).await;
-        self.audit(VolumeAction::Deleted { name: volume.into(), held_by: deleted.holders() });
+        // The leader logs a deletion that has waited.
+        if !map.vm_named(name).is_some_and(|before| map.defers_deletion(before)) {
+            self.audit(VolumeAction::Deleted { name: volume.into(), held_by: deleted.holders() });
+        }
         Ok(VmAfterDetach { vm, deleted: Some(deleted) })
     }
 

@@ -140,7 +140,10 @@ impl Context {
         }
 
         let deleted = self.show_deleted(&outlook::deleted_with(vm)).await;
-        self.audit(VmEvent::Deleted { held_by: deleted.holders() }.of(name));
+        // The leader logs a deletion that has waited.
+        if !map.defers_deletion(vm) {
+            self.audit(VmEvent::Deleted { held_by: deleted.holders() }.of(name));
+        }
         Ok(deleted)
     }
 

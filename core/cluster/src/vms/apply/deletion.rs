@@ -6,7 +6,24 @@
 use super::{change, devices, find, set_desired_state};
 use crate::apply::{Changed, Outcome};
 use crate::{ClusterMap, Deletion, DesiredState, SingleResult, Subject, UnixSeconds, VmDevice, trash};
+use alloc::vec::Vec;
 use holdfast_types::{VmId, VolumeId};
+
+impl ClusterMap {
+    /// Returns true if a deletion of the VM, or of one of its disks, would be a mark that waits for the guest.
+    pub fn defers_deletion(&self, vm: &crate::Vm) -> bool {
+        self.format >= crate::Format::V0_2 && vm.run.is_some()
+    }
+
+    /// Returns the disks and VMs whose deletion waited in the map `before`, and that are deleted now.
+    pub fn deletions_finished_since(&self, before: &ClusterMap) -> Vec<Subject> {
+        let marked = before.vms.values().flat_map(|vm| {
+            let disks = vm.disk_deletions.keys().copied().map(Subject::Volume);
+            disks.chain(vm.deletion.is_some().then_some(Subject::Vm(vm.id)))
+        });
+        marked.filter(|subject| crate::snapshots::check_exists(self, *subject).is_err()).collect()
+    }
+}
 
 pub(crate) fn stop_and_delete(map: &mut ClusterMap, id: VmId, deletion: Deletion) -> Outcome {
     set_desired_state(map, id, DesiredState::Stopped, deletion.requested)?;

@@ -66,6 +66,34 @@ fn a_deletion_takes_effect_when_the_guest_lets_go_unless_it_was_withdrawn() {
 }
 
 #[test]
+fn the_maps_show_which_waiting_deletions_have_finished() {
+    let (running, process) = running();
+    let disk = Subject::Volume(VolumeId(2));
+
+    // Each case has the requests, the command that follows, and the deletions that it finishes.
+    let cases = [
+        (vec![delete_vm(false)], exit(process), vec![Subject::Vm(VM)]),
+        (vec![delete_disk(2), delete_vm(true)], exit(process), vec![disk, Subject::Vm(VM)]),
+        (vec![delete_disk(2)], start(1, Some(process), 2), vec![disk]),
+        (vec![delete_disk(2)], delete_vm(false), vec![]),
+        (vec![delete_disk(2)], super::devices::remove(2), vec![]),
+        (vec![delete_vm(false)], want(DesiredState::Running), vec![]),
+        (vec![exit(process)], delete_vm(false), vec![]),
+    ];
+
+    for (requests, command, finished) in cases {
+        let mut before = running.clone();
+        for request in requests {
+            ok(&mut before, request);
+        }
+
+        let mut map = before.clone();
+        ok(&mut map, command.clone());
+        assert_eq!(map.deletions_finished_since(&before), finished, "{command:?}");
+    }
+}
+
+#[test]
 fn the_deletion_of_a_migrating_vm_waits_for_its_source_too() {
     let (mut map, source, target) = moving();
     ok(&mut map, switch(target.process));
