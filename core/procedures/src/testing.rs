@@ -1,10 +1,11 @@
 //! The map on which the unit tests run their procedures.
 
 use holdfast_cluster::{
-    ClusterMap, Command, DiskCommand, Format, HostCommand, NewHost, SegmentCommand, UnixSeconds,
-    VolumeCommand, apply,
+    ClusterMap, Command, DiskCommand, Format, HostCommand, NewHost, UnixSeconds, VolumeCommand, apply,
 };
-use holdfast_types::{ClusterId, DiskId, HostId, KeyHash, LogPosition, Lsn, SegmentId, VolumeId};
+use holdfast_types::{
+    ClusterId, DiskId, HostId, KeyHash, LogPosition, Lsn, SegmentCommand, SegmentId, VolumeId,
+};
 
 pub(crate) const HOST: HostId = HostId(1);
 pub(crate) const VOLUME: VolumeId = VolumeId(1);
