@@ -40,6 +40,7 @@ impl ClusterMap {
         steps
             .chain((!self.bin.is_empty()).then_some(MAX_STEP_SECONDS))
             .chain(self.step_after_departure())
+            .chain(self.step_after_boot())
             .min()
     }
 }

@@ -1,12 +1,12 @@
 //! Reports the boots that nobody asked for. They share one problem, which is sent again for each later boot
-//! (docs/decisions/0152).
+//! (docs/decisions/0152). Wall clocks matter only for the boots of format 54, which have no stamp.
 
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 use holdfast_alarm::{Alarm, Code, Problem, Subject};
 use holdfast_cluster::{BootCause, ClusterMap, UnixSeconds, UnplannedBoot};
 use holdfast_types::text::name_some;
 
-/// Time for which a boot is reported. It outlasts several changes of the leader.
+/// Time for which a boot without a stamp is reported. It outlasts several changes of the leader.
 const REPORTED_SECONDS: u64 = 600;
 /// Time for a start to reach the map. A message may lack a start that is dated this long before it.
 const COMMIT_SECONDS: u64 = 2;
@@ -17,22 +17,21 @@ const MAX_NAMES: usize = 50;
 pub(crate) fn restarted(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
     let mut boots =
         Vec::from_iter(map.real_vms().filter_map(|vm| Some((vm.name.as_str(), vm.last_unplanned_boot()?))));
-    boots.retain(|(_, boot)| boot.at.0.abs_diff(now.0) < REPORTED_SECONDS);
+    boots.retain(|(_, boot)| match boot.stamp {
+        Some(stamp) => stamp.is_recent(map.uptime),
+        None => boot.at.0.abs_diff(now.0) < REPORTED_SECONDS,
+    });
     // A crash loop has its own alarm.
     boots.retain(|(_, boot)| boot.cause != BootCause::CrashLoop);
-    boots.sort_by_key(|(name, boot)| (core::cmp::Reverse(boot.at), *name));
+    boots.sort_by_key(|(name, boot)| (core::cmp::Reverse((boot.stamp.map(|it| it.number), boot.at)), *name));
     if boots.is_empty() {
         return None;
     }
 
-    // Count a boot only when a message would be known to have it. An earlier message would have to be repeated.
-    let counted = boots.iter().map(|(_, boot)| boot).filter(|boot| boot.at.0 + COMMIT_SECONDS <= now.0);
-
-    // An alarm is sent again when its count rises. The number of VMs alone does not rise if a VM boots twice, or if an
-    // earlier boot has left the list.
+    // An alarm is sent again when its count rises.
     let alarm = map.alarms.iter().flat_map(|book| book.active()).find(|it| it.code == Code::VmRestarted);
-    let outdated = alarm.filter(|alarm| counted.clone().any(|boot| is_news(alarm, boot)));
-    let count = counted.count().max(outdated.map_or(0, |alarm| alarm.affected as usize + 1));
+    let numbers = boots.iter().filter_map(|(_, boot)| Some(boot.stamp?.number as usize));
+    let count = numbers.fold(count_by_dates(&boots, alarm, now), usize::max);
 
     // Keep the text that was sent. Each update of an alarm delays the next one, which may carry news.
     if let Some(alarm) = alarm.filter(|alarm| alarm.was_sent() && count <= alarm.affected as usize) {
@@ -43,6 +42,17 @@ pub(crate) fn restarted(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
         .map(|(cause, words)| describe(map, &boots, cause, words));
     let summary = Vec::from_iter(parts.into_iter().flatten()).join("; ");
     Some(Problem::new(Code::VmRestarted, Subject::cluster(), summary).affecting(count))
+}
+
+/// Returns the alarm's count for the boots without a stamp.
+fn count_by_dates(boots: &[(&str, UnplannedBoot)], alarm: Option<&Alarm>, now: UnixSeconds) -> usize {
+    // Count a boot only when a message would be known to have it. An earlier message would have to be repeated.
+    let unstamped = boots.iter().map(|(_, boot)| boot).filter(|boot| boot.stamp.is_none());
+    let counted = unstamped.filter(|boot| boot.at.0 + COMMIT_SECONDS <= now.0);
+
+    // The number of VMs alone does not rise if a VM boots twice, or if an earlier boot has left the list.
+    let outdated = alarm.filter(|alarm| counted.clone().any(|boot| is_news(alarm, boot)));
+    counted.count().max(outdated.map_or(0, |alarm| alarm.affected as usize + 1))
 }
 
 /// Returns true if the operators last heard of the alarm before this boot, and no further message is on its way.
@@ -82,14 +92,27 @@ mod tests {
 
     /// Plays boots, as `(second, name, cause)`. Returns the second of each message about new alarms, and the VMs in it.
     fn messages(boots: &[(u64, &str, BootCause)], is_host_down: bool) -> Vec<String> {
+        play(boots, is_host_down, false, UnixSeconds)
+    }
+
+    /// Works like [`messages`]. `clock` returns the leader's date in each second.
+    fn play(
+        boots: &[(u64, &str, BootCause)],
+        is_host_down: bool,
+        has_stamps: bool,
+        clock: impl Fn(u64) -> UnixSeconds,
+    ) -> Vec<String> {
         let mut map = ClusterMap::default();
         let mut debouncer = Debouncer::default();
         let mut book = AlarmRegistry::default();
         let mut told = Vec::new();
-        for now in (0..2000).map(UnixSeconds) {
-            for &(_, name, cause) in boots.iter().filter(|(at, ..)| *at == now.0) {
+        for second in 0..2000 {
+            let now = clock(second);
+            map.uptime.0 += map.uptime_step().filter(|step| second.is_multiple_of(*step)).unwrap_or(0);
+            for &(_, name, cause) in boots.iter().filter(|(at, ..)| *at == second) {
                 let id = VmId(name.len() as u64);
-                let unplanned_boot = Some(UnplannedBoot { at: now, from: HostId(2), cause });
+                let stamp = has_stamps.then(|| map.next_boot_stamp());
+                let unplanned_boot = Some(UnplannedBoot { at: now, from: HostId(2), cause, stamp });
                 map.vms.insert(id, Vm { id, name: name.into(), unplanned_boot, ..Vm::default() }.into());
             }
 
@@ -104,7 +127,7 @@ mod tests {
             for message in due_messages(&book, now) {
                 let is_named = |name: &&str| message.alarms.iter().any(|alarm| alarm.summary.contains(name));
                 let names = Vec::from_iter(NAMES.into_iter().filter(is_named)).join(" ");
-                told.extend((message.kind == MessageKind::Raised).then(|| format!("{}: {names}", now.0)));
+                told.extend((message.kind == MessageKind::Raised).then(|| format!("{second}: {names}")));
                 let alarms = message.alarms.iter().map(|alarm| alarm.id).collect();
                 book.apply(AlarmChange::Notified { alarms, now }).unwrap();
             }
@@ -133,6 +156,22 @@ mod tests {
             ((670, "shop", Crash), "695: shop"),
         ] {
             assert_eq!(messages(&[(10, "shop", Crash), later], false), ["35: shop", expected]);
+        }
+    }
+
+    #[test]
+    fn each_stamped_boot_causes_one_message_however_the_clock_steps() {
+        const DATE: u64 = 1_000_000;
+        for (later, names) in [(200, "ledger shop"), (680, "ledger shop"), (700, "ledger"), (900, "ledger")] {
+            for step_at in [11, 30, 100, later + 1] {
+                for date in [DATE - 7200, DATE - 300, DATE, DATE + 300, DATE + 7200] {
+                    let clock =
+                        |second: u64| UnixSeconds(second + if second < step_at { DATE } else { date });
+                    let told = play(&[(10, "shop", Crash), (later, "ledger", Crash)], false, true, clock);
+                    let named = Vec::from_iter(told.iter().map(|it| it.split_once(": ").unwrap().1));
+                    assert_eq!(named, ["shop", names], "boot at {later}, step to {date} at {step_at}");
+                }
+            }
         }
     }
 

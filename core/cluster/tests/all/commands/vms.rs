@@ -71,6 +71,7 @@ fn a_boot_after_a_failure_is_remembered_although_its_first_start_is_refused() {
             ok(&mut map, end(process, ending, NOW.0));
             ok(&mut map, start(1, None, 1));
             assert_eq!(map.vms[&VmId(1)].last_unplanned_boot().is_some(), is_known, "{ending:?} in {format}");
+            assert_eq!(map.next_boot_stamp().number, if format == Format::V0_2 { 2 } else { 1 });
         }
     }
 }
