@@ -207,7 +207,7 @@ machines that were given up after three failed migrations.")]
     Rollback {
         #[command(flatten)]
         rollback: snapshot::Rollback,
-        /// If the machine is running, stop it like cutting the power, and start it afterwards
+        /// If the machine is running, stop it like cutting the power, and start it afterwards, even if it was shutting down
         #[arg(long)]
         restart: bool,
         /// Leave out the disks that were detached or deleted since the snapshot
