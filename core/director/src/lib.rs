@@ -27,6 +27,7 @@ mod mover;
 pub mod moves;
 mod network_faults;
 pub mod new_vm;
+pub mod obstacles;
 pub mod outage;
 pub mod outlook;
 pub mod protection;

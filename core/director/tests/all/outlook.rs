@@ -4,7 +4,7 @@ use crate::common::{CLOCK, must_apply};
 use crate::rules::{Rig, only_on};
 use holdfast_cluster::*;
 use holdfast_director::vm_requests::{DiskAddition, add_disk};
-use holdfast_director::{HostIndex, outlook};
+use holdfast_director::{HostIndex, obstacles, outlook};
 use holdfast_types::{HostId, VolumeId};
 
 /// A change of the cluster, and a part of the text that it causes.
@@ -141,4 +141,51 @@ fn the_advice_for_a_former_disk_begins_where_the_disk_is() {
         let disk = outlook::former_disk(&rig.map, rig.vm('a'), volume);
         assert_says(disk.map(|disk| format!("{}: {}", disk.state, disk.advice)), Some(expected));
     }
+}
+
+#[test]
+fn a_restore_finds_a_former_disk_by_its_identity() {
+    for (deletes, expected) in [(false, "run `holdfast vm disk add"), (true, "run `holdfast bin restore")] {
+        let mut rig = cluster("a||");
+        let volume = detach(&mut rig, false, deletes);
+        rig.end('a', VmExitKind::ShutDown);
+
+        let advice =
+            |identity: &str| obstacles::missing_disk(&rig.map, rig.vm('a'), identity).map(|disk| disk.advice);
+        assert_says(advice(&rig.map.disk_identity(None, volume)), Some(expected));
+        assert_says(advice("another.1"), None);
+    }
+}
+
+#[test]
+fn a_refused_restart_names_the_state_of_the_vm() {
+    let rows: [Row; 4] = [
+        (|_| (), None),
+        (|rig| rig.want('a', DesiredState::ShutDown), Some("a is shutting down")),
+        (|rig| rig.want('a', DesiredState::Stopped), Some("a is being stopped")),
+        (
+            |rig| {
+                rig.want('a', DesiredState::Stopped);
+                rig.end('a', VmExitKind::Stopped);
+            },
+            Some("a is not running"),
+        ),
+    ];
+    for (request, expected) in rows {
+        let mut rig = cluster("a||");
+        request(&mut rig);
+        assert_says(obstacles::no_restart(rig.vm('a')).map(|why| why.state), expected);
+    }
+}
+
+#[test]
+fn only_a_running_vm_stands_in_the_way_of_overwriting_its_disks() {
+    let mut rig = cluster("a||");
+    let volume = rig.vm('a').spec.disks[0].volume;
+    let subjects = [Subject::Vm(rig.vm('a').id), Subject::Volume(volume)];
+    let is_used = |rig: &Rig| subjects.map(|subject| obstacles::running_user(&rig.map, subject).is_some());
+    assert_eq!(is_used(&rig), [true; 2]);
+
+    rig.end('a', VmExitKind::ShutDown);
+    assert_eq!(is_used(&rig), [false; 2]);
 }

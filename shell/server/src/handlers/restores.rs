@@ -1,5 +1,6 @@
 //! Starts a restore in place.
 
+use super::vm_refusals::is_running;
 use crate::context::Context;
 use holdfast_api::backups::RestoreBackup;
 use holdfast_api::tasks::Task;
@@ -11,6 +12,7 @@ use holdfast_control::backups::new_object::chosen_disk;
 use holdfast_control::events::object_of;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::Blueprint;
+use holdfast_director::obstacles::missing_disk;
 use holdfast_events::BackupAction;
 use holdfast_types::VolumeId;
 
@@ -119,14 +121,20 @@ fn overwritten(
     }
     check_firmware(blueprint, vm)?;
     if vm.run.is_some() {
-        return Err(conflict(format!("virtual machine {name} is running"), "shut it down first"));
+        return Err(is_running(name));
     }
 
     // Pair each disk of the backup with the volume from which it was made.
     let pair = |(disk, position): (&Disk, u16)| {
         let identity = description.identities.get(usize::from(position)).ok_or_else(unknown)?;
         let volume = map.identified_disk(vm, identity).ok_or_else(|| {
-            conflict(format!("virtual machine {name} no longer has the disk that was {}", disk.name), INSTEAD)
+            let what = format!("virtual machine {name} no longer has the disk that was {}", disk.name);
+            match missing_disk(map, vm, identity) {
+                Some(former) => {
+                    conflict(format!("{what}: {}", former.state), &format!("{}; or {INSTEAD}", former.advice))
+                }
+                None => conflict(what, INSTEAD),
+            }
         })?;
         Ok((fitting(map, volume, disk)?, position))
     };
@@ -183,7 +191,10 @@ impl Context {
         let command =
             RestoreCommand::InPlace { target, backup, subject, volumes, buses, accept_loss, task, now };
 
-        let task = self.begin_backup_task(BackupCommand::Restoring(command)).await?;
+        let task = match self.begin_backup_task(BackupCommand::Restoring(command)).await {
+            Ok(task) => task,
+            Err(error) => return Err(self.overwrite_refused(subject, error).await),
+        };
         self.audit(BackupAction::Restoring { to: object_of(&map, subject), task: task.id, work });
         Ok(task)
     }

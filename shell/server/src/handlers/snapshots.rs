@@ -1,7 +1,7 @@
 //! API handlers for snapshots and their schedules.
 
 use super::bin::api_holders;
-use super::vm_refusals::require_fit;
+use super::vm_refusals::{is_running, require_fit};
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
@@ -21,6 +21,7 @@ use holdfast_control::snapshots::{queries, take_new, timed_name};
 use holdfast_control::unix_seconds;
 use holdfast_control::view::schedules::{api_schedule, cluster_schedule};
 use holdfast_director::fit::Demand;
+use holdfast_director::obstacles::running_user;
 use holdfast_director::outlook::former_disk;
 use holdfast_events::{PowerRequest, SnapshotAction, VmEvent};
 use holdfast_procedures::snapshot::run_of;
@@ -363,12 +364,29 @@ impl Context {
             Some(vm) => SnapshotCommand::StopAndRollBack { vm: vm.id, snapshots, task, now },
             None => SnapshotCommand::Rollback { subject, snapshots, task, now },
         };
-        let task = self.propose(Command::Snapshot(begin)).await?.into_task()?;
+        let task = match self.propose(Command::Snapshot(begin)).await {
+            Ok(result) => result.into_task()?,
+            Err(error) => return Err(self.overwrite_refused(subject, error).await),
+        };
 
         if let Some(vm) = stopping {
             self.audit(VmEvent::PowerRequested { request: PowerRequest::Stop }.of(&vm.name));
         }
         self.audit(SnapshotAction::RollingBack { of: object_of(&map, subject), name: name.to_owned() });
         self.show_new_task(task).await
+    }
+
+    /// Explains a failed proposal to overwrite the subject's volumes. A VM may have started since the request's checks.
+    pub(super) async fn overwrite_refused(&self, subject: Subject, error: ApiError) -> ApiError {
+        // The usual advice for a used volume is to detach it, which would take the disk from its guest.
+        if &*error.code != "volume-used" {
+            return error;
+        }
+        let map = self.newest_map().await;
+        match (subject, running_user(&map, subject)) {
+            (Subject::Vm(_), Some(vm)) => is_running(&vm.name),
+            (Subject::Volume(_), Some(vm)) => error.hint(format!("shut {} down first", vm.name)),
+            (_, None) => error.hint("try again when it is no longer in use"),
+        }
     }
 }

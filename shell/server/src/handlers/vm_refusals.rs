@@ -1,4 +1,4 @@
-//! Words the refusals of requests that create, change or restart VMs.
+//! Words the refusals of requests that create, change or restart VMs, or overwrite their disks.
 
 use holdfast_api::size::show;
 use holdfast_api::{ApiError, ErrorKind};
@@ -68,6 +68,11 @@ pub(super) fn explain(map: &ClusterMap, refusal: Refusal) -> ApiError {
             .field("size"),
         Refusal::VolumeMissing => unexpected_result(),
     }
+}
+
+pub(super) fn is_running(name: &str) -> ApiError {
+    ApiError::new(ErrorKind::Conflict, format!("virtual machine {name} is running"))
+        .hint("shut it down first")
 }
 
 pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError> {

@@ -24,7 +24,7 @@ use holdfast_control::vms::guest_agent::{Freeze, MAX_FREEZE, Thaw};
 use holdfast_control::vms::view::{self, Reports};
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::vm_requests::{self, Power};
-use holdfast_director::{HostIndex, migration, outlook, waits_for_host};
+use holdfast_director::{HostIndex, migration, obstacles, outlook, waits_for_host};
 use holdfast_events::{PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_types::{Growing, HostId, VmId};
@@ -184,8 +184,12 @@ impl Context {
     pub(super) async fn act(&self, name: String, action: VmAction) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, &name)?;
+        if action == VmAction::Restart
+            && let Some(why) = obstacles::no_restart(vm)
+        {
+            return Err(ApiError::new(ErrorKind::Conflict, why.state).hint(why.advice));
+        }
         match action {
-            VmAction::Restart if !vm.can_restart() => return Err(does_not_run(&name)),
             VmAction::Reset => {
                 let run = vm.run.ok_or_else(|| does_not_run(&name))?;
                 let answer = self.shared.peers.call_host(run.host, &ResetVm { process: run.process }).await?;
@@ -205,7 +209,7 @@ impl Context {
             _ => self.request_power(&map, vec![&**vm], action).await?,
         }
         let shown = self.show_vm(&*self.newest_map().await, &name).await?;
-        Ok(with_cancellation(&map, action, shown))
+        Ok(with_remark(&map, action, shown))
     }
 
     async fn act_on_vms(self, ActOnVms { action, names, tags }: ActOnVms) -> Result<SelectedVms, ApiError> {
@@ -218,7 +222,7 @@ impl Context {
         let after = self.newest_map().await;
         let vms = ids.iter().filter_map(|id| after.vms.get(id)).map(|vm| &**vm).collect();
         let shown = self.show_vms(&after, vms).await;
-        Ok(SelectedVms { items: shown.into_iter().map(|vm| with_cancellation(&map, action, vm)).collect() })
+        Ok(SelectedVms { items: shown.into_iter().map(|vm| with_remark(&map, action, vm)).collect() })
     }
 
     /// Records an action in the map, from which the leader and the hosts carry it out.
@@ -383,10 +387,15 @@ fn select<'a>(
     names.pop_first().map_or(Ok(selected), |name| Err(ApiError::not_found(ObjectType::Vm, name)))
 }
 
-/// Adds the request that an action has cancelled to the reason in its answer.
-fn with_cancellation(before: &ClusterMap, action: VmAction, mut shown: Vm) -> Vm {
-    let started = before.vms.get(&VmId(shown.id)).filter(|_| action == VmAction::Start);
-    let remark = started.and_then(|vm| outlook::cancelled_by_start(before, vm));
+/// Adds to the reason in an action's answer that it has cancelled a request, or has skipped the VM.
+fn with_remark(before: &ClusterMap, action: VmAction, mut shown: Vm) -> Vm {
+    let remark = before.vms.get(&VmId(shown.id)).and_then(|vm| match action {
+        VmAction::Start => outlook::cancelled_by_start(before, vm),
+        VmAction::Restart => {
+            obstacles::no_restart(vm).map(|why| format!("its restart is skipped; {}", why.advice))
+        }
+        VmAction::Shutdown | VmAction::Stop | VmAction::Reset => None,
+    });
     shown.reason =
         shown.reason.into_iter().chain(remark).reduce(|reason, remark| format!("{reason}; {remark}"));
     shown
