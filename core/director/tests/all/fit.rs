@@ -316,3 +316,56 @@ fn a_failure_during_a_restart_leaves_added_memory_pending() {
         assert_eq!(rig.memory('a').0, mib, "{ending:?}");
     }
 }
+
+/// Returns a cluster in which `a` waits for its guest, and then needs a whole host.
+fn with_growing_restart(layout: &str, waiting: &str) -> Rig {
+    let mut rig = Rig::new(layout, waiting);
+    rig.map.format = Format::V0_2;
+    rig.resize('a', 1000);
+    let vm = rig.vm('a').id;
+    must_apply(&mut rig.map, Command::Vm(VmCommand::Restart { vm }));
+    rig
+}
+
+#[test]
+fn a_waiting_restart_keeps_its_room_except_against_failovers_and_higher_priorities() {
+    type Rival = fn(&mut Rig);
+    let cases: [(&str, &str, Rival, &str); 6] = [
+        ("a|bcde|fghi", "z", |_| (), "a|bcde|fghi"),
+        ("a|bcde|fghi", "z", |rig| rig.settings('z').priority += 1, "az|bcde|fghi"),
+        ("a|b|wxyz", "", |rig| rig.maintain(2, true), "a|b|wxyz"),
+        ("a|b|wxyz", "", |rig| rig.try_rule(only_on(&[1]), "b", false).unwrap(), "a|b|wxyz"),
+        ("a|b|wxyz", "", |rig| rig.dead = vec![2], "ab||wxyz"),
+        ("ab||wxyz", "", |rig| rig.try_rule(only_on(&[2]), "w", false).unwrap(), "ab||wxyz"),
+    ];
+    for (layout, waiting, rival, expected) in cases {
+        let mut rig = with_growing_restart(layout, waiting);
+        rival(&mut rig);
+        assert_eq!(rig.run(400), expected);
+    }
+}
+
+#[test]
+fn a_waiting_restart_is_named_by_those_that_it_keeps_off_and_gets_its_room() {
+    let mut rig = with_growing_restart("a|bcde|fghi", "z");
+    let kept = PendingReason::RoomKept { host: HostId(1), name: "a".into() };
+    assert_eq!(HostIndex::with_waiting_placed(&rig.map).place(rig.vm('z'), CLOCK), Err(kept.clone()));
+
+    rig.resize('b', 500);
+    let second = check_fit(&rig.map, Demand::Restart(&[rig.vm('b')]), CLOCK);
+    assert_eq!(second, Err(NoRoom::StaysOff { name: "b".into(), reason: kept }));
+
+    rig.end('a', VmExitKind::ShutDown);
+    assert_eq!((rig.run(10).as_str(), rig.memory('a')), ("a|bcde|fghi", (1000, None)));
+}
+
+#[test]
+fn a_refused_restart_names_the_pending_vm_that_would_take_its_room() {
+    let mut rig = Rig::new("abcd|efgh|ijkl", "z");
+    rig.map.format = Format::V0_2;
+    rig.settings('z').priority += 1;
+
+    let verdict = check_fit(&rig.map, Demand::Restart(&[rig.vm('a')]), CLOCK);
+    let Err(NoRoom::StaysOff { reason, .. }) = verdict else { panic!("{verdict:?}") };
+    assert!(reason.describe(&rig.map).starts_with("z waits for a host"), "{reason:?}");
+}
