@@ -1,16 +1,18 @@
 //! Decides whether VMs fit, before a request adds memory or stops a guest in order to start it (docs/decisions/0153).
 //!
-//! The check plays the request on a copy of the map, with the scheduler's own placement and order. It reserves nothing.
+//! The check plays the request on a copy of the map, with the scheduler's own placement and order.
 
-use crate::HostIndex;
 use crate::ha::vms_without_capacity;
+use crate::restarts::awaits_exit;
 use crate::vms::PendingReason;
-use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use crate::{HostIndex, waits_for_host};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, DesiredState, Downtime, Format, NewVm, UnixSeconds, Vm, VmCommand,
     VmExit, VmRun, VmSettings, apply,
 };
-use holdfast_types::VmId;
+use holdfast_types::{HostId, VmId};
 
 /// A request that needs room on the hosts.
 #[derive(Clone, Copy, Debug)]
@@ -44,13 +46,7 @@ pub enum NoRoom {
 /// restart after a host failure. A single host has no such reserve to keep.
 pub fn check_fit(map: &ClusterMap, demand: Demand, clock: UnixSeconds) -> Result<(), NoRoom> {
     let keeps_reserve = match demand {
-        Demand::Restart(vms) => {
-            let mut after = Forecast::with(map, vms.iter().map(|vm| ended(map, vm, vm.settings_at_start())));
-            let stays_off = vms.iter().find_map(|vm| {
-                Some(NoRoom::StaysOff { reason: after.pending.remove(&vm.id)?, name: vm.name.clone() })
-            });
-            return stays_off.map_or(Ok(()), Err);
-        }
+        Demand::Restart(vms) => return obstacle_to_restart(map, vms).map_or(Ok(()), Err),
         _ if map.all_capabilities().count() < 2 => true,
         Demand::New(new) => holds_now_and_grown(map, |map| keeps_reserve_with_vm(map, new, clock)),
         Demand::Settings(vm, settings) => {
@@ -58,6 +54,51 @@ pub fn check_fit(map: &ClusterMap, demand: Demand, clock: UnixSeconds) -> Result
         }
     };
     keeps_reserve.then_some(()).ok_or(NoRoom::Failover)
+}
+
+fn obstacle_to_restart(map: &ClusterMap, vms: &[&Vm]) -> Option<NoRoom> {
+    let mut exited = map.clone();
+    for vm in vms {
+        exited.vms.insert(vm.id, ended(map, vm, vm.settings_at_start()).into());
+    }
+
+    let after = Forecast::with(&exited, []);
+    let Some((vm, reason)) = vms.iter().find_map(|vm| Some((vm, after.pending.get(&vm.id)?))) else {
+        return displaced_restart(map, vms, &after);
+    };
+
+    // The room looks free to an operator, so the reason names the pending VM that would take it.
+    let is_crowded = matches!(
+        reason,
+        PendingReason::NoHost { .. } | PendingReason::HostFull { .. } | PendingReason::Rule { .. }
+    );
+    let alone = HostIndex::new(&exited).choose_host(&exited.vms[&vm.id]);
+    let taken = alone.ok().filter(|_| is_crowded).and_then(|host| {
+        let rivals = map.real_vms().filter(|it| waits_for_host(map, it) && after.runs_on(it.id, host));
+        let name = rivals.max_by_key(|it| it.spec.settings.priority)?.name.clone();
+        Some(PendingReason::RoomTaken { host, name })
+    });
+    Some(NoRoom::StaysOff { name: vm.name.clone(), reason: taken.unwrap_or_else(|| reason.clone()) })
+}
+
+/// Returns a refusal if the restarts of `vms` take the room of an earlier restart that has at least their priority.
+fn displaced_restart(map: &ClusterMap, vms: &[&Vm], after: &Forecast) -> Option<NoRoom> {
+    let mut earlier = BTreeSet::from_iter(map.real_vms().filter(|vm| awaits_exit(map, vm)).map(|vm| vm.id));
+    let provided = HostIndex::new(&after.map);
+    for id in vms.iter().map(|vm| vm.id).chain(provided.keepers().map(|(_, vm)| vm.id)) {
+        earlier.remove(&id);
+    }
+    if earlier.is_empty() {
+        return None;
+    }
+
+    let before = Forecast::with(map, []);
+    let hosts = HostIndex::new(&before.map);
+    hosts.keepers().filter(|(_, keeper)| earlier.contains(&keeper.id)).find_map(|(host, keeper)| {
+        let yielding = vms.iter().filter(|vm| vm.spec.settings.priority <= keeper.spec.settings.priority);
+        let name = yielding.max_by_key(|vm| after.runs_on(vm.id, host))?.name.clone();
+        Some(NoRoom::StaysOff { name, reason: PendingReason::RoomKept { host, name: keeper.name.clone() } })
+    })
 }
 
 /// Returns true if `check` passes now, and also after the VMs with pending memory have restarted to get it.
@@ -107,12 +148,14 @@ fn keeps_reserve_with_settings(map: &ClusterMap, vm: &Vm, new: &VmSettings, cloc
 }
 
 /// Returns the VM as it is when its guest has ended, and it waits for a start with `settings`.
-fn ended(map: &ClusterMap, vm: &Vm, settings: &VmSettings) -> Vm {
+pub(crate) fn ended(map: &ClusterMap, vm: &Vm, settings: &VmSettings) -> Vm {
     let exit = vm.run.map(|run| VmExit { host: run.host, ..VmExit::default() });
     let mut ended = Vm {
         wanted: DesiredState::Running,
         run: None,
         migration: None,
+        is_stopping: false,
+        is_restarting: false,
         pending_config: None,
         ended: exit.or_else(|| vm.ended.clone()),
         ..vm.clone()
@@ -152,6 +195,8 @@ impl Forecast {
                 Ok(host) => {
                     let mut started = Vm::clone(&map.vms[id]);
                     started.run = Some(VmRun { host: *host, ..VmRun::default() });
+                    started.is_stopping = false;
+                    started.is_restarting = false;
                     started.ended.iter_mut().for_each(|ended| ended.crashes = 0);
                     forecast.map.vms.insert(*id, started.into());
                 }
@@ -161,6 +206,10 @@ impl Forecast {
             }
         }
         forecast
+    }
+
+    fn runs_on(&self, vm: VmId, host: HostId) -> bool {
+        self.map.vms[&vm].run.is_some_and(|run| run.host == host)
     }
 
     /// Returns true if no more VMs lack a host than in `other`, both now and after a host failure.

@@ -5,6 +5,7 @@
 
 use crate::migration::{Obstacle, has_hardware};
 use crate::network_faults::NetworkFaults;
+use crate::restarts::{KeptRoom, yields_to};
 use crate::rules::{Position, Wishes};
 use crate::update::yielding_host;
 use crate::vms::{PendingReason, restart_delay};
@@ -42,6 +43,8 @@ pub struct HostIndex<'a> {
     pub(crate) planned: BTreeMap<VmId, Position>,
     /// The results of [`Self::place_waiting`].
     pub(crate) waiting: Arc<BTreeMap<VmId, Result<HostId, PendingReason>>>,
+    /// The room on each host for the restarts that wait for their guests.
+    pub(crate) kept: Arc<BTreeMap<HostId, Vec<KeptRoom<'a>>>>,
 }
 
 /// A host and the memory that its VMs use.
@@ -76,6 +79,7 @@ impl<'a> HostIndex<'a> {
             rules: RuleBook::new(map).into(),
             planned: BTreeMap::new(),
             waiting: Arc::default(),
+            kept: Arc::default(),
         };
 
         let hosts = map.all_capabilities().map(|(host, capabilities)| HostLoad {
@@ -91,6 +95,7 @@ impl<'a> HostIndex<'a> {
         for vm in map.real_vms() {
             vm.hosts().for_each(|host| index.assign(host, vm.spec.settings.memory_mib()));
         }
+        index.keep_rooms_of_restarts();
         index
     }
 
@@ -144,8 +149,10 @@ impl<'a> HostIndex<'a> {
         let allowed = || roomy().filter(|host| wishes.forbids_start(host.host).is_none());
         let suits_group = |host: &HostLoad| self.can_start_group(vm, &wishes, host);
 
-        let open = allowed().filter(|host| is_open(host));
-        if let Some(host) = self.best(vm, &wishes, open, refused, is_eligible, suits_group) {
+        let open = || allowed().filter(|host| is_open(host));
+        let keeper_on = |host: &HostLoad| self.keeper_against(vm, host, needed_mib, |it| yields_to(vm, it));
+        let unkept = open().filter(|host| keeper_on(host).is_none());
+        if let Some(host) = self.best(vm, &wishes, unkept, refused, is_eligible, suits_group) {
             return Ok(host);
         }
 
@@ -153,6 +160,12 @@ impl<'a> HostIndex<'a> {
             && allowed().any(|host| host.host == held && is_eligible(host))
         {
             return Err(PendingReason::Update(held));
+        }
+
+        let kept =
+            open().filter(|host| is_eligible(host)).find_map(|host| Some((host.host, keeper_on(host)?)));
+        if let Some((host, keeper)) = kept {
+            return Err(PendingReason::RoomKept { host, name: keeper.name.clone() });
         }
 
         // Blame the strict rules that forbid an otherwise able host, or else the hosts.
@@ -193,7 +206,7 @@ impl<'a> HostIndex<'a> {
     }
 
     /// Returns the best of the `candidates` that is eligible. Avoids the host on which the last start was
-    /// `refused`. Then prefers a sound network, the host from before a shutdown of the cluster,
+    /// `refused`. Then prefers a sound network, room that no restart keeps, the host from before a shutdown of the cluster,
     /// a host that is not quarantined, the rules' wishes, the host to which the
     /// VM is to return, one that runs the CPU baseline, the most copies of the VM's disks, and the most free memory.
     pub(crate) fn best<'b>(
@@ -209,12 +222,14 @@ impl<'a> HostIndex<'a> {
         let mut best = None;
         let network_rank_of = self.network_faults.ranking(self.map, vm);
         let has_strict_group = wishes.group.is_some_and(|(_, is_strict)| is_strict);
+        let needed = needed_mib(self.map.memory_at_start(vm));
 
         for host in candidates {
             let copies_by_host = cached_copies.get_or_insert_with(|| self.copies_by_host(vm));
             let copies = copies_by_host[usize::from(host.host.0)];
             let verdict = wishes.at(host.host);
             let network = network_rank_of(host.host);
+            let spares_restarts = self.keeper_against(vm, host, needed, |_| true).is_none();
 
             // Tuples compare field by field, so the most important criterion comes first. The highest rank wins.
             let rank = |suits_group: bool| {
@@ -223,6 +238,7 @@ impl<'a> HostIndex<'a> {
                     network,
                     // The rest of a strict group would stay off, which is worse than any broken preference.
                     suits_group || !has_strict_group,
+                    spares_restarts,
                     vm.resumes_on() == Some(host.host),
                     !host.is_quarantined,
                     (Reverse(verdict.breaches), verdict.company, suits_group, Reverse(verdict.claims)),

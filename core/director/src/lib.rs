@@ -33,6 +33,7 @@ pub mod outlook;
 pub mod protection;
 mod reclaim;
 pub mod rehearsals;
+mod restarts;
 mod rules;
 pub mod schedules;
 mod service;

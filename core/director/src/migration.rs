@@ -48,6 +48,8 @@ pub enum Obstacle {
         /// Memory that the VM needs together with its QEMU, in MiB.
         needs: u64,
     },
+    /// The host's room is kept for the restart of the named VM.
+    RoomKept(String),
     /// The host's QEMU is too old for the guest's virtual hardware.
     Qemu {
         /// The host's QEMU version.
@@ -88,6 +90,7 @@ impl fmt::Display for Obstacle {
             Obstacle::Memory { free, needs } => {
                 write!(f, "it has {free} MiB of memory free, but the VM needs {needs}")
             }
+            Obstacle::RoomKept(name) => write!(f, "its room is kept for the restart of {name}"),
             Obstacle::Qemu { has, needs } => {
                 write!(f, "it has QEMU {has}, but the VM was started with {needs}")
             }
@@ -132,6 +135,12 @@ impl<'a> HostIndex<'a> {
         if let Some(rule) = there.forbidden_by.or(there.discouraged_by.filter(|_| is_worse)) {
             return Err(Obstacle::Rule(rule.into()));
         }
+
+        let needed = needed_mib(vm.spec.settings.memory_mib());
+        if let Some(keeper) = self.host(to).and_then(|host| self.keeper_against(vm, host, needed, |_| true)) {
+            return Err(Obstacle::RoomKept(keeper.name.clone()));
+        }
+
         match wishes.group_elsewhere(to).filter(|(_, is_strict)| *is_strict || !must_leave) {
             Some((rule, _)) if self.rest_of_group(vm, wishes, to, motive).is_none() => {
                 let held = guests_elsewhere(wishes, to).find_map(|(other, _)| {
@@ -168,6 +177,7 @@ impl<'a> HostIndex<'a> {
             };
             let follows = may_move
                 && needed <= free
+                && self.keeper_against(other, target, needed, |_| true).is_none()
                 && at.leaves.is_none()
                 && can_arrive()
                 && self.wishes(other).at(to).forbidden_by.is_none();

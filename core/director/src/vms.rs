@@ -55,6 +55,8 @@ pub enum PendingReason {
     Update(HostId),
     /// The VM would start on `host`, but the room there is kept for the named VM.
     RoomKept { host: HostId, name: String },
+    /// The named VM waits too, and would get the room on `host` first. Only the check of a restart gives this reason.
+    RoomTaken { host: HostId, name: String },
     /// No host can run the VM.
     NoHost {
         /// Memory that the VM needs together with its QEMU.
@@ -113,6 +115,7 @@ impl PendingReason {
                 | Self::HostFull { .. }
                 | Self::Update(_)
                 | Self::RoomKept { .. }
+                | Self::RoomTaken { .. }
         )
     }
 
@@ -143,6 +146,19 @@ impl PendingReason {
             PendingReason::Update(host) => {
                 format!(
                     "only {} can take it, and the update must first give up that host's maintenance",
+                    name_of(host)
+                )
+            }
+            PendingReason::RoomTaken { host, name } => format!(
+                "{name} waits for a host and comes first, so it would take the room on {}",
+                name_of(host)
+            ),
+            PendingReason::RoomKept { host, name }
+                if map.vm_named(name).is_some_and(|vm| vm.is_restarting) =>
+            {
+                format!(
+                    "the room on {} is kept for {name}, whose restart waits for its guest; \
+                 `holdfast vm start {name}` cancels that restart",
                     name_of(host)
                 )
             }
