@@ -511,7 +511,7 @@ export type Peer = { address: string; key: string; };
 export type PersonalToken = { expires_ms: number; is_read_only: boolean; token: string; };
 
 /** A rule about the hosts on which some virtual machines run. */
-export type PlacementRule = { broken?: string | null; hosts: (string)[]; kind: RuleKind; name: string; strict: boolean; vms: (string)[]; };
+export type PlacementRule = { broken?: string | null; hosts: (string)[]; kind: RuleKind; name: string; strict: boolean; vms: (string)[]; warnings?: (string)[]; };
 
 /** A page of a list. */
 export type PlacementRuleList = { items: (PlacementRule)[]; next?: string | null; revision: number; total: number; };

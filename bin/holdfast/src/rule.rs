@@ -215,5 +215,6 @@ fn text(rule: &PlacementRule) -> String {
     };
     rows.push(("strict", strict.into()));
     rows.push(("state", rule.broken.as_ref().map_or("kept".into(), |how| format!("broken: {how}"))));
+    rows.extend(rule.warnings.iter().map(|warning| ("warning", warning.clone())));
     output::fields(8, &rows)
 }

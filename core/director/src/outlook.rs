@@ -5,7 +5,7 @@
 
 use crate::fit::{Demand, NoRoom, check_fit};
 use alloc::{format, string::String, vec::Vec};
-use holdfast_cluster::{ClusterMap, DesiredState, Format, UnixSeconds, Vm, VmDisk};
+use holdfast_cluster::{ClusterMap, DesiredState, Format, RuleBook, UnixSeconds, Vm, VmDisk};
 use holdfast_types::VolumeId;
 
 /// Returns a warning if the VM's restart is under way, and will find no host.
@@ -25,6 +25,14 @@ pub fn blocked_restart(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> Option<
         )),
         _ => None,
     }
+}
+
+/// Returns the warnings of [`blocked_restart`] for the VMs that the named rule binds.
+pub fn restarts_blocked_under(map: &ClusterMap, rule: &str, clock: UnixSeconds) -> Vec<String> {
+    let book = RuleBook::new(map);
+    let members =
+        book.rules.iter().filter(|bound| bound.name == rule).flat_map(|bound| bound.members.values());
+    members.filter_map(|member| blocked_restart(map, member.vm, clock)).collect()
 }
 
 /// Returns a remark if a start of the VM cancels a request that its guest may have received.

@@ -34,6 +34,9 @@ pub struct PlacementRule {
     pub strict: bool,
     /// The virtual machines that break the rule, and what happens next; null if the rule is kept.
     pub broken: Option<String>,
+    /// Sentences that name the restarts which will find no host. Only the answer to a change of the rule has any.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// A request to add a placement rule.

@@ -50,6 +50,17 @@ fn detach(rig: &mut Rig, is_foreign: bool, deletes: bool) -> VolumeId {
 }
 
 #[test]
+fn a_rule_warns_of_the_waiting_restart_that_it_blocks() {
+    for (is_strict, expected) in [(true, Some("a is restarting, and will stay off")), (false, None)] {
+        let mut rig = cluster("a|b|");
+        rig.maintain(3, true);
+        restart(&mut rig);
+        rig.try_rule(only_on(&[3]), "a", is_strict).unwrap();
+        assert_says(outlook::restarts_blocked_under(&rig.map, "r0", CLOCK).pop(), expected);
+    }
+}
+
+#[test]
 fn a_waiting_restart_gets_a_warning_exactly_if_its_vm_stays_off() {
     let rows: [Row; 4] = [
         (|_| (), None),

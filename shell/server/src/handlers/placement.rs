@@ -16,6 +16,7 @@ use holdfast_cluster::{
 use holdfast_control::rejection::rejected;
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::moves::{Move, Plan, hold, why_avoided, why_unmovable};
+use holdfast_director::outlook::restarts_blocked_under;
 use holdfast_events::ClusterAction;
 use holdfast_types::{HostId, text::name_some};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +49,7 @@ fn shown(map: &ClusterMap, plan: &Plan, bound: &BoundRule) -> PlacementRule {
         hosts: hosts.map(|host| map.host_name(*host)).collect(),
         strict: bound.rule.is_strict,
         broken: plan.describe_breach(bound, unix_seconds()),
+        warnings: Vec::new(),
     }
 }
 
@@ -157,7 +159,11 @@ impl Context {
 
     async fn save_rule(&self, name: &str, command: PlacementCommand) -> Result<PlacementRule, ApiError> {
         self.propose(Command::Placement(command)).await?;
-        let rule = find(&*self.newest_map().await, name)?;
+        let map = self.newest_map().await;
+        let mut rule = find(&map, name)?;
+        let blocked = restarts_blocked_under(&map, name, unix_seconds());
+        rule.warnings.extend(blocked.iter().map(|warning| format!("Virtual machine {warning}.")));
+
         let vms = name_some(&rule.vms, MAX_SHOWN);
         let demand = match rule.kind {
             api::RuleKind::Apart => format!("{vms} apart"),
