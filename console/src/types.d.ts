@@ -454,7 +454,7 @@ export type Losses = { lost: (LostRange)[]; next?: number | null; };
 export type LostRange = { length: number; offset: number; volume: string; };
 
 /** The maintenance state of a host. For a dry run, this is a prediction. */
-export type Maintenance = { degraded_volumes: (string)[]; host: number; returning?: (string)[]; since_ms?: number | null; single_copy_volumes: (string)[]; stop_blocks_writes: boolean; stop_loses_majority: boolean; vms: (VmRelocation)[]; };
+export type Maintenance = { degraded_volumes: (string)[]; host: number; returning?: (string)[]; since_ms?: number | null; single_copy_volumes: (string)[]; stop_blocks_writes: boolean; stop_loses_majority: boolean; vms: (VmRelocation)[]; warnings?: (string)[]; };
 
 /** The identity of the caller. */
 export type Me = { actor: string; cluster_role?: Role | null; is_read_only: boolean; role: Role; session_user?: string | null; tag_roles: Record<string, Role>; until_ms?: number | null; user?: User | null; };

@@ -150,7 +150,7 @@ fn print_result(
 
 /// Returns what the operator must know before stopping the host.
 fn warnings(status: &Maintenance) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = status.warnings.clone();
     if !status.degraded_volumes.is_empty() {
         warnings.push(format!(
             "Do not stop it yet: these volumes would wait for it, because too few of their other copies are in \

@@ -57,28 +57,47 @@ pub fn check_fit(map: &ClusterMap, demand: Demand, clock: UnixSeconds) -> Result
 }
 
 fn obstacle_to_restart(map: &ClusterMap, vms: &[&Vm]) -> Option<NoRoom> {
+    let (after, blocked) = play_restarts(map, vms);
+    match blocked.into_iter().next() {
+        Some((vm, reason)) => Some(NoRoom::StaysOff { name: vm.name.clone(), reason }),
+        None => displaced_restart(map, vms, &after),
+    }
+}
+
+/// Returns the VMs that would stay off if the guests of all `vms` ended now, each with its reason.
+pub(crate) fn staying_off<'a>(map: &ClusterMap, vms: &[&'a Vm]) -> Vec<(&'a Vm, PendingReason)> {
+    play_restarts(map, vms).1
+}
+
+fn play_restarts<'a>(map: &ClusterMap, vms: &[&'a Vm]) -> (Forecast, Vec<(&'a Vm, PendingReason)>) {
     let mut exited = map.clone();
     for vm in vms {
         exited.vms.insert(vm.id, ended(map, vm, vm.settings_at_start()).into());
     }
-
     let after = Forecast::with(&exited, []);
-    let Some((vm, reason)) = vms.iter().find_map(|vm| Some((vm, after.pending.get(&vm.id)?))) else {
-        return displaced_restart(map, vms, &after);
-    };
 
-    // The room looks free to an operator, so the reason names the pending VM that would take it.
-    let is_crowded = matches!(
-        reason,
-        PendingReason::NoHost { .. } | PendingReason::HostFull { .. } | PendingReason::Rule { .. }
-    );
-    let alone = HostIndex::new(&exited).choose_host(&exited.vms[&vm.id]);
-    let taken = alone.ok().filter(|_| is_crowded).and_then(|host| {
-        let rivals = map.real_vms().filter(|it| waits_for_host(map, it) && after.runs_on(it.id, host));
-        let name = rivals.max_by_key(|it| it.spec.settings.priority)?.name.clone();
-        Some(PendingReason::RoomTaken { host, name })
-    });
-    Some(NoRoom::StaysOff { name: vm.name.clone(), reason: taken.unwrap_or_else(|| reason.clone()) })
+    // Each host's rival is the waiting VM with the highest priority that would start there.
+    let mut waiting = Vec::from_iter(map.real_vms().filter(|vm| waits_for_host(map, vm)));
+    waiting.sort_by_key(|vm| vm.spec.settings.priority);
+    let mut rivals: BTreeMap<HostId, &String> = BTreeMap::new();
+    rivals.extend(waiting.into_iter().filter_map(|vm| Some((after.map.vms[&vm.id].run?.host, &vm.name))));
+
+    // The room looks free to an operator, so the reason names the rival.
+    let alone = core::cell::LazyCell::new(|| HostIndex::new(&exited));
+    let mut blocked = Vec::new();
+    for vm in vms {
+        let Some(reason) = after.pending.get(&vm.id) else { continue };
+        let is_crowded = matches!(
+            reason,
+            PendingReason::NoHost { .. } | PendingReason::HostFull { .. } | PendingReason::Rule { .. }
+        );
+        let host = alone.choose_host(&exited.vms[&vm.id]).ok().filter(|_| is_crowded);
+        let taken = host.and_then(|host| {
+            Some(PendingReason::RoomTaken { host, name: rivals.get(&host).copied()?.clone() })
+        });
+        blocked.push((*vm, taken.unwrap_or_else(|| reason.clone())));
+    }
+    (after, blocked)
 }
 
 /// Returns a refusal if the restarts of `vms` take the room of an earlier restart that has at least their priority.

@@ -3,36 +3,48 @@
 //! Nobody can take back a press of the power button, or the request to release a disk. The later request is therefore
 //! accepted or refused as usual, and these functions supply the rest of its answer.
 
-use crate::fit::{Demand, NoRoom, check_fit};
-use alloc::{format, string::String, vec::Vec};
-use holdfast_cluster::{ClusterMap, DesiredState, Format, RuleBook, UnixSeconds, Vm, VmDisk};
-use holdfast_types::VolumeId;
+use crate::fit::staying_off;
+use crate::vms::PendingReason;
+use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
+use holdfast_cluster::{ClusterMap, DesiredState, Format, RuleBook, Vm, VmDisk};
+use holdfast_types::{VmId, VolumeId};
 
-/// Returns a warning if the VM's restart is under way, and will find no host.
-pub fn blocked_restart(map: &ClusterMap, vm: &Vm, clock: UnixSeconds) -> Option<String> {
-    if !vm.is_restarting {
-        return None;
+/// Returns a warning for each VM whose restart or rollback waits for its guest, and will find no host.
+///
+/// This plays all these restarts, so call it once per request.
+pub fn blocked_restarts(map: &ClusterMap) -> BTreeMap<VmId, String> {
+    let vms = Vec::from_iter(map.real_vms().map(|vm| &**vm).filter(|vm| is_asked_to_exit(vm)));
+    if vms.is_empty() {
+        return BTreeMap::new();
     }
 
-    // The check names the first VM of the list that stays off.
-    let others =
-        map.real_vms().map(|other| &**other).filter(|other| other.is_restarting && other.id != vm.id);
-    let restarting = Vec::from_iter([vm].into_iter().chain(others));
-    match check_fit(map, Demand::Restart(&restarting), clock) {
-        Err(NoRoom::StaysOff { name, reason }) if name == vm.name => Some(format!(
-            "{name} is restarting, and will stay off when its guest has shut down: {}",
-            reason.describe(map)
-        )),
-        _ => None,
-    }
+    let warning = |(vm, reason): (&Vm, PendingReason)| {
+        let fate = match vm.is_stopping {
+            true => "is being stopped, and will stay off although it should start again",
+            false => "is restarting, and will stay off when its guest has shut down",
+        };
+        (vm.id, format!("{} {fate}: {}", vm.name, reason.describe(map)))
+    };
+    staying_off(map, &vms).into_iter().map(warning).collect()
 }
 
-/// Returns the warnings of [`blocked_restart`] for the VMs that the named rule binds.
-pub fn restarts_blocked_under(map: &ClusterMap, rule: &str, clock: UnixSeconds) -> Vec<String> {
+/// Returns the VM's warning from [`blocked_restarts`].
+pub fn blocked_restart(map: &ClusterMap, vm: &Vm) -> Option<String> {
+    is_asked_to_exit(vm).then(|| blocked_restarts(map))?.remove(&vm.id)
+}
+
+/// Returns the warnings of [`blocked_restarts`] for the VMs that the named rule binds.
+pub fn restarts_blocked_under(map: &ClusterMap, rule: &str) -> Vec<String> {
+    let mut blocked = blocked_restarts(map);
     let book = RuleBook::new(map);
     let members =
         book.rules.iter().filter(|bound| bound.name == rule).flat_map(|bound| bound.members.values());
-    members.filter_map(|member| blocked_restart(map, member.vm, clock)).collect()
+    members.filter_map(|member| blocked.remove(&member.vm.id)).collect()
+}
+
+/// Returns true if the VM should run, but its present process must end first.
+pub(crate) fn is_asked_to_exit(vm: &Vm) -> bool {
+    vm.wanted == DesiredState::Running && vm.wanted_of_process() != DesiredState::Running
 }
 
 /// Returns a remark if a start of the VM cancels a request that its guest may have received.

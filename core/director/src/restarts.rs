@@ -5,10 +5,11 @@
 
 use crate::fit::ended;
 use crate::host_index::HostLoad;
+use crate::outlook::is_asked_to_exit;
 use crate::{HostIndex, needed_mib};
 use alloc::{sync::Arc, vec::Vec};
 use core::cmp::Reverse;
-use holdfast_cluster::{ClusterMap, DesiredState, Format, RuleKind, Vm};
+use holdfast_cluster::{ClusterMap, Format, RuleKind, Vm};
 use holdfast_types::HostId;
 
 /// The room on one host for the next start of a VM.
@@ -21,9 +22,10 @@ pub(crate) struct KeptRoom<'a> {
 
 /// Returns true if the VM starts again when its process has obeyed the request to end.
 pub(crate) fn awaits_exit(map: &ClusterMap, vm: &Vm) -> bool {
-    let is_asked = vm.wanted == DesiredState::Running && vm.wanted_of_process() != DesiredState::Running;
     // In the first format, a VM loses its claim with its guest's exit. Another restart could then keep it off.
-    is_asked && map.format >= Format::V0_2 && vm.run.is_some_and(|run| map.is_responsive(run.host))
+    is_asked_to_exit(vm)
+        && map.format >= Format::V0_2
+        && vm.run.is_some_and(|run| map.is_responsive(run.host))
 }
 
 /// Returns true if the VM must stay off rather than take the room of `keeper`.

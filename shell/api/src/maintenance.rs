@@ -24,6 +24,9 @@ pub struct Maintenance {
     /// Names of the virtual machines that are to return to the host after its maintenance.
     #[serde(default)]
     pub returning: Vec<String>,
+    /// Sentences that name the restarts and rollbacks which will find no host, apart from those in `vms`.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// The planned destination of a virtual machine that has to leave its host.

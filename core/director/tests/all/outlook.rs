@@ -56,7 +56,7 @@ fn a_rule_warns_of_the_waiting_restart_that_it_blocks() {
         rig.maintain(3, true);
         restart(&mut rig);
         rig.try_rule(only_on(&[3]), "a", is_strict).unwrap();
-        assert_says(outlook::restarts_blocked_under(&rig.map, "r0", CLOCK).pop(), expected);
+        assert_says(outlook::restarts_blocked_under(&rig.map, "r0").pop(), expected);
     }
 }
 
@@ -73,10 +73,28 @@ fn a_waiting_restart_gets_a_warning_exactly_if_its_vm_stays_off() {
         restart(&mut rig);
         cause(&mut rig);
         rig.maintain(1, true);
-        assert_says(outlook::blocked_restart(&rig.map, rig.vm('a'), CLOCK), expected);
+        assert_says(outlook::blocked_restart(&rig.map, rig.vm('a')), expected);
 
         rig.end('a', VmExitKind::ShutDown);
         assert_eq!(rig.run(10).contains('a'), expected.is_none());
+    }
+}
+
+#[test]
+fn the_maintenance_of_another_host_warns_of_a_restart_or_a_stop_that_needs_its_room() {
+    fn stop_and_start(rig: &mut Rig) {
+        rig.want('a', DesiredState::Stopped);
+        rig.want('a', DesiredState::Running);
+    }
+
+    let rows: [Row; 2] = [(restart, Some("a is restarting")), (stop_and_start, Some("a is being stopped"))];
+    for (request, expected) in rows {
+        let mut rig = cluster("a||").rule(only_on(&[2]), "a", true);
+        request(&mut rig);
+        assert_says(outlook::blocked_restarts(&rig.map).into_values().next(), None);
+
+        rig.maintain(2, true);
+        assert_says(outlook::blocked_restarts(&rig.map).into_values().next(), expected);
     }
 }
 

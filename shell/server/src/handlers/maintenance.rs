@@ -9,7 +9,7 @@ use holdfast_cluster::{ClusterMap, Command, HostCommand, PlacementCommand, Vm};
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::migration::{PlannedMigration, evacuation, has_just_failed};
 use holdfast_director::outage::{has_majority_without, volumes_blocked_without};
-use holdfast_director::outlook::blocked_restart;
+use holdfast_director::outlook::blocked_restarts;
 use holdfast_events::HostEvent;
 use holdfast_types::HostId;
 
@@ -44,17 +44,20 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
         (has_failed && has_just_failed(vm, unix_seconds())).then(|| why.to_owned())
     };
 
+    let mut staying_off = blocked_restarts(map);
+
     // For a VM that still waits, a recent failure of its migration replaces the planned destination.
     let waiting_vms = evacuation(map, host).into_iter().map(|planned| {
-        let vm = map.vms.get(&planned.vm);
-        let failure = vm.and_then(|vm| failure(vm));
+        let failure = map.vms.get(&planned.vm).and_then(|vm| failure(vm));
         let to = match (planned.to, failure) {
             (Ok(_), Some(failure)) => Err(failure),
-            (Err(why), _) => Err(vm.and_then(|vm| blocked_restart(map, vm, unix_seconds())).unwrap_or(why)),
+            (Err(why), _) => Err(staying_off.remove(&planned.vm).unwrap_or(why)),
             (to, _) => to,
         };
         leaving(PlannedMigration { to, ..planned })
     });
+
+    let vms = map.vms.values().filter_map(|vm| as_migrating(vm)).chain(waiting_vms).collect();
 
     // Split the volumes that need this host into those with a single copy and the others.
     let blocked = volumes_blocked_without(map, host);
@@ -66,7 +69,7 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
     Maintenance {
         host: host.0,
         since_ms: map.maintenance_since(host).map(|since| since.as_millis()),
-        vms: map.vms.values().filter_map(|vm| as_migrating(vm)).chain(waiting_vms).collect(),
+        vms,
         returning: map
             .real_vms()
             .filter(|vm| vm.recalled_to() == Some(host))
@@ -76,6 +79,7 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
         single_copy_volumes: names(true),
         degraded_volumes: names(false),
         stop_loses_majority: !has_majority_without(map, voters, host),
+        warnings: staying_off.values().map(|warning| format!("Virtual machine {warning}.")).collect(),
     }
 }
 

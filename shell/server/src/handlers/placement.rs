@@ -161,7 +161,7 @@ impl Context {
         self.propose(Command::Placement(command)).await?;
         let map = self.newest_map().await;
         let mut rule = find(&map, name)?;
-        let blocked = restarts_blocked_under(&map, name, unix_seconds());
+        let blocked = restarts_blocked_under(&map, name);
         rule.warnings.extend(blocked.iter().map(|warning| format!("Virtual machine {warning}.")));
 
         let vms = name_some(&rule.vms, MAX_SHOWN);

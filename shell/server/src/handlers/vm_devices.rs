@@ -179,7 +179,7 @@ impl Context {
         let changed_copies = request.copies.map(|copies| self.audit_copies(&map, &after, copies));
 
         let vm = self.show_vm(&after, name).await?;
-        let blocked = blocked_restart(&after, changed, unix_seconds());
+        let blocked = blocked_restart(&after, changed);
         warnings.extend(blocked.map(|warning| format!("Virtual machine {warning}.")));
 
         // Readiness matters only to VMs that start after this one. Warn if the caller probably meant a predecessor.
