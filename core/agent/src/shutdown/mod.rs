@@ -19,6 +19,8 @@ use holdfast_vm::Lifecycle;
 
 /// Interval between two requests to a guest. A guest that is still booting ignores them.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(3);
+/// The longest time for which the requests to the guests wait until the map has the order.
+const RECORD_WAIT: Duration = Duration::from_secs(3);
 /// Time for which a guest's exit is still attributed to a shutdown that was cancelled after the guest was asked.
 /// The VM also starts again after a later exit, because the map has marked it.
 const LATE_EXIT: Duration = Duration::from_secs(3600);
@@ -198,6 +200,9 @@ impl Participant {
         let runs = || facts.map.vms.values().filter_map(|vm| Some((vm, vm.run?)));
         self.running =
             runs().filter(|(vm, run)| self.may_run(facts, vm.id, *run)).map(|(vm, _)| vm.id).collect();
+
+        // The leader would start a quick guest again if its exit reached the map before the order.
+        let may_ask = facts.map.is_shut_down() || !facts.has_majority || elapsed >= RECORD_WAIT;
         for (vm, VmRun { process, .. }) in runs().filter(|(_, run)| run.host == self.host) {
             own.running.extend(self.running.get(&vm.id));
             if !facts.processes.as_ref().and_then(|all| all.get(&process)).is_some_and(Lifecycle::is_alive) {
@@ -208,7 +213,8 @@ impl Participant {
                 self.memory.forced.insert(process);
                 own.forced.insert(vm.id);
                 round.force.push(process);
-            } else if table.is_due(vm, elapsed, &self.running)
+            } else if may_ask
+                && table.is_due(vm, elapsed, &self.running)
                 && self.asked.get(&process).is_none_or(|at| self.last_round.since(*at) >= REQUEST_INTERVAL)
             {
                 self.asked.insert(process, self.last_round);

@@ -210,6 +210,15 @@ fn guests_stop_in_reverse_order_and_return_to_their_hosts_with_or_without_a_majo
 }
 
 #[test]
+fn with_a_majority_no_guest_is_asked_before_the_map_has_the_order() {
+    let mut site = Site::new();
+    site.request(1, 300);
+    site.run(1);
+    assert!(!site.map.is_shut_down() && site.ends.is_empty(), "{:?}", site.ends);
+    site.assert_halts_within(20);
+}
+
+#[test]
 fn the_earliest_deadline_holds_although_one_daemon_restarts_and_another_dies() {
     let mut site = Site { deaf: "db app web lone", ..Site::new() };
     [(1, 300), (3, 100), (2, 200)].into_iter().for_each(|(host, seconds)| site.request(host, seconds));
