@@ -20,7 +20,7 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(1200);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The beginning of every name that the operator gives after the installation.
 pub const NEW_NAME: &str = "new";
-pub const FIRST_VMS: [&str; 3] = ["ledger", "shop", "wiki"];
+pub const FIRST_VMS: [&str; 4] = ["ledger", "shop", "wiki", "mail"];
 
 /// Problems that rightly outlast their causes, or that follow from the operator's own choices.
 const LASTING_PROBLEMS: &[&str] = &[

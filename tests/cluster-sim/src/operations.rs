@@ -56,7 +56,7 @@ const VOLUME: &str = "volume create {new} --size 8M";
 const VOLUME_SNAPSHOT: &str = "volume snapshot create {new} {new}";
 const SPARE_VM: &str = "vm run blank {new} --memory 512M --overcommit";
 const END_MAINTENANCE: &str = "host maintenance off {host} --return-vms";
-const MIGRATE: Operation = play("migrate", "vm migrate {vm}").regret(CANCEL);
+pub(crate) const MIGRATE: Operation = play("migrate", "vm migrate {vm}").regret(CANCEL);
 const RESTART: Operation = play("restart", "vm restart {vm}").regret(START);
 const MAINTAIN: Operation =
     play("maintenance", "host maintenance on {host}").regret(END_MAINTENANCE).after(&[END_MAINTENANCE]);

@@ -22,7 +22,7 @@ const HOST_MEMORY_MIB: u64 = 9 << 10;
 const MAX_DRIFT_PPM: u32 = 500;
 /// Time after which the operator stops waiting for a command.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(20);
-const MAX_VMS: usize = 4;
+const MAX_VMS: usize = 5;
 const LIBVIRT_DOMAIN: &str = "<domain type='kvm'><name>old</name><memory unit='MiB'>512</memory><vcpu>1</vcpu>\
     <os><type arch='x86_64'>hvm</type></os><devices><disk type='file' device='disk'><driver name='qemu' type='raw'/>\
     <source file='/run/blank.raw'/><target dev='vda' bus='virtio'/></disk></devices></domain>";
@@ -86,8 +86,8 @@ struct History {
 }
 
 impl History {
-    /// Gives a new cluster its image, its targets, and VMs with these options.
-    fn populate(&mut self, has_backups: bool, vm_options: [String; FIRST_VMS.len()]) -> Result<()> {
+    /// Gives a new cluster its image, its targets, and a VM for each of these options.
+    fn populate(&mut self, has_backups: bool, vm_options: Vec<String>) -> Result<()> {
         std::fs::write("/run/blank.raw", vec![0; 4 << 20])?;
         std::fs::write("/run/old.xml", LIBVIRT_DOMAIN)?;
 

@@ -5,7 +5,7 @@ use crate::cluster::host_name;
 use crate::faults::Fault;
 use crate::guest::Behaviour;
 use crate::kernel::HostIndex;
-use crate::operations::{Operation, THEMES, Theme};
+use crate::operations::{MIGRATE, Operation, THEMES, Theme};
 use anyhow::Result;
 use std::time::Duration;
 
@@ -61,9 +61,11 @@ impl History {
             self.world.random.choose_multiple(THEMES.iter().chain(&THEMES[..3]).chain(&THEMES[..3]), count);
         let operations = Vec::from_iter(themes.iter().flat_map(|(_, operations)| operations.iter().copied()));
 
-        let vm_options = std::array::from_fn(|_| {
-            format!("--memory {}G {}", self.pick(&[1, 2, 3, 5, 5]), self.pick(&["--ha", "--ha", "--no-ha"]))
-        });
+        // With more VMs than hosts, the guests compete for memory.
+        let vm_count = self.pick(&[3, 4, 4]);
+        let vm_options = Vec::from_iter((0..vm_count).map(|_| {
+            format!("--memory {}G {}", self.pick(&[1, 2, 3, 3, 5]), self.pick(&["--ha", "--ha", "--no-ha"]))
+        }));
         self.populate(themes.iter().any(|(theme, _)| *theme == Theme::Backups), vm_options)?;
 
         while self.world.now() < LENGTH {
@@ -90,6 +92,11 @@ impl History {
             let memory_gib = self.pick(&[1, 2, 4, 5, 6, 6]);
             plays.push(self.cast(operation, position, memory_gib));
         }
+        // Holdfast moves guests by itself, so every operation must expect a migration.
+        if style.overlaps() && self.one_in(2) {
+            plays.push(self.cast(MIGRATE, subject, 0));
+        }
+
         self.prepare(&plays)?;
         self.choose_behaviour(style)?;
 
@@ -152,8 +159,8 @@ impl History {
 
     fn choose_behaviour(&mut self, style: Style) -> Result<()> {
         let any = Behaviour {
-            freeze_seconds: self.pick(&[None, Some(0), Some(3), Some(15), Some(45), Some(45)]),
-            shutdown_seconds: self.pick(&[None, Some(0), Some(3), Some(15), Some(140)]),
+            freeze_seconds: self.pick(&[None, Some(3), Some(15), Some(15), Some(45), Some(45)]),
+            shutdown_seconds: self.pick(&[None, None, Some(0), Some(15), Some(140), Some(140)]),
             migration_seconds: self.pick(&[0, 0, 1, 3, 12]),
         };
         let behaviour = if style.overlaps() { any } else { Behaviour::PROMPT };

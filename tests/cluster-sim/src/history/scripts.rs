@@ -69,7 +69,7 @@ impl History {
     /// Shows that the last host keeps its guest, starts none, and sends alarms by itself.
     fn lose_the_majority(&mut self) -> Result<()> {
         // A VM starts on the host with the only copy of its disk, so its I/O needs no other host.
-        self.populate(false, std::array::from_fn(|_| "--memory 1G --copies 1".into()))?;
+        self.populate(false, vec!["--memory 1G --copies 1".into(); 3])?;
         self.world.command(0, "vm stop wiki")?;
         self.conclude(&[])?;
         let home = self.first_host()?;

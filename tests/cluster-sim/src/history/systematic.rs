@@ -13,7 +13,7 @@ const TOUR_PATIENCE: Duration = Duration::from_secs(300);
 
 impl History {
     pub(super) fn populate_evenly(&mut self, has_backups: bool) -> Result<()> {
-        self.populate(has_backups, std::array::from_fn(|_| "--memory 1G".into()))
+        self.populate(has_backups, vec!["--memory 1G".into(); 3])
     }
 
     fn prepare_one(&mut self, operation: Operation) -> Result<[Play; 1]> {
