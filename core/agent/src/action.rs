@@ -8,7 +8,7 @@ use holdfast_vm::DeviceChange;
 /// An action on one process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Starts the process with the parameters of [`crate::launch`].
+    /// Starts the process with the parameters of [`crate::launch`]. Its guest waits for [`Action::Resume`].
     Start,
     /// Asks the guest to shut down.
     ShutDown,
@@ -16,7 +16,7 @@ pub enum Action {
     Stop,
     /// Pauses the guest, because another host may restart the VM.
     Pause,
-    /// Cancels any migration in QEMU and resumes the guest. Check [`may_resume`] first.
+    /// Cancels any migration in QEMU and resumes the guest. Check [`may_resume`] first, and tell the watchdog of the process.
     Resume,
     /// Resumes a guest that a disk error has paused, so that QEMU repeats the request. Check [`may_resume`] first.
     RetryDisk,

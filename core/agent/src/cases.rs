@@ -50,7 +50,7 @@ impl Case<'_> {
     pub fn action(&self) -> Option<Action> {
         use DesiredState::{Running, ShutDown, Stopped};
         use Lifecycle::{Ended, Paused};
-        use PauseReason::{ByUs, IoError};
+        use PauseReason::{ByUs, IoError, Prelaunch};
         use Role::{Active, Incoming, Loading, Outgoing, Sending};
         Some(match (self.role, self.life, self.wanted) {
             (None, None, _) => return None,
@@ -78,13 +78,13 @@ impl Case<'_> {
             (Some(Incoming | Loading), Some(_), _) if self.is_unresponsive => Action::Stop,
             _ if self.is_cut_off || self.is_unresponsive => return None,
 
-            (Some(Active), Some(Paused(ByUs | PauseReason::Outgoing)), _) => Action::Resume,
+            (Some(Active), Some(Paused(Prelaunch | ByUs | PauseReason::Outgoing)), _) => Action::Resume,
             (Some(Active), Some(Paused(IoError)), _) => Action::RetryDisk,
             // A migrated guest arrives in the state that it had on the source, so each of these pauses means that it is
             // loaded.
             (
                 Some(Loading),
-                Some(Paused(ByUs | PauseReason::Outgoing | IoError | PauseReason::Asleep)),
+                Some(Paused(Prelaunch | ByUs | PauseReason::Outgoing | IoError | PauseReason::Asleep)),
                 _,
             ) => Action::ReportLoaded,
             (Some(Active | Sending), Some(_), ShutDown) => Action::ShutDown,

@@ -10,6 +10,7 @@ use std::fmt::Write;
 fn the_action_for_every_case_matches_the_snapshot() {
     let roles = [Role::Active, Role::Sending, Role::Incoming, Role::Outgoing, Role::Loading];
     let pauses = [
+        PauseReason::Prelaunch,
         PauseReason::ByUs,
         PauseReason::IoError,
         PauseReason::Incoming,

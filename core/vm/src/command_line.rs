@@ -113,8 +113,9 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
         line.interface(launch, interface, boot_index(launch, Boot::Interface(position)));
     }
 
+    // A guest must not run before the watchdog knows its process (docs/decisions/0073).
+    line.flag("-S");
     if launch.incoming {
-        line.flag("-S");
         line.add("-incoming", "defer");
     }
     line.0

@@ -34,6 +34,8 @@ pub enum Lifecycle {
 /// The reason why a guest is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseReason {
+    /// The guest has not run yet. It waits until the watchdog knows its process.
+    Prelaunch,
     /// A monitor command paused the guest.
     ByUs,
     /// A disk request failed. QEMU retries it when the guest resumes.
@@ -168,7 +170,11 @@ impl Lifecycle {
 
     fn after_status(self, state: RunState) -> Self {
         match state {
-            RunState::Prelaunch => self,
+            // A reset of a paused guest also leads to this state, and must not hide the reason of the pause.
+            RunState::Prelaunch => match self {
+                Self::Starting | Self::Paused(PauseReason::Incoming) => Self::Paused(PauseReason::Prelaunch),
+                other => other,
+            },
             RunState::Running => Self::Running,
             RunState::Paused => Self::Paused(PauseReason::ByUs),
             RunState::IoError => Self::Paused(PauseReason::IoError),

@@ -143,7 +143,7 @@ impl Processes {
         self.lock().get(&process).cloned()
     }
 
-    /// Starts a process. On return the guest is running, or still [`Lifecycle::Starting`] if its disks do not
+    /// Starts a process. On return the guest is paused, or still [`Lifecycle::Starting`] if its disks do not
     /// respond yet.
     pub async fn start(&self, mut launch: Launch) -> Result<Arc<Process>, StartError> {
         if let Some(reason) = self.host().unavailable_reason() {

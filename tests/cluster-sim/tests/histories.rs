@@ -52,3 +52,8 @@ fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
 fn without_a_majority_a_host_keeps_its_guest_starts_none_and_sends_alarms() {
     play("script lost-majority");
 }
+
+#[test]
+fn a_guest_whose_daemon_dies_at_its_start_never_runs_beside_its_successor() {
+    play("script early-crash");
+}

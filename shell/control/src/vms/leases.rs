@@ -87,8 +87,10 @@ async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receive
         }
 
         let as_unit = vms.driver.get().is_some_and(|driver| driver.processes.host().systemd);
-        let is_told = watchdog.tell(&guests(&vms, &leases), as_unit).await;
+        let guests = guests(&vms, &leases);
+        let is_told = watchdog.tell(&guests, as_unit).await;
         vms.renewals.send_replace(is_told);
+        vms.watched.send_replace(guests.iter().filter(|it| it.pid.is_some()).map(|it| it.process).collect());
         freezes.update(&shared, &vms, &leases, &before);
 
         // Until the running processes are adopted, the renewals may leave the watchdog out, so confirm nothing before
@@ -112,6 +114,7 @@ async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receive
             Some(Ok((asked_at, Some(map)))) = grants.join_next() => leases.grant(asked_at, &map),
             // A new process gets its lease while its QEMU starts.
             Ok(()) = maps.changed() => tokio::time::sleep(MAP_DELAY).await,
+            () = vms.renew_now.notified() => {}
             stop = stops.recv() => {
                 let Some(StopRequest { asked_at, done }) = stop else { return };
                 // A daemon that has just started may have no leases yet.

@@ -99,8 +99,17 @@ impl Source<'_> {
             }
             MigrationAction::SwitchOver(reply) => reply.with_result(process.switch_over().await),
             MigrationAction::IsHeldPaused(reply) => reply.with(self.vms.holds_paused(self.migration.source)),
-            MigrationAction::Cancel(reply) => reply.with_result(process.cancel_migration().await),
+            MigrationAction::Cancel(reply) => reply.with_result(self.cancel().await),
         }
+    }
+
+    /// Cancels the migration and resumes the guest, which may not have run yet.
+    async fn cancel(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.vms.await_watchdog(self.migration.source).await,
+            "the watchdog does not know the process"
+        );
+        Ok(self.process.cancel_migration().await?)
     }
 
     /// Opens one stream after the other, so that both hosts have them in the same order.

@@ -44,6 +44,8 @@ use tokio::time::timeout;
 const ADDRESS_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time in which QEMU must accept a reset.
 const RESET_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for a renewal of the leases, which may have to start the watchdog.
+const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between two checks of KVM, QEMU and the memory.
 const HOST_INTERVAL: Duration = Duration::from_secs(15);
 /// Delay between attempts to open an unusable VM directory.
@@ -65,6 +67,10 @@ pub struct LocalVms {
     bridges: Arc<Bridges>,
     migrations: migration::Migrations,
     renewals: watch::Sender<bool>,
+    /// Signal that begins the next renewal of the leases at once.
+    renew_now: Notify,
+    /// The processes whose PIDs the last renewal has tried to send to the watchdog.
+    watched: watch::Sender<BTreeSet<ProcessId>>,
     follows_clean_stop: watch::Sender<bool>,
     /// The processes that the watchdog has frozen.
     frozen: watch::Sender<BTreeSet<ProcessId>>,
@@ -152,6 +158,18 @@ impl LocalVms {
     fn holds_paused(&self, process: ProcessId) -> bool {
         let is_frozen = self.frozen.borrow().contains(&process);
         is_frozen || self.driver.get().is_some_and(|driver| driver.agent().holds_paused(process))
+    }
+
+    /// Waits until a renewal has named this process to the watchdog. Returns false after a timeout.
+    ///
+    /// Nothing would freeze an unknown guest if the daemon died. A failed attempt counts too, so that a broken watchdog
+    /// keeps no guest off. The heartbeats report that fault.
+    async fn await_watchdog(&self, process: ProcessId) -> bool {
+        let mut watched = self.watched.subscribe();
+        if !watched.borrow().contains(&process) {
+            self.renew_now.notify_one();
+        }
+        timeout(WATCHDOG_TIMEOUT, watched.wait_for(|all| all.contains(&process))).await.is_ok()
     }
 
     /// Resets a guest. If its QEMU does not answer, ends the process instead. The leader then starts a new one.
@@ -243,26 +261,22 @@ impl ProcessState {
     /// `is_held` is true if the agent keeps the guest paused.
     fn from_life(life: &Lifecycle, is_held: bool) -> Self {
         use PauseReason as Why;
+        let paused = |why: &str| ProcessState::Paused(why.to_owned());
         match life {
             Lifecycle::Starting | Lifecycle::Running | Lifecycle::Paused(_) if is_held => {
                 ProcessState::Frozen
             }
-            Lifecycle::Starting => ProcessState::Starting,
+            Lifecycle::Starting | Lifecycle::Paused(Why::Prelaunch) => ProcessState::Starting,
             Lifecycle::Running => ProcessState::Running,
             Lifecycle::Stopping(_) | Lifecycle::Ended(_) => ProcessState::Ending,
-            Lifecycle::Paused(why) => ProcessState::Paused(
-                match why {
-                    Why::ByUs => "it is about to resume",
-                    Why::IoError => {
-                        "a disk request failed, for lack of space or at an unreadable block; it is retried every 10 s"
-                    }
-                    Why::Incoming => "migrating from another host",
-                    Why::Outgoing => "migrating to another host",
-                    Why::Asleep => "the guest is suspended",
-                    Why::Other => "paused by QEMU",
-                }
-                .to_owned(),
+            Lifecycle::Paused(Why::ByUs) => paused("it is about to resume"),
+            Lifecycle::Paused(Why::IoError) => paused(
+                "a disk request failed, for lack of space or at an unreadable block; it is retried every 10 s",
             ),
+            Lifecycle::Paused(Why::Incoming) => paused("migrating from another host"),
+            Lifecycle::Paused(Why::Outgoing) => paused("migrating to another host"),
+            Lifecycle::Paused(Why::Asleep) => paused("the guest is suspended"),
+            Lifecycle::Paused(Why::Other) => paused("paused by QEMU"),
         }
     }
 }

@@ -58,13 +58,7 @@ pub(super) async fn execute(
             }
             within(QUICK_LIMIT, process.pause()).await
         }
-        (Action::Resume | Action::RetryDisk, Some(process)) => {
-            match may_resume(&*shared.wait_for_newest_map().await, step) {
-                // This also resumes the guest.
-                true => within(QUICK_LIMIT, process.cancel_migration()).await,
-                false => Outcome::Done,
-            }
-        }
+        (Action::Resume | Action::RetryDisk, Some(process)) => resume(shared, vms, &process, step).await,
         (Action::PingAgent, Some(process)) => match timeout(LIMIT, process.ping_agent()).await {
             Ok(Ok(())) => Outcome::Done,
             _ => Outcome::TimedOut,
@@ -113,6 +107,18 @@ async fn start(
     let host = driver.agent().features();
     let started = driver.processes.start(launch(map, &host, vm, step.process)).await;
     outcome_of(started.inspect(|process| watch_process(vms, process)))
+}
+
+async fn resume(shared: &Shared, vms: &LocalVms, process: &Process, step: &Step) -> Outcome {
+    if !vms.await_watchdog(step.process).await {
+        return Outcome::TimedOut;
+    }
+
+    match may_resume(&*shared.wait_for_newest_map().await, step) {
+        // This also resumes the guest.
+        true => within(QUICK_LIMIT, process.cancel_migration()).await,
+        false => Outcome::Done,
+    }
 }
 
 async fn grow(process: &Process, sizes: &[(u8, u64)]) -> Result<(), CommandError> {

@@ -116,6 +116,19 @@ async fn reach(process: &Process, wanted: Lifecycle) {
     assert_eq!(reached, Ok(true), "{wanted:?} is awaited, it is {:?}", process.state().borrow());
 }
 
+/// Starts a process, and lets its guest run.
+async fn boot(processes: &Processes, launch: Launch) -> Arc<Process> {
+    let process = processes.start(launch).await.unwrap();
+    let_run(&process).await;
+    process
+}
+
+async fn let_run(process: &Process) {
+    reach(process, Lifecycle::Paused(PauseReason::Prelaunch)).await;
+    process.cancel_migration().await.unwrap();
+    reach(process, Lifecycle::Running).await;
+}
+
 async fn ended(process: &Process) -> ExitReason {
     let mut state = process.state();
     let life = timeout(DEADLINE, state.wait_for(|life| life.exit_reason().is_some())).await;
@@ -144,7 +157,7 @@ async fn a_vm_runs_pauses_resumes_resets_and_stops() {
         network: LaunchNetwork::User { is_open: false },
         ..Default::default()
     };
-    let process = processes.start(Launch { interfaces: vec![interface], ..launch(1) }).await.unwrap();
+    let process = boot(&processes, Launch { interfaces: vec![interface], ..launch(1) }).await;
     reach(&process, Lifecycle::Running).await;
 
     process.pause().await.unwrap();
@@ -191,12 +204,12 @@ async fn a_vm_runs_pauses_resumes_resets_and_stops() {
 async fn a_process_that_is_killed_has_crashed() {
     let stage = Fixture::new();
     let processes = stage.processes();
-    let process = processes.start(launch(1)).await.unwrap();
+    let process = boot(&processes, launch(1)).await;
     reach(&process, Lifecycle::Running).await;
     kill(process.pid().unwrap(), Signal::KILL);
     assert_eq!(ended(&process).await, ExitReason::Crashed { how: "ended by signal 9".into() });
 
-    let process = processes.start(launch(2)).await.unwrap();
+    let process = boot(&processes, launch(2)).await;
     kill(process.pid().unwrap(), Signal::TERM);
     let ExitReason::Crashed { how } = ended(&process).await else { panic!("nobody here asked for it") };
     assert!(how.starts_with("ended with status 0: terminating on signal 15 from pid"), "{how}");
@@ -209,7 +222,7 @@ async fn the_next_daemon_finds_what_runs_and_what_ended() {
     let stage = Fixture::new();
     let processes = stage.processes();
     for number in 1..=4 {
-        processes.start(launch(number)).await.unwrap();
+        boot(&processes, launch(number)).await;
     }
 
     let [runs, pauses, killed, stopped] = [1, 2, 3, 4].map(|n| processes.get(n).unwrap());
@@ -249,8 +262,8 @@ async fn the_next_daemon_finds_what_runs_and_what_ended() {
 async fn a_process_whose_launch_file_is_unreadable_is_ended_before_it_is_reported() {
     let stage = Fixture::new();
     let processes = stage.processes();
-    processes.start(launch(1)).await.unwrap();
-    let intact = processes.start(launch(2)).await.unwrap().pid().unwrap();
+    boot(&processes, launch(1)).await;
+    let intact = boot(&processes, launch(2)).await.pid().unwrap();
     drop(processes);
     std::fs::write(stage.path().join("1/launch.json"), [0; 100]).unwrap();
     std::fs::write(stage.path().join("0"), "not a directory").unwrap();
@@ -271,7 +284,7 @@ const DAEMON: &str = "HOLDFAST_QEMU_TEST_DAEMON";
 async fn a_daemon_that_is_killed_takes_no_process_with_it() {
     if let Some(dir) = std::env::var_os(DAEMON) {
         let processes = processes_in(dir.into());
-        processes.start(launch(1)).await.unwrap();
+        boot(&processes, launch(1)).await;
         return std::future::pending().await;
     }
     let stage = Fixture::new();
@@ -378,6 +391,7 @@ async fn booted(stage: &Fixture) -> (Processes, Storage, Arc<Process>, holdfast_
     let mut storage = Storage::new(stage);
     storage.start();
     let process = started_on(&processes, &storage, 1).await;
+    let_run(&process).await;
     let mut console = process.console().await.unwrap();
     echo(&mut console, b'a').await;
     (processes, storage, process, console)
@@ -391,7 +405,7 @@ async fn a_vm_waits_for_a_disk_that_comes_later() {
     let process = started_on(&processes, &storage, 1).await;
     assert_eq!(*process.state().borrow(), Lifecycle::Starting);
     storage.start();
-    reach(&process, Lifecycle::Running).await;
+    let_run(&process).await;
 
     storage.stop();
     let process = started_on(&processes, &storage, 2).await;
@@ -501,7 +515,7 @@ async fn a_guest_can_be_shut_down_without_its_daemon() {
     shut_down_guest(&folder).await.unwrap();
 
     let process = started_on(&processes, &storage, 2).await;
-    reach(&process, Lifecycle::Running).await;
+    let_run(&process).await;
     process.pause().await.unwrap();
     let asked = timeout(DEADLINE, shut_down_guest(&stage.path().join("2"))).await;
     asked.expect("one that stands still is not waited for").unwrap();

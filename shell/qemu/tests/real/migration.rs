@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 async fn migrate_until_switchover(processes: &Processes) -> (Arc<Process>, Arc<Process>, JoinHandle<()>) {
     let source = match processes.get(1) {
         Some(adopted) => adopted,
-        None => processes.start(launch(1)).await.unwrap(),
+        None => boot(processes, launch(1)).await,
     };
     reach(&source, Lifecycle::Running).await;
     let target = processes.start(Launch { incoming: true, process: 2, ..launch(1) }).await.unwrap();
@@ -122,7 +122,7 @@ async fn break_monitor_once(listener: UnixListener, qemu: String, is_delivered: 
 async fn a_switchover_whose_answer_is_lost_completes_whether_or_not_qemu_received_it() {
     for is_delivered in [true, false] {
         let stage = Fixture::new();
-        stage.processes().start(launch(1)).await.unwrap();
+        boot(&stage.processes(), launch(1)).await;
         // The full paths exceed the length limit for sockets.
         let folder = std::fs::File::open(stage.path().join("1")).unwrap();
         let [own, moved] =
@@ -147,7 +147,7 @@ async fn a_failed_pvscsi_request_ends_the_migration_and_not_the_guest() {
     let mut storage = Storage::new(&stage);
     storage.start();
     let disks = vec![LaunchDisk { bus: holdfast_vm::DiskBus::Pvscsi, ..storage.disk() }];
-    let source = processes.start(Launch { disks, ..launch(1) }).await.unwrap();
+    let source = boot(&processes, Launch { disks, ..launch(1) }).await;
     let mut console = source.console().await.unwrap();
     echo(&mut console, b'a').await;
 

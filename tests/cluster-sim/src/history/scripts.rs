@@ -1,6 +1,6 @@
-//! Fixed histories for promises about long timers. The simulated clock makes both of their bounds exact.
+//! Fixed histories for promises about long timers and short moments. The simulated clock makes their bounds exact.
 
-use super::History;
+use super::{COMMAND_PATIENCE, History};
 use crate::faults::Fault;
 use crate::kernel::{HostIndex, Pid};
 use crate::witness::Guest;
@@ -13,6 +13,7 @@ use std::time::Duration;
 pub enum Script {
     StoppedDaemon,
     LostMajority,
+    EarlyCrash,
 }
 
 impl History {
@@ -20,6 +21,7 @@ impl History {
         match script {
             Script::StoppedDaemon => self.stop_a_daemon()?,
             Script::LostMajority => self.lose_the_majority()?,
+            Script::EarlyCrash => self.crash_after_a_start()?,
         }
         self.conclude(&[])
     }
@@ -63,6 +65,32 @@ impl History {
         self.wait(16)?;
         ensure!(self.running_qemu() > qemu, "guest-off: a VM has not failed over");
         self.world.round.may_cost_guests = true;
+        self.world.mend(Fault::DaemonAway, home)
+    }
+
+    /// Shows that a guest does not run beside its successor if its daemon dies just after it has started QEMU.
+    fn crash_after_a_start(&mut self) -> Result<()> {
+        self.populate_evenly(false)?;
+        self.world.command(0, "vm stop ledger")?;
+        self.conclude(&[])?;
+
+        let uuid = self.world.vms[0].uuid.clone();
+        self.world.command(0, "vm start ledger")?;
+        let deadline = self.world.now() + COMMAND_PATIENCE;
+        let home = loop {
+            self.world.pass(Duration::from_millis(1))?;
+            let processes = self.world.witness.processes(&self.world.cluster.kernel);
+            if let Some((_, host)) = processes.into_iter().find(|(guest, _)| *guest == uuid) {
+                break host;
+            }
+            ensure!(self.world.now() < deadline, "guest-off: ledger gets no process");
+        };
+
+        // QEMU needs the daemon until it has opened its disk.
+        self.world.pass(Duration::from_millis(2))?;
+        self.world.inflict(Fault::DaemonAway, home)?;
+        self.wait(15)?;
+        ensure!(self.running_qemu().is_some(), "guest-off: a VM has not failed over");
         self.world.mend(Fault::DaemonAway, home)
     }
 

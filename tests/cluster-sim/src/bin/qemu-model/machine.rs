@@ -19,6 +19,7 @@ use std::sync::Arc;
 pub enum Status {
     #[default]
     Inmigrate,
+    Prelaunch,
     Running,
     Paused,
     IoError,

@@ -61,7 +61,8 @@ fn run() -> Result<()> {
     }
 
     if value("-incoming").is_err() {
-        machine.lock().set_status(Status::Running);
+        let is_paused = arguments.iter().any(|word| word == "-S");
+        machine.lock().set_status(if is_paused { Status::Prelaunch } else { Status::Running });
     }
     for (listener, (_, service)) in listeners.into_iter().zip(services) {
         let listener = listener?;
