@@ -11,6 +11,7 @@ use holdfast_data::boot_time;
 use holdfast_director::ha::Contact;
 use holdfast_events::VmEvent;
 use holdfast_types::{ProcessId, Time};
+use holdfast_vm::Lifecycle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -87,10 +88,10 @@ async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receive
         }
 
         let as_unit = vms.driver.get().is_some_and(|driver| driver.processes.host().systemd);
-        let guests = guests(&vms, &leases);
-        let is_told = watchdog.tell(&guests, as_unit).await;
+        let watched = watchable_processes(&vms);
+        let is_told = watchdog.tell(&guests(&vms, &leases), as_unit).await;
         vms.renewals.send_replace(is_told);
-        vms.watched.send_replace(guests.iter().filter(|it| it.pid.is_some()).map(|it| it.process).collect());
+        vms.watched.send_replace(watched);
         freezes.update(&shared, &vms, &leases, &before);
 
         // Until the running processes are adopted, the renewals may leave the watchdog out, so confirm nothing before
@@ -127,6 +128,12 @@ async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receive
             () = tokio::time::sleep(Duration::from_nanos(RENEW_INTERVAL.0)) => {}
         }
     }
+}
+
+/// Returns the processes that have answered as QEMU. The watchdog ignores the program that first starts a guest's TPM.
+fn watchable_processes(vms: &LocalVms) -> BTreeSet<ProcessId> {
+    let answered = vms.all().into_iter().flatten().filter(|it| *it.state().borrow() != Lifecycle::Starting);
+    answered.map(|it| ProcessId(it.launch().process)).collect()
 }
 
 /// Lists the running processes, and the others that have a lease. A frozen process must be thawed before it can be adopted.

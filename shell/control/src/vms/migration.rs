@@ -47,6 +47,12 @@ pub(crate) async fn send(
     migration: &OutgoingMigration,
 ) -> Result<(), String> {
     let process = vms.process(migration.source).ok_or("the VM has no process on this host yet")?;
+    // A target with version 0.1 would never resume such a guest.
+    let has_not_run =
+        matches!(*process.state().borrow(), Lifecycle::Starting | Lifecycle::Paused(PauseReason::Prelaunch));
+    if has_not_run && shared.map().format < holdfast_cluster::Format::V0_2 {
+        return Err("the guest is still starting; try again when it runs".into());
+    }
     if let Some(adapter) = migration.outdated_adapter(&shared.map(), &process.launch().interfaces) {
         let mac = holdfast_vm::mac_text(adapter.mac);
         return Err(format!(

@@ -84,9 +84,16 @@ impl Watchdog {
     }
 
     async fn send(&mut self, guests: &[Guest], as_unit: bool) -> io::Result<()> {
-        if self.stream.is_none() {
-            self.connect().await;
+        let line = serde_json::to_string(guests)? + "\n";
+        // The write fails if the watchdog has ended since the last renewal. A new one then gets the line.
+        if let Some(mut stream) = self.stream.take()
+            && stream.write_all(line.as_bytes()).await.is_ok()
+        {
+            self.stream = Some(stream);
+            return Ok(());
         }
+
+        self.connect().await;
         if self.stream.is_none() {
             self.start(as_unit).await?;
         }
@@ -98,7 +105,7 @@ impl Watchdog {
             }
             self.connect().await;
         };
-        stream.write_all((serde_json::to_string(guests)? + "\n").as_bytes()).await?;
+        stream.write_all(line.as_bytes()).await?;
         self.stream = Some(stream);
         Ok(())
     }
