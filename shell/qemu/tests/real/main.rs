@@ -284,7 +284,7 @@ const DAEMON: &str = "HOLDFAST_QEMU_TEST_DAEMON";
 async fn a_daemon_that_is_killed_takes_no_process_with_it() {
     if let Some(dir) = std::env::var_os(DAEMON) {
         let processes = processes_in(dir.into());
-        boot(&processes, launch(1)).await;
+        processes.start(launch(1)).await.unwrap();
         return std::future::pending().await;
     }
     let stage = Fixture::new();
@@ -297,7 +297,7 @@ async fn a_daemon_that_is_killed_takes_no_process_with_it() {
 
     let found = stage.processes().adopt().await.unwrap();
     assert_eq!(found.len(), 1);
-    reach(&found[0], Lifecycle::Running).await;
+    let_run(&found[0]).await;
     assert_eq!(timeout(DEADLINE, found[0].stop()).await.unwrap(), ExitReason::Stopped);
 }
 
