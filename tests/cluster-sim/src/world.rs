@@ -4,7 +4,7 @@
 use crate::cluster::{Cluster, Invocation, host_name, log_file, raft_database};
 use crate::kernel::{HostIndex, Kernel, Pid};
 use crate::operations::Effect;
-use crate::witness::{Witness, narrate};
+use crate::witness::{Guest, Witness, narrate};
 use anyhow::{Result, bail, ensure};
 use nix::sys::signal::Signal;
 use serde::Deserialize;
@@ -93,6 +93,8 @@ pub struct World {
     stopped: BTreeMap<HostIndex, Duration>,
     commands: Vec<RunningCommand>,
     next_look: Duration,
+    /// The VMs whose wait for their guests `status` did not explain at the last look.
+    unexplained_waits: BTreeSet<String>,
 }
 
 impl World {
@@ -107,6 +109,7 @@ impl World {
             stopped: BTreeMap::new(),
             commands: Vec::new(),
             next_look: Duration::ZERO,
+            unexplained_waits: BTreeSet::new(),
         })
     }
 
@@ -238,6 +241,7 @@ impl World {
             if self.now() >= self.next_look && !is_done(&self.cluster.kernel) {
                 self.next_look = self.now() + LOOK_INTERVAL;
                 self.check_health()?;
+                self.check_waits()?;
                 self.reboot_for_update()?;
             }
         }
@@ -295,6 +299,33 @@ impl World {
                 "untrue-health: {} says healthy, but {trouble}",
                 host_name(host)
             );
+        }
+        Ok(())
+    }
+
+    /// Fails if a healthy cluster keeps hiding that a VM waits for its guest. One look may fall between two states.
+    fn check_waits(&mut self) -> Result<()> {
+        let earlier = std::mem::take(&mut self.unexplained_waits);
+        let now = self.now();
+        let is_asked = |guest: &Guest| guest.asked_to_power_off_at.is_some() && guest.is_running(now);
+        if !self.witness.guests.values().any(is_asked) || self.round.has_command("cluster shutdown") {
+            return Ok(());
+        }
+
+        let Some(host) = self.any_present_host() else { return Ok(()) };
+        let vms = self.cluster.list::<Vm>(host, "vms")?.unwrap_or_default();
+        let status = self.cluster.get(host, "status")?;
+        let Some(status) = status.filter(|status| status["health"] == "healthy") else { return Ok(()) };
+
+        let problems = status["problems"].to_string();
+        for vm in vms.into_iter().filter(|vm| vm.is_waiting_for_guest() && !problems.contains(&vm.name)) {
+            ensure!(
+                !earlier.contains(&vm.uuid),
+                "untrue-health: no problem says that {} is {}",
+                vm.name,
+                vm.state
+            );
+            self.unexplained_waits.insert(vm.uuid);
         }
         Ok(())
     }

@@ -27,13 +27,15 @@ enum Style {
     HostFailure,
     /// Commands overlap, and guests may be slow or deaf.
     Overlapping,
-    /// The same, with faults.
+    /// The same, but a migration of its VM follows the first steps of each command.
+    Migrating,
+    /// Commands overlap, guests may be slow or deaf, and there are faults.
     Faulty,
 }
 
 impl Style {
     fn overlaps(self) -> bool {
-        matches!(self, Self::Overlapping | Self::Faulty)
+        matches!(self, Self::Overlapping | Self::Migrating | Self::Faulty)
     }
 }
 
@@ -74,6 +76,7 @@ impl History {
                 Style::Interrupted,
                 Style::HostFailure,
                 Style::Overlapping,
+                Style::Migrating,
                 Style::Faulty,
                 Style::Faulty,
             ]);
@@ -125,6 +128,9 @@ impl History {
                     self.begin(play, asked, template)?;
                     if style == Style::Interrupted {
                         self.interrupt_any_step(asked)?;
+                    } else if style == Style::Migrating {
+                        self.pass_some_steps(asked)?;
+                        self.begin(play, asked, MIGRATE.command)?;
                     }
                 }
                 Move::Fault if style == Style::HostFailure => {
@@ -182,7 +188,7 @@ impl History {
         let faults = match style {
             Style::Faulty => self.pick(&[1, 1, 1, 2, 3]),
             Style::HostFailure => 1,
-            Style::Orderly | Style::Interrupted | Style::Overlapping => 0,
+            Style::Orderly | Style::Interrupted | Style::Overlapping | Style::Migrating => 0,
         };
         for _ in 0..faults {
             let earliest = usize::from(!self.one_in(4));
