@@ -56,8 +56,7 @@ def wait_until_told(known, code):
 def wait_until_healthy():
     def check():
         status = SERVERS[0].ask("status")
-        # A restart stays listed for some minutes after the cluster has recovered.
-        problems = [it["summary"] for it in status["problems"] if it["code"] != "vm-restarted"]
+        problems = [it["summary"] for it in status["problems"]]
         require(status["health"] == "healthy" and not problems, problems)
         return status
 

@@ -75,7 +75,9 @@ impl Debouncer {
             let is_collecting = !alarm.was_sent() && now.0.abs_diff(alarm.raised.0) <= COLLECT_SECONDS;
             let is_worse = problem.severity > alarm.severity || has_spread && is_collecting;
 
-            let updated = *self.last_updated.entry(alarm.id).or_insert(now);
+            // A new leader counts from the last message, or leaders that change often would never send news.
+            let told = alarm.notified.max(alarm.raised).min(now);
+            let updated = *self.last_updated.entry(alarm.id).or_insert(told);
             let is_outdated =
                 has_spread || problem.summary != alarm.summary || alarm.has_receded_to(problem, now);
             let is_due = now.0 >= updated.0 + SUMMARY_UPDATE_SECONDS && is_outdated;

@@ -629,7 +629,7 @@ codes! {
     }
     // A dead host's alarm is raised shortly before this hold time ends, so both share one message. No alarm explains this
     // one, because it would then stay unsent.
-    VmRestarted = "vm-restarted", Warning after 15 s, Healthy {
+    VmRestarted = "vm-restarted", Warning after 0 s, Healthy {
         title: "Virtual machines were restarted after a failure",
         impact: "The guests have lost what they had not written to their disks, as in a power cut.",
         advice: "check the guests' programs; `holdfast why VM` shows the cause",

@@ -138,6 +138,8 @@ pub struct ClusterMap {
     pub update: Growing<crate::Update>,
     /// The uptime at which a copy last left an in-sync set. See [`crate::Departures`].
     pub last_departure: Option<Uptime>,
+    /// The unplanned boots of the last minutes, by the name that the VM had at that time.
+    pub recent_boots: BTreeMap<String, Growing<crate::RecentBoot>>,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

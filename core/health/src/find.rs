@@ -156,7 +156,6 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(check_vms(map, facts.now));
     found.extend(client_problems(facts, &found));
     found.extend(crate::shutdown::forced_off(map, facts.now));
-    found.extend(crate::restarts::restarted(map, facts.now));
     found.extend(check_backups(map, facts.now));
 
     found.extend(raft_write_problems(facts));

@@ -36,6 +36,7 @@ pub use holdfast_alarm::Health;
 pub use host_problems::{HostFacts, SpaceHistory, hosts as host_problems};
 pub use path_problems::format_packet_loss;
 pub use rebuild::{Backlog, Outlook, RebuildForecast};
+pub use restarts::restart_report;
 pub use segments::{SegmentHealth, UnhealthySegments};
 pub use shutdown::excuse_for_shutdown;
 pub use stale::{awaited_copies_advice, gone_losses, lost_disk_losses, stale_losses};

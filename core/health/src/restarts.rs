@@ -1,36 +1,47 @@
-//! Reports the boots that nobody asked for. They share one problem, which is sent again for each later boot
-//! (docs/decisions/0152). Wall clocks matter only for the boots of format 54, which have no stamp.
+//! Reports the boots that nobody asked for. They share one alarm, which is sent again for each later boot
+//! (docs/decisions/0152). A wall clock can hide only the boots of format 54, which the map does not number.
 
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
+use core::cmp::Reverse;
 use holdfast_alarm::{Alarm, Code, Problem, Subject};
-use holdfast_cluster::{BootCause, ClusterMap, UnixSeconds, UnplannedBoot};
+use holdfast_cluster::{BootCause, ClusterMap, Format, UnixSeconds, UnplannedBoot};
 use holdfast_types::text::name_some;
 
-/// Time for which a boot without a stamp is reported. It outlasts several changes of the leader.
+/// Time for which the first boot waits, so that it shares the message about its dead host. It counts from the boot,
+/// because a hold time would begin anew with each leader.
+const HOLD_SECONDS: u64 = 15;
+/// Time for which a boot of format 54 is reported. It outlasts several changes of the leader.
 const REPORTED_SECONDS: u64 = 600;
 /// Time for a start to reach the map. A message may lack a start that is dated this long before it.
 const COMMIT_SECONDS: u64 = 2;
 /// Maximum length of each list of names.
 const MAX_NAMES: usize = 50;
 
-/// Returns a problem that names the VMs which a failure has restarted recently, the latest first.
-pub(crate) fn restarted(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
-    let mut boots =
-        Vec::from_iter(map.real_vms().filter_map(|vm| Some((vm.name.as_str(), vm.last_unplanned_boot()?))));
-    boots.retain(|(_, boot)| match boot.stamp {
-        Some(stamp) => stamp.is_recent(map.uptime),
-        None => boot.at.0.abs_diff(now.0) < REPORTED_SECONDS,
-    });
+/// A boot that the alarm names.
+struct Listed {
+    name: String,
+    boot: UnplannedBoot,
+    /// `None` in format 54.
+    number: Option<u32>,
+}
+
+/// Returns the content of the alarm that names the VMs which a failure has restarted recently, the latest first.
+///
+/// It is not among the cluster's [problems](crate::problems), because nothing is wrong any more.
+pub fn restart_report(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
+    let mut boots = recent_boots(map, now);
     // A crash loop has its own alarm.
-    boots.retain(|(_, boot)| boot.cause != BootCause::CrashLoop);
-    boots.sort_by_key(|(name, boot)| (core::cmp::Reverse((boot.stamp.map(|it| it.number), boot.at)), *name));
-    if boots.is_empty() {
+    boots.retain(|it| it.boot.cause != BootCause::CrashLoop);
+    boots.sort_by_key(|it| Reverse((it.number, it.boot.at)));
+
+    let first = boots.last()?.boot.at;
+    let alarm = map.alarms.iter().flat_map(|book| book.active()).find(|it| it.code == Code::VmRestarted);
+    if alarm.is_none() && first.0.abs_diff(now.0) < HOLD_SECONDS {
         return None;
     }
 
     // An alarm is sent again when its count rises.
-    let alarm = map.alarms.iter().flat_map(|book| book.active()).find(|it| it.code == Code::VmRestarted);
-    let numbers = boots.iter().filter_map(|(_, boot)| Some(boot.stamp?.number as usize));
+    let numbers = boots.iter().filter_map(|it| Some(it.number? as usize));
     let count = numbers.fold(count_by_dates(&boots, alarm, now), usize::max);
 
     // Keep the text that was sent. Each update of an alarm delays the next one, which may carry news.
@@ -41,14 +52,33 @@ pub(crate) fn restarted(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
     let parts = [(BootCause::HostFailure, "a failure of"), (BootCause::Crash, "a crash on")]
         .map(|(cause, words)| describe(map, &boots, cause, words));
     let summary = Vec::from_iter(parts.into_iter().flatten()).join("; ");
-    Some(Problem::new(Code::VmRestarted, Subject::cluster(), summary).affecting(count))
+    let problem = Problem::new(Code::VmRestarted, Subject::cluster(), summary).affecting(count);
+    Some(Problem { since_ms: Some(first.as_millis()), ..problem })
 }
 
-/// Returns the alarm's count for the boots without a stamp.
-fn count_by_dates(boots: &[(&str, UnplannedBoot)], alarm: Option<&Alarm>, now: UnixSeconds) -> usize {
+fn recent_boots(map: &ClusterMap, now: UnixSeconds) -> Vec<Listed> {
+    if map.format < Format::V0_2 {
+        let boots = map.real_vms().filter_map(|vm| Some((vm, vm.current_unplanned_boot()?)));
+        let recent = boots.filter(|(_, boot)| boot.at.0.abs_diff(now.0) < REPORTED_SECONDS);
+        return recent.map(|(vm, boot)| Listed { name: vm.name.clone(), boot, number: None }).collect();
+    }
+
+    // The events of a boot have the VM's name at that time, but commands need the current one.
+    let listed = map.recent_boots.iter().map(|(name, recent)| {
+        let name = match map.vms.get(&recent.vm).filter(|vm| vm.name != *name) {
+            Some(renamed) => format!("{name} (now {})", renamed.name),
+            None => name.clone(),
+        };
+        Listed { name, boot: recent.boot, number: Some(recent.number) }
+    });
+    listed.collect()
+}
+
+/// Returns the alarm's count for the boots without a number.
+fn count_by_dates(boots: &[Listed], alarm: Option<&Alarm>, now: UnixSeconds) -> usize {
     // Count a boot only when a message would be known to have it. An earlier message would have to be repeated.
-    let unstamped = boots.iter().map(|(_, boot)| boot).filter(|boot| boot.stamp.is_none());
-    let counted = unstamped.filter(|boot| boot.at.0 + COMMIT_SECONDS <= now.0);
+    let unnumbered = boots.iter().filter(|it| it.number.is_none()).map(|it| &it.boot);
+    let counted = unnumbered.filter(|boot| boot.at.0 + COMMIT_SECONDS <= now.0);
 
     // The number of VMs alone does not rise if a VM boots twice, or if an earlier boot has left the list.
     let outdated = alarm.filter(|alarm| counted.clone().any(|boot| is_news(alarm, boot)));
@@ -62,16 +92,11 @@ fn is_news(alarm: &Alarm, boot: &UnplannedBoot) -> bool {
     !awaits_message && boot.at.0 + COMMIT_SECONDS > heard.0
 }
 
-fn describe(
-    map: &ClusterMap,
-    boots: &[(&str, UnplannedBoot)],
-    cause: BootCause,
-    words: &str,
-) -> Option<String> {
-    let boots = boots.iter().filter(|(_, boot)| boot.cause == cause);
-    let names = name_some(boots.clone().map(|(name, _)| name), MAX_NAMES);
-    let hosts =
-        name_some(BTreeSet::from_iter(boots.clone().map(|(_, boot)| map.host_name(boot.from))), MAX_NAMES);
+fn describe(map: &ClusterMap, boots: &[Listed], cause: BootCause, words: &str) -> Option<String> {
+    let boots = boots.iter().filter(|it| it.boot.cause == cause);
+    let names = name_some(boots.clone().map(|it| &it.name), MAX_NAMES);
+    let hosts = BTreeSet::from_iter(boots.clone().map(|it| map.host_name(it.boot.from)));
+    let hosts = name_some(hosts, MAX_NAMES);
     match boots.count() {
         0 => None,
         1 => Some(format!("virtual machine {names} was restarted after {words} {hosts}")),
@@ -82,41 +107,53 @@ fn describe(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{HealthFacts, problems};
     use BootCause::*;
     use holdfast_alarm::{AlarmChange, AlarmRegistry, Debouncer, MessageKind, due_messages};
-    use holdfast_cluster::Vm;
+    use holdfast_cluster::{Vm, VmExit, VmExitKind, VmRun};
     use holdfast_types::{HostId, VmId};
 
     const NAMES: [&str; 2] = ["ledger", "shop"];
 
     /// Plays boots, as `(second, name, cause)`. Returns the second of each message about new alarms, and the VMs in it.
     fn messages(boots: &[(u64, &str, BootCause)], is_host_down: bool) -> Vec<String> {
-        play(boots, is_host_down, false, UnixSeconds)
+        play(boots, is_host_down, Format::FIRST, u64::MAX, UnixSeconds)
     }
 
-    /// Works like [`messages`]. `clock` returns the leader's date in each second.
+    /// Lets a VM start after a failure.
+    fn boot(map: &mut ClusterMap, name: &str, cause: BootCause, now: UnixSeconds) {
+        let id = VmId(name.len() as u64);
+        let ending = if cause == HostFailure { VmExitKind::Lost } else { VmExitKind::Crashed };
+        let crashes = if cause == CrashLoop { 2 } else { 1 };
+        let ended = Some(VmExit { at: now, host: HostId(2), ending, crashes, ..VmExit::default() });
+        let run = Some(VmRun { since: now, ..VmRun::default() });
+        map.vms.insert(id, Vm { id, name: name.into(), run, ended, ..Vm::default() }.into());
+        map.record_boot(id);
+    }
+
+    /// Works like [`messages`], with a new leader after each `term` seconds. `clock` returns its date in each second.
     fn play(
         boots: &[(u64, &str, BootCause)],
         is_host_down: bool,
-        has_stamps: bool,
+        format: Format,
+        term: u64,
         clock: impl Fn(u64) -> UnixSeconds,
     ) -> Vec<String> {
-        let mut map = ClusterMap::default();
+        let mut map = ClusterMap { format, ..ClusterMap::default() };
         let mut debouncer = Debouncer::default();
         let mut book = AlarmRegistry::default();
         let mut told = Vec::new();
         for second in 0..2000 {
             let now = clock(second);
             map.uptime.0 += map.uptime_step().filter(|step| second.is_multiple_of(*step)).unwrap_or(0);
+            map.forget_old_boots();
             for &(_, name, cause) in boots.iter().filter(|(at, ..)| *at == second) {
-                let id = VmId(name.len() as u64);
-                let stamp = has_stamps.then(|| map.next_boot_stamp());
-                let unplanned_boot = Some(UnplannedBoot { at: now, from: HostId(2), cause, stamp });
-                map.vms.insert(id, Vm { id, name: name.into(), unplanned_boot, ..Vm::default() }.into());
+                boot(&mut map, name, cause, now);
+            }
+            if second < 1000 && second.is_multiple_of(term) {
+                debouncer = Debouncer::default();
             }
 
-            let mut found = problems(&HealthFacts { now, ..HealthFacts::from_map(&map, HostId(1)) });
+            let mut found = Vec::from_iter(restart_report(&map, now));
             found.extend(
                 is_host_down.then(|| Problem::new(Code::HostDown, Subject::cluster(), String::new())),
             );
@@ -160,19 +197,36 @@ mod tests {
     }
 
     #[test]
-    fn each_stamped_boot_causes_one_message_however_the_clock_steps() {
+    fn each_numbered_boot_causes_one_message_however_the_clock_steps() {
         const DATE: u64 = 1_000_000;
         for (later, names) in [(200, "ledger shop"), (680, "ledger shop"), (700, "ledger"), (900, "ledger")] {
             for step_at in [11, 30, 100, later + 1] {
                 for date in [DATE - 7200, DATE - 300, DATE, DATE + 300, DATE + 7200] {
                     let clock =
                         |second: u64| UnixSeconds(second + if second < step_at { DATE } else { date });
-                    let told = play(&[(10, "shop", Crash), (later, "ledger", Crash)], false, true, clock);
+                    let boots = [(10, "shop", Crash), (later, "ledger", Crash)];
+                    let told = play(&boots, false, Format::V0_2, u64::MAX, clock);
                     let named = Vec::from_iter(told.iter().map(|it| it.split_once(": ").unwrap().1));
                     assert_eq!(named, ["shop", names], "boot at {later}, step to {date} at {step_at}");
                 }
             }
         }
+    }
+
+    #[test]
+    fn leaders_that_change_every_few_seconds_send_each_boot_in_time() {
+        let boots = [(10, "shop", Crash), (50, "ledger", HostFailure)];
+        assert_eq!(play(&boots, false, Format::V0_2, 7, UnixSeconds), ["35: shop", "95: ledger shop"]);
+    }
+
+    #[test]
+    fn a_renamed_vm_is_reported_with_both_names() {
+        let mut map = ClusterMap { format: Format::V0_2, ..ClusterMap::default() };
+        boot(&mut map, "shop", Crash, UnixSeconds(10));
+        map.vms.values_mut().for_each(|vm| vm.make_mut().name = "store".into());
+
+        let summary = restart_report(&map, UnixSeconds(30)).unwrap().summary;
+        assert!(summary.starts_with("virtual machine shop (now store) was restarted"), "{summary}");
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub fn excuse_for_shutdown(map: &ClusterMap, summary: String, problems: &mut Vec
                 | DiskFull
         );
         is_unrelated
-            || matches!(it.code, VmForcedOff | VmRestarted | LoginsFailing)
+            || matches!(it.code, VmForcedOff | LoginsFailing)
             || it.code.is_from_guard()
             || active.contains(&it.key())
     });

@@ -33,7 +33,6 @@ const LASTING_PROBLEMS: &[&str] = &[
     "host-quarantined",
     "vm-crashing",
     "vm-pending",
-    "vm-restarted",
 ];
 
 impl World {

@@ -86,7 +86,9 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::Access(command) => command.apply(map),
         CommandOf::CountUptime { to } => {
             let highest = to.max(map.uptime);
-            set(&mut map.uptime, highest)
+            let outcome = set(&mut map.uptime, highest);
+            map.forget_old_boots();
+            outcome
         }
         CommandOf::Snapshot(command) => snapshots::apply(map, command),
         CommandOf::Backup(command) => backups::apply(map, command),

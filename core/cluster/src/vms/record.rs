@@ -91,9 +91,6 @@ pub struct Vm {
     pub resumes_in_place: bool,
     /// The host on which the VM was expected to start when its first volumes were placed.
     pub first_host: Option<HostId>,
-    /// The last start that followed a failure. Read it with [`Vm::last_unplanned_boot`].
-    #[serde(with = "holdfast_types::growing::optional")]
-    pub unplanned_boot: Option<crate::UnplannedBoot>,
     /// The deletion that follows the exit of the VM's process. A request to start the VM withdraws it.
     pub deletion: Option<Deletion>,
     /// The volumes that go to the recycle bin once they are detached, each with the time of that request.

@@ -1,9 +1,9 @@
 //! Recognises the boots that neither an operator nor the guest asked for (docs/decisions/0152).
 
 use crate::uptime::MAX_STEP_SECONDS;
-use crate::{ClusterMap, Downtime, Vm, VmExitKind};
+use crate::{ClusterMap, Downtime, Format, Vm, VmExitKind};
 use holdfast_alarm::Code;
-use holdfast_types::{HostId, UnixSeconds, Uptime};
+use holdfast_types::{HostId, UnixSeconds, Uptime, VmId};
 use serde::{Deserialize, Serialize};
 
 /// Time after which a start no longer counts as the result of a failure, unless the map has recorded the interruption.
@@ -20,41 +20,40 @@ pub struct UnplannedBoot {
     /// The host on which the VM ran until the failure.
     pub from: HostId,
     pub cause: BootCause,
-    /// `None` for a boot before [`crate::Format::V0_2`].
-    pub stamp: Option<BootStamp>,
 }
 
-/// The age and the order of an [`UnplannedBoot`]. No wall clock affects them.
+/// An unplanned boot that must still be reported. No wall clock affects its age or its order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BootStamp {
+pub struct RecentBoot {
+    pub vm: VmId,
+    pub boot: UnplannedBoot,
     pub uptime: Uptime,
     /// The position among the boots that share an alarm, from 1.
     pub number: u32,
 }
 
-impl BootStamp {
-    /// Returns true while the boot must be reported.
-    pub fn is_recent(self, now: Uptime) -> bool {
-        now.since(self.uptime) < REPORTED_SECONDS
-    }
-}
-
 impl ClusterMap {
-    fn recent_boot_stamps(&self) -> impl Iterator<Item = BootStamp> {
-        self.vms.values().filter_map(|vm| vm.unplanned_boot?.stamp).filter(|it| it.is_recent(self.uptime))
-    }
+    /// Records the start of a VM's current run, if it followed a failure. Its number exceeds the alarm's count, so the
+    /// alarm is sent again.
+    pub fn record_boot(&mut self, id: VmId) {
+        let Some(vm) = self.vms.get(&id).filter(|vm| !vm.is_rehearsal) else { return };
+        let Some(boot) = vm.current_unplanned_boot().filter(|_| self.format >= Format::V0_2) else { return };
 
-    /// Returns the stamp for a boot that happens now. Its number exceeds the alarm's count, so the alarm is sent again.
-    pub fn next_boot_stamp(&self) -> BootStamp {
         let alarms = self.alarms.iter().flat_map(|book| book.active());
         let counted = alarms.filter(|it| it.code == Code::VmRestarted).map(|it| it.affected);
-        let last = self.recent_boot_stamps().map(|it| it.number).chain(counted).max().unwrap_or(0);
-        BootStamp { uptime: self.uptime, number: last.saturating_add(1) }
+        let last = self.recent_boots.values().map(|it| it.number).chain(counted).max().unwrap_or(0);
+        let recent = RecentBoot { vm: id, boot, uptime: self.uptime, number: last.saturating_add(1) };
+        self.recent_boots.insert(vm.name.clone(), recent.into());
+    }
+
+    /// Drops the boots that have been reported for long enough.
+    pub fn forget_old_boots(&mut self) {
+        self.recent_boots.retain(|_, boot| self.uptime.since(boot.uptime) < REPORTED_SECONDS);
     }
 
     /// Returns the interval at which the uptime must be updated until no boot is recent.
     pub(crate) fn step_after_boot(&self) -> Option<u64> {
-        self.recent_boot_stamps().next().map(|_| STEP_SECONDS)
+        (!self.recent_boots.is_empty()).then_some(STEP_SECONDS)
     }
 }
 
@@ -70,11 +69,11 @@ pub enum BootCause {
 }
 
 impl Vm {
-    /// Returns the start of the current run, if it followed a failure. The result has no stamp.
+    /// Returns the start of the current run, if it followed a failure.
     pub fn current_unplanned_boot(&self) -> Option<UnplannedBoot> {
         let run = self.run?;
         if let Some(from) = run.taken_from {
-            return Some(UnplannedBoot { at: run.since, from, cause: BootCause::HostFailure, stamp: None });
+            return Some(UnplannedBoot { at: run.since, from, cause: BootCause::HostFailure });
         }
         if self.downtime == Downtime::SwitchedOff {
             return None;
@@ -96,11 +95,6 @@ impl Vm {
             VmExitKind::Stopped | VmExitKind::ShutDown | VmExitKind::Refused => return None,
             VmExitKind::WithCluster | VmExitKind::ForcedOff => return None,
         };
-        Some(UnplannedBoot { at: run.since, from: ended.host, cause, stamp: None })
-    }
-
-    /// Returns the last start that followed a failure. Before [`crate::Format::V0_2`], it is forgotten when its run ends.
-    pub fn last_unplanned_boot(&self) -> Option<UnplannedBoot> {
-        self.unplanned_boot.or_else(|| self.current_unplanned_boot())
+        Some(UnplannedBoot { at: run.since, from: ended.host, cause })
     }
 }

@@ -150,7 +150,6 @@ impl Blueprint {
             is_renamed: _,
             home: _,
             first_host: _,
-            unplanned_boot: _,
             // These record the VM's processes, and the changes that are under way.
             run: _,
             restart: _,

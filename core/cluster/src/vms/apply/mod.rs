@@ -278,7 +278,6 @@ pub(crate) fn start(
     let settings = find(map, id)?.spec.settings.clone();
     let cpu = map.assign_cpu(host_id, &settings.cpu);
     let progress = order::progress_at_start(map, find(map, id)?);
-    let stamp = (map.format >= crate::Format::V0_2).then(|| map.next_boot_stamp());
     let format = map.format;
 
     change(map, id, |vm| {
@@ -297,10 +296,8 @@ pub(crate) fn start(
         vm.is_restarting = false;
         vm.stall = None;
         vm.upgrades_hardware = false;
-        if let Some(boot) = vm.current_unplanned_boot().filter(|_| stamp.is_some()) {
-            vm.unplanned_boot = Some(crate::UnplannedBoot { stamp, ..boot });
-        }
     });
+    map.record_boot(id);
     Ok((SingleResult::Done, Changed::Yes))
 }
 

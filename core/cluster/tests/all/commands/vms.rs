@@ -64,15 +64,18 @@ fn a_boot_after_a_failure_is_remembered_although_its_first_start_is_refused() {
         map.format = format;
         ok(&mut map, new_vm("web", &["web"], false));
         ok(&mut map, start(1, None, 1));
-        assert_eq!(map.vms[&VmId(1)].last_unplanned_boot(), None);
+        assert!(map.recent_boots.is_empty());
 
-        for (ending, is_known) in [(VmExitKind::Lost, true), (VmExitKind::Refused, format == Format::V0_2)] {
+        for ending in [VmExitKind::Lost, VmExitKind::Refused] {
             let process = run_of(&map).process;
             ok(&mut map, end(process, ending, NOW.0));
             ok(&mut map, start(1, None, 1));
-            assert_eq!(map.vms[&VmId(1)].last_unplanned_boot().is_some(), is_known, "{ending:?} in {format}");
-            assert_eq!(map.next_boot_stamp().number, if format == Format::V0_2 { 2 } else { 1 });
+            let number = map.recent_boots.get("web").map(|boot| boot.number);
+            assert_eq!(number, (format == Format::V0_2).then_some(1), "{ending:?} in {format}");
         }
+
+        ok(&mut map, Command::CountUptime { to: holdfast_types::Uptime(3600) });
+        assert!(map.recent_boots.is_empty());
     }
 }
 
@@ -304,7 +307,7 @@ fn the_start_of_a_vm_that_was_switched_off_is_no_unplanned_boot() {
         for command in [want(before), lost, want(after), want(Running), start(1, None, 1)] {
             apply(&mut map, command).unwrap();
         }
-        assert_eq!(map.vms[&VmId(1)].last_unplanned_boot().is_some(), is_unplanned, "{before:?}, {after:?}");
+        assert_eq!(map.recent_boots.contains_key("web"), is_unplanned, "{before:?}, {after:?}");
     }
 }
 

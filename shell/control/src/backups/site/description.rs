@@ -121,6 +121,7 @@ impl Site {
             update: _,
             uptime: _,
             last_departure: _,
+            recent_boots: _,
             restored_settings: _,
             last_site_request: _,
             last_backup_sequence: _,

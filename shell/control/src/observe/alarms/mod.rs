@@ -197,7 +197,8 @@ impl Notifier {
 
         // The rest is the leader's work: record the changes of the alarms, then send the messages that are due.
         self.poll_hosts().await;
-        let problems = self.problems(&map);
+        let mut problems = self.problems(&map);
+        problems.extend(holdfast_health::restart_report(&map, now));
         let registry = map.alarms.clone().unwrap_or_default();
         if let Some(change) = self.debouncer.evaluate(now, &problems, &registry) {
             self.has_failed = !self.propose(change.clone()).await;
