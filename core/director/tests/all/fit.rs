@@ -369,3 +369,36 @@ fn a_refused_restart_names_the_pending_vm_that_would_take_its_room() {
     let Err(NoRoom::StaysOff { reason, .. }) = verdict else { panic!("{verdict:?}") };
     assert!(reason.describe(&rig.map).starts_with("z waits for a host"), "{reason:?}");
 }
+
+#[test]
+fn a_strict_group_that_must_move_keeps_its_room_until_its_last_guest_has_ended() {
+    let mut rig = Rig::new("ab|cd|efgh", "z").rule(RuleKind::Together, "ab", true);
+    rig.map.format = Format::V0_2;
+    for name in ['a', 'b'] {
+        let vm = rig.vm(name).id;
+        must_apply(&mut rig.map, Command::Vm(VmCommand::Restart { vm }));
+    }
+    rig.maintain(1, true);
+    assert_eq!(rig.run(10), "ab|cd|efgh");
+
+    rig.end('a', VmExitKind::ShutDown);
+    assert_eq!(rig.run(10), "b|cd|efgh");
+
+    rig.end('b', VmExitKind::ShutDown);
+    assert_eq!(rig.run(10), "|abcd|efgh");
+}
+
+#[test]
+fn a_start_yields_to_the_sum_of_the_rooms_that_have_at_least_its_priority() {
+    for (raised, expected) in [("", "ab|cdef|ghij"), ("abz", "ab|cdef|ghij"), ("bz", "abz|cdef|ghij")] {
+        let mut rig = Rig::new("ab|cdef|ghij", "z");
+        rig.map.format = Format::V0_2;
+        raised.chars().for_each(|name| rig.settings(name).priority += 1);
+        for name in ['a', 'b'] {
+            rig.resize(name, 450);
+            let vm = rig.vm(name).id;
+            must_apply(&mut rig.map, Command::Vm(VmCommand::Restart { vm }));
+        }
+        assert_eq!(rig.run(10), expected, "{raised}");
+    }
+}
