@@ -113,7 +113,9 @@ fn displaced_restart(map: &ClusterMap, vms: &[&Vm], after: &Forecast) -> Option<
 
     let before = Forecast::with(map, []);
     let hosts = HostIndex::new(&before.map);
-    hosts.keepers().filter(|(_, keeper)| earlier.contains(&keeper.id)).find_map(|(host, keeper)| {
+    let lowest = vms.iter().map(|vm| vm.spec.settings.priority).min()?;
+    let is_displaced = |keeper: &Vm| earlier.contains(&keeper.id) && lowest <= keeper.spec.settings.priority;
+    hosts.keepers().filter(|(_, keeper)| is_displaced(keeper)).find_map(|(host, keeper)| {
         let yielding = vms.iter().filter(|vm| vm.spec.settings.priority <= keeper.spec.settings.priority);
         let name = yielding.max_by_key(|vm| after.runs_on(vm.id, host))?.name.clone();
         Some(NoRoom::StaysOff { name, reason: PendingReason::RoomKept { host, name: keeper.name.clone() } })

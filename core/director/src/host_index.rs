@@ -5,7 +5,7 @@
 
 use crate::migration::{Obstacle, has_hardware};
 use crate::network_faults::NetworkFaults;
-use crate::restarts::{KeptRoom, yields_to};
+use crate::restarts::{KeptRooms, yields_to};
 use crate::rules::{Position, Wishes};
 use crate::update::yielding_host;
 use crate::vms::{PendingReason, restart_delay};
@@ -44,7 +44,7 @@ pub struct HostIndex<'a> {
     /// The results of [`Self::place_waiting`].
     pub(crate) waiting: Arc<BTreeMap<VmId, Result<HostId, PendingReason>>>,
     /// The room on each host for the restarts that wait for their guests.
-    pub(crate) kept: Arc<BTreeMap<HostId, Vec<KeptRoom<'a>>>>,
+    pub(crate) kept: Arc<BTreeMap<HostId, KeptRooms<'a>>>,
 }
 
 /// A host and the memory that its VMs use.
@@ -132,6 +132,16 @@ impl<'a> HostIndex<'a> {
     }
 
     pub(crate) fn choose_host(&self, vm: &Vm) -> Result<HostId, PendingReason> {
+        self.choose_among(vm, &self.wishes(vm), &self.hosts)
+    }
+
+    /// Chooses one of `hosts` for a start. The `wishes` are what the placement rules ask for this VM.
+    pub(crate) fn choose_among(
+        &self,
+        vm: &Vm,
+        wishes: &Wishes,
+        hosts: &[HostLoad],
+    ) -> Result<HostId, PendingReason> {
         // A pinned VM keeps running during maintenance, so it may also resume there after a cluster shutdown.
         let home = self.pinned_host(vm);
         let is_candidate =
@@ -139,20 +149,18 @@ impl<'a> HostIndex<'a> {
         let resumes_at_home = home.is_some_and(|home| vm.resumes_on() == Some(home) && self.is_up(home));
         let is_open = |host: &HostLoad| host.is_available || resumes_at_home;
 
-        // The wishes are what the placement rules ask for this VM.
-        let wishes = self.wishes(vm);
         let refused =
             vm.ended.as_ref().filter(|ended| ended.ending == VmExitKind::Refused).map(|ended| ended.host);
         let needed_mib = needed_mib(self.map.memory_at_start(vm));
         let is_eligible = |host: &HostLoad| self.obstacle_to_start(vm, host).is_none();
-        let roomy = || self.all().filter(|host| is_candidate(host) && host.free_mib() >= needed_mib);
+        let roomy = || hosts.iter().filter(|host| is_candidate(host) && host.free_mib() >= needed_mib);
         let allowed = || roomy().filter(|host| wishes.forbids_start(host.host).is_none());
-        let suits_group = |host: &HostLoad| self.can_start_group(vm, &wishes, host);
+        let suits_group = |host: &HostLoad| self.can_start_group(vm, wishes, host);
 
         let open = || allowed().filter(|host| is_open(host));
         let keeper_on = |host: &HostLoad| self.keeper_against(vm, host, needed_mib, |it| yields_to(vm, it));
         let unkept = open().filter(|host| keeper_on(host).is_none());
-        if let Some(host) = self.best(vm, &wishes, unkept, refused, is_eligible, suits_group) {
+        if let Some(host) = self.best(vm, wishes, unkept, refused, is_eligible, suits_group) {
             return Ok(host);
         }
 

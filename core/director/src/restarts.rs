@@ -6,18 +6,38 @@
 use crate::fit::ended;
 use crate::host_index::HostLoad;
 use crate::outlook::is_asked_to_exit;
+use crate::rules::Wishes;
 use crate::{HostIndex, needed_mib};
-use alloc::{sync::Arc, vec::Vec};
+use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 use core::cmp::Reverse;
 use holdfast_cluster::{ClusterMap, Format, RuleKind, Vm};
 use holdfast_types::HostId;
 
-/// The room on one host for the next start of a VM.
+/// The rooms on one host.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KeptRooms<'a> {
+    keepers: Vec<&'a Vm>,
+    /// The rooms that need free memory, sorted by [`order`].
+    added: Vec<KeptRoom<'a>>,
+}
+
+/// The room for the next start of a VM, and of the strict group that moves with it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct KeptRoom<'a> {
+struct KeptRoom<'a> {
     vm: &'a Vm,
     /// The memory beyond that which the VM's process already has on this host.
     added_mib: u64,
+    /// The sum of `added_mib` over this room and the earlier ones on its host.
+    total_mib: u64,
+}
+
+/// A host for the next start of a VM.
+struct Choice<'a> {
+    host: HostId,
+    /// The memory of the VM and its companions, in MiB.
+    needed: u64,
+    /// The other members of a strict group that moves to the host.
+    companions: Vec<&'a Vm>,
 }
 
 /// Returns true if the VM starts again when its process has obeyed the request to end.
@@ -34,50 +54,104 @@ pub(crate) fn yields_to(vm: &Vm, keeper: &Vm) -> bool {
     !was_running && vm.spec.settings.priority <= keeper.spec.settings.priority
 }
 
+/// Returns the sort key of the order in which restarts get their rooms.
+fn order(vm: &Vm) -> impl Ord + use<> {
+    (Reverse(vm.spec.settings.priority), vm.id)
+}
+
 impl<'a> HostIndex<'a> {
     /// Chooses the room of each VM that [`awaits_exit`]. A VM that fits nowhere keeps none.
     pub(crate) fn keep_rooms_of_restarts(&mut self) {
         let map = self.map;
         let mut vms = Vec::from_iter(map.real_vms().map(|vm| &**vm).filter(|vm| awaits_exit(map, vm)));
-        vms.sort_by_key(|vm| Reverse(vm.spec.settings.priority));
+        vms.sort_by_key(|vm| order(vm));
 
+        let mut provided = BTreeSet::new();
         for vm in vms {
+            if provided.contains(&vm.id) {
+                continue;
+            }
             let next = ended(map, vm, vm.settings_at_start());
             let memory_mib = vm.spec.settings.memory_mib();
-            let needed = needed_mib(next.spec.settings.memory_mib());
 
             vm.hosts().for_each(|host| self.release(host, vm));
-            let chosen = self.host_after_exit(&next, needed);
+            let chosen = self.room_after_exit(&next);
             vm.hosts().for_each(|host| self.assign(host, memory_mib));
 
-            let Some(host) = chosen else { continue };
+            let Some(Choice { host, needed, companions }) = chosen else { continue };
+            provided.extend(companions.iter().map(|other| other.id));
+            let rooms = Arc::make_mut(&mut self.kept).entry(host).or_default();
+            rooms.keepers.push(vm);
+            rooms.keepers.extend(companions);
+
             let held = if vm.hosts().any(|own| own == host) { needed_mib(memory_mib) } else { 0 };
-            let room = KeptRoom { vm, added_mib: needed.saturating_sub(held) };
-            Arc::make_mut(&mut self.kept).entry(host).or_default().push(room);
+            let added_mib = needed.saturating_sub(held);
+            if added_mib > 0 {
+                let total_mib = added_mib + rooms.added.last().map_or(0, |room| room.total_mib);
+                rooms.added.push(KeptRoom { vm, added_mib, total_mib });
+            }
         }
     }
 
-    /// Returns a host for a VM that has just ended. Prefers its last host, where it needs the least additional room.
-    fn host_after_exit(&self, vm: &Vm, needed: u64) -> Option<HostId> {
-        let is_free = |host: &&HostLoad| self.keeper_against(vm, host, needed, |_| true).is_none();
-        let can_start = |host: &&HostLoad| {
-            host.is_available
-                && host.capabilities.lacks.is_empty()
-                && host.free_mib() >= needed
-                && self.wishes(vm).forbids_start(host.host).is_none()
-                && self.obstacle_to_start(vm, host).is_none()
+    /// Returns the room for a VM that has just ended. Prefers its last host, where it needs the least additional room.
+    fn room_after_exit(&self, vm: &Vm) -> Option<Choice<'a>> {
+        let wishes = self.wishes(vm);
+        let needed = needed_mib(vm.spec.settings.memory_mib());
+        let alone = |hosts: Vec<HostLoad<'a>>| {
+            let host = self.choose_unkept(vm, &wishes, needed, hosts)?;
+            Some(Choice { host, needed, companions: Vec::new() })
         };
 
-        let last = self.host(vm.ended.as_ref()?.host).filter(can_start).filter(is_free);
-        last.or_else(|| self.host(self.choose_host(vm).ok()?).filter(is_free)).map(|host| host.host)
+        let last = self.host(vm.ended.as_ref()?.host);
+        alone(Vec::from_iter(last.copied()))
+            .or_else(|| self.room_of_group(vm))
+            .or_else(|| alone(self.all().copied().collect()))
+    }
+
+    /// Returns the room for the VM's whole strict group, if all its running members restart. Only then can it move.
+    fn room_of_group(&self, vm: &Vm) -> Option<Choice<'a>> {
+        let map = self.map;
+        let present = self.wishes(vm);
+        let is_held = present.companions.iter().any(|(other, at)| at.is_some() && !awaits_exit(map, other));
+        if is_held || !present.group.is_some_and(|(_, is_strict)| is_strict) {
+            return None;
+        }
+
+        // A member whose guest has already ended waits for the others.
+        let members = present.companions.iter().map(|(other, _)| *other);
+        let companions =
+            Vec::from_iter(members.filter(|it| awaits_exit(map, it) || it.interrupted_on().is_some()));
+        let exited = Vec::from_iter(companions.iter().map(|it| ended(map, it, it.settings_at_start())));
+        let needed: u64 = exited.iter().chain([vm]).map(|it| needed_mib(it.spec.settings.memory_mib())).sum();
+
+        let mut wishes = self.wishes(vm);
+        wishes.companions = exited.iter().map(|other| (other, None)).collect();
+        let hosts = self.all().filter(|host| self.can_start_group(vm, &wishes, host)).copied().collect();
+        let host = self.choose_unkept(vm, &wishes, needed, hosts)?;
+        Some(Choice { host, needed, companions })
+    }
+
+    /// Chooses among those `hosts` on which `needed` MiB take no room from an earlier restart.
+    fn choose_unkept(
+        &self,
+        vm: &Vm,
+        wishes: &Wishes,
+        needed: u64,
+        mut hosts: Vec<HostLoad>,
+    ) -> Option<HostId> {
+        hosts.retain(|host| self.keeper_against(vm, host, needed, |_| true).is_none());
+        self.choose_among(vm, wishes, &hosts).ok()
     }
 
     /// Returns each VM that keeps room for its restart, with the host of that room.
     pub(crate) fn keepers(&self) -> impl Iterator<Item = (HostId, &'a Vm)> {
-        self.kept.iter().flat_map(|(host, rooms)| rooms.iter().map(move |room| (*host, room.vm)))
+        self.kept.iter().flat_map(|(host, rooms)| rooms.keepers.iter().map(move |vm| (*host, *vm)))
     }
 
-    /// Returns a VM that would lose its room if `vm` took `needed` MiB on the host. `counts` selects the keepers.
+    /// Returns a VM that would lose its room if `vm` took `needed` MiB on the host.
+    ///
+    /// `counts` selects the keepers from some priority upwards. Each placement asks this for every host, so it must not
+    /// read all rooms.
     pub(crate) fn keeper_against(
         &self,
         vm: &Vm,
@@ -85,17 +159,21 @@ impl<'a> HostIndex<'a> {
         needed: u64,
         counts: impl Fn(&Vm) -> bool,
     ) -> Option<&'a Vm> {
-        let all = self.kept.get(&host.host)?;
-        let rooms = || all.iter().filter(|room| room.added_mib > 0 && room.vm.id != vm.id && counts(room.vm));
-        let is_short = host.free_mib() < needed + rooms().map(|room| room.added_mib).sum::<u64>();
-        rooms().map(|room| room.vm).find(|keeper| is_short || self.must_stay_apart(vm, keeper))
-    }
+        let all = &self.kept.get(&host.host)?.added;
+        let rooms = &all[..all.partition_point(|room| counts(room.vm))];
+        let room_of = |keeper: &Vm| {
+            rooms.binary_search_by_key(&order(keeper), |room| order(room.vm)).ok().map(|at| rooms[at])
+        };
 
-    fn must_stay_apart(&self, vm: &Vm, other: &Vm) -> bool {
-        self.rules.of(vm.id).filter(|bound| matches!(bound.rule.kind, RuleKind::Apart)).any(|bound| {
+        let kept = rooms.last()?.total_mib - room_of(vm).map_or(0, |room| room.added_mib);
+        if host.free_mib() < needed + kept {
+            return rooms.iter().map(|room| room.vm).find(|keeper| keeper.id != vm.id);
+        }
+
+        self.rules.of(vm.id).filter(|bound| matches!(bound.rule.kind, RuleKind::Apart)).find_map(|bound| {
             let own = bound.members[&vm.id];
-            let member = bound.members.get(&other.id);
-            member.is_some_and(|it| own.is_strict && it.is_strict && it.through != own.through)
+            let others = bound.members.values().filter(|it| it.through != own.through);
+            others.filter(|it| own.is_strict && it.is_strict).find_map(|it| Some(room_of(it.vm)?.vm))
         })
     }
 }
