@@ -65,8 +65,10 @@ fn obstacle_to_restart(map: &ClusterMap, vms: &[&Vm]) -> Option<NoRoom> {
 }
 
 /// Returns the VMs that would stay off if the guests of all `vms` ended now, each with its reason.
+///
+/// Guests take their time, so the VMs that wait for a host start first.
 pub(crate) fn staying_off<'a>(map: &ClusterMap, vms: &[&'a Vm]) -> Vec<(&'a Vm, PendingReason)> {
-    play_restarts(map, vms).1
+    play_restarts(&Forecast::with(map, []).map, vms).1
 }
 
 fn play_restarts<'a>(map: &ClusterMap, vms: &[&'a Vm]) -> (Forecast, Vec<(&'a Vm, PendingReason)>) {

@@ -28,9 +28,16 @@ pub fn blocked_restarts(map: &ClusterMap) -> BTreeMap<VmId, String> {
     staying_off(map, &vms).into_iter().map(warning).collect()
 }
 
-/// Returns the VM's warning from [`blocked_restarts`].
-pub fn blocked_restart(map: &ClusterMap, vm: &Vm) -> Option<String> {
-    is_asked_to_exit(vm).then(|| blocked_restarts(map))?.remove(&vm.id)
+/// Returns the warnings of [`blocked_restarts`] that a request has caused, and in any case that of the VM `changed`.
+pub fn restarts_blocked_by(
+    before: &ClusterMap,
+    after: &ClusterMap,
+    changed: Option<VmId>,
+) -> BTreeMap<VmId, String> {
+    let earlier = core::cell::LazyCell::new(|| blocked_restarts(before));
+    let mut blocked = blocked_restarts(after);
+    blocked.retain(|vm, _| Some(*vm) == changed || !earlier.contains_key(vm));
+    blocked
 }
 
 /// Returns the warnings of [`blocked_restarts`] for the VMs that the named rule binds.

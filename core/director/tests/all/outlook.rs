@@ -73,7 +73,8 @@ fn a_waiting_restart_gets_a_warning_exactly_if_its_vm_stays_off() {
         restart(&mut rig);
         cause(&mut rig);
         rig.maintain(1, true);
-        assert_says(outlook::blocked_restart(&rig.map, rig.vm('a')), expected);
+        let blocked = outlook::restarts_blocked_by(&rig.map, &rig.map, Some(rig.vm('a').id));
+        assert_says(blocked.into_values().next(), expected);
 
         rig.end('a', VmExitKind::ShutDown);
         assert_eq!(rig.run(10).contains('a'), expected.is_none());
@@ -217,4 +218,28 @@ fn only_a_running_vm_stands_in_the_way_of_overwriting_its_disks() {
 
     rig.end('a', VmExitKind::ShutDown);
     assert_eq!(is_used(&rig), [false; 2]);
+}
+
+#[test]
+fn a_request_warns_once_of_the_restart_of_another_vm_whose_room_it_takes() {
+    let warning = Some("a is restarting, and will stay off");
+    for (layout, raise, expected) in
+        [("a|bcde|fghi", 0, None), ("a|bcde|fghi", 1, warning), ("a|bcd|fghi", 1, None)]
+    {
+        let mut rig = Rig::new(layout, "z");
+        rig.map.format = Format::V0_2;
+        rig.want('z', DesiredState::Stopped);
+        rig.resize('a', 1000);
+        restart(&mut rig);
+
+        let before = rig.map.clone();
+        rig.settings('z').priority += raise;
+        rig.want('z', DesiredState::Running);
+        assert_says(outlook::restarts_blocked_by(&before, &rig.map, None).into_values().next(), expected);
+        assert!(outlook::restarts_blocked_by(&rig.map, &rig.map, None).is_empty());
+
+        rig.run(10);
+        rig.end('a', VmExitKind::ShutDown);
+        assert_eq!(rig.run(10).contains('a'), expected.is_none());
+    }
 }

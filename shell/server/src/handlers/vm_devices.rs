@@ -22,7 +22,6 @@ use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_mac;
 use holdfast_control::vms::view;
 use holdfast_director::backup_losses::by_rename;
-use holdfast_director::outlook::blocked_restart;
 use holdfast_director::vm_requests::{self, Change, Copies, DiskAddition};
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_qemu::{UEFI_VARIABLES, UEFI_VOLUME_BYTES};
@@ -179,8 +178,8 @@ impl Context {
         let changed_copies = request.copies.map(|copies| self.audit_copies(&map, &after, copies));
 
         let vm = self.show_vm(&after, name).await?;
-        let blocked = blocked_restart(&after, changed);
-        warnings.extend(blocked.map(|warning| format!("Virtual machine {warning}.")));
+        let blocked = self.restarts_blocked_by(&map, &after, Some(changed.id));
+        warnings.extend(blocked.iter().map(|warning| format!("Virtual machine {warning}.")));
 
         // Readiness matters only to VMs that start after this one. Warn if the caller probably meant a predecessor.
         let sets_readiness = start_order.ready.is_some() || start_order.ready_delay_seconds.is_some();

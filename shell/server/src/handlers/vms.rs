@@ -208,8 +208,9 @@ impl Context {
             }
             _ => self.request_power(&map, vec![&**vm], action).await?,
         }
-        let shown = self.show_vm(&*self.newest_map().await, &name).await?;
-        Ok(with_remark(&map, action, shown))
+        let after = self.newest_map().await;
+        let shown = self.show_vm(&after, &name).await?;
+        Ok(with_remarks(&map, action, shown, self.restarts_blocked_by(&map, &after, None)))
     }
 
     async fn act_on_vms(self, ActOnVms { action, names, tags }: ActOnVms) -> Result<SelectedVms, ApiError> {
@@ -222,7 +223,25 @@ impl Context {
         let after = self.newest_map().await;
         let vms = ids.iter().filter_map(|id| after.vms.get(id)).map(|vm| &**vm).collect();
         let shown = self.show_vms(&after, vms).await;
-        Ok(SelectedVms { items: shown.into_iter().map(|vm| with_remark(&map, action, vm)).collect() })
+
+        // The first VM carries the warnings of the whole request.
+        let mut blocked = self.restarts_blocked_by(&map, &after, None);
+        let items = shown.into_iter().map(|vm| with_remarks(&map, action, vm, std::mem::take(&mut blocked)));
+        Ok(SelectedVms { items: items.collect() })
+    }
+
+    /// Returns the warnings of [`outlook::restarts_blocked_by`] for the VMs that the caller may see.
+    pub(super) fn restarts_blocked_by(
+        &self,
+        before: &ClusterMap,
+        after: &ClusterMap,
+        changed: Option<VmId>,
+    ) -> Vec<String> {
+        let mut blocked = outlook::restarts_blocked_by(before, after, changed);
+        if blocked.is_empty() {
+            return Vec::new();
+        }
+        self.visible_vms(after).filter_map(|vm| blocked.remove(&vm.id)).collect()
     }
 
     /// Records an action in the map, from which the leader and the hosts carry it out.
@@ -387,8 +406,8 @@ fn select<'a>(
     names.pop_first().map_or(Ok(selected), |name| Err(ApiError::not_found(ObjectType::Vm, name)))
 }
 
-/// Adds to the reason in an action's answer that it has cancelled a request, or has skipped the VM.
-fn with_remark(before: &ClusterMap, action: VmAction, mut shown: Vm) -> Vm {
+/// Adds to the reason in an action's answer that it has cancelled a request, has skipped the VM, or has `blocked` restarts.
+fn with_remarks(before: &ClusterMap, action: VmAction, mut shown: Vm, blocked: Vec<String>) -> Vm {
     let remark = before.vms.get(&VmId(shown.id)).and_then(|vm| match action {
         VmAction::Start => outlook::cancelled_by_start(before, vm),
         VmAction::Restart => {
@@ -396,8 +415,9 @@ fn with_remark(before: &ClusterMap, action: VmAction, mut shown: Vm) -> Vm {
         }
         VmAction::Shutdown | VmAction::Stop | VmAction::Reset => None,
     });
+    let remarks = remark.into_iter().chain(blocked);
     shown.reason =
-        shown.reason.into_iter().chain(remark).reduce(|reason, remark| format!("{reason}; {remark}"));
+        shown.reason.into_iter().chain(remarks).reduce(|reason, remark| format!("{reason}; {remark}"));
     shown
 }
 
