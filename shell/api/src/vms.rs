@@ -14,6 +14,9 @@ pub use holdfast_settings::{
     VmSettingsPatch,
 };
 
+/// The text in the `reason` of an action's answer after which warnings about the request follow.
+pub const WARNING_MARK: &str = "warning: ";
+
 /// The current state of a virtual machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]

@@ -6,8 +6,9 @@ use crate::global::Context;
 use crate::{output, value};
 use clap::Args;
 use holdfast_alarm::Code;
-use holdfast_api::vms::{ACT_ON_VMS, ActOnVms, VM, Vm, VmAction, VmState, action_endpoint};
+use holdfast_api::vms::{ACT_ON_VMS, ActOnVms, VM, Vm, VmAction, VmState, WARNING_MARK, action_endpoint};
 use holdfast_api::{ApiError, ErrorKind};
+use std::io::{Write, stderr};
 use tokio::time::{Instant, sleep};
 
 /// The virtual machines to which a power command applies.
@@ -39,6 +40,11 @@ impl Selection {
 pub(super) fn act(context: &Context, name: &str, action: VmAction) -> Result<(), Failure> {
     let mut vm = context.ask(action_endpoint(action), name)?;
     if matches!(action, VmAction::Start | VmAction::Restart) && vm.state != VmState::Running {
+        // Only the first answer has the warnings.
+        for warning in vm.reason.iter().flat_map(|reason| reason.split(WARNING_MARK).skip(1)) {
+            let warning = output::printable(warning.trim_end_matches("; "));
+            writeln!(stderr(), "Virtual machine {warning}.").map_err(Failure::Output)?;
+        }
         vm = context.block_on(async { Ok(until_running(&context.client()?, name).await?) })?;
     }
     if action == VmAction::Stop {

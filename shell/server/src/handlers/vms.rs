@@ -9,7 +9,7 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::vms::{
     ACT_ON_VMS, ActOnVms, CREATE_VM, DELETE_VM, DeleteVm, FREEZE_VM, FreezeVm, Frozen, MIGRATE_VM, MigrateVm,
-    SelectedVms, THAW_VM, VM, VM_CONSOLE, VM_SCREEN, VMS, Vm, VmAction, action_endpoint,
+    SelectedVms, THAW_VM, VM, VM_CONSOLE, VM_SCREEN, VMS, Vm, VmAction, WARNING_MARK, action_endpoint,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
@@ -415,7 +415,7 @@ fn with_remarks(before: &ClusterMap, action: VmAction, mut shown: Vm, blocked: V
         }
         VmAction::Shutdown | VmAction::Stop | VmAction::Reset => None,
     });
-    let remarks = remark.into_iter().chain(blocked);
+    let remarks = remark.into_iter().chain(blocked.into_iter().map(|text| format!("{WARNING_MARK}{text}")));
     shown.reason =
         shown.reason.into_iter().chain(remarks).reduce(|reason, remark| format!("{reason}; {remark}"));
     shown
