@@ -146,6 +146,45 @@ fn a_recovery_stops_a_restore_in_place() {
 }
 
 #[test]
+fn after_a_recovery_no_task_overwrites_or_deletes_the_volumes_that_it_was_filling() {
+    let restore = |new| {
+        Command::Backup(BackupCommand::Restore {
+            target: "nas".into(),
+            backup: "b1".into(),
+            new,
+            accept_loss: false,
+            task: NewTask::default().into(),
+            now: NOW,
+        })
+    };
+    let Command::Vm(VmCommand::Create(vm)) = new_vm("web", &["a"], false) else { unreachable!() };
+    let creations = [
+        new_vm("web", &["a"], true),
+        restore(Restored::Volume(vm.disks[0].clone(), 0)),
+        restore(Restored::Vm(vm, vec![Some(0)], None, Vec::new())),
+    ];
+
+    for creation in creations {
+        let mut map = cluster(3);
+        let target =
+            BackupCommand::AddTarget { name: "nas".into(), target: Default::default(), last_sequence: 0 };
+        ok(&mut map, Command::Backup(target));
+        ok(&mut map, creation);
+        let vms = map.vms.len();
+
+        recover(&mut map, &[HostId(3)].into());
+        assert!(!map.restore_state(TaskId(1)).is_some_and(|state| state.may_move()));
+        ok(
+            &mut map,
+            Command::Task(TaskCommand::End { task: TaskId(1), error: Some("lost".into()), now: NOW }),
+        );
+        assert_eq!((map.vms.len(), map.volumes.len()), (vms, 1));
+        assert_eq!(writer(&map), Some(ProcessId::NOBODY));
+        assert!(map.vms.values().all(|vm| map.rollback_of(vm).is_some()), "the VM does not start");
+    }
+}
+
+#[test]
 fn after_a_recovery_a_rollback_counts_as_half_done() {
     let fail = Command::Task(TaskCommand::End { task: TaskId(1), error: Some("lost".into()), now: NOW });
 
