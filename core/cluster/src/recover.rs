@@ -18,7 +18,7 @@ use crate::hosts::leases;
 use crate::segments::loss::{continue_with, disown, is_exchanging, too_few_survivors};
 use crate::snapshots::apply::rollback::task_has_space;
 use crate::snapshots::mark_doubtful;
-use crate::{ClusterMap, Disk, Format, HostState, MAX_TASK_MOVES};
+use crate::{ClusterMap, Disk, Format, HostState, MAX_TASK_MOVES, Rollback, tasks, vms};
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{Generation, HostId, LogPosition, Lsn, ProcessIncarnation, SnapshotNumber};
 
@@ -52,10 +52,10 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     map.stop_update("the cluster was recovered");
     map.update.make_mut().attempt += LEAP;
 
-    stop_rollbacks(map);
+    stop_writing_tasks(map);
     if map.format >= Format::V0_2 {
         // The lost part of the log may have withdrawn a deletion.
-        crate::vms::deletion::cancel_all(map);
+        vms::deletion::cancel_all(map);
     }
 
     map.disks.values_mut().filter(|d| lost.contains(&d.host)).for_each(Disk::give_up);
@@ -87,14 +87,30 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     crate::apply::invariants::check(map);
 }
 
-/// Makes the leader fail all rollbacks and restores in place, and leaves their volumes read-only.
-fn stop_rollbacks(map: &mut ClusterMap) {
-    let tasks = BTreeSet::from_iter(map.rollbacks.values().filter_map(|rollback| rollback.task));
-    for task in tasks {
-        // The lost part of the log may have let the task write.
+/// Makes the leader fail all tasks that write volumes, and leaves these volumes read-only.
+///
+/// The lost part of the log may have finished such a task. Continuing it would then overwrite later writes, and deleting
+/// its new volumes would lose them.
+fn stop_writing_tasks(map: &mut ClusterMap) {
+    // The lost part of the log may have let a rollback write.
+    for task in BTreeSet::from_iter(map.rollbacks.values().filter_map(|rollback| rollback.task)) {
         task_has_space(map, task);
-        // It may also have finished the task. Continuing would then overwrite later writes.
-        restore::forbid_moves(map, task);
+    }
+
+    let mut new_volumes = restore::abandon_all(map);
+    let unfinished = map.real_vms().filter(|vm| vm.creation_task.is_some());
+    for vm in Vec::from_iter(unfinished.cloned()) {
+        new_volumes.extend(vm.spec.own_volumes());
+        tasks::finish_creation(map, vm.id);
+        // A repeated import must not take the VM for complete.
+        vms::change(map, vm.id, |vm| vm.imported_from = None);
+    }
+
+    // The record of an interrupted rollback raises an alarm, and keeps a VM from starting on half-written disks.
+    new_volumes.retain(|volume| map.volumes.contains_key(volume));
+    for volume in new_volumes {
+        map.rollbacks.insert(volume, Rollback { has_begun: true, ..Rollback::default() }.into());
+        vms::make_read_only(map, volume);
     }
 
     if map.format >= Format::V0_2 {

@@ -171,13 +171,24 @@ fn update(map: &mut ClusterMap, task: TaskId, host: HostId, point: Option<Restor
     Some(())
 }
 
-/// Makes the task end with its daemon, if it is a restore.
-pub(crate) fn forbid_moves(map: &mut ClusterMap, task: TaskId) {
-    if let Ok(task) = tasks::running(map, task)
-        && let TaskWork::Backup(BackupJob { work: BackupWork::Restore { state, .. }, .. }) = &mut task.work
-    {
-        state.make_mut().moves = crate::MAX_TASK_MOVES;
+/// Makes all restores end with their daemons. Takes the new volumes from them, which their failure would delete, and
+/// returns these. A rehearsal is not changed.
+pub(crate) fn abandon_all(map: &mut ClusterMap) -> Vec<VolumeId> {
+    let mut new_volumes = Vec::new();
+    for task in map.tasks.values_mut().filter(|task| task.ended.is_none()) {
+        let TaskWork::Backup(job) = &mut task.make_mut().work else { continue };
+        match &mut job.work {
+            BackupWork::Restore { volumes, state, .. } if state.rehearsal.is_none() => {
+                state.make_mut().moves = crate::MAX_TASK_MOVES;
+                if state.in_place.is_none() {
+                    new_volumes.extend(core::mem::take(volumes).into_iter().map(|(volume, _)| volume));
+                }
+            }
+            BackupWork::RestoreSite { state, .. } => state.make_mut().moves = crate::MAX_TASK_MOVES,
+            _ => {}
+        }
     }
+    new_volumes
 }
 
 fn check_free(map: &ClusterMap, subject: Subject, volumes: &[VolumeId]) -> Result<(), CommandError> {
