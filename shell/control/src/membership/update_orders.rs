@@ -92,10 +92,11 @@ async fn advance(shared: &Shared, order: UpdateOrder) -> io::Result<Option<Updat
     }
 
     let request = format!("{action} {:x}-{}\n", shared.map().cluster.0, order.attempt);
-    if read("order").await? == request {
-        let report = parse_result(&read("result").await?, boot)?;
-        // Only the next boot completes a reboot.
-        return Ok((order.action != UpdateAction::Reboot { from: boot }).then_some(report));
+    let result = read("result").await?;
+    match progress(&request, &read("order").await?, &result) {
+        Progress::Due => {}
+        Progress::AwaitsBoot => return Ok(None),
+        Progress::Ended => return parse_result(&result, boot).map(Some),
     }
 
     // The local map may be old, after a start or in a partition.
@@ -104,6 +105,26 @@ async fn advance(shared: &Shared, order: UpdateOrder) -> io::Result<Option<Updat
         start(request).await.map_err(|error| io::Error::other(format!("cannot start {UNIT}: {error}")))?;
     }
     Ok(None)
+}
+
+/// The state of a request while the script does not run.
+#[derive(Debug, PartialEq, Eq)]
+enum Progress {
+    Due,
+    /// The host is about to reboot. It must not report, because any report means that VMs may start on it.
+    AwaitsBoot,
+    Ended,
+}
+
+/// Returns the state of `request`, given the script's last order and its result.
+fn progress(request: &str, order: &str, result: &str) -> Progress {
+    match (order == request, is_going_down(order, result)) {
+        // A script that was killed has left no result, and its own order fails.
+        (true, true) if result.is_empty() => Progress::Ended,
+        (_, true) => Progress::AwaitsBoot,
+        (true, false) => Progress::Ended,
+        (false, false) => Progress::Due,
+    }
 }
 
 /// Returns true if no step is under way, and no reboot is about to follow one.
@@ -178,6 +199,26 @@ fn parse_result(result: &str, boot: BootId) -> io::Result<UpdateReport> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_order_starts_or_ends_while_the_host_goes_down() {
+        let reboot = "restart-host 1-3\n";
+        let refresh = "refresh 1-5\n";
+        let done = "done 0 0 false false\n";
+        let failed = "failed systemd has refused\n";
+        for (request, order, result, expected) in [
+            (reboot, reboot, done, Progress::AwaitsBoot),
+            (reboot, reboot, failed, Progress::Ended),
+            (reboot, reboot, "", Progress::Ended),
+            (refresh, reboot, done, Progress::AwaitsBoot),
+            (refresh, reboot, "", Progress::AwaitsBoot),
+            (refresh, reboot, failed, Progress::Due),
+            (refresh, "", "", Progress::Due),
+            (refresh, refresh, done, Progress::Ended),
+        ] {
+            assert_eq!(progress(request, order, result), expected, "{request}{order}{result}");
+        }
+    }
 
     #[test]
     fn a_reboot_is_under_way_until_it_fails_or_the_boot_removes_its_files() {
