@@ -215,6 +215,12 @@ impl Lifecycle {
         !matches!(self, Self::Stopping(_) | Self::Ended(_))
     }
 
+    /// Returns true if the watchdog can watch the process. It ignores the program that first starts a guest's TPM, so
+    /// the process must have answered as QEMU.
+    pub fn is_watchable(&self) -> bool {
+        *self != Self::Starting
+    }
+
     /// Returns the exit reason if the process has exited.
     pub fn exit_reason(&self) -> Option<&ExitReason> {
         match self {

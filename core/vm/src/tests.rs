@@ -344,3 +344,9 @@ fn only_virtio_on_a_tap_gets_a_queue_for_each_of_several_cpus() {
         assert_eq!(other.with_queues_for(4).queues, None);
     }
 }
+
+#[test]
+fn a_process_is_watchable_once_qemu_has_answered_and_before_its_guest_runs() {
+    assert!(!Lifecycle::Starting.is_watchable());
+    assert!(Lifecycle::Starting.after(&ProcessInput::Status(RunState::Prelaunch)).is_watchable());
+}

@@ -11,7 +11,6 @@ use holdfast_data::boot_time;
 use holdfast_director::ha::Contact;
 use holdfast_events::VmEvent;
 use holdfast_types::{ProcessId, Time};
-use holdfast_vm::Lifecycle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -130,9 +129,8 @@ async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receive
     }
 }
 
-/// Returns the processes that have answered as QEMU. The watchdog ignores the program that first starts a guest's TPM.
 fn watchable_processes(vms: &LocalVms) -> BTreeSet<ProcessId> {
-    let answered = vms.all().into_iter().flatten().filter(|it| *it.state().borrow() != Lifecycle::Starting);
+    let answered = vms.all().into_iter().flatten().filter(|it| it.state().borrow().is_watchable());
     answered.map(|it| ProcessId(it.launch().process)).collect()
 }
 

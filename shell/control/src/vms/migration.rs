@@ -47,10 +47,7 @@ pub(crate) async fn send(
     migration: &OutgoingMigration,
 ) -> Result<(), String> {
     let process = vms.process(migration.source).ok_or("the VM has no process on this host yet")?;
-    // A target with version 0.1 would never resume such a guest.
-    let has_not_run =
-        matches!(*process.state().borrow(), Lifecycle::Starting | Lifecycle::Paused(PauseReason::Prelaunch));
-    if has_not_run && shared.map().format < holdfast_cluster::Format::V0_2 {
+    if OutgoingMigration::is_too_early(shared.map().format, &process.state().borrow()) {
         return Err("the guest is still starting; try again when it runs".into());
     }
     if let Some(adapter) = migration.outdated_adapter(&shared.map(), &process.launch().interfaces) {

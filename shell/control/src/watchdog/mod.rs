@@ -134,3 +134,27 @@ impl Watchdog {
         if status.success() { Ok(()) } else { Err(io::Error::other(format!("it does not start ({status})"))) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::net::UnixListener;
+
+    #[tokio::test]
+    async fn the_successor_of_a_dead_watchdog_gets_the_leases_in_the_same_renewal() {
+        let folder = tempfile::tempdir().unwrap();
+        let listener = UnixListener::bind(folder.path().join(SOCKET)).unwrap();
+        let mut watchdog = Watchdog::new(folder.path().into(), HostId(1));
+
+        // Each connection stands for a watchdog that ends after one line.
+        for pid in [Some(10), Some(11)] {
+            let guest = Guest { process: ProcessId(1), pid, lease_ends: None };
+            assert!(watchdog.tell(&[guest], false).await);
+
+            let (stream, _) = listener.accept().await.unwrap();
+            let mut line = String::new();
+            BufReader::new(stream).read_line(&mut line).await.unwrap();
+            assert_eq!(serde_json::from_str::<Vec<Guest>>(&line).unwrap()[0].pid, pid);
+        }
+    }
+}
