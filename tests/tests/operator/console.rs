@@ -195,7 +195,8 @@ fn the_console_finds_vms_and_starts_the_selected_ones_with_one_request() {
     browser.evaluate("document.querySelector('th input').click()");
     click(&mut browser, ".selection", "Start 2…");
     click(&mut browser, "dialog[open]", "Start");
-    browser.wait_text(&["pending"]);
+    // The notification gives the reason why each VM waits.
+    browser.wait_text(&["pending", "db: ", "web: "]);
 
     assert_eq!(
         ["db", "mail", "web"].map(|name| cluster.vm(name)["state"] == "stopped"),
