@@ -1,7 +1,7 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 // The type of an action, and the buttons and menus that offer actions. The actions themselves are in `actions/`.
 import { callApi } from "./api.js";
-import { showError, note, openDialog } from "./dialog.js";
+import { showError, note, openDialog, warn } from "./dialog.js";
 import { count } from "./format.js";
 import { Icon } from "./icons.js";
 import { lazy } from "./lazy.js";
@@ -9,11 +9,18 @@ import { openMenu } from "./palette.js";
 import { Text, outcome } from "./parts.js";
 import { permits } from "./rights.js";
 import { all, readOnlyReason } from "./store.js";
-export function startAction({ run, order }, it) {
+export function startAction({ run, order, warnings }, it) {
     if (!order)
         return run?.(it);
     const [method, path, said, body] = order(it);
-    void callApi(method, path, body).then(() => note(said), showError);
+    const report = (answer) => {
+        const found = warnings?.(answer) ?? [];
+        if (found.length)
+            warn(found);
+        else
+            note(said);
+    };
+    void callApi(method, path, body).then(report, showError);
 }
 const registry = lazy(() => import("./actions/index.js"));
 const actionsOn = (type) => (registry.value?.actions[type] ?? []);
@@ -44,12 +51,12 @@ const bulkDialog = (action, them, name) => ({
         const wrong = [];
         for (const [at, it] of them.entries()) {
             if (!isOpen())
-                return note(`${action.label}: cancelled after ${at} of ${them.length}`, true);
+                return note(`${action.label}: cancelled after ${at} of ${them.length}`, "critical");
             const [method, path, , body] = action.order(it);
             await callApi(method, path, body).catch(({ message }) => wrong.push(`${name(it)}: ${message}`));
         }
         if (wrong.length)
-            note(_jsx(Text, { of: `${action.label}: ${wrong.length} of ${them.length} failed. ${wrong.slice(0, 3).join("; ")}` }), true);
+            note(_jsx(Text, { of: `${action.label}: ${wrong.length} of ${them.length} failed. ${wrong.slice(0, 3).join("; ")}` }), "critical");
         else
             return `${action.label}: all ${them.length}`;
     },
@@ -60,6 +67,11 @@ export const BulkActions = ({ of, them, name }) => (_jsx(_Fragment, { children: 
         const label = `${action.label}: all ${fitting.length}`;
         return fitting.length > 1 && _jsx(Button, { label: label, run: () => openDialog(bulkDialog(action, fitting, name)) }, action.label);
     }) }));
+/** Returns the reason in the answer to a start or a restart: why the VM waits, or that a request was cancelled or skipped. */
+export const obstacles = ({ name, state, reason, starts_on }, action = "start") => {
+    const isHindered = action === "start" ? starts_on == null : action === "restart" && state !== "restarting";
+    return reason && isHindered ? [`${name}: ${reason}.`] : [];
+};
 /** Buttons that apply an action to those of the selected VMs that it fits. The server gets them all in one request. */
 export const SelectedVms = ({ them }) => (_jsxs(_Fragment, { children: [_jsxs("small", { children: [them.length, " selected"] }), actionsOn("vm").filter(({ bulk }) => bulk).map((action) => {
             const { label, bulk, isDangerous } = action;
@@ -67,7 +79,11 @@ export const SelectedVms = ({ them }) => (_jsxs(_Fragment, { children: [_jsxs("s
             const vms = count(names.length, "VM");
             const run = () => openDialog({
                 title: `${verb} ${vms}?`, about: listed(names), verb,
-                request: () => ["POST", "/vm-actions", { action: bulk, names }], done: () => `The cluster will ${verb.toLowerCase()} ${vms}`,
+                request: () => ["POST", "/vm-actions", { action: bulk, names }],
+                done: ({ items }) => {
+                    const found = items.flatMap((vm) => obstacles(vm, bulk));
+                    return found.length ? warn(found) : `The cluster will ${verb.toLowerCase()} ${vms}`;
+                },
             });
             return names.length > 0 && _jsx(Button, { label: `${verb} ${names.length}…`, isDangerous: isDangerous, run: run }, label);
         })] }));
@@ -85,6 +101,6 @@ export function notifyFinishedTasks(before, who) {
         if (task.cancelled)
             note(_jsxs(_Fragment, { children: ["Cancelled: ", _jsx(Text, { of: task.description })] }));
         else if (task.state === "failed")
-            note(_jsxs(_Fragment, { children: ["Failed: ", _jsx(Text, { of: `${task.description}: ${task.error}` })] }), true);
+            note(_jsxs(_Fragment, { children: ["Failed: ", _jsx(Text, { of: `${task.description}: ${task.error}` })] }), "critical");
     }
 }

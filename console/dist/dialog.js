@@ -158,20 +158,28 @@ function Input({ field, wrong }) {
 }
 const notes = signal([]);
 let lastNote = 0;
-/** Display time of a success notification. Errors stay until the user closes them. */
+/** Display time of a success notification. Warnings and errors stay until the user closes them. */
 const NOTE_MS = 6000;
-export function note(text, isWrong = false) {
+export function note(text, tone = "ok") {
     const id = ++lastNote;
-    notes.value = [...notes.value.slice(-3), { id, text, isWrong }];
-    if (!isWrong)
+    notes.value = [...notes.value.slice(-3), { id, text, tone }];
+    if (tone === "ok")
         setTimeout(() => drop(id), NOTE_MS);
 }
 const drop = (id) => (notes.value = notes.value.filter((one) => one.id !== id));
+/** Number of warnings that fit into a notification. */
+const MAX_WARNINGS = 3;
+/** Shows the warnings in the answer to an accepted request, if it has any. */
+export function warn(warnings = []) {
+    const rest = warnings.length > MAX_WARNINGS ? [`And ${warnings.length - MAX_WARNINGS} more.`] : [];
+    if (warnings.length)
+        note(_jsx(Text, { of: [...warnings.slice(0, MAX_WARNINGS), ...rest].join(" ") }), "warning");
+}
 /** Shows an API error as a notification. */
 export function showError(error) {
     if (error === CANCELLED)
         return;
     const { message, hint } = error;
-    note(_jsxs(_Fragment, { children: [_jsx(Text, { of: message }), hint && _jsxs(_Fragment, { children: [" \u2013 ", _jsx(Text, { of: hint })] })] }), true);
+    note(_jsxs(_Fragment, { children: [_jsx(Text, { of: message }), hint && _jsxs(_Fragment, { children: [" \u2013 ", _jsx(Text, { of: hint })] })] }), "critical");
 }
-export const Notes = () => (_jsx("div", { class: "notes", role: "status", children: notes.value.map(({ id, text, isWrong }) => (_jsxs("p", { class: isWrong ? "wrong" : "", children: [_jsx(Icon, { of: isWrong ? "critical" : "ok" }), _jsx("span", { children: text }), _jsx("button", { class: "bare", "aria-label": "Close", onClick: () => drop(id), children: _jsx(Icon, { of: "close" }) })] }, id))) }));
+export const Notes = () => (_jsx("div", { class: "notes", role: "status", children: notes.value.map(({ id, text, tone }) => (_jsxs("p", { class: tone === "critical" ? "wrong" : tone, children: [_jsx(Icon, { of: tone }), _jsx("span", { children: text }), _jsx("button", { class: "bare", "aria-label": "Close", onClick: () => drop(id), children: _jsx(Icon, { of: "close" }) })] }, id))) }));

@@ -1,6 +1,6 @@
 // The type of an action, and the buttons and menus that offer actions. The actions themselves are in `actions/`.
 import { callApi } from "./api.js";
-import { type Question, showError, note, openDialog } from "./dialog.js";
+import { type Question, showError, note, openDialog, warn } from "./dialog.js";
 import { count } from "./format.js";
 import { Icon } from "./icons.js";
 import { lazy } from "./lazy.js";
@@ -21,6 +21,8 @@ export interface Action<T> extends Needs<T> {
   run?: (it: T) => void;
   /** Builds the request of an action that needs no input. These actions can also run in bulk. */
   order?: (it: T) => Order;
+  /** Returns the warnings in the answer to `order`. They replace its notification. */
+  warnings?: (answer: never) => string[];
   /** True if the action keeps disks busy, and so must not run in bulk. */
   isHeavy?: boolean;
   /** The name under which the API applies the action to several VMs at once. */
@@ -30,10 +32,15 @@ export interface Action<T> extends Needs<T> {
 /** An API request, with the notification to show when it succeeds. */
 type Order = [method: "POST" | "PUT" | "PATCH" | "DELETE", path: string, said: string, body?: object];
 
-export function startAction<T>({ run, order }: Action<T>, it: T) {
+export function startAction<T>({ run, order, warnings }: Action<T>, it: T) {
   if (!order) return run?.(it);
   const [method, path, said, body] = order(it);
-  void callApi(method, path, body).then(() => note(said), showError);
+  const report = (answer: never) => {
+    const found = warnings?.(answer) ?? [];
+    if (found.length) warn(found);
+    else note(said);
+  };
+  void callApi<never>(method, path, body).then(report, showError);
 }
 
 /** An action that needs no object. `type` names the group of buttons that offers it. */
@@ -98,11 +105,11 @@ const bulkDialog = <T,>(action: Action<T>, them: T[], name: (it: T) => string): 
   act: async (_, isOpen) => {
     const wrong: string[] = [];
     for (const [at, it] of them.entries()) {
-      if (!isOpen()) return note(`${action.label}: cancelled after ${at} of ${them.length}`, true);
+      if (!isOpen()) return note(`${action.label}: cancelled after ${at} of ${them.length}`, "critical");
       const [method, path, , body] = action.order!(it);
       await callApi(method, path, body).catch(({ message }: Error) => wrong.push(`${name(it)}: ${message}`));
     }
-    if (wrong.length) note(<Text of={`${action.label}: ${wrong.length} of ${them.length} failed. ${wrong.slice(0, 3).join("; ")}`} />, true);
+    if (wrong.length) note(<Text of={`${action.label}: ${wrong.length} of ${them.length} failed. ${wrong.slice(0, 3).join("; ")}`} />, "critical");
     else return `${action.label}: all ${them.length}`;
   },
 });
@@ -118,6 +125,12 @@ export const BulkActions = <N extends ObjectType>({ of, them, name }: { of: N; t
   </>
 );
 
+/** Returns the reason in the answer to a start or a restart: why the VM waits, or that a request was cancelled or skipped. */
+export const obstacles = ({ name, state, reason, starts_on }: Vm, action: Action<Vm>["bulk"] = "start") => {
+  const isHindered = action === "start" ? starts_on == null : action === "restart" && state !== "restarting";
+  return reason && isHindered ? [`${name}: ${reason}.`] : [];
+};
+
 /** Buttons that apply an action to those of the selected VMs that it fits. The server gets them all in one request. */
 export const SelectedVms = ({ them }: { them: Vm[] }) => (
   <>
@@ -129,7 +142,11 @@ export const SelectedVms = ({ them }: { them: Vm[] }) => (
       const run = () =>
         openDialog({
           title: `${verb} ${vms}?`, about: listed(names), verb,
-          request: () => ["POST", "/vm-actions", { action: bulk, names }], done: () => `The cluster will ${verb.toLowerCase()} ${vms}`,
+          request: () => ["POST", "/vm-actions", { action: bulk, names }],
+          done: ({ items }: { items: Vm[] }) => {
+            const found = items.flatMap((vm) => obstacles(vm, bulk));
+            return found.length ? warn(found) : `The cluster will ${verb.toLowerCase()} ${vms}`;
+          },
         });
       return names.length > 0 && <Button key={label} label={`${verb} ${names.length}…`} isDangerous={isDangerous} run={run} />;
     })}
@@ -152,6 +169,6 @@ export function notifyFinishedTasks(before: Map<number, Task>, who: string) {
     if (location.pathname === `/imports/${task.id}`) continue;
     if (task.state === "done") note(<>Done: <Text of={task.description} />{outcome(task) && ` – ${outcome(task)}`}</>);
     if (task.cancelled) note(<>Cancelled: <Text of={task.description} /></>);
-    else if (task.state === "failed") note(<>Failed: <Text of={`${task.description}: ${task.error}`} /></>, true);
+    else if (task.state === "failed") note(<>Failed: <Text of={`${task.description}: ${task.error}`} /></>, "critical");
   }
 }

@@ -274,32 +274,41 @@ function Input({ field, wrong }: { field: Field; wrong?: ComponentChildren }) {
 interface Note {
   id: number;
   text: ComponentChildren;
-  isWrong: boolean;
+  tone: "ok" | "warning" | "critical";
 }
 const notes = signal<Note[]>([]);
 let lastNote = 0;
-/** Display time of a success notification. Errors stay until the user closes them. */
+/** Display time of a success notification. Warnings and errors stay until the user closes them. */
 const NOTE_MS = 6000;
 
-export function note(text: ComponentChildren, isWrong = false) {
+export function note(text: ComponentChildren, tone: Note["tone"] = "ok") {
   const id = ++lastNote;
-  notes.value = [...notes.value.slice(-3), { id, text, isWrong }];
-  if (!isWrong) setTimeout(() => drop(id), NOTE_MS);
+  notes.value = [...notes.value.slice(-3), { id, text, tone }];
+  if (tone === "ok") setTimeout(() => drop(id), NOTE_MS);
 }
 const drop = (id: number) => (notes.value = notes.value.filter((one) => one.id !== id));
+
+/** Number of warnings that fit into a notification. */
+const MAX_WARNINGS = 3;
+
+/** Shows the warnings in the answer to an accepted request, if it has any. */
+export function warn(warnings: string[] = []) {
+  const rest = warnings.length > MAX_WARNINGS ? [`And ${warnings.length - MAX_WARNINGS} more.`] : [];
+  if (warnings.length) note(<Text of={[...warnings.slice(0, MAX_WARNINGS), ...rest].join(" ")} />, "warning");
+}
 
 /** Shows an API error as a notification. */
 export function showError(error: unknown) {
   if (error === CANCELLED) return;
   const { message, hint } = error as Refused;
-  note(<><Text of={message} />{hint && <> – <Text of={hint} /></>}</>, true);
+  note(<><Text of={message} />{hint && <> – <Text of={hint} /></>}</>, "critical");
 }
 
 export const Notes = () => (
   <div class="notes" role="status">
-    {notes.value.map(({ id, text, isWrong }) => (
-      <p key={id} class={isWrong ? "wrong" : ""}>
-        <Icon of={isWrong ? "critical" : "ok"} />
+    {notes.value.map(({ id, text, tone }) => (
+      <p key={id} class={tone === "critical" ? "wrong" : tone}>
+        <Icon of={tone} />
         <span>{text}</span>
         <button class="bare" aria-label="Close" onClick={() => drop(id)}><Icon of="close" /></button>
       </p>

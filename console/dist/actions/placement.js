@@ -1,6 +1,6 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 import { Refused, callApi, dryRun, pathSegment } from "../api.js";
-import { openDialog } from "../dialog.js";
+import { openDialog, warn } from "../dialog.js";
 import { all, hostName } from "../store.js";
 /** Number of VMs up to which the form offers a box for each. */
 const MAX_BOXES = 40;
@@ -13,6 +13,7 @@ function vmsField(value = []) {
 const hostsField = (value = []) => ({ name: "hosts", label: "Hosts", kind: "several", options: all("host").filter((host) => !host.tie_breaker).map((host) => host.name), value });
 const strictField = (value = false) => ({ name: "strict", label: "Strict: keep a VM off rather than start it against the rule", kind: "check", value });
 const path = (rule) => `/rules/${pathSegment(rule.name)}`;
+const showWarnings = (saved) => warn(saved.warnings);
 const ABOUT = "Running VMs migrate to keep the rule. No rule ever stops a running VM.";
 export const ruleActions = [
     {
@@ -20,7 +21,7 @@ export const ruleActions = [
         run: (rule) => openDialog({
             title: `Edit rule ${rule.name}`, about: ABOUT,
             fields: [vmsField(rule.vms), ...(rule.kind === "only-on" ? [hostsField(rule.hosts)] : []), strictField(rule.strict)],
-            verb: "Save",
+            verb: "Save", done: showWarnings,
             request: (values) => {
                 // The rule may also have VMs in the bin, which a whole list would drop.
                 const [vms, hosts] = [values.vms, values.hosts];
@@ -75,7 +76,7 @@ export const placementCreations = [
                 { name: "kind", label: "Keep the VMs", kind: "one", value: "apart", options: [["apart", "apart"], ["together", "together"], ["only-on", "on certain hosts"]] },
                 vmsField(), { ...hostsField(), hint: "only for a rule that keeps the VMs on certain hosts" }, strictField(),
             ],
-            verb: "Create", request: (values) => ["POST", "/rules", values],
+            verb: "Create", request: (values) => ["POST", "/rules", values], done: showWarnings,
         }),
     },
     {

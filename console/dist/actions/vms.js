@@ -1,6 +1,8 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+// The actions on a VM.
+import { obstacles } from "../actions.js";
 import { callApi, dryRun, pathSegment } from "../api.js";
-import { openDialog } from "../dialog.js";
+import { openDialog, warn } from "../dialog.js";
 import { splitNames } from "../format.js";
 import { Text } from "../parts.js";
 import { protections } from "../protection.js";
@@ -28,7 +30,7 @@ const change = (vm, body) => ({
     done: (changed) => {
         if (changed.name !== vm.name)
             leavePage(vmPath(vm), vmPath(changed));
-        return changed.warnings?.join(" ");
+        warn(changed.warnings);
     },
 });
 /** Returns only what the user has edited, so that the form does not undo somebody else's change. */
@@ -45,19 +47,22 @@ export const restart = {
         verb: "Restart", request: () => ["POST", `${vmPath(vm)}/restart`],
     }),
 };
+/** Returns the action that withdraws a request which waits for the guest. A start does that. */
+const cancel = (label, state) => ({
+    label, role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === state,
+    order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is no longer asked to shut down`], warnings: obstacles,
+});
 export const vmActions = [
-    { label: "Start", bulk: "start", role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`] },
+    { label: "Start", bulk: "start", role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`], warnings: obstacles },
     { label: "Screen", role: "operator", route: "GET /vms/{vm}/screen", vm: nameOf, fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "screen") },
     { label: "Serial console", role: "operator", route: "GET /vms/{vm}/console", vm: nameOf, fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "console") },
     {
-        label: "Shut down", bulk: "shutdown", role: "operator", route: "POST /vms/{vm}/shutdown", vm: nameOf, fits: (vm) => vm.state === "running",
+        label: "Shut down", bulk: "shutdown", role: "operator", route: "POST /vms/{vm}/shutdown", vm: nameOf, fits: (vm) => vm.state === "running" || vm.state === "restarting",
         order: (vm) => ["POST", `${vmPath(vm)}/shutdown`, `${vm.name} was asked to shut down`],
     },
     restart,
-    {
-        label: "Cancel restart", role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === "restarting",
-        order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is no longer asked to shut down`],
-    },
+    cancel("Cancel restart", "restarting"),
+    cancel("Cancel shutdown", "shutting-down"),
     {
         label: "Migrate…", role: "operator", route: "POST /vms/{vm}/migrate", vm: nameOf, fits: (vm) => vm.state === "running" && !vm.migration_target,
         run: (vm) => openDialog({
@@ -79,7 +84,7 @@ export const vmActions = [
                 { name: "overcommit", label: "Overcommit: change it even if some VMs could not restart after a host failure", kind: "check" },
             ]),
             verb: "Change",
-            request: (values) => ["PATCH", vmPath(vm), { ...changedSettings(vm.pending_config ?? vm, values), ...(!may("admin") && { cdroms: undefined }) }],
+            ...change(vm, (values) => ({ ...changedSettings(vm.pending_config ?? vm, values), ...(!may("admin") && { cdroms: undefined }) })),
         }),
     },
     {

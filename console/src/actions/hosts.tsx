@@ -9,7 +9,7 @@ import type { Expulsion, Host, Maintenance, Token } from "../types.js";
 import { giveUp, leavePage } from "./shared.js";
 
 /** Lists the VMs that maintenance evacuates, with their destinations. */
-const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses_majority }: Maintenance) => (
+const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses_majority, warnings }: Maintenance) => (
   <>
     {vms.length === 0 && <p>No VMs run on this host.</p>}
     <ul>
@@ -17,6 +17,7 @@ const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses
         <li key={vm}>{to ? `${vm} migrates to ${hostName(to)}${breaks_rule ? `, which breaks rule ${breaks_rule}` : ""}` : <>{vm} stays: <Text of={reason ?? "no other host can run it"} /></>}</li>
       ))}
     </ul>
+    {warnings?.map((warning) => <p key={warning} class="wrong"><Icon of="warning" /> <span><Text of={warning} /></span></p>)}
     {!!degraded_volumes?.length && <p class="wrong"><Icon of="warning" /> Do not stop this host yet. These volumes would wait for it, because too few of their other copies are in sync: {degraded_volumes.join(", ")}.</p>}
     {!!single_copy_volumes?.length && <p class="wrong"><Icon of="warning" /> These volumes have their only copy on this host, and wait while it is stopped: {single_copy_volumes.join(", ")}.</p>}
     {stop_loses_majority && <p class="wrong"><Icon of="warning" /> The control plane has no majority while this host is stopped.</p>}

@@ -1,7 +1,7 @@
 // The actions on placement rules, and on the balance of the VMs.
 import type { Action, Creation } from "../actions.js";
 import { Refused, callApi, dryRun, pathSegment } from "../api.js";
-import { type Field, openDialog } from "../dialog.js";
+import { type Field, openDialog, warn } from "../dialog.js";
 import { all, hostName } from "../store.js";
 import type { ClusterSettings, PlacementRule, VmBalance } from "../types.js";
 
@@ -18,6 +18,7 @@ function vmsField(value: string[] = []): Field {
 const hostsField = (value: string[] = []): Field => ({ name: "hosts", label: "Hosts", kind: "several", options: all("host").filter((host) => !host.tie_breaker).map((host) => host.name), value });
 const strictField = (value = false): Field => ({ name: "strict", label: "Strict: keep a VM off rather than start it against the rule", kind: "check", value });
 const path = (rule: PlacementRule) => `/rules/${pathSegment(rule.name)}`;
+const showWarnings = (saved: PlacementRule) => warn(saved.warnings);
 const ABOUT = "Running VMs migrate to keep the rule. No rule ever stops a running VM.";
 
 export const ruleActions: Action<PlacementRule>[] = [
@@ -27,7 +28,7 @@ export const ruleActions: Action<PlacementRule>[] = [
       openDialog({
         title: `Edit rule ${rule.name}`, about: ABOUT,
         fields: [vmsField(rule.vms), ...(rule.kind === "only-on" ? [hostsField(rule.hosts)] : []), strictField(rule.strict)],
-        verb: "Save",
+        verb: "Save", done: showWarnings,
         request: (values) => {
           // The rule may also have VMs in the bin, which a whole list would drop.
           const [vms, hosts] = [values.vms as string[], values.hosts as string[] | undefined];
@@ -96,7 +97,7 @@ export const placementCreations: Creation[] = [
           { name: "kind", label: "Keep the VMs", kind: "one", value: "apart", options: [["apart", "apart"], ["together", "together"], ["only-on", "on certain hosts"]] },
           vmsField(), { ...hostsField(), hint: "only for a rule that keeps the VMs on certain hosts" }, strictField(),
         ],
-        verb: "Create", request: (values) => ["POST", "/rules", values],
+        verb: "Create", request: (values) => ["POST", "/rules", values], done: showWarnings,
       }),
   },
   {

@@ -1,7 +1,7 @@
 // The actions on a VM.
-import type { Action } from "../actions.js";
+import { type Action, obstacles } from "../actions.js";
 import { type ApiRequest, callApi, dryRun, pathSegment } from "../api.js";
-import { type Field, type Values, openDialog } from "../dialog.js";
+import { type Field, type Values, openDialog, warn } from "../dialog.js";
 import { splitNames } from "../format.js";
 import { Text } from "../parts.js";
 import { protections } from "../protection.js";
@@ -34,7 +34,7 @@ const change = (vm: Vm, body: (values: Values) => Values) => ({
   request: (values: Values): ApiRequest => ["PATCH", vmPath(vm), body(values)],
   done: (changed: ChangedVm) => {
     if (changed.name !== vm.name) leavePage(vmPath(vm), vmPath(changed));
-    return changed.warnings?.join(" ");
+    warn(changed.warnings);
   },
 });
 
@@ -55,19 +55,23 @@ export const restart: Action<Vm> = {
     }),
 };
 
+/** Returns the action that withdraws a request which waits for the guest. A start does that. */
+const cancel = (label: string, state: Vm["state"]): Action<Vm> => ({
+  label, role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === state,
+  order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is no longer asked to shut down`], warnings: obstacles,
+});
+
 export const vmActions: Action<Vm>[] = [
-  { label: "Start", bulk: "start", role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`] },
+  { label: "Start", bulk: "start", role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`], warnings: obstacles },
   { label: "Screen", role: "operator", route: "GET /vms/{vm}/screen", vm: nameOf, fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "screen") },
   { label: "Serial console", role: "operator", route: "GET /vms/{vm}/console", vm: nameOf, fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "console") },
   {
-    label: "Shut down", bulk: "shutdown", role: "operator", route: "POST /vms/{vm}/shutdown", vm: nameOf, fits: (vm) => vm.state === "running",
+    label: "Shut down", bulk: "shutdown", role: "operator", route: "POST /vms/{vm}/shutdown", vm: nameOf, fits: (vm) => vm.state === "running" || vm.state === "restarting",
     order: (vm) => ["POST", `${vmPath(vm)}/shutdown`, `${vm.name} was asked to shut down`],
   },
   restart,
-  {
-    label: "Cancel restart", role: "operator", route: "POST /vms/{vm}/start", vm: nameOf, fits: (vm) => vm.state === "restarting",
-    order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is no longer asked to shut down`],
-  },
+  cancel("Cancel restart", "restarting"),
+  cancel("Cancel shutdown", "shutting-down"),
   {
     label: "Migrate…", role: "operator", route: "POST /vms/{vm}/migrate", vm: nameOf, fits: (vm) => vm.state === "running" && !vm.migration_target,
     run: (vm) =>
@@ -91,7 +95,7 @@ export const vmActions: Action<Vm>[] = [
           { name: "overcommit", label: "Overcommit: change it even if some VMs could not restart after a host failure", kind: "check" },
         ]),
         verb: "Change",
-        request: (values) => ["PATCH", vmPath(vm), { ...changedSettings(vm.pending_config ?? vm, values), ...(!may("admin") && { cdroms: undefined }) }],
+        ...change(vm, (values) => ({ ...changedSettings(vm.pending_config ?? vm, values), ...(!may("admin") && { cdroms: undefined }) })),
       }),
   },
   {
