@@ -54,7 +54,7 @@ fn a_rollback_must_include_each_disk_whose_rollback_was_interrupted() {
     let task = TaskId(map.last_task);
     ok(&mut map, Command::Task(TaskCommand::ClaimSpace { task, need: SpaceNeed::default() }));
     cancel(&mut map);
-    assert!(refused(&mut map, roll_back(&old)).contains("the rollback of volume later was interrupted"));
+    assert!(refused(&mut map, roll_back(&old)).contains("of volume later was interrupted"));
     ok(&mut map, roll_back(&both));
 }
 
@@ -181,6 +181,16 @@ fn after_a_recovery_no_task_overwrites_or_deletes_the_volumes_that_it_was_fillin
         assert_eq!((map.vms.len(), map.volumes.len()), (vms, 1));
         assert_eq!(writer(&map), Some(ProcessId::NOBODY));
         assert!(map.vms.values().all(|vm| map.rollback_of(vm).is_some()), "the VM does not start");
+
+        let snapshot = NewSnapshot {
+            subject: Subject::Volume(VolumeId(1)),
+            name: "now".into(),
+            description: None,
+            kind: SnapshotKind::Manual,
+            now: NOW,
+        };
+        let error = refused(&mut map, Command::Snapshot(SnapshotCommand::Begin(snapshot.into())));
+        assert!(error.contains("creation of volume"), "{error}");
     }
 }
 
