@@ -339,9 +339,10 @@ codes! {
         advice: "`holdfast events` shows why the snapshot failed",
     }
     RollbackUnfinished = "rollback-unfinished", Critical after 0 s, Degraded {
-        title: "A rollback was interrupted",
-        impact: "The volume mixes two states. It is read-only, and its VM does not start.",
-        advice: "run the rollback, or the restore in place, again",
+        title: "A rollback, restore or creation was interrupted",
+        impact: "The volume may be half-written. It is read-only, and its VM does not start.",
+        advice: "repeat a rollback or a restore in place; if the volume is new, copy what you need from it, \
+            delete it or its VM, and repeat the command that created it",
     }
     BackupOverdue = "backup-overdue", Warning after 0 s, Healthy {
         title: "A scheduled backup is overdue",

@@ -169,7 +169,7 @@ pub enum CommandError {
     SnapshotGone,
     #[error("volume {name} is being rolled back")]
     RollbackRuns { name: String },
-    #[error("the rollback of volume {name} was interrupted")]
+    #[error("the rollback, restore or creation of volume {name} was interrupted")]
     RollbackUnfinished { name: String },
     #[error("a chain of clones can have at most {max} links")]
     ChainTooLong { max: usize },

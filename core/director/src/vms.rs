@@ -36,7 +36,7 @@ const MAX_EXITS: usize = 512;
 pub enum PendingReason {
     /// The task with this ID is still creating the VM's disks.
     Task(TaskId),
-    /// This task is rolling back the VM's disks. `None` means that the rollback was interrupted.
+    /// This task is rolling back the VM's disks. `None` means that a rollback, restore or creation was interrupted.
     Rollback(Option<TaskId>),
     /// The VM crashed several times in quick succession, so its next start is delayed.
     Backoff {
@@ -127,7 +127,9 @@ impl PendingReason {
             PendingReason::Rollback(Some(task)) => {
                 format!("its disks are being rolled back by task {}", task.0)
             }
-            PendingReason::Rollback(None) => "the rollback of its disks was interrupted; run it again".into(),
+            PendingReason::Rollback(None) => {
+                "the rollback, restore or creation of its disks was interrupted; `holdfast status` shows what to do".into()
+            }
             PendingReason::Backoff { crashes, .. } => {
                 format!(
                     "it exited {crashes} times in quick succession: the restart delay increases each time"

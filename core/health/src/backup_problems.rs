@@ -28,7 +28,7 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
     let interrupted = interrupted.map(|(volume, _)| cluster::Subject::Volume(*volume));
     // A volume in the bin needs no attention.
     for subject in interrupted.filter(|subject| !map.volumes_of(*subject).is_empty()) {
-        let what = format!("the rollback of {} was interrupted", map.describe(subject));
+        let what = format!("the rollback, restore or creation of {} was interrupted", map.describe(subject));
         found.push(problem(Code::RollbackUnfinished, subject, what));
     }
 

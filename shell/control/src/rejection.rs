@@ -298,7 +298,8 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             return (
                 Conflict,
                 format!(
-                    "run the rollback again, to a snapshot that includes this volume; `holdfast volume snapshot ls {name}` lists them"
+                    "{}; a rollback needs a snapshot that includes this volume, see `holdfast volume snapshot ls {name}`",
+                    Code::RollbackUnfinished.entry().advice
                 ),
             );
         }

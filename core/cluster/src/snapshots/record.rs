@@ -36,6 +36,8 @@ pub struct NewClone {
 }
 
 /// The return of a volume to a snapshot. A task copies the blocks that differ.
+///
+/// A restore in place has this record too, and so has a new volume whose task a recovery has ended. Both name no snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollback {
     /// The snapshot to return to.
