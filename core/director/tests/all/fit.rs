@@ -402,3 +402,38 @@ fn a_start_yields_to_the_sum_of_the_rooms_that_have_at_least_its_priority() {
         assert_eq!(rig.run(10), expected, "{raised}");
     }
 }
+
+#[test]
+fn a_strict_group_restarts_only_if_no_member_depends_on_the_exit_of_another() {
+    let cases = [
+        ("abc||", [190, 400], true, true),
+        ("abcd||", [190, 400], true, false),
+        ("abcd||", [400, 190], true, false),
+        ("abcd||", [190, 400], false, true),
+        ("abc||", [400, 400], true, false),
+        ("abc||", [100, 600], true, false),
+    ];
+    for (layout, sizes, is_strict, fits) in cases {
+        for order in ["ab", "ba"] {
+            let mut rig = Rig::new(layout, "").rule(RuleKind::Together, "ab", is_strict);
+            rig.map.format = Format::V0_2;
+            "ab".chars().zip(sizes).for_each(|(name, mib)| rig.resize(name, mib));
+
+            let vms = Vec::from_iter(order.chars().map(|name| rig.vm(name)));
+            let verdict = check_fit(&rig.map, Demand::Restart(&vms), CLOCK);
+            assert_eq!(verdict.is_ok(), fits, "{layout} {sizes:?} {order}: {verdict:?}");
+            if !fits {
+                continue;
+            }
+
+            for name in order.chars() {
+                let vm = rig.vm(name).id;
+                must_apply(&mut rig.map, Command::Vm(VmCommand::Restart { vm }));
+            }
+            for name in order.chars() {
+                rig.end(name, VmExitKind::ShutDown);
+                assert!(rig.run(10).contains(name), "{layout} {sizes:?} {order}");
+            }
+        }
+    }
+}
