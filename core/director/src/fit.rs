@@ -8,9 +8,10 @@ use crate::vms::PendingReason;
 use crate::{HostIndex, waits_for_host};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
+use core::cmp::Reverse;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DesiredState, Downtime, Format, NewVm, UnixSeconds, Vm, VmCommand,
-    VmExit, VmRun, VmSettings, apply,
+    ClusterMap, Command, CommandResult, DesiredState, Downtime, Format, NewVm, RuleBook, RuleKind,
+    UnixSeconds, Vm, VmCommand, VmExit, VmRun, VmSettings, apply,
 };
 use holdfast_types::{HostId, VmId};
 
@@ -58,10 +59,43 @@ pub fn check_fit(map: &ClusterMap, demand: Demand, clock: UnixSeconds) -> Result
 
 fn obstacle_to_restart(map: &ClusterMap, vms: &[&Vm]) -> Option<NoRoom> {
     let (after, blocked) = play_restarts(map, vms);
-    match blocked.into_iter().next() {
+    match blocked.into_iter().next().or_else(|| blocked_in_turns(map, vms)) {
         Some((vm, reason)) => Some(NoRoom::StaysOff { name: vm.name.clone(), reason }),
         None => displaced_restart(map, vms, &after),
     }
+}
+
+/// Returns a VM that would stay off if the guests of each strict group ended one after another.
+///
+/// A running member holds its group on its host, and may never end. Each member must therefore fit there at once.
+fn blocked_in_turns<'a>(map: &ClusterMap, vms: &[&'a Vm]) -> Option<(&'a Vm, PendingReason)> {
+    // In the worst order, the members that give up memory end last.
+    let growth =
+        |vm: &Vm| i64::from(vm.settings_at_start().memory_mib()) - i64::from(vm.spec.settings.memory_mib());
+    let mut vms = vms.to_vec();
+    vms.sort_by_key(|vm| Reverse(growth(vm)));
+
+    let book = RuleBook::new(map);
+    let mut last_turns: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut turns: BTreeMap<usize, Vec<&Vm>> = BTreeMap::new();
+    for vm in vms {
+        let group = book
+            .of(vm.id)
+            .find(|bound| matches!(bound.rule.kind, RuleKind::Together) && bound.members[&vm.id].is_strict);
+        let turn =
+            group.map_or(0, |it| *last_turns.entry(it.name).and_modify(|turn| *turn += 1).or_default());
+        turns.entry(turn).or_default().push(vm);
+    }
+    if turns.len() < 2 {
+        return None;
+    }
+
+    let mut map = map.clone();
+    turns.into_values().find_map(|vms| {
+        let (after, blocked) = play_restarts(&map, &vms);
+        map = after.map;
+        blocked.into_iter().next()
+    })
 }
 
 /// Returns the VMs that would stay off if the guests of all `vms` ended now, each with its reason.
