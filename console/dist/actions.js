@@ -67,10 +67,10 @@ export const BulkActions = ({ of, them, name }) => (_jsx(_Fragment, { children: 
         const label = `${action.label}: all ${fitting.length}`;
         return fitting.length > 1 && _jsx(Button, { label: label, run: () => openDialog(bulkDialog(action, fitting, name)) }, action.label);
     }) }));
-/** Returns the reason in the answer to a start or a restart: why the VM waits, or that a request was cancelled or skipped. */
-export const obstacles = ({ name, state, reason, starts_on }, action = "start") => {
+/** Returns the warnings of a start or a restart, after the reason why the VM waits or a request was cancelled or skipped. */
+export const obstacles = ({ name, state, reason, starts_on, warnings = [] }, action = "start") => {
     const isHindered = action === "start" ? starts_on == null : action === "restart" && state !== "restarting";
-    return reason && isHindered ? [`${name}: ${reason}.`] : [];
+    return reason && isHindered ? [`${name}: ${reason}.`, ...warnings] : warnings;
 };
 /** Buttons that apply an action to those of the selected VMs that it fits. The server gets them all in one request. */
 export const SelectedVms = ({ them }) => (_jsxs(_Fragment, { children: [_jsxs("small", { children: [them.length, " selected"] }), actionsOn("vm").filter(({ bulk }) => bulk).map((action) => {
@@ -80,8 +80,8 @@ export const SelectedVms = ({ them }) => (_jsxs(_Fragment, { children: [_jsxs("s
             const run = () => openDialog({
                 title: `${verb} ${vms}?`, about: listed(names), verb,
                 request: () => ["POST", "/vm-actions", { action: bulk, names }],
-                done: ({ items }) => {
-                    const found = items.flatMap((vm) => obstacles(vm, bulk));
+                done: ({ items, warnings = [] }) => {
+                    const found = [...warnings, ...items.flatMap((vm) => obstacles(vm, bulk))];
                     return found.length ? warn(found) : `The cluster will ${verb.toLowerCase()} ${vms}`;
                 },
             });

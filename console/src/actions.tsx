@@ -125,10 +125,13 @@ export const BulkActions = <N extends ObjectType>({ of, them, name }: { of: N; t
   </>
 );
 
-/** Returns the reason in the answer to a start or a restart: why the VM waits, or that a request was cancelled or skipped. */
-export const obstacles = ({ name, state, reason, starts_on }: Vm, action: Action<Vm>["bulk"] = "start") => {
+/** An answer that may warn of the restarts which its request leaves without a host. */
+export type Warned<T> = T & { warnings?: string[] };
+
+/** Returns the warnings of a start or a restart, after the reason why the VM waits or a request was cancelled or skipped. */
+export const obstacles = ({ name, state, reason, starts_on, warnings = [] }: Warned<Vm>, action: Action<Vm>["bulk"] = "start") => {
   const isHindered = action === "start" ? starts_on == null : action === "restart" && state !== "restarting";
-  return reason && isHindered ? [`${name}: ${reason}.`] : [];
+  return reason && isHindered ? [`${name}: ${reason}.`, ...warnings] : warnings;
 };
 
 /** Buttons that apply an action to those of the selected VMs that it fits. The server gets them all in one request. */
@@ -143,8 +146,8 @@ export const SelectedVms = ({ them }: { them: Vm[] }) => (
         openDialog({
           title: `${verb} ${vms}?`, about: listed(names), verb,
           request: () => ["POST", "/vm-actions", { action: bulk, names }],
-          done: ({ items }: { items: Vm[] }) => {
-            const found = items.flatMap((vm) => obstacles(vm, bulk));
+          done: ({ items, warnings = [] }: Warned<{ items: Vm[] }>) => {
+            const found = [...warnings, ...items.flatMap((vm) => obstacles(vm, bulk))];
             return found.length ? warn(found) : `The cluster will ${verb.toLowerCase()} ${vms}`;
           },
         });

@@ -18,6 +18,11 @@ pub fn line(text: &str) -> Result<(), Failure> {
     raw(format!("{text}\n").as_bytes())
 }
 
+/// Prints the warnings of an answer to stderr, which keeps them apart from JSON output.
+pub fn warnings(all: &[String]) -> Result<(), Failure> {
+    all.iter().try_for_each(|text| writeln!(io::stderr(), "{}", printable(text))).map_err(Failure::Output)
+}
+
 /// Prints the result of a successful command: `done` in JSON mode, otherwise `text`.
 pub fn done(as_json: bool, done: &impl Serialize, text: &str) -> Result<(), Failure> {
     if as_json { json(done) } else { line(text) }

@@ -45,6 +45,7 @@ export const restart = {
         title: `Restart ${vm.name}?`,
         about: "The restart applies the pending changes. A guest that ignores the request keeps running; you can then cancel the restart, or stop the VM.",
         verb: "Restart", request: () => ["POST", `${vmPath(vm)}/restart`],
+        done: ({ warnings }) => warn(warnings),
     }),
 };
 /** Returns the action that withdraws a request which waits for the guest. A start does that. */

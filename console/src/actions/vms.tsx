@@ -1,5 +1,5 @@
 // The actions on a VM.
-import { type Action, obstacles } from "../actions.js";
+import { type Action, type Warned, obstacles } from "../actions.js";
 import { type ApiRequest, callApi, dryRun, pathSegment } from "../api.js";
 import { type Field, type Values, openDialog, warn } from "../dialog.js";
 import { splitNames } from "../format.js";
@@ -52,6 +52,7 @@ export const restart: Action<Vm> = {
       title: `Restart ${vm.name}?`,
       about: "The restart applies the pending changes. A guest that ignores the request keeps running; you can then cancel the restart, or stop the VM.",
       verb: "Restart", request: () => ["POST", `${vmPath(vm)}/restart`],
+      done: ({ warnings }: Warned<Vm>) => warn(warnings),
     }),
 };
 

@@ -14,9 +14,6 @@ pub use holdfast_settings::{
     VmSettingsPatch,
 };
 
-/// The text in the `reason` of an action's answer after which warnings about the request follow.
-pub const WARNING_MARK: &str = "warning: ";
-
 /// The current state of a virtual machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -376,6 +373,16 @@ pub enum VmAction {
     Restart,
 }
 
+/// A virtual machine after a power action.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct VmAfterAction {
+    #[serde(flatten)]
+    pub vm: Vm,
+    /// Sentences that name the restarts which the request leaves without a host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
 /// A power action on several virtual machines. Nothing happens if a name or a tag matches none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ActOnVms {
@@ -394,6 +401,9 @@ pub struct ActOnVms {
 pub struct SelectedVms {
     /// The selected virtual machines after the request, sorted by name.
     pub items: Vec<Vm>,
+    /// Sentences that name the restarts which the request leaves without a host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl VmAction {
@@ -429,19 +439,19 @@ pub const DELETE_VM: Endpoint<String, DeleteVm, Empty, Deleted> = Endpoint::dele
     Danger::irreversible("Virtual machine {vm} and its own disks are deleted permanently.").when("now"),
 ])
 .scoped(Scope::Vm);
-pub const START: Endpoint<String, Empty, Empty, Vm> =
+pub const START: Endpoint<String, Empty, Empty, VmAfterAction> =
     Endpoint::post("/v1/vms/{vm}/start", Role::Operator, "Start a virtual machine")
         .dry_run()
         .harmless()
         .scoped(Scope::Vm);
-pub const SHUTDOWN: Endpoint<String, Empty, Empty, Vm> =
+pub const SHUTDOWN: Endpoint<String, Empty, Empty, VmAfterAction> =
     Endpoint::post("/v1/vms/{vm}/shutdown", Role::Operator, "Ask the guest to shut down")
         .dry_run()
         .dangerous(&[Danger::disruptive(
             "The guest of {vm} shuts down. The VM stays off until you start it.",
         )])
         .scoped(Scope::Vm);
-pub const STOP: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
+pub const STOP: Endpoint<String, Empty, Empty, VmAfterAction> = Endpoint::post(
     "/v1/vms/{vm}/stop",
     Role::Operator,
     "Stop a virtual machine immediately, like a power cut",
@@ -451,14 +461,14 @@ pub const STOP: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
     "Virtual machine {vm} stops as in a power cut, and its guest loses unsaved data.",
 )])
 .scoped(Scope::Vm);
-pub const RESET: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
+pub const RESET: Endpoint<String, Empty, Empty, VmAfterAction> = Endpoint::post(
     "/v1/vms/{vm}/reset",
     Role::Operator,
     "Reset a virtual machine immediately, like the reset button",
 )
 .dangerous(&[Danger::disruptive("Virtual machine {vm} is reset at once, and its guest loses unsaved data.")])
 .scoped(Scope::Vm);
-pub const RESTART: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
+pub const RESTART: Endpoint<String, Empty, Empty, VmAfterAction> = Endpoint::post(
     "/v1/vms/{vm}/restart",
     Role::Operator,
     "Shut the guest down, apply the pending changes, and start it again",
@@ -504,7 +514,7 @@ pub const VM_SCREEN: Endpoint<String, Empty, Empty, Empty> = Endpoint::get(
 .require_role(Role::Operator)
 .scoped(Scope::Vm);
 
-pub const fn action_endpoint(action: VmAction) -> &'static Endpoint<String, Empty, Empty, Vm> {
+pub const fn action_endpoint(action: VmAction) -> &'static Endpoint<String, Empty, Empty, VmAfterAction> {
     match action {
         VmAction::Start => &START,
         VmAction::Shutdown => &SHUTDOWN,

@@ -6,9 +6,10 @@ use crate::global::Context;
 use crate::{output, value};
 use clap::Args;
 use holdfast_alarm::Code;
-use holdfast_api::vms::{ACT_ON_VMS, ActOnVms, VM, Vm, VmAction, VmState, WARNING_MARK, action_endpoint};
+use holdfast_api::vms::{
+    ACT_ON_VMS, ActOnVms, SelectedVms, VM, Vm, VmAction, VmAfterAction, VmState, action_endpoint,
+};
 use holdfast_api::{ApiError, ErrorKind};
-use std::io::{Write, stderr};
 use tokio::time::{Instant, sleep};
 
 /// The virtual machines to which a power command applies.
@@ -28,7 +29,9 @@ impl Selection {
         if let ([name], []) = (&names[..], &tags[..]) {
             return act(context, name, action);
         }
-        let mut all = context.send(&ACT_ON_VMS, (), &ActOnVms { action, names, tags })?.items;
+        let SelectedVms { items: mut all, warnings } =
+            context.send(&ACT_ON_VMS, (), &ActOnVms { action, names, tags })?;
+        output::warnings(&warnings)?;
         if action == VmAction::Stop {
             until_off(context, &mut all)?;
         }
@@ -38,13 +41,9 @@ impl Selection {
 
 /// Acts on one VM. After a start or a restart, waits a while for it to run.
 pub(super) fn act(context: &Context, name: &str, action: VmAction) -> Result<(), Failure> {
-    let mut vm = context.ask(action_endpoint(action), name)?;
+    let VmAfterAction { mut vm, warnings } = context.ask(action_endpoint(action), name)?;
+    output::warnings(&warnings)?;
     if matches!(action, VmAction::Start | VmAction::Restart) && vm.state != VmState::Running {
-        // Only the first answer has the warnings.
-        for warning in vm.reason.iter().flat_map(|reason| reason.split(WARNING_MARK).skip(1)) {
-            let warning = output::printable(warning.trim_end_matches("; "));
-            writeln!(stderr(), "Virtual machine {warning}.").map_err(Failure::Output)?;
-        }
         vm = context.block_on(async { Ok(until_running(&context.client()?, name).await?) })?;
     }
     if action == VmAction::Stop {

@@ -178,8 +178,7 @@ impl Context {
         let changed_copies = request.copies.map(|copies| self.audit_copies(&map, &after, copies));
 
         let vm = self.show_vm(&after, name).await?;
-        let blocked = self.restarts_blocked_by(&map, &after, Some(changed.id));
-        warnings.extend(blocked.iter().map(|warning| format!("Virtual machine {warning}.")));
+        warnings.extend(self.restarts_blocked_by(&map, &after, Some(changed.id)));
 
         // Readiness matters only to VMs that start after this one. Warn if the caller probably meant a predecessor.
         let sets_readiness = start_order.ready.is_some() || start_order.ready_delay_seconds.is_some();

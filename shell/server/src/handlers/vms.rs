@@ -9,7 +9,7 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::vms::{
     ACT_ON_VMS, ActOnVms, CREATE_VM, DELETE_VM, DeleteVm, FREEZE_VM, FreezeVm, Frozen, MIGRATE_VM, MigrateVm,
-    SelectedVms, THAW_VM, VM, VM_CONSOLE, VM_SCREEN, VMS, Vm, VmAction, WARNING_MARK, action_endpoint,
+    SelectedVms, THAW_VM, VM, VM_CONSOLE, VM_SCREEN, VMS, Vm, VmAction, VmAfterAction, action_endpoint,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
@@ -181,7 +181,7 @@ impl Context {
         holdfast_control::vms::console::open(&self.shared, &self.services.vms, &map, run, which).await
     }
 
-    pub(super) async fn act(&self, name: String, action: VmAction) -> Result<Vm, ApiError> {
+    pub(super) async fn act(&self, name: String, action: VmAction) -> Result<VmAfterAction, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, &name)?;
         if action == VmAction::Restart
@@ -201,7 +201,8 @@ impl Context {
                             map.vms.get(&vm.id).is_none_or(|vm| vm.stall != Some(VmStall::Unresponsive))
                         };
                         let _ = timeout(EXIT_TIMEOUT, self.shared.control.map().wait_for(is_over)).await;
-                        self.show_vm(&self.shared.map(), &name).await
+                        let vm = self.show_vm(&self.shared.map(), &name).await?;
+                        Ok(VmAfterAction { vm, warnings: Vec::new() })
                     }
                     Err(why) => Err(ApiError::new(ErrorKind::Refused, why)),
                 };
@@ -210,7 +211,8 @@ impl Context {
         }
         let after = self.newest_map().await;
         let shown = self.show_vm(&after, &name).await?;
-        Ok(with_remarks(&map, action, shown, self.restarts_blocked_by(&map, &after, None)))
+        let warnings = self.restarts_blocked_by(&map, &after, None);
+        Ok(VmAfterAction { vm: with_remark(&map, action, shown), warnings })
     }
 
     async fn act_on_vms(self, ActOnVms { action, names, tags }: ActOnVms) -> Result<SelectedVms, ApiError> {
@@ -223,11 +225,8 @@ impl Context {
         let after = self.newest_map().await;
         let vms = ids.iter().filter_map(|id| after.vms.get(id)).map(|vm| &**vm).collect();
         let shown = self.show_vms(&after, vms).await;
-
-        // The first VM carries the warnings of the whole request.
-        let mut blocked = self.restarts_blocked_by(&map, &after, None);
-        let items = shown.into_iter().map(|vm| with_remarks(&map, action, vm, std::mem::take(&mut blocked)));
-        Ok(SelectedVms { items: items.collect() })
+        let items = shown.into_iter().map(|vm| with_remark(&map, action, vm)).collect();
+        Ok(SelectedVms { items, warnings: self.restarts_blocked_by(&map, &after, None) })
     }
 
     /// Returns the warnings of [`outlook::restarts_blocked_by`] for the VMs that the caller may see.
@@ -241,7 +240,8 @@ impl Context {
         if blocked.is_empty() {
             return Vec::new();
         }
-        self.visible_vms(after).filter_map(|vm| blocked.remove(&vm.id)).collect()
+        let visible = self.visible_vms(after).filter_map(|vm| blocked.remove(&vm.id));
+        visible.map(|warning| format!("Virtual machine {warning}.")).collect()
     }
 
     /// Records an action in the map, from which the leader and the hosts carry it out.
@@ -406,8 +406,8 @@ fn select<'a>(
     names.pop_first().map_or(Ok(selected), |name| Err(ApiError::not_found(ObjectType::Vm, name)))
 }
 
-/// Adds to the reason in an action's answer that it has cancelled a request, has skipped the VM, or has `blocked` restarts.
-fn with_remarks(before: &ClusterMap, action: VmAction, mut shown: Vm, blocked: Vec<String>) -> Vm {
+/// Adds to the reason in an action's answer that it has cancelled a request, or has skipped the VM.
+fn with_remark(before: &ClusterMap, action: VmAction, mut shown: Vm) -> Vm {
     let remark = before.vms.get(&VmId(shown.id)).and_then(|vm| match action {
         VmAction::Start => outlook::cancelled_by_start(before, vm),
         VmAction::Restart => {
@@ -415,9 +415,8 @@ fn with_remarks(before: &ClusterMap, action: VmAction, mut shown: Vm, blocked: V
         }
         VmAction::Shutdown | VmAction::Stop | VmAction::Reset => None,
     });
-    let remarks = remark.into_iter().chain(blocked.into_iter().map(|text| format!("{WARNING_MARK}{text}")));
     shown.reason =
-        shown.reason.into_iter().chain(remarks).reduce(|reason, remark| format!("{reason}; {remark}"));
+        shown.reason.into_iter().chain(remark).reduce(|reason, remark| format!("{reason}; {remark}"));
     shown
 }
 
