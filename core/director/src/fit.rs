@@ -10,8 +10,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
 use core::cmp::Reverse;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DesiredState, Downtime, Format, NewVm, RuleBook, RuleKind,
-    UnixSeconds, Vm, VmCommand, VmExit, VmRun, VmSettings, apply,
+    ClusterMap, Command, CommandResult, DesiredState, Downtime, Format, NewVm, RuleBook, UnixSeconds, Vm,
+    VmCommand, VmExit, VmRun, VmSettings, apply,
 };
 use holdfast_types::{HostId, VmId};
 
@@ -79,9 +79,7 @@ fn blocked_in_turns<'a>(map: &ClusterMap, vms: &[&'a Vm]) -> Option<(&'a Vm, Pen
     let mut last_turns: BTreeMap<&str, usize> = BTreeMap::new();
     let mut turns: BTreeMap<usize, Vec<&Vm>> = BTreeMap::new();
     for vm in vms {
-        let group = book
-            .of(vm.id)
-            .find(|bound| matches!(bound.rule.kind, RuleKind::Together) && bound.members[&vm.id].is_strict);
+        let group = book.group_of(vm.id).filter(|bound| bound.members[&vm.id].is_strict);
         let turn =
             group.map_or(0, |it| *last_turns.entry(it.name).and_modify(|turn| *turn += 1).or_default());
         turns.entry(turn).or_default().push(vm);
