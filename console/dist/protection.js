@@ -1,6 +1,6 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 import { Refused, allPages, callApi, pathSegment } from "./api.js";
-import { openDialog, showError } from "./dialog.js";
+import { openDialog, showError, warn } from "./dialog.js";
 import { count, time } from "./format.js";
 import { go } from "./place.js";
 import { addPolicyFor } from "./policies.js";
@@ -55,7 +55,7 @@ function rollBack(of, snapshot) {
         about: `The ${noun(of.type)} returns to its data from ${time(snapshot.created_ms)}. The current data is kept as a new snapshot.${snapshot.doubtful ? " This snapshot may be inconsistent after a salvage or recovery." : ""}`,
         fields: [field, ...leaveOut([...snapshot.detached, ...snapshot.missing])], verb: "Roll back",
         request: (values) => ["POST", `${pathOf(of)}/snapshots/${pathSegment(snapshot.name)}/rollback`, values],
-        done: () => `Rolling ${of.name} back to ${snapshot.name}`,
+        done: ({ warnings }) => (warnings ? warn(warnings) : `Rolling ${of.name} back to ${snapshot.name}`),
     });
 }
 const deleteSnapshot = (of, { name, clones, kind }) => openDialog({

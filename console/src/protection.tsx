@@ -1,7 +1,7 @@
 // The actions that volumes and VMs share: snapshots, clones, backups and their schedules.
 import type { Action } from "./actions.js";
 import { Refused, allPages, callApi, pathSegment } from "./api.js";
-import { type Field, openDialog, showError } from "./dialog.js";
+import { type Field, openDialog, showError, warn } from "./dialog.js";
 import { count, time } from "./format.js";
 import { go } from "./place.js";
 import { addPolicyFor } from "./policies.js";
@@ -75,7 +75,7 @@ function rollBack(of: Named, snapshot: Snapshot) {
     about: `The ${noun(of.type)} returns to its data from ${time(snapshot.created_ms)}. The current data is kept as a new snapshot.${snapshot.doubtful ? " This snapshot may be inconsistent after a salvage or recovery." : ""}`,
     fields: [field, ...leaveOut([...snapshot.detached, ...snapshot.missing])], verb: "Roll back",
     request: (values) => ["POST", `${pathOf(of)}/snapshots/${pathSegment(snapshot.name)}/rollback`, values],
-    done: () => `Rolling ${of.name} back to ${snapshot.name}`,
+    done: ({ warnings }: { warnings?: string[] }) => (warnings ? warn(warnings) : `Rolling ${of.name} back to ${snapshot.name}`),
   });
 }
 

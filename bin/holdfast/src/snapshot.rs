@@ -168,6 +168,8 @@ impl Rollback {
                     &snapshots::Rollback { restart, force, partial },
                 )
                 .await?;
+            output::warnings(&begun.warnings)?;
+
             // The task outlives a lost connection.
             let next = format!(
                 "if `holdfast task show {}` says that it failed, remove the cause and run the rollback again",

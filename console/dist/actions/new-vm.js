@@ -1,4 +1,4 @@
-import { openDialog } from "../dialog.js";
+import { openDialog, warn } from "../dialog.js";
 import { go } from "../place.js";
 import { WINDOWS } from "../rules.js";
 import { all } from "../store.js";
@@ -75,7 +75,10 @@ function openDetails(way, guest) {
     return openDialog({
         title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(way, guest), verb: "Create",
         request: (values) => ["POST", "/vms", requestOf(guest, values)],
-        done: (_, { name }) => void go(`/vms/${name}`),
+        done: ({ warnings }, { name }) => {
+            go(`/vms/${name}`);
+            warn(warnings);
+        },
     });
 }
 export const vmCreations = [

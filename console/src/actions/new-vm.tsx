@@ -1,6 +1,6 @@
 // The two forms that create a VM. The first asks how it gets its system, and the second has the fields for that answer.
 import type { Creation } from "../actions.js";
-import { type Field, type Values, openDialog } from "../dialog.js";
+import { type Field, type Values, openDialog, warn } from "../dialog.js";
 import { go } from "../place.js";
 import { WINDOWS } from "../rules.js";
 import { all } from "../store.js";
@@ -88,7 +88,10 @@ function openDetails(way: Way, guest: Guest) {
   return openDialog({
     title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(way, guest), verb: "Create",
     request: (values) => ["POST", "/vms", requestOf(guest, values)],
-    done: (_, { name }) => void go(`/vms/${name}`),
+    done: ({ warnings }: { warnings?: string[] }, { name }) => {
+      go(`/vms/${name}`);
+      warn(warnings);
+    },
   });
 }
 

@@ -54,6 +54,10 @@ pub struct Task {
     /// The task's result, if it has one. A volume check returns a `CheckReport`, a backup a `BackupReport`, and a
     /// verification a `VerifyReport`.
     pub result: Option<serde_json::Value>,
+    /// Sentences that name the restarts which the request leaves without a host. Only the answer to the creation or the
+    /// rollback of a virtual machine has any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The progress of a task.

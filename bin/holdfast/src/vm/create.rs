@@ -2,7 +2,7 @@
 
 use super::{open_console, print_state, settings, until_running};
 use crate::failure::Failure;
-use crate::{task, value};
+use crate::{output, task, value};
 use clap::Args;
 use holdfast_api::images::{ADD_IMAGE, AddImage, IMAGES};
 use holdfast_api::vms::{
@@ -214,6 +214,7 @@ impl NewVmOptions {
 /// console.
 async fn create(client: &Client, request: &CreateVm, console: bool, json: bool) -> Result<(), Failure> {
     let making = client.send(&CREATE_VM, (), request).await?;
+    output::warnings(&making.warnings)?;
     task::follow(client, making.id, json).await?;
     if request.stopped {
         return print_state(&client.ask(&VM, &request.name).await?, json);

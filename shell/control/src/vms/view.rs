@@ -437,6 +437,7 @@ pub fn task(map: &ClusterMap, task: &holdfast_cluster::Task, progress: Option<Pr
         is_by_admin: task.is_by_admin,
         vm: vm.map(|vm| vm.name.clone()),
         result: task.result.as_ref().and_then(|result| serde_json::from_str(result).ok()),
+        warnings: Vec::new(),
     }
 }
 

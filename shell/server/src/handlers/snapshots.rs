@@ -373,7 +373,10 @@ impl Context {
             self.audit(VmEvent::PowerRequested { request: PowerRequest::Stop }.of(&vm.name));
         }
         self.audit(SnapshotAction::RollingBack { of: object_of(&map, subject), name: name.to_owned() });
-        self.show_new_task(task).await
+
+        let shown = self.show_new_task(task).await?;
+        let after = self.newest_map().await;
+        Ok(Task { warnings: self.restarts_blocked_by(&map, &after, None), ..shown })
     }
 
     /// Explains a failed proposal to overwrite the subject's volumes. A VM may have started since the request's checks.

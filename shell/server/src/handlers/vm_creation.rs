@@ -69,7 +69,9 @@ impl Context {
         // The event takes the VM's ID from this host's map, which has it only afterwards.
         let task = self.show_creation_task(created).await;
         self.audit(VmEvent::Created { image: request.image.map(|image| image.name) }.of(&request.name));
-        task
+
+        let after = self.newest_map().await;
+        Ok(Task { warnings: self.restarts_blocked_by(&map, &after, None), ..task? })
     }
 
     /// Parses a request, draws its random values, and adds its files to `sources`.
