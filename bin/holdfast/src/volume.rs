@@ -421,7 +421,7 @@ fn health_text(volume: &volumes::Volume) -> String {
     match volume.rollback {
         None => health,
         Some(RollbackState::Running) => format!("{health}, rolling back"),
-        Some(RollbackState::Interrupted) => format!("{health}, read-only (rollback interrupted)"),
+        Some(RollbackState::Interrupted) => format!("{health}, read-only (task interrupted)"),
     }
 }
 

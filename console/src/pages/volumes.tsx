@@ -20,7 +20,7 @@ function owners(): Map<string, string> {
 
 function RollbackMark({ of }: { of?: RollbackState | null }) {
   if (!of) return null;
-  return of === "running" ? <State of={of} tone="busy">rolling back</State> : <State of={of} tone="critical">read-only (rollback interrupted)</State>;
+  return of === "running" ? <State of={of} tone="busy">rolling back</State> : <State of={of} tone="critical">read-only (task interrupted)</State>;
 }
 
 export function Volumes() {

@@ -277,7 +277,7 @@ fn a_cancelled_rollback_leaves_the_volume_read_only_and_an_interrupted_one_conti
         cluster.run(1, "status").contains("of volume demo was interrupted")
     });
     for command in ["volume ls", "volume show demo"] {
-        assert!(cluster.run(1, command).contains("read-only (rollback interrupted)"), "{command}");
+        assert!(cluster.run(1, command).contains("read-only (task interrupted)"), "{command}");
     }
 
     let refused = cluster.open(1, VOLUME).write(0, &content(0, 9)).expect_err("a mixed volume is read-only");
