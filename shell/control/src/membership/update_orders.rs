@@ -93,7 +93,8 @@ async fn advance(shared: &Shared, order: UpdateOrder) -> io::Result<Option<Updat
 
     let request = format!("{action} {:x}-{}\n", shared.map().cluster.0, order.attempt);
     let result = read("result").await?;
-    match progress(&request, &read("order").await?, &result) {
+    let is_stopping = holdfast_qemu::is_host_shutting_down().await;
+    match progress(&request, &read("order").await?, &result, is_stopping) {
         Progress::Due => {}
         Progress::AwaitsBoot => return Ok(None),
         Progress::Ended => return parse_result(&result, boot).map(Some),
@@ -116,15 +117,13 @@ enum Progress {
     Ended,
 }
 
-/// Returns the state of `request`, given the script's last order and its result.
-fn progress(request: &str, order: &str, result: &str) -> Progress {
-    match (order == request, is_going_down(order, result)) {
-        // A script that was killed has left no result, and its own order fails.
-        (true, true) if result.is_empty() => Progress::Ended,
-        (_, true) => Progress::AwaitsBoot,
-        (true, false) => Progress::Ended,
-        (false, false) => Progress::Due,
+/// Returns the state of `request`, given the script's last order and its result. `is_stopping` is the state of systemd.
+fn progress(request: &str, order: &str, result: &str, is_stopping: bool) -> Progress {
+    // A script without a result was killed, either by its own reboot or before it.
+    if is_stopping || is_going_down(order, result) && !result.is_empty() {
+        return Progress::AwaitsBoot;
     }
+    if order == request { Progress::Ended } else { Progress::Due }
 }
 
 /// Returns true if no step is under way, and no reboot is about to follow one.
@@ -211,12 +210,13 @@ mod tests {
             (reboot, reboot, failed, Progress::Ended),
             (reboot, reboot, "", Progress::Ended),
             (refresh, reboot, done, Progress::AwaitsBoot),
-            (refresh, reboot, "", Progress::AwaitsBoot),
+            (refresh, reboot, "", Progress::Due),
             (refresh, reboot, failed, Progress::Due),
             (refresh, "", "", Progress::Due),
             (refresh, refresh, done, Progress::Ended),
         ] {
-            assert_eq!(progress(request, order, result), expected, "{request}{order}{result}");
+            assert_eq!(progress(request, order, result, false), expected, "{request}{order}{result}");
+            assert_eq!(progress(request, order, result, true), Progress::AwaitsBoot);
         }
     }
 
