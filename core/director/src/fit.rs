@@ -8,7 +8,6 @@ use crate::vms::PendingReason;
 use crate::{HostIndex, waits_for_host};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
-use core::cmp::Reverse;
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, DesiredState, Downtime, Format, NewVm, RuleBook, UnixSeconds, Vm,
     VmCommand, VmExit, VmRun, VmSettings, apply,
@@ -59,48 +58,69 @@ pub fn check_fit(map: &ClusterMap, demand: Demand, clock: UnixSeconds) -> Result
 
 fn obstacle_to_restart(map: &ClusterMap, vms: &[&Vm]) -> Option<NoRoom> {
     let (after, blocked) = play_restarts(map, vms);
-    match blocked.into_iter().next().or_else(|| blocked_in_turns(map, vms)) {
+    // In the worst order, the members that give up memory end last.
+    let in_turns = || blocked_in_turns(map, vms, |vm| -growth_mib(vm)).into_iter().next();
+    match blocked.into_iter().next().or_else(|| in_turns().map(|(_, vm, reason)| (vm, reason))) {
         Some((vm, reason)) => Some(NoRoom::StaysOff { name: vm.name.clone(), reason }),
         None => displaced_restart(map, vms, &after),
     }
 }
 
-/// Returns a VM that would stay off if the guests of each strict group ended one after another.
+fn growth_mib(vm: &Vm) -> i64 {
+    i64::from(vm.settings_at_start().memory_mib()) - i64::from(vm.spec.settings.memory_mib())
+}
+
+/// Lets the guests of each strict group end one after another, in the ascending order of `key`. Returns each group's
+/// first member that would stay off, with its turn from 0.
 ///
 /// A running member holds its group on its host, and may never end. Each member must therefore fit there at once.
-fn blocked_in_turns<'a>(map: &ClusterMap, vms: &[&'a Vm]) -> Option<(&'a Vm, PendingReason)> {
-    // In the worst order, the members that give up memory end last.
-    let growth =
-        |vm: &Vm| i64::from(vm.settings_at_start().memory_mib()) - i64::from(vm.spec.settings.memory_mib());
+fn blocked_in_turns<'a>(
+    map: &ClusterMap,
+    vms: &[&'a Vm],
+    key: impl Fn(&Vm) -> i64,
+) -> Vec<(usize, &'a Vm, PendingReason)> {
     let mut vms = vms.to_vec();
-    vms.sort_by_key(|vm| Reverse(growth(vm)));
+    vms.sort_by_key(|vm| key(vm));
 
     let book = RuleBook::new(map);
+    let group_of = |vm: &Vm| book.group_of(vm.id).filter(|it| it.members[&vm.id].is_strict).map(|it| it.name);
     let mut last_turns: BTreeMap<&str, usize> = BTreeMap::new();
     let mut turns: BTreeMap<usize, Vec<&Vm>> = BTreeMap::new();
     for vm in vms {
-        let group = book.group_of(vm.id).filter(|bound| bound.members[&vm.id].is_strict);
         let turn =
-            group.map_or(0, |it| *last_turns.entry(it.name).and_modify(|turn| *turn += 1).or_default());
+            group_of(vm).map_or(0, |it| *last_turns.entry(it).and_modify(|turn| *turn += 1).or_default());
         turns.entry(turn).or_default().push(vm);
     }
     if turns.len() < 2 {
-        return None;
+        return Vec::new();
     }
 
     let mut map = map.clone();
-    turns.into_values().find_map(|vms| {
+    let mut first_blocked = Vec::new();
+    let mut blocked_groups = BTreeSet::new();
+    for (turn, vms) in turns {
         let (after, blocked) = play_restarts(&map, &vms);
         map = after.map;
-        blocked.into_iter().next()
-    })
+        let firsts =
+            blocked.into_iter().filter(|(vm, _)| group_of(vm).is_none_or(|it| blocked_groups.insert(it)));
+        first_blocked.extend(firsts.map(|(vm, reason)| (turn, vm, reason)));
+    }
+    first_blocked
 }
 
-/// Returns the VMs that would stay off if the guests of all `vms` ended now, each with its reason.
+/// Returns the VMs that could stay off when the guests of all `vms` end, each with its reason.
 ///
 /// Guests take their time, so the VMs that wait for a host start first.
 pub(crate) fn staying_off<'a>(map: &ClusterMap, vms: &[&'a Vm]) -> Vec<(&'a Vm, PendingReason)> {
-    play_restarts(&Forecast::with(map, []).map, vms).1
+    let map = Forecast::with(map, []).map;
+    let mut blocked = play_restarts(&map, vms).1;
+
+    // A group whose first member waits can still move as a whole. A member that has restarted holds it in place.
+    let known = BTreeSet::from_iter(blocked.iter().map(|(vm, _)| vm.id));
+    let held = blocked_in_turns(&map, vms, growth_mib).into_iter();
+    let held = held.filter(|(turn, vm, _)| *turn > 0 && !known.contains(&vm.id));
+    blocked.extend(held.map(|(_, vm, reason)| (vm, reason)));
+    blocked
 }
 
 fn play_restarts<'a>(map: &ClusterMap, vms: &[&'a Vm]) -> (Forecast, Vec<(&'a Vm, PendingReason)>) {

@@ -226,15 +226,15 @@ impl<'a> HostIndex<'a> {
         is_eligible: impl Fn(&HostLoad) -> bool,
         suits_group: impl Fn(&HostLoad) -> bool,
     ) -> Option<HostId> {
-        let mut cached_copies = None;
         let mut best = None;
         let network_rank_of = self.network_faults.ranking(self.map, vm);
         let has_strict_group = wishes.group.is_some_and(|(_, is_strict)| is_strict);
         let needed = needed_mib(self.map.memory_at_start(vm));
 
+        let candidates = Vec::from_iter(candidates);
+        let copies_by_host = (candidates.len() > 1).then(|| self.copies_by_host(vm));
         for host in candidates {
-            let copies_by_host = cached_copies.get_or_insert_with(|| self.copies_by_host(vm));
-            let copies = copies_by_host[usize::from(host.host.0)];
+            let copies = copies_by_host.as_ref().map(|copies| copies[usize::from(host.host.0)]);
             let verdict = wishes.at(host.host);
             let network = network_rank_of(host.host);
             let spares_restarts = self.keeper_against(vm, host, needed, |_| true).is_none();

@@ -6,6 +6,7 @@ use holdfast_cluster::*;
 use holdfast_director::HostIndex;
 use holdfast_director::fit::{Demand, NoRoom, check_fit};
 use holdfast_director::ha::{predict_failover, vms_without_capacity};
+use holdfast_director::outlook::blocked_restarts;
 use holdfast_director::vms::{PendingReason, VmScheduler};
 use holdfast_types::HostId;
 
@@ -401,6 +402,20 @@ fn a_start_yields_to_the_sum_of_the_rooms_that_have_at_least_its_priority() {
         }
         assert_eq!(rig.run(10), expected, "{raised}");
     }
+}
+
+#[test]
+fn a_member_that_outgrows_its_host_during_the_restart_of_its_strict_group_causes_a_warning() {
+    let mut rig = Rig::new("abcd||", "").rule(RuleKind::Together, "ab", true);
+    rig.map.format = Format::V0_2;
+    for name in "ab".chars() {
+        let vm = rig.vm(name).id;
+        must_apply(&mut rig.map, Command::Vm(VmCommand::Restart { vm }));
+    }
+    assert!(blocked_restarts(&rig.map).is_empty());
+
+    rig.resize('b', 400);
+    assert_eq!(Vec::from_iter(blocked_restarts(&rig.map).into_keys()), [rig.vm('b').id]);
 }
 
 #[test]
