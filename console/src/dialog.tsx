@@ -283,7 +283,8 @@ const NOTE_MS = 6000;
 
 export function note(text: ComponentChildren, tone: Note["tone"] = "ok") {
   const id = ++lastNote;
-  notes.value = [...notes.value.slice(-3), { id, text, tone }];
+  if (notes.value.length > 3) drop((notes.value.find((one) => one.tone === "ok") ?? notes.value[0]!).id);
+  notes.value = [...notes.value, { id, text, tone }];
   if (tone === "ok") setTimeout(() => drop(id), NOTE_MS);
 }
 const drop = (id: number) => (notes.value = notes.value.filter((one) => one.id !== id));
