@@ -192,6 +192,11 @@ impl Context {
         match action {
             VmAction::Reset => {
                 let run = vm.run.ok_or_else(|| does_not_run(&name))?;
+                // The arriving state would undo the reset, or a part of it.
+                if run.loading_memory {
+                    let state = format!("virtual machine {name} is in the last step of a migration");
+                    return Err(ApiError::new(ErrorKind::Conflict, state).hint("try again in a few seconds"));
+                }
                 let answer = self.shared.peers.call_host(run.host, &ResetVm { process: run.process }).await?;
                 return match answer {
                     Ok(()) => {
