@@ -628,8 +628,7 @@ codes! {
         advice: "`holdfast vm show VM` lists its predecessors; once these work, check its programs or run \
             `holdfast vm restart VM`",
     }
-    // A dead host's alarm is raised shortly before this hold time ends, so both share one message. No alarm explains this
-    // one, because it would then stay unsent.
+    // No alarm explains this one, because it would then stay unsent.
     VmRestarted = "vm-restarted", Warning after 0 s, Healthy {
         title: "Virtual machines were restarted after a failure",
         impact: "The guests have lost what they had not written to their disks, as in a power cut.",

@@ -4,7 +4,7 @@
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 use core::cmp::Reverse;
 use holdfast_alarm::{Alarm, Code, Problem, Subject};
-use holdfast_cluster::{BootCause, ClusterMap, Format, UnixSeconds, UnplannedBoot};
+use holdfast_cluster::{BootCause, ClusterMap, UnixSeconds, UnplannedBoot};
 use holdfast_types::text::name_some;
 
 /// Time for which the first boot waits, so that it shares the message about its dead host. It counts from the boot,
@@ -57,21 +57,20 @@ pub fn restart_report(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
 }
 
 fn recent_boots(map: &ClusterMap, now: UnixSeconds) -> Vec<Listed> {
-    if map.format < Format::V0_2 {
-        let boots = map.real_vms().filter_map(|vm| Some((vm, vm.current_unplanned_boot()?)));
-        let recent = boots.filter(|(_, boot)| boot.at.0.abs_diff(now.0) < REPORTED_SECONDS);
-        return recent.map(|(vm, boot)| Listed { name: vm.name.clone(), boot, number: None }).collect();
-    }
+    let dated = map.real_vms().filter(|vm| !vm.is_boot_recorded).filter_map(|vm| {
+        let boot = vm.current_unplanned_boot().filter(|boot| boot.at.0.abs_diff(now.0) < REPORTED_SECONDS)?;
+        Some(Listed { name: vm.name.clone(), boot, number: None })
+    });
 
     // The events of a boot have the VM's name at that time, but commands need the current one.
-    let listed = map.recent_boots.iter().map(|(name, recent)| {
+    let numbered = map.recent_boots.iter().map(|(name, recent)| {
         let name = match map.vms.get(&recent.vm).filter(|vm| vm.name != *name) {
             Some(renamed) => format!("{name} (now {})", renamed.name),
             None => name.clone(),
         };
         Listed { name, boot: recent.boot, number: Some(recent.number) }
     });
-    listed.collect()
+    dated.chain(numbered).collect()
 }
 
 /// Returns the alarm's count for the boots without a number.
@@ -109,7 +108,7 @@ mod tests {
     use super::*;
     use BootCause::*;
     use holdfast_alarm::{AlarmChange, AlarmRegistry, Debouncer, MessageKind, due_messages};
-    use holdfast_cluster::{Vm, VmExit, VmExitKind, VmRun};
+    use holdfast_cluster::{Format, Vm, VmExit, VmExitKind, VmRun};
     use holdfast_types::{HostId, VmId};
 
     const NAMES: [&str; 2] = ["ledger", "shop"];
@@ -217,6 +216,14 @@ mod tests {
     fn leaders_that_change_every_few_seconds_send_each_boot_in_time() {
         let boots = [(10, "shop", Crash), (50, "ledger", HostFailure)];
         assert_eq!(play(&boots, false, Format::V0_2, 7, UnixSeconds), ["35: shop", "95: ledger shop"]);
+    }
+
+    #[test]
+    fn a_boot_just_before_the_confirmation_of_the_upgrade_is_reported() {
+        let mut map = ClusterMap { format: Format::FIRST, ..ClusterMap::default() };
+        boot(&mut map, "shop", Crash, UnixSeconds(10));
+        map.format = Format::V0_2;
+        assert!(restart_report(&map, UnixSeconds(30)).is_some());
     }
 
     #[test]

@@ -91,6 +91,8 @@ pub struct Vm {
     pub resumes_in_place: bool,
     /// The host on which the VM was expected to start when its first volumes were placed.
     pub first_host: Option<HostId>,
+    /// True once the VM has had an entry in [`ClusterMap::recent_boots`]. Its boots are then never reported by their dates.
+    pub is_boot_recorded: bool,
     /// The deletion that follows the exit of the VM's process. A request to start the VM withdraws it.
     pub deletion: Option<Deletion>,
     /// The volumes that go to the recycle bin once they are detached, each with the time of that request.

@@ -44,6 +44,7 @@ impl ClusterMap {
         let last = self.recent_boots.values().map(|it| it.number).chain(counted).max().unwrap_or(0);
         let recent = RecentBoot { vm: id, boot, uptime: self.uptime, number: last.saturating_add(1) };
         self.recent_boots.insert(vm.name.clone(), recent.into());
+        crate::vms::change(self, id, |vm| vm.is_boot_recorded = true);
     }
 
     /// Drops the boots that have been reported for long enough.

@@ -157,6 +157,7 @@ impl Blueprint {
             cpu: _,
             stall: _,
             is_stopping: _,
+            is_boot_recorded: _,
             deletion: _,
             downtime: _,
             expiring_restart: _,
