@@ -4,6 +4,9 @@
 //! guest's disk requests have completed, and the disks are handed over to the target. The target loads the
 //! complete state and resumes the guest only on command.
 //!
+//! QEMU resumes the source by itself if it thinks that the migration has failed. It must never think so while the
+//! target can finish, so the source waits for no answer, and sends nothing after the guest's state (docs/decisions/0160).
+//!
 //! Source: qapi/migration.json of QEMU 7.2.
 
 use alloc::{borrow::ToOwned, string::String, vec::Vec};
@@ -30,13 +33,31 @@ const BANDWIDTH: u64 = 100 << 30;
 
 /// Returns the arguments of `migrate-set-capabilities`.
 pub fn capabilities(end: MigrationSide) -> Value {
-    let common = ["events", "return-path"];
+    let common = ["events"];
     let own: &[&str] = match end {
         MigrationSide::Source => &["pause-before-switchover", "auto-converge"],
         MigrationSide::Target => &["late-block-activate"],
     };
     let one = |name: &&str| json!({ "capability": name, "state": true });
-    json!({ "capabilities": common.iter().chain(own).map(one).collect::<Vec<_>>() })
+    // A process may have the return path from version 0.1.
+    let no_answer = json!({ "capability": "return-path", "state": false });
+    json!({ "capabilities": common.iter().chain(own).map(one).chain([no_answer]).collect::<Vec<_>>() })
+}
+
+/// The end of the stream. A target that expects a description also accepts a stream without one, but not vice versa.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamEnd {
+    /// The guest's state is last, so the target can finish only if the source has written everything.
+    State,
+    /// A description of the devices follows, as in version 0.1. The target does not need it.
+    Description,
+}
+
+impl StreamEnd {
+    /// Returns the arguments of `qom-set`.
+    pub fn property(self) -> Value {
+        json!({ "path": "/machine", "property": "suppress-vmdesc", "value": self == Self::State })
+    }
 }
 
 /// Returns the arguments of `migrate-set-parameters` for the source. `None` selects a new migration's downtime limit.

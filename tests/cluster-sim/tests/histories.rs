@@ -57,3 +57,8 @@ fn without_a_majority_a_host_keeps_its_guest_starts_none_and_sends_alarms() {
 fn a_guest_whose_daemon_dies_at_its_start_never_runs_beside_its_successor() {
     play("script early-crash");
 }
+
+#[test]
+fn a_guest_runs_again_although_its_migration_s_source_hangs_after_the_handover() {
+    play("script hung-source");
+}

@@ -180,6 +180,11 @@ impl Vm {
     pub fn should_run(&self) -> bool {
         self.wanted == DesiredState::Running && !self.is_stopping
     }
+    /// Returns true if this process still loads the guest's memory, although the migration's source has exited.
+    pub fn loads_without_source(&self, process: ProcessId) -> bool {
+        self.run.is_some_and(|run| run.process == process && run.loading_memory)
+            && self.migration.is_some_and(|source| source.has_exited)
+    }
     /// Returns true if a guest that powers off at this time does so on request. It then starts again if it should run.
     pub(crate) fn was_asked_to_power_off(&self, format: crate::Format, at: UnixSeconds) -> bool {
         let is_recent = |marked: UnixSeconds| at.0 <= marked.0 + crate::RESTART_WINDOW_SECONDS;

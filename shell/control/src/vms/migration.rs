@@ -10,7 +10,7 @@ use crate::{RETRY_DELAY, Shared};
 use anyhow::{Context, ensure};
 use holdfast_agent::OutgoingMigration;
 use holdfast_api::tasks::Progress;
-use holdfast_cluster::Migration;
+use holdfast_cluster::{ClusterMap, Format, Migration};
 use holdfast_data::boot_time;
 use holdfast_events::VmEvent;
 use holdfast_net::stripes::{Carriers, Limit, THREADS, Transfer};
@@ -19,7 +19,7 @@ use holdfast_procedures::Answer;
 use holdfast_procedures::migration::{Migrated, MigrationAction, SendVm};
 use holdfast_qemu::Process;
 use holdfast_types::{HostId, PeerPath, ProcessId};
-use holdfast_vm::{Event, Lifecycle, MemoryTransfer, PauseReason};
+use holdfast_vm::{Event, Lifecycle, MemoryTransfer, PauseReason, StreamEnd};
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::{Arc, OnceLock};
@@ -31,6 +31,8 @@ use tokio::time::{sleep, timeout};
 /// Timeout for the QEMU process on the migration target to start. It is long because the VM's disks may
 /// respond slowly.
 const TARGET_START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time in which the last bytes of a source that has exited may still arrive.
+const LAST_BYTES_TIME: Duration = Duration::from_secs(5);
 
 /// The state that this host's migrations share.
 #[derive(Default)]
@@ -195,13 +197,24 @@ async fn connect_to_target(shared: &Shared, target: Migration) -> anyhow::Result
 pub(crate) async fn receive(shared: &Shared, vms: &LocalVms, Accepted { host, stream, .. }: Accepted) {
     match timeout(TARGET_START_TIMEOUT, gather(shared, vms, host, stream)).await {
         // QEMU exits if any memory is missing, and the agent reports that.
-        Ok(Ok(Some(transfer))) => _ = transfer.finish().await,
+        Ok(Ok(Some((process, transfer)))) => tokio::select! {
+            _ = transfer.finish() => {}
+            () = await_loss_of_source(shared, process) => {}
+        },
         Ok(Err(error)) => tracing::warn!(%error, "cannot receive a migrating VM"),
         Ok(Ok(None)) | Err(_) => {}
     }
 }
 
-/// Collects the streams of a migration. The call with the first stream returns the transfer. The calls with later streams
+/// Waits until the source will send nothing more to the target process. A hung daemon keeps its connections open.
+async fn await_loss_of_source(shared: &Shared, target: ProcessId) {
+    let is_lost = |map: &Arc<ClusterMap>| map.vms.values().any(|vm| vm.loads_without_source(target));
+    _ = shared.control.map().wait_for(is_lost).await;
+    sleep(LAST_BYTES_TIME).await;
+}
+
+/// Collects the streams of a migration. The call with the first stream returns the target process and the transfer.
+/// The calls with later streams
 /// pass them to that call, and return `None`.
 ///
 /// This runs on the target host, and a stream is a connection that carries a part of the guest's memory.
@@ -210,7 +223,7 @@ async fn gather(
     vms: &LocalVms,
     from: HostId,
     mut stream: HostStream,
-) -> anyhow::Result<Option<Transfer>> {
+) -> anyhow::Result<Option<(ProcessId, Transfer)>> {
     let id = ProcessId(stream.read_u64().await?);
     let Migrations { carriers, gathering } = &vms.migrations;
     let process = wait_for_incoming_process(vms, id).await;
@@ -231,7 +244,8 @@ async fn gather(
     }
 
     // QEMU refuses a second attempt.
-    let (memory, link) = tokio::join!(process.receive_memory(), link_speed(shared));
+    let end = if map.format >= Format::V0_2 { StreamEnd::State } else { StreamEnd::Description };
+    let (memory, link) = tokio::join!(process.receive_memory(end), link_speed(shared));
     let memory = memory?.into_std()?;
     let (sender, mut later) = mpsc::channel(1);
     gathering.lock().insert(id, sender);
@@ -254,7 +268,7 @@ async fn gather(
         streams.push(next);
     }
 
-    Ok(Some(carriers.carry(memory, streams, None)?))
+    Ok(Some((id, carriers.carry(memory, streams, None)?)))
 }
 
 /// Waits until the migration's target process is ready to receive the guest. The VM agent starts that process

@@ -1,7 +1,7 @@
 //! Tests of live migration between two real QEMU processes.
 
 use super::*;
-use holdfast_vm::MemoryTransfer;
+use holdfast_vm::{MemoryTransfer, StreamEnd};
 use std::io;
 use std::os::fd::AsRawFd;
 use tokio::task::JoinHandle;
@@ -9,6 +9,13 @@ use tokio::task::JoinHandle;
 /// Migrates a running guest up to the switchover point. Returns the source, the target and the task that
 /// forwards the stream.
 async fn migrate_until_switchover(processes: &Processes) -> (Arc<Process>, Arc<Process>, JoinHandle<()>) {
+    migrate_expecting(processes, StreamEnd::State).await
+}
+
+async fn migrate_expecting(
+    processes: &Processes,
+    end: StreamEnd,
+) -> (Arc<Process>, Arc<Process>, JoinHandle<()>) {
     let source = match processes.get(1) {
         Some(adopted) => adopted,
         None => boot(processes, launch(1)).await,
@@ -16,11 +23,11 @@ async fn migrate_until_switchover(processes: &Processes) -> (Arc<Process>, Arc<P
     reach(&source, Lifecycle::Running).await;
     let target = processes.start(Launch { incoming: true, process: 2, ..launch(1) }).await.unwrap();
     reach(&target, Lifecycle::Paused(PauseReason::Incoming)).await;
-    let into = target.receive_memory().await.unwrap();
+    let into = target.receive_memory(end).await.unwrap();
     let from = source.send_memory().await.unwrap();
     let carry = |mut from: UnixStream, mut into: UnixStream| async move {
-        // The copy ends when either side closes.
-        let _ = tokio::io::copy_bidirectional(&mut from, &mut into).await;
+        // No answer of the target arrives, as if a daemon had died.
+        let _ = tokio::io::copy(&mut from, &mut into).await;
     };
     let carried = tokio::spawn(carry(from, into));
     until("the guest stands still", async || {
@@ -43,6 +50,29 @@ async fn a_guest_continues_in_the_target_process_only_on_command() {
     target.resume().await.unwrap();
     reach(&target, Lifecycle::Running).await;
     assert_eq!(source.stop().await, ExitReason::Stopped);
+}
+
+#[tokio::test]
+async fn the_source_stays_paused_if_the_connection_breaks_once_the_target_has_the_guest() {
+    let stage = Fixture::new();
+    let (source, target, carried) = migrate_until_switchover(&stage.processes()).await;
+    source.switch_over().await.unwrap();
+    reach(&target, Lifecycle::Paused(PauseReason::ByUs)).await;
+    carried.abort();
+
+    until("the source is done", async || source.migration_progress().await.unwrap() == MemoryTransfer::Done)
+        .await;
+    reach(&source, Lifecycle::Paused(PauseReason::Outgoing)).await;
+}
+
+#[tokio::test]
+async fn a_target_of_version_0_1_loads_a_stream_without_a_description() {
+    let stage = Fixture::new();
+    let (source, target, _) = migrate_expecting(&stage.processes(), StreamEnd::Description).await;
+    source.switch_over().await.unwrap();
+    reach(&target, Lifecycle::Paused(PauseReason::ByUs)).await;
+    target.resume().await.unwrap();
+    reach(&target, Lifecycle::Running).await;
 }
 
 #[tokio::test]

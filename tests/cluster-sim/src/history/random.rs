@@ -199,7 +199,12 @@ impl History {
 
     fn pass_some_steps(&mut self, asked: HostIndex) -> Result<bool> {
         let steps = self.world.random.u64(1..=7);
-        self.world.pass_steps(asked, steps, STEP_LIMIT)
+        let has_passed = self.world.pass_steps(asked, steps, STEP_LIMIT)?;
+
+        // A step has effects that need no further proposal.
+        let milliseconds = self.pick(&[0, 0, 3, 30]);
+        self.world.pass(Duration::from_millis(milliseconds))?;
+        Ok(has_passed)
     }
 
     /// Waits for a few proposals, for the running commands, or for a time of any magnitude.

@@ -14,6 +14,7 @@ pub enum Script {
     StoppedDaemon,
     LostMajority,
     EarlyCrash,
+    HungSource,
 }
 
 impl History {
@@ -22,6 +23,7 @@ impl History {
             Script::StoppedDaemon => self.stop_a_daemon()?,
             Script::LostMajority => self.lose_the_majority()?,
             Script::EarlyCrash => self.crash_after_a_start()?,
+            Script::HungSource => self.hang_during_a_handover()?,
         }
         self.conclude(&[])
     }
@@ -92,6 +94,21 @@ impl History {
         self.wait(15)?;
         ensure!(self.running_qemu().is_some(), "guest-off: a VM has not failed over");
         self.world.mend(Fault::DaemonAway, home)
+    }
+
+    /// Shows that a guest runs again although the daemon that it leaves hangs after the handover of its disks.
+    fn hang_during_a_handover(&mut self) -> Result<()> {
+        self.populate_evenly(false)?;
+        let home = self.first_host()?;
+        self.world.command(home, "vm migrate ledger")?;
+
+        // The first proposal begins the migration, and the second hands the disks over.
+        ensure!(self.world.pass_steps(home, 2, COMMAND_PATIENCE)?, "refused: the migration does not begin");
+        self.world.inflict(Fault::DaemonPause, home)?;
+        self.wait(40)?;
+        let wrote_at = self.first_guest().wrote_at;
+        ensure!(wrote_at + Duration::from_secs(5) > self.world.now(), "guest-stalled: ledger stays paused");
+        self.world.mend(Fault::DaemonPause, home)
     }
 
     /// Shows that the last host keeps its guest, starts none, and sends alarms by itself.

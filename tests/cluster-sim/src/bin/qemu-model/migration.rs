@@ -1,20 +1,21 @@
-//! Live migration, with the capabilities `pause-before-switchover` and `return-path`.
+//! Live migration, with the capability `pause-before-switchover`.
 //!
-//! The source sends a space at each interval while it copies, and then the guest's memory as one line. The target
-//! confirms that with one byte.
+//! The source sends a space at each interval while it copies, and then the guest's memory as one line.
 
 use crate::machine::{Machine, State, Status};
 use anyhow::{Context, Result, ensure};
 use holdfast_cluster_sim::guest::Experience;
 use serde::Serialize;
 use serde_json::json;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::Shutdown;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::thread::{sleep, spawn};
 use std::time::Duration;
 
 const ROUNDS_PER_SECOND: u64 = 2;
+/// Time in which the target loads the guest's state. Faults must be able to hit this phase.
+const LOAD_TIME: Duration = Duration::from_millis(100);
 
 /// The status of an outgoing migration.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize)]
@@ -103,22 +104,21 @@ fn transfer(machine: &Machine, mut stream: UnixStream, earlier_status: &mut Opti
     let memory = serde_json::to_string(&state.memory)? + "\n";
     drop(state);
 
-    stream.write_all(memory.as_bytes())?;
-    Ok(stream.read_exact(&mut [0])?)
+    Ok(stream.write_all(memory.as_bytes())?)
 }
 
 pub fn receive(machine: &'static Machine, socket: &str) -> Result<()> {
     let listener = UnixListener::bind(socket).context("The incoming migration has already been started")?;
     let load = move || {
-        let (mut stream, _) = listener.accept()?;
+        let (stream, _) = listener.accept()?;
         let mut line = String::new();
         BufReader::new(&stream).read_line(&mut line)?;
+        sleep(LOAD_TIME);
 
         let mut state = machine.lock();
         state.memory = serde_json::from_str(&line)?;
         state.set_status(Status::Paused);
         state.enter(Phase::Completed);
-        _ = stream.write_all(&[0]);
         anyhow::Ok(())
     };
     spawn(move || load().context("load of migration failed").map_err(|error| crate::exit_with(&error)));
