@@ -162,7 +162,9 @@ let lastNote = 0;
 const NOTE_MS = 6000;
 export function note(text, tone = "ok") {
     const id = ++lastNote;
-    notes.value = [...notes.value.slice(-3), { id, text, tone }];
+    if (notes.value.length > 3)
+        drop((notes.value.find((one) => one.tone === "ok") ?? notes.value[0]).id);
+    notes.value = [...notes.value, { id, text, tone }];
     if (tone === "ok")
         setTimeout(() => drop(id), NOTE_MS);
 }

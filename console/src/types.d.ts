@@ -658,7 +658,7 @@ export type SegmentCopy = { disk: string; host: number; resync?: ResyncProgress 
 export type SegmentCounts = { degraded: number; healthy: number; resyncing: number; stalled: number; total: number; };
 
 /** The result of a power action on several virtual machines. */
-export type SelectedVms = { items: (Vm)[]; };
+export type SelectedVms = { items: (Vm)[]; warnings?: (string)[]; };
 
 /** An initiator's session. */
 export type Session = { host: number; initiator: string; of_vm?: boolean; protocol: string; volume?: string | null; };
@@ -751,7 +751,7 @@ export type Summary = { backups: (ProtectionCount)[]; ha: HaStatus; hosts: (Host
 export type TableEntry = { check: string; meaning: string; name: string; other_meaning?: string | null; };
 
 /** A long-running operation. */
-export type Task = { actor?: string | null; cancelled?: boolean; description: string; ended_ms?: number | null; error?: string | null; host: number; id: number; is_by_admin?: boolean; is_import?: boolean; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; vm?: string | null; };
+export type Task = { actor?: string | null; cancelled?: boolean; description: string; ended_ms?: number | null; error?: string | null; host: number; id: number; is_by_admin?: boolean; is_import?: boolean; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; vm?: string | null; warnings?: (string)[]; };
 
 /** A page of a list. */
 export type TaskList = { items: (Task)[]; next?: string | null; revision: number; total: number; };
@@ -844,6 +844,9 @@ export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: bo
 
 /** A power action on a virtual machine. - `start`: Start the virtual machine. - `shutdown`: Ask the guest to shut down. - `stop`: Stop immediately, like cutting the power. - `reset`: Restart immediately, like pressing the reset button. - `restart`: Ask the guest to shut down, apply the pending changes, and start again. */
 export type VmAction = "start" | "shutdown" | "stop" | "reset" | "restart";
+
+/** A virtual machine after a power action. */
+export type VmAfterAction = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; uuid: string; warnings?: (string)[]; windows: boolean; };
 
 /** A virtual machine after one of its disks was detached. */
 export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; uuid: string; windows: boolean; };

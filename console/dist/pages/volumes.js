@@ -21,7 +21,7 @@ function owners() {
 function RollbackMark({ of }) {
     if (!of)
         return null;
-    return of === "running" ? _jsx(State, { of: of, tone: "busy", children: "rolling back" }) : _jsx(State, { of: of, tone: "critical", children: "read-only (rollback interrupted)" });
+    return of === "running" ? _jsx(State, { of: of, tone: "busy", children: "rolling back" }) : _jsx(State, { of: of, tone: "critical", children: "read-only (task interrupted)" });
 }
 export function Volumes() {
     const of = owners();
