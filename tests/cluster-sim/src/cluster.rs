@@ -133,11 +133,13 @@ impl Cluster {
         Ok(())
     }
 
+    pub fn is_starting_daemon(&self, host: HostIndex) -> bool {
+        self.restarted_at.get(&host).is_some_and(|time| self.kernel.now() < *time + START_TIME)
+    }
+
     /// Returns true if the daemon is just starting, and cannot read its data directory.
     pub fn cannot_start_daemon(&self, host: HostIndex) -> bool {
-        let is_starting =
-            self.restarted_at.get(&host).is_some_and(|time| self.kernel.now() < *time + START_TIME);
-        is_starting
+        self.is_starting_daemon(host)
             && self.kernel.hosts[host].storage.faults.get(&data_directory(host)) == Some(&DiskFault::Fails)
     }
 

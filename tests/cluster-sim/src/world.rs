@@ -20,6 +20,8 @@ const REBOOT_TIME: Duration = Duration::from_secs(4);
 /// Time in which the health must follow the beginning or the end of a fault.
 const NOTICE_TIME: Duration = Duration::from_secs(30);
 const MAX_QUOTED_CHARS: usize = 200;
+/// The exit code of a process that SIGTERM has killed.
+const TERMINATED: i32 = 128 + Signal::SIGTERM as i32;
 
 /// A VM, as the API shows it.
 #[derive(Clone, Deserialize)]
@@ -255,6 +257,10 @@ impl World {
                 Some(0) if self.round.may_stop_daemons => {
                     self.narrate(format_args!("    the daemon of {} has stopped", host_name(host)));
                     self.stopped.insert(host, self.now());
+                }
+                // A program that has just begun has no handler yet. systemd counts this exit as clean.
+                Some(TERMINATED) if self.round.may_stop_daemons && self.cluster.is_starting_daemon(host) => {
+                    _ = self.stopped.insert(host, self.now())
                 }
                 Some(1) if self.cluster.cannot_start_daemon(host) => {
                     _ = self.stopped.insert(host, self.now())
