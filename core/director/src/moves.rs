@@ -75,14 +75,21 @@ pub(crate) fn expected_hosts(map: &ClusterMap) -> impl Iterator<Item = &Host> {
 
 /// Returns the reason why a host that could run VMs is not used as the target of moves.
 pub fn why_avoided(map: &ClusterMap, host: HostId) -> Option<String> {
-    match *map.hosts.get(&host)? {
-        Host { recent_failures: failures @ FLAPPING_FAILURES.., .. } => Some(format!(
+    if let failures @ MAX_FAILED_ARRIVALS.. = map.hosts.get(&host)?.failed_arrivals {
+        return Some(format!("the last {failures} migrations to it have failed"));
+    }
+
+    // If the failures have hit all hosts, none is a worse place than another, and a broken rule must not last.
+    let reason = why_unstable(map, host)?;
+    map.working_hosts().any(|other| why_unstable(map, other.id).is_none()).then_some(reason)
+}
+
+fn why_unstable(map: &ClusterMap, host: HostId) -> Option<String> {
+    match map.hosts.get(&host)?.recent_failures {
+        failures @ FLAPPING_FAILURES.. => Some(format!(
             "it has failed {failures} times, and must first stay up for {} minutes",
             crate::mover::FORGET_AFTER_MINUTES
         )),
-        Host { failed_arrivals: failures @ MAX_FAILED_ARRIVALS.., .. } => {
-            Some(format!("the last {failures} migrations to it have failed"))
-        }
         _ => map.quarantine_reason(host),
     }
 }

@@ -110,6 +110,15 @@ fn nothing_moves_during_an_outage_and_a_flapping_host_gets_nothing() {
 }
 
 #[test]
+fn a_rule_is_mended_on_a_flapping_host_only_if_all_hosts_flap() {
+    for (failures, is_mended) in [([0, 2, 2], false), ([2, 2, 2], true)] {
+        let mut rig = Rig::new("ab||", "").rule(holdfast_cluster::RuleKind::Apart, "ab", false);
+        rig.map.hosts.values_mut().zip(failures).for_each(|(host, count)| host.recent_failures = count);
+        assert_eq!(rig.run(120) != "ab||", is_mended, "{failures:?}");
+    }
+}
+
+#[test]
 fn the_mover_pauses_while_the_cluster_shuts_down() {
     let mut rig = Rig::new("abcd||", "");
     rig.run(60);
