@@ -17,6 +17,8 @@ use holdfast_director::{needed_mib, usable_mib};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DELETED_HERE: &str = "These were restored and then deleted here, and return only with `afresh`";
+pub(super) const HALF_WRITTEN: &str = "it is here, but an interrupted task may have left it half-written; \
+    copy what you need from it, delete it, and restore it with `afresh`";
 
 /// The plan as it is shown to operators, with the steps that the task executes.
 #[derive(Default)]
@@ -36,6 +38,12 @@ pub(super) fn filling_task(map: &ClusterMap, subject: Subject) -> Option<TaskId>
         Subject::Vm(id) => map.vms.get(&id)?.creation_task,
         Subject::Volume(id) => map.restoring(id),
     }
+}
+
+/// Returns true if a rollback, restore or creation of the object was interrupted.
+pub(super) fn is_half_written(map: &ClusterMap, subject: Subject) -> bool {
+    let volumes = map.volumes_of(subject);
+    volumes.iter().filter_map(|volume| map.rollbacks.get(volume)).any(|rollback| rollback.task.is_none())
 }
 
 /// Returns `map` as it would be after a restore has begun.
@@ -235,6 +243,9 @@ impl Planner<'_> {
             SiteStep::NoBackup => self.warn_of(&name, "This target has no backup of"),
             SiteStep::DeletedHere => self.warn_of(&name, DELETED_HERE),
             SiteStep::Differs => self.totals.differing.push(name.clone()),
+            SiteStep::Exists if part.here.is_some_and(|subject| is_half_written(&self.map, subject)) => {
+                self.totals.obstacles.entry(HALF_WRITTEN.into()).or_default().push(name.clone());
+            }
             SiteStep::Restore => {
                 if let Err(error) = self.try_restore(&part) {
                     self.totals.obstacles.entry(error.to_string()).or_default().push(name.clone());

@@ -5,7 +5,7 @@
 use super::adoption::Successors;
 use super::description::Object;
 use super::parts::Part;
-use super::plan::{after_restore, filling_task};
+use super::plan::{HALF_WRITTEN, after_restore, filling_task, is_half_written};
 use crate::backups::targets::open_elsewhere;
 use crate::backups::{Repository, losses};
 use crate::rejection::TypedResult;
@@ -312,7 +312,7 @@ impl Run<'_> {
         }
     }
 
-    /// Makes sure that the object is here. Gives it its schedule of snapshots, and queues its start if that is wanted.
+    /// Makes sure that the object is whole. Gives it its schedule of snapshots, and queues its start if that is wanted.
     async fn put_into_service(&mut self, Part { object, here, .. }: &Part) -> Result<(), ApiError> {
         let map = self.repository.shared.map();
         let new = object.owners.first().and_then(|it| map.heirs.get(it)).filter(|heir| heir.task > self.task);
@@ -321,6 +321,10 @@ impl Run<'_> {
         let subject = subject.filter(|it| map.name_of(*it).is_some()).ok_or_else(|| {
             ApiError::new(ErrorKind::NotFound, "it was deleted, or its restore failed; see `holdfast events`")
         })?;
+        if is_half_written(&map, subject) {
+            return Err(ApiError::new(ErrorKind::Refused, HALF_WRITTEN));
+        }
+
         if let Some(schedule) = object.snapshot_schedule.clone().filter(|_| new.is_some()) {
             let schedule = Some(cluster_schedule(schedule)?);
             self.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule })).await?;

@@ -9,8 +9,8 @@ use holdfast_api::ApiError;
 use holdfast_api::site_restore::{RestoreSite, SitePlan, SiteStep};
 use holdfast_backup_core::site::{Inventory, LatestBackup, StoredSite};
 use holdfast_backup_core::{Backup, Error};
-use holdfast_cluster::{ClusterMap, Heir, Subject, TaskId, UnixSeconds};
-use holdfast_types::VmId;
+use holdfast_cluster::{ClusterMap, Heir, Rollback, Subject, TaskId, UnixSeconds, Volume};
+use holdfast_types::{VmId, VolumeId};
 
 /// A description as existing targets hold it. Never adapt this text to the code.
 const STORED: &str = r#"{"name":"office","left_behind":["vm.first.3"],
@@ -125,6 +125,40 @@ fn data_from_a_drill_or_from_after_a_break_in_does_not_pass_as_restored() {
     assert_eq!(steps(10, None), steps(20, None), "a second target has older backups");
     assert_eq!(steps(30, None), [SiteStep::Differs, SiteStep::Restore]);
     assert_eq!(steps(10, Some(15_000)), steps(30, None));
+}
+
+#[test]
+fn a_volume_whose_restore_was_interrupted_does_not_pass_as_restored() {
+    let id = VolumeId(1);
+    let volume = Volume {
+        id,
+        name: "archive".into(),
+        size: 1 << 20,
+        pool: "fast".into(),
+        copies: 1,
+        unique_id: 1,
+        created: UnixSeconds(0),
+        former_name: None,
+        space: Default::default(),
+        departures: Default::default(),
+    };
+    let heir = Heir { subject: Subject::Volume(id), task: TaskId(1), sequence: 20, content: UnixSeconds(20) };
+    let heirs = std::sync::Arc::new([("volume.second.4".into(), heir)].into());
+    let mut map = ClusterMap { heirs, ..ClusterMap::default() };
+    map.volumes.insert(id, volume);
+    let is_refused = |map: &ClusterMap| {
+        let text = r#"{"name":"office","objects":[
+            {"type":"volume","name":"archive","owners":["volume.second.4"],"ran":false,"disks":{}}]}"#;
+        let sites = vec![StoredSite { text: text.into(), ..site("second") }];
+        let inventory = Inventory { sites, ..Inventory::default() };
+        let plan =
+            Plan::new(map, "offsite", inventory, &RestoreSite::default(), &Devices([].into())).unwrap();
+        plan.shown.obstacles.iter().any(|text| text.contains("archive") && text.contains("half-written"))
+    };
+    assert!(!is_refused(&map));
+
+    map.rollbacks.insert(id, Rollback::default().into());
+    assert!(is_refused(&map));
 }
 
 #[test]
