@@ -147,7 +147,7 @@ fn a_volume_whose_restore_was_interrupted_does_not_pass_as_restored() {
     let mut map = ClusterMap { heirs, ..ClusterMap::default() };
     map.volumes.insert(id, volume);
     let is_refused = |map: &ClusterMap| {
-        let text = r#"{"name":"office","objects":[
+        let text = r#"{"name":"office","left_behind":[],"policies":[],"objects":[
             {"type":"volume","name":"archive","owners":["volume.second.4"],"ran":false,"disks":{}}]}"#;
         let sites = vec![StoredSite { text: text.into(), ..site("second") }];
         let inventory = Inventory { sites, ..Inventory::default() };
