@@ -112,7 +112,9 @@ impl World {
         for (uuid, guest) in &mut self.witness.guests {
             let vm = self.vms.iter().find(|vm| vm.uuid == *uuid);
             if vm.is_some_and(|vm| vm.state == "running") {
-                guest.wish = Wish { should_run: true, ..Wish::default() };
+                // A VM runs before its guest has booted. The permissions of earlier commands last until then.
+                let earlier = if guest.is_starting { guest.wish } else { Wish::default() };
+                guest.wish = Wish { should_run: true, has_reserved_room: false, ..earlier };
                 guest.wrote_at = now;
             } else {
                 guest.wish.should_run = false;

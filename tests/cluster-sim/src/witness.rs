@@ -53,6 +53,8 @@ pub struct Guest {
     /// A rollback has succeeded. Its snapshot was taken before the first write.
     pub must_boot_blank: bool,
     pub booted_blank_at: Duration,
+    /// A QEMU has started, and the guest has neither booted nor written since.
+    pub is_starting: bool,
     pub is_frozen: bool,
     pub asked_to_power_off_at: Option<Duration>,
     pub will_power_off: bool,
@@ -167,6 +169,7 @@ impl Witness {
         match experience {
             Experience::QemuStarted { name, memory_mib } => {
                 guest.names.extend(guest.names.is_empty().then_some(name));
+                guest.is_starting = true;
                 self.qemus.insert(process, Qemu { uuid, memory_mib, follows: guest.ran_at });
             }
             Experience::Ran => {
@@ -196,6 +199,7 @@ impl Witness {
                 }
 
                 guest.record = record;
+                guest.is_starting = false;
                 guest.is_frozen = false;
                 guest.asked_to_power_off_at = None;
                 guest.will_power_off = false;
@@ -205,6 +209,7 @@ impl Witness {
                 ensure!(!guest.must_boot_blank, "wrong-data: {name} writes on after its rollback");
                 guest.record = record;
                 guest.wrote_at = now;
+                guest.is_starting = false;
             }
             Experience::WrongData(what) => bail!("wrong-data: {name}: {what}"),
             Experience::FreezeBegan => guest.is_frozen = true,
