@@ -113,6 +113,11 @@ impl History {
                     .store(&vm.uuid)?;
             }
         }
+        // An agent that has ended during a freeze is a fault too. Nobody can thaw its guest until it returns.
+        for (uuid, _) in self.world.witness.guests.iter().filter(|(_, guest)| guest.is_frozen) {
+            let behaviour = Behaviour::load(uuid);
+            Behaviour { freeze_seconds: behaviour.freeze_seconds.or(Some(0)), ..behaviour }.store(uuid)?;
+        }
         self.conclude(&plays)
     }
 
