@@ -1,7 +1,7 @@
 //! The lifecycle of a QEMU process.
 //!
 //! ```text
-//! Starting > Running <> Paused > Stopping > Ended
+//! Starting > Running <> Paused > Stopping or Exiting > Ended
 //! ```
 //!
 //! When a guest powers off or panics, its process pauses instead of exiting (`-action` on the command line).
@@ -27,6 +27,9 @@ pub enum Lifecycle {
     Paused(PauseReason),
     /// The guest will not resume. The process must be terminated unless it exits on its own.
     Stopping(ExitReason),
+    /// QEMU exits for a cause on its host, such as a signal from another program. This ends as a crash. Meanwhile QEMU
+    /// reports the same status as after a guest's power-off, so the status is ignored.
+    Exiting,
     /// The process has exited.
     Ended(ExitReason),
 }
@@ -149,6 +152,8 @@ impl Lifecycle {
             (_, ProcessInput::GoneWithHost) => Self::Ended(ExitReason::Stopped),
             (Self::Stopping(ending), ProcessInput::Gone { .. }) => Self::Ended(ending),
             (Self::Stopping(ending), _) => Self::Stopping(ending),
+            (_, ProcessInput::Gone { how }) => Self::Ended(ExitReason::Crashed { how: (*how).into() }),
+            (Self::Exiting, _) => Self::Exiting,
             (_, ProcessInput::StopAsked { is_unresponsive: false }) => Self::Stopping(ExitReason::Stopped),
             (_, ProcessInput::StopAsked { is_unresponsive: true }) => Self::Stopping(ExitReason::Hung),
             (_, ProcessInput::TpmEnded) => {
@@ -162,7 +167,6 @@ impl Lifecycle {
                 })
             }
             (life, ProcessInput::SilentWithTpm) => life,
-            (_, ProcessInput::Gone { how }) => Self::Ended(ExitReason::Crashed { how: (*how).into() }),
             (life, ProcessInput::Status(state)) => life.after_status(*state),
             (life, ProcessInput::Event(event)) => life.after_event(event),
         }
@@ -198,9 +202,7 @@ impl Lifecycle {
             (_, Event::Shutdown { reason, .. }) if reason == "host-qmp-quit" => {
                 Self::Stopping(ExitReason::Stopped)
             }
-            // Any other `Shutdown` event comes from the host and leaves the state unchanged. The process then
-            // exits on its own and logs the cause.
-            //
+            (_, Event::Shutdown { .. }) => Self::Exiting,
             // An I/O error event arrives before the `Stop` event that it causes, so the pause is attributed
             // to the error.
             (_, Event::BlockIoError { stops: true, .. }) => Self::Paused(PauseReason::IoError),
@@ -212,7 +214,7 @@ impl Lifecycle {
 
     /// Returns true if the guest is running or could still run.
     pub fn is_alive(&self) -> bool {
-        !matches!(self, Self::Stopping(_) | Self::Ended(_))
+        !matches!(self, Self::Stopping(_) | Self::Exiting | Self::Ended(_))
     }
 
     /// Returns true if the watchdog can watch the process. It ignores the program that first starts a guest's TPM, so

@@ -200,6 +200,7 @@ fn lives() -> Vec<Lifecycle> {
         Lifecycle::Paused(PauseReason::IoError),
         Lifecycle::Paused(PauseReason::Outgoing),
         Lifecycle::Stopping(ExitReason::ShutDownByGuest),
+        Lifecycle::Exiting,
         Lifecycle::Ended(ExitReason::Stopped),
     ]
 }
@@ -249,6 +250,21 @@ fn every_state_transition_matches_the_snapshot() {
     }
 
     insta::assert_snapshot!(table);
+}
+
+/// A VM whose guest powered off stays off, whereas one that crashed starts again and is reported.
+#[test]
+fn a_status_during_an_exit_on_a_signal_is_no_power_off() {
+    let signal = Event::Shutdown { guest: false, reason: "host-signal".into() };
+    let inputs = [
+        ProcessInput::Event(&signal),
+        ProcessInput::Status(RunState::Shutdown),
+        ProcessInput::Gone { how: "terminating on signal 15" },
+    ];
+
+    let life = inputs.iter().fold(Lifecycle::Running, Lifecycle::after);
+
+    assert_eq!(life, Lifecycle::Ended(ExitReason::Crashed { how: "terminating on signal 15".into() }));
 }
 
 const GREETING: &[u8] = br#"{"QMP": {"version": {"qemu": {"micro": 22, "minor": 2, "major": 7}, "package": "Debian"}, "capabilities": ["oob"]}}"#;

@@ -179,9 +179,12 @@ impl Process {
         self.events.subscribe()
     }
 
-    /// Waits until the process is neither starting nor stopping.
+    /// Waits until the process is neither starting nor about to exit.
     pub(crate) async fn settled(&self) -> Lifecycle {
-        self.reached(|life| !matches!(life, Lifecycle::Starting | Lifecycle::Stopping(_))).await
+        self.reached(|life| {
+            !matches!(life, Lifecycle::Starting | Lifecycle::Stopping(_) | Lifecycle::Exiting)
+        })
+        .await
     }
 
     async fn reached(&self, wanted: impl FnMut(&Lifecycle) -> bool) -> Lifecycle {

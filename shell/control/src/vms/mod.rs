@@ -268,7 +268,7 @@ impl ProcessState {
             }
             Lifecycle::Starting | Lifecycle::Paused(Why::Prelaunch) => ProcessState::Starting,
             Lifecycle::Running => ProcessState::Running,
-            Lifecycle::Stopping(_) | Lifecycle::Ended(_) => ProcessState::Ending,
+            Lifecycle::Stopping(_) | Lifecycle::Exiting | Lifecycle::Ended(_) => ProcessState::Ending,
             Lifecycle::Paused(Why::ByUs) => paused("it is about to resume"),
             Lifecycle::Paused(Why::IoError) => paused(
                 "a disk request failed, for lack of space or at an unreadable block; it is retried every 10 s",
