@@ -462,7 +462,11 @@ impl Watch {
         self.searches_left = SEARCHES_PER_TICK;
         self.refresh_accepted();
         self.refresh_approvals();
-        self.published.answer_authors(|pid| self.logins.identify(&self.host, self.table.author(pid)));
+        self.published.clone().answer_authors(|pid| {
+            // The command that asks may have started after the events were last read.
+            self.read_events();
+            self.logins.identify(&self.host, self.table.author(pid))
+        });
         self.available(LOGINS_LIMIT, self.logins.failure().map_or(Ok(()), |why| Err(io::Error::other(why))));
 
         for name in self.canary.advance(now, self.files.as_mut(), self.processes.is_some()) {
