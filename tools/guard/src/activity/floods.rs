@@ -76,17 +76,24 @@ impl Floods {
     }
 }
 
-fn busiest_holder(flood: Flood) -> Option<u32> {
+/// Returns true if the process holds a socket that can have caused the flood.
+fn may_cause(pid: u32, flood: Flood) -> bool {
+    let Some((folder, _)) = proc::folder(pid) else { return false };
+    // Each network namespace has its own counters of UDP and TCP. Raw packets are counted at the interfaces.
+    if flood != Flood::Raw && !proc::shares_namespace(&folder, "net") {
+        return false;
+    }
+
     let protocol = match flood {
         Flood::Udp => Protocol::Udp,
         Flood::Raw => Protocol::Raw,
         Flood::Connections => Protocol::Tcp,
     };
-    let holds = |pid: &u32| {
-        let sockets = proc::folder(*pid).map(|(folder, _)| proc::sockets(&folder).0).unwrap_or_default();
-        sockets.iter().any(|socket| socket.protocol == protocol)
-    };
-    let holders = Vec::from_iter(proc::pids().filter(holds).filter_map(proc::stat));
+    proc::sockets(&folder).0.iter().any(|socket| socket.protocol == protocol)
+}
+
+fn busiest_holder(flood: Flood) -> Option<u32> {
+    let holders = Vec::from_iter(proc::pids().filter(|pid| may_cause(*pid, flood)).filter_map(proc::stat));
     std::thread::sleep(TIMING);
     let busy = holders.iter().filter_map(|before| {
         let after = proc::stat(before.id.pid).filter(|after| after.id == before.id)?;
@@ -130,4 +137,30 @@ fn counters() -> io::Result<SentCounters> {
         icmp_messages: total("IcmpOutMsgs"),
         connections: total("TcpActiveOpens"),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Read;
+    use std::process::{Command, Stdio};
+
+    /// Starts a shell with a UDP socket in the namespaces that `unshare` makes with `options`. It runs `setup` first.
+    fn is_suspected(options: &[&str], setup: &str) -> bool {
+        let script = format!("{setup}; exec 3<>/dev/udp/127.0.0.1/9; echo; read -r");
+        let mut command = Command::new("unshare");
+        command.args(options).args(["bash", "-ec", &script]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut shell = command.spawn().unwrap();
+        shell.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+
+        let is_suspected = may_cause(shell.id(), Flood::Udp);
+        shell.wait().unwrap();
+        is_suspected
+    }
+
+    #[test]
+    fn a_process_in_another_network_is_not_blamed_for_a_flood() {
+        assert!(is_suspected(&[], "true"));
+        assert!(!is_suspected(&["--map-root-user", "--net"], "ip link set lo up"));
+    }
 }
