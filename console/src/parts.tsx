@@ -10,7 +10,7 @@ type Tone = "ok" | "busy" | "info" | "warning" | "critical" | "off" | "unknown";
 const TONES: Record<string, Tone> = {
   // hosts, disks
   up: "ok", ok: "ok", down: "critical", expelled: "critical", stopping: "busy", maintenance: "info",
-  cancelled: "off", full: "critical", "nearly-full": "warning", failed: "critical", missing: "critical", silent: "warning", slow: "warning",
+  cancelled: "off", full: "critical", "nearly-full": "warning", failed: "critical", missing: "critical", silent: "warning", locked: "warning", slow: "warning",
   preparing: "busy", evacuating: "busy", evacuated: "off",
   // pools
   balanced: "ok", rebalancing: "busy", waiting: "info", uneven: "info",

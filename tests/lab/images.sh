@@ -7,7 +7,7 @@ set -euo pipefail
 here=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")") out=$(readlink -m "${1:?the folder to make them in}")
 readonly COMMON=systemd,systemd-sysv,udev,kmod,iproute2,openssh-server
 # The package's dependencies and recommendations come with the system, because a server has no mirror.
-readonly SERVER=$COMMON,linux-image-amd64,dbus,systemd-timesyncd,procps,iputils-ping,curl,qemu-system-x86,qemu-utils,ovmf,swtpm,nftables,ethtool,smartmontools,openvswitch-switch,open-iscsi,multipath-tools,sg3-utils,python3-pexpect,python3-pycurl
+readonly SERVER=$COMMON,linux-image-amd64,dbus,systemd-timesyncd,procps,iputils-ping,curl,qemu-system-x86,qemu-utils,ovmf,swtpm,nftables,ethtool,smartmontools,openvswitch-switch,open-iscsi,multipath-tools,sg3-utils,python3-pexpect,python3-pycurl,cryptsetup-bin,tpm2-tools,e2fsprogs
 readonly GUEST=$COMMON,linux-image-cloud-amd64,tiny-initramfs,cloud-init,sudo
 mkdir -p "$out"
 root=$out/root

@@ -56,9 +56,9 @@ is dropped, so no volume has fewer copies meanwhile. The command returns at once
   holdfast disk lost 3fa2
   holdfast disk lost /dev/sdb --accept-loss
 
-Use this for a disk that is failed, missing, silent or slow, that has a damaged copy, or whose host
-does not answer. If the disk comes back, it starts empty. While a volume still needs its data, it is
-left unchanged instead, and `holdfast disk add PATH` takes it back.
+Use this for a disk that is failed, missing, silent or slow, that has a damaged copy, whose key is
+lost, or whose host does not answer. If the disk comes back, it starts empty. While a volume still
+needs its data, it is left unchanged instead, and `holdfast disk add PATH` takes it back.
 
 The command refuses if a segment would have too few in-sync copies left, because its last writes
 may exist nowhere else. With --accept-loss, that segment waits for `holdfast volume salvage`.")]
@@ -210,16 +210,22 @@ fn space_text(held: u64, available: u64) -> String {
     }
 }
 
-pub const COLUMNS: [&str; 8] = ["DISK", "HOST", "STATE", "POOL", "SIZE", "FREE", "COPIES", "PATH"];
+pub const COLUMNS: [&str; 9] =
+    ["DISK", "HOST", "STATE", "POOL", "SIZE", "FREE", "COPIES", "ENCRYPTED", "PATH"];
 
-pub fn rows(disks: &[disks::Disk], names: &HostNames) -> Vec<[String; 8]> {
+pub fn rows(disks: &[disks::Disk], names: &HostNames) -> Vec<[String; 9]> {
     let row = |d: &disks::Disk| {
         let known = |text: String| output::or_dash((d.state != DiskState::Preparing).then_some(text));
         let id = known(d.id.chars().take(8).collect());
         let [size, free, copies] = [show(d.size), show(d.free), d.copies.to_string()].map(known);
-        [id, names.of(d.host), output::api_name(&d.state), d.pool.clone(), size, free, copies, d.path.clone()]
+        let state = output::api_name(&d.state);
+        [id, names.of(d.host), state, d.pool.clone(), size, free, copies, encrypted_text(d), d.path.clone()]
     };
     disks.iter().map(row).collect()
+}
+
+fn encrypted_text(disk: &disks::Disk) -> String {
+    output::or_dash(disk.encrypted.map(|is_encrypted| if is_encrypted { "yes" } else { "no" }))
 }
 
 fn journal_text(journal: disks::Journal) -> String {
@@ -237,6 +243,7 @@ fn text(disk: &disks::Disk, names: &HostNames) -> String {
         ("size", show(disk.size)),
         ("free", show(disk.free)),
         ("copies", disk.copies.to_string()),
+        ("encrypted", encrypted_text(disk)),
         ("journal", output::or_dash(disk.journal.map(journal_text))),
     ];
 

@@ -404,6 +404,12 @@ fn text(detail: &hosts::HostDetail, names: &HostNames) -> String {
         text += &(output::fields(9, &[("load", output::or_dash(load)), ("version", version)]) + "\n");
     }
 
+    if let Some(encryption) = detail.encryption {
+        let word = |is_encrypted: bool| if is_encrypted { "encrypted" } else { "not encrypted" };
+        text += &format!("data dir {}\n", word(encryption.data_directory));
+        text += &format!("swap     {}\n", encryption.swap.map_or("none", word));
+    }
+
     text.extend(info.failure_domain.iter().map(|name| format!("domain   {name}\n")));
     text.extend(info.fault.iter().map(|fault| format!("fault    {fault}\n")));
 

@@ -18,6 +18,8 @@ import { HostedVms } from "./vm-list.js";
 const drive = ({ smart }: Disk) =>
   !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
 
+const encryption = (isEncrypted: boolean) => (isEncrypted ? "encrypted" : "not encrypted");
+
 const memory = (host: Host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
 
 export const Hosts = () => <><HostTable summary={useCurrent<Summary>("/summary")} /><UpgradeReminder /><UpdateProgress /><CpuModels /><ClusterTest /></>;
@@ -77,6 +79,7 @@ export function HostPage({ id }: { id: string }) {
   const detail = useAnswer<HostDetail>(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`);
   const live = useCurrent<HostDetail>(`/hosts/${encodeURIComponent(id)}`)?.live;
   const [hardware, load] = [detail.is?.hardware, live?.load ?? undefined];
+  const files = detail.is?.encryption;
   const placement = [...all("host").map((host) => host.state), ...all("vm").map((vm) => vm.host)];
   const loss = useAnswer<HostLoss>(`/ha/what-if/${encodeURIComponent(id)}`, placement);
   if (!host) return <NotFound what="host" name={id} list="/hosts" />;
@@ -97,6 +100,7 @@ export function HostPage({ id }: { id: string }) {
         ["Host ID", host.id], ["Address", host.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
         ["Owns", `${host.owned_segments} segments`], ["Copies", host.copies], ["iSCSI and NBD sessions", detail.is?.sessions.length],
         ["Votes", host.voter ? "yes" : "no"], ["Failure domain", host.failure_domain], ["Fault", host.fault],
+        ["Data directory", files && encryption(files.data_directory)], ["Swap space", files && (files.swap == null ? "none" : encryption(files.swap))],
         ["If it fails", host.state === "up" && loss.is && failover(loss.is)],
       ]} />
       <Section title="Disks" tools={cluster.value?.answered_by === host.id && <Creations of="disk" />}>
@@ -110,6 +114,7 @@ export function HostPage({ id }: { id: string }) {
             { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
             { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
             { title: "Journal", by: (disk) => disk.journal?.fill_percent ?? -1, show: ({ journal }) => journal && <span title={`The share that copies and snapshots fill. The journal has ${bytes(journal.size)}.`}>{journal.fill_percent} %</span>, right: true, wide: true },
+            { title: "Encrypted", by: ({ encrypted }) => (encrypted == null ? "" : encrypted ? "yes" : "no"), wide: true },
             { title: "Drive", by: drive, wide: true },
             { title: "Pool", by: (disk) => disk.pool, wide: true },
             { title: "ID", by: (disk) => disk.id, show: (disk) => <code>{disk.id.slice(0, 8)}</code>, wide: true },

@@ -165,6 +165,13 @@ codes! {
             starts rebuilding its copies immediately",
         explains: [DISK_EFFECTS],
     }
+    DiskLocked = "disk-locked", Warning after 30 s, Healthy {
+        title: "An encrypted disk is locked",
+        impact: "Its data is intact. I/O continues where enough other copies are available, and waits elsewhere.",
+        advice: "on its host, `systemctl --failed` names the unit that could not unlock it; see \"Unlock a host\" in \
+            the manual; the disk returns by itself once it is unlocked",
+        explains: [DISK_EFFECTS],
+    }
     DiskSlow = "disk-slow", Warning after 60 s, Degraded {
         title: "A disk is slow",
         impact: "Its segments move to other owners where possible. Writes that need this disk take longer.",

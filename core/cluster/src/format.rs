@@ -42,6 +42,7 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "snapshots that wait for slow disks"),
     (Format::V0_2, "fast checks of empty space"),
     (Format::V0_2, "the alarm for file systems that stay frozen"),
+    (Format::V0_2, "the display of encrypted and locked disks"),
     (Format::V0_2, "alarms and refusals before copies fill a journal"),
     (Format::V0_2, "failovers that leave added memory pending"),
     (Format::V0_2, "new attempts at a failed evacuation"),

@@ -69,6 +69,7 @@ pub use backups::site::{AdoptedBackups, Heir, SiteCommand};
 pub use backups::succession::FormerPlans;
 pub use command::{Command, CommandOf, CommandResult, NoBatch, ResultOf, SingleCommand, SingleResult};
 pub use disks::command::*;
+pub use disks::encryption::Encryption;
 pub use disks::errors::{DiskErrors, KeepDisk, segments_needing_disk};
 pub use disks::failing::{DAMAGE_MEMORY_DAYS, DiskWear, FAILING_EXTENTS, Smart, Symptom};
 pub use disks::headroom::{COPY_MEMORY_BYTES, JOURNAL_WARNING_PERCENT};

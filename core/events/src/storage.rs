@@ -98,6 +98,7 @@ impl DiskRecovery {
 pub enum DiskEvent {
     Opened { disk: DiskId, recovery: DiskRecovery },
     Refused { disk: DiskId, reason: String },
+    Locked { disk: DiskId, reason: String },
     Skipped { disk: DiskId, path: String },
     Moved { disk: DiskId, from: String, to: String },
     Full { path: String },
@@ -122,6 +123,9 @@ impl DiskEvent {
             Self::Opened { disk, recovery } => recovery.describe(disk).by("disk"),
             Self::Refused { disk, reason } => {
                 error("disk-refused", format!("disk {disk} is not used")).by("disk").because(reason).sign_of(Code::DiskMissing, ObjectType::Disk, disk)
+            }
+            Self::Locked { disk, reason } => {
+                warning("disk-locked", format!("disk {disk} waits for its key")).by("disk").because(reason).sign_of(Code::DiskLocked, ObjectType::Disk, disk)
             }
             Self::Skipped { disk, path } => {
                 info("disk-skipped", format!("disk {disk} at {path} is not opened")).by("disk").because(
@@ -237,7 +241,7 @@ impl CopyEvent {
                 let reason = match cause {
                     RebuildCause::DiskFailed => "its disk has failed",
                     RebuildCause::DiskMissing => "its disk is missing",
-                    RebuildCause::DiskSilent => "its disk does not answer",
+                    RebuildCause::DiskSilent => "its disk does not answer, or is locked",
                     RebuildCause::DiskFull => "its disk is full, and it was not in sync",
                     RebuildCause::HostAway => {
                         &format!("{} has been unavailable for too long", hosts.name(from.0))

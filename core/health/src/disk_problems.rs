@@ -34,6 +34,7 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
             }
             DiskState::Failed => (Code::DiskFailed, "has failed".into()),
             DiskState::Missing => (Code::DiskMissing, "is missing or cannot be used".into()),
+            DiskState::Silent if disk.is_locked() => (Code::DiskLocked, "is locked".into()),
             DiskState::Silent => (Code::DiskSilent, "does not answer".into()),
         };
 

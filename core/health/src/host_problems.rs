@@ -262,6 +262,7 @@ mod tests {
             reclaimable: Default::default(),
             journal: None,
             errors: Default::default(),
+            encryption: None,
         };
 
         let mut map = ClusterMap::default();

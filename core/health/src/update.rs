@@ -15,6 +15,7 @@ const REGRESSIONS: &[Code] = &[
     Code::DiskMissing,
     Code::DiskFailed,
     Code::DiskSilent,
+    Code::DiskLocked,
     Code::NetworkUnreachable,
     Code::BondDegraded,
     Code::MtuMismatch,

@@ -32,6 +32,8 @@ pub enum DiskState {
     Evacuating,
     /// All copies have moved to other disks, so the disk can be removed.
     Evacuated,
+    /// The disk is encrypted, and waits until it is unlocked. Its data is intact.
+    Locked,
 }
 
 /// A disk.
@@ -62,6 +64,9 @@ pub struct Disk {
     pub smart: Option<Smart>,
     /// The disk's journal; null until its host has reported it, which needs the cluster format of version 0.2.
     pub journal: Option<Journal>,
+    /// True if dm-crypt encrypts the whole disk; null until its host has reported it, which needs the cluster format of
+    /// version 0.2.
+    pub encrypted: Option<bool>,
 }
 
 /// The journal of a disk. Each copy and each of its snapshots takes room there, even while it holds no data.

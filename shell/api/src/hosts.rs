@@ -128,10 +128,21 @@ pub struct HostDetail {
     pub hardware: Option<crate::cpu::HostHardware>,
     /// The host's version and current load; null if the host does not answer.
     pub live: Option<crate::summary::LiveHost>,
+    /// The encryption of the host's files; null if the host does not answer.
+    pub encryption: Option<HostEncryption>,
     /// The host's disks.
     pub attached: Vec<Disk>,
     /// Sessions of the initiators logged in to this host.
     pub sessions: Vec<Session>,
+}
+
+/// The encryption of the places, besides the disks, in which a host keeps secrets or the memory of guests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HostEncryption {
+    /// True if dm-crypt encrypts the data directory.
+    pub data_directory: bool,
+    /// True if dm-crypt encrypts all swap space; null if the host swaps to no drive.
+    pub swap: Option<bool>,
 }
 
 /// A request to declare a host or disk permanently lost.

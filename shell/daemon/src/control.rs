@@ -90,6 +90,7 @@ pub async fn run(
 
     tasks.spawn(holdfast_control::volumes::check::returned::check_returned_disks(shared.clone()));
     tasks.spawn(holdfast_control::disks::follow_generations(shared.clone(), services.disks.clone()));
+    tasks.spawn(holdfast_control::disks::encryption::report(shared.clone(), services.disks.clone()));
     tasks.spawn(holdfast_control::disks::smart::report(shared.clone()));
     tasks.spawn(services.load.clone().run(vms.clone()));
     tasks.spawn(usage::record(shared.clone(), vms.clone(), record));

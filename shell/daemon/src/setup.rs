@@ -400,6 +400,7 @@ fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupErr
     let path = std::path::absolute(&options.dir)
         .map_err(|source| SetupError::Io { path: options.dir.clone(), source })?;
     let dir = DataDir::new(path);
+    dir.check_mounted()?;
     if dir.config_file().exists() {
         return Err(SetupError::InUse { dir: dir.path().into() });
     }

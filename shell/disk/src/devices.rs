@@ -1,5 +1,6 @@
 //! Lists the block devices of this host, and reads their content without locking out other programs.
 
+use crate::encryption::ciphertext_folder;
 use crate::error::{DiskError, DiskErrorKind};
 use crate::open::{is_device, read_at};
 use holdfast_types::{BLOCK_BYTES, SECTOR_BYTES};
@@ -11,7 +12,7 @@ use std::time::UNIX_EPOCH;
 /// The folder in which udev keeps the properties of each device.
 const UDEV_DATA: &str = "/run/udev/data";
 /// The attribute that names the file behind a loop device.
-const BACKING_FILE: &str = "loop/backing_file";
+pub(crate) const BACKING_FILE: &str = "loop/backing_file";
 
 /// Returns the block devices and partitions that have at least `min_bytes`.
 pub fn block_devices(min_bytes: u64) -> Vec<PathBuf> {
@@ -33,24 +34,25 @@ pub fn block_devices(min_bytes: u64) -> Vec<PathBuf> {
 pub fn medium_ids(path: &Path) -> Vec<String> {
     let Ok(meta) = fs::metadata(path) else { return Vec::new() };
     if meta.file_type().is_block_device() {
-        return device_ids(&sysfs_folder(&meta));
+        return device_ids(&sysfs_folder(meta.rdev()));
     }
     let created = meta.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     Vec::from_iter(created.map(|time| format!("file created at {}", time.as_nanos())))
 }
 
-fn sysfs_folder(device: &Metadata) -> PathBuf {
-    format!("/sys/dev/block/{}:{}", libc::major(device.rdev()), libc::minor(device.rdev())).into()
+/// Returns the folder in sysfs of the device with this number.
+pub(crate) fn sysfs_folder(device: u64) -> PathBuf {
+    format!("/sys/dev/block/{}:{}", libc::major(device), libc::minor(device)).into()
 }
 
 /// Returns an attribute of the device with this folder in sysfs.
-fn attribute(folder: &Path, name: &str) -> Option<String> {
+pub(crate) fn attribute(folder: &Path, name: &str) -> Option<String> {
     Some(fs::read_to_string(folder.join(name)).ok()?.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
 /// Returns the device of a partition or the file of a loop device, and the offset in bytes at which `device` begins there.
 pub(crate) fn underlying(device: &Metadata) -> Option<(PathBuf, u64)> {
-    let folder = sysfs_folder(device);
+    let folder = sysfs_folder(device.rdev());
     let number = |name| attribute(&folder, name)?.parse::<u64>().ok();
     match number("start") {
         Some(sector) => Some((node_of(folder.canonicalize().ok()?.parent()?)?, sector * SECTOR_BYTES as u64)),
@@ -59,13 +61,13 @@ pub(crate) fn underlying(device: &Metadata) -> Option<(PathBuf, u64)> {
 }
 
 /// Returns the path in `/dev` of the device with this folder in sysfs.
-fn node_of(folder: &Path) -> Option<PathBuf> {
+pub(crate) fn node_of(folder: &Path) -> Option<PathBuf> {
     Some(Path::new("/dev").join(folder.file_name()?.to_string_lossy().replace('!', "/")))
 }
 
 /// Returns true for a write-protected device. Linux opens such a device for writing, and refuses only the writes.
 pub(crate) fn is_write_protected(device: &Metadata) -> bool {
-    attribute(&sysfs_folder(device), "ro").is_some_and(|flag| flag == "1")
+    attribute(&sysfs_folder(device.rdev()), "ro").is_some_and(|flag| flag == "1")
 }
 
 /// Returns the IDs (see [`medium_ids`]) of the device with this folder in sysfs.
@@ -74,13 +76,14 @@ fn device_ids(folder: &Path) -> Vec<String> {
     if let Some(number) = read("partition") {
         return device_ids(&folder.join("..")).iter().map(|id| format!("{id}, partition {number}")).collect();
     }
-    match read(BACKING_FILE) {
-        Some(file) => medium_ids(Path::new(&file)),
-        None => ["wwid", "device/wwid", "serial", "device/serial", "dm/uuid", "md/uuid"]
-            .into_iter()
-            .filter_map(read)
-            .collect(),
+    if let Some(file) = read(BACKING_FILE) {
+        return medium_ids(Path::new(&file));
     }
+
+    // The ID of a dm-crypt device contains its name, which an operator chooses at each unlocking.
+    let of_drive = ciphertext_folder(folder).map(|drive| device_ids(&drive)).unwrap_or_default();
+    let own = ["wwid", "device/wwid", "serial", "device/serial", "dm/uuid", "md/uuid"];
+    own.into_iter().filter_map(read).chain(of_drive).collect()
 }
 
 /// Refuses a device that is a single path of a multipath device. udev marks such a path even before multipathd claims it.

@@ -89,6 +89,54 @@ fn a_missing_disk_is_taken_back_from_a_file_and_found_on_any_device_that_is_not_
     cluster.kill(1);
 }
 
+/// The build machine's kernel may have no device mapper. The test therefore writes what an opening through dm-crypt
+/// records, and the step `encryption` of the lab does the real unlocking.
+#[test]
+fn a_locked_disk_waits_and_is_never_wiped() {
+    let mut cluster = Cluster::start(1);
+    cluster.fill(VOLUME, 0..100, 1);
+    let disk = id(&cluster.json(1, &["disk", "ls"])[0]);
+    let home = cluster.disk(1).to_owned();
+    let [aside, drive] = ["aside", "drive"].map(|name| cluster.folder().join(name));
+    until("the disk is known to be plain", LIMIT, || {
+        cluster.json(1, &["disk", "show", &disk])["encrypted"] == false
+    });
+    cluster.stop_host(1);
+
+    File::create(&drive).and_then(|file| file.set_len(1 << 30)).expect("the folder is writable");
+    let path = drive.to_string_lossy();
+    let cheap_key = ["--key-file=/proc/version", "--pbkdf=pbkdf2", "--pbkdf-force-iterations=1000"];
+    succeed("cryptsetup", &[&["luksFormat", "--batch-mode", &path], &cheap_key[..]].concat());
+    let uuid = succeed("cryptsetup", &["luksUUID", &path]).trim().replace('-', "");
+    let list = cluster.dir(1).join("disks.json");
+    let content = holdfast_atomic::read_checked(&list).expect("the host has a disk").content;
+    let content = content.replacen("\"medium\"", &format!("\"luks_uuids\": [\"{uuid}\"], \"medium\""), 1);
+    holdfast_atomic::write_checked(&list, &content, holdfast_atomic::PRIVATE)
+        .expect("the folder is writable");
+    rename(&home, &aside).expect("the folder is writable");
+
+    // The drive is absent at first, and is then plugged in.
+    cluster.start_host(1);
+    wait_for_disk(&cluster, &disk, &home.to_string_lossy(), "missing");
+    let device = LoopDevice::on(&drive);
+    wait_for_disk(&cluster, &disk, &home.to_string_lossy(), "locked");
+    cluster.wait_event("disk-locked", &disk, &device.0);
+    assert_eq!(cluster.json(1, &["disk", "show", &disk])["encrypted"], true);
+    let problems = cluster.json(1, &["status"])["problems"].to_string();
+    assert!(problems.contains("disk-locked"), "{problems}");
+    assert!(!["wipe", "disk lost", "disk-missing"].iter().any(|it| problems.contains(it)), "{problems}");
+
+    for add in [&["disk", "add", &device.0][..], &["disk", "add", &device.0, "--wipe-disk", "--yes"]] {
+        let said = cluster.refused(1, add);
+        assert!(said.contains("is locked") && !said.contains("wipe"), "{said}");
+    }
+    succeed("cryptsetup", &["isLuks", &device.0]);
+
+    rename(&aside, &home).expect("the folder is writable");
+    wait_for_disk(&cluster, &disk, &home.to_string_lossy(), "ok");
+    cluster.assert_content(1, VOLUME, &[(0..100, 1)]);
+}
+
 #[test]
 fn an_old_image_of_the_only_copy_is_left_unchanged_until_the_disk_itself_appears() {
     let mut cluster = Cluster::start(1);

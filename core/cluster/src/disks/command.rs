@@ -4,7 +4,7 @@ use crate::apply::Outcome;
 use crate::disks::apply::{errors, wear};
 use crate::format::{Format, Handling};
 use crate::segments::apply::lost;
-use crate::{ClusterMap, Reclaimable, disks};
+use crate::{ClusterMap, Encryption, Reclaimable, disks};
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{
     DiskId, DiskIncarnation, ExtentIndex, Growing, HostId, JournalFill, SegmentId, UnixSeconds,
@@ -59,6 +59,8 @@ pub enum DiskCommand {
     /// Reports that all copies on a disk were checked since it has opened with this nonce. Fails with `MapChanged`
     /// after another opening.
     Checked { disk: DiskId, boot_nonce: u64 },
+    /// Reports whether a disk is encrypted, and whether it is locked.
+    ReportEncryption { disk: DiskId, encryption: Encryption },
 }
 
 impl DiskCommand {
@@ -79,7 +81,7 @@ impl DiskCommand {
             | Self::Lost { .. }
             | Self::Found { .. }
             | Self::ReportSmart { .. } => Handling::idempotent(Format::FIRST),
-            Self::ReportJournal { .. } => Handling::idempotent(Format::V0_2),
+            Self::ReportJournal { .. } | Self::ReportEncryption { .. } => Handling::idempotent(Format::V0_2),
             Self::TakeBack { .. } | Self::Checked { .. } => Handling::idempotent(Format::V0_2),
             Self::Remove { .. } => Handling::once(Format::FIRST),
         }
@@ -113,6 +115,7 @@ impl DiskCommand {
             Self::ReportJournal { disk, fill } => disks::headroom::report_journal(map, disk, fill),
             Self::TakeBack { disk } => errors::take_back(map, disk),
             Self::Checked { disk, boot_nonce } => errors::checked(map, disk, boot_nonce),
+            Self::ReportEncryption { disk, encryption } => disks::report_encryption(map, disk, encryption),
             Self::Found { disk, path } => disks::found(map, disk, path),
         }
     }

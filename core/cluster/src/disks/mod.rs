@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod command;
+pub(crate) mod encryption;
 pub(crate) mod errors;
 pub(crate) mod failing;
 pub(crate) mod headroom;

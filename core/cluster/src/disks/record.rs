@@ -1,6 +1,8 @@
 //! The record of a disk, and the queries about disks.
 
-use crate::{ClusterMap, DiskErrors, DiskWear, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Reclaimable};
+use crate::{
+    ClusterMap, DiskErrors, DiskWear, Encryption, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Reclaimable,
+};
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{DiskId, DiskIncarnation, Growing, HostId, JournalFill, ReplicaRef};
 use serde::{Deserialize, Serialize};
@@ -33,6 +35,8 @@ pub struct Disk {
     /// The last report on the disk's journal. Use [`ClusterMap::journal_percent`].
     pub journal: Option<Growing<JournalFill>>,
     pub errors: DiskErrors,
+    /// The last report on the disk's encryption. Use [`Disk::is_encrypted`] and [`Disk::is_locked`].
+    pub encryption: Option<Encryption>,
 }
 
 impl Disk {
@@ -76,7 +80,7 @@ pub enum DiskState {
     Failed,
     /// The host is running but cannot find the disk.
     Missing,
-    /// The disk has stopped completing I/O requests. Its data is intact but unreachable.
+    /// The disk has stopped completing I/O requests, or is locked. Its data is intact but unreachable.
     Silent,
 }
 

@@ -128,6 +128,7 @@ mod tests {
             reclaimable: Default::default(),
             journal: None,
             errors: Default::default(),
+            encryption: None,
         }
     }
 

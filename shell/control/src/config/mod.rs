@@ -109,12 +109,21 @@ impl DataDir {
         self.0.join("bootstrap.json")
     }
 
+    /// Refuses a directory whose file system is not mounted yet.
+    pub fn check_mounted(&self) -> Result<(), ConfigError> {
+        match crate::system::unit::awaits_mount(&self.0) {
+            true => Err(ConfigError::NotMounted { dir: self.0.clone() }),
+            false => Ok(()),
+        }
+    }
+
     /// Reads and checks the operator's configuration.
     pub fn load_config(&self) -> Result<Config, ConfigError> {
         let path = self.config_file();
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                self.check_mounted()?;
                 return Err(ConfigError::NotSetUp { dir: self.0.clone() });
             }
             Err(source) => return Err(ConfigError::Io { path, source }),
@@ -255,6 +264,12 @@ pub enum ConfigError {
         "{dir} is not the data directory of a host; set up this host with `holdfast init` or `holdfast join`"
     )]
     NotSetUp { dir: PathBuf },
+    /// The directory is an empty mount point, which may hide a host's data.
+    #[error(
+        "{dir} is not mounted, although /etc/fstab lists it; mount it, or see \"Unlock a host\" in the manual if it is \
+         encrypted"
+    )]
+    NotMounted { dir: PathBuf },
     /// Another daemon has locked the directory.
     #[error("{dir} is in use by a running daemon; stop that daemon first")]
     InUse { dir: PathBuf },
@@ -482,11 +497,14 @@ pub struct LocalDisk {
     /// The marks of the device or file that held the disk last ([`holdfast_disk::medium_ids`]). `None` until it is opened.
     #[serde(default)]
     pub medium: Option<Vec<String>>,
+    /// The UUIDs of the LUKS devices that lay below the disk at its last opening. They reveal the disk while it is locked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub luks_uuids: Vec<String>,
 }
 
 impl LocalDisk {
     pub fn new(path: PathBuf, id: DiskId) -> Self {
-        Self { path, id, medium: None }
+        Self { path, id, medium: None, luks_uuids: Vec::new() }
     }
 }
 

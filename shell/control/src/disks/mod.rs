@@ -4,6 +4,7 @@
 //! or space may be freed in a full data directory. A lost disk may be reformatted once its data is no
 //! longer needed, and this daemon hears the hosts with the other copies.
 
+pub mod encryption;
 pub mod new_disk;
 mod openings;
 pub mod preparing;
@@ -16,7 +17,9 @@ use crate::config::{Bootstrap, DataDir, LocalDisk};
 use crate::disks::new_disk::check_still_unused;
 use crate::procedures::drive;
 use anyhow::Context;
-use holdfast_cluster::{ClusterMap, Command, CommandResult, Disk, DiskCommand, DiskState, KeepDisk};
+use holdfast_cluster::{
+    ClusterMap, Command, CommandResult, Disk, DiskCommand, DiskState, Encryption, KeepDisk, SingleCommand,
+};
 use holdfast_data::boot_time;
 use holdfast_disk::{LengthWatch, OpenDisk};
 use holdfast_engine::route::disks::DiskPhase;
@@ -60,6 +63,7 @@ pub struct DiskService {
     /// `local`.
     pub turn_to_add: tokio::sync::Mutex<()>,
     search: search::DiskSearch,
+    encryption: encryption::Findings,
 }
 
 /// This host's disks and the nonces with which they were opened.
@@ -191,7 +195,7 @@ impl LocalDisks {
         found: &DiskIdentity,
         path: &Path,
     ) -> anyhow::Result<()> {
-        let disk = locate(found.disk, path.into()).await?;
+        let disk = locate(service, found.disk, path.into()).await?;
         let mut map = shared.map();
         anyhow::ensure!(
             !self.nonces(disk.id).is_old_image(&map, found),
@@ -338,14 +342,18 @@ pub struct PreparedDisk {
 
 /// Opens a new disk. Parts of a file are filled with zeros, so that later writes there change no file system
 /// metadata. This step can hang or run out of space, so it needs neither [`LocalDisks`] nor the control plane.
-pub async fn prepare(shared: &Shared, disk: &LocalDisk) -> anyhow::Result<PreparedDisk> {
+pub async fn prepare(
+    shared: &Shared,
+    service: &DiskService,
+    disk: &LocalDisk,
+) -> anyhow::Result<PreparedDisk> {
     let size = disk_size(&disk.path).await?;
     let layout = holdfast_store::layout(size, &shared.engine.store)?;
     let path = disk.path.clone();
     let ranges = layout.prewrite();
     spawn_blocking(move || holdfast_disk::prewrite(&path, &ranges, &mut |_| {})).await??;
     let file = open_exclusively(&disk.path).await?;
-    Ok(PreparedDisk { disk: locate(disk.id, disk.path.clone()).await?, size, file })
+    Ok(PreparedDisk { disk: locate(service, disk.id, disk.path.clone()).await?, size, file })
 }
 
 fn attach(shared: &Arc<Shared>, disk: DiskId, file: OpenDisk, open: DiskOpen) {
@@ -376,9 +384,16 @@ async fn open_exclusively(path: &Path) -> anyhow::Result<OpenDisk> {
     Ok(spawn_blocking(move || OpenDisk::open(&path)).await??)
 }
 
-/// Returns the entry of `disks.json` for a disk that is at `path` now.
-async fn locate(id: DiskId, path: PathBuf) -> anyhow::Result<LocalDisk> {
-    Ok(spawn_blocking(move || LocalDisk { id, medium: Some(holdfast_disk::medium_ids(&path)), path }).await?)
+/// Returns the entry of `disks.json` for a disk that is at `path` now, and notes its encryption.
+async fn locate(service: &DiskService, id: DiskId, path: PathBuf) -> anyhow::Result<LocalDisk> {
+    let look = move || {
+        let layers = holdfast_disk::encryption_below(&path);
+        let medium = Some(holdfast_disk::medium_ids(&path));
+        (LocalDisk { id, medium, luks_uuids: layers.luks_uuids, path }, layers.is_encrypted)
+    };
+    let (disk, is_encrypted) = spawn_blocking(look).await?;
+    service.encryption.note(id, if is_encrypted { Encryption::Unlocked } else { Encryption::Plain });
+    Ok(disk)
 }
 
 /// Finds a listed disk, and opens its device. Returns its new entry in `disks.json`, the former entry, and what the device
@@ -395,7 +410,7 @@ async fn find(
     let heard = heard_hosts(shared, &map);
     let found = service.search.find(&map, &heard, hint, nonces, &listed).await?;
     let file = open_exclusively(&found.path).await?;
-    Ok((locate(id, found.path.clone()).await?, hint.clone(), found, file))
+    Ok((locate(service, id, found.path.clone()).await?, hint.clone(), found, file))
 }
 
 /// Returns the identity of the Holdfast disk at a path, without taking the device.
@@ -489,11 +504,15 @@ async fn keep_opening(
     mut hold: Option<mpsc::Sender<()>>,
 ) {
     let mut tries = 0;
+    let mut was_locked = false;
     let mut last_reported = String::new();
     while shared.map().disks.contains_key(&disk)
         && let Err(error) = open(&shared, &service, disk, &mut hold).await
     {
-        tries += 1;
+        // While a disk is being unlocked, a search may see neither its LUKS device nor the disk.
+        let is_locked = error.is::<search::DiskLocked>();
+        tries = if is_locked == was_locked { tries + 1 } else { 1 };
+        was_locked = is_locked;
 
         // `KeepDisk` says why a lost disk must not be emptied and reused yet.
         let kept = error.downcast_ref::<KeepDisk>().copied();
@@ -513,6 +532,7 @@ async fn keep_opening(
         if why != last_reported {
             match kept {
                 Some(KeepDisk::Unconfirmed) => tracing::info!(%disk, why, "a lost disk is not reused yet"),
+                _ if is_locked => report_locked(&shared, &service, disk, &why).await,
                 _ => report_open_failure(&shared, disk, &error, &why).await,
             }
             last_reported = why;
@@ -546,6 +566,20 @@ async fn report_silent(shared: &Shared, disk: DiskId) {
     let command = Command::Disk(DiskCommand::Silent { disk, incarnation, silent: true });
     if let Err(error) = shared.propose_until_done(command).await {
         tracing::warn!(%error, "cannot report a silent disk to the control plane");
+    }
+}
+
+/// Reports a locked disk as silent, so that the cluster waits for it. It may have been missing before.
+async fn report_locked(shared: &Shared, service: &DiskService, disk: DiskId, why: &str) {
+    tracing::warn!(%disk, why, "a disk is locked");
+    service.encryption.note(disk, Encryption::Locked);
+    shared.events.record(DiskEvent::Locked { disk, reason: why.into() });
+
+    let Some(Disk { path, incarnation, .. }) = shared.map().disks.get(&disk).cloned() else { return };
+    let steps = [DiskCommand::Found { disk, path }, DiskCommand::Silent { disk, incarnation, silent: true }];
+    if let Err(error) = shared.propose_until_done(Command::Batch(steps.map(SingleCommand::Disk).into())).await
+    {
+        tracing::warn!(%error, "cannot report a locked disk to the control plane");
     }
 }
 
@@ -690,7 +724,7 @@ pub async fn add_first_disks(
         let first = disk.clone();
         let resumes = shared.map().disks.contains_key(&disk.id);
         tokio::task::spawn_blocking(move || check_still_unused(&first, resumes)).await??;
-        disks.add(shared, prepare(shared, disk).await?, &bootstrap.pool).await?;
+        disks.add(shared, prepare(shared, service, disk).await?, &bootstrap.pool).await?;
     }
     Ok(shared.with_dir(DataDir::remove_bootstrap).await?)
 }

@@ -115,6 +115,12 @@ pub enum RefusedReason {
          or use `wipe` to destroy that data"
     )]
     OtherFormat(u16),
+    /// The disk has a LUKS header, behind which a disk of this cluster may lie.
+    #[error(
+        "is an encrypted LUKS device that is locked; nothing was written; unlock it and use its device in /dev/mapper, \
+         as \"Encrypt the disks\" in the manual describes"
+    )]
+    Locked,
     /// The disk is mounted, or another process holds its lock.
     #[error(
         "is in use by a Holdfast daemon or another process, or is mounted; nothing was written, use another disk"
@@ -219,9 +225,15 @@ impl DiskSpec {
             return Err(RefusedReason::TooSmall(size::show(have)));
         }
 
+        // Nobody can check what a locked device holds, so even `wipe` does not accept it.
+        let head = disk.read_head(HEAD_BYTES)?;
+        if holdfast_disk::luks_uuid(&head).is_some() {
+            return Err(RefusedReason::Locked);
+        }
+
         let signatures =
             holdfast_disk::signatures(&self.path).map_err(|e| RefusedReason::Unusable(e.kind))?;
-        match content(&disk.read_head(HEAD_BYTES)?, signatures) {
+        match content(&head, signatures) {
             Content::Holdfast(owner) if !wipe => Err(RefusedReason::Owned(Box::new(owner))),
             Content::OtherFormat(version) if !wipe => Err(RefusedReason::OtherFormat(version)),
             Content::Other(signatures) if !wipe => Err(RefusedReason::HoldsData(signatures)),

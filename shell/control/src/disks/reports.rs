@@ -240,6 +240,7 @@ mod tests {
             reclaimable: Default::default(),
             journal: None,
             errors: Default::default(),
+            encryption: None,
         }
     }
     fn usage(extents: u64) -> Usage {

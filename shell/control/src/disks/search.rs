@@ -29,6 +29,8 @@ enum Content {
         medium: Vec<String>,
     },
     NoSuperblock(SuperblockError),
+    /// A LUKS device with this UUID. It is locked, because the kernel would claim an unlocked one.
+    Locked(String),
     /// The device cannot be used, for this reason.
     Unknown(String),
 }
@@ -46,11 +48,16 @@ impl Found {
     fn at(path: &Path, content: &Content) -> Self {
         let boot_nonce = match content {
             Content::Disk { identity, .. } => Some(identity.boot_nonce),
-            Content::NoSuperblock(_) | Content::Unknown(_) => None,
+            Content::NoSuperblock(_) | Content::Locked(_) | Content::Unknown(_) => None,
         };
         Self { path: path.to_owned(), is_old_image: false, boot_nonce }
     }
 }
+
+/// The error of a search for a disk that lies in a locked device.
+#[derive(Debug, thiserror::Error)]
+#[error("it is encrypted, and {} is not unlocked yet", .0.display())]
+pub(crate) struct DiskLocked(PathBuf);
 
 type Probe = Shared<BoxFuture<'static, Content>>;
 
@@ -110,8 +117,23 @@ impl DiskSearch {
                 ([], None) => continue,
                 ([], Some(content)) => content,
             };
+
+            // Whatever has taken the disk's name, the disk itself is intact while its LUKS device is there.
+            if let Some(device) = self.locked_device(disk, listed).await? {
+                return Err(DiskLocked(device).into());
+            }
             return judge_hint(map, heard, disk, nonces, at_hint);
         }
+    }
+
+    /// Returns a locked device that lay below the disk at its last opening.
+    async fn locked_device(&self, disk: &LocalDisk, listed: &[LocalDisk]) -> anyhow::Result<Option<PathBuf>> {
+        if disk.luks_uuids.is_empty() {
+            return Ok(None);
+        }
+        let is_below =
+            |content: &Content| matches!(content, Content::Locked(uuid) if disk.luks_uuids.contains(uuid));
+        Ok(self.search(listed, is_below).await?.pop().map(|(device, _)| device))
     }
 
     /// Returns the generation of the superblock at `path`, if it can be read in time.
@@ -219,6 +241,7 @@ fn judge_hint(
         Content::NoSuperblock(SuperblockError::Damaged) => {
             format!("{path} holds other data or is damaged")
         }
+        Content::Locked(_) => format!("{path} is a locked LUKS device"),
         Content::Unknown(why) => why,
     };
 
@@ -242,8 +265,16 @@ fn is_same_medium(disk: &LocalDisk, marks: &[String]) -> bool {
 }
 
 fn read_content(path: &Path) -> Content {
-    match holdfast_disk::peek(path, &SUPERBLOCK_OFFSETS).map(|blocks| Superblock::newest(&blocks)) {
-        Ok(Ok(superblock)) => match foreign_signature(path) {
+    let blocks = match holdfast_disk::peek(path, &SUPERBLOCK_OFFSETS) {
+        Ok(blocks) => blocks,
+        Err(error) => return Content::Unknown(error.to_string()),
+    };
+    if let Some(uuid) = blocks.first().and_then(|head| holdfast_disk::luks_uuid(head)) {
+        return Content::Locked(uuid);
+    }
+
+    match Superblock::newest(&blocks) {
+        Ok(superblock) => match foreign_signature(path) {
             Some(kind) => {
                 Content::Unknown(format!("{} has been given to another use ({kind})", path.display()))
             }
@@ -253,8 +284,7 @@ fn read_content(path: &Path) -> Content {
                 medium: holdfast_disk::medium_ids(path),
             },
         },
-        Ok(Err(error)) => Content::NoSuperblock(error),
-        Err(error) => Content::Unknown(error.to_string()),
+        Err(error) => Content::NoSuperblock(error),
     }
 }
 
@@ -276,7 +306,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("first");
         std::fs::write(&path, "").unwrap();
-        let listed = [LocalDisk { id: holdfast_types::DiskId(1), medium: None, path: path.clone() }];
+        let listed = [LocalDisk::new(path.clone(), holdfast_types::DiskId(1))];
 
         let search = DiskSearch::default();
         search.search(&listed, |_| false).await.unwrap();

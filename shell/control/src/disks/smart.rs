@@ -66,6 +66,10 @@ async fn report_one(shared: &Shared, disk: DiskId) -> Option<()> {
 async fn read(path: &str) -> Option<Smart> {
     let device = tokio::fs::canonicalize(path).await.ok()?;
     tokio::fs::metadata(&device).await.ok().filter(|it| it.file_type().is_block_device())?;
+    let drive =
+        tokio::task::spawn_blocking(move || holdfast_disk::ciphertext_device(&device).unwrap_or(device));
+    let device = drive.await.ok()?;
+
     let mut smartctl = tokio::process::Command::new("smartctl");
     smartctl.args(["--json", "--info", "--health", "--attributes"]).arg(device);
     // The exit code only repeats what the answer says.

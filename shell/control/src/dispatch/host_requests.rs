@@ -2,6 +2,7 @@
 
 use crate::access::{login_links, token_sync, trust};
 use crate::backups::{pictures, rehearsal, site::devices, targets};
+use crate::disks::encryption;
 use crate::imports;
 use crate::liveness::{PeerWork, rpc::NoReply};
 use crate::membership::{members, raft_group};
@@ -138,6 +139,7 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
         network_check::GetNetworkTable {} => {
             shared.control.is_leader().then(|| network_check::table(shared, findings))
         },
+        encryption::GetEncryption {} => encryption::of_host(shared).await,
         measurements::GetCounters { volume } => measurements::counters(shared, volume).await,
         measurements::MeasureLink { to } => measurements::link(shared, to).await.map_err(|e| e.to_string()),
         rehearsal::PingAgent { process } => rehearsal::agent_answers(vms, process).await,

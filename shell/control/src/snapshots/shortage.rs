@@ -76,6 +76,7 @@ mod tests {
             reclaimable: Default::default(),
             journal: None,
             errors: Default::default(),
+            encryption: None,
         };
         let usage = |is_backing_full| Usage { extents_total: 900, is_backing_full, ..Usage::default() };
         assert!(!lacks_extents(&disk, &usage(true)));

@@ -37,6 +37,16 @@ pub(crate) fn volatile_folder(path: &Path) -> Option<&'static str> {
     VOLATILE.into_iter().find(|folder| real.starts_with(folder) && device(&real) == device(Path::new(folder)))
 }
 
+/// Returns true if `/etc/fstab` has a file system for this folder, and none is mounted there.
+pub(crate) fn awaits_mount(folder: &Path) -> bool {
+    let is_listed_in = |table: &str| {
+        let text = std::fs::read_to_string(table).unwrap_or_default();
+        let rows = text.lines().map(str::trim_start).filter(|row| !row.starts_with('#'));
+        rows.filter_map(|row| row.split_whitespace().nth(1)).any(|place| Path::new(place) == folder)
+    };
+    is_listed_in("/etc/fstab") && !is_listed_in("/proc/self/mounts")
+}
+
 /// Returns the longest part of `path` that exists, without links.
 fn existing_part(path: &Path) -> Option<PathBuf> {
     std::path::absolute(path).ok()?.ancestors().find_map(|path| path.canonicalize().ok())

@@ -189,6 +189,7 @@ fn disk_with(
             DiskState::Full => disks::DiskState::NearlyFull,
             DiskState::Failed => disks::DiskState::Failed,
             DiskState::Missing => disks::DiskState::Missing,
+            DiskState::Silent if disk.is_locked() => disks::DiskState::Locked,
             DiskState::Silent => disks::DiskState::Silent,
         },
         incarnation: disk.incarnation.0,
@@ -197,6 +198,7 @@ fn disk_with(
         free: disk.free,
         copies,
         evacuation,
+        encrypted: disk.is_encrypted(),
         journal: disk
             .journal
             .as_ref()

@@ -132,8 +132,9 @@ impl Context {
         let path = path.await?;
 
         let disk = LocalDisk::new(path, new_disk_id());
-        let prepared =
-            holdfast_control::disks::prepare(shared, &disk).await.map_err(|e| refused(format!("{e:#}")))?;
+        let prepared = holdfast_control::disks::prepare(shared, &self.services.disks, &disk)
+            .await
+            .map_err(|e| refused(format!("{e:#}")))?;
 
         // The host's other disks need this lock to open, so it is not held while the new path is written.
         let mut disks = self.services.disks.local.lock().await;

@@ -9,6 +9,7 @@ use holdfast_api::hosts::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, HostCommand, ObjectType};
+use holdfast_control::disks::encryption;
 use holdfast_control::membership::members::Stop;
 use holdfast_control::observe::load;
 use holdfast_control::observe::report::ask_for_reports;
@@ -80,9 +81,10 @@ impl Context {
         let map = view::observed_map(&self.shared);
         let entry = map.hosts.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Host, &host))?;
 
-        let (mut reports, mut loads) = tokio::join!(
+        let (mut reports, mut loads, mut encryption) = tokio::join!(
             ask_for_reports(&self.shared, &map, [id].into()),
-            load::ask(&self.shared, &map, [id].into())
+            load::ask(&self.shared, &map, [id].into()),
+            encryption::ask(&self.shared, &map, [id].into())
         );
         let report = reports.answered.remove(&id);
         let (api, sessions) = report.map(|r| (r.api, r.sessions)).unwrap_or_default();
@@ -101,6 +103,7 @@ impl Context {
             nbd: here.map(|c| c.nbd_address()),
             hardware: super::cpu::hardware(&map, entry),
             live: loads.remove(&id).map(|answer| answer.host),
+            encryption: encryption.remove(&id),
             attached: view::disks(&map, map.disks_of(id)).collect(),
             sessions,
         })

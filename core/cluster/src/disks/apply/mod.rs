@@ -11,8 +11,8 @@ use crate::hosts::expel::check_not_expelled;
 use crate::hosts::{count_segments_with_copy, forget_tombstones};
 use crate::volumes::apply::space;
 use crate::{
-    ClusterMap, CommandError, Disk, DiskErrors, DiskState, MAX_DISKS, MAX_RECLAIMABLE, ObjectType,
-    Reclaimable, SingleResult,
+    ClusterMap, CommandError, Disk, DiskErrors, DiskState, Encryption, MAX_DISKS, MAX_RECLAIMABLE,
+    ObjectType, Reclaimable, SingleResult,
 };
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{DiskId, DiskIncarnation, HostId};
@@ -45,6 +45,7 @@ impl NewDisk {
             reclaimable: Default::default(),
             journal: None,
             errors: Default::default(),
+            encryption: None,
         }
     }
 }
@@ -205,6 +206,10 @@ pub(crate) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
 pub(crate) fn report_reclaimable(map: &mut ClusterMap, disk: DiskId, mut items: Vec<Reclaimable>) -> Outcome {
     items.truncate(MAX_RECLAIMABLE);
     set(&mut find(map, disk)?.reclaimable, items.into())
+}
+
+pub(crate) fn report_encryption(map: &mut ClusterMap, disk: DiskId, encryption: Encryption) -> Outcome {
+    set(&mut find(map, disk)?.encryption, Some(encryption))
 }
 
 fn find(map: &mut ClusterMap, disk: DiskId) -> Result<&mut Disk, CommandError> {

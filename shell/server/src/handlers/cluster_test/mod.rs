@@ -1,6 +1,7 @@
 //! The test of a cluster (docs/decisions/0104). It runs as a task, which owns its temporary VM and volumes. The command
 //! that ends the task deletes them, so a cancellation or the loss of this host leaves nothing behind.
 
+mod encryption;
 mod guest;
 mod hardware;
 
@@ -164,6 +165,7 @@ impl Test {
     async fn run(mut self) -> String {
         self.check_hosts().await;
         self.check_disks().await;
+        self.check_encryption().await;
         self.check_links().await;
         self.check_guest().await;
         self.check_notifications().await;
