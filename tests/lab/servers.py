@@ -5,6 +5,7 @@ QEMU's emulator implements AMD's virtualisation, so each server has a real /dev/
 import json
 import os
 import select
+import shutil
 import signal
 import socket
 import subprocess
@@ -83,9 +84,16 @@ class Server:
     def build(self):
         run(f"qemu-img create -q -f qcow2 -F raw -b ../server.img {self.name}.qcow2".split())
         run(f"truncate -s 4G {self.name}-a.img {self.name}-b.img".split())
+        run(f"truncate -s 2G {self.name}-data.img".split())
+        run(f"truncate -s 128M {self.name}-swap.img".split())
+        self.clear_tpm()
         for card, switch in CARDS.items():
             run(f"ip tuntap add {self.name}-{card} mode tap".split())
             run(f"ip link set {self.name}-{card} master {switch} up".split())
+
+    def clear_tpm(self):
+        shutil.rmtree(f"{self.name}.tpm", ignore_errors=True)
+        os.mkdir(f"{self.name}.tpm")
 
     def pid(self):
         try:
@@ -99,11 +107,15 @@ class Server:
         name = self.name
         require(not self.pid(), f"{name} is on already")
         self.hang_up()
+        # The TPM ends with the server.
+        run(f"swtpm socket --tpm2 --daemon --terminate --tpmstate dir={Path.cwd()}/{name}.tpm --ctrl type=unixio,path={Path.cwd()}/{name}.tpm/socket".split())
         # The emulator searches a large table after each switch of tasks, which huge pages make faster.
         line = f"""env GLIBC_TUNABLES=glibc.malloc.hugetlb=1 qemu-system-x86_64 -daemonize -pidfile {name}.pid -nodefaults -display none -no-reboot
             -accel tcg -machine q35 -cpu {self.cpu},+svm,+npt,check=off -m 2G -kernel ../vmlinuz -initrd ../initrd
             -chardev file,id=log,path={name}.log,append=on -serial chardev:log -qmp unix:{name}.qmp,server=on,wait=off
             -drive file={name}.qcow2,if=virtio,cache=unsafe -device virtio-rng-pci
+            -drive file={name}-data.img,format=raw,if=virtio,cache=unsafe -drive file={name}-swap.img,format=raw,if=virtio,cache=unsafe
+            -chardev socket,id=tpm,path={name}.tpm/socket -tpmdev emulator,id=tpm,chardev=tpm -device tpm-tis,tpmdev=tpm
             -virtfs local,path={Path.cwd()}/backup,mount_tag=backup,security_model=none
             -virtfs local,path={Path.cwd()}/share,mount_tag=lab,security_model=none,readonly=on"""
         for card in CARDS:

@@ -3,6 +3,7 @@ import re
 import time
 from pathlib import Path
 
+import encryption as recipe
 from checks import manual, manual_file, messages, on_all, wait_until_healthy, wait_until_told
 from servers import SERVERS, SLOWDOWN, SSH, Failed, require, run, until
 
@@ -455,6 +456,67 @@ def secure_boot():
     return {"host-down", "vm-down", "vm-restarted", "backup-password-unconfirmed"}
 
 
+def encryption():
+    """The running cluster is converted to LUKS. It starts cold without help, its drives hide a guest's data, and a new TPM loses nothing."""
+    marker, drives = "boot verified", [f"{it.name}-{drive}.img" for it in SERVERS for drive in ("a", "b", "data", "swap")]
+    start_web()
+    require(len(recipe.files_with(marker, drives)) >= 3, "the search does not find the guest's data on plain drives")
+    before = last_block(ALPHA, "web")
+    keys = on_all(recipe.make_recovery_key)
+    on_all(recipe.encrypt_swap)
+    for server in SERVERS:
+        recipe.encrypt_data_directory(server)
+    on_all(recipe.convert_disks)
+    goes_on(before)
+    wait_until_healthy()
+    print(manual(ALPHA, "holdfast disk ls"))
+    require([disk["encrypted"] for disk in ALPHA.ask("disk ls")] == [True] * 6, "a disk is not shown as encrypted")
+    until("SMART is read through LUKS", lambda: all(disk["smart"] for disk in ALPHA.ask("disk ls")))
+    table = manual(ALPHA, "holdfast cluster test debian-13", {"debian-13": "tiny --memory 128M"})
+    require(len(re.findall(r"^encryption .*  ok  ", table, re.MULTILINE)) == 3, table)
+
+    before = last_block(ALPHA, "web")
+    on_all(lambda server: server.power_off())
+    for server in SERVERS:
+        server.power_on(disks="ba")
+    on_all(lambda server: server.wait_until_booted())
+    goes_on(before, booted_again=True)
+    wait_until_healthy()
+    require("disk-locked" not in ALPHA.run("holdfast events"), "a daemon has started before its disks were unlocked")
+    for secret in marker, "PRIVATE KEY":
+        require(not (found := recipe.files_with(secret, drives)), f"{found} reveal `{secret}`")
+
+    survive_new_tpm(next(it for it in (GAMMA, BETA) if it is not host_of("web")), keys)
+    return {"host-down", "no-quorum", "vm-down", "vm-restarted", "disk-locked", "copies-missing", "copies-unplaceable"}
+
+
+def survive_new_tpm(server, keys):
+    known, before = len(messages()), last_block(ALPHA, "web")
+    server.power_off()
+    server.clear_tpm()
+    server.power_on()
+    server.wait_until_booted()
+    said = refusal(lambda: server.run("holdfast init --addr 10.0.2.%d --disk /dev/nvme0n1 --wipe-disk" % server.number))
+    require("is not mounted" in said, said)
+
+    # Only the data directory is opened at first, so the daemon runs without its disks.
+    recipe.load_recovery_key(server, keys[server.number - 1])
+    manual(server, recipe.OPEN, {"name=$name": "name=holdfast_data", '" $name': '" holdfast_data'})
+    manual(server, "systemctl start holdfast")
+    wait_until_told(known, "disk-locked")
+    states = lambda: [disk["state"] for disk in ALPHA.ask("disk ls") if disk["host"] == server.number]
+    until("both disks are locked", lambda: states() == ["locked"] * 2)
+    said = refusal(lambda: server.run("holdfast disk add /dev/nvme0n1 --wipe-disk --yes"))
+    require("is locked" in said, said)
+
+    recipe.block(server, "for device in $(awk")
+    manual(server, "systemctl start cryptsetup.target swap.target holdfast")
+    until("both disks are back", lambda: states() == ["ok"] * 2)
+    require(all(disk["incarnation"] == 1 for disk in ALPHA.ask("disk ls")), "a disk was emptied")
+    require("holdfast_swap" in server.run("lsblk -nro NAME,MOUNTPOINT | grep SWAP"), "the server has no swap")
+    goes_on(before)
+
+
 def failing_disk():
     """An NVMe disk warns that its reliability is degraded, and is evacuated."""
     known, disk = len(messages()), max((it for it in ALPHA.ask("disk ls") if it["host"] == BETA.number), key=lambda it: it["copies"])
@@ -479,4 +541,4 @@ def removal():
 
 INSTALLATION = [install, configure]
 TWO_DAYS = [prove, cables, update, power_cut, blackout, backup, shutdown, multipath, fence_scsi, fence_mpath,
-            debian_guest, secure_boot, failing_disk, removal]
+            debian_guest, secure_boot, encryption, failing_disk, removal]
