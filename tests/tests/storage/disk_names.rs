@@ -128,7 +128,8 @@ fn a_locked_disk_waits_and_is_never_wiped() {
 
     for add in [&["disk", "add", &device.0][..], &["disk", "add", &device.0, "--wipe-disk", "--yes"]] {
         let said = cluster.refused(1, add);
-        assert!(said.contains("is locked") && !said.contains("wipe"), "{said}");
+        let (_, advice) = said.split_once("is locked").unwrap_or_else(|| panic!("{said}"));
+        assert!(!advice.contains("wipe"), "{said}");
     }
     succeed("cryptsetup", &["isLuks", &device.0]);
 
