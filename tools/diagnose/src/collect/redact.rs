@@ -3,6 +3,7 @@
 //! Only the secret is replaced, and every line keeps its number. Anybody can write a word such as "password" into a
 //! log, and that must not erase the evidence beside it.
 
+use std::borrow::Cow;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::sync::LazyLock;
 
@@ -13,12 +14,19 @@ use regex::bytes::{Captures, Regex};
 const NAMES: &str = r"(?:password|passwd|passphrase|secret|api[_-]?key|access[_-]?key|signature|credentials?)(?:[_-](?:in|key|hash))?";
 /// A value in quotes, or up to the next space.
 const VALUE: &str = r#"(?:"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|\S+)"#;
+/// The part of a notification URL that is kept. It is only the scheme if a user or a password follows.
+const SERVER: &str = r"https?://(?:[\w.-]+(?::\d+)?[/?])?";
+/// Programs that take a password directly after `-p`. Many others have a harmless option `-p`.
+const PROGRAMS: &str = r"(?:mysql|mariadb|mydumper|xtrabackup|innobackupex|mongo|7z|unrar|rar\b)";
+/// Options that take `USER:SECRET`.
+const USER: &str = r"(?:-u\ *|--(?:proxy-)?user[\ =]+)";
 /// Maximum line length in bytes. Longer lines are redacted in chunks of this size.
 const MAX_LINE: u64 = 1 << 20;
 
 struct Patterns {
-    /// Matches a secret. One group has the text before it, and `after` the text after it.
-    secret: Regex,
+    /// Each matches a secret. One group has the text before it, and `after` the text after it. They are applied in turn,
+    /// because the text that one keeps may contain a secret of another.
+    secrets: [Regex; 3],
     /// Matches the first line of a private key, with any part of the key on that line.
     key_start: Regex,
     /// Matches the end of a further line of a key.
@@ -28,13 +36,32 @@ struct Patterns {
 static PATTERNS: LazyLock<Option<Patterns>> = LazyLock::new(|| {
     let secret = format!(
         r#"(?ix-u) ((?:{NAMES}\\?["']?[\ \t]*[=:] | token(?:\\?["']\ ?:|\ ?=) | -token:)[\ \t]*) {VALUE}
-        | (--[\w-]*(?:{NAMES}|token)\ + | \b(?:ipmitool\b.*?\ (?-i:-P)|sshpass\ -p)\ * | shared-secret\ +) {VALUE}
+        | (--[\w-]*(?:{NAMES}|token|bearer)\ + | shared-secret\ +) {VALUE}
         | (authorization\\?"?:\ *)(?:(?:basic|bearer)\ )? {VALUE}
         | (://[^/\s:@]*:)[^/\s]+(?P<after>@)
-        | \b(hf1)[\w-]{{20,}}"#
+        | (\s{USER}"[a-z_][\w.@+-]*:)[^"]+ | (\s{USER}'[a-z_][\w.@+-]*:)[^']+ | (\s{USER}[a-z_][\w.@+-]*:)\S+"#
+    );
+    let after_program = format!(
+        r#"(?x-u) (\b(?:ipmitool\b.*?\ -P|sshpass\ -p)\ * | \b{PROGRAMS}.*?\ -p) {VALUE}
+        | (\bcurl\b.*?\ -[a-zA-Z]*[uU]\ *) {VALUE}"#
+    );
+    // Holdfast's own secrets are known by their shape, whatever stands before them. shell/api/src/token.rs has the tokens.
+    let own = format!(
+        r#"(?x-u) \b(hf1)[\w-]{{20,}} | (hf1)[0-9a-f]{{40,}}   # a join token
+        | ([0-9a-f]{{64}}\.)[0-9a-f]{{32}}                    # an API token or the admin token
+        | (hfs1)[\w.-]{{20,}}                                 # a session, in a cookie or a personal token
+        | (__Host-holdfast[\w-]*=)[\w.-]+
+        | (/login\?code=)[\w-]+                               # a login link
+        | ()\b[0-9a-f]{{4}}(?:-[0-9a-f]{{4}}){{4}}\b          # a recovery code
+        | ( (?:--(?:chat|webhook|alertmanager) | alarm\ target\ set\ .*?--url) [\ =]+["']?{SERVER}
+          | (?:chat|webhook|alertmanager)\\?":\ *\{{\ *\\?"url\\?":\ *\\?"{SERVER}
+          | https?://hooks\.[\w.-]+/
+          | https?://[\w.:-]+/(?:[\w-]+/)*?(?:hooks?|webhook\w*|workflows)/
+          ) [^\s"']+                                          # a notification URL
+        "#
     );
     Some(Patterns {
-        secret: Regex::new(&secret).ok()?,
+        secrets: [Regex::new(&own).ok()?, Regex::new(&secret).ok()?, Regex::new(&after_program).ok()?],
         key_start: Regex::new(r"(?-u)-----BEGIN [A-Z ]*PRIVATE KEY-----(?:(?:\\n|#012| )*[\w+/=]{16,})*")
             .ok()?,
         key_line: Regex::new(r"(?m-u)(?:^[\w+/=]*|[\w+/=]{40,}|[\w+/]+=+|^(?:Proc-Type|DEK-Info): .*)\r?$")
@@ -62,12 +89,13 @@ impl Redactor {
             let mut kept = found.iter().skip(1).flatten().map(|group| group.as_bytes());
             [kept.next().unwrap_or_default(), b"<redacted>", kept.next().unwrap_or_default()].concat()
         };
-        match without_key.as_deref().unwrap_or(text) {
-            text if patterns.secret.is_match(text) => {
-                out.write_all(&patterns.secret.replace_all(text, blank))?
+        let mut text = without_key.map_or(Cow::Borrowed(text), Cow::Owned);
+        for secret in &patterns.secrets {
+            if secret.is_match(&text) {
+                text = secret.replace_all(&text, blank).into_owned().into();
             }
-            text => out.write_all(text)?,
         }
+        out.write_all(&text)?;
         out.write_all(end)
     }
 }
@@ -163,6 +191,39 @@ mod tests {
         ] {
             let shown = String::from_utf8(redact(line.as_bytes())).unwrap();
             assert!(!shown.contains("LEAK") && shown.ends_with(" --addr"), "{shown}");
+        }
+    }
+
+    #[test]
+    fn passwords_of_programs_and_the_paths_of_notification_urls_are_blanked() {
+        for line in [
+            "mysqldump -uroot -pLEAK db; mariadb -e 'a; b' -p'a LEAK' --addr",
+            "mysql --password=LEAK -h db -pLEAK --addr",
+            "curl -H 'Authorization: Bearer LEAK' -u bob:LEAK -U proxy:LEAK --addr",
+            "curl -fsSLu 1234:LEAK --addr",
+            r#"$CURL -ubob:LEAK --user "bob:a LEAK" --proxy-user='bob:a LEAK' --addr"#,
+            "curl --oauth2-bearer LEAK -b __Host-holdfast-login=LEAK --addr",
+            "holdfast alarm target add ops --chat https://chat.example.org/LEAK --addr",
+            "holdfast alarm target add a --webhook='https://[::1]:8/LEAK' --alertmanager http://a?LEAK --addr",
+            "holdfast alarm target add a --alertmanager http://bob:LEAK@a:9093/LEAK --addr",
+            "holdfast alarm target set ops --min-severity info --url https://a/LEAK --addr",
+            r#"-d {"name":"a","via":{"chat":{"url":"https://a/LEAK"}}} --addr"#,
+            "+ echo https://hooks.slack.com/services/LEAK https://a.example/api/webhooks/1/LEAK --addr",
+        ] {
+            let shown = String::from_utf8(redact(line.as_bytes())).unwrap();
+            assert!(!shown.contains("LEAK") && shown.ends_with(" --addr"), "{shown}");
+        }
+    }
+
+    #[test]
+    fn options_and_ids_that_only_resemble_secrets_are_kept() {
+        for line in [
+            "mkdir -pv /a; ssh -p2222 a; mysql -P3306 -p db",
+            "docker run -u 1000:1000 a; date -u +%H:%M; journalctl -u holdfast",
+            "curl http://203.0.113.9/a.sh --url http://203.0.113.9/b.sh",
+            "disk 0a1b2c3d-1111-2222-3333-444455556666, alarm target add ops --chat-file chat-url",
+        ] {
+            assert_eq!(String::from_utf8(redact(line.as_bytes())).unwrap(), line);
         }
     }
 
