@@ -20,11 +20,14 @@ pub enum Target {
     #[command(after_help = "Examples:
   holdfast alarm target add night --mail smtp://mail.example.org:25 --from holdfast@example.org --to night@example.org
   holdfast alarm target add pager --webhook https://pager.example.org/holdfast --secret-file secret
-  holdfast alarm target add ops --chat https://chat.example.org/hooks/abc
+  holdfast alarm target add ops --chat-file chat-url
   holdfast alarm target add prometheus --alertmanager http://192.0.2.9:9093
 
 A webhook's header X-Holdfast-Signature contains `sha256=` and the HMAC of the body, keyed with the
-secret.")]
+secret.
+
+The URL of a chat service is a secret. Give such a URL in a file, because other accounts can see a
+command line, and sudo logs it.")]
     Add(Box<Add>),
     /// List the notification targets
     #[command(after_help = "Examples:
@@ -41,7 +44,8 @@ secret.")]
     /// Change a notification target; the settings that are not given stay
     #[command(after_help = "Examples:
   holdfast alarm target set night --add-to anna@example.org
-  holdfast alarm target set pager --min-severity critical --secret-file secret")]
+  holdfast alarm target set pager --min-severity critical --secret-file secret
+  holdfast alarm target set ops --url-file chat-url")]
     Set(Box<Set>),
     /// Remove a notification target
     #[command(after_help = "Examples:
@@ -99,12 +103,21 @@ pub struct Add {
     /// Send an HTTP POST with JSON to this URL
     #[arg(long, group = "kind", value_name = "URL", conflicts_with_all = MAIL_OPTIONS)]
     webhook: Option<String>,
+    /// Like --webhook, with the URL in this file
+    #[arg(long, group = "kind", value_name = "FILE", conflicts_with_all = MAIL_OPTIONS)]
+    webhook_file: Option<PathBuf>,
     /// Send to this incoming webhook of Slack, Mattermost, Rocket.Chat or Teams
     #[arg(long, group = "kind", value_name = "URL", conflicts_with_all = MAIL_OPTIONS, conflicts_with = "secret_file")]
     chat: Option<String>,
+    /// Like --chat, with the URL in this file
+    #[arg(long, group = "kind", value_name = "FILE", conflicts_with_all = MAIL_OPTIONS, conflicts_with = "secret_file")]
+    chat_file: Option<PathBuf>,
     /// Send to this Alertmanager, which does its own grouping and routing
     #[arg(long, group = "kind", value_name = "URL", conflicts_with_all = MAIL_OPTIONS, conflicts_with = "secret_file")]
     alertmanager: Option<String>,
+    /// Like --alertmanager, with the URL in this file
+    #[arg(long, group = "kind", value_name = "FILE", conflicts_with_all = MAIL_OPTIONS, conflicts_with = "secret_file")]
+    alertmanager_file: Option<PathBuf>,
     #[command(flatten)]
     settings: Settings,
 }
@@ -115,6 +128,9 @@ pub struct Set {
     /// URL of the mail server, webhook, chat service or Alertmanager
     #[arg(long)]
     url: Option<String>,
+    /// Like --url, with the URL in this file
+    #[arg(long, value_name = "FILE", conflicts_with = "url")]
+    url_file: Option<PathBuf>,
     #[command(flatten)]
     settings: Settings,
     /// Mail: send to these recipients too
@@ -159,7 +175,10 @@ impl Add {
     fn run(self, context: &Context) -> Result<(), Failure> {
         let Settings { name, from, to, user, password_file, secret_file, min_severity } = self.settings;
         let secret = read_secret(password_file.or(secret_file).as_deref())?.unwrap_or_default();
-        let via = match (self.webhook, self.chat, self.alertmanager) {
+        let webhook = given_url(self.webhook, self.webhook_file)?;
+        let chat = given_url(self.chat, self.chat_file)?;
+        let alertmanager = given_url(self.alertmanager, self.alertmanager_file)?;
+        let via = match (webhook, chat, alertmanager) {
             (Some(url), ..) => Via::Webhook { url, secret },
             (_, Some(url), _) => Via::Chat { url },
             (.., Some(url)) => Via::Alertmanager { url },
@@ -180,7 +199,7 @@ impl Set {
         let old = find(context, &name)?.recipients;
         let to = lists::edited("recipients", &old, to, &self.add_to, &self.remove_to)?;
         let request = ChangeAlarmTarget {
-            url: self.url,
+            url: given_url(self.url, self.url_file)?,
             from,
             to: (to != old).then_some(to),
             user,
@@ -194,6 +213,11 @@ impl Set {
         let text = format!("Target {name} sends alarms from severity {} to {to}.{removed}", new.min_severity);
         output::done(context.json(), &new, &text)
     }
+}
+
+/// Returns the URL from the command line, or else from the file.
+fn given_url(url: Option<String>, file: Option<PathBuf>) -> Result<Option<String>, Failure> {
+    Ok(url.or(read_secret(file.as_deref())?.map(|url| url.trim().to_owned())))
 }
 
 fn find(context: &Context, name: &str) -> Result<AlarmTarget, Failure> {
