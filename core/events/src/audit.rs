@@ -41,7 +41,6 @@ pub enum ClusterAction {
     CpuBaselinesSet { models: alloc::vec::Vec<String> },
     TestStarted { task: u64 },
     ImportStarted { task: u64, work: String },
-    OutcomeUnknown { request: String },
     MigrationRateSet { rate: Option<String> },
 }
 
@@ -170,9 +169,6 @@ impl ClusterAction {
             }
             Self::ImportStarted { task, work } => {
                 info("import-started", format!("task {task} was started to {work}"))
-            }
-            Self::OutcomeUnknown { request } => {
-                info("outcome-unknown", format!("the request {request} may or may not have been carried out"))
             }
             Self::TaskCancelled { task } => info("task-cancelled", format!("task {task} was cancelled")),
         }
@@ -310,7 +306,6 @@ pub enum BackupAction {
     Requested { of: Object, task: u64, work: String },
     Restoring { to: Object, task: u64, work: String },
     Deleted { backup: String, target: String },
-    Opened { backup: String, target: String },
     LossAccepted { target: String },
     Policy { name: String, is_set: bool },
     PasswordShown { target: String },
@@ -346,9 +341,6 @@ impl BackupAction {
             }
             Self::Policy { name, is_set } => {
                 info("backup-policy-changed", format!("backup policy {name} {}", set_or_removed(is_set)))
-            }
-            Self::Opened { backup, target } => {
-                info("backup-opened", format!("backup {backup:.8} in target {target} opened for reading"))
             }
             Self::LossAccepted { target } => info(
                 "backup-loss-accepted",

@@ -1,30 +1,35 @@
 //! The events that a host logs, with their texts (docs/decisions/0079).
 //!
-//! A new event is a variant and a match arm in the file of its family. Scripts and `tools/diagnose` read the
-//! `kind` words, so these never change. This crate does not store events or draw conclusions (see core/why).
+//! A new event is a variant and a match arm in the file of its family. A new `kind` word also needs a place in
+//! `audience.rs`. Scripts and `tools/diagnose` read these words, so they never change. This crate does not store events
+//! or draw conclusions (see core/why).
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
 
 mod alarm;
+mod audience;
 mod audit;
 mod control;
 mod entry;
 mod host;
 mod network;
 mod people;
+mod request;
 mod reservation;
 mod storage;
 mod update;
 mod vm;
 
 pub use alarm::AlarmEvent;
+pub use audience::Audience;
 pub use audit::{AccessAction, BackupAction, ClusterAction, SnapshotAction, VolumeAction};
 pub use control::{DatabaseEvent, Exclusion, LeaderEvent, MemberEvent, RAFT_STATE_LOST};
 pub use entry::{Entry, EventLevel, Hosts, Object};
 pub use host::{HostEvent, Liveness};
 pub use network::{ConnectionEvent, PathChange, RelayCause};
 pub use people::{LoginFault, PeopleAction};
+pub use request::{Channel, ChannelEvent, Outcome, RequestEvent};
 pub use reservation::ReservationEvent;
 pub use storage::{CopyEvent, DiskEvent, DiskRecovery, RebuildCause, StallEvent};
 pub use update::UpdateEvent;
@@ -56,6 +61,8 @@ pub enum Event {
     Connection(ConnectionEvent),
     Reservation(ReservationEvent),
     Update(UpdateEvent),
+    Request(RequestEvent),
+    Channel(ChannelEvent),
 }
 
 /// An event that `holdfast why` reads. The log stores it as JSON beside its texts, so renaming a variant or a
@@ -103,6 +110,8 @@ impl Event {
             Self::Connection(event) => event.describe(hosts),
             Self::Update(event) => event.describe(hosts),
             Self::Reservation(event) => event.describe(),
+            Self::Request(event) => event.describe(),
+            Self::Channel(event) => event.describe(),
         };
 
         Entry { host_name: hosts.own_name(), ..entry }
@@ -138,4 +147,6 @@ event_from! {
     ConnectionEvent => Self::Connection,
     ReservationEvent => Self::Reservation,
     UpdateEvent => Self::Update,
+    RequestEvent => Self::Request,
+    ChannelEvent => Self::Channel,
 }

@@ -16,6 +16,7 @@ pub enum PeopleAction {
     GrantRemoved { grant: String },
     CodeRequested { user: String },
     LoggedIn { user: String, subject: Option<String>, is_read_only: bool },
+    LoggedOut,
     LoginFailed { user: Option<String>, from: Option<IpAddr>, fault: LoginFault },
 }
 
@@ -53,6 +54,7 @@ impl PeopleAction {
                 let subject = subject.map(|id| format!(" (subject ID {id:?})")).unwrap_or_default();
                 info("logged-in", format!("{user}{subject} logged in{limit}"))
             }
+            Self::LoggedOut => info("logged-out", "a session was ended by its logout"),
             Self::LoginFailed { user, from, fault } => {
                 let reason = match fault {
                     LoginFault::Password => "wrong name or password",

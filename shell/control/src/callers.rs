@@ -332,6 +332,14 @@ pub const fn stored_role(value: Role) -> holdfast_cluster::Role {
     }
 }
 
+/// Returns the address under which a client is counted. A machine can choose among all addresses of its IPv6 network.
+pub(crate) fn network_of(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V6(ip) => std::net::Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
+        IpAddr::V4(_) => address,
+    }
+}
+
 /// Returns the current time in seconds since 1970.
 pub fn now_seconds() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()

@@ -2,6 +2,7 @@
 //!
 //! Any host can serve a request, because proposals are forwarded to the leader.
 
+use crate::audit::Progress;
 use crate::handlers::joining::JoinLookup;
 use crate::handlers::vm_creation::Creations;
 use crate::handlers::watch::WatchState;
@@ -34,6 +35,7 @@ struct RequestState {
     /// The caller's access, as long as only this host's map has confirmed it, and not yet the majority's.
     unconfirmed: Mutex<Option<Lifetime>>,
     dry_run_map: Mutex<Option<Arc<ClusterMap>>>,
+    progress: Arc<Progress>,
 }
 
 /// The host as one request sees it. The handlers are its methods.
@@ -67,18 +69,22 @@ impl Context {
 
     /// Returns the context for a new request of `caller`.
     pub(crate) fn with_caller(&self, caller: Caller) -> Self {
-        self.with_request(caller, None)
+        self.with_request(caller, None, Arc::default())
     }
 
-    /// Returns the context for a new request of `caller` that needs a role.
-    pub(crate) fn with_request(&self, caller: Caller, needed: Option<Role>) -> Self {
+    /// Returns the context for a new request of `caller` that needs a role. Its audit trail reads `progress`.
+    pub(crate) fn with_request(&self, caller: Caller, needed: Option<Role>, progress: Arc<Progress>) -> Self {
         let limit = needed.filter(|_| caller.rights.cluster_role() < needed);
-        Self { request: Arc::new(RequestState { caller, limit, ..RequestState::default() }), ..self.clone() }
+        Self {
+            request: Arc::new(RequestState { caller, limit, progress, ..RequestState::default() }),
+            ..self.clone()
+        }
     }
 
     /// Returns the context for a dry run of the same caller, which begins with `map`.
     pub(crate) fn dry_run_on(&self, map: Arc<ClusterMap>) -> Self {
-        let trial = self.with_request(Caller { dry_run: true, ..self.caller().clone() }, self.limit());
+        let caller = Caller { dry_run: true, ..self.caller().clone() };
+        let trial = self.with_request(caller, self.limit(), Arc::default());
         *trial.request.dry_run_map.lock() = Some(map);
         trial
     }
@@ -111,8 +117,14 @@ impl Context {
     /// Records an action of the caller in the event log. Does nothing in a dry run.
     pub(crate) fn audit(&self, event: impl Into<holdfast_events::Event>) {
         if !self.caller().dry_run {
-            self.shared.events.audit(self.caller(), event);
+            self.own_event().audit(self.caller(), event);
         }
+    }
+
+    /// Returns the event log, for an event that describes this request. The audit trail then adds no general one.
+    pub(crate) fn own_event(&self) -> &holdfast_control::events::Events {
+        self.request.progress.log();
+        &self.shared.events
     }
 
     /// Makes the request's first change depend on [`Self::confirm_caller`].

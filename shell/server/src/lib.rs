@@ -4,6 +4,7 @@
 //! within its limits, or is rejected with a typed error.
 #![forbid(unsafe_code)]
 
+mod audit;
 mod connections;
 mod console;
 mod context;
@@ -13,6 +14,7 @@ pub mod http;
 mod idempotency;
 mod lifetime;
 pub mod listen;
+mod locations;
 mod metrics;
 pub mod openapi;
 mod pages;

@@ -78,6 +78,10 @@ impl Operation {
         self
     }
 
+    pub(crate) fn is_socket(&self) -> bool {
+        self.kind == ResponseKind::WebSocket
+    }
+
     fn method_name(&self) -> &'static str {
         match self.verb {
             Verb::Get => "get",

@@ -1,6 +1,7 @@
 //! Builds the API routes from the endpoint declarations. Every request is parsed and authorised here before
-//! it reaches the host.
+//! it reaches the host, and gets its place in the audit trail.
 
+use crate::audit::{Connection, Progress, Trail};
 use crate::context::Context;
 use crate::http::{BODY_TIMEOUT, MAX_BODY_BYTES, error_response};
 use crate::idempotency::{self, IdempotencyLookup};
@@ -23,6 +24,7 @@ use holdfast_api::endpoint::{Empty, Endpoint, PathParams, Role, Verb};
 use holdfast_api::tasks::TASK;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_control::callers::{Caller, stored_role};
+use holdfast_events::Channel;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -65,12 +67,12 @@ enum Handler {
     Receive(PrepareWithBody),
     Reply(Prepare<Reply>),
     Stream(Prepare<BoxStream<'static, String>>),
-    Socket(Prepare<Console>),
+    Socket(Prepare<(Channel, Console)>),
 }
 
 /// A successful response.
 struct Reply {
-    json: Vec<u8>,
+    json: String,
     /// The path of the task that the request has started.
     location: Option<String>,
 }
@@ -95,7 +97,7 @@ impl Routes {
             let work = handle(request.parse(host)?);
             Ok(Box::pin(async move {
                 let answer: A = work.await?.into();
-                let json = serde_json::to_vec(&answer).map_err(not_encoded)?;
+                let json = serde_json::to_string(&answer).map_err(not_encoded)?;
                 Ok(Reply { json, location: location.map(|location| location(&answer)) })
             }))
         });
@@ -117,7 +119,7 @@ impl Routes {
         let prepare: PrepareWithBody = Box::new(move |host, request, content| {
             let work = handle(request.parse(host)?, content);
             Ok(Box::pin(async move {
-                Ok(Reply { json: serde_json::to_vec(&work.await?).map_err(not_encoded)?, location: None })
+                Ok(Reply { json: serde_json::to_string(&work.await?).map_err(not_encoded)?, location: None })
             }))
         });
         self.add(Operation::from_endpoint(endpoint).receives(), Handler::Receive(prepare))
@@ -143,7 +145,7 @@ impl Routes {
         self.add(Operation::from_endpoint(endpoint).streams(), Handler::Stream(prepare))
     }
 
-    /// Binds an endpoint that becomes a WebSocket.
+    /// Binds an endpoint that becomes a WebSocket. The handler names the far end, for the audit trail.
     pub(crate) fn socket<P, F>(
         self,
         endpoint: &Endpoint<P, Empty, Empty, Empty>,
@@ -151,9 +153,9 @@ impl Routes {
     ) -> Self
     where
         P: PathParams,
-        F: Future<Output = Result<Console, ApiError>> + Send + 'static,
+        F: Future<Output = Result<(Channel, Console), ApiError>> + Send + 'static,
     {
-        let prepare: Prepare<Console> =
+        let prepare: Prepare<(Channel, Console)> =
             Box::new(move |host, request| Ok(Box::pin(handle(request.parse(host)?))));
         self.add(Operation::from_endpoint(endpoint).upgrades(), Handler::Socket(prepare))
     }
@@ -161,7 +163,17 @@ impl Routes {
     fn add(mut self, operation: Operation, handler: Handler) -> Self {
         let handler = Arc::new(handler);
         let respond = move |State(host): State<Context>, request: Request| async move {
-            serve(&operation, &handler, host, request).await.unwrap_or_else(error_response)
+            let (mut head, body) = request.into_parts();
+            // `serve` reports an invalid path or query.
+            let path = head.extract::<Path<Vec<String>>>().await.map(|path| path.0).unwrap_or_default();
+            let is_dry_run =
+                take_dry_run(head.uri.query().unwrap_or_default()).is_ok_and(|(_, is_dry)| is_dry);
+            let trail = Trail::begin(&host.shared.events, &operation, &head, &path, is_dry_run);
+
+            let request = Request::from_parts(head, body);
+            let result = serve(&operation, &handler, host, request, &trail.progress).await;
+            trail.end(result.as_ref().err());
+            result.unwrap_or_else(error_response)
         };
         self.router = self.router.route(operation.path, on(filter(operation.verb), respond));
         self.operations.push(operation);
@@ -178,6 +190,7 @@ async fn serve(
     handler: &Handler,
     host: Context,
     mut request: Request,
+    progress: &Arc<Progress>,
 ) -> Result<Response, ApiError> {
     let ticket = match request.extensions().get::<Result<Caller, ApiError>>() {
         // A logout is admitted separately, even if the token has reached its limit.
@@ -199,16 +212,18 @@ async fn serve(
 
     // The caller's access is confirmed again before the first change. For a limited role, `vm` is the VM whose tags admit
     // the request.
-    let host = host.with_request(request.caller.clone(), operation.role.map(stored_role));
+    let host = host.with_request(request.caller.clone(), operation.role.map(stored_role), progress.clone());
     host.require_confirmation(
         operation.role.and(request.head.extensions.get::<Option<Lifetime>>().cloned().flatten()),
     );
-    let vm = host.admit(operation, &request.path, &request.body).await?;
+    let vm = host.admit(operation, &request.path, &request.body).await;
+    let vm = vm.map_err(|error| host.without_locations(error))?;
+    progress.admit();
 
     match handler {
         Handler::Reply(prepare) => {
             let work = request.admit(operation, prepare(host.clone(), &request))?;
-            let work = request.audit_unknown_outcome(&host, work);
+            let work = supervise(&host, progress, work, Reply::without_locations);
             let reply = match request.idempotency_key(operation)? {
                 Some(key) => {
                     return execute_once(operation, &host, key, request.identity(), work, ticket).await;
@@ -222,7 +237,8 @@ async fn serve(
         }
 
         Handler::Receive(prepare) => {
-            let work = request.admit(operation, prepare(host, &request, content))?;
+            let work = request.admit(operation, prepare(host.clone(), &request, content))?;
+            let work = supervise(&host, progress, work, Reply::without_locations);
             tokio::select! {
                 reply = work => Ok(reply?.into_response(Ticket::default())),
                 () = request.ended(ticket) => Err(no_longer_valid()),
@@ -230,8 +246,11 @@ async fn serve(
         }
 
         Handler::Stream(prepare) => {
-            let items =
-                ticket.run(request.admit(operation, prepare(host, &request))?, Duration::ZERO).await?;
+            let work = request.admit(operation, prepare(host.clone(), &request))?;
+            let work = supervise(&host, progress, work, |items, host| {
+                items.map(move |line| host.json_without_locations(line)).boxed()
+            });
+            let items = ticket.run(work, Duration::ZERO).await?;
             let accepts = request.head.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok());
             let for_browser = accepts.is_some_and(|accepts| accepts.contains(EVENT_STREAM));
             Ok(lines(items.take_until(request.ended(ticket)).boxed(), for_browser))
@@ -239,9 +258,34 @@ async fn serve(
 
         Handler::Socket(prepare) => {
             let open = request.admit(operation, prepare(host.clone(), &request))?;
+            let open = supervise(&host, progress, open, |(channel, console), host| -> Console {
+                Box::new(Connection::open(
+                    host.shared.events.clone(),
+                    host.caller().clone(),
+                    channel,
+                    console,
+                ))
+            });
             request.upgrade(open, ticket, Box::pin(host.left_reach(vm))).await
         }
     }
+}
+
+/// Returns work that tells the audit trail when it starts, and whose result is fit for the caller. `finish` converts a
+/// success.
+fn supervise<T: Send + 'static, U: 'static>(
+    host: &Context,
+    progress: &Arc<Progress>,
+    work: Work<T>,
+    finish: fn(T, Context) -> U,
+) -> Work<U> {
+    let host = host.clone();
+    let progress = progress.clone();
+    Box::pin(async move {
+        progress.start();
+        let done = work.await.map_err(|error| host.without_locations(error))?;
+        Ok(finish(done, host))
+    })
 }
 
 /// An authorised request whose parameters have no types yet.
@@ -319,22 +363,6 @@ impl RawRequest {
         Ok(work)
     }
 
-    /// Logs the author of a change whose outcome is unknown. A handler logs only the changes that it saw succeed.
-    fn audit_unknown_outcome(&self, host: &Context, work: Work<Reply>) -> Work<Reply> {
-        if self.caller.role() <= Role::Viewer || self.head.method.is_safe() {
-            return work;
-        }
-        let host = host.clone();
-        let request = format!("{} {}", self.head.method, self.head.uri.path());
-        Box::pin(async move {
-            work.await.inspect_err(|error| {
-                if error.kind == ErrorKind::Unknown {
-                    host.audit(holdfast_events::ClusterAction::OutcomeUnknown { request });
-                }
-            })
-        })
-    }
-
     /// Returns the key of a POST that changes something. Strangers and viewers cannot make the cluster store a response.
     fn idempotency_key(&self, operation: &Operation) -> Result<Option<[u8; 32]>, ApiError> {
         let may_store = operation.role.is_some() && self.caller.role() > Role::Viewer;
@@ -389,6 +417,10 @@ impl RawRequest {
 }
 
 impl Reply {
+    fn without_locations(self, host: Context) -> Self {
+        Self { json: host.json_without_locations(self.json), ..self }
+    }
+
     fn status(&self) -> StatusCode {
         if self.location.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK }
     }
@@ -396,7 +428,7 @@ impl Reply {
     fn into_response(self, ticket: Ticket) -> Response {
         let status = self.status();
         let location = self.location.map(|path| [(header::LOCATION, path)]);
-        (status, location, [(header::CONTENT_TYPE, "application/json")], ticket.attach_to(self.json))
+        (status, location, [(header::CONTENT_TYPE, "application/json")], ticket.attach_to(self.json.into()))
             .into_response()
     }
 }
@@ -431,7 +463,7 @@ async fn execute_once(
         |error: &ApiError| Some((error.kind.status(), serde_json::to_vec(error).unwrap_or_default()));
     let stored = match &reply {
         Ok(_) if operation.returns_secret => stored_error(&idempotency::secret_not_stored()),
-        Ok(reply) => Some((reply.status().as_u16(), reply.json.clone())),
+        Ok(reply) => Some((reply.status().as_u16(), reply.json.clone().into())),
         Err(error) if idempotency::is_retryable(error.kind) => None,
         Err(error) => stored_error(error),
     };

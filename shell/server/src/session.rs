@@ -27,7 +27,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{HeldGrants, Person, Role};
 use holdfast_control::access::login_links::ConsoleUser;
 use holdfast_control::callers::{AcceptedTokens, Caller, Login, SessionRejection, now_seconds};
-use holdfast_events::{LoginFault, PeopleAction};
+use holdfast_events::{LoginFault, Outcome, PeopleAction, RequestEvent};
 use holdfast_net::pin::{hmac_sha256, random, same_secret};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -103,7 +103,7 @@ impl Context {
 
         let people = accepted.people()?;
         let Some(held) = people.held_by(&person) else {
-            self.shared.events.login_failed(Some(&user), from, LoginFault::NoGrant);
+            self.own_event().login_failed(Some(&user), from, LoginFault::NoGrant);
             return Err(ApiError::new(ErrorKind::Forbidden, format!("{user} has no role in this cluster"))
                 .hint("ask an admin to run `holdfast grant add`"));
         };
@@ -124,7 +124,7 @@ impl Context {
 
         // Authenticate the new session to get the caller for the event log.
         let caller = Caller { from, ..authenticate(accepted, &text, || ())? };
-        self.shared.events.audit_login(&caller, PeopleAction::LoggedIn { user, subject, is_read_only });
+        self.own_event().audit_login(&caller, PeopleAction::LoggedIn { user, subject, is_read_only });
         Ok(SignedSession { text, until: session.until, is_read_only })
     }
 }
@@ -263,9 +263,14 @@ pub(crate) fn routes(accepted: &AcceptedTokens) -> Router<Context> {
             let host = host.with_caller(Caller { from, ..Caller::default() });
             // The link and the cookie use the same key, even if it is replaced meanwhile.
             let key = accepted.session_key();
-            let guest = match host.open_login_link(code, &key).await {
+            let guest = match host.clone().open_login_link(code, &key).await {
                 Ok(guest) => guest,
-                Err(error) => return web::error_page(StatusCode::UNAUTHORIZED, "Not logged in", &error),
+                Err(error) => {
+                    let outcome = Outcome::Refused { code: error.code.to_string() };
+                    let event = RequestEvent { request: "GET /login".into(), of: None, outcome };
+                    host.shared.events.audit_request(None, from, event);
+                    return web::error_page(StatusCode::UNAUTHORIZED, "Not logged in", &error);
+                }
             };
             redirect_to_console(&Session::new(Holder::Link(guest)).signed(&key), SESSION_HOURS * 3600)
         }

@@ -6,7 +6,7 @@
 use holdfast_cluster::UserId;
 use holdfast_net::pin::sha256;
 use std::collections::{BTreeMap, VecDeque};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// Maximum number of budgets in use. It exceeds the number of users, whose budgets for codes are never evicted.
@@ -30,11 +30,7 @@ pub enum Budget {
 
 impl Budget {
     pub fn for_password(name: &str, from: Option<IpAddr>) -> [Self; 2] {
-        // A machine can choose among all addresses of its IPv6 network.
-        let network = from.map(|address| match address {
-            IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
-            IpAddr::V4(_) => address,
-        });
+        let network = from.map(crate::callers::network_of);
         [Self::Source(network), Self::NameAtSource(sha256(name.as_bytes()), network)]
     }
 

@@ -5,10 +5,11 @@ pub mod refused_connections;
 pub(crate) mod repeats;
 mod replication;
 
-use crate::callers::{Caller, SessionRejection};
+use crate::callers::{Caller, SessionRejection, network_of};
 use crate::events::log::EventLog;
 use crate::events::repeats::{Repeats, Topic};
 use holdfast_api::checks::CheckFinding;
+use holdfast_api::endpoint::Role;
 use holdfast_cluster::{ClusterMap, ReplacementReason, Subject, TaskId, VmExitKind};
 use holdfast_consensus::{DatabaseDamage, DirectorEvent};
 use holdfast_director::MoverStep;
@@ -16,8 +17,8 @@ use holdfast_director::vms::PlannedStart;
 use holdfast_engine::{EngineEvent, FrontEndKind};
 use holdfast_events::{
     AlarmEvent, ConnectionEvent, CopyEvent, DatabaseEvent, DiskEvent, DiskRecovery, Entry, Event, EventLevel,
-    Exit, HostEvent, Hosts, LeaderEvent, LoginFault, Object, PathChange, PeopleAction, RebuildCause,
-    RelayCause, StallEvent, VmEvent,
+    Exit, HostEvent, Hosts, LeaderEvent, LoginFault, Object, Outcome, PathChange, PeopleAction, RebuildCause,
+    RelayCause, RequestEvent, StallEvent, VmEvent,
 };
 use holdfast_health::{format_packet_loss, unplaced_problems};
 use holdfast_liveness::{Liveness, PathEvent, PathFault};
@@ -43,13 +44,16 @@ const REPEATS_POLL_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Events {
     log: EventLog,
     repeats: Arc<Mutex<Repeats>>,
+    /// The repeats that the API's callers cause. Their counts belong to the audit trail.
+    repeated_actions: Arc<Mutex<Repeats>>,
     /// The source of the hosts' names. `holdfast recover` has none.
     map: Option<watch::Receiver<Arc<ClusterMap>>>,
 }
 
 impl Events {
     pub fn new(log: EventLog) -> Self {
-        Self { log, repeats: Arc::default(), map: None }
+        let repeated_actions = Arc::new(Mutex::new(Repeats::of_callers()));
+        Self { log, repeats: Arc::default(), repeated_actions, map: None }
     }
 
     /// Makes the events call hosts by their names in `map`.
@@ -77,13 +81,31 @@ impl Events {
     pub fn audit_login(&self, caller: &Caller, event: impl Into<Event>) {
         let entry = self.describe_action(caller, event.into());
         let is_counted = !caller.is_admin() && (caller.token.is_some() || caller.login.is_some());
-        let admitted = match is_counted.then(|| caller.account()) {
-            Some(token) => {
-                self.repeats().admit(Instant::now(), None, Topic::Login { token, kind: entry.kind }, entry)
-            }
-            None => Some(entry),
+        match is_counted {
+            true => self.count_action(Topic::Login { token: caller.account(), kind: entry.kind }, entry),
+            false => self.append_action(entry),
+        }
+    }
+
+    /// Logs the end of a request that has no event of its own. `caller` is `None` for a stranger, and `from` is the
+    /// client's address. Repeats are only counted, unless an operator or an admin may have changed or read something.
+    pub fn audit_request(&self, caller: Option<&Caller>, from: Option<IpAddr>, event: RequestEvent) {
+        let outcome = event.outcome.clone();
+        let Some(caller) = caller else {
+            let stranger = Caller { who: "a stranger".into(), from, ..Caller::default() };
+            let entry = self.describe_action(&stranger, event.into());
+            return self.count_action(Topic::RefusedAddress(from.map(network_of)), entry);
         };
-        admitted.into_iter().for_each(|entry| self.append_action(entry));
+
+        let entry = self.describe_action(caller, event.into());
+        let account = caller.account();
+        let topic = match outcome {
+            Outcome::Refused { .. } => Topic::RefusedCaller(Some(account)),
+            _ if caller.role() == Role::Viewer => Topic::Login { token: account, kind: entry.kind },
+            Outcome::Failed { .. } => Topic::Failures(account),
+            Outcome::Changed | Outcome::Read | Outcome::Unknown => return self.append_action(entry),
+        };
+        self.count_action(topic, entry);
     }
 
     /// Logs a failed login. Strangers can cause any number of these, so repeats are only counted.
@@ -92,8 +114,7 @@ impl Events {
             self.describe(PeopleAction::LoginFailed { user: user.map(String::from), from, fault }.into());
         let topic =
             Topic::Login { token: format!("{fault:?} {}", user.unwrap_or_default()), kind: entry.kind };
-        let admitted = self.repeats().admit(Instant::now(), None, topic, entry);
-        admitted.into_iter().for_each(|entry| self.append_action(entry));
+        self.count_action(topic, entry);
     }
 
     /// Logs a login that has not led to a session. Repeats are counted by `name`, which is an existing provider or user.
@@ -101,8 +122,7 @@ impl Events {
         let entry =
             self.describe_action(&Caller { who: "console".into(), from, ..Caller::default() }, event.into());
         let topic = Topic::Login { token: name.into(), kind: entry.kind };
-        let admitted = self.repeats().admit(Instant::now(), None, topic, entry);
-        admitted.into_iter().for_each(|entry| self.append_action(entry));
+        self.count_action(topic, entry);
     }
 
     fn describe_action(&self, caller: &Caller, event: Event) -> Entry {
@@ -111,6 +131,12 @@ impl Events {
             Some(from) => entry.about("from", from),
             None => entry,
         }
+    }
+
+    /// Logs an action, or only counts it if its topic has had too many.
+    fn count_action(&self, topic: Topic, entry: Entry) {
+        let admitted = self.repeated_actions.lock().admit(Instant::now(), None, topic, entry);
+        admitted.into_iter().for_each(|entry| self.append_action(entry));
     }
 
     /// Logs an action, and copies it to the daemon's output, which the host can keep longer or send elsewhere.
@@ -159,6 +185,8 @@ impl Events {
             tokio::time::sleep(REPEATS_POLL_INTERVAL).await;
             let due = self.repeats().take_due(Instant::now());
             self.append_all(due);
+            let due = self.repeated_actions.lock().take_due(Instant::now());
+            due.into_iter().for_each(|entry| self.append_action(entry));
         }
     }
 
@@ -201,8 +229,10 @@ impl Events {
         }
     }
 
-    /// Logs a clean shutdown of the daemon and flushes the log.
+    /// Logs the pending counts of actions and a clean shutdown of the daemon, and flushes the log.
     pub fn stopped(&self) {
+        let counts = self.repeated_actions.lock().end(Instant::now(), None);
+        counts.into_iter().for_each(|entry| self.append_action(entry));
         self.record(HostEvent::Stopped);
         self.log.flush();
     }
@@ -383,7 +413,7 @@ impl Events {
 
         // An activation ends the segment's repetitions, so log their summaries first.
         if matches!(event, ReplicationEvent::Activated { .. }) {
-            let summaries = self.repeats().end(Instant::now(), segment);
+            let summaries = self.repeats().end(Instant::now(), Some(segment));
             self.append_all(summaries);
         }
 

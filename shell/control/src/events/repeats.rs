@@ -7,6 +7,8 @@ use holdfast_events::Entry;
 use holdfast_replication::ReplicationEvent;
 use holdfast_types::{DiskId, SegmentId};
 use std::collections::BTreeMap;
+use std::mem::discriminant;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// Time for which the repeats of an event are counted before they are logged.
@@ -23,8 +25,14 @@ const LOGGED_MOVES: u64 = 200;
 const MOVE_ENDS_WITHIN: Duration = Duration::from_secs(30);
 /// Number of a token's login links, and of its logins, that are logged before the counting starts.
 const LOGGED_LOGINS: u64 = 5;
-/// Time for which a token's login links and logins are counted. It is long, because an attacker can go on for weeks.
-const COUNT_LOGINS_FOR: Duration = Duration::from_secs(3600);
+/// Number of a caller's failed changes that are logged before the counting starts. A script may retry without end.
+const LOGGED_FAILURES: u64 = 200;
+/// Maximum number of addresses whose refusals are counted separately. A stranger may have any number of addresses.
+const MAX_REFUSED_ADDRESSES: usize = 8;
+/// Maximum number of callers whose refusals are counted separately.
+const MAX_REFUSED_CALLERS: usize = 32;
+/// Time for which the events of the API's callers are counted. It is long, because an attacker can go on for weeks.
+const COUNT_CALLERS_FOR: Duration = Duration::from_secs(3600);
 
 /// A name that is equal for events of a segment that repeat each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +46,12 @@ pub(crate) enum Topic {
         token: String,
         kind: &'static str,
     },
+    /// The failed changes of an account.
+    Failures(String),
+    /// The refused requests of an account. `None` stands for all beyond `MAX_REFUSED_CALLERS`.
+    RefusedCaller(Option<String>),
+    /// The refused requests of strangers at an address. `None` stands for all beyond `MAX_REFUSED_ADDRESSES`.
+    RefusedAddress(Option<IpAddr>),
     Resync(DiskId),
     ResyncDiffers(DiskId),
     Superseded,
@@ -65,6 +79,30 @@ impl Topic {
             _ => return None,
         })
     }
+
+    /// Returns the number of events that are logged before the counting starts.
+    fn logged_at_once(&self) -> u64 {
+        match self {
+            Topic::Grants => LOGGED_GRANTS,
+            Topic::Moves => LOGGED_MOVES,
+            Topic::Login { .. } => LOGGED_LOGINS,
+            Topic::Failures(_) => LOGGED_FAILURES,
+            _ => 1,
+        }
+    }
+
+    /// Returns the topic under which a new topic is counted beside `known`. It is a shared one if there are too many.
+    fn among(self, known: &BTreeMap<Topic, Counted>, segment: Option<SegmentId>) -> Topic {
+        let alike = || known.keys().filter(|other| discriminant(*other) == discriminant(&self)).count();
+        match self {
+            _ if known.contains_key(&self) => self,
+            Topic::RefusedAddress(_) if alike() >= MAX_REFUSED_ADDRESSES => Topic::RefusedAddress(None),
+            Topic::RefusedCaller(_) if alike() >= MAX_REFUSED_CALLERS => Topic::RefusedCaller(None),
+            _ if segment.is_some() && known.len() >= MAX_TOPICS => Topic::Other,
+            // The other topics of the whole cluster are bounded by the number of tokens and people.
+            _ => self,
+        }
+    }
 }
 
 struct Counted {
@@ -89,15 +127,27 @@ impl Counted {
     }
 }
 
-#[derive(Default)]
 pub(crate) struct Repeats {
+    /// Time for which repeats are counted.
+    period: Duration,
     /// The recently logged topics, by segment. `None` stands for the whole cluster.
     topics: BTreeMap<Option<SegmentId>, BTreeMap<Topic, Counted>>,
     /// The time of the last event during each segment's move.
     moves: BTreeMap<SegmentId, Instant>,
 }
 
+impl Default for Repeats {
+    fn default() -> Self {
+        Self { period: COUNT_FOR, topics: BTreeMap::new(), moves: BTreeMap::new() }
+    }
+}
+
 impl Repeats {
+    /// Returns the counts for the events that the API's callers cause.
+    pub(crate) fn of_callers() -> Self {
+        Self { period: COUNT_CALLERS_FOR, ..Self::default() }
+    }
+
     /// Returns true if the event belongs to [`Topic::Moves`]. `is_moving` is true while the map shows the segment's move.
     pub(crate) fn is_step_of_move(
         &mut self,
@@ -128,16 +178,9 @@ impl Repeats {
         event: Entry,
     ) -> Option<Entry> {
         let topics = self.topics.entry(segment).or_default();
-        // The topics of the whole cluster are bounded by the number of tokens and people.
-        let has_room = segment.is_none() || topics.len() < MAX_TOPICS || topics.contains_key(&topic);
-        let topic = if has_room { topic } else { Topic::Other };
+        let topic = topic.among(topics, segment);
         let Some(counted) = topics.get_mut(&topic) else {
-            let allowance = match topic {
-                Topic::Grants => LOGGED_GRANTS - 1,
-                Topic::Moves => LOGGED_MOVES - 1,
-                Topic::Login { .. } => LOGGED_LOGINS - 1,
-                _ => 0,
-            };
+            let allowance = topic.logged_at_once() - 1;
             topics.insert(topic, Counted { since: now, allowance, count: 0, last: None });
             return Some(event);
         };
@@ -150,9 +193,9 @@ impl Repeats {
         None
     }
 
-    /// Ends the counting for a segment that has made progress. Returns the summaries to log.
-    pub(crate) fn end(&mut self, now: Instant, segment: SegmentId) -> Vec<Entry> {
-        let topics = self.topics.remove(&Some(segment)).unwrap_or_default();
+    /// Ends the counting for a segment that has made progress, or for the whole cluster. Returns the summaries to log.
+    pub(crate) fn end(&mut self, now: Instant, segment: Option<SegmentId>) -> Vec<Entry> {
+        let topics = self.topics.remove(&segment).unwrap_or_default();
         topics.into_values().filter_map(|mut counted| counted.take_summary(now)).collect()
     }
 
@@ -161,9 +204,8 @@ impl Repeats {
         let mut due = Vec::new();
         self.moves.retain(|_, seen| now - *seen < MOVE_ENDS_WITHIN);
         self.topics.retain(|_, topics| {
-            topics.retain(|topic, counted| {
-                let period = if matches!(topic, Topic::Login { .. }) { COUNT_LOGINS_FOR } else { COUNT_FOR };
-                now - counted.since < period || counted.take_summary(now).map(|e| due.push(e)).is_some()
+            topics.retain(|_, counted| {
+                now - counted.since < self.period || counted.take_summary(now).map(|e| due.push(e)).is_some()
             });
             !topics.is_empty()
         });
@@ -217,12 +259,36 @@ mod tests {
     }
 
     #[test]
+    fn a_day_of_refusals_from_ever_new_addresses_is_counted_in_few_events_and_hides_no_caller() {
+        let mut repeats = Repeats::of_callers();
+        let start = Instant::now();
+        let mut logged = Vec::new();
+        let seconds = 86_400;
+        for second in 0..seconds {
+            let now = start + Duration::from_secs(second.into());
+            let topic = Topic::RefusedAddress(Some(std::net::Ipv4Addr::from_bits(second).into()));
+            logged.extend(repeats.admit(now, None, topic, Entry::default()));
+            logged.extend(repeats.take_due(now));
+            assert!(repeats.topics[&None].len() <= MAX_REFUSED_ADDRESSES + 1);
+        }
+
+        let now = start + Duration::from_secs(seconds.into());
+        assert!(
+            repeats.admit(now, None, Topic::RefusedCaller(Some("bob".into())), Entry::default()).is_some()
+        );
+        logged.extend(repeats.end(now, None));
+        assert!(logged.len() <= 25 * (MAX_REFUSED_ADDRESSES + 1), "{}", logged.len());
+        let count = |event: &Entry| event.subjects.get("count").map_or(1, |count| count.parse().unwrap());
+        assert_eq!(logged.iter().map(count).sum::<u32>(), seconds);
+    }
+
+    #[test]
     fn many_bad_blocks_share_a_count_and_progress_ends_the_counting() {
         let mut repeats = Repeats::default();
         let now = Instant::now();
         let logged = (0..1000).filter_map(|block| unreadable(&mut repeats, now, block)).count();
         assert_eq!(logged, MAX_TOPICS + 1);
-        let summaries = repeats.end(now, SEGMENT);
+        let summaries = repeats.end(now, Some(SEGMENT));
         assert!(matches!(&summaries[..], [e] if e.subjects["count"] == (1000 - logged).to_string()));
         assert!(unreadable(&mut repeats, now, 0).is_some());
     }

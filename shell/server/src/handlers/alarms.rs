@@ -165,7 +165,9 @@ impl Context {
             .map(|one| alarm(one, book.muted_until(one, now), &causes))
             .collect();
         // Sort the newest alarm first.
-        query.page(all, revision, |alarm: &Alarm| format!("{:020}", u64::MAX - alarm.id))
+        query.page(self.without_locations(all), revision, |alarm: &Alarm| {
+            format!("{:020}", u64::MAX - alarm.id)
+        })
     }
 
     async fn alarm(self, id: u64) -> Result<Alarm, ApiError> {

@@ -6,7 +6,7 @@ use holdfast_api::ApiError;
 use holdfast_api::backup_files::{BACKUP_FILES, BACKUP_NBD};
 use holdfast_api::console::Console;
 use holdfast_control::backups::Repository;
-use holdfast_events::BackupAction;
+use holdfast_events::Channel;
 use holdfast_worker::Protocol;
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -20,10 +20,13 @@ impl Context {
         self,
         (target, backup): (String, String),
         protocol: Protocol,
-    ) -> Result<Console, ApiError> {
+    ) -> Result<(Channel, Console), ApiError> {
         let map = self.newest_map().await;
         let connection = Repository::find(&self.shared, &map, &target)?.serve(&backup, protocol).await?;
-        self.audit(BackupAction::Opened { backup, target });
-        Ok(connection)
+        let channel = match protocol {
+            Protocol::Nbd => Channel::BackupDisks { backup, target },
+            Protocol::Files => Channel::BackupFiles { backup, target },
+        };
+        Ok((channel, connection))
     }
 }

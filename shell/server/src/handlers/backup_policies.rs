@@ -129,7 +129,7 @@ impl Context {
                 .chain(error)
                 .for_each(|text| *text = "ask an admin for the details".into());
         }
-        query.page(all, map.version, |s: &BackupStatus| {
+        query.page(self.without_locations(all), map.version, |s: &BackupStatus| {
             format!("{} {} {}", s.name, s.subject_type.command(), s.target.as_deref().unwrap_or_default())
         })
     }

@@ -57,7 +57,7 @@ impl Context {
         if let Some(totp) = &user.totp {
             let code = code.ok_or_else(|| {
                 let event = PeopleAction::CodeRequested { user: user.name.clone() };
-                self.shared.events.audit_login_step(&user.name, self.caller().from, event);
+                self.own_event().audit_login_step(&user.name, self.caller().from, event);
                 ApiError::new(ErrorKind::Unauthorized, "this login also needs a one-time code")
                     .hint("enter the code from your authenticator app, or a recovery code")
                     .code(CODE_REQUIRED)
@@ -159,7 +159,7 @@ impl Context {
         let name = user.map(|user| user.name.as_str());
         let from = self.caller().from;
         self.services.attempts.lock().note_failure(Instant::now(), name, from);
-        self.shared.events.login_failed(name, from, fault);
+        self.own_event().login_failed(name, from, fault);
     }
 
     /// Returns the caller's record, if the caller may change it.
@@ -186,7 +186,7 @@ impl Context {
         let password = Some(self.new_password(&user.name, request.password).await?);
         self.change_people(PeopleCommand::ResetUser { user: user.person(), password, remove_totp: false })
             .await?;
-        self.shared.events.audit_login(self.caller(), PeopleAction::PasswordSet { user: user.name });
+        self.own_event().audit_login(self.caller(), PeopleAction::PasswordSet { user: user.name });
         Ok(())
     }
 
@@ -210,7 +210,7 @@ impl Context {
         let is_on = totp.is_some();
         let session = self.caller().session_id;
         self.change_people(PeopleCommand::SetTotp { user: user.person(), session, totp }).await?;
-        self.shared.events.audit_login(self.caller(), PeopleAction::TotpSet { user: user.name, is_on });
+        self.own_event().audit_login(self.caller(), PeopleAction::TotpSet { user: user.name, is_on });
         Ok(())
     }
 }

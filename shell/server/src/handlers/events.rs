@@ -36,11 +36,8 @@ impl Context {
         let map = view::observed_map(&self.shared);
         let hosts = map.hosts.keys().copied().filter(|host| query.host.is_none_or(|only| host.0 == only));
         let last = Some(query.last.unwrap_or(DEFAULT_EVENTS_PER_HOST));
-        let wanted = LogQuery {
-            about: query.about.clone(),
-            vms: self.visible(&map).only_vms(),
-            ..LogQuery::default()
-        };
+        let wanted =
+            LogQuery { about: query.about.clone(), ..LogQuery::visible_to(&self.caller().rights, &map) };
 
         // A follower reads all later events, so that its cursor advances and no host searches its files again.
         let is_follower = since_ms != 0;

@@ -10,7 +10,7 @@ use holdfast_control::access::login_links::{ConsoleUser, Links, OpenLoginLink};
 use holdfast_control::callers::{Caller, api_role, stored_role};
 use holdfast_control::rpc::peers::REPORT_TIMEOUT;
 use holdfast_control::unix_seconds;
-use holdfast_events::AccessAction;
+use holdfast_events::{AccessAction, PeopleAction};
 use holdfast_types::HostId;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -73,8 +73,7 @@ impl Context {
         let key = self.services.accepted.session_key();
         let link =
             self.services.links.create(self.caller(), request, self.shared.host, api, certificate, &key)?;
-        self.shared
-            .events
+        self.own_event()
             .audit_login(self.caller(), AccessAction::LoginLinkCreated { role: link.role.to_string() });
         Ok(link)
     }
@@ -96,7 +95,7 @@ impl Context {
             return Err(ApiError::new(ErrorKind::Unauthorized, what).hint("ask an admin for a new link"));
         }
         let caller = Caller { who, token, rights: stored_role(role).into(), ..self.caller().clone() };
-        self.shared.events.audit_login(&caller, AccessAction::ConsoleOpened { role: guest.role.to_string() });
+        self.own_event().audit_login(&caller, AccessAction::ConsoleOpened { role: guest.role.to_string() });
         Ok(guest)
     }
 
@@ -106,6 +105,7 @@ impl Context {
         let ticket = self.server.quotas.admit_always(self.caller());
         let work = Box::pin(async move {
             self.propose(Command::Access(AccessCommand::LogOut { session, now: unix_seconds() })).await?;
+            self.own_event().audit_login(self.caller(), PeopleAction::LoggedOut);
             self.newest_map().await;
             self.services.accepted.set_logouts(&self.shared.map().logouts);
             Ok(())

@@ -125,7 +125,7 @@ impl Context {
         };
         let visible = self.visible(&map);
         let all = map.tasks.values().filter(|task| visible.has_task(task.id.0)).map(task).collect();
-        query.page(all, map.version, |task| key(task.id))
+        query.page(self.without_locations(all), map.version, |task: &Task| key(task.id))
     }
 
     /// Returns a task as soon as it finishes or `wait` elapses.

@@ -25,7 +25,7 @@ use holdfast_control::vms::view::{self, Reports};
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::vm_requests::{self, Power};
 use holdfast_director::{HostIndex, migration, obstacles, outlook, waits_for_host};
-use holdfast_events::{PowerRequest, VmEvent};
+use holdfast_events::{Channel, PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_types::{Growing, HostId, VmId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,8 +52,15 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&MIGRATE_VM, |ask| async move { ask.host.migrate(&ask.path, ask.body).await })
         .on(&FREEZE_VM, |ask| async move { ask.host.freeze_or_thaw(&ask.path, Some(ask.body)).await })
         .on(&THAW_VM, |ask| async move { ask.host.freeze_or_thaw(&ask.path, None).await })
-        .socket(&VM_CONSOLE, |ask| ask.host.open(ask.path, Purpose::Console))
-        .socket(&VM_SCREEN, |ask| ask.host.open(ask.path, Purpose::Screen))
+        .socket(&VM_CONSOLE, |ask| async move {
+            Ok((
+                Channel::SerialConsole { vm: ask.path.clone() },
+                ask.host.open(ask.path, Purpose::Console).await?,
+            ))
+        })
+        .socket(&VM_SCREEN, |ask| async move {
+            Ok((Channel::Screen { vm: ask.path.clone() }, ask.host.open(ask.path, Purpose::Screen).await?))
+        })
 }
 
 impl Context {

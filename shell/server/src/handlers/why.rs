@@ -119,10 +119,11 @@ impl Context {
 
         let visible = self.visible(&map);
         // Events refer to a VM by name, and that name may once have belonged to a VM that the caller may not see.
-        let visible_vms = LogQuery { vms: visible.only_vms(), ..LogQuery::default() };
-        events
-            .values_mut()
-            .for_each(|all| all.retain(|it| !it.subjects.contains_key("vm") || visible_vms.selects(it)));
+        let query = LogQuery::visible_to(&self.caller().rights, &map);
+        let is_visible = |it: &Event| {
+            if it.subjects.contains_key("vm") { query.selects(it) } else { query.has_role_for(it) }
+        };
+        events.values_mut().for_each(|all| all.retain(is_visible));
 
         let answering = events.keys().copied().collect();
         let mut problems = self.known_problems(&map);

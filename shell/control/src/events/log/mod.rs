@@ -14,7 +14,8 @@ mod files;
 mod writer;
 
 use holdfast_api::events::Event;
-use holdfast_events::Entry;
+use holdfast_cluster::{ClusterMap, Reach, Rights, Role};
+use holdfast_events::{Audience, Entry};
 use holdfast_types::VmId;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -55,14 +56,41 @@ pub struct LogQuery {
     pub about: Option<String>,
     /// The VMs whose events are returned. `None` also selects the events that concern no VM.
     pub vms: Option<BTreeSet<VmId>>,
+    /// A further limit like `vms`, for the events that need the role operator. Version 0.1 ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operator_vms: Option<BTreeSet<VmId>>,
+    /// A further limit like `vms`, for the events that need the role admin. Version 0.1 ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub admin_vms: Option<BTreeSet<VmId>>,
 }
 
 impl LogQuery {
+    /// Returns the query for all events that a caller with these rights may see.
+    pub fn visible_to(rights: &Rights, map: &ClusterMap) -> Self {
+        let [vms, operator_vms, admin_vms] =
+            [Role::Viewer, Role::Operator, Role::Admin].map(|role| Reach::new(map, rights, role).only_vms());
+        Self { vms, operator_vms, admin_vms, ..Self::default() }
+    }
+
     /// Returns true if the event concerns the objects that the query selects.
     pub fn selects(&self, event: &Event) -> bool {
         self.about.as_ref().is_none_or(|object| event.is_about(object))
-            && self.vms.as_ref().is_none_or(|vms| event.vm_id().is_some_and(|id| vms.contains(&VmId(id))))
+            && is_within(self.vms.as_ref(), event)
+            && self.has_role_for(event)
     }
+
+    /// Returns true if the reader has the role that the event's kind needs.
+    pub fn has_role_for(&self, event: &Event) -> bool {
+        match Audience::of(&event.kind) {
+            Audience::Viewers => true,
+            Audience::Operators => is_within(self.operator_vms.as_ref(), event),
+            Audience::Admins => is_within(self.admin_vms.as_ref(), event),
+        }
+    }
+}
+
+fn is_within(vms: Option<&BTreeSet<VmId>>, event: &Event) -> bool {
+    vms.is_none_or(|vms| event.vm_id().is_some_and(|id| vms.contains(&VmId(id))))
 }
 
 /// The event log of one host. Cheap to clone.

@@ -27,8 +27,8 @@ fn events_and_their_numbers_survive_a_restart() {
     let log = EventLog::open(folder.path(), 3).unwrap();
     assert_eq!(log.append(event("three")), 3);
     assert_eq!(messages(&log, LogQuery::default()), ["one", "two", "three"]);
-    assert_eq!(messages(&log, LogQuery { since: Some(2), last: None, vms: None, about: None }), ["three"]);
-    assert_eq!(messages(&log, LogQuery { since: None, last: Some(1), vms: None, about: None }), ["three"]);
+    assert_eq!(messages(&log, LogQuery { since: Some(2), ..LogQuery::default() }), ["three"]);
+    assert_eq!(messages(&log, LogQuery { last: Some(1), ..LogQuery::default() }), ["three"]);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn the_log_is_bounded_and_numbers_continue() {
     drop(log);
     let log = EventLog::open(folder.path(), 1).unwrap();
     assert_eq!(log.append(event("next")), total + 1);
-    let all = log.tail(LogQuery { since: Some(0), last: None, vms: None, about: None }).unwrap();
+    let all = log.tail(LogQuery { since: Some(0), ..LogQuery::default() }).unwrap();
     assert!(all.len() > RECENT, "older events are read from the files");
     assert!(all.windows(2).all(|w| w[0].seq + 1 == w[1].seq));
 }
@@ -133,7 +133,7 @@ fn the_history_of_a_vm_names_its_hosts_and_outlasts_a_flood_of_sessions() {
     }
     record(VmEvent::Started { host: HostId(1), failed_host: Some(HostId(3)) }.of("web"));
 
-    let query = LogQuery { since: None, last: Some(12), vms: None, about: Some("vm:web".into()) };
+    let query = LogQuery { last: Some(12), about: Some("vm:web".into()), ..LogQuery::default() };
     assert_eq!(
         messages(&log, query.clone()),
         ["virtual machine web is paused on kvm3", "virtual machine web starts on kvm1"]

@@ -50,13 +50,13 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns a notification target without its secrets.
 pub fn shown_target(target: &NotificationTarget) -> AlarmTarget {
-    // Show only the host, because the path of a webhook often contains a secret.
+    // Show only the host, because the path of such a URL often contains a secret.
     let host = |url: &str| without_secrets(url).splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
     let (kind, to) = match &target.kind {
         DeliveryMethod::Mail { to, .. } => ("mail", to.join(", ")),
         DeliveryMethod::Webhook { url, .. } => ("webhook", host(url)),
         DeliveryMethod::Chat { url } => ("chat", host(url)),
-        DeliveryMethod::Alertmanager { url } => ("alertmanager", without_secrets(url)),
+        DeliveryMethod::Alertmanager { url } => ("alertmanager", host(url)),
     };
     let recipients = if let DeliveryMethod::Mail { to, .. } = &target.kind { to.clone() } else { Vec::new() };
     AlarmTarget {

@@ -80,7 +80,7 @@ impl Context {
         let what = format!("{verb} {}", printable(&source.request.source));
 
         let import_id = new_uuid();
-        let task = self.new_task(&map, what).into();
+        let task = self.new_task(&map, what.clone()).into();
         let work = TaskWork::Import { request: import_id, digest: request_digest };
         let begin = TaskCommand::Begin { task, work, now: unix_seconds() };
         self.services.imports.add(import_id, &report);
@@ -94,6 +94,7 @@ impl Context {
         });
 
         let task = self.propose(Command::Task(begin)).await?.into_task()?;
+        self.audit(ClusterAction::ImportStarted { task: task.0, work: what });
         self.show_new_task(task).await
     }
 
@@ -108,7 +109,6 @@ impl Context {
             offer.ok_or("no recent request to this host has named the source; repeat the command")?;
 
         let host = self.with_caller(caller);
-        host.audit(ClusterAction::ImportStarted { task: task.id.0, work: task.description.clone() });
         Import { host, task: task.id, source, report, is_plan }.all_vms().await?;
         Ok(String::new())
     }
