@@ -46,26 +46,33 @@ impl Client {
     }
 
     /// Returns the path of a new login link.
-    fn link(&self) -> String {
+    pub(crate) fn link(&self) -> String {
         let link = self.send("POST", "/v1/login-links", json!({}));
         link["url"].as_str().and_then(|url| url.split_once(":7402")).expect("a link").1.into()
     }
 
     /// Opens a link, and returns the header with the cookie.
-    fn open(&self, link: &str) -> Option<String> {
+    pub(crate) fn open(&self, link: &str) -> Option<String> {
         let answer = self.curl(link, &["-i"]);
         Some(format!("Cookie: {}", answer.split_once("set-cookie: ")?.1.split_once(';')?.0))
     }
 
     /// Sends the head of a request, and waits for the status line.
     pub(crate) fn hold(&self, request: &str, headers: &str, status: u16) -> Held {
+        let close = if status == 101 { "" } else { "connection: close\r\n" };
+        let mut held = self.begin(request, &format!("{close}{headers}"));
+        held.exchange("", status);
+        held
+    }
+
+    /// Sends the head of a request.
+    pub(crate) fn begin(&self, request: &str, headers: &str) -> Held {
         let mut openssl = Command::new("openssl");
         openssl.args(["s_client", "-quiet", "-no-CAfile", "-connect", &self.address]);
         openssl.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut held = Held(openssl.spawn().expect("openssl runs"));
-        let close = if status == 101 { "" } else { "connection: close\r\n" };
-        let head = format!("{request} HTTP/1.1\r\nhost: x\r\n{close}{}\r\n{headers}\r\n", self.header);
-        held.exchange(&head, status);
+        let head = format!("{request} HTTP/1.1\r\nhost: x\r\n{}\r\n{headers}\r\n", self.header);
+        held.0.stdin.as_mut().expect("a pipe").write_all(head.as_bytes()).expect("it is open");
         held
     }
 
@@ -212,4 +219,10 @@ fn a_logout_ends_copies_of_the_cookie_on_every_host() {
     thief.wait_status(401);
     stream.wait_closed();
     Client::new(&cluster, second, other);
+
+    // One of these hosts forwards the change to the leader. Only the host that got the request logs it.
+    for host in [1, second] {
+        cluster.post(host, "/v1/pools", &json!({"name": format!("pool-{host}")})).expect("a pool");
+    }
+    assert_eq!([cluster.events("logged-out").len(), cluster.events("pool-created").len()], [1, 2]);
 }

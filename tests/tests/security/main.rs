@@ -1,6 +1,7 @@
 //! Tests of the threat model in docs/manual/security.md, with real daemons.
 
 mod api;
+mod audit;
 mod expel;
 mod local_accounts;
 mod paths;

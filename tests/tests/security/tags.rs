@@ -214,6 +214,8 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
     user.send("POST", &format!("/v1/volumes/{}/resize", own.disk), json!({"size": 6 << 20}));
     assert!(user.curl("/v1/events", &[]).contains("volume-resized"));
 
+    lose_the_repository(&cluster, &user);
+
     // The user's own alarm has ended by now.
     let is_for_vms = |it: &&Operation| !["cluster", "open", "alarm"].contains(&&*text(&it.about["x-scope"]));
     operations(&document)
@@ -329,6 +331,34 @@ fn lose_the_tag(cluster: &Cluster, user: &Client, own: &Objects) {
     open.into_iter().for_each(|mut held| held.wait_closed());
     assert!(start().ends_with("404"), "the stored response is not replayed");
     retag("office");
+
+    for kind in ["screen", "serial-console", "backup"] {
+        cluster.wait_event(&format!("{kind}-closed"), "was closed after", "");
+        let events = ["opened", "closed"].map(|step| cluster.events(&format!("{kind}-{step}"))).concat();
+        let names_the_user = |it: &Value| it["actor"] == "alice" && it["subjects"]["from"].is_string();
+        assert!(events.len() == 2 && events.iter().all(names_the_user), "{events:?}");
+    }
+    assert!(user.curl("/v1/events", &[]).contains("screen-opened"));
+    assert!(!Client::named(cluster, "graphs", "viewer").curl("/v1/events", &[]).contains("screen-opened"));
+}
+
+/// Removes the repository, whose folder has `FOREIGN` in its name. The errors must not show that folder to the user.
+fn lose_the_repository(cluster: &Cluster, user: &Client) {
+    let folder = cluster.folder().join(FOREIGN);
+    let away = cluster.folder().join("away");
+    std::fs::rename(&folder, &away).expect("it is moved");
+    let begun = user.send("POST", "/v1/backup-targets/nas/backups", json!({"name": "mine"}));
+    cluster.wait_event("task-failed", "back up", FOREIGN);
+
+    let task = format!("/v1/tasks/{}?wait_ms=30000", begun["id"]);
+    let paths = [&task, "/v1/tasks", "/v1/backups", "/v1/events", "/v1/backup-targets/nas/backups"];
+    let mut answers = Vec::from(paths.map(|path| user.curl(path, &[])));
+    answers.push(user.read_until("/v1/watch", "{\"current\""));
+    for answer in answers {
+        assert!(answer.contains("backup target nas; ask an admin") && !answer.contains(FOREIGN), "{answer}");
+    }
+    assert_eq!(user.send("GET", &format!("/v1/tasks?q={FOREIGN}"), json!({}))["total"], 0);
+    std::fs::rename(&away, &folder).expect("it is moved back");
 }
 
 /// Checks that a role on one tag does not raise the role on another, and that tokens have the limit too.
