@@ -37,7 +37,7 @@ const FOR_VIEWERS: &[&str] = &[
     "control-state-lost", "control-state-repaired", "control-write-failed", "control-write-recovered",
     "copies-unplaceable", "copy-replaced", "cpu-baseline-set", "daemon-continued", "daemon-paused",
     "default-copies-rose", "directed", "disk-added", "disk-checked", "disk-evacuation", "disk-full",
-    "disk-growth-limited", "disk-lost", "disk-moved", "disk-nearly-full", "disk-opened", "disk-refused",
+    "disk-growth-limited", "disk-locked", "disk-lost", "disk-moved", "disk-nearly-full", "disk-opened", "disk-refused",
     "disk-regressed", "disk-removed", "disk-responding", "disk-returned", "disk-silent", "disk-skipped",
     "disk-slow", "disk-space-recovered", "disk-speed-recovered", "finding-closed", "finding-opened",
     "format-raised", "guard-witnessed", "ha-changed", "ha-disarmed", "host-changed", "host-confirmed-off",
