@@ -1,11 +1,13 @@
 //! A token gives no right to a host's files, and neither does an image or a backup repository.
 
+use crate::api::Client;
 use holdfast_powercut::PowerCut;
 use holdfast_tests::cluster::VOLUME;
 use holdfast_tests::namespaces::isolated;
 use holdfast_tests::process::{ChildGuard, Signal, binary};
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{Cluster, succeed, until};
+use serde_json::json;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -103,6 +105,13 @@ fn a_token_imports_nothing_from_a_hosts_loopback() {
     for host in ["localhost", "0x7f.1", "me@[::ffff:127.0.0.1]"] {
         assert_refused(with_token(&cluster, &format!("image add a http://{host}:1/")), REFUSAL);
     }
+
+    // The daemon would check the second host, and curl would see only the first.
+    let source =
+        json!({"name": "a", "source": format!("http://{}\0@192.0.2.9/", listener.local_addr().unwrap())});
+    let answer = Client::named(&cluster, "boss", "admin").send("POST", "/v1/images", source);
+    assert!(answer["detail"].as_str().is_some_and(|it| it.contains("NUL character")), "{answer}");
+
     listener.set_nonblocking(true).unwrap();
     listener.accept().expect_err("the daemon has not connected");
     listener.set_nonblocking(false).unwrap();

@@ -127,8 +127,7 @@ async fn request_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Answ
         |what: String| ApiError::new(ErrorKind::Refused, format!("{}: {what}", without_secrets(url)));
     // Print the headers of all responses, including redirects, before the body.
     let child = curl.set("dump-header", "-").spawn(Stdio::piped()).await;
-    let mut child =
-        child.map_err(|e| failed(format!("cannot run curl: {e}")).hint("apt-get install curl"))?;
+    let mut child = child.map_err(|e| failed(e.to_string()))?;
 
     const HEADER_BYTES: u64 = 64 << 10;
     let mut said = Vec::new();

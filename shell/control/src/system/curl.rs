@@ -17,6 +17,16 @@ pub(crate) struct Curl {
     files: Vec<File>,
 }
 
+/// The reason why curl was not started.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotStarted {
+    /// curl would drop the text after the NUL, and so use another value than the one that was checked.
+    #[error("a URL, name or password contains a NUL character; remove it")]
+    Nul,
+    #[error("cannot run curl: {0}; install it on every host")]
+    Program(#[from] io::Error),
+}
+
 impl Curl {
     pub(crate) fn set(&mut self, name: &str, value: &str) -> &mut Self {
         let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace(['\n', '\r'], " ");
@@ -39,7 +49,11 @@ impl Curl {
     }
 
     /// Starts curl, with its error messages in a pipe. Dropping the child kills it.
-    pub(crate) async fn spawn(&self, stdout: Stdio) -> io::Result<Child> {
+    pub(crate) async fn spawn(&self, stdout: Stdio) -> Result<Child, NotStarted> {
+        if self.options.contains('\0') {
+            return Err(NotStarted::Nul);
+        }
+
         let mut curl = Command::new("curl");
         // `-q` ignores `.curlrc`, and must come first. `-g` keeps `[1-9]` in a URL from becoming many requests.
         curl.args(["-q", "-g", "-fsS", "-K", "-"])
@@ -79,6 +93,14 @@ pub fn without_secrets(url: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_nul_in_any_option_starts_no_curl() {
+        for name in ["url", "user", "header", "mail-rcpt"] {
+            let started = Curl::default().set(name, "a\0b").spawn(Stdio::null()).await;
+            assert!(matches!(started, Err(NotStarted::Nul)), "{name}");
+        }
+    }
 
     #[test]
     fn credentials_and_signatures_are_removed_from_a_url() {

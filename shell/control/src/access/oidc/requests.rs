@@ -147,19 +147,13 @@ impl Metadata {
     ) -> Result<Option<Value>, ProviderError> {
         let Some(url) = &self.userinfo_endpoint else { return Ok(None) };
         let mut curl = Curl::default();
-        curl.set("header", &format!("Authorization: Bearer {}", plain(url, &tokens.access_token)?));
+        curl.set("header", &format!("Authorization: Bearer {}", tokens.access_token));
         send(provider, url, curl).await?.json().map(Some)
     }
 }
 
 fn encoded(form: &[(&str, &str)]) -> String {
     serde_urlencoded::to_string(form).expect("texts can be encoded")
-}
-
-/// Returns a provider's text if it is safe in curl's configuration, where a NUL would join two lines.
-fn plain<'a>(url: &str, text: &'a str) -> Result<&'a str, ProviderError> {
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic());
-    is_plain.then_some(text).ok_or_else(|| failed(url, "its URL or access token has illegal characters"))
 }
 
 struct Answer<'a> {
@@ -191,14 +185,14 @@ async fn send<'a>(
     mut curl: Curl,
 ) -> Result<Answer<'a>, ProviderError> {
     let local = |error: std::io::Error| failed(url, &format!("cannot run curl: {error}"));
-    curl.set("url", plain(url, url)?).set("proto", "=https").set("max-time", TIMEOUT_SECONDS);
+    curl.set("url", url).set("proto", "=https").set("max-time", TIMEOUT_SECONDS);
     curl.set("header", "Accept: application/json").flag("no-fail").set("write-out", "%{http_code}");
     if let Some(ca) = &provider.ca {
         let path = curl.file(ca).map_err(local)?;
         // curl would otherwise trust the system's folder of authorities too.
         curl.set("cacert", &path).set("capath", "/dev/null");
     }
-    let mut child = curl.spawn(Stdio::piped()).await.map_err(local)?;
+    let mut child = curl.spawn(Stdio::piped()).await.map_err(|error| failed(url, &error.to_string()))?;
     let stdout = child.stdout.take().expect("it is piped");
     let mut bytes = Vec::new();
     if stdout.take(MAX_ANSWER_BYTES as u64).read_to_end(&mut bytes).await.map_err(local)? == MAX_ANSWER_BYTES

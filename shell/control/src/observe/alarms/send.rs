@@ -76,8 +76,7 @@ pub async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Re
         _ => config.set("data-binary", &format!("@{path}")),
     };
 
-    let child = config.spawn(Stdio::null()).await;
-    let child = child.map_err(|e| format!("cannot run curl: {e}; install it on every host"))?;
+    let child = config.spawn(Stdio::null()).await.map_err(|e| e.to_string())?;
     let output = child.wait_with_output().await.map_err(|e| e.to_string())?;
     failure(&output).map_or(Ok(()), Err)
 }
