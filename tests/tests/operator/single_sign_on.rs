@@ -30,7 +30,7 @@ impl Site {
         let company = Company::new(&cluster);
         let address = cluster.address(2);
         company.shell(&format!(
-            "openssl {EC} >provider.key; echo '{SECRET}' >secret.txt; echo wrong >wrong.txt
+            "openssl {EC} >provider.key; echo '{SECRET}' >secret.txt; echo wrong >wrong.txt; echo a+b >odd.txt
              cat root.crt root.key >with-key.pem
              openssl req -x509 -key provider.key -subj /CN=id -CA root.crt -CAkey root.key \
                  -addext subjectAltName=IP:{address} >provider.crt"
@@ -163,6 +163,7 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
         (issuer, "secret.txt", "middle.crt", "certificate"),
         (issuer, "secret.txt", "with-key.pem", "without a key"),
         (issuer, "wrong.txt", "root.crt", "refuses the client ID or the client secret"),
+        (issuer, "odd.txt", "root.crt", "only letters and digits"),
         (&format!("{issuer}/"), "secret.txt", "root.crt", "calls itself"),
         (&format!("{issuer}/huge"), "secret.txt", "root.crt", "longer than 512 KiB"),
         (&issuer.replace("https", "http"), "secret.txt", "root.crt", "must be an https URL"),

@@ -115,6 +115,11 @@ impl Context {
 
         let refused = |error: ProviderError| {
             let (field, hint) = match error {
+                ProviderError::ClientRefused if has_encoded_characters(provider) => (
+                    "client_secret",
+                    "check the ID and the secret; if both are right, use ones with only letters and digits, because \
+                     some providers do not decode other characters",
+                ),
                 ProviderError::NoSecret | ProviderError::ClientRefused => (
                     "client_secret",
                     "copy the ID and the current secret of a confidential client from the provider",
@@ -185,4 +190,10 @@ fn check_fields(provider: &LoginProvider) -> Result<(), ApiError> {
     rules.into_iter().find(|(_, holds, _)| !holds).map_or(Ok(()), |(field, _, wanted)| {
         Err(ApiError::new(ErrorKind::Invalid, format!("`{field}` must be {wanted}")).field(field))
     })
+}
+
+/// Returns true if the client's ID or secret changes when it is encoded as RFC 6749, section 2.3.1, demands.
+fn has_encoded_characters(provider: &LoginProvider) -> bool {
+    let mut texts = provider.client_secret.iter().chain([&provider.client_id]);
+    texts.any(|text| text.chars().any(|c| !c.is_ascii_alphanumeric() && !"*-._".contains(c)))
 }
