@@ -26,4 +26,5 @@ mod scope;
 mod session;
 mod sizes;
 mod totp;
+mod unknown_fields;
 mod web;

@@ -29,6 +29,8 @@ pub(crate) struct Operation {
     kind: ResponseKind,
     /// Function that generates the schemas of the query, the request body and the response, in this order.
     schemas: fn(&mut SchemaGenerator) -> [Value; 3],
+    /// Function that generates the schema of the request body, without references.
+    pub(crate) body_schema: fn() -> Value,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -63,6 +65,10 @@ impl Operation {
                 let query = Q::json_schema(generator).to_value();
                 [query, generator.subschema_for::<B>().to_value(), generator.subschema_for::<A>().to_value()]
             },
+            body_schema: || {
+                let settings = SchemaSettings::default().with(|it| it.inline_subschemas = true);
+                B::json_schema(&mut settings.into_generator()).to_value()
+            },
         }
     }
     pub(crate) fn streams(mut self) -> Self {
@@ -82,7 +88,7 @@ impl Operation {
         self.kind == ResponseKind::WebSocket
     }
 
-    fn method_name(&self) -> &'static str {
+    pub(crate) fn method_name(&self) -> &'static str {
         match self.verb {
             Verb::Get => "get",
             Verb::Post => "post",

@@ -360,6 +360,7 @@ impl RawRequest {
         }
         let work = work?;
         sizes::check(self.head.uri.path(), parse(&self.body)?)?;
+        crate::unknown_fields::check(operation, &parse(&self.body)?)?;
         Ok(work)
     }
 

@@ -1,0 +1,121 @@
+//! Refuses a request body with a field that its endpoint would ignore, at any depth (docs/decisions/0168).
+//!
+//! The body's schema decides, and not its type. Several types are also part of responses and backups, whose readers
+//! must ignore the fields of later versions.
+
+use crate::openapi::Operation;
+use holdfast_api::{ApiError, ErrorKind};
+use serde_json::Value;
+
+/// A field that its object does not have.
+struct Unknown<'a> {
+    /// The path from the body to the field, such as `disks[0].memory`.
+    path: String,
+    /// The fields that the object has.
+    known: Vec<&'a str>,
+}
+
+pub(crate) fn check(operation: &Operation, body: &Value) -> Result<(), ApiError> {
+    if body.as_object().is_some_and(|fields| fields.is_empty()) {
+        return Ok(());
+    }
+
+    let schema = (operation.body_schema)();
+    let Some(Unknown { path, known }) = find(&schema, body, "") else { return Ok(()) };
+    Err(ApiError::new(ErrorKind::Invalid, format!("invalid request body: unknown field `{path}`"))
+        .hint(format!("check its spelling and its place; the fields there are {}", known.join(", ")))
+        .field(path))
+}
+
+/// Returns an unknown field in `value`, which is at `path`. The JSON parser has limited the depth.
+fn find<'a>(schema: &'a Value, value: &Value, path: &str) -> Option<Unknown<'a>> {
+    if let Some(variants) = schema["anyOf"].as_array().or(schema["oneOf"].as_array()) {
+        // The value must suit one variant that has parts. Otherwise the variant that reached deepest was meant.
+        let has_parts =
+            |it: &&Value| ["properties", "items", "anyOf", "oneOf"].iter().any(|key| it.get(key).is_some());
+        let found = variants.iter().filter(has_parts).map(|variant| find(variant, value, path));
+        return found.collect::<Option<Vec<_>>>()?.into_iter().max_by_key(|unknown| unknown.path.len());
+    }
+
+    match value {
+        Value::Array(items) => items
+            .iter()
+            .enumerate()
+            .find_map(|(at, item)| find(&schema["items"], item, &format!("{path}[{at}]"))),
+        Value::Object(fields) => fields.iter().find_map(|(name, field)| {
+            let dot = if path.is_empty() { "" } else { "." };
+            let path = format!("{path}{dot}{name:.64}");
+            let Some(known) = schema["properties"].as_object() else {
+                // The client chooses the keys of a map.
+                return find(&schema["additionalProperties"], field, &path);
+            };
+            match known.get(name) {
+                Some(inner) => find(inner, field, &path),
+                None => Some(Unknown { path, known: known.keys().map(String::as_str).collect() }),
+            }
+        }),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// Returns a value for each object in a schema of the OpenAPI document. That object has only the field `stray`.
+    fn with_stray_field(document: &Value, schema: &Value) -> Vec<Value> {
+        let linked = schema["$ref"].as_str().and_then(|link| document.pointer(&link[1..]));
+        let schema = linked.unwrap_or(schema);
+        let inside =
+            |inner: &Value| if inner.is_object() { with_stray_field(document, inner) } else { Vec::new() };
+
+        let mut all = Vec::from_iter(schema.get("properties").map(|_| json!({"stray": 1})));
+        for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
+            all.extend(inside(inner).into_iter().map(|value| json!({name: value})));
+        }
+        all.extend(inside(&schema["additionalProperties"]).into_iter().map(|value| json!({"key": value})));
+        all.extend(inside(&schema["items"]).into_iter().map(|value| json!([value])));
+        all.extend(
+            ["anyOf", "oneOf"].iter().filter_map(|key| schema[key].as_array()).flatten().flat_map(inside),
+        );
+        all
+    }
+
+    #[test]
+    fn every_object_in_every_request_body_refuses_an_unknown_field() {
+        let document = crate::openapi::document("0");
+        let mut count = 0;
+        for operation in crate::handlers::routes().operations {
+            let about = &document["paths"][operation.path][operation.method_name()];
+            for body in
+                with_stray_field(&document, &about["requestBody"]["content"]["application/json"]["schema"])
+            {
+                let field = check(&operation, &body).err().and_then(|error| error.field);
+                assert!(field.is_some_and(|it| it.ends_with("stray")), "{} admits {body}", operation.path);
+                count += 1;
+            }
+        }
+        assert!(count > 80, "only {count} objects were found");
+    }
+
+    #[test]
+    fn known_fields_and_the_keys_of_maps_pass() {
+        let operations = crate::handlers::routes().operations;
+        for (path, body, unknown) in [
+            ("/v1/vms", json!({"name": "a", "memory": 1, "cloud_init": null, "disks": [{"size": 1}]}), None),
+            ("/v1/vms", json!({"disks": [{}, {"memory": 1}]}), Some("disks[1].memory")),
+            ("/v1/imports", json!({"names": {"any": "name"}, "settings": {"memory": 1}}), None),
+            ("/v1/alarm-targets", json!({"via": {"chat": {"url": "u"}}}), None),
+            ("/v1/mutes", json!({"subject": {"type": "vm", "name": "a"}}), Some("subject.name")),
+        ] {
+            let operation =
+                operations.iter().find(|it| it.path == path && it.method_name() == "post").unwrap();
+            assert_eq!(
+                check(operation, &body).err().and_then(|error| error.field).as_deref(),
+                unknown,
+                "{body}"
+            );
+        }
+    }
+}
