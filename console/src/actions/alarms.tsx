@@ -6,7 +6,7 @@ import { Text } from "../parts.js";
 import { go } from "../place.js";
 import { DEFAULTS } from "../rules.js";
 import type { Alarm } from "../store.js";
-import { all } from "../store.js";
+import { all, may } from "../store.js";
 import { withNumbers } from "./shared.js";
 
 const vmOf = ({ subject: { type, id } }: Alarm) =>
@@ -14,7 +14,8 @@ const vmOf = ({ subject: { type, id } }: Alarm) =>
 
 export const alarmActions: Action<Alarm>[] = [
   {
-    label: "Acknowledge", role: "operator", route: "POST /alarms/{alarm}/acknowledge", vm: vmOf, fits: (alarm) => !!alarm.id && !alarm.acknowledged,
+    label: "Acknowledge", role: "operator", route: "POST /alarms/{alarm}/acknowledge", vm: vmOf,
+    fits: (alarm) => !!alarm.id && !alarm.acknowledged && (may("operator") || alarm.code.startsWith("vm-")),
     order: (alarm) => ["POST", `/alarms/${alarm.id}/acknowledge`, "Alarm acknowledged"],
   },
   {

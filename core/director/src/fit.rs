@@ -178,6 +178,11 @@ fn displaced_restart(map: &ClusterMap, vms: &[&Vm], after: &Forecast) -> Option<
 
 /// Returns true if `check` passes now, and also after the VMs with pending memory have restarted to get it.
 fn holds_now_and_grown(map: &ClusterMap, check: impl Fn(&ClusterMap) -> bool) -> bool {
+    check(map) && grown(map).as_ref().is_none_or(check)
+}
+
+/// Returns the map in which the VMs with pending memory wait to start with it, or `None` if there are none.
+fn grown(map: &ClusterMap) -> Option<ClusterMap> {
     let grows = |vm: &Vm| {
         vm.wanted == DesiredState::Running && vm.settings_at_start().memory > vm.spec.settings.memory
     };
@@ -186,8 +191,26 @@ fn holds_now_and_grown(map: &ClusterMap, check: impl Fn(&ClusterMap) -> bool) ->
         let restarting = ended(map, vm, vm.settings_at_start());
         grown.get_or_insert_with(|| map.clone()).vms.insert(vm.id, restarting.into());
     }
+    grown
+}
 
-    check(map) && grown.as_ref().is_none_or(check)
+/// Returns true if more of the VMs that `is_counted` selects lack a host in `after` than in `before`: now, after a host
+/// failure, or once the VMs with pending memory have restarted.
+pub(crate) fn endangers(
+    before: &ClusterMap,
+    after: &ClusterMap,
+    is_counted: impl Fn(VmId) -> bool,
+    clock: UnixSeconds,
+) -> bool {
+    let without_host = |map: &ClusterMap| {
+        let forecast = Forecast::with(map, []);
+        let at_risk = vms_without_capacity(&forecast.map, clock).map(|(_, left)| left.vm);
+        forecast.pending.keys().copied().chain(at_risk).filter(|vm| is_counted(*vm)).count()
+    };
+    let is_worse = |before: &ClusterMap, after: &ClusterMap| without_host(after) > without_host(before);
+
+    is_worse(before, after)
+        || grown(after).is_some_and(|after| is_worse(grown(before).as_ref().unwrap_or(before), &after))
 }
 
 fn keeps_reserve_with_vm(map: &ClusterMap, new: &NewVm, clock: UnixSeconds) -> bool {

@@ -14,6 +14,7 @@ extern crate alloc;
 pub mod backup_losses;
 mod candidacy;
 mod decision;
+pub mod delegation;
 mod disks;
 pub mod fit;
 pub mod ha;

@@ -36,11 +36,15 @@ impl Due<'_> {
     /// Returns true if the rehearsal has been due for a whole interval. All VMs become due at once, and may need that long
     /// to take their turns.
     pub fn is_overdue(&self, map: &ClusterMap) -> bool {
-        map.uptime.0 >= self.since + self.plan.every_seconds.max(DAY_SECONDS)
+        self.waited_seconds(map) >= self.plan.every_seconds.max(DAY_SECONDS)
+    }
+
+    pub(crate) fn waited_seconds(&self, map: &ClusterMap) -> u64 {
+        map.uptime.0.saturating_sub(self.since)
     }
 
     /// Returns the uptime from which the rehearsal may begin. A postponed rehearsal goes to the end of the queue.
-    fn turn(&self) -> u64 {
+    pub(crate) fn turn(&self) -> u64 {
         self.records.postponed.as_ref().map_or(0, |(at, _)| at.0 + RETRY_SECONDS).max(self.since)
     }
 }

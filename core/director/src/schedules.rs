@@ -99,12 +99,13 @@ pub fn due_descriptions(
 }
 
 /// Returns the targets in which `host` may start a job. Each target has its own job slots, so a hung target delays no
-/// other.
+/// other. Requested jobs alone never fill a host, or they could keep its policies waiting for ever.
 fn targets_with_room(map: &ClusterMap, host: HostId) -> Vec<&str> {
     let has_room = |target: &&str| {
         let running = || map.backup_jobs().filter(|(_, job)| job.target == *target);
-        let here = running().filter(|(id, _)| map.tasks.get(id).is_some_and(|task| task.host == host));
-        here.count() < MAX_JOBS_PER_HOST && running().count() < map.backup_slots()
+        let here = || running().filter_map(|(id, _)| map.tasks.get(id)).filter(|task| task.host == host);
+        let host_has_room = here().count() < MAX_JOBS_PER_HOST || here().all(|task| task.actor.is_some());
+        host_has_room && running().count() < map.backup_slots()
     };
     map.backup_targets.keys().map(String::as_str).filter(has_room).collect()
 }

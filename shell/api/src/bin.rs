@@ -126,7 +126,7 @@ pub const RESTORE_FROM_BIN: Endpoint<String, Empty, RestoreFromBin, BinEntry> = 
     "Restore an entry of the bin, by ID or name; a virtual machine is stopped",
 )
 .harmless()
-.scoped_with(Scope::Filtered, &["new_identity"]);
+.scoped_with(Scope::Filtered, &[]);
 pub const HELD_SPACE: Endpoint<(), SnapshotQuery, Empty, HeldSpaceList> = Endpoint::get(
     "/v1/held-space",
     "List the space of deleted volumes, images and snapshots that clones keep in use",
@@ -134,8 +134,9 @@ pub const HELD_SPACE: Endpoint<(), SnapshotQuery, Empty, HeldSpaceList> = Endpoi
 .scoped(Scope::Filtered);
 pub const DELETE_FROM_BIN: Endpoint<String, Empty, Empty, Deleted> =
     Endpoint::delete("/v1/bin/{entry}", Role::Admin, "Delete an entry of the bin permanently, by ID or name")
-        .dangerous(&[Danger::irreversible("The entry of the bin is deleted permanently, with all its data.")])
-        .scoped(Scope::Filtered);
+        .dangerous(&[Danger::irreversible(
+            "The entry of the bin is deleted permanently, with all its data.",
+        )]);
 
 impl Deleted {
     /// Lists the objects that hold the space, if there are any.

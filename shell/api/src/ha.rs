@@ -35,7 +35,7 @@ pub struct HostLoss {
 /// A request to disarm high availability, or to arm it again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Disarm {
-    /// Number of seconds to disarm high availability for. 0 arms it immediately.
+    /// Number of seconds to disarm high availability for. 0 arms it immediately. More than 30 days need an admin.
     pub seconds: u64,
 }
 

@@ -239,27 +239,13 @@ macro_rules! endpoints {
                 concat!("Take snapshots of a ", $noun, " regularly"),
             )
             .dry_run()
-            .dangerous(&[Danger::LOSSES])
-            .scoped_with(
-                $scope,
-                &[
-                    "every_seconds",
-                    "offset_seconds",
-                    "keep",
-                    "keep_daily",
-                    "keep_weekly",
-                    "keep_monthly",
-                    "keep_yearly",
-                    "zone",
-                ],
-            ),
+            .dangerous(&[Danger::LOSSES]),
             unschedule: Endpoint::delete(
                 concat!($path, "/snapshot-schedule"),
                 Role::Admin,
                 concat!("End the scheduled snapshots of a ", $noun, "; existing ones stay"),
             )
-            .dangerous(&[Danger::disruptive("The schedule takes no more snapshots. Existing ones stay.")])
-            .scoped($scope),
+            .dangerous(&[Danger::disruptive("The schedule takes no more snapshots. Existing ones stay.")]),
         }
     };
 }

@@ -46,9 +46,13 @@ pub struct Task {
     pub ended_ms: Option<u64>,
     /// The user who started the task; null if the cluster started it automatically.
     pub actor: Option<String>,
-    /// True if an admin started the task. Only an admin may then cancel it.
+    /// True if an admin started the task. Only that admin, or an admin of the whole cluster, may then cancel it.
     #[serde(default)]
     pub is_by_admin: bool,
+    /// True if a backup policy, or the upkeep of a backup target, started the task. Only an admin of the whole cluster
+    /// may then cancel it.
+    #[serde(default)]
+    pub is_scheduled: bool,
     /// The virtual machine that the task works on; null if there is none, or if the task has ended.
     pub vm: Option<String>,
     /// The task's result, if it has one. A volume check returns a `CheckReport`, a backup a `BackupReport`, and a
@@ -86,7 +90,7 @@ pub const TASK: Endpoint<u64, Wait, Empty, Task> =
 pub const CANCEL_TASK: Endpoint<u64, Empty, Empty, Task> = Endpoint::delete(
     "/v1/tasks/{task}",
     Role::Operator,
-    "Cancel a task and discard its unfinished result; only an admin may cancel an admin's task",
+    "Cancel a task and discard its unfinished result; only an admin may cancel an admin's or a policy's task",
 )
 .harmless()
 .scoped(Scope::Task);

@@ -56,6 +56,8 @@ pub(crate) struct ServerState {
     pub(crate) watched: WatchState,
     pub(crate) providers: holdfast_control::access::oidc::Clients,
     pub(crate) quotas: Quotas,
+    /// The lock of [`Context::admit_growth`].
+    pub(crate) delegates_turn: tokio::sync::Mutex<()>,
     pub(crate) unrecorded_steps: crate::handlers::credentials::UnrecordedSteps,
     pub(crate) uploads: Uploads,
 }
@@ -150,6 +152,7 @@ impl Context {
     pub(crate) async fn propose(&self, command: Command) -> Result<CommandResult, ApiError> {
         self.shared.check_membership()?;
         self.confirm_caller().await?;
+        let _turn = self.admit_growth(&command).await?;
         match self.caller().dry_run {
             true => self.simulate(command).await,
             false => self.shared.control.propose(command).await.map_err(api_error),
@@ -227,10 +230,12 @@ impl Context {
             if are_several {
                 map_after(&map, &commands).map_err(rejected)?;
             }
-            let command = match are_several || seen.is_some() {
+            // The check of a delegate's share holds only for the map that it has seen.
+            let command = match are_several || seen.is_some() || self.is_delegate() {
                 true => Command::AtVersion { version: map.version, commands: commands.clone() },
                 false => Command::Batch(commands.clone()),
             };
+            self.check_growth(&map, &command)?;
 
             self.shared.check_membership()?;
             let result = match self.caller().dry_run {

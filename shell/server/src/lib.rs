@@ -8,6 +8,7 @@ mod audit;
 mod connections;
 mod console;
 mod context;
+mod delegation;
 pub mod handlers;
 mod host_metrics;
 pub mod http;

@@ -167,7 +167,7 @@ fn no_client_stores_a_large_value_in_the_map() {
 }
 
 #[test]
-fn an_operator_cannot_cancel_an_admins_task() {
+fn an_operator_cannot_cancel_an_admins_task_or_end_failover() {
     let cluster = Cluster::start(1);
     let admin = Client::named(&cluster, "boss", "admin");
     let operator = Client::named(&cluster, "night", "operator");
@@ -178,6 +178,12 @@ fn an_operator_cannot_cancel_an_admins_task() {
     assert_eq!(cancel(&operator, &operator)["actor"], "night");
     assert_eq!(cancel(&admin, &admin)["actor"], "boss");
     assert_eq!(cancel(&admin, &operator)["kind"], "forbidden");
+
+    let disarm =
+        |client: &Client, days: u64| client.send("PUT", "/v1/ha/disarmed", json!({"seconds": days * 86_400}));
+    assert_eq!(disarm(&operator, 31)["kind"], "forbidden");
+    assert!(disarm(&operator, 30)["disarmed_until_ms"].is_u64());
+    assert!(disarm(&admin, 31)["disarmed_until_ms"].is_u64());
 }
 
 #[test]

@@ -213,6 +213,8 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
     use_the_command_line(&cluster, &token);
     user.send("POST", &format!("/v1/volumes/{}/resize", own.disk), json!({"size": 6 << 20}));
     assert!(user.curl("/v1/events", &[]).contains("volume-resized"));
+    undo_no_protection(&cluster, &user);
+    use_up_nothing(&cluster, &user, &own);
 
     lose_the_repository(&cluster, &user);
 
@@ -290,6 +292,7 @@ fn escalate(user: &Client, own: &Objects, foreign: &Objects, namesake: &Objects)
     for (status, method, path, body) in [
         (403, "PATCH", "/v1/vms/mine", json!({"add_tags": [FOREIGN]})),
         (403, "PATCH", "/v1/vms/mine", json!({"tags": []})),
+        (400, "PATCH", "/v1/vms/mine", json!({"settings": {"memory": 128 << 20}})),
         (403, "PATCH", "/v1/vms/mine", json!({"name": FOREIGN})),
         (403, "PATCH", "/v1/vms/mine", json!({"after": [FOREIGN]})),
         (403, "PATCH", "/v1/vms/mine", json!({"cdroms": [FOREIGN]})),
@@ -301,6 +304,9 @@ fn escalate(user: &Client, own: &Objects, foreign: &Objects, namesake: &Objects)
         (404, "POST", &restore(namesake), json!({"in_place": true})),
         (404, "GET", &format!("/v1/tasks/{}", namesake.task), json!({})),
         (404, "POST", "/v1/bin/mine/restore", json!({})),
+        (403, "POST", "/v1/bin/mine-post/restore", json!({"new_identity": true})),
+        (403, "DELETE", "/v1/bin/mine-delete", json!({})),
+        (403, "DELETE", "/v1/vms/mine?force=true&now=true", json!({})),
         (404, "POST", "/v1/vm-actions", json!({"action": "stop", "tags": ["office", FOREIGN]})),
         (404, "POST", "/v1/backup-targets/nas/backups", json!({"name": format!("volume:{}", foreign.disk)})),
         (404, "GET", &format!("/v1/why/volume:{}", foreign.disk), json!({})),
@@ -410,6 +416,96 @@ fn use_the_command_line(cluster: &Cluster, token: &str) {
     }
 }
 
+/// Lets the cluster's admin protect the user's VM with a policy and a schedule, and tries to undo both.
+fn undo_no_protection(cluster: &Cluster, user: &Client) {
+    let admin = Client::named(cluster, "protector", "admin");
+    let schedule_path = "/v1/vms/mine/snapshot-schedule";
+    let schedule = |keep: u16| json!({"every_seconds": 86_400, "keep": keep});
+    let policy = json!({"name": "daily", "target": "nas", "vms": ["mine"], "schedule": schedule(3)});
+    assert_eq!(call(&admin, "POST", "/v1/backup-policies", &policy).0, 200);
+    assert_eq!(call(&admin, "PUT", schedule_path, &schedule(1000)).0, 200);
+
+    let find = |path: &str, field: &str, value: Value| {
+        let items = || get(cluster, path)["items"].take();
+        wait_for(path, LIMIT, || items().as_array()?.iter().rfind(|it| it[field] == value).cloned())
+    };
+    let task = finish(cluster, &find("/v1/tasks", "actor", Value::Null));
+    let snapshot = |kind: &str| {
+        format!(
+            "/v1/vms/mine/snapshots/{}",
+            text(&find("/v1/vms/mine/snapshots", "kind", json!(kind))["name"])
+        )
+    };
+    let admins_task = admin.send("POST", "/v1/backup-targets/nas/backups", json!({"name": "mine"}));
+    finish(cluster, &admins_task);
+
+    // The schedule has yet to take most of its snapshots, so none is left for the user.
+    let restore = format!("/v1/backup-targets/nas/backups/{}/restore", text(&task["result"]["backup"]["id"]));
+    for (status, method, path, body) in [
+        (403, "DELETE", &*format!("/v1/tasks/{}", task["id"]), json!({})),
+        (403, "DELETE", &format!("/v1/tasks/{}", admins_task["id"]), json!({})),
+        (403, "DELETE", &snapshot("backup"), json!({})),
+        (403, "DELETE", &snapshot("scheduled"), json!({})),
+        (403, "DELETE", schedule_path, json!({})),
+        (403, "PUT", schedule_path, schedule(1)),
+        (403, "DELETE", "/v1/vms/mine", json!({})),
+        (422, "POST", "/v1/vms/mine/snapshots", json!({})),
+        (422, "POST", "/v1/vms/mine/snapshots/first/rollback", json!({})),
+        (422, "POST", &restore, json!({"in_place": true})),
+    ] {
+        let (actual, answer) = call(user, method, path, &body);
+        assert_eq!(actual, status, "{method} {path} {body}: {answer}");
+    }
+
+    // Two snapshots are left for the user now. Parallel requests get no more.
+    let all = get(cluster, "/v1/vms/mine/snapshots")["items"].take();
+    let unscheduled = all.as_array().expect("a list").iter().filter(|it| it["kind"] != "scheduled").count();
+    assert_eq!(call(&admin, "PUT", schedule_path, &schedule(922 - unscheduled as u16)).0, 200);
+    let takes = [1, 2, 3, 4, 5]
+        .map(|n| ("/v1/vms/mine/snapshots".to_owned(), json!({"name": format!("racing-{n}")})));
+    post_in_parallel(user, &takes);
+    let left = get(cluster, "/v1/vms/mine/snapshots").to_string().matches("racing-").count();
+    assert!((1..=2).contains(&left), "{left} snapshots");
+
+    assert_eq!(call(&admin, "DELETE", schedule_path, &json!({})).0, 200);
+    assert_eq!(call(&admin, "DELETE", "/v1/backup-policies/daily", &json!({})).0, 200);
+}
+
+/// Returns the sorted statuses of the requests.
+fn post_in_parallel(user: &Client, requests: &[(String, Value)]) -> Vec<u16> {
+    let mut statuses = std::thread::scope(|scope| {
+        let threads =
+            requests.iter().map(|(path, body)| scope.spawn(move || call(user, "POST", path, body).0));
+        Vec::from_iter(Vec::from_iter(threads).into_iter().map(|thread| thread.join().expect("an answer")))
+    });
+    statuses.sort_unstable();
+    statuses
+}
+
+/// Lets the user take as much space and as many connections to backups as she can. The cluster's admin still gets both.
+fn use_up_nothing(cluster: &Cluster, user: &Client, own: &Objects) {
+    let admin = Client::named(cluster, "rescuer", "admin");
+    create(cluster, "big", "office");
+    let capacity = get(cluster, "/v1/pools")["items"][0]["size"].as_u64().expect("a size") >> 20 << 20;
+
+    // Each request alone fits into the user's share, and all together fit into the pool.
+    let resize =
+        |at: usize| format!("/v1/volumes/{}/resize", text(&cluster.vm("big")["disks"][at]["volume"]));
+    let paths = [resize(0), resize(1), "/v1/vms/big/disks".into()];
+    let requests = paths.map(|path| (path, json!({"size": 3 * capacity})));
+    assert_eq!(post_in_parallel(user, &requests), [200, 422, 422]);
+    assert_eq!(call(&admin, "POST", "/v1/vms/big/disks", &json!({"size": 4 * capacity})).0, 200);
+    assert_eq!(call(user, "DELETE", "/v1/vms/big", &json!({})).0, 200);
+    assert_eq!(call(user, "POST", "/v1/bin/big/restore", &json!({})).0, 422);
+
+    let path = format!("/v1/backup-targets/nas/backups/{}/nbd", own.backup);
+    let open = format!("GET {path}");
+    let _held = [(); 4].map(|()| user.hold(&open, UPGRADE, 101));
+    let upgrade = Vec::from_iter(UPGRADE.lines().flat_map(|header| ["-H", header]).chain(["--http1.1"]));
+    assert!(user.curl(&path, &upgrade).contains("too many backups are open"));
+    admin.hold(&open, UPGRADE, 101);
+}
+
 /// Sends the request of [`attack`] for the user's own VM, which is off. If it is admitted here, only the tag can have
 /// caused its earlier refusal.
 fn work(cluster: &Cluster, user: &Client, operation: &Operation, own: &Objects) {
@@ -421,7 +517,8 @@ fn work(cluster: &Cluster, user: &Client, operation: &Operation, own: &Objects) 
         // No rehearsal has ended.
         "screen" => &[404],
         "freeze" | "thaw" | "reset" | "restart" | "migrate" => &[409],
-        _ if operation.path == "/v1/tasks/{task}" => &[200, 409],
+        // The user sees the task, but the cluster's admin has started it.
+        _ if operation.path == "/v1/tasks/{task}" && operation.method == "DELETE" => &[403],
         _ => &[200, 202],
     };
 

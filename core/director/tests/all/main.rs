@@ -4,6 +4,7 @@ mod clocks;
 mod common;
 mod cpus;
 mod damage;
+mod delegation;
 mod disks;
 mod fit;
 mod ha;

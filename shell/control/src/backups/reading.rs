@@ -1,6 +1,7 @@
 //! Connects a client to a worker that serves one backup. The worker ends with the connection (docs/decisions/0089).
 
 use super::{REQUEST_TIMEOUT, Repository};
+use crate::callers::Caller;
 use crate::tasks::worker;
 use holdfast_api::console::Console;
 use holdfast_api::{ApiError, ErrorKind};
@@ -18,21 +19,32 @@ use tokio::time::timeout;
 static NBD_CLIENTS: Semaphore = Semaphore::const_new(8);
 /// The limit on connections that read files. Each runs an appliance, which takes memory from the host's guests.
 static FILE_CLIENTS: Semaphore = Semaphore::const_new(2);
+/// The connections of each kind that a role on a tag leaves to the admins of the whole cluster.
+const RESERVED_NBD_CLIENTS: usize = 4;
+const RESERVED_FILE_CLIENTS: usize = 1;
 const BUFFER_BYTES: usize = 256 << 10;
 
 impl Repository<'_> {
     /// Opens a backup, and returns the connection for the client.
     ///
     /// A worker process serves the backup over a socket. The number of open backups is limited for each protocol.
-    pub async fn serve(&self, backup: &str, protocol: Protocol) -> Result<Console, ApiError> {
-        let clients = match protocol {
-            Protocol::Nbd => &NBD_CLIENTS,
-            Protocol::Files => &FILE_CLIENTS,
+    pub async fn serve(
+        &self,
+        backup: &str,
+        protocol: Protocol,
+        caller: &Caller,
+    ) -> Result<Console, ApiError> {
+        let (clients, reserved) = match protocol {
+            Protocol::Nbd => (&NBD_CLIENTS, RESERVED_NBD_CLIENTS),
+            Protocol::Files => (&FILE_CLIENTS, RESERVED_FILE_CLIENTS),
         };
-        let permit = clients.try_acquire().map_err(|_| {
-            ApiError::new(ErrorKind::Conflict, "too many backups are open on this host")
-                .hint("close one, or use another host")
-        })?;
+        let permit = clients.try_acquire().ok();
+        let permit = permit
+            .filter(|_| caller.is_admin() || clients.available_permits() >= reserved)
+            .ok_or_else(|| {
+                ApiError::new(ErrorKind::Conflict, "too many backups are open on this host")
+                    .hint("close one, or use another host")
+            })?;
 
         // The target comes from the map, which any member can change.
         self.target.host_files().try_for_each(|path| self.shared.config.paths.check_ssh_file(path))?;

@@ -435,6 +435,7 @@ pub fn task(map: &ClusterMap, task: &holdfast_cluster::Task, progress: Option<Pr
         ended_ms: task.ended.map(|at| at.as_millis()),
         actor: task.actor.clone(),
         is_by_admin: task.is_by_admin,
+        is_scheduled: holdfast_director::delegation::is_scheduled(task),
         vm: vm.map(|vm| vm.name.clone()),
         result: task.result.as_ref().and_then(|result| serde_json::from_str(result).ok()),
         warnings: Vec::new(),

@@ -1,6 +1,7 @@
 //! API handlers for alarms, mutes and notification targets.
 
 use crate::context::Context;
+use crate::delegation::denied;
 use crate::routes::Routes;
 use holdfast_alarm::{
     AlarmChange, AlarmRegistry, Causes, DeliveryMethod, Message, MessageKind, NotificationTarget,
@@ -15,6 +16,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, ObjectType};
 use holdfast_control::observe::alarms::{alarm, send, shown_target};
 use holdfast_control::{unix_seconds, view};
+use holdfast_director::delegation::check_acknowledgement;
 use holdfast_events::AlarmEvent;
 use holdfast_types::{Growing, UnixSeconds};
 
@@ -176,6 +178,11 @@ impl Context {
 
     /// Acknowledges an alarm, which stops its reminders.
     async fn acknowledge_alarm(self, id: u64) -> Result<Alarm, ApiError> {
+        let map = self.newest_map().await;
+        let alarm = map.alarms.as_ref().and_then(|book| book.alarms.get(&id));
+        let alarm = alarm.ok_or_else(|| ApiError::not_found(ObjectType::Alarm, &id.to_string()))?;
+        check_acknowledgement(&self.caller().rights, alarm.code).map_err(denied)?;
+
         let who = self.caller().who.clone();
         let now = unix_seconds();
         self.propose_alarm_change(AlarmChange::Acknowledge { alarm: id, who, now }).await?;

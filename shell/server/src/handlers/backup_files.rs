@@ -22,7 +22,8 @@ impl Context {
         protocol: Protocol,
     ) -> Result<(Channel, Console), ApiError> {
         let map = self.newest_map().await;
-        let connection = Repository::find(&self.shared, &map, &target)?.serve(&backup, protocol).await?;
+        let repository = Repository::find(&self.shared, &map, &target)?;
+        let connection = repository.serve(&backup, protocol, self.caller()).await?;
         let channel = match protocol {
             Protocol::Nbd => Channel::BackupDisks { backup, target },
             Protocol::Files => Channel::BackupFiles { backup, target },

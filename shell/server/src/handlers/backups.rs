@@ -3,6 +3,7 @@
 mod targets;
 
 use crate::context::Context;
+use crate::delegation::denied;
 use crate::routes::Routes;
 use holdfast_api::backup_policies::BackupChange;
 use holdfast_api::backups::{
@@ -22,6 +23,7 @@ use holdfast_control::backups::{Repository, begin_command, losses};
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{TypedResult, rejected};
 use holdfast_control::unix_seconds;
+use holdfast_director::delegation::check_backup;
 use holdfast_events::{BackupAction, Object};
 use holdfast_worker::Operation;
 
@@ -248,6 +250,7 @@ impl Context {
             Some(_) => Subject::Vm(self.find_vm(&map, name.strip_prefix("vm:").unwrap_or(name))?.id),
             None => find_subject(&map, name)?,
         };
+        check_backup(&map, &self.caller().rights, (subject, &target), unix_seconds()).map_err(denied)?;
         let work = BackupWork::Store { subject, is_scheduled: false };
         let task = self.begin_backup_job(BackupJob { target, work }).await?;
         self.audit(BackupAction::Requested {

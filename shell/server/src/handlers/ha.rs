@@ -2,11 +2,13 @@
 
 use super::maintenance::leaving;
 use crate::context::Context;
+use crate::delegation::denied;
 use crate::routes::Routes;
 use holdfast_api::ApiError;
 use holdfast_api::ha::{CHANGE_HA, ChangeHa, DISARM, Disarm, HA, HaStatus, HostLoss, WHAT_IF};
 use holdfast_cluster::{ClusterMap, Command, UnixSeconds, VmCommand};
 use holdfast_control::{Shared, unix_seconds, view};
+use holdfast_director::delegation::check_disarming;
 use holdfast_director::ha;
 use holdfast_director::outage::has_majority_without;
 use holdfast_events::ClusterAction;
@@ -62,6 +64,7 @@ impl Context {
 
     /// Disarms high availability temporarily, or arms it again.
     async fn disarm(self, request: Disarm) -> Result<HaStatus, ApiError> {
+        check_disarming(&self.caller().rights, request.seconds).map_err(denied)?;
         let until = match request.seconds {
             0 => UnixSeconds(0),
             // The limit of 136 years keeps the end a valid date.

@@ -1,6 +1,7 @@
 //! API handlers for the rehearsals of backups.
 
 use crate::context::Context;
+use crate::delegation::denied;
 use crate::routes::Routes;
 use holdfast_api::rehearsals::{REHEARSAL_SCREEN, REHEARSE, RehearsalScreen, RehearsalStatus, Rehearse};
 use holdfast_api::tasks::Task;
@@ -8,7 +9,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Subject};
 use holdfast_control::backups::{pictures, rehearsal::show};
 use holdfast_control::unix_seconds;
-use holdfast_director::{HostIndex, rehearsals};
+use holdfast_director::{HostIndex, delegation, rehearsals};
 use holdfast_events::{BackupAction, Object};
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -31,6 +32,7 @@ impl Context {
     async fn rehearse(self, name: String, target: String, request: Rehearse) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, &name)?;
+        delegation::check_rehearsal(&map, &self.caller().rights, (vm.id, &target)).map_err(denied)?;
         let asker = self.new_task(&map, String::new());
         let command = rehearsals::begin(
             &HostIndex::new(&map),

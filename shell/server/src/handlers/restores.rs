@@ -2,6 +2,7 @@
 
 use super::vm_refusals::is_running;
 use crate::context::Context;
+use crate::delegation::denied;
 use holdfast_api::backups::RestoreBackup;
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
@@ -12,6 +13,7 @@ use holdfast_control::backups::new_object::chosen_disk;
 use holdfast_control::events::object_of;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::Blueprint;
+use holdfast_director::delegation::check_snapshot;
 use holdfast_director::obstacles::missing_disk;
 use holdfast_events::BackupAction;
 use holdfast_types::VolumeId;
@@ -165,6 +167,7 @@ impl Context {
         let (subject, volumes) = overwritten(&map, manifest, &request)?;
         // A restored successor of the backup's VM may have appeared since the request was admitted.
         self.require(&map, (ObjectType::Backup, &backup), |reach| reach.has(subject))?;
+        check_snapshot(&map, &self.caller().rights, subject).map_err(denied)?;
 
         let ids: Vec<VolumeId> = volumes.iter().map(|(volume, _)| *volume).collect();
         let is_damaged = map

@@ -3,6 +3,7 @@
 use super::bin::api_holders;
 use super::vm_refusals::{is_running, require_fit};
 use crate::context::Context;
+use crate::delegation::denied;
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
 use holdfast_api::snapshots::{
@@ -12,7 +13,8 @@ use holdfast_api::snapshots::{
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, Format, Holders, LeftOut, NewSnapshot, SnapshotCommand, Subject,
+    ClusterMap, Command, CommandError, Format, Holders, LeftOut, NewSnapshot, SingleCommand, SnapshotCommand,
+    Subject,
 };
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{TypedResult, rejected, unexpected_result};
@@ -20,9 +22,11 @@ use holdfast_control::snapshots::rollback::check_before_stop;
 use holdfast_control::snapshots::{queries, take_new, timed_name};
 use holdfast_control::unix_seconds;
 use holdfast_control::view::schedules::{api_schedule, cluster_schedule};
+use holdfast_director::delegation::{check_snapshot, check_snapshot_deletion};
 use holdfast_director::fit::Demand;
 use holdfast_director::obstacles::running_user;
 use holdfast_director::outlook::former_disk;
+use holdfast_director::vm_requests::map_after;
 use holdfast_events::{PowerRequest, SnapshotAction, VmEvent};
 use holdfast_procedures::snapshot::run_of;
 use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
@@ -241,11 +245,33 @@ impl Context {
         let name = name.unwrap_or_else(|| timed_name(&map, subject, ""));
         let kind = SnapshotKind::Manual;
         let now = unix_seconds();
+        check_snapshot(&map, &self.caller().rights, subject).map_err(denied)?;
         self.confirm_caller().await?;
-        take_new(&self.shared, NewSnapshot { subject, name: name.clone(), description, kind, now }).await?;
+
+        // The second check of the share must run even if the client goes away.
+        let new = NewSnapshot { subject, name: name.clone(), description, kind, now };
+        tokio::spawn(self.clone().take_within_share(new)).await.map_err(|_| unexpected_result())??;
+
         self.audit(SnapshotAction::Taken { of: object_of(&map, subject), name: name.clone() });
         let all = list(&self.shared.map(), subject, None).items;
         all.into_iter().find(|snapshot| snapshot.name == name).ok_or_else(unexpected_result)
+    }
+
+    /// Takes a snapshot, and deletes it again if parallel requests have used up the caller's share meanwhile.
+    async fn take_within_share(self, new: NewSnapshot) -> Result<(), ApiError> {
+        let subject = new.subject;
+        let snapshots = take_new(&self.shared, new).await?;
+        if !self.is_delegate() {
+            return Ok(());
+        }
+
+        let delete = SnapshotCommand::Delete { snapshots };
+        let without_it = map_after(&self.shared.map(), &[SingleCommand::Snapshot(delete.clone())]);
+        let verdict = check_snapshot(&without_it.map_err(rejected)?, &self.caller().rights, subject);
+        if verdict.is_err() {
+            self.propose(Command::Snapshot(delete)).await?;
+        }
+        verdict.map_err(denied)
     }
 
     async fn delete_snapshot(
@@ -257,6 +283,7 @@ impl Context {
         let map = self.newest_map().await;
         let subject = find_subject(&map, of, &name)?;
         let snapshots = find_snapshot(&map, subject, &snapshot)?;
+        check_snapshot_deletion(&map, &self.caller().rights, &snapshots).map_err(denied)?;
         self.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: snapshots.clone() })).await?;
         let after = self.newest_map().await;
         let held_by = api_holders(&after, &Holders::new(&after).of_snapshots(snapshots));
@@ -314,6 +341,7 @@ impl Context {
     ) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let snapshots = find_whole_snapshot(&map, subject, name, (Purpose::Rollback, request.partial))?;
+        check_snapshot(&map, &self.caller().rights, subject).map_err(denied)?;
 
         let what = format!("roll {} back to snapshot {name}", map.describe(subject));
         let task = self.new_task(&map, what).into();

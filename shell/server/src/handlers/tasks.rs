@@ -1,18 +1,20 @@
 //! API handlers for tasks.
 
 use crate::context::Context;
+use crate::delegation::denied;
 use crate::routes::Routes;
+use holdfast_api::ApiError;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{CANCEL_TASK, TASK, TASKS, Task, Wait};
-use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, NewTask, ObjectType, Reach, Role, TaskCommand, TaskId, TaskWork,
+    ClusterMap, Command, CommandResult, NewTask, ObjectType, TaskCommand, TaskId, TaskWork,
 };
 use holdfast_control::dispatch::tasks::{FailureLog, start, uses_api};
 use holdfast_control::rejection::{TypedResult, unexpected_result};
 use holdfast_control::tasks::local_task;
 use holdfast_control::vms::view;
 use holdfast_control::{unix_seconds, view as cluster_view};
+use holdfast_director::delegation::check_cancellation;
 use holdfast_events::ClusterAction;
 use holdfast_types::Growing;
 use std::sync::Arc;
@@ -135,16 +137,11 @@ impl Context {
 
     /// Cancels a task and discards the object that it was creating.
     async fn cancel_task(self, id: u64) -> Result<Task, ApiError> {
-        if !self.caller().is_admin() {
-            let map = self.newest_map().await;
-            let task = map.tasks.get(&TaskId(id));
-            if task.ok_or_else(|| ApiError::not_found(ObjectType::Task, &id.to_string()))?.is_by_admin
-                && !Reach::new(&map, &self.caller().rights, Role::Admin).has_task(id)
-            {
-                let what = format!("an admin started task {id}, so only an admin may cancel it");
-                return Err(ApiError::new(ErrorKind::Forbidden, what).hint("ask an admin"));
-            }
-        }
+        let map = self.newest_map().await;
+        let task = map.tasks.get(&TaskId(id));
+        let task = task.ok_or_else(|| ApiError::not_found(ObjectType::Task, &id.to_string()))?;
+        check_cancellation(&self.caller().rights, &self.caller().who, task).map_err(denied)?;
+
         self.propose(Command::Task(TaskCommand::Cancel { task: TaskId(id), now: unix_seconds() })).await?;
         self.audit(ClusterAction::TaskCancelled { task: id });
         self.wait_for_task(id, Wait::default()).await

@@ -14,8 +14,8 @@ use holdfast_api::vms::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, Format, Interface, InterfaceChange, LabelChange, NewDisk, ObjectType, StartGraph,
-    StartOrderChange, VmChange, VmCommand, VmDevice, VmDiskChange,
+    ClusterMap, Command, Format, Interface, InterfaceChange, LabelChange, NewDisk, ObjectType, SingleCommand,
+    StartGraph, StartOrderChange, VmChange, VmCommand, VmDevice, VmDiskChange,
 };
 use holdfast_control::backups::losses;
 use holdfast_control::unix_seconds;
@@ -328,7 +328,13 @@ impl Context {
         }
 
         let NewDisk { name: volume, pool, .. } = disk.new.clone();
-        self.propose_volume(Command::Vm(VmCommand::AddDisk { vm: vm.id, disk: disk.into() }), &pool).await?;
+        let add = VmCommand::AddDisk { vm: vm.id, disk: disk.into() };
+        if self.is_delegate() {
+            // The share of the pool is checked against one version of the map, so this cannot wait for new disks.
+            self.propose_if_match(|_| None, SingleCommand::Vm(add)).await?;
+        } else {
+            self.propose_volume(Command::Vm(add), &pool).await?;
+        }
         self.wait_until_attached(self.audit_and_show(name, VmEvent::DiskAdded { volume }).await?).await
     }
 

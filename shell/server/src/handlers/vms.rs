@@ -2,6 +2,7 @@
 
 use super::vm_refusals::explain;
 use crate::context::Context;
+use crate::delegation::denied;
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
 use holdfast_api::console::Console;
@@ -24,7 +25,7 @@ use holdfast_control::vms::guest_agent::{Freeze, MAX_FREEZE, Thaw};
 use holdfast_control::vms::view::{self, Reports};
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::vm_requests::{self, Power};
-use holdfast_director::{HostIndex, migration, obstacles, outlook, waits_for_host};
+use holdfast_director::{HostIndex, delegation, migration, obstacles, outlook, waits_for_host};
 use holdfast_events::{Channel, PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_types::{Growing, HostId, VmId};
@@ -101,6 +102,7 @@ impl Context {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?;
         let id = vm.id;
+        delegation::check_vm_deletion(&map, &self.caller().rights, vm, now).map_err(denied)?;
 
         if vm.run.is_some() && !force {
             return Err(rejected(CommandError::VmRuns { name: name.into() }));

@@ -1,0 +1,157 @@
+//! Applies the limits of operators and of roles on a tag to requests, and words the denials (docs/decisions/0168).
+//!
+//! core/director decides. Each proposal of such a caller passes [`Context::check_growth`], so a new operation cannot
+//! exceed a share either. The handlers ask about the protections.
+
+use crate::context::Context;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{ClusterMap, Command, Role, apply};
+use holdfast_control::unix_seconds;
+use holdfast_director::delegation::{
+    self, DELEGATED_OVERCOMMIT, DELEGATED_TASKS, DELEGATED_VOLUMES, Denial, MAX_DISARM_SECONDS, Resource,
+};
+use std::time::Duration;
+use tokio::sync::MutexGuard;
+use tokio::time::timeout;
+
+/// Maximum time that a delegate's proposal waits for those before it.
+const TURN_TIMEOUT: Duration = Duration::from_secs(20);
+
+impl Context {
+    /// Returns true for a caller who may change something, but is no admin of the whole cluster.
+    pub(crate) fn is_delegate(&self) -> bool {
+        self.caller().rights.highest() >= Some(Role::Operator) && !self.caller().is_admin()
+    }
+
+    /// Fails if a delegate's command would exceed a share, when it is applied to `map`.
+    pub(crate) fn check_growth(&self, map: &ClusterMap, command: &Command) -> Result<(), ApiError> {
+        if !self.is_delegate() {
+            return Ok(());
+        }
+
+        let mut after = map.clone();
+        match apply(&mut after, command.clone()) {
+            Ok(_) => {
+                delegation::check_growth(map, &after, &self.caller().rights, unix_seconds()).map_err(denied)
+            }
+            // The proposal explains the rejection.
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Checks a delegate's command against the latest map. Until the result is dropped, this host admits no other such
+    /// command, because parallel requests would all see the same free share.
+    pub(crate) async fn admit_growth(
+        &self,
+        command: &Command,
+    ) -> Result<Option<MutexGuard<'_, ()>>, ApiError> {
+        if !self.is_delegate() {
+            return Ok(None);
+        }
+
+        let turn = timeout(TURN_TIMEOUT, self.server.delegates_turn.lock()).await.map_err(|_| {
+            ApiError::new(
+                ErrorKind::Unavailable,
+                "earlier changes through this host have not finished: nothing was done",
+            )
+            .hint("try again in a moment")
+        })?;
+        self.check_growth(&*self.newest_map().await, command)?;
+        Ok(Some(turn))
+    }
+}
+
+/// Returns the API's error for a denial, with the next step.
+pub(crate) fn denied(denial: Denial) -> ApiError {
+    const ASK_ADMIN: &str = "ask an admin of the whole cluster";
+    const ASK_OPERATOR: &str = "ask an operator of the whole cluster";
+    let forbidden = |what: &str, hint: &str| ApiError::new(ErrorKind::Forbidden, what).hint(hint);
+    let waits = |what: &str| {
+        ApiError::new(ErrorKind::Conflict, what)
+            .hint(format!("wait for it, or {ASK_ADMIN}; see `holdfast backup status`"))
+    };
+
+    match denial {
+        Denial::LeadersTask(id) => forbidden(
+            &format!("the cluster started task {}, so a role on a tag cannot cancel it", id.0),
+            ASK_OPERATOR,
+        ),
+        Denial::ScheduledTask(id) => forbidden(
+            &format!("a schedule started task {}, so only an admin of the whole cluster may cancel it", id.0),
+            ASK_ADMIN,
+        ),
+        Denial::AdminsTask(id) => forbidden(
+            &format!("an admin started task {}, so only an admin of the whole cluster may cancel it", id.0),
+            ASK_ADMIN,
+        ),
+        Denial::Alarm => {
+            forbidden("a role on a tag may acknowledge only alarms about the state of a guest", ASK_OPERATOR)
+        }
+        Denial::LongDisarming => forbidden(
+            &format!(
+                "an operator may disarm high availability for at most {} days",
+                MAX_DISARM_SECONDS / 86_400
+            ),
+            "choose a shorter time, or ask an admin",
+        )
+        .field("seconds"),
+        Denial::ScheduledSnapshot => {
+            forbidden("a schedule keeps this snapshot, so a role on a tag cannot delete it", ASK_ADMIN)
+        }
+        Denial::BackupSnapshot => forbidden(
+            "the next backup builds on this snapshot, so a role on a tag cannot delete it",
+            ASK_ADMIN,
+        ),
+        Denial::PermanentDeletion => forbidden(
+            "a role on a tag may delete a virtual machine only into the recycle bin",
+            "omit `now`, and wait until the virtual machine is created; or ask an admin of the whole cluster",
+        ),
+        Denial::EndsSchedule => forbidden(
+            "the deletion would end a schedule of snapshots, which a role on a tag cannot do",
+            ASK_ADMIN,
+        ),
+        Denial::BackupDue { policy } => {
+            waits(&format!("the backup of policy {policy} is due, and goes first"))
+        }
+        Denial::RehearsalDue => waits("the test restore of a policy is due, and goes first"),
+        Denial::Share(resource) => beyond_share(resource),
+    }
+}
+
+fn beyond_share(resource: Resource) -> ApiError {
+    let (what, remedy) = match resource {
+        Resource::Pool(pool) => (
+            format!(
+                "pool {pool} would be provisioned to more than {DELEGATED_OVERCOMMIT} times its capacity"
+            ),
+            "use less space",
+        ),
+        Resource::Volumes => {
+            (format!("the cluster would have more than {DELEGATED_VOLUMES} volumes"), "grow an existing disk")
+        }
+        Resource::Journal => {
+            ("the journal of a disk would be nearly full".into(), "use smaller disks or fewer snapshots")
+        }
+        Resource::CopyMemory => {
+            ("a host would have little memory left for new volumes".into(), "use less space")
+        }
+        Resource::Snapshots(volume) => (
+            format!("the remaining snapshots of volume {volume} are kept for backups, schedules and admins"),
+            "have old snapshots deleted",
+        ),
+        Resource::Tasks => (
+            format!("more than {DELEGATED_TASKS} requested tasks would run"),
+            "try again when some have ended",
+        ),
+        Resource::BackupJobs(target) => (
+            format!("the remaining jobs in backup target {target} are kept for its policies"),
+            "try again when some have ended",
+        ),
+        Resource::FailoverCapacity => (
+            "the virtual machines of others would lack memory, now or after a host failure".into(),
+            "use less memory, stop another virtual machine",
+        ),
+    };
+    ApiError::new(ErrorKind::Refused, format!("the request exceeds the share of your role: {what}"))
+        .hint(format!("{remedy}, or ask an admin of the whole cluster"))
+}
