@@ -50,6 +50,9 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "the start of a guest that obeys a cancelled shutdown late"),
     (Format::V0_2, "rollbacks that stop a running VM, or continue after an interruption"),
     (Format::V0_2, "deletions of VMs and disks that continue after an interruption"),
+    (Format::V0_2, "the creators of credentials, and join tokens that end with their creator"),
+    (Format::V0_2, "the revocation of single join tokens"),
+    (Format::V0_2, "a required second factor"),
     (Format::V0_2, "a single verified backup in the status of backups"),
 ];
 

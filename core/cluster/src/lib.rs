@@ -44,6 +44,7 @@ mod volumes;
 
 pub use access::apply::users::PeopleCommand;
 pub use access::command::*;
+pub use access::creators::{Creator, Credential, NewCredential};
 pub use access::logouts::{ConsoleSession, Logouts};
 pub use access::people::*;
 pub use access::providers::LoginProvider;

@@ -140,6 +140,8 @@ pub struct ClusterMap {
     pub last_departure: Option<Uptime>,
     /// The unplanned boots of the last minutes, by the name that the VM had at that time.
     pub recent_boots: BTreeMap<String, Growing<crate::RecentBoot>>,
+    /// The creators of credentials. An entry may outlive its credential, so use [`ClusterMap::creator_of`].
+    pub creators: alloc::sync::Arc<BTreeMap<crate::Credential, Growing<crate::Creator>>>,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

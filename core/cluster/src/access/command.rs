@@ -1,7 +1,8 @@
 //! The commands for tokens, the certificate and retried requests.
 
 use crate::access::apply::tokens;
-use crate::apply::Outcome;
+use crate::access::creators;
+use crate::apply::{Changed, Outcome};
 use crate::format::{Format, Handling};
 use crate::{ApiToken, ClusterMap, ConsoleCertificate, IdempotentRequest, RequestKey, TokenHash, access};
 use alloc::string::String;
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 pub enum AccessCommand {
     /// Registers a join token.
     CreateJoinToken { hash: TokenHash, expires: UnixSeconds },
-    /// Replaces the hash of the API's admin token and revokes unused join tokens.
+    /// Replaces the hash of the API's admin token and revokes join tokens.
     RotateAdminToken { hash: TokenHash },
     /// Registers a named API token.
     CreateApiToken(Growing<ApiToken>),
@@ -43,6 +44,10 @@ pub enum AccessCommand {
     PutLoginProvider { old: Option<Growing<crate::LoginProvider>>, new: Growing<crate::LoginProvider> },
     /// Removes a login provider, and the grants of its users and groups.
     RemoveLoginProvider { name: String },
+    /// Creates a credential, and records its creator. See [`crate::NewCredential::command`].
+    Issue { new: crate::NewCredential, creator: Growing<crate::Creator> },
+    /// Revokes a join token, whether it is spent or not. A retry succeeds.
+    DeleteJoinToken { hash: TokenHash },
 }
 
 impl AccessCommand {
@@ -61,13 +66,23 @@ impl AccessCommand {
             Self::DeleteApiToken { .. } | Self::DeleteAllApiTokens | Self::RemoveLoginProvider { .. } => {
                 Handling::once(Format::FIRST)
             }
+            Self::DeleteJoinToken { .. } => Handling::idempotent(Format::V0_2),
+            Self::Issue { new, .. } => new.handling(),
             Self::Trust(command) => command.handling(),
             Self::People(command) => command.handling(),
         }
     }
 
-    /// Applies the command. New tokens are refused while the cluster is resetting its keys.
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        let (result, changed) = self.change(map)?;
+        if changed == Changed::Yes {
+            creators::sweep(map);
+        }
+        Ok((result, changed))
+    }
+
+    /// Makes the command's own change. New tokens are refused while the cluster is resetting its keys.
+    fn change(self, map: &mut ClusterMap) -> Outcome {
         if matches!(
             self,
             Self::CreateJoinToken { .. } | Self::RotateAdminToken { .. } | Self::CreateApiToken(_)
@@ -79,6 +94,8 @@ impl AccessCommand {
             Self::People(command) => command.apply(map),
             Self::Trust(command) => command.apply(map),
             Self::CreateJoinToken { hash, expires } => tokens::create(map, hash, expires),
+            Self::Issue { new, creator } => creators::issue(map, new, creator),
+            Self::DeleteJoinToken { hash } => tokens::delete(map, hash),
             Self::RotateAdminToken { hash } => tokens::rotate_admin(map, hash),
             Self::CreateApiToken(token) => access::create_token(map, token),
             Self::ApiTokenUsed { name, at } => access::token_used(map, &name, at),
@@ -87,7 +104,7 @@ impl AccessCommand {
                 map.api_tokens.clear();
                 map.people.make_mut().revoke_secrets();
                 access::providers::forget_secrets(map);
-                Ok((crate::SingleResult::Done, crate::apply::Changed::Yes))
+                Ok((crate::SingleResult::Done, Changed::Yes))
             }
             Self::LogOut { session, now } => map.logouts.add(session, now),
             Self::SetConsoleCertificate { certificate } => access::set_certificate(map, certificate),

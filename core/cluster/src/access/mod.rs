@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod command;
+pub(crate) mod creators;
 pub(crate) mod logouts;
 pub(crate) mod people;
 pub(crate) mod providers;

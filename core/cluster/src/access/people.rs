@@ -24,6 +24,8 @@ pub struct People {
     pub grants: BTreeMap<GrantId, Growing<Grant>>,
     pub last_user: u64,
     pub last_grant: GrantId,
+    /// True if a local user without a second factor may do nothing but enrol one.
+    pub requires_totp: bool,
 }
 
 /// A person who logs in with a password.
@@ -160,6 +162,16 @@ impl People {
     /// Returns the sum of the person's roles, with none above `limit`.
     pub fn rights_of(&self, person: &Person, limit: Role) -> crate::Rights {
         self.grants_of(person).map(|(_, grant)| (grant.role.min(limit), grant.tag.clone())).collect()
+    }
+
+    /// Returns true if the person is an admin of the whole cluster.
+    pub fn is_admin(&self, person: &Person) -> bool {
+        self.grants_of(person).any(|(_, grant)| grant.role == Role::Admin && grant.tag.is_none())
+    }
+
+    /// Returns true if the person's roles are suspended until the person has enrolled a second factor.
+    pub fn must_enrol(&self, person: &Person) -> bool {
+        self.requires_totp && self.user_of(person).is_some_and(|user| user.totp.is_none())
     }
 
     /// Returns a description of the grant for messages.

@@ -61,7 +61,7 @@ fn apply_single<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Result<Single
     Ok(result)
 }
 
-fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
+pub(crate) fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
     match command {
         CommandOf::Bootstrap { cluster, name, first } => hosts::bootstrap(map, cluster, name, first),
         CommandOf::Segment(command) => Ok(segments::apply(map, command)),

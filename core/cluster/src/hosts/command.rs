@@ -25,8 +25,8 @@ pub enum HostCommand {
     /// Admits a host without a token. A retry with the same name, address and key gets the same host. Returns
     /// `Host`.
     Add(NewHost),
-    /// Admits a host with a join token. Until the host first starts, a retry with the same name and address
-    /// gets the same host. A retried join may present a new key. Returns `Host`.
+    /// Admits a host with a join token. Until the host first starts, a retry with the same name, address
+    /// and key gets the same host. In format 54, a retry may present a new key. Returns `Host`.
     Join { hash: TokenHash, now: UnixSeconds, host: NewHost, is_tie_breaker: bool },
     /// Registers a new daemon incarnation. A retry with the same nonce gets the same incarnation. Returns
     /// `Incarnation`.

@@ -122,6 +122,7 @@ pub(super) fn rejoin(
         None => record.key = key,
     }
     map.tokens.insert(hash, Token { expires, used: Some(host) });
+    crate::access::creators::pass_to_host(map, hash, host, now);
     map.trust.make_mut().locked_out.remove(&host);
     Ok((SingleResult::Host(host), Changed::Yes))
 }

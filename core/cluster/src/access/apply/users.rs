@@ -1,11 +1,12 @@
 //! The commands for users and grants, and their handlers.
 
 use super::check_actor_name;
+use crate::access::creators;
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::format::{Format, Handling};
 use crate::{
-    ClusterMap, CommandError, Grant, GrantId, Grantee, MAX_GRANTS, MAX_PROVIDED_NAME_BYTES, MAX_USERS,
-    ObjectType, OneTimeCode, PasswordHash, People, Person, Role, SingleResult, Totp, User, UserId,
+    ClusterMap, CommandError, Credential, Grant, GrantId, Grantee, MAX_GRANTS, MAX_PROVIDED_NAME_BYTES,
+    MAX_USERS, ObjectType, OneTimeCode, PasswordHash, People, Person, Role, SingleResult, Totp, User, UserId,
 };
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -52,6 +53,8 @@ pub enum PeopleCommand {
     /// Adds a grant, unless an equal one exists.
     AddGrant(Grant),
     RemoveGrant(GrantId),
+    /// Sets whether all local users need a second factor.
+    RequireTotp(bool),
 }
 
 impl PeopleCommand {
@@ -64,6 +67,7 @@ impl PeopleCommand {
             | Self::UseCode { .. }
             | Self::AddGrant(..)
             | Self::RemoveGrant(..) => Handling::once(Format::FIRST),
+            Self::RequireTotp(_) => Handling::idempotent(Format::V0_2),
         }
     }
 
@@ -108,13 +112,15 @@ impl PeopleCommand {
             }
             Self::ResetUser { user, password, remove_totp } => {
                 let user = find(map, &user)?;
-                if password.is_some() {
-                    user.password = password;
-                }
+                user.generation += 1;
                 if remove_totp {
                     user.totp = None;
                 }
-                user.generation += 1;
+                if password.is_some() {
+                    user.password = password;
+                    let replaced = Credential::Password(user.id);
+                    creators::forget(map, &replaced);
+                }
             }
             Self::SetTotp { user, session, totp } => {
                 let user = find(map, &user)?;
@@ -132,6 +138,9 @@ impl PeopleCommand {
             Self::RemoveGrant(id) => {
                 let missing = CommandError::NoSuchName { what: ObjectType::Grant, name: id.0.to_string() };
                 map.people.make_mut().grants.remove(&id).ok_or(missing)?;
+            }
+            Self::RequireTotp(is_required) => {
+                return crate::apply::set(&mut map.people.make_mut().requires_totp, is_required);
             }
         }
 

@@ -5,6 +5,7 @@ use holdfast_types::*;
 
 mod access;
 mod clones;
+mod creators;
 mod deletion;
 mod devices;
 mod encoding;
@@ -516,7 +517,7 @@ fn a_token_admits_one_host_once() {
     assert_eq!(run(&mut map, spend(99, "n3")), Err(CommandError::TokenUsed { by: "n2".into() }));
     assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Host(HostId(2)), "the answer was lost");
 
-    // A retried join presents a new key. The key can be replaced only until the host first starts.
+    // Only format 54 lets a retry replace the key, and only until the host first starts.
     let again = |n| {
         Command::Host(HostCommand::Join {
             is_tie_breaker: false,
@@ -525,10 +526,19 @@ fn a_token_admits_one_host_once() {
             host: NewHost { key: KeyHash([n; 32]), ..new_host("n2", 2) },
         })
     };
+    assert_eq!(run(&mut map, again(10)), Err(CommandError::TokenUsed { by: "n2".into() }));
+    map.format = Format::FIRST;
     assert_eq!(ok(&mut map, again(10)), CommandResult::Host(HostId(2)));
     assert_eq!(map.hosts[&HostId(2)].key, KeyHash([10; 32]));
 
+    // In every format, the secrets go only to a requester who has proved that it holds the host's key.
+    let gets_secrets = |map: &ClusterMap, proven: Option<u8>| {
+        map.check_join_token(hash, UnixSeconds(99), proven.map(|n| KeyHash([n; 32]))).is_ok()
+    };
+    assert_eq!([None, Some(11), Some(10)].map(|key| gets_secrets(&map, key)), [false, false, true]);
+
     ok(&mut map, started(2, 1));
+    assert!(!gets_secrets(&map, Some(10)));
     // Once the host has started, a retried join must fail even with the host's own key. Host keys are public,
     // so anyone who finds the spent token could supply that key.
     for key in [10, 11] {
@@ -538,7 +548,7 @@ fn a_token_admits_one_host_once() {
 }
 
 #[test]
-fn rotating_the_admin_token_revokes_unused_join_tokens() {
+fn rotating_the_admin_token_revokes_the_join_tokens() {
     let mut map = cluster(1);
     let [spent, open, admin] = [1, 2, 3].map(|n| TokenHash([n; 32]));
     for hash in [spent, open] {
@@ -553,10 +563,14 @@ fn rotating_the_admin_token_revokes_unused_join_tokens() {
         })
     };
     ok(&mut map, join(spent, 2));
-    ok(&mut map, Command::Access(AccessCommand::RotateAdminToken { hash: admin }));
+    let mut unconfirmed = ClusterMap { format: Format::FIRST, ..map.clone() };
+    for map in [&mut map, &mut unconfirmed] {
+        ok(map, Command::Access(AccessCommand::RotateAdminToken { hash: admin }));
+    }
     assert_eq!(map.admin_token, Some(admin));
     assert_eq!(run(&mut map, join(open, 3)), Err(CommandError::NoSuchToken));
-    assert_eq!(ok(&mut map, join(spent, 2)), CommandResult::Host(HostId(2)), "its answer may have been lost");
+    assert_eq!(run(&mut map, join(spent, 2)), Err(CommandError::NoSuchToken));
+    assert_eq!(Vec::from_iter(unconfirmed.tokens.into_keys()), [spent], "as version 0.1 computes it");
 }
 
 #[test]

@@ -86,3 +86,22 @@ fn shutting_an_intruder_out_removes_all_secrets_and_a_late_change_restores_none(
         assert!(map.people.users.values().all(|it| it.password.is_none() && it.totp.is_none()));
     }
 }
+
+#[test]
+fn a_required_second_factor_concerns_only_local_users_who_lack_one() {
+    let (mut map, bob) = with_bob();
+    ok(&mut map, add("carol", "lab"));
+    let carol = map.people.user_named("carol").unwrap().person();
+    let dave = Person::Provided {
+        provider: "corp".into(),
+        subject: "7".into(),
+        user: "dave".into(),
+        groups: [].into(),
+    };
+    assert!(!map.people.must_enrol(&carol));
+
+    ok(&mut map, people(PeopleCommand::RequireTotp(true)));
+    assert_eq!([&bob, &carol, &dave].map(|it| map.people.must_enrol(it)), [false, true, false]);
+    ok(&mut map, people(PeopleCommand::SetTotp { user: bob.clone(), session: None, totp: None }));
+    assert!(map.people.must_enrol(&bob));
+}

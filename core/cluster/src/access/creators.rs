@@ -1,0 +1,228 @@
+//! The creators of credentials. A credential is any way into the cluster (docs/decisions/0166).
+//!
+//! One table serves all kinds, because the records of join tokens, grants and the CHAP account cannot grow. A
+//! credential has no recorded creator if it was created before format 55.
+//!
+//! A join token ends with its creator's access. All other credentials stay, and count as orphaned.
+
+use crate::apply::{Changed, Outcome};
+use crate::format::{Format, Handling};
+use crate::{
+    AccessCommand, ApiToken, Chap, ClusterMap, Command, CommandError, Grant, GrantId, LoginProvider,
+    PasswordHash, PeopleCommand, Person, Role, SessionCommand, TokenHash, UserId,
+};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use holdfast_types::{Growing, HostId, UnixSeconds};
+use serde::{Deserialize, Serialize};
+
+/// A way into the cluster. The order of variants is part of the map's format.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Credential {
+    JoinToken(TokenHash),
+    ApiToken(String),
+    User(UserId),
+    /// A password that an admin has reset, until its user changes it.
+    Password(UserId),
+    Grant(GrantId),
+    LoginProvider(String),
+    Chap,
+    /// The key of a host that a join token has admitted.
+    Host(HostId),
+}
+
+/// The creator of a credential, and the time of the creation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Creator {
+    /// The creator's name in events.
+    pub actor: String,
+    pub at: UnixSeconds,
+    /// The person who was logged in, or else the person behind `token`.
+    pub person: Option<Person>,
+    /// The named API token that the creator has used.
+    pub token: Option<TokenHash>,
+}
+
+/// A credential to be created. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NewCredential {
+    JoinToken { hash: TokenHash, expires: UnixSeconds },
+    ApiToken(Growing<ApiToken>),
+    User { name: String, password: Option<PasswordHash>, roles: Vec<(Role, Option<String>)> },
+    Password { user: Person, password: PasswordHash, remove_totp: bool },
+    Grant(Grant),
+    LoginProvider(Growing<LoginProvider>),
+    Chap { chap: Chap, disconnect: bool },
+}
+
+impl Creator {
+    /// Returns a creator who is neither a person nor a named token, such as root on a host.
+    pub fn named(actor: &str, at: UnixSeconds) -> Self {
+        Self { actor: actor.into(), at, person: None, token: None }
+    }
+}
+
+impl NewCredential {
+    /// Returns the command that creates the credential. It records the creator if the format has room for that.
+    pub fn command(self, format: Format, creator: Creator) -> Command {
+        match format >= Format::V0_2 {
+            true => Command::Access(AccessCommand::Issue { new: self, creator: creator.into() }),
+            false => self.without_creator(creator.at),
+        }
+    }
+
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::JoinToken { .. } | Self::ApiToken(_) | Self::LoginProvider(_) | Self::Chap { .. } => {
+                Handling::idempotent(Format::V0_2)
+            }
+            Self::User { .. } | Self::Password { .. } | Self::Grant(_) => Handling::once(Format::V0_2),
+        }
+    }
+
+    fn without_creator(self, now: UnixSeconds) -> Command {
+        let people = |command| Command::Access(AccessCommand::People(command));
+        match self {
+            Self::JoinToken { hash, expires } => {
+                Command::Access(AccessCommand::CreateJoinToken { hash, expires })
+            }
+            Self::ApiToken(token) => Command::Access(AccessCommand::CreateApiToken(token)),
+            Self::User { name, password, roles } => {
+                people(PeopleCommand::AddUser { name, password, roles, now })
+            }
+            Self::Password { user, password, remove_totp } => {
+                people(PeopleCommand::ResetUser { user, password: Some(password), remove_totp })
+            }
+            Self::Grant(grant) => people(PeopleCommand::AddGrant(grant)),
+            Self::LoginProvider(new) => Command::Access(AccessCommand::PutLoginProvider { old: None, new }),
+            Self::Chap { chap, disconnect } => {
+                Command::Session(SessionCommand::SetChap { chap: Some(chap), disconnect })
+            }
+        }
+    }
+
+    /// Returns the credential once it exists in `map`. Grants yield `None`, because [`issue`] finds them by their new IDs.
+    fn name_in(&self, map: &ClusterMap) -> Option<Credential> {
+        Some(match self {
+            Self::JoinToken { hash, .. } => Credential::JoinToken(*hash),
+            Self::ApiToken(token) => Credential::ApiToken(token.name.clone()),
+            Self::User { name, .. } => Credential::User(map.people.user_named(name)?.id),
+            Self::Password { user: Person::Local { id, .. }, .. } => Credential::Password(*id),
+            Self::LoginProvider(provider) => Credential::LoginProvider(provider.name.clone()),
+            Self::Chap { .. } => Credential::Chap,
+            Self::Password { .. } | Self::Grant(_) => return None,
+        })
+    }
+}
+
+impl ClusterMap {
+    /// Returns the creator of a credential, unless it is unknown or the credential is gone.
+    pub fn creator_of(&self, credential: &Credential) -> Option<&Creator> {
+        self.creators.get(credential).filter(|_| self.has_credential(credential)).map(|creator| &**creator)
+    }
+
+    /// Returns all credentials, in the order of their kinds.
+    pub fn credentials(&self) -> impl Iterator<Item = Credential> {
+        let recorded = self.creators.keys().filter(|it| self.has_credential(it)).cloned();
+        let mut all = alloc::collections::BTreeSet::from_iter(recorded);
+        all.extend(self.tokens.keys().copied().map(Credential::JoinToken));
+        all.extend(self.api_tokens.keys().cloned().map(Credential::ApiToken));
+        all.extend(self.people.users.keys().copied().map(Credential::User));
+        all.extend(self.people.grants.keys().copied().map(Credential::Grant));
+        all.extend(self.login_providers.keys().cloned().map(Credential::LoginProvider));
+        all.extend(self.chap.as_ref().map(|_| Credential::Chap));
+        all.into_iter()
+    }
+
+    /// Returns true if the creator's API token is revoked, or if the person behind the credential is no longer an admin.
+    pub fn is_orphaned(&self, creator: &Creator) -> bool {
+        let is_admin = |person: &Person| match person {
+            // A new password ends a user's login, but the user has not left.
+            Person::Local { id, .. } => {
+                self.people.users.get(id).is_some_and(|user| self.people.is_admin(&user.person()))
+            }
+            Person::Provided { .. } => self.people.is_admin(person),
+        };
+        let has_token = creator.token.is_none_or(|hash| self.api_token_with(hash).is_some());
+        !has_token || !creator.person.as_ref().is_none_or(is_admin)
+    }
+
+    /// Returns true if the token or login with which the creator has acted still gives full access.
+    fn still_admits(&self, creator: &Creator) -> bool {
+        match creator.token {
+            Some(hash) => self.api_token_with(hash).is_some(),
+            None => creator.person.as_ref().is_none_or(|person| self.people.is_admin(person)),
+        }
+    }
+
+    fn api_token_with(&self, hash: TokenHash) -> Option<&ApiToken> {
+        self.api_tokens.values().map(|token| &**token).find(|token| token.hash == hash)
+    }
+
+    fn has_credential(&self, credential: &Credential) -> bool {
+        match credential {
+            Credential::JoinToken(hash) => self.tokens.contains_key(hash),
+            Credential::ApiToken(name) => self.api_tokens.contains_key(name),
+            Credential::User(id) => self.people.users.contains_key(id),
+            Credential::Password(id) => self.people.users.get(id).is_some_and(|user| user.password.is_some()),
+            Credential::Grant(id) => self.people.grants.contains_key(id),
+            Credential::LoginProvider(name) => self.login_providers.contains_key(name),
+            Credential::Chap => self.chap.is_some(),
+            Credential::Host(id) => self.hosts.get(id).is_some_and(|host| !host.is_expelled),
+        }
+    }
+}
+
+/// Creates a credential, and records its creator. Fails if the creator has lost access since the request began.
+pub(crate) fn issue(map: &mut ClusterMap, new: NewCredential, mut creator: Growing<Creator>) -> Outcome {
+    if !map.still_admits(&creator) {
+        return Err(CommandError::UserChanged);
+    }
+    // A person must not hide behind a token of their own.
+    if let Some(token) = creator.token.and_then(|hash| map.api_token_with(hash)) {
+        let of_token = map.creator_of(&Credential::ApiToken(token.name.clone()));
+        creator.make_mut().person = of_token.and_then(|it| it.person.clone());
+    }
+
+    let last_grant = map.people.last_grant;
+    let (result, changed) = crate::apply::route(map, new.clone().without_creator(creator.at))?;
+    if changed == Changed::Yes {
+        let grants = (last_grant.0..map.people.last_grant.0).map(|id| Credential::Grant(GrantId(id + 1)));
+        for credential in grants.chain(new.name_in(map)) {
+            Arc::make_mut(&mut map.creators).insert(credential, creator.clone());
+        }
+    }
+    Ok((result, changed))
+}
+
+/// Records the creator of a join token as that of the host's key.
+pub(crate) fn pass_to_host(map: &mut ClusterMap, token: TokenHash, host: HostId, now: UnixSeconds) {
+    if let Some(creator) = map.creator_of(&Credential::JoinToken(token)) {
+        let creator = Creator { at: now, ..creator.clone() };
+        Arc::make_mut(&mut map.creators).insert(Credential::Host(host), creator.into());
+    }
+}
+
+pub(crate) fn forget(map: &mut ClusterMap, credential: &Credential) {
+    if map.creators.contains_key(credential) {
+        Arc::make_mut(&mut map.creators).remove(credential);
+    }
+}
+
+/// Revokes the join tokens whose creator has lost access, and drops the creators of all credentials that are gone.
+///
+/// It follows every change of access, so that no way of removing an admin can leave a join token behind.
+pub(crate) fn sweep(map: &mut ClusterMap) {
+    let has_ended = |(credential, creator): &(&Credential, &Growing<Creator>)| match credential {
+        Credential::JoinToken(_) if !map.still_admits(creator) => true,
+        _ => !map.has_credential(credential),
+    };
+    let ended = Vec::from_iter(map.creators.iter().filter(has_ended).map(|(it, _)| it.clone()));
+    for credential in ended {
+        if let Credential::JoinToken(hash) = &credential {
+            map.tokens.remove(hash);
+        }
+        forget(map, &credential);
+    }
+}
