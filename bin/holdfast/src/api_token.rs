@@ -1,5 +1,6 @@
 //! `holdfast api-token`.
 
+use crate::credential::{creator_text, remove_and_report};
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
@@ -56,7 +57,7 @@ Events record the token's name as the user who acted.")]
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: Option<u32>,
     },
-    /// List the tokens with their role, expiry and last use
+    /// List the tokens with their role, expiry, last use and creator
     #[command(after_help = "Examples:
   holdfast api-token ls
   holdfast --json api-token ls | jq -r '.[] | select(.last_used_ms == null).name'")]
@@ -69,7 +70,7 @@ Events record the token's name as the user who acted.")]
         #[arg(value_parser = value::name)]
         name: String,
     },
-    /// Revoke a token
+    /// Revoke a token and its join tokens, and show what else was created with it
     #[command(after_help = "Examples:
   holdfast api-token rm graphs")]
     Rm {
@@ -120,14 +121,14 @@ impl ApiToken {
             }
 
             ApiToken::Rm { name } => {
-                let done = context.ask(&DELETE_API_TOKEN, &name)?;
-                output::done(context.json(), &done, &format!("Token {name} is revoked."))
+                let remove = || context.ask(&DELETE_API_TOKEN, &name);
+                remove_and_report(context, &format!("Token {name} is revoked."), remove)
             }
         }
     }
 }
 
-const COLUMNS: [&str; 4] = ["TOKEN", "ROLE", "EXPIRES", "LAST USED"];
+const COLUMNS: [&str; 5] = ["TOKEN", "ROLE", "EXPIRES", "LAST USED", "CREATOR"];
 
 pub(crate) fn role_text(token: &access::ApiToken) -> String {
     token
@@ -136,7 +137,13 @@ pub(crate) fn role_text(token: &access::ApiToken) -> String {
         .map_or_else(|| token.role.to_string(), |tag| format!("{} on the tag {tag}", token.role))
 }
 
-fn row(token: &access::ApiToken) -> [String; 4] {
+fn row(token: &access::ApiToken) -> [String; 5] {
     let time = |at: Option<u64>, none: &str| at.map_or_else(|| none.to_owned(), output::time);
-    [token.name.clone(), role_text(token), time(token.expires_ms, "never"), time(token.last_used_ms, "never")]
+    [
+        token.name.clone(),
+        role_text(token),
+        time(token.expires_ms, "never"),
+        time(token.last_used_ms, "never"),
+        creator_text(&token.created_by),
+    ]
 }

@@ -10,8 +10,8 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Storage and backups", &["volume", "pool", "disk", "backup", "bin"]),
     ("Monitoring", &["status", "web-console", "alarm", "task", "events", "stats"]),
     ("Hosts", &["init", "join", "join-token", "host", "cluster", "cpu", "config"]),
-    ("People", &["user", "grant", "login-provider", "login", "logout"]),
-    ("Security", &["api-token", "admin-token", "certificate", "chap", "trust", "guard"]),
+    ("People", &["user", "grant", "login-provider", "login-policy", "login", "logout"]),
+    ("Security", &["credential", "api-token", "admin-token", "certificate", "chap", "trust", "guard"]),
     ("Troubleshooting", &["why", "diagnose", "collect", "recording", "recover"]),
     ("Shell", &["completions"]),
 ];

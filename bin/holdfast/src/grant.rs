@@ -1,6 +1,7 @@
 //! `holdfast grant`.
 
 use crate::api_token::RoleArg;
+use crate::credential::{creator_text, remove_and_report};
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
@@ -75,13 +76,18 @@ impl Grant {
 
             Self::Show { id } => {
                 let grant = find(id)?;
-                let more = [("created", output::time(grant.created_ms))];
+                let more = [
+                    ("created", output::time(grant.created_ms)),
+                    ("creator", creator_text(&grant.created_by)),
+                ];
                 output::record(context.json(), &grant, COLUMNS, row(&grant), &more)
             }
 
             Self::Rm { id } => {
-                let done = context.about(&id.to_string(), &sentence(&find(id)?)).ask(&DELETE_GRANT, id)?;
-                output::done(context.json(), &done, &format!("Grant {id} is removed."))
+                let asking = context.about(&id.to_string(), &sentence(&find(id)?));
+                remove_and_report(context, &format!("Grant {id} is removed."), || {
+                    asking.ask(&DELETE_GRANT, id)
+                })
             }
         }
     }

@@ -6,7 +6,7 @@ use crate::start_advice::start_advice;
 use crate::{output, value};
 use clap::Args;
 use holdfast_api::joining::{InitReport, Token};
-use holdfast_api::token::{JOIN_TOKEN_HOURS, JoinToken};
+use holdfast_api::token::JOIN_TOKEN_HOURS;
 use holdfast_control::config::Ports;
 use holdfast_control::disks::new_disk::{DiskSpec, DiskSpecError};
 use holdfast_daemon::setup::{self, SetupOptions};
@@ -67,11 +67,6 @@ fn default_name(address: IpAddr) -> String {
     }
 }
 
-/// Returns the command that another host runs to join.
-pub fn join_command(token: &JoinToken) -> String {
-    format!("holdfast join {token} --addr ADDRESS --disk PATH")
-}
-
 /// Create a cluster with this host as its first member
 #[derive(Args)]
 #[command(after_help = "Examples:
@@ -101,9 +96,11 @@ impl Init {
         let done = done?;
 
         let dir = options.dir.display().to_string();
-        let command = join_command(&done.token);
+        let command = holdfast_api::joining::join_command(&done.token.to_string());
         if context.json() {
-            let token = Token { token: done.token.to_string(), expires_ms: done.token_expires_ms, command };
+            let id = holdfast_control::callers::token_id(&done.token.secret.hash());
+            let token =
+                Token { id, token: done.token.to_string(), expires_ms: done.token_expires_ms, command };
             return output::json(&InitReport {
                 cluster: done.cluster.to_string(),
                 name: self.name,

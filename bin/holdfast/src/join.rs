@@ -3,26 +3,28 @@
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::init::SetupArguments;
-use crate::output;
 use crate::start_advice::start_advice;
+use crate::{output, terminal};
 use clap::Args;
 use holdfast_api::joining::JoinReport;
 use holdfast_api::token::{JoinToken, TokenError};
+use holdfast_api::{ApiError, ErrorKind};
 use holdfast_daemon::setup;
+use std::str::FromStr;
 
 /// Add this host to a running cluster
 #[derive(Args)]
 #[command(after_help = "Examples:
-  holdfast join hf1… --addr 192.0.2.2 --disk /dev/sdb
-  holdfast join hf1… --dir ./two --addr 127.0.0.2 --disk ./two/disk0:6G
+  holdfast join - --addr 192.0.2.2 --disk /dev/sdb
+  echo hf1… | holdfast join - --dir ./two --addr 127.0.0.2 --disk ./two/disk0:6G
   holdfast join - --addr 192.0.2.2 --disk /dev/sdb < token
-  holdfast join hf1… --addr 192.0.2.3 --tie-breaker
+  holdfast join - --addr 192.0.2.3 --tie-breaker
 
-`holdfast init` and `holdfast join-token create` print a token. It is valid for one host and one day.")]
+`holdfast init` and `holdfast join-token create` print a token. It is valid for one host and one day.
+If a join is interrupted, repeat it with the same token and options.")]
 pub struct Join {
-    /// The join token, or - to read it from standard input and keep it out of the process list
-    #[arg(value_parser = token)]
-    token: JoinToken,
+    /// The join token, or - to keep it out of the process list: the command then asks for it, or reads standard input
+    token: TokenArgument,
     #[command(flatten)]
     setup: SetupArguments,
     /// Join as the third vote for two hosts; this host never gets disks or virtual machines
@@ -30,18 +32,39 @@ pub struct Join {
     tie_breaker: bool,
 }
 
-/// Parses a join token, or reads it from standard input.
-pub fn token(text: &str) -> Result<JoinToken, String> {
-    if text == "-" {
-        let text = std::io::read_to_string(std::io::stdin()).map_err(|e| e.to_string())?;
-        return text.trim().parse().map_err(|e: TokenError| e.to_string());
+/// The argument that gives a join token. `None` stands for `-`.
+#[derive(Clone)]
+pub struct TokenArgument(Option<JoinToken>);
+
+impl FromStr for TokenArgument {
+    type Err = TokenError;
+
+    fn from_str(text: &str) -> Result<Self, TokenError> {
+        (text != "-").then(|| text.parse()).transpose().map(Self)
     }
-    text.parse().map_err(|e: TokenError| e.to_string())
+}
+
+impl TokenArgument {
+    /// Returns the token. For `-`, asks for it on the terminal, or else reads it from the standard input.
+    pub fn read(self) -> Result<JoinToken, Failure> {
+        if let Some(token) = self.0 {
+            return Ok(token);
+        }
+        let text = match terminal::ask_secret("Join token")? {
+            Some(typed) => typed,
+            None => std::io::read_to_string(std::io::stdin())
+                .map_err(|source| Failure::File { path: "-".into(), source })?,
+        };
+        text.trim().parse().map_err(|error: TokenError| {
+            ApiError::new(ErrorKind::Invalid, format!("invalid join token on standard input: {error}")).into()
+        })
+    }
 }
 
 impl Join {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let options = self.setup.options(context)?;
+        let token = self.token.read()?;
 
         let bar = output::progress(0, context.json());
         bar.set_message("reserving disk space");
@@ -50,7 +73,7 @@ impl Join {
                 bar.set_length(total);
                 bar.set_position(done);
             };
-            Ok(setup::join(&options, &self.token, self.tie_breaker, &mut show_progress).await?)
+            Ok(setup::join(&options, &token, self.tie_breaker, &mut show_progress).await?)
         });
         bar.finish_and_clear();
         let done = done?;

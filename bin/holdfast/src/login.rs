@@ -8,12 +8,15 @@ use crate::global::Context;
 use crate::remote::Remote;
 use crate::{output, terminal, value};
 use clap::Args;
-use holdfast_api::login::{CODE_REQUIRED, LOG_IN, LOG_OUT, LogIn, ME};
+use holdfast_api::login::{CODE_REQUIRED, LOG_IN, LOG_OUT, LogIn, ME, Me};
 use holdfast_api::{ApiError, Client, ErrorKind};
 use holdfast_net::CaPin;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::{env, fs, io};
+
+pub const ENROL_ADVICE: &str = "\nThis cluster requires a second factor. Run `holdfast user enable-totp` with the same \
+    --connect; other commands are refused until then.";
 
 /// Log in from a workstation; commands with the same --connect then act as you for eight hours
 #[derive(Args)]
@@ -63,7 +66,8 @@ impl Login {
         save(remote, &token)?;
         let until = me.until_ms.map(|at| format!(" until {}", output::time(at))).unwrap_or_default();
         let limit = if me.is_read_only { " You can only read, because there is no majority." } else { "" };
-        output::done(context.json(), &me, &format!("You are logged in as {}{until}.{limit}", me.actor))
+        let next = if must_enrol(&me) { ENROL_ADVICE } else { "" };
+        output::done(context.json(), &me, &format!("You are logged in as {}{until}.{limit}{next}", me.actor))
     }
 
     fn with_password(
@@ -111,6 +115,10 @@ impl Logout {
         })?;
         output::done(context.json(), &done, "You are logged out.")
     }
+}
+
+pub fn must_enrol(me: &Me) -> bool {
+    me.user.as_ref().is_some_and(|user| user.must_enrol)
 }
 
 /// Returns a client with the token of the last login at `remote`.

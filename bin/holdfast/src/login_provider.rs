@@ -1,6 +1,7 @@
 //! `holdfast login-provider`.
 
 use crate::certificate::read_pem;
+use crate::credential::remove_and_report;
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
@@ -184,8 +185,8 @@ impl LoginProvider {
             }
 
             Self::Rm { name } => {
-                let done = context.ask(&REMOVE_LOGIN_PROVIDER, &name)?;
-                output::done(context.json(), &done, &format!("Login provider {name} is removed."))
+                let remove = || context.ask(&REMOVE_LOGIN_PROVIDER, &name);
+                remove_and_report(context, &format!("Login provider {name} is removed."), remove)
             }
         }
     }

@@ -15,6 +15,7 @@ mod cluster;
 mod config;
 mod console;
 mod cpu;
+mod credential;
 mod diagnose;
 mod disk;
 mod events;
@@ -32,6 +33,7 @@ mod join;
 mod lists;
 mod log;
 mod login;
+mod login_policy;
 mod login_provider;
 mod maintenance;
 mod network;
@@ -156,6 +158,10 @@ enum Command {
     #[command(subcommand)]
     LoginProvider(login_provider::LoginProvider),
     #[command(subcommand)]
+    LoginPolicy(login_policy::LoginPolicy),
+    #[command(subcommand)]
+    Credential(credential::Credential),
+    #[command(subcommand)]
     Config(config::ConfigCommand),
     Recover(recover::Recover),
     /// Print completions for a shell
@@ -274,6 +280,8 @@ fn run(arguments: Arguments, flags: wording::Flags) -> Result<(), Failure> {
         Command::Why(subcommand) => subcommand.run(&context),
         Command::Stats(subcommand) => subcommand.run(&context),
         Command::Recording(subcommand) => subcommand.run(&context),
+        Command::LoginPolicy(subcommand) => subcommand.run(&context),
+        Command::Credential(subcommand) => subcommand.run(&context),
         Command::LoginProvider(subcommand) => subcommand.run(&context),
         Command::Chap(subcommand) => subcommand.run(&context),
         Command::Config(subcommand) => subcommand.run(&context),

@@ -5,7 +5,6 @@ use crate::global::Context;
 use crate::start_advice::start_advice;
 use crate::{join, output, value};
 use clap::Subcommand;
-use holdfast_api::token::JoinToken;
 use holdfast_api::trust::{
     HostFingerprints, RESET_TRUST, ResetTrust, TRUST, TrustReport, TrustState, TrustStatus,
 };
@@ -51,13 +50,12 @@ then locked out until `holdfast trust rejoin`.")]
     },
     /// Bring back this host after it has missed a reset; it keeps its data
     #[command(after_help = "Examples:
-  holdfast trust rejoin hf1…
+  holdfast trust rejoin -
 
 Stop this host's daemon first. `holdfast join-token create` on a running host prints a token.")]
     Rejoin {
-        /// A join token, or - to read it from standard input
-        #[arg(value_parser = join::token)]
-        token: JoinToken,
+        /// A join token, or - to keep it out of the process list: the command then asks for it, or reads standard input
+        token: join::TokenArgument,
     },
 }
 
@@ -89,6 +87,7 @@ impl Trust {
 
             Trust::Rejoin { token } => {
                 let dir = context.local_dir()?;
+                let token = token.read()?;
                 context.block_on(async { Ok(setup::rejoin(&dir, &token).await?) })?;
                 let fingerprints = setup::fingerprints(&dir)?;
                 let text = format!(
@@ -199,7 +198,7 @@ fn status_text(status: &TrustStatus) -> String {
     if let Some(names) = locked_out(status) {
         text += &format!(
             "\n\nLocked out: {names}. For each, run `holdfast join-token create` here.\n\
-             On that host, stop the daemon, run `holdfast trust rejoin TOKEN`, and start the daemon."
+             On that host, stop the daemon, run `holdfast trust rejoin -` with the token, and start the daemon."
         );
     }
     text

@@ -1,11 +1,13 @@
 //! `holdfast user`.
 
 use crate::api_token::RoleArg;
+use crate::credential::{creator_text, remove_and_report};
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::login::{code, secret};
+use crate::login::{ENROL_ADVICE, code, must_enrol, secret};
 use crate::{grant, output, value};
 use clap::{ArgGroup, Subcommand};
+use holdfast_api::login::ME;
 use holdfast_api::trust::TRUST;
 use holdfast_api::users::{
     self, ADD_USER, AddUser, CHANGE_PASSWORD, CHANGE_USER, CREATE_TOTP_SECRET, ChangePassword, ChangeUser,
@@ -69,7 +71,7 @@ pub enum User {
         #[arg(long, group = "change")]
         remove_totp: bool,
     },
-    /// Remove a user, and end their sessions
+    /// Remove a user, end their sessions and join tokens, and show the other credentials that they have created
     #[command(after_help = "Examples:\n  holdfast user rm bob")]
     Rm {
         /// User name
@@ -122,7 +124,8 @@ impl User {
 
             Self::Show { name } => {
                 let user = context.ask(&USER, &name)?;
-                let more = [("created", output::time(user.created_ms))];
+                let more =
+                    [("created", output::time(user.created_ms)), ("creator", creator_text(&user.created_by))];
                 output::record(context.json(), &user, COLUMNS, row(&user), &more)
             }
 
@@ -137,10 +140,9 @@ impl User {
                 )
             }
 
-            Self::Rm { name } => {
-                let done = context.ask(&DELETE_USER, &name)?;
-                output::done(context.json(), &done, &format!("User {name} is removed."))
-            }
+            Self::Rm { name } => remove_and_report(context, &format!("User {name} is removed."), || {
+                context.ask(&DELETE_USER, &name)
+            }),
 
             Self::ChangePassword { old_password_file, password_file } => {
                 let old_password = secret(old_password_file, "Current password", "--old-password-file")?;
@@ -153,7 +155,8 @@ impl User {
             Self::DisableTotp { password_file } => {
                 let password = secret(password_file, "Password", "--password-file")?;
                 let done = context.send(&DISABLE_TOTP, (), &DisableTotp { password, code: code()? })?;
-                output::done(context.json(), &done, "Your second factor is off.")
+                let next = if must_enrol(&context.ask(&ME, ())?) { ENROL_ADVICE } else { "" };
+                output::done(context.json(), &done, &format!("Your second factor is off.{next}"))
             }
         }
     }
@@ -204,6 +207,7 @@ fn row(user: &users::User) -> [String; 3] {
     let roles = user.grants.iter().map(grant::role_text).reduce(|all, next| format!("{all}, {next}"));
     let login = match (user.has_password, user.has_totp) {
         (false, _) => "needs a new password".into(),
+        (true, false) if user.must_enrol => "must enrol a second factor".into(),
         (true, false) => "password".into(),
         (true, true) => format!("password and code (recovery codes: {})", user.recovery_codes),
     };

@@ -363,7 +363,8 @@ pub enum AccessAction {
     ApiTokenCreated { name: String, role: String },
     ApiTokenDeleted { name: String },
     AdminTokenRotated,
-    JoinTokenCreated,
+    JoinTokenCreated { id: String },
+    JoinTokenDeleted { id: String },
     TrustResetStarted,
     HostRejoined { name: String },
     CertificateInstalled { name: String, until: String },
@@ -392,7 +393,8 @@ impl AccessAction {
                 info("trust-reset", "a trust reset was started, and all tokens were revoked")
             }
             Self::HostRejoined { name } => info("host-rejoined", format!("{name} rejoined with a new key")),
-            Self::JoinTokenCreated => info("token-created", "a join token was created"),
+            Self::JoinTokenCreated { id } => info("token-created", format!("join token {id} was created")),
+            Self::JoinTokenDeleted { id } => info("token-deleted", format!("join token {id} was revoked")),
             Self::CertificateInstalled { name, until } => info(
                 "certificate-installed",
                 format!("a certificate for {name} was installed, valid until {until}"),

@@ -11,6 +11,7 @@ pub enum PeopleAction {
     UserRemoved { user: String },
     PasswordSet { user: String },
     TotpSet { user: String, is_on: bool },
+    TotpRequired { is_required: bool },
     RecoveryCodeUsed { user: String, left: usize },
     Granted { grant: String },
     GrantRemoved { grant: String },
@@ -38,6 +39,10 @@ impl PeopleAction {
             Self::TotpSet { user, is_on } => {
                 let state = if is_on { "on" } else { "off" };
                 info("totp-set", format!("the second factor of user {user} was turned {state}"))
+            }
+            Self::TotpRequired { is_required } => {
+                let state = if is_required { "required" } else { "optional" };
+                info("login-policy-set", format!("a second factor is now {state} for local users"))
             }
             Self::RecoveryCodeUsed { user, left } => {
                 warning("recovery-code-used", format!("{user} used a recovery code, and has {left} left"))

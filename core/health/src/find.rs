@@ -268,7 +268,7 @@ fn host(map: &ClusterMap, host: &holdfast_cluster::Host) -> Option<Problem> {
     if map.is_locked_out(host.id) && !map.is_lost(host.id) {
         problem.severity = Severity::Critical;
         problem.advice = "it has missed a trust reset: run `holdfast join-token create` here, and \
-            `holdfast trust rejoin TOKEN` on that host while its daemon is stopped"
+            `holdfast trust rejoin -` with that token on that host while its daemon is stopped"
             .into();
     }
     // A host in maintenance is expected to be down, so lower the severity.

@@ -17,6 +17,9 @@ pub struct ApiToken {
     pub tag: Option<String>,
     /// Creation time.
     pub created_ms: u64,
+    /// The creator's name in events; null if it is unknown.
+    #[serde(default)]
+    pub created_by: Option<String>,
     /// Expiry time; null if the token never expires.
     pub expires_ms: Option<u64>,
     /// Time of last use, accurate to one hour; null if no use has been recorded.

@@ -38,6 +38,9 @@ pub enum Scope {
     Cluster,
     /// The role on any tag is enough.
     Open,
+    /// Like `Open`, and also for a user who must first enrol a second factor.
+    #[serde(rename = "open")]
+    Enrolment,
     /// The handler leaves out what the caller may not see, and checks the objects that the request selects.
     Filtered,
     /// The first path parameter names a VM, on which the role must hold.
@@ -191,6 +194,11 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
     /// Admits callers whose role is limited to a tag, because the endpoint concerns no VM of anybody else.
     pub(crate) const fn open_to_limited(mut self) -> Self {
         self.scope = Scope::Open;
+        self
+    }
+    /// Works like [`Self::open_to_limited`], and also admits a user who must first enrol a second factor.
+    pub(crate) const fn open_before_enrolment(mut self) -> Self {
+        self.scope = Scope::Enrolment;
         self
     }
     /// Allows requests without an API token. The handler must instead check a secret in the request body, as

@@ -1,6 +1,8 @@
 //! Adding hosts to the cluster with join tokens.
 
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
+use crate::list::{List, ListQuery};
 use holdfast_types::KeyHash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,12 +11,37 @@ use std::collections::BTreeMap;
 /// A newly created join token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Token {
+    /// The ID in the list of join tokens. It is no secret.
+    #[serde(default)]
+    pub id: String,
     /// The token to pass to the joining host.
     pub token: String,
     /// Expiry time.
     pub expires_ms: u64,
-    /// The command to run on the joining host.
+    /// The shell command to run on the joining host. It passes the token on standard input.
     pub command: String,
+}
+
+/// Returns the shell command with which a host joins. `echo` is built into shells, so no process list shows the token.
+pub fn join_command(token: &str) -> String {
+    format!("echo {token} | holdfast join - --addr ADDRESS --disk PATH")
+}
+
+/// A join token, without its secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ListedJoinToken {
+    /// The token's ID.
+    pub id: String,
+    /// The creator's name in events; null if it is unknown.
+    pub created_by: Option<String>,
+    /// Creation time; null if it is unknown.
+    pub created_ms: Option<u64>,
+    /// Expiry time.
+    pub expires_ms: u64,
+    /// True if the expiry time has passed.
+    pub is_expired: bool,
+    /// Name of the host that the token has admitted; null if it is unused.
+    pub used_by: Option<String>,
 }
 
 /// A host's request to join the cluster, authorised by the secret of a join token.
@@ -31,6 +58,10 @@ pub struct JoinRequest {
     pub host_port: u16,
     /// The host's public key: an uncompressed P-256 point, in hexadecimal.
     pub public_key: String,
+    /// The proof of the key, which only the retry of a successful join needs: an ECDSA signature in DER, in hexadecimal.
+    /// It signs the text `holdfast join`, a zero byte, and the SHA-256 of the secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proof: Option<String>,
     /// The formats of the control plane that this host supports. The join is rejected if the cluster uses another one.
     #[serde(default)]
     pub formats: Vec<u8>,
@@ -138,5 +169,10 @@ pub const CREATE_TOKEN: Endpoint<(), Empty, Empty, Token> =
     Endpoint::post("/v1/join-tokens", Role::Admin, "Create a single-use join token, valid for one day")
         .returns_secret()
         .harmless();
+pub const JOIN_TOKENS: Endpoint<(), ListQuery, Empty, List<ListedJoinToken>> =
+    Endpoint::get("/v1/join-tokens", "List join tokens, without their secrets").require_role(Role::Admin);
+pub const DELETE_JOIN_TOKEN: Endpoint<String, Empty, Empty, Empty> =
+    Endpoint::delete("/v1/join-tokens/{token}", Role::Admin, "Revoke a join token")
+        .dangerous(&[Danger::disruptive("No host can join with token {token} any more.")]);
 pub const JOIN: Endpoint<(), Empty, JoinRequest, JoinAnswer> =
     Endpoint::post("/v1/join", Role::Admin, "Join the cluster with a join token").without_token().harmless();

@@ -22,6 +22,7 @@ pub mod cluster_settings;
 pub mod cluster_test;
 pub mod console;
 pub mod cpu;
+pub mod credentials;
 pub mod danger;
 pub mod defaults;
 pub mod diagnosis;

@@ -87,7 +87,7 @@ pub const LOG_IN: Endpoint<(), Empty, LogIn, PersonalToken> =
         .harmless();
 pub const LOG_OUT: Endpoint<(), Empty, Empty, Empty> =
     Endpoint::post("/v1/logout", Role::Viewer, "End the caller's session or personal token")
-        .open_to_limited()
+        .open_before_enrolment()
         .harmless();
 pub const CREATE_LOGIN_LINK: Endpoint<(), Empty, CreateLoginLink, LoginLink> = Endpoint::post(
     "/v1/login-links",
@@ -97,4 +97,4 @@ pub const CREATE_LOGIN_LINK: Endpoint<(), Empty, CreateLoginLink, LoginLink> = E
 .returns_secret()
 .harmless();
 pub const ME: Endpoint<(), Empty, Empty, Me> =
-    Endpoint::get("/v1/me", "Get the caller's name and role").open_to_limited();
+    Endpoint::get("/v1/me", "Get the caller's name and role").open_before_enrolment();

@@ -15,10 +15,16 @@ pub struct User {
     pub name: String,
     /// Creation time.
     pub created_ms: u64,
+    /// The creator's name in events; null if it is unknown.
+    #[serde(default)]
+    pub created_by: Option<String>,
     /// False after a trust reset, an expulsion or a site restore. The user cannot log in until an admin sets a password.
     pub has_password: bool,
     /// True if a login also needs a one-time code.
     pub has_totp: bool,
+    /// True if the login policy requires a second factor, and the user can do nothing but enrol one.
+    #[serde(default)]
+    pub must_enrol: bool,
     /// Number of unused recovery codes.
     pub recovery_codes: usize,
     /// The user's roles. A user without any cannot log in.
@@ -70,6 +76,9 @@ pub struct Grant {
     pub tag: Option<String>,
     /// Creation time.
     pub created_ms: u64,
+    /// The creator's name in events; null if it is unknown.
+    #[serde(default)]
+    pub created_by: Option<String>,
 }
 
 /// A request to grant a role to either a user or a group. If an equal grant exists, it is returned.
@@ -142,6 +151,23 @@ pub struct RecoveryCodes {
     pub recovery_codes: Vec<String>,
 }
 
+/// The rules for the logins of local users.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LoginPolicy {
+    /// True if a user without a second factor can log in only to enrol one.
+    pub require_totp: bool,
+}
+
+pub const LOGIN_POLICY: Endpoint<(), Empty, Empty, LoginPolicy> =
+    Endpoint::get("/v1/login-policy", "Get the rules for the logins of local users")
+        .require_role(Role::Admin);
+pub const SET_LOGIN_POLICY: Endpoint<(), Empty, LoginPolicy, LoginPolicy> =
+    Endpoint::put("/v1/login-policy", Role::Admin, "Set whether local users need a second factor").dangerous(
+        &[Danger::disruptive(
+            "Users without a second factor can do nothing else until they have enrolled one.",
+        )
+        .when("require_totp")],
+    );
 pub const USERS: Endpoint<(), ListQuery, Empty, List<User>> =
     Endpoint::get("/v1/users", "List local users").require_role(Role::Admin);
 pub const USER: Endpoint<String, Empty, Empty, User> =
@@ -153,9 +179,9 @@ pub const CHANGE_USER: Endpoint<String, Empty, ChangeUser, User> =
         .dry_run()
         .harmless();
 pub const DELETE_USER: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::delete("/v1/users/{user}", Role::Admin, "Remove a local user")
-        .dry_run()
-        .dangerous(&[Danger::disruptive("User {user} loses all roles, and their sessions end.")]);
+    Endpoint::delete("/v1/users/{user}", Role::Admin, "Remove a local user").dry_run().dangerous(&[
+        Danger::disruptive("User {user} loses all roles, and their sessions and join tokens end."),
+    ]);
 pub const GRANTS: Endpoint<(), ListQuery, Empty, List<Grant>> =
     Endpoint::get("/v1/grants", "List the roles of users and groups").require_role(Role::Admin);
 pub const ADD_GRANT: Endpoint<(), Empty, AddGrant, Grant> =
@@ -171,12 +197,12 @@ pub const CHANGE_PASSWORD: Endpoint<(), Empty, ChangePassword, Empty> =
 pub const CREATE_TOTP_SECRET: Endpoint<(), Empty, Empty, TotpSecret> =
     Endpoint::post("/v1/me/totp-secret", Role::Viewer, "Create a secret for an authenticator app")
         .returns_secret()
-        .open_to_limited()
+        .open_before_enrolment()
         .harmless();
 pub const ENABLE_TOTP: Endpoint<(), Empty, EnableTotp, RecoveryCodes> =
     Endpoint::post("/v1/me/totp/enable", Role::Viewer, "Turn on the caller's second factor")
         .returns_secret()
-        .open_to_limited()
+        .open_before_enrolment()
         .harmless();
 pub const DISABLE_TOTP: Endpoint<(), Empty, DisableTotp, Empty> =
     Endpoint::post("/v1/me/totp/disable", Role::Viewer, "Turn off the caller's second factor")

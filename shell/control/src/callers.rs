@@ -65,6 +65,8 @@ pub struct Login {
     pub held: HeldGrants,
     /// True if the cluster had no majority at the login.
     pub is_read_only: bool,
+    /// True if the person has no rights until they have enrolled a second factor.
+    pub must_enrol: bool,
 }
 
 impl Caller {
@@ -165,7 +167,7 @@ impl NamedToken {
     }
 }
 
-/// Returns the ID of the named token whose secret has this hash.
+/// Returns the ID of the named token or join token whose secret has this hash.
 pub fn token_id(hash: &[u8; 32]) -> String {
     to_hex(&hash[..ID_BYTES])
 }

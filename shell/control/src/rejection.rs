@@ -200,7 +200,10 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             return (Refused, format!("`holdfast volume check {name}` compares them"));
         }
         E::NoSuchToken => (Unauthorized, another_token),
-        E::TokenUsed { .. } => (TokenUsed, another_token),
+        E::TokenUsed { .. } => {
+            let theft = "if a stranger may have used this one, see \"After a break-in\" in the manual";
+            return (TokenUsed, format!("{another_token}; {theft}"));
+        }
         E::TokenExpired => (TokenExpired, another_token),
         E::NotBootstrapped => {
             (Refused, "the first host is still initialising the cluster: retry in a moment")

@@ -7,7 +7,7 @@
 use crate::stop;
 use anyhow::Context;
 use holdfast_cluster::{
-    AccessCommand, ClusterMap, Command, CommandResult, Format, NewHost, TokenHash, UnixSeconds,
+    ClusterMap, CommandResult, Creator, Format, NewCredential, NewHost, TokenHash, UnixSeconds,
 };
 use holdfast_consensus::{Director, DirectorConfig};
 use holdfast_control::access::token_sync;
@@ -342,6 +342,8 @@ async fn first_run(shared: &Shared, bootstrap: &Bootstrap) -> anyhow::Result<()>
     let hash = holdfast_api::token::from_hex(token_hash).and_then(|h| h.try_into().ok());
     let hash = TokenHash(hash.context("bootstrap.json: invalid token hash")?);
     let expires = UnixSeconds(token_expires_ms / 1000);
-    shared.propose_until_done(Command::Access(AccessCommand::CreateJoinToken { hash, expires })).await?;
+    let creator = Creator::named("holdfast init", holdfast_control::unix_seconds());
+    let format = shared.newest_map().await.format;
+    shared.propose_until_done(NewCredential::JoinToken { hash, expires }.command(format, creator)).await?;
     Ok(())
 }

@@ -10,17 +10,18 @@
 use holdfast_api::joining::{HostPast, JOIN, JoinAnswer, JoinRequest, Rejoin};
 use holdfast_api::token::{AdminToken, JOIN_TOKEN_HOURS, JoinToken, Secret, to_hex};
 use holdfast_api::trust::HostFingerprints;
-use holdfast_api::{ApiError, Client};
+use holdfast_api::{ApiError, Client, ErrorKind};
 use holdfast_atomic as atomic;
 use holdfast_cluster::{DEFAULT_POOL, Format};
 use holdfast_consensus::StoppedControl;
+use holdfast_control::callers::token_id;
 use holdfast_control::config::{
     Bootstrap, BootstrapMode, Config, ConfigError, DataDir, LocalDisk, MAX_NAME, Ports, is_valid_name,
     names_one_host, render,
 };
 use holdfast_control::disks::new_disk::{ClaimedDisk, DiskRefused, DiskSpec, new_disk_id, random_u128};
 use holdfast_net::ca::AuthorityPemError;
-use holdfast_net::{Authority, CaPin, HostKey, Identity, IdentityError, Member, PkiError, Roster};
+use holdfast_net::{Authority, CaPin, HostKey, Identity, IdentityError, Member, PkiError, Roster, join_key};
 use holdfast_types::{ClusterId, HostId};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
@@ -202,7 +203,8 @@ pub fn init(
 /// Joins this host to the cluster that issued `token`.
 ///
 /// It sends the public half of a new key to a member, which answers with a certificate and the cluster's secrets. These
-/// are stored in the data directory for the daemon's first run.
+/// are stored in the data directory for the daemon's first run. An interrupted join can be repeated with the same
+/// token and directory.
 pub async fn join(
     options: &SetupOptions,
     token: &JoinToken,
@@ -212,7 +214,8 @@ pub async fn join(
     let (dir, claimed) = check(options)?;
     let disks = prepare(&dir, options, &claimed, progress)?;
 
-    let key = HostKey::generate()?;
+    let identity = dir.identity();
+    let key = join_key::load_or_create(&identity, &token_id(&token.secret.hash()))?;
     let request = JoinRequest {
         secret: token.secret.to_hex(),
         name: options.name.clone(),
@@ -221,15 +224,14 @@ pub async fn join(
         public_key: to_hex(key.public()),
         formats: supported_formats(),
         disks_to_wipe: claimed.iter().filter_map(|disk| Some(disk.formatted_as()?.to_string())).collect(),
+        proof: None,
         rejoin: None,
         tie_breaker,
     };
 
-    let client = Client::without_token(token.address, token.pin);
-    let answer = client.send(&JOIN, (), &request).await.map_err(SetupError::Refused)?;
+    let answer = ask_to_join(token, &key, request).await?;
     let admitted = Admitted::read(&answer, token)?;
 
-    let identity = dir.identity();
     admitted.authority.save(&identity)?;
     Identity::store(&identity, &key, &answer.certificate)?;
     let loaded = Identity::load(&identity)?;
@@ -248,6 +250,8 @@ pub async fn join(
     let config = config(options);
     let members = admitted.roster(&config, &key);
     finish(&dir, &config, &admitted.admin_token, &members, &bootstrap, claimed)?;
+    // The host has joined, so a failure must not be reported. A key that stays is as private as `host.key`.
+    let _ = join_key::remove_all(&identity);
 
     Ok(Joined {
         cluster: loaded.cluster(),
@@ -255,6 +259,24 @@ pub async fn join(
         host: admitted.host,
         outgrown_volumes: answer.outgrown_volumes,
     })
+}
+
+/// Sends a join request. If the token is spent, an earlier attempt may have spent it, so this proves the key.
+async fn ask_to_join(
+    token: &JoinToken,
+    key: &HostKey,
+    request: JoinRequest,
+) -> Result<JoinAnswer, SetupError> {
+    let client = Client::without_token(token.address, token.pin);
+    let spent = match client.send(&JOIN, (), &request).await {
+        Err(error) if error.kind == ErrorKind::TokenUsed => error,
+        answer => return answer.map_err(SetupError::Refused),
+    };
+
+    // Version 0.1 refuses a request with a proof as invalid, so the first request has none.
+    let proof = Some(to_hex(&join_key::prove(key, &token.secret.hash())?));
+    let answer = client.send(&JOIN, (), &JoinRequest { proof, ..request }).await;
+    answer.map_err(|error| SetupError::Refused(if error.kind == ErrorKind::Invalid { spent } else { error }))
 }
 
 /// Gives a stopped host a new key, and the cluster's current authority, admin token and members. The host keeps its ID

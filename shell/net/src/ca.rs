@@ -11,7 +11,7 @@ use holdfast_atomic as atomic;
 use holdfast_types::{ClusterId, HostId, KeyHash};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, PublicKeyData, SignatureAlgorithm,
+    KeyPair, KeyUsagePurpose, PublicKeyData, SignatureAlgorithm, SigningKey,
 };
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -75,14 +75,16 @@ impl HostKey {
     pub fn generate() -> Result<Self, PkiError> {
         Ok(Self(KeyPair::generate()?))
     }
-    /// Returns the public key, which a joining host sends to obtain its certificate. The host need not prove
-    /// that it holds the private key, because the certificate is useless without it.
+    /// Returns the public key, which a joining host sends to obtain its certificate.
     pub fn public(&self) -> &[u8] {
         self.0.public_key_raw()
     }
     /// Returns the hash by which the roster knows this key.
     pub fn hash(&self) -> KeyHash {
         crate::roster::key_hash(self.public())
+    }
+    pub(crate) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, PkiError> {
+        Ok(self.0.sign(message)?)
     }
     /// Returns the private key as PEM.
     pub fn to_pem(&self) -> String {

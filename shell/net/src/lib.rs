@@ -19,6 +19,7 @@ pub mod console_certificate;
 pub mod frame;
 pub mod hello;
 pub mod identity;
+pub mod join_key;
 pub mod listen;
 pub mod local_users;
 mod moved;

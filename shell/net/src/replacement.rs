@@ -79,7 +79,7 @@ fn next_key_file(folder: &Path, reset: u64) -> PathBuf {
     folder.join(format!("{NEXT_KEY_PREFIX}{reset}.key"))
 }
 
-fn if_present<T>(read: Result<T, PkiError>) -> Result<Option<T>, PkiError> {
+pub(crate) fn if_present<T>(read: Result<T, PkiError>) -> Result<Option<T>, PkiError> {
     match read {
         Err(PkiError::Io { source, .. }) if source.kind() == NotFound => Ok(None),
         read => read.map(Some),

@@ -46,9 +46,11 @@ impl Lifetime {
             .is_none_or(|it| now_seconds() < it.expires.0 && !self.accepted.is_logged_out(it))
             && self.token.as_ref().is_none_or(|id| self.accepted.role_of(id).is_some())
             && self.login.as_ref().zip(self.session.as_ref()).is_none_or(|(it, session)| {
-                let people = self.accepted.people();
-                people
-                    .is_ok_and(|all| all.still_holds(&all.person_in_session(&it.person, session.id), it.held))
+                self.accepted.people().is_ok_and(|all| {
+                    let person = all.person_in_session(&it.person, session.id);
+                    let is_newly_suspended = all.must_enrol(&person) && !it.must_enrol;
+                    all.still_holds(&person, it.held) && !is_newly_suspended
+                })
             })
             && self.key.as_ref().is_none_or(|key| *key == self.accepted.session_key())
     }

@@ -26,10 +26,20 @@ fn forbidden(what: String) -> ApiError {
     ApiError::new(ErrorKind::Forbidden, what).hint("ask an admin, or use another token")
 }
 
-/// Fails unless the caller has the role in the whole cluster, or on some tag if the scope allows that.
+/// Fails unless the caller has the role in the whole cluster, or on some tag if the scope allows that. A user who
+/// lacks a required second factor may only enrol one.
 pub(crate) fn check_role(caller: Caller, needed: Role, scope: Scope) -> Result<Caller, ApiError> {
     let who = &caller.who;
     let rights = &caller.rights;
+    if caller.login.as_ref().is_some_and(|login| login.must_enrol) {
+        if scope == Scope::Enrolment {
+            return Ok(caller);
+        }
+        let what = format!("this cluster requires a second factor, and {who} has none yet");
+        return Err(ApiError::new(ErrorKind::Forbidden, what)
+            .hint("run `holdfast user enable-totp`, or log in to the web console")
+            .code("enrolment-required"));
+    }
     if rights.highest() < Some(needed) {
         caller.check_not_read_only()?;
         return Err(forbidden(format!(
@@ -131,7 +141,7 @@ impl Context {
     /// Checks that a caller whose role is limited to tags may reach the objects in a request's path. `scope` says what the
     /// path's parameters name. Returns the VM whose tags admit the request, if the path names a VM or a backup.
     async fn admit_path(&self, scope: Scope, path: &[String]) -> Result<Option<VmId>, ApiError> {
-        if matches!(scope, Scope::Open | Scope::Filtered) {
+        if matches!(scope, Scope::Open | Scope::Enrolment | Scope::Filtered) {
             return Ok(None);
         }
 

@@ -24,7 +24,7 @@ use holdfast_api::endpoint::Empty;
 use holdfast_api::login::LOG_IN;
 use holdfast_api::token::{SESSION_PREFIX, personal_parts};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{HeldGrants, Person, Role};
+use holdfast_cluster::{HeldGrants, Person, Rights, Role};
 use holdfast_control::access::login_links::ConsoleUser;
 use holdfast_control::callers::{AcceptedTokens, Caller, Login, SessionRejection, now_seconds};
 use holdfast_events::{LoginFault, Outcome, PeopleAction, RequestEvent};
@@ -171,11 +171,14 @@ fn authenticate(
                     "this session has ended, because your password, roles or account have changed",
                 );
             };
+
+            let must_enrol = people.must_enrol(&person);
+            let limit = if is_read_only { Role::Viewer } else { Role::Admin };
             Caller {
                 who: person.actor(),
                 session_user: Some(person.actor()),
-                rights: people.rights_of(&person, if is_read_only { Role::Viewer } else { Role::Admin }),
-                login: Some(Login { person, held, is_read_only }),
+                rights: if must_enrol { Rights::default() } else { people.rights_of(&person, limit) },
+                login: Some(Login { person, held, is_read_only, must_enrol }),
                 ..common
             }
         }

@@ -12,7 +12,7 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
         "POST /users", "PATCH /users/{user}", "DELETE /users/{user}", "POST /login", "POST /login-links", "POST /logout",
         "POST /login-providers", "PATCH /login-providers/{provider}", "DELETE /login-providers/{provider}",
         "PUT /me/password", "POST /me/totp-secret", "POST /me/totp/enable", "POST /me/totp/disable",
-        "PUT /certificate", "DELETE /certificate",
+        "PUT /certificate", "DELETE /certificate", "PUT /login-policy", "DELETE /join-tokens/{token}",
     ]),
     ("They would hide or invent the messages that the checks demand.", &[
         "PATCH /alarm-targets/{target}", "DELETE /alarm-targets/{target}", "POST /alarm-targets/{target}/test",

@@ -120,6 +120,59 @@ fn sessions_end_with_their_grant_user_password_or_logout() {
     assert_eq!(log_in(&cluster, 1, "bob", "")["status"], 401);
 }
 
+/// Alice is an admin, and creates credentials. One join token is revoked by its ID, and the other ends with her. Her
+/// successor has no second factor when one becomes required.
+#[test]
+fn a_removed_admin_keeps_no_join_token_and_a_required_second_factor_locks_nobody_out() {
+    let cluster = Cluster::start(1);
+    add(&cluster, "alice", "admin");
+    let alice = session(&cluster, 1, log_in(&cluster, 1, "alice", ""));
+    let [revoked, kept] = [(); 2].map(|()| alice.send("POST", "/v1/join-tokens", json!({})));
+    alice.send("POST", "/v1/api-tokens", json!({"name": "prometheus", "role": "admin"}));
+    alice.send("POST", "/v1/users", json!({"name": "bob", "role": "admin", "password": PASSWORD}));
+
+    let text = |value: &Value| value.as_str().expect("a text").to_owned();
+
+    // The printed command is pasted into a shell, whose `holdfast` shows its arguments.
+    let paste = |token: &Value| {
+        let line = text(&token["command"]).replace("ADDRESS --disk PATH", "127.200.0.98");
+        let program = r#"holdfast() { echo "arguments: $*" >&2; "$0" --dir "$DIR" "$@"; }; DIR=$1"#;
+        let dir = cluster.folder().join("laptop");
+        let script = format!("{program}; {line}");
+        run("sh", &["-c", &script, &binary().to_string_lossy(), &dir.to_string_lossy()]).unwrap_err()
+    };
+    assert_eq!(cluster.cli(1, &["join-token", "ls"]).matches("alice").count(), 2);
+    cluster.cli(1, &["join-token", "rm", &text(&revoked["id"]), "--yes"]);
+    let said = paste(&revoked);
+    assert!(said.contains("arguments: join - --addr") && said.contains("not known"), "{said}");
+
+    let said = cluster.cli(1, &["user", "rm", "alice", "--yes"]);
+    for expected in [&*text(&kept["id"]), "api-token rm prometheus", "user rm bob", "grant rm 2"] {
+        assert!(said.contains(expected), "{expected}: {said}");
+    }
+    assert!(paste(&kept).contains("not known"));
+    assert_eq!(cluster.json(1, &["credential", "ls", "--orphaned"]).as_array().map(Vec::len), Some(3));
+
+    // The demand reaches an open session, and a new login gets no further.
+    let open = session(&cluster, 1, log_in(&cluster, 1, "bob", ""));
+    let mut watch = open.watch();
+    assert!(cluster.cli(1, &["login-policy", "set", "--totp", "required", "--yes"]).contains("bob"));
+    watch.wait_closed();
+    let bob = session(&cluster, 1, log_in(&cluster, 1, "bob", ""));
+    for (method, path) in [("GET", "/v1/vms"), ("POST", "/v1/login-links"), ("PUT", "/v1/me/password")] {
+        for client in [&open, &bob] {
+            assert_eq!(client.send(method, path, json!({}))["code"], "enrolment-required", "{path}");
+        }
+    }
+    assert_eq!(bob.send("GET", "/v1/me", json!({}))["user"]["must_enrol"], true);
+
+    let secret = bob.send("POST", "/v1/me/totp-secret", json!({}))["secret"].take();
+    let enable = json!({"password": PASSWORD, "secret": secret, "code": code(&secret, 0)});
+    bob.send("POST", "/v1/me/totp/enable", enable);
+    assert_eq!(bob.send("GET", "/v1/login-policy", json!({}))["require_totp"], true);
+    assert_eq!(open.send("GET", "/v1/me", json!({}))["status"], 401);
+}
+
 #[test]
 fn a_host_that_has_missed_a_revocation_forwards_no_change() {
     let mut cluster = Cluster::start(3);

@@ -210,6 +210,45 @@ async fn a_host_joins_with_a_token_once() {
     );
 }
 
+/// A folder in the place of `admin.token` interrupts the first attempt, after the cluster has admitted the host.
+#[tokio::test]
+async fn an_interrupted_join_is_repeated_only_by_the_holder_of_its_key() {
+    let first = TestHost::start().await;
+    let token = first.join_token().await;
+    let two = options(&first.folder.path().join("two"), &[]);
+    let obstacle = two.dir.join("admin.token");
+    fs::create_dir_all(&obstacle).unwrap();
+    assert!(matches!(join_with(&two, &token).await, Err(SetupError::Config(_))));
+
+    // A thief knows the token, and the host's name, address and public key.
+    let identity = DataDir::new(&two.dir).identity();
+    let key = HostKey::load(&identity.join("host.key")).unwrap();
+    let own = HostKey::generate().unwrap();
+    let proof = |key, hash| Some(to_hex(&join_key::prove(key, &hash).unwrap()));
+    let hash = token.secret.hash();
+    for (named, proof) in
+        [(&key, None), (&key, proof(&own, hash)), (&key, proof(&key, [0; 32])), (&own, proof(&own, hash))]
+    {
+        let request = JoinRequest {
+            secret: token.secret.to_hex(),
+            name: two.name.clone(),
+            address: two.address.to_string(),
+            host_port: two.ports.host,
+            public_key: to_hex(named.public()),
+            formats: supported_formats(),
+            proof,
+            ..JoinRequest::default()
+        };
+        let answer = Client::without_token(token.address, token.pin).send(&JOIN, (), &request).await;
+        assert_eq!(answer.unwrap_err().kind, ErrorKind::TokenUsed);
+    }
+
+    fs::remove_dir(&obstacle).unwrap();
+    assert_eq!(join_with(&two, &token).await.unwrap().host, HostId(2));
+    assert_eq!(Identity::load(&identity).unwrap().key(), key.hash());
+    assert_eq!(fs::read_dir(&identity).unwrap().count(), 4, "the saved key is gone");
+}
+
 #[tokio::test]
 async fn a_failed_join_gives_the_reason_and_leaves_no_host() {
     let first = TestHost::start().await;

@@ -1,5 +1,6 @@
 //! API handlers for tokens and idempotency keys.
 
+use super::creators::created_by;
 use crate::context::Context;
 use crate::idempotency::IdempotencyLookup;
 use crate::routes::Routes;
@@ -11,8 +12,8 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AccessCommand, Command, CommandError, IdempotentRequest, RequestKey, SingleCommand, TokenHash,
-    UnixSeconds,
+    AccessCommand, ClusterMap, Command, CommandError, Credential, IdempotentRequest, NewCredential,
+    RequestKey, SingleCommand, TokenHash, UnixSeconds,
 };
 use holdfast_control::callers::{api_role, stored_role};
 use holdfast_control::rejection::{TypedResult, rejected, unexpected_result};
@@ -31,12 +32,13 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&ROTATE_ADMIN_TOKEN, |ask| ask.host.rotate_admin_token(ask.body))
 }
 
-fn token(token: &holdfast_cluster::ApiToken) -> ApiToken {
+fn token(map: &ClusterMap, token: &holdfast_cluster::ApiToken) -> ApiToken {
     ApiToken {
         name: token.name.clone(),
         role: api_role(token.role),
         tag: token.tag.clone(),
         created_ms: token.created.as_millis(),
+        created_by: created_by(map, Credential::ApiToken(token.name.clone())),
         expires_ms: token.expires.map(UnixSeconds::as_millis),
         last_used_ms: token.used.map(UnixSeconds::as_millis),
     }
@@ -46,7 +48,7 @@ impl Context {
     /// Lists the API tokens, except the cluster's built-in admin token.
     async fn api_tokens(self, query: ListQuery) -> Result<List<ApiToken>, ApiError> {
         let map = view::observed_map(&self.shared);
-        let all = map.api_tokens.values().map(|one| token(one)).collect();
+        let all = map.api_tokens.values().map(|one| token(&map, one)).collect();
         query.page(all, map.version, |token: &ApiToken| token.name.clone())
     }
 
@@ -64,13 +66,12 @@ impl Context {
             expires: days.map(|days| UnixSeconds(now.0 + u64::from(days) * DAY_SECONDS)),
             used: None,
         };
-        self.propose(Command::Access(AccessCommand::CreateApiToken(new.into()))).await?;
+        let map = self.issue(NewCredential::ApiToken(new.into())).await?;
         self.audit(AccessAction::ApiTokenCreated {
             name: name.clone(),
             role: tag.map_or_else(|| role.to_string(), |tag| format!("{role} on the tag {tag}")),
         });
-        let map = self.newest_map().await;
-        let about = map.api_tokens.get(&name).map(|one| token(one)).ok_or_else(unexpected_result)?;
+        let about = map.api_tokens.get(&name).map(|one| token(&map, one)).ok_or_else(unexpected_result)?;
         Ok(NewApiToken { token: AdminToken { pin, secret }.to_string(), about })
     }
 
@@ -108,7 +109,7 @@ impl Context {
 
         let map = self.newest_map().await;
         let valid = map.api_tokens.values().filter(|one| one.expires.is_none_or(|at| at > unix_seconds()));
-        let rotation = Rotation { revoked, remaining: valid.map(|one| self::token(one)).collect() };
+        let rotation = Rotation { revoked, remaining: valid.map(|one| self::token(&map, one)).collect() };
 
         // Do not save the token if a concurrent rotation has already replaced it. This host then fetches
         // the newer token from its peers.

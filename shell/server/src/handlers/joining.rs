@@ -3,20 +3,25 @@
 use super::disks::check_may_wipe;
 use crate::context::Context;
 use crate::routes::Routes;
-use holdfast_api::joining::{CREATE_TOKEN, JOIN, JoinAnswer, JoinRequest, Peer, Rejoin, Token};
+use holdfast_api::joining::{
+    CREATE_TOKEN, DELETE_JOIN_TOKEN, JOIN, JOIN_TOKENS, JoinAnswer, JoinRequest, ListedJoinToken, Peer,
+    Rejoin, Token, join_command,
+};
+use holdfast_api::list::{List, ListQuery};
 use holdfast_api::token::{self, JOIN_TOKEN_HOURS, JoinToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AccessCommand, ClusterMap, Command, CommandError, Host, HostCommand, NewHost, TokenHash, TrustCommand,
-    UnixSeconds,
+    AccessCommand, ClusterMap, Command, CommandError, Credential, Host, HostCommand, NewCredential, NewHost,
+    TokenHash, TrustCommand, UnixSeconds,
 };
 use holdfast_control::access::token_sync;
+use holdfast_control::callers::token_id;
 use holdfast_control::rejection::{TypedResult, rejected};
-use holdfast_control::{RETRY_DELAY, unix_seconds};
+use holdfast_control::{RETRY_DELAY, unix_seconds, view};
 use holdfast_events::{AccessAction, ClusterAction};
-use holdfast_net::Authority;
 use holdfast_net::roster::key_hash;
-use holdfast_types::HostId;
+use holdfast_net::{Authority, join_key};
+use holdfast_types::{HostId, KeyHash};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,7 +30,11 @@ use std::time::{Duration, Instant};
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&CREATE_TOKEN, |ask| ask.host.create_token()).on(&JOIN, |ask| ask.host.join(ask.body))
+    routes
+        .on(&CREATE_TOKEN, |ask| ask.host.create_token())
+        .on(&JOIN_TOKENS, |ask| ask.host.join_tokens(ask.query))
+        .on(&DELETE_JOIN_TOKEN, |ask| ask.host.delete_join_token(ask.path))
+        .on(&JOIN, |ask| ask.host.join(ask.body))
 }
 
 /// Start time of the last successful query for the newest map on behalf of an unknown join token.
@@ -35,7 +44,11 @@ pub struct JoinLookup(tokio::sync::Mutex<Option<std::time::Instant>>);
 impl Context {
     /// Fails unless the join token can admit a host, and returns the map that shows this. Anyone can send a
     /// join request, so a wrong token must not cause a write to the control plane.
-    async fn check_token(&self, hash: TokenHash) -> Result<Arc<ClusterMap>, ApiError> {
+    async fn check_token(
+        &self,
+        hash: TokenHash,
+        proven_key: Option<KeyHash>,
+    ) -> Result<Arc<ClusterMap>, ApiError> {
         let arrived = Instant::now();
         if !self.shared.map().tokens.contains_key(&hash) {
             // The token may be so new that this host does not know it. All requests that are waiting share one
@@ -48,14 +61,8 @@ impl Context {
             }
         }
         let map = self.shared.map();
-        let token = map.tokens.get(&hash).ok_or_else(|| rejected(CommandError::NoSuchToken))?;
-        // A host may repeat its join until it first starts, or until the token expires.
-        let has_not_started = |host: &HostId| map.hosts.get(host).is_some_and(|n| n.incarnation.0 == 0);
-        match token.used.filter(|host| !has_not_started(host)) {
-            _ if token.expires <= unix_seconds() => Err(rejected(CommandError::TokenExpired)),
-            Some(by) => Err(rejected(CommandError::TokenUsed { by: map.host_name(by) })),
-            None => Ok(map),
-        }
+        map.check_join_token(hash, unix_seconds(), proven_key).map_err(rejected)?;
+        Ok(map)
     }
 
     /// Refuses a rejoin that endangers the majority or the data. Returns the voters.
@@ -100,7 +107,10 @@ impl Context {
 
         self.wait_for_first_start().await?;
         let hash = TokenHash(secret.hash());
-        let before = self.check_token(hash).await?;
+        let proof = request.proof.as_deref().and_then(token::from_hex);
+        let proven_key =
+            proof.filter(|proof| join_key::is_proof(proof, &key, &hash.0)).map(|_| key_hash(&key));
+        let before = self.check_token(hash, proven_key).await?;
         check_format(&before, &request)?;
 
         let admin = token_sync::current(shared).await.ok_or_else(|| {
@@ -131,6 +141,8 @@ impl Context {
             }
         };
 
+        // This host may have missed that the token was spent. The command would then pass as a retry, without a proof.
+        self.confirmed_map().await?.check_join_token(hash, now, proven_key).map_err(rejected)?;
         let host = self.propose(command).await?.into_host()?;
 
         let internal = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Internal, e.to_string());
@@ -202,16 +214,46 @@ impl Context {
     async fn create_token(self) -> Result<Token, ApiError> {
         let secret = Secret::generate();
         let expires = UnixSeconds(unix_seconds().0 + JOIN_TOKEN_HOURS * 3600);
-        self.propose(Command::Access(AccessCommand::CreateJoinToken {
-            hash: TokenHash(secret.hash()),
-            expires,
-        }))
-        .await?;
+        let hash = TokenHash(secret.hash());
+        self.issue(NewCredential::JoinToken { hash, expires }).await?;
+        let id = token_id(&hash.0);
+        self.audit(AccessAction::JoinTokenCreated { id: id.clone() });
+
         let pin = holdfast_control::access::trust::pin(&self.shared).await;
         let token = JoinToken { address: self.shared.config.join_address(), pin, secret }.to_string();
-        self.audit(AccessAction::JoinTokenCreated);
-        let command = format!("holdfast join {token} --addr ADDRESS --disk PATH");
-        Ok(Token { token, expires_ms: expires.as_millis(), command })
+        Ok(Token { id, command: join_command(&token), token, expires_ms: expires.as_millis() })
+    }
+
+    async fn join_tokens(self, query: ListQuery) -> Result<List<ListedJoinToken>, ApiError> {
+        let map = view::observed_map(&self.shared);
+        let now = unix_seconds();
+        let all = map.tokens.iter().map(|(hash, token)| {
+            let creator = map.creator_of(&Credential::JoinToken(*hash));
+            ListedJoinToken {
+                id: token_id(&hash.0),
+                created_by: creator.map(|it| it.actor.clone()),
+                created_ms: creator.map(|it| it.at.as_millis()),
+                expires_ms: token.expires.as_millis(),
+                is_expired: token.expires <= now,
+                used_by: token.used.map(|host| map.host_name(host)),
+            }
+        });
+        query.page(all.collect(), map.version, |it: &ListedJoinToken| {
+            format!("{:020} {}", it.expires_ms, it.id)
+        })
+    }
+
+    async fn delete_join_token(self, id: String) -> Result<(), ApiError> {
+        let map = self.confirmed_map().await?;
+        let hash = map.tokens.keys().copied().find(|hash| token_id(&hash.0) == id).ok_or_else(|| {
+            // The message omits the input, which may be the token itself.
+            ApiError::new(ErrorKind::NotFound, "no join token has this ID")
+                .hint("list them with `holdfast join-token ls`")
+        })?;
+        self.propose(Command::Access(AccessCommand::DeleteJoinToken { hash })).await?;
+        self.audit(AccessAction::JoinTokenDeleted { id });
+        self.newest_map().await;
+        Ok(())
     }
 }
 

@@ -31,15 +31,15 @@ pub(super) fn routes(routes: Routes) -> Routes {
 impl Context {
     fn me(&self) -> Me {
         let Caller { who, rights, session_until, session_user, login, .. } = self.caller().clone();
-        let people = &self.shared.map().people;
-        let user = login.as_ref().and_then(|login| people.user_of(&login.person));
+        let map = self.shared.map();
+        let user = login.as_ref().and_then(|login| map.people.user_of(&login.person));
         Me {
             actor: who,
             session_user,
             role: self.caller().role(),
             cluster_role: rights.cluster_role().map(api_role),
             tag_roles: rights.tags().iter().map(|(tag, role)| (tag.clone(), api_role(*role))).collect(),
-            user: user.map(|user| super::users::api_user(people, user)),
+            user: user.map(|user| super::users::api_user(&map, user)),
             is_read_only: login.is_some_and(|login| login.is_read_only),
             until_ms: session_until.map(|until| until * 1000),
         }

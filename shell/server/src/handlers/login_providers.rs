@@ -8,7 +8,7 @@ use holdfast_api::login_providers::{
     REMOVE_LOGIN_PROVIDER, SET_LOGIN_PROVIDER, SetLoginProvider,
 };
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{AccessCommand, Command, LoginProvider, ObjectType};
+use holdfast_cluster::{AccessCommand, Command, LoginProvider, NewCredential, ObjectType};
 use holdfast_control::access::oidc::{Metadata, ProviderError, is_safe_url, redirect_url};
 use holdfast_control::{defaults, unix_seconds, view};
 use holdfast_events::AccessAction;
@@ -96,11 +96,12 @@ impl Context {
     ) -> Result<api::LoginProvider, ApiError> {
         let shown = self.shown_provider(&new);
         let is_new = old.is_none();
-        self.propose(Command::Access(AccessCommand::PutLoginProvider {
-            old: old.map(Into::into),
-            new: new.into(),
-        }))
-        .await?;
+        if is_new {
+            self.issue(NewCredential::LoginProvider(new.into())).await?;
+        } else {
+            let change = AccessCommand::PutLoginProvider { old: old.map(Into::into), new: new.into() };
+            self.propose(Command::Access(change)).await?;
+        }
         self.audit(AccessAction::ProviderSet {
             name: shown.name.clone(),
             issuer: shown.issuer.clone(),

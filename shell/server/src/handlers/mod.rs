@@ -13,6 +13,7 @@ mod cluster;
 mod cluster_settings;
 pub(crate) mod cluster_test;
 mod cpu;
+mod creators;
 pub(crate) mod credentials;
 mod diagnosis;
 mod disks;
@@ -101,6 +102,7 @@ pub(crate) fn routes() -> Routes {
         access::routes,
         users::routes,
         credentials::routes,
+        creators::routes,
         joining::routes,
         login::routes,
         chap::routes,

@@ -1,17 +1,18 @@
-//! API handlers with which admins manage local users and grants.
+//! API handlers with which admins manage local users, grants and the login policy.
 
+use super::creators::created_by;
 use crate::context::Context;
 use crate::passwords;
 use crate::routes::Routes;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::users::{
     ADD_GRANT, ADD_USER, AddGrant, AddUser, CHANGE_USER, ChangeUser, DELETE_GRANT, DELETE_USER, GRANTS,
-    Grant, USER, USERS, User,
+    Grant, LOGIN_POLICY, LoginPolicy, SET_LOGIN_POLICY, USER, USERS, User,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    self as cluster, AccessCommand, ClusterMap, Command, GrantId, Grantee, ObjectType, PasswordHash, People,
-    PeopleCommand,
+    self as cluster, AccessCommand, ClusterMap, Command, Credential, GrantId, Grantee, NewCredential,
+    ObjectType, PasswordHash, People, PeopleCommand,
 };
 use holdfast_control::callers::{api_role, stored_role};
 use holdfast_control::rejection::unexpected_result;
@@ -23,13 +24,17 @@ use std::sync::Arc;
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
         .on(&USERS, |ask| ask.host.users(ask.query))
-        .on(&USER, |ask| async move { show(&view::observed_map(&ask.host.shared).people, &ask.path) })
+        .on(&USER, |ask| async move { show(&view::observed_map(&ask.host.shared), &ask.path) })
         .on(&ADD_USER, |ask| ask.host.add_user(ask.body))
         .on(&CHANGE_USER, |ask| ask.host.change_user(ask.path, ask.body))
         .on(&DELETE_USER, |ask| ask.host.delete_user(ask.path))
         .on(&GRANTS, |ask| ask.host.grants(ask.query))
         .on(&ADD_GRANT, |ask| ask.host.add_grant(ask.body))
         .on(&DELETE_GRANT, |ask| ask.host.delete_grant(GrantId(ask.path)))
+        .on(&LOGIN_POLICY, |ask| async move {
+            Ok(LoginPolicy { require_totp: view::observed_map(&ask.host.shared).people.requires_totp })
+        })
+        .on(&SET_LOGIN_POLICY, |ask| ask.host.set_login_policy(ask.body))
 }
 
 impl Context {
@@ -47,20 +52,19 @@ impl Context {
 
     async fn users(self, query: ListQuery) -> Result<List<User>, ApiError> {
         let map = view::observed_map(&self.shared);
-        let all = map.people.users.values().map(|user| api_user(&map.people, user)).collect();
+        let all = map.people.users.values().map(|user| api_user(&map, user)).collect();
         query.page(all, map.version, |user: &User| user.name.clone())
     }
 
     async fn add_user(self, AddUser { name, password, role, tag }: AddUser) -> Result<User, ApiError> {
         let password = Some(self.new_password(&name, password).await?);
         let roles = vec![(stored_role(role), tag)];
-        let add = PeopleCommand::AddUser { name: name.clone(), password, roles, now: unix_seconds() };
-        let map = self.change_people(add).await?;
+        let map = self.issue(NewCredential::User { name: name.clone(), password, roles }).await?;
         self.audit(PeopleAction::UserAdded { user: name.clone() });
         for (_, grant) in map.people.grants_of(&find(&map.people, &name)?.person()) {
             self.audit(PeopleAction::Granted { grant: map.people.describe(grant) });
         }
-        show(&map.people, &name)
+        show(&map, &name)
     }
 
     async fn change_user(self, name: String, request: ChangeUser) -> Result<User, ApiError> {
@@ -75,14 +79,19 @@ impl Context {
         };
         let user = find(&self.newest_map().await.people, &name)?.person();
         let sets_password = password.is_some();
-        let map = self.change_people(PeopleCommand::ResetUser { user, password, remove_totp }).await?;
+        let map = match password {
+            Some(password) => self.issue(NewCredential::Password { user, password, remove_totp }).await?,
+            None => {
+                self.change_people(PeopleCommand::ResetUser { user, password: None, remove_totp }).await?
+            }
+        };
         if sets_password {
             self.audit(PeopleAction::PasswordSet { user: name.clone() });
         }
         if remove_totp {
             self.audit(PeopleAction::TotpSet { user: name.clone(), is_on: false });
         }
-        show(&map.people, &name)
+        show(&map, &name)
     }
 
     async fn delete_user(self, name: String) -> Result<(), ApiError> {
@@ -91,9 +100,15 @@ impl Context {
         Ok(())
     }
 
+    async fn set_login_policy(self, policy: LoginPolicy) -> Result<LoginPolicy, ApiError> {
+        self.change_people(PeopleCommand::RequireTotp(policy.require_totp)).await?;
+        self.audit(PeopleAction::TotpRequired { is_required: policy.require_totp });
+        Ok(policy)
+    }
+
     async fn grants(self, query: ListQuery) -> Result<List<Grant>, ApiError> {
         let map = view::observed_map(&self.shared);
-        let all = map.people.grants.iter().map(|(id, grant)| api_grant(&map.people, *id, grant)).collect();
+        let all = map.people.grants.iter().map(|(id, grant)| api_grant(&map, *id, grant)).collect();
         query.page(all, map.version, |grant: &Grant| format!("{:020}", grant.id))
     }
 
@@ -116,13 +131,13 @@ impl Context {
         };
 
         let grant = cluster::Grant { grantee, role: stored_role(role), tag, created: unix_seconds() };
-        let map = self.change_people(PeopleCommand::AddGrant(grant.clone())).await?;
+        let map = self.issue(NewCredential::Grant(grant.clone())).await?;
         if before.people.grant_like(&grant).is_none() {
             self.audit(PeopleAction::Granted { grant: before.people.describe(&grant) });
         }
 
         let id = map.people.grant_like(&grant).ok_or_else(unexpected_result)?;
-        Ok(api_grant(&map.people, id, &map.people.grants[&id]))
+        Ok(api_grant(&map, id, &map.people.grants[&id]))
     }
 
     async fn delete_grant(self, id: GrantId) -> Result<(), ApiError> {
@@ -139,24 +154,27 @@ fn find<'a>(people: &'a People, name: &str) -> Result<&'a cluster::User, ApiErro
     people.user_named(name).ok_or_else(|| ApiError::not_found(ObjectType::User, name))
 }
 
-fn show(people: &People, name: &str) -> Result<User, ApiError> {
-    Ok(api_user(people, find(people, name)?))
+fn show(map: &ClusterMap, name: &str) -> Result<User, ApiError> {
+    Ok(api_user(map, find(&map.people, name)?))
 }
 
-pub(super) fn api_user(people: &People, user: &cluster::User) -> User {
+pub(super) fn api_user(map: &ClusterMap, user: &cluster::User) -> User {
+    let people = &map.people;
     User {
         name: user.name.clone(),
         created_ms: user.created.as_millis(),
+        created_by: created_by(map, Credential::User(user.id)),
         has_password: user.password.is_some(),
         has_totp: user.totp.is_some(),
+        must_enrol: people.must_enrol(&user.person()),
         recovery_codes: user.totp.as_ref().map_or(0, |totp| totp.recovery_codes.len()),
-        grants: people.grants_of(&user.person()).map(|(id, grant)| api_grant(people, id, grant)).collect(),
+        grants: people.grants_of(&user.person()).map(|(id, grant)| api_grant(map, id, grant)).collect(),
     }
 }
 
-fn api_grant(people: &People, id: GrantId, grant: &cluster::Grant) -> Grant {
+fn api_grant(map: &ClusterMap, id: GrantId, grant: &cluster::Grant) -> Grant {
     let (user, group) = match &grant.grantee {
-        Grantee::User(id) => (people.users.get(id).map(|user| user.name.clone()), None),
+        Grantee::User(id) => (map.people.users.get(id).map(|user| user.name.clone()), None),
         Grantee::ProviderUser { user, .. } => (Some(user.clone()), None),
         Grantee::ProviderGroup { group, .. } => (None, Some(group.clone())),
     };
@@ -168,5 +186,6 @@ fn api_grant(people: &People, id: GrantId, grant: &cluster::Grant) -> Grant {
         role: api_role(grant.role),
         tag: grant.tag.clone(),
         created_ms: grant.created.as_millis(),
+        created_by: created_by(map, Credential::Grant(id)),
     }
 }

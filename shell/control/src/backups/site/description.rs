@@ -92,6 +92,7 @@ impl Site {
             // These are identities and secrets, of which a new cluster has its own.
             cluster: _,
             tokens: _,
+            creators: _,
             admin_token: _,
             trust: _,
             console_certificate: _,

@@ -6,7 +6,9 @@
 use super::plan::Planner;
 use super::some_names;
 use crate::unix_seconds;
-use holdfast_cluster::{AccessCommand, Command, Grant, Grantee, People, PeopleCommand, Role, User};
+use holdfast_cluster::{
+    AccessCommand, Command, Creator, Format, Grant, Grantee, NewCredential, People, PeopleCommand, Role, User,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -16,11 +18,17 @@ pub(super) struct DescribedPeople {
     /// The roles of each local user, each with its tag.
     users: BTreeMap<String, Vec<(Role, Option<String>)>>,
     provider_grants: Vec<Grant>,
+    requires_totp: bool,
+}
+
+/// Returns the command that restores a credential. Its creator at the site is no person of this cluster.
+pub(super) fn restore(planner: &Planner<'_>, new: NewCredential) -> Command {
+    new.command(planner.map.format, Creator::named("site restore", unix_seconds()))
 }
 
 impl DescribedPeople {
     pub fn of(people: &People) -> Self {
-        let People { users, grants, last_user: _, last_grant: _ } = people;
+        let People { users, grants, last_user: _, last_grant: _, requires_totp } = people;
         let users = users.values().map(|user| {
             let User { id, name, created: _, password: _, totp: _, generation: _, spared_session: _ } =
                 &**user;
@@ -28,13 +36,31 @@ impl DescribedPeople {
             (name.clone(), roles.map(|it| (it.role, it.tag.clone())).collect())
         });
         let provided = grants.values().filter(|it| it.grantee.provider().is_some());
-        Self { users: users.collect(), provider_grants: provided.map(|it| Grant::clone(it)).collect() }
+        Self {
+            users: users.collect(),
+            provider_grants: provided.map(|it| Grant::clone(it)).collect(),
+            requires_totp: *requires_totp,
+        }
+    }
+
+    /// Plans to require a second factor if the site did. A description never lifts that demand.
+    fn plan_login_policy(&self, planner: &mut Planner<'_>) {
+        if !self.requires_totp || planner.map.people.requires_totp {
+            return;
+        }
+        if planner.map.format < Format::V0_2 {
+            planner.warn("The site required a second factor. Confirm the upgrade, and run `holdfast login-policy set`.".to_owned());
+            return;
+        }
+        let require = Command::Access(AccessCommand::People(PeopleCommand::RequireTotp(true)));
+        planner.set_once("the required second factor".into(), require);
     }
 
     /// Plans to add the site's users, and the roles that it granted through login providers. Existing users stay as they
     /// are.
     pub fn plan(&self, planner: &mut Planner<'_>) {
-        let command = |command| Command::Access(AccessCommand::People(command));
+        self.plan_login_policy(planner);
+
         let mut added = Vec::new();
         for (name, roles) in self.users.clone() {
             if planner.map.api_tokens.contains_key(&name) {
@@ -47,9 +73,8 @@ impl DescribedPeople {
                     );
                 }
             } else {
-                let add =
-                    PeopleCommand::AddUser { name: name.clone(), password: None, roles, now: unix_seconds() };
-                if planner.set_once(format!("user {name}"), command(add)) {
+                let add = restore(planner, NewCredential::User { name: name.clone(), password: None, roles });
+                if planner.set_once(format!("user {name}"), add) {
                     added.push(name);
                 }
             }
@@ -75,7 +100,7 @@ impl DescribedPeople {
             }
 
             if provider.client_secret.is_none() {
-                _ = planner.set_once(what, command(PeopleCommand::AddGrant(grant.clone())));
+                _ = planner.set_once(what, restore(planner, NewCredential::Grant(grant.clone())));
             } else {
                 planner.warn(format!(
             "The site had {what}. The provider is in use here, so grant that yourself with `holdfast grant add`."

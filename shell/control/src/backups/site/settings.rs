@@ -14,7 +14,7 @@ use holdfast_alarm::DeliveryMethod;
 use holdfast_api::alarms::AlarmTarget;
 use holdfast_api::networks::AddNetwork;
 use holdfast_cluster::{
-    AccessCommand, ClusterMap, Command, DEFAULT_POOL, LoginProvider, PoolCommand, USER_NETWORK, VmCommand,
+    ClusterMap, Command, DEFAULT_POOL, LoginProvider, NewCredential, PoolCommand, USER_NETWORK, VmCommand,
 };
 use serde::{Deserialize, Serialize};
 
@@ -162,7 +162,7 @@ impl Settings {
             }
             // A forged description must not let anybody in.
             let new = LoginProvider { client_secret: None, ..old.clone() }.into();
-            let command = Command::Access(AccessCommand::PutLoginProvider { old: None, new });
+            let command = super::people::restore(planner, NewCredential::LoginProvider(new));
             if !planner.set_once(format!("login provider {name} at {issuer}"), command) {
                 continue;
             }

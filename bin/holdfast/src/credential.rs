@@ -1,0 +1,134 @@
+//! `holdfast credential`, and the report on what a removed admin leaves behind.
+
+use crate::failure::Failure;
+use crate::global::Context;
+use crate::output;
+use clap::Subcommand;
+use holdfast_api::credentials::{self as api, CREDENTIALS, JOIN_TOKEN_KIND};
+use serde::Serialize;
+
+/// List all ways into the cluster, and who has created them
+#[derive(Subcommand)]
+pub enum Credential {
+    /// List the tokens, users, grants and other credentials, each with the command that revokes it
+    #[command(after_help = "Examples:
+  holdfast credential ls
+  holdfast credential ls --orphaned")]
+    Ls {
+        /// List only those whose creator is no longer an admin
+        #[arg(long)]
+        orphaned: bool,
+    },
+}
+
+impl Credential {
+    pub fn run(self, context: &Context) -> Result<(), Failure> {
+        let Self::Ls { orphaned } = self;
+        let mut all = context.all_pages(&CREDENTIALS, ())?;
+        all.retain(|it| it.is_orphaned || !orphaned);
+        let empty = if orphaned { "No orphaned credentials." } else { "No credentials but the admin token." };
+        let text = if all.is_empty() { empty.to_owned() } else { table(&all) };
+        output::done(context.json(), &all, &text)
+    }
+}
+
+/// The effect of a removal on the credentials that others use.
+#[derive(Serialize)]
+struct Leftovers {
+    revoked_join_tokens: Vec<String>,
+    /// The credentials that the removal has orphaned.
+    orphaned: Vec<api::Credential>,
+    /// The usable join tokens whose creator is unknown.
+    unattributed_join_tokens: Vec<api::Credential>,
+    /// Number of other credentials that were orphaned earlier, or whose creator is unknown.
+    others_to_review: usize,
+}
+
+/// Runs `remove`, which takes somebody's access away. Then prints `done`, and the credentials that they had created.
+pub fn remove_and_report<T>(
+    context: &Context,
+    done: &str,
+    remove: impl FnOnce() -> Result<T, Failure>,
+) -> Result<(), Failure> {
+    // The removal must not depend on the list. Version 0.1 has none, and callers may remove their own access.
+    let list = || context.all_pages(&CREDENTIALS, ()).ok();
+    let before = list();
+    remove()?;
+    let Some((before, after)) = before.zip(list()) else {
+        let text = format!(
+            "{done}\nThe credentials that stay could not be listed. An admin should run `holdfast credential ls`."
+        );
+        return output::done(context.json(), &holdfast_api::endpoint::Empty {}, &text);
+    };
+    let leftovers = Leftovers::between(&before, after);
+    output::done(context.json(), &leftovers, &format!("{done}{}", leftovers.text()))
+}
+
+impl Leftovers {
+    fn between(before: &[api::Credential], after: Vec<api::Credential>) -> Self {
+        let is_join_token = |it: &api::Credential| it.kind == JOIN_TOKEN_KIND;
+        let is_revoked = |old: &&api::Credential| {
+            is_join_token(old) && !after.iter().any(|it| is_join_token(it) && it.name == old.name)
+        };
+        let revoked_join_tokens = before.iter().filter(is_revoked).map(|it| it.name.clone()).collect();
+
+        let was_orphaned = |it: &api::Credential| {
+            before.iter().any(|old| old.is_orphaned && old.kind == it.kind && old.name == it.name)
+        };
+        let doubtful = after.into_iter().filter(|it| it.is_orphaned || it.created_by.is_none());
+        let (orphaned, rest): (Vec<_>, Vec<_>) = doubtful.partition(|it| it.is_orphaned && !was_orphaned(it));
+        let (unattributed_join_tokens, others): (Vec<_>, Vec<_>) =
+            rest.into_iter().partition(|it| is_join_token(it) && it.created_by.is_none());
+        Self { revoked_join_tokens, orphaned, unattributed_join_tokens, others_to_review: others.len() }
+    }
+
+    fn text(&self) -> String {
+        let mut text = String::new();
+        if !self.revoked_join_tokens.is_empty() {
+            text += &format!("\nThese join tokens are revoked too: {}.", self.revoked_join_tokens.join(", "));
+        }
+        for (credentials, heading) in [
+            (
+                &self.orphaned,
+                "These credentials stay, although their creator is no longer an admin. Revoke those that you do not trust:",
+            ),
+            (
+                &self.unattributed_join_tokens,
+                "These join tokens still work, because their creator is unknown. Each gives full access:",
+            ),
+        ] {
+            if !credentials.is_empty() {
+                text += &format!("\n\n{heading}\n{}", table(credentials));
+            }
+        }
+        if self.others_to_review > 0 {
+            text += &format!(
+                "\n\nOther credentials whose creator is unknown or has left: {}. `holdfast credential ls` lists them.",
+                self.others_to_review
+            );
+        }
+        text
+    }
+}
+
+/// Returns the name of a creator for a table.
+pub fn creator_text(created_by: &Option<String>) -> String {
+    created_by.clone().unwrap_or_else(|| "unknown".into())
+}
+
+fn table(credentials: &[api::Credential]) -> String {
+    let row = |it: &api::Credential| {
+        let mark = if it.is_orphaned { " (orphaned)" } else { "" };
+        [
+            it.kind.clone(),
+            it.access.as_ref().map_or_else(|| it.name.clone(), |access| format!("{} ({access})", it.name)),
+            format!("{}{mark}", creator_text(&it.created_by)),
+            output::or_dash(it.created_ms.map(output::time)),
+            it.revoke_command.clone(),
+        ]
+    };
+    output::table_text(
+        ["KIND", "NAME", "CREATOR", "CREATED", "TO REVOKE"],
+        credentials.iter().map(row).collect(),
+    )
+}

@@ -1,0 +1,112 @@
+//! Records the caller as the creator of a new credential, and lists all credentials with their creators.
+
+use crate::context::Context;
+use crate::routes::{Routes, no_longer_valid};
+use holdfast_api::ApiError;
+use holdfast_api::credentials::{self as api, CREDENTIALS, JOIN_TOKEN_KIND};
+use holdfast_api::list::{List, ListQuery};
+use holdfast_cluster::{ClusterMap, Creator, Credential, Format, NewCredential, UnixSeconds};
+use holdfast_control::callers::token_id;
+use holdfast_control::unix_seconds;
+use std::sync::Arc;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes.on(&CREDENTIALS, |ask| ask.host.credentials(ask.query))
+}
+
+impl Context {
+    /// Creates a credential in the caller's name, and returns a map that includes it.
+    pub(super) async fn issue(&self, new: NewCredential) -> Result<Arc<ClusterMap>, ApiError> {
+        // This also brings the map up to date, whose format decides whether the creator is recorded.
+        self.confirm_caller().await?;
+        let map = self.shared.map();
+
+        let caller = self.caller();
+        let hash_of = |id: &String| {
+            let mut hashes = map.api_tokens.values().map(|token| token.hash);
+            hashes.find(|hash| token_id(&hash.0) == *id).ok_or_else(no_longer_valid)
+        };
+        let creator = Creator {
+            person: caller.login.as_ref().map(|login| login.person.clone()),
+            token: caller.token.as_ref().map(hash_of).transpose()?,
+            ..Creator::named(&caller.who, unix_seconds())
+        };
+        self.propose(new.command(map.format, creator)).await?;
+        Ok(self.newest_map().await)
+    }
+
+    async fn credentials(self, query: ListQuery) -> Result<List<api::Credential>, ApiError> {
+        let map = self.newest_map().await;
+        let all = map.credentials().filter_map(|credential| shown(&map, &credential)).collect();
+        query.page(all, map.version, |it: &api::Credential| format!("{} {:>64}", it.kind, it.name))
+    }
+}
+
+/// Returns the name of a credential's creator, if it is recorded.
+pub(super) fn created_by(map: &ClusterMap, credential: Credential) -> Option<String> {
+    map.creator_of(&credential).map(|creator| creator.actor.clone())
+}
+
+/// Returns the role that a token or grant gives.
+fn access(map: &ClusterMap, credential: &Credential) -> Option<String> {
+    match credential {
+        Credential::Grant(id) => Some(map.people.describe(map.people.grants.get(id)?)),
+        Credential::ApiToken(name) => {
+            let token = map.api_tokens.get(name)?;
+            let tag = token.tag.as_ref().map(|tag| format!(" on the tag {tag}")).unwrap_or_default();
+            Some(format!("the role {}{tag}", token.role))
+        }
+        _ => None,
+    }
+}
+
+/// Describes a credential. Returns `None` for a join token that admits no further key.
+fn shown(map: &ClusterMap, credential: &Credential) -> Option<api::Credential> {
+    let creator = map.creator_of(credential);
+    let entry = |kind: &str, name: &str, created: Option<UnixSeconds>, revoke: String| api::Credential {
+        kind: kind.into(),
+        name: name.into(),
+        access: access(map, credential),
+        created_by: creator.map(|it| it.actor.clone()),
+        created_ms: creator.map(|it| it.at).or(created).map(UnixSeconds::as_millis),
+        is_orphaned: creator.is_some_and(|it| map.is_orphaned(it)),
+        revoke_command: format!("holdfast {revoke}"),
+    };
+    // The kind of these credentials is also the noun of their command.
+    let removable = |kind: &str, name: &str, created| entry(kind, name, created, format!("{kind} rm {name}"));
+
+    Some(match credential {
+        Credential::JoinToken(hash) => {
+            map.check_join_token(*hash, unix_seconds(), None).ok()?;
+            let id = token_id(&hash.0);
+            match map.format >= Format::V0_2 {
+                true => removable(JOIN_TOKEN_KIND, &id, None),
+                false => entry(JOIN_TOKEN_KIND, &id, None, "admin-token rotate".into()),
+            }
+        }
+        Credential::ApiToken(name) => removable("api-token", name, Some(map.api_tokens.get(name)?.created)),
+        Credential::User(id) => {
+            let user = map.people.users.get(id)?;
+            removable("user", &user.name, Some(user.created))
+        }
+        Credential::Password(id) => {
+            let name = &map.people.users.get(id)?.name;
+            entry("password", name, None, format!("user set {name} --ask-password"))
+        }
+        Credential::Grant(id) => {
+            removable("grant", &id.0.to_string(), Some(map.people.grants.get(id)?.created))
+        }
+        Credential::LoginProvider(name) => {
+            removable("login-provider", name, Some(map.login_providers.get(name)?.created))
+        }
+        Credential::Chap => {
+            // The user name stays out of the command, because it may contain characters that a shell would run.
+            let replace = "chap set --user USER --secret-file FILE --disconnect";
+            entry("chap", &map.chap.as_ref()?.user, None, replace.into())
+        }
+        Credential::Host(id) => {
+            let name = map.host_name(*id);
+            entry("host", &name, None, format!("host expel {name}"))
+        }
+    })
+}
