@@ -15,7 +15,7 @@ export function lazy<T>(load: () => Promise<T>): ReadonlySignal<T | undefined> {
   };
   effect(() => {
     // The timer lets the first view render before the requests leave.
-    if (link.value === "live" && !module.peek()) setTimeout(() => load().then((loaded) => (module.value = loaded), fail));
+    if (["live", "enrolling"].includes(link.value) && !module.peek()) setTimeout(() => load().then((loaded) => (module.value = loaded), fail));
   });
   return module;
 }

@@ -17,6 +17,8 @@ function Page() {
 
 function App() {
   if (link.value === "logged-out") return <Login hasEnded={!!me.value} />;
+  const Enrolment = link.value === "enrolling" && pages.value?.Enrolment;
+  if (Enrolment) return <Enrolment />;
   if (!cluster.value) return <main class="plain"><p class="dim">Connecting…</p></main>;
   return <Frame><Page /></Frame>;
 }

@@ -34,7 +34,7 @@ export const cluster = computed(() => one("cluster", ""));
 export const lastTaskEnd = computed(() => all("task").reduce((last, task) => Math.max(last, task.ended_ms ?? 0), 0));
 
 /** State of the watch stream. The displayed data is current only while it is `live`. */
-export const link = signal<"connecting" | "live" | "lost" | "logged-out">("connecting");
+export const link = signal<"connecting" | "live" | "lost" | "logged-out" | "enrolling">("connecting");
 /** Time of the host's last message, by the host's clock. */
 export const lastMessageAt = signal(0);
 export const me = signal<api.Me | undefined>(undefined);
@@ -93,6 +93,7 @@ export async function listen(): Promise<void> {
     if (!isStranger) setTimeout(listen, RECONNECT_MS);
     return;
   }
+  if (me.value.user?.must_enrol) return void (link.value = "enrolling");
   const stream = new EventSource("/v1/watch");
   let [said, isFirst, last] = [[] as WatchEvent[], true, Date.now()];
   const opened = last;

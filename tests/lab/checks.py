@@ -21,7 +21,7 @@ def manual(server, line, instead=None, stdin=""):
         line = line.replace(example, own)
     # The guard would report the examples' network, because it is not a private one.
     line = line.replace("192.0.2.", "10.0.2.")
-    print(re.sub(r"join \S+", "join TOKEN", f"  {server.name}# {line}\n"), end="", flush=True)
+    print(f"  {server.name}# {line}", flush=True)
     return server.run(line, stdin)
 
 

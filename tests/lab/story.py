@@ -77,9 +77,9 @@ def install():
         if server is ALPHA:
             manual(server, "holdfast init --addr 192.0.2.1 --disk /dev/sdb --name lab", {"sdb": "nvme0n1"})
         else:
-            token = re.search(r"holdfast join (\S+)", manual(ALPHA, "holdfast join-token create"))[1]
-            own = {"sdb": "nvme0n1", "192.0.2.2": f"192.0.2.{server.number}", "TOKEN": token}
-            manual(server, "holdfast join TOKEN --addr 192.0.2.2 --disk /dev/sdb", own)
+            token = re.search(r"echo (\S+) \| holdfast join -", manual(ALPHA, "holdfast join-token create"))[1]
+            own = {"sdb": "nvme0n1", "192.0.2.2": f"192.0.2.{server.number}"}
+            manual(server, "holdfast join - --addr 192.0.2.2 --disk /dev/sdb", own, token)
         manual(server, START)
         status = manual(server, "holdfast status")
         require(re.match(rf"cluster +lab .* {server.name} ", status, re.DOTALL) and "has joined" not in status, f"the first status is wrong:\n{status}")

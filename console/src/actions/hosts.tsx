@@ -137,7 +137,7 @@ export const hostCreations: Creation[] = [
         fields: [{ name: "tie_breaker", label: "As a tie-breaker for two hosts, without disks or VMs", kind: "check" }],
         act: async ({ tie_breaker }) => {
           const made = await callApi<Token>("POST", "/join-tokens");
-          const command = tie_breaker ? `holdfast join ${made.token} --addr ADDRESS --tie-breaker` : made.command;
+          const command = tie_breaker ? made.command.replace("--disk PATH", "--tie-breaker") : made.command;
           openDialog({ title: "Run this on the new host", about: <code class="secret">{command}</code>, verb: "Done", act: async () => "the host is listed once it has joined" });
         },
       }),

@@ -1,12 +1,12 @@
-// The actions on users, grants, login providers and API tokens.
+// The actions on users, grants, login providers and tokens.
 import type { Action, Creation } from "../actions.js";
 import { allPages, callApi, pathSegment } from "../api.js";
-import { type Field, type Values, openDialog, showError } from "../dialog.js";
+import { type Field, type Values, note, openDialog, showError } from "../dialog.js";
 import { count } from "../format.js";
 import { roleText } from "../rights.js";
 import { DEFAULTS } from "../rules.js";
 import { all, me } from "../store.js";
-import type { ApiToken, Grant, LoginProvider, NewApiToken, User } from "../types.js";
+import type { ApiToken, Credential, Grant, ListedJoinToken, LoginProvider, NewApiToken, User } from "../types.js";
 
 export const newPassword = (label: string): Field =>
   ({ name: "password", label, kind: "password", autocomplete: "new-password", required: true, hint: "at least 12 characters and hard to guess, such as four random words" });
@@ -24,6 +24,19 @@ const granteeText = ({ provider, user, group }: Grant) => `${group ? `group ${gr
 const isOwn = (name?: string | null) => !!name && name === me.value?.user?.name;
 const OWN_ACCOUNT = "This is your own account, so you will be logged out.";
 const userPath = ({ name }: User) => `/users/${pathSegment(name)}`;
+
+/** Warns of the credentials that former admins have left. The request fails if the user has just removed their own access. */
+function warnOfOrphans() {
+  const warn = ({ length }: Credential[]) =>
+    length > 0 && note(<>Former admins have left {count(length, "credential")}. <a href="/settings?tab=credentials">Review them</a></>, "warning");
+  allPages<Credential>("/credentials?is_orphaned=true").then(warn, () => {});
+}
+
+export const setTotpPolicy = (require_totp: boolean) =>
+  openDialog({
+    title: require_totp ? "Require a second factor of all local users?" : "Make the second factor optional?", verb: require_totp ? "Require" : "Make optional",
+    request: () => ["PUT", "/login-policy", { require_totp }], done: () => `A second factor is now ${require_totp ? "required" : "optional"}`,
+  });
 
 const addGrant = (title: string, fields: Field[], grantee: (values: Values) => object) =>
   openDialog({
@@ -63,7 +76,11 @@ export const userActions: Action<User>[] = [
     run: (user) =>
       openDialog({
         title: `Remove user ${user.name}?`, about: isOwn(user.name) && OWN_ACCOUNT,
-        verb: "Remove", request: () => ["DELETE", userPath(user)], done: () => `User ${user.name} is removed`,
+        verb: "Remove", request: () => ["DELETE", userPath(user)],
+        done: () => {
+          warnOfOrphans();
+          return `User ${user.name} is removed`;
+        },
       }),
   },
 ];
@@ -73,7 +90,7 @@ export const removeGrant: Action<Grant> = {
   run: (grant) =>
     openDialog({
       title: `Take the role ${roleText(grant)} from ${granteeText(grant)}?`, about: !grant.provider && isOwn(grant.user) && OWN_ACCOUNT,
-      verb: "Remove", request: () => ["DELETE", `/grants/${grant.id}`],
+      verb: "Remove", request: () => ["DELETE", `/grants/${grant.id}`], done: warnOfOrphans,
     }),
 };
 
@@ -106,13 +123,18 @@ export const providerActions: Action<LoginProvider>[] = [
   },
   {
     label: "Remove…", role: "admin", isDangerous: true,
-    run: (provider) => openDialog({ title: `Remove login provider ${provider.name}?`, verb: "Remove", request: () => ["DELETE", providerPath(provider)] }),
+    run: (provider) => openDialog({ title: `Remove login provider ${provider.name}?`, verb: "Remove", request: () => ["DELETE", providerPath(provider)], done: warnOfOrphans }),
   },
 ];
 
 export const deleteToken: Action<ApiToken> = {
   label: "Delete…", role: "admin", isDangerous: true,
-  run: ({ name }) => openDialog({ title: `Delete token ${name}?`, verb: "Delete", request: () => ["DELETE", `/api-tokens/${pathSegment(name)}`] }),
+  run: ({ name }) => openDialog({ title: `Delete token ${name}?`, verb: "Delete", request: () => ["DELETE", `/api-tokens/${pathSegment(name)}`], done: warnOfOrphans }),
+};
+
+export const revokeJoinToken: Action<ListedJoinToken> = {
+  label: "Revoke…", role: "admin", isDangerous: true,
+  run: ({ id }) => openDialog({ title: `Revoke join token ${id}?`, verb: "Revoke", request: () => ["DELETE", `/join-tokens/${id}`] }),
 };
 
 export const peopleCreations: Creation[] = [

@@ -3,9 +3,9 @@ import { Button } from "../actions.js";
 import { newPassword } from "../actions/people.js";
 import { useAnswer } from "../answer.js";
 import { Refused, callApi } from "../api.js";
-import { type Field, openDialog, showError } from "../dialog.js";
+import { Dialog, type Field, Notes, openDialog, showError } from "../dialog.js";
 import { count, time } from "../format.js";
-import { logoutReason } from "../login.js";
+import { logOut, logoutReason } from "../login.js";
 import { Facts, Section, State } from "../parts.js";
 import { ownRoles } from "../rights.js";
 import { me } from "../store.js";
@@ -60,7 +60,7 @@ async function enableTotp({ name }: User) {
 
 const disableTotp = ({ name }: User) =>
   openDialog({
-    title: "Turn off the second factor?", about: "Your password is then enough to log in. Your recovery codes are deleted.", account: name,
+    title: "Turn off the second factor?", about: "Your recovery codes are deleted. If the cluster requires a second factor, you must then add a new one.", account: name,
     fields: [{ ...CODE, hint: "from the app, or a recovery code" }, PASSWORD], verb: "Turn off",
     request: (values) => ["POST", "/me/totp/disable", values], done: () => "The second factor is off",
   });
@@ -98,6 +98,27 @@ const SecondFactor = ({ of: user }: { of: User }) =>
       <p class="dim">With a second factor, a login also needs a one-time code from an authenticator app.</p>
     </Section>
   );
+
+/** The only page for a user who lacks a required second factor. */
+export function Enrolment() {
+  const { user } = useAnswer<Me>("/me").is ?? me.value!;
+  return (
+    <main class="login">
+      <h1>Add a second factor</h1>
+      {user?.must_enrol ? (
+        <>
+          <p>This cluster requires a one-time code at each login. You need an authenticator app, for example on your phone.</p>
+          <button class="main" onClick={() => void enableTotp(user).catch(showError)}>Turn on…</button>
+        </>
+      ) : (
+        <button class="main" onClick={() => location.reload()}>Continue to the console</button>
+      )}
+      <button onClick={() => logOut("/")}>Log out</button>
+      <Notes />
+      <Dialog />
+    </main>
+  );
+}
 
 export function Account() {
   const { user, session_user, actor, until_ms } = useAnswer<Me>("/me").is ?? me.value!;

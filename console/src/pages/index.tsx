@@ -55,3 +55,5 @@ export function Page() {
       return <Overview />;
   }
 }
+
+export { Enrolment } from "./account.js";

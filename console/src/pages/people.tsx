@@ -1,15 +1,19 @@
-// The settings tabs that say who has access: users, grants, login providers and API tokens.
-import { ActionButtons, Creations } from "../actions.js";
-import { deleteToken, providerActions, removeGrant, userActions } from "../actions/people.js";
-import { type Answer, useList } from "../answer.js";
+// The settings tabs that say who has access: users, grants, login providers, tokens, and the list of all credentials.
+import { ActionButtons, Button, Creations } from "../actions.js";
+import { deleteToken, providerActions, removeGrant, revokeJoinToken, setTotpPolicy, userActions } from "../actions/people.js";
+import { type Answer, useAnswer, useList } from "../answer.js";
+import { time } from "../format.js";
 import { Age, State, Text } from "../parts.js";
 import { roleText } from "../rights.js";
 import { type Column, Table } from "../table.js";
-import type { ApiToken, Grant, LoginProvider, User } from "../types.js";
+import type { ApiToken, Credential, Grant, ListedJoinToken, LoginPolicy, LoginProvider, User } from "../types.js";
 
 const emptyText = ({ is, wrong }: Answer<unknown>, text: string) => <Text of={wrong?.message ?? (is ? text : "Loading…")} />;
 
-const CREATED: Column<{ created_ms: number }> = { title: "Created", by: (it) => it.created_ms, show: (it) => <Age at={it.created_ms} />, right: true, wide: true };
+const CREATED: Column<{ created_ms?: number | null }> = {
+  title: "Created", by: (it) => it.created_ms ?? 0, show: (it) => (it.created_ms ? <Age at={it.created_ms} /> : "unknown"), right: true, wide: true,
+};
+const CREATOR: Column<{ created_by?: string | null }> = { title: "Creator", by: (it) => it.created_by ?? "unknown", wide: true };
 const REACH: Column<{ tag?: string | null }> = {
   title: "Applies to", by: ({ tag }) => tag ?? "",
   show: ({ tag }) => (tag ? <a class="tag" href={`/vms?q=tag:${encodeURIComponent(tag)}`}>{tag}</a> : "whole cluster"),
@@ -17,17 +21,21 @@ const REACH: Column<{ tag?: string | null }> = {
 
 export function Users() {
   const users = useList<User>("/users");
+  const policy = useAnswer<LoginPolicy>("/login-policy").is;
+  const policyButton = policy && (
+    <Button label={policy.require_totp ? "Make second factor optional…" : "Require second factor…"} run={() => setTotpPolicy(!policy.require_totp)} />
+  );
   const roles = (user: User) => user.grants.map(roleText).join(", ");
-  const login = (user: User) => (!user.has_password ? "no password" : user.has_totp ? "password and code" : "password");
+  const login = (user: User) => (!user.has_password ? "no password" : user.has_totp ? "password and code" : user.must_enrol ? "must add a second factor" : "password");
   return (
-    <Table title="Users" rows={users.is ?? []} id={(user) => user.name} sort="user" tools={<Creations of="user" />} texts
+    <Table<User> title="Users" rows={users.is ?? []} id={(user) => user.name} sort="user" tools={<>{policyButton}<Creations of="user" /></>} texts
       empty={emptyText(users, "No users yet. Add one for each person, so that events say who did what.")}
       act={(user) => <ActionButtons of={userActions} it={user} name={user.name} />}
       columns={[
         { title: "User", by: (user) => user.name },
         { title: "Roles", by: roles, show: (user) => roles(user) || <State of="warning">no role</State> },
-        { title: "Login", by: login, show: (user) => (user.has_password ? login(user) : <State of="warning">{login(user)}</State>), wide: true },
-        CREATED,
+        { title: "Login", by: login, show: (user) => (user.has_password && !user.must_enrol ? login(user) : <State of="warning">{login(user)}</State>), wide: true },
+        CREATOR, CREATED,
       ]} />
   );
 }
@@ -44,7 +52,7 @@ export function Grants() {
         { title: "ID", by: (grant) => grant.id, wide: true },
         { title: "Name", by: name, keywords: (grant) => [kind(grant)], show: (grant) => <>{name(grant)} <small>{kind(grant)}</small></> },
         { title: "Role", by: (grant) => grant.role, pick: true },
-        REACH, CREATED,
+        REACH, CREATOR, CREATED,
       ]} />
   );
 }
@@ -73,9 +81,41 @@ export function Tokens() {
       columns={[
         { title: "Token", by: (token) => token.name },
         { title: "Role", by: (token) => token.role, pick: true },
-        REACH, CREATED,
+        REACH, CREATOR, CREATED,
         { title: "Last used", by: (token) => token.last_used_ms ?? 0, show: (token) => <Age at={token.last_used_ms} />, right: true, wide: true },
         { title: "Expires", by: (token) => token.expires_ms ?? Infinity, show: (token) => (token.expires_ms ? new Date(token.expires_ms).toISOString().slice(0, 10) : "never"), right: true },
+      ]} />
+  );
+}
+
+export function JoinTokens() {
+  const tokens = useList<ListedJoinToken>("/join-tokens");
+  return (
+    <Table<ListedJoinToken> title="Join tokens" rows={tokens.is ?? []} id={(token) => token.id} sort="expires" tools={<Creations of="host" />} texts
+      empty={emptyText(tokens, "No join tokens. Adding a host creates one.")}
+      act={(token) => <ActionButtons of={[revokeJoinToken]} it={token} name={token.id} />}
+      columns={[
+        { title: "ID", by: (token) => token.id },
+        { title: "State", by: (token) => (token.used_by ? `used by ${token.used_by}` : token.is_expired ? "expired" : "unused") },
+        CREATOR, CREATED,
+        { title: "Expires", by: (token) => token.expires_ms, show: (token) => time(token.expires_ms), right: true, wide: true },
+      ]} />
+  );
+}
+
+export function Credentials() {
+  const credentials = useList<Credential>("/credentials");
+  const state = (it: Credential) => (it.is_orphaned ? "creator is no longer an admin" : "");
+  return (
+    <Table<Credential> title="Credentials" rows={credentials.is ?? []} id={(it) => `${it.kind} ${it.name}`} sort="-state" texts
+      empty={emptyText(credentials, "No credentials but the admin token, which is in each host's data directory.")}
+      columns={[
+        { title: "Kind", by: (it) => it.kind, pick: true },
+        { title: "Name", by: (it) => it.name, show: (it) => <>{it.name} <small>{it.access}</small></> },
+        CREATOR,
+        { title: "State", by: state, show: (it) => it.is_orphaned && <State of="warning">{state(it)}</State> },
+        CREATED,
+        { title: "To revoke", by: (it) => it.revoke_command, show: (it) => <code>{it.revoke_command}</code>, wide: true },
       ]} />
   );
 }

@@ -92,7 +92,7 @@ fn assert_sees_only_the_office(carol: &mut Browser) {
     assert_eq!(carol.errors().iter().find(|said| said.contains("403") || said.contains("404")), None);
 }
 
-/// The admin creates the user Carol, with a role only for the tag `office`. She turns on one-time codes, each of which
+/// The admin creates the user Carol, with a role only for the tag `office`. She must turn on one-time codes, each of which
 /// works once. She then logs in with the next period's code and with a recovery code, until the admin removes her.
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
@@ -117,6 +117,11 @@ fn a_colleague_logs_in_with_a_code_sees_only_her_vms_and_is_thrown_out() {
     send_password(&mut carol);
     assert_sees_only_the_office(&mut carol);
 
+    click(&mut admin, "main", "Require second factor…");
+    admin.wait_text(&["can do nothing else"]);
+    click(&mut admin, "dialog[open]", "Require");
+    carol.wait_text(&["This cluster requires a one-time code"]);
+
     click(&mut carol, "main", "Turn on…");
     carol.wait_text(&["Scan this code"]);
     let secret = text_of(&mut carol, "dialog .secret");
@@ -127,6 +132,7 @@ fn a_colleague_logs_in_with_a_code_sees_only_her_vms_and_is_thrown_out() {
     carol.wait_text(&["Store your recovery codes"]);
     let recovery_codes = text_of(&mut carol, "dialog .secret");
     click(&mut carol, "dialog[open]", "Done");
+    click(&mut carol, "main", "Continue to the console");
 
     click(&mut carol, "nav", "Log out");
     send_password(&mut carol);
@@ -142,10 +148,18 @@ fn a_colleague_logs_in_with_a_code_sees_only_her_vms_and_is_thrown_out() {
     carol.wait_text(&["desk", "operator on tag office"]);
 
     click(&mut admin, "main", "Remove…");
-    admin.wait_text(&["their sessions end"]);
+    admin.wait_text(&["their sessions and join tokens end"]);
     click(&mut admin, "dialog[open]", "Remove");
     carol.wait_text(&["Your session has ended"]);
     assert!(!carol.text().contains("desk"));
+
+    follow(&mut admin, "/settings?tab=credentials");
+    admin.wait_text(&["To revoke", "holdfast join-token rm"]);
+    follow(&mut admin, "/settings?tab=joins");
+    click(&mut admin, "main", "Revoke…");
+    admin.wait_text(&["No host can join"]);
+    click(&mut admin, "dialog[open]", "Revoke");
+    admin.wait_text(&["No join tokens"]);
 
     assert_same_origin(&carol, &cluster, 1);
     assert_same_origin(&admin, &cluster, 1);

@@ -10,7 +10,7 @@ use holdfast_tests::{record_measurement, until};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-const PAGES: [&str; 18] = [
+const PAGES: [&str; 20] = [
     "/",
     "/hosts",
     "/vms",
@@ -28,6 +28,8 @@ const PAGES: [&str; 18] = [
     "/settings?tab=grants",
     "/settings?tab=providers",
     "/settings?tab=tokens",
+    "/settings?tab=joins",
+    "/settings?tab=credentials",
     "/settings?tab=account",
 ];
 const SECOND: Duration = Duration::from_secs(1);
@@ -245,7 +247,7 @@ fn work_by_keyboard(browser: &mut Browser, cluster: &Cluster) {
     choose(browser, "add host");
     browser.wait_text(&["You get a command"]);
     confirm(browser);
-    browser.wait_text(&["Run this on the new host", "holdfast join "]);
+    browser.wait_text(&["Run this on the new host", " | holdfast join - "]);
 }
 
 fn check_tasks_and_previews(browser: &mut Browser, cluster: &Cluster) {
