@@ -38,7 +38,11 @@ impl Context {
     async fn credentials(self, query: ListQuery) -> Result<List<api::Credential>, ApiError> {
         let map = self.newest_map().await;
         let all = map.credentials().filter_map(|credential| shown(&map, &credential)).collect();
-        query.page(all, map.version, |it: &api::Credential| format!("{} {:>64}", it.kind, it.name))
+        let key = |it: &api::Credential| match it.name.parse::<u64>() {
+            Ok(id) => format!("{} {id:020} {}", it.kind, it.name),
+            Err(_) => format!("{} {}", it.kind, it.name),
+        };
+        query.page(all, map.version, key)
     }
 }
 
