@@ -114,6 +114,7 @@ fn tables_match_their_snapshot() {
         "api-token ls",
         "api-token show graphs",
         "api-token rm graphs",
+        "credential ls",
         "ha show",
         "ha what-if beta",
         "ha disarm --for 2h",

@@ -1,6 +1,6 @@
 //! The creators of credentials. A credential is any way into the cluster (docs/decisions/0166).
 //!
-//! One table serves all kinds, because the records of join tokens, grants and the CHAP account cannot grow. A
+//! A single table serves all kinds, because the records of join tokens, grants and the CHAP account cannot grow. A
 //! credential has no recorded creator if it was created before format 55.
 //!
 //! A join token ends with its creator's access. All other credentials stay, and count as orphaned.

@@ -74,10 +74,11 @@ fn shown(map: &ClusterMap, credential: &Credential) -> Option<api::Credential> {
         created_by: creator.map(|it| it.actor.clone()),
         created_ms: creator.map(|it| it.at).or(created).map(UnixSeconds::as_millis),
         is_orphaned: creator.is_some_and(|it| map.is_orphaned(it)),
-        revoke_command: format!("holdfast {revoke}"),
+        revoke_command: revoke,
     };
     // The kind of these credentials is also the noun of their command.
-    let removable = |kind: &str, name: &str, created| entry(kind, name, created, format!("{kind} rm {name}"));
+    let removable =
+        |kind: &str, name: &str, created| entry(kind, name, created, format!("holdfast {kind} rm {name}"));
 
     Some(match credential {
         Credential::JoinToken(hash) => {
@@ -85,7 +86,7 @@ fn shown(map: &ClusterMap, credential: &Credential) -> Option<api::Credential> {
             let id = token_id(&hash.0);
             match map.format >= Format::V0_2 {
                 true => removable(JOIN_TOKEN_KIND, &id, None),
-                false => entry(JOIN_TOKEN_KIND, &id, None, "admin-token rotate".into()),
+                false => entry(JOIN_TOKEN_KIND, &id, None, "holdfast admin-token rotate".into()),
             }
         }
         Credential::ApiToken(name) => removable("api-token", name, Some(map.api_tokens.get(name)?.created)),
@@ -95,7 +96,7 @@ fn shown(map: &ClusterMap, credential: &Credential) -> Option<api::Credential> {
         }
         Credential::Password(id) => {
             let name = &map.people.users.get(id)?.name;
-            entry("password", name, None, format!("user set {name} --ask-password"))
+            entry("password", name, None, format!("holdfast user set {name} --ask-password"))
         }
         Credential::Grant(id) => {
             removable("grant", &id.0.to_string(), Some(map.people.grants.get(id)?.created))
@@ -105,12 +106,12 @@ fn shown(map: &ClusterMap, credential: &Credential) -> Option<api::Credential> {
         }
         Credential::Chap => {
             // The user name stays out of the command, because it may contain characters that a shell would run.
-            let replace = "chap set --user USER --secret-file FILE --disconnect";
+            let replace = "holdfast chap set --user USER --secret-file FILE --disconnect";
             entry("chap", &map.chap.as_ref()?.user, None, replace.into())
         }
         Credential::Host(id) => {
             let name = map.host_name(*id);
-            entry("host", &name, None, format!("host expel {name}"))
+            entry("host", &name, None, format!("holdfast host expel {name}"))
         }
     })
 }

@@ -211,18 +211,19 @@ fn users_return_with_their_roles_but_without_their_passwords() {
     use holdfast_cluster::{AccessCommand, Command, PasswordHash, PeopleCommand, Role, apply};
     let empty = ClusterMap { cluster: holdfast_types::ClusterId(1), ..ClusterMap::default() };
     let mut old = empty.clone();
-    let mut new = empty;
+    let mut new = ClusterMap { format: holdfast_cluster::Format::KNOWN, ..empty };
 
     let password = Some(PasswordHash("argon".into()));
     let roles = vec![(Role::Operator, Some("lab".into()))];
     let add =
         PeopleCommand::AddUser { name: "bob".into(), password, roles: roles.clone(), now: UnixSeconds(1) };
     apply(&mut old, Command::Access(AccessCommand::People(add))).unwrap();
+    old.people.make_mut().requires_totp = true;
 
     let text = serde_json::to_string(&super::description::Site::of(&old, "offsite")).unwrap();
     assert!(!text.contains("argon"));
 
-    for expected in [1, 0] {
+    for expected in [2, 0] {
         let sites = vec![StoredSite { text: text.clone(), ..site("first") }];
         let inventory = Inventory { sites, ..Inventory::default() };
         let plan =
@@ -231,6 +232,7 @@ fn users_return_with_their_roles_but_without_their_passwords() {
         plan.settings.into_iter().for_each(|command| _ = apply(&mut new, command).unwrap());
     }
 
+    assert!(new.people.requires_totp);
     let bob = new.people.user_named("bob").unwrap();
     assert_eq!(
         (&bob.password, new.people.rights_of(&bob.person(), Role::Admin)),
