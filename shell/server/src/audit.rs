@@ -27,8 +27,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 const UNLOGGED_QUERIES: &[&str] = &[
     "/v1/api-tokens",
     "/v1/chap",
+    "/v1/credentials",
     "/v1/grants",
     "/v1/imports/{task}",
+    "/v1/join-tokens",
+    "/v1/login-policy",
     "/v1/login-providers",
     "/v1/uploads/{upload}",
     "/v1/users",
