@@ -50,7 +50,7 @@ function Report({ of: { summary, conclusion, causes, lines, other_moments, missi
     <div class="diagnosis">
       {causes.filter((cause) => cause.is_break_in).map((cause) => <p key={cause.title}><State of="critical">Act first: {cause.title}</State></p>)}
       {summary.outcome && <h2>{summary.outcome}</h2>}
-      {!main?.is_break_in && <h2>{main ? `Cause (${main.confidence}): ${main.title}` : capitalised(summary.headline)}</h2>}
+      {!main?.is_break_in && <h2>{main && summary.verdict === "cause-found" ? `Cause (${main.confidence}): ${main.title}` : capitalised(summary.headline)}</h2>}
       {conclusion?.other_faults.map((fault) => <p key={fault}>Also: <Text of={fault} /></p>)}
       {conclusion && causes.filter((cause) => !cause.is_break_in).slice(0, 2).map((cause) => <p key={cause.title}>In the logs ({cause.confidence}): {cause.title}</p>)}
       {silent_hosts.length > 0 && <p><State of="warning">No logs came from {silent_hosts.join(", ")}</State></p>}

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use holdfast_evidence::civil::MICROS;
 use holdfast_evidence::read::{Limits, Notice, NoticeKind, Progress, SourceError, read_all};
 
-use crate::causes::{Cause, Edge, connected, graph, rank};
+use crate::causes::{Cause, Edge, connected, graph, main_cause, rank};
 use crate::clocks;
 use crate::computed::{self, Boot};
 use crate::facts::{self, Fact, id_matches};
@@ -23,7 +23,8 @@ use crate::rulebook::Rulebook;
 use crate::rules::{FactRole, RuleError, RuleSet, Severity};
 use crate::scan::{FileReport, scan};
 use crate::selection::{Input, Quotes, Selection};
-use crate::verdict::{Findings, context, outcome};
+use crate::verdict::{Findings, act, context};
+use crate::vocabulary::Vocabulary;
 use crate::window::{TimeArg, Window, host_has_evidence};
 use crate::words::Localised;
 
@@ -132,6 +133,7 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
 
     let builder = Builder {
         knowledge,
+        words: &rules.vocabulary,
         files,
         settled,
         all: &all,
@@ -220,13 +222,6 @@ fn facts_of_moment(
     kept.into_iter().map(|i| all[i].clone()).collect()
 }
 
-/// Returns the cause that the headline names. A break-in that explains no damage yields to a cause that does.
-fn main_cause(causes: &[Cause]) -> Option<&Cause> {
-    let explains =
-        |cause: &&Cause| cause.consequence_of.is_none() && !(cause.is_break_in && cause.explains.is_empty());
-    causes.iter().find(explains).or(causes.first())
-}
-
 /// Returns the causes that get advice: the break-ins, and then the first three others.
 fn leading(causes: &[Cause]) -> impl Iterator<Item = &Cause> {
     let own = causes.iter().filter(|cause| !cause.is_break_in && cause.consequence_of.is_none());
@@ -235,6 +230,7 @@ fn leading(causes: &[Cause]) -> impl Iterator<Item = &Cause> {
 
 struct Builder<'a> {
     knowledge: &'a Knowledge,
+    words: &'a Vocabulary,
     files: &'a [FileReport],
     settled: &'a Resolver,
     /// All facts in the window.
@@ -274,13 +270,18 @@ impl Builder<'_> {
             })
             .collect();
         let unread = notices_out.iter().filter(|n| n.is_unread()).count() as u64;
-        let (verdict, headline) = self.verdict(causes, &quotes, unread);
+        let findings = self.findings(&quotes, unread);
+        let (verdict, headline) = findings.verdict(causes);
+        let time = |fact: &Fact| fact.start.map(|start| self.format_host_time(&fact.host, start));
+        let outcome = main_cause(causes).and_then(|cause| findings.outcome(cause, &time));
+        let aside = self.aside.iter().map(|cause| context(cause, self.facts, &quotes));
+        let context = quotes.act.iter().map(act).chain(aside).collect();
 
         Report {
             summary: Summary {
                 verdict,
-                outcome: main_cause(causes).and_then(|cause| outcome(cause, self.facts)),
-                context: self.aside.iter().map(|cause| context(cause, self.facts, &quotes)).collect(),
+                outcome,
+                context,
                 moment: quotes.at.map(|m| self.format_cluster_time(m)),
                 is_moment_given: self.window.at.is_some(),
                 headline: headline.en,
@@ -306,6 +307,7 @@ impl Builder<'_> {
             missing_evidence: self.missing(causes, edges, &quotes, notices),
             recommendations: self.recommendations(causes),
             notices: notices_out,
+            leads: quotes.leads,
             lines: quotes.lines,
             other_moments: quotes.other_moments,
             recurring: quotes.recurring,
@@ -313,22 +315,17 @@ impl Builder<'_> {
         }
     }
 
-    fn verdict(&self, causes: &[Cause], quotes: &Quotes, unread_files: u64) -> (Verdict, Localised) {
-        if let Some(cause) = main_cause(causes) {
-            return (Verdict::CauseFound, Localised::both(cause.title.clone(), cause.title_zh.clone()));
-        }
+    fn findings<'q>(&'q self, quotes: &'q Quotes, unread_files: u64) -> Findings<'q> {
         let time = |micros| self.format_cluster_time(micros);
-        let missed_logs = self.window.missed_logs().map(|(first, last)| (time(first), time(last)));
-        let has_clock = self.window.has_clock();
         Findings {
             facts: self.facts,
             quotes,
+            words: self.words,
             excluded_facts: self.outside,
             unread_files,
-            has_clock,
-            missed_logs,
+            has_clock: self.window.has_clock(),
+            missed_logs: self.window.missed_logs().map(|(first, last)| (time(first), time(last))),
         }
-        .verdict()
     }
 
     /// Returns the recommendations, sorted by urgency. Within each urgency, likelier causes come first and
@@ -477,6 +474,7 @@ impl Builder<'_> {
             unexplained: self.ids(&cause.unexplained),
             supports: self.ids(&cause.supports),
             contradicts: self.ids(&cause.contradicts),
+            reason_unknown: cause.reason_unknown,
             is_break_in: cause.is_break_in,
             consequence_of: cause.consequence_of.clone(),
             single_points_of_failure: weak_points.collect(),

@@ -98,7 +98,7 @@ impl Annotator {
     pub fn annotate(&self, message: &str) -> Annotation {
         let capture = |pattern: &Regex| Some(pattern.captures(message)?.get(1)?.as_str().trim().to_owned());
         let mut objects: Vec<String> = Vec::new();
-        for object in self.object.find_iter(message).map(|found| found.as_str().trim_end_matches('.')) {
+        for object in self.objects(message) {
             if objects.len() < MAX_OBJECTS && !objects.iter().any(|known| known == object) {
                 objects.push(object.to_owned());
             }
@@ -113,6 +113,11 @@ impl Annotator {
                 .and_then(|n| n.parse().ok())
                 .filter(|n| DURATIONS.contains(n)),
         }
+    }
+
+    /// Returns the paths, addresses, units and devices that a message names.
+    pub fn objects<'m>(&self, message: &'m str) -> impl Iterator<Item = &'m str> {
+        self.object.find_iter(message).map(|found| found.as_str().trim_end_matches('.'))
     }
 
     /// Returns the words of a message that stand for a table entry, and that entry. Prefers an error's text to its

@@ -67,6 +67,8 @@ pub struct Cause {
     pub contradicts: Vec<usize>,
     /// True if only one kind of fact supports this cause and none of those facts is critical.
     pub thin_evidence: bool,
+    /// True if the roots are only symptoms.
+    pub reason_unknown: bool,
     /// True if the cause is an intruder.
     pub is_break_in: bool,
     /// True if any fault just before this cause may have led to it.
@@ -266,6 +268,13 @@ pub fn path_to_worst<'c>(cause: &'c Cause, facts: &[Fact]) -> Vec<(usize, Option
     worst.into_iter().flatten().rev().collect()
 }
 
+/// Returns the cause that the headline names. A break-in that explains no damage yields to a cause that does.
+pub fn main_cause(causes: &[Cause]) -> Option<&Cause> {
+    let explains =
+        |cause: &&Cause| cause.consequence_of.is_none() && !(cause.is_break_in && cause.explains.is_empty());
+    causes.iter().find(explains).or(causes.first())
+}
+
 /// Returns the facts in `seeds`, their direct and indirect causes, and the effects of all these facts.
 pub fn connected(edges: &[Edge], seeds: impl Iterator<Item = usize>) -> BTreeSet<usize> {
     let (down, up) = neighbours(edges);
@@ -373,6 +382,7 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
             supports,
             contradicts,
             thin_evidence: thin,
+            reason_unknown: rule.reason_unknown,
             is_break_in: rule.break_in,
             may_be_effect: rule.may_be_effect,
             consequence_of: None,

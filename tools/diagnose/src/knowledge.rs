@@ -58,6 +58,9 @@ pub struct CauseRule {
     pub(crate) base: f64,
     /// Summary in one sentence.
     pub title: String,
+    /// True if the roots show only that something failed, and not why. The report then establishes no cause.
+    #[serde(default)]
+    pub(crate) reason_unknown: bool,
     pub(crate) roots: Vec<String>,
     #[serde(default)]
     pub(crate) all: Vec<String>,
@@ -319,5 +322,21 @@ impl CauseRule {
             line("to do", format!("[{}] {}: {}", advice.urgency, advice.owner, advice.text));
         }
         out
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rules::{FactRole, RuleSet};
+
+    #[test]
+    fn a_cause_whose_roots_are_only_symptoms_says_that_its_reason_is_not_in_the_evidence() {
+        let rules = RuleSet::read(Vec::new()).expect("the rules compile");
+        let is_symptom = |id: &String| rules.rules.iter().any(|it| it.id == *id && it.role != FactRole::Trigger);
+        for cause in Knowledge::read(Vec::new(), Vec::new()).expect("the knowledge is valid").causes {
+            assert!(cause.reason_unknown || !cause.roots.iter().all(is_symptom), "{}", cause.id);
+            assert!(!cause.reason_unknown || cause.title.ends_with("not in the evidence"), "{}", cause.id);
+        }
     }
 }

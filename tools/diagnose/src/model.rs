@@ -32,6 +32,8 @@ pub struct Report {
     pub recommendations: Vec<RecommendationOut>,
     /// Problems encountered while reading the bundle.
     pub notices: Vec<NoticeOut>,
+    /// The few lines that most likely hold the reason, the likeliest first. A lead with rank 0 is of another moment.
+    pub leads: Vec<Quote>,
     /// The lines of the chosen moment: those with a clock in the order of time, the others by file.
     pub lines: Vec<Quote>,
     /// The moments that were not chosen, the most important first.
@@ -50,9 +52,9 @@ pub enum Verdict {
     CauseFound,
     /// A program states the reason for its failure.
     ReasonGiven,
-    /// A line or fact reports trouble, and no reason was found.
+    /// A line or fact shows a failure, and no reason was found.
     SomethingFailed,
-    /// No new line reports trouble.
+    /// No line shows a new failure.
     #[default]
     NothingNew,
 }
@@ -67,7 +69,7 @@ pub struct Summary {
     pub headline_zh: String,
     /// The rank of the cause that the headline names.
     pub main_cause: Option<usize>,
-    /// The worst damage that the cause explains, and how long after its first sign it came.
+    /// The failure that goes with the main cause, with its host and time. Without a cause, the headline names the failure.
     pub outcome: Option<Localised>,
     /// The faults and operator actions that rules have found, but that do not explain the most important lines.
     pub context: Vec<Localised>,
@@ -193,6 +195,8 @@ pub struct CauseOut {
     pub supports: Vec<String>,
     /// IDs of the facts that contradict this cause.
     pub contradicts: Vec<String>,
+    /// True if the roots are only symptoms, so that the cause does not count as established.
+    pub reason_unknown: bool,
     /// True if the cause is an intruder. Such a cause is reported whenever it happened.
     pub is_break_in: bool,
     /// ID of another cause that led to this one.
@@ -315,6 +319,24 @@ pub struct Quote {
     #[serde(flatten)]
     pub annotation: Annotation,
     pub evidence: Proof,
+}
+
+impl Quote {
+    /// Returns false if the message is only a placeholder for bytes or for a silence.
+    pub fn has_text(&self) -> bool {
+        self.title.is_none() || !(self.message.starts_with('<') && self.message.ends_with('>'))
+    }
+
+    /// Returns true for a complaint that no rule knows, and that also came on other days.
+    pub fn is_usual(&self) -> bool {
+        self.history.is_some() && self.fact.is_none()
+    }
+
+    /// Returns the unit of systemd with whose name the message begins.
+    pub fn unit(&self) -> Option<&str> {
+        let (first, _) = self.message.split_once(": ")?;
+        [".service", ".mount", ".socket"].iter().any(|ending| first.ends_with(ending) && !first.contains(' ')).then_some(first)
+    }
 }
 
 /// A moment that the report is not about.

@@ -61,7 +61,7 @@ const HOST_DATA: &str = "var/lib/holdfast/";
 const HALF_YEAR: i64 = 182 * DAY_SECONDS * MICROS;
 /// Tolerance when a log with uptimes is fitted into a boot.
 const BOOT_SLACK: i64 = 3600 * MICROS;
-const UNKNOWN_HOST: &str = "unknown-host";
+pub(crate) const UNKNOWN_HOST: &str = "unknown-host";
 
 impl Resolver {
     /// Resolves the hosts, years, zones and boot times of all files. `date` is the time of the incident, in

@@ -1,23 +1,32 @@
 //! Chooses the verdict of a report and words its headline.
 //!
+//! The first sentence says what failed, where and when, or that nothing is known to have failed (docs/decisions/0163).
 //! "No sign of an incident" requires timestamped lines in the window, files that were read whole, and no line anywhere
 //! that reports an error or repeats a warning.
 
 use holdfast_evidence::civil::MICROS;
 
-use crate::causes::{Cause, path_to_worst};
+use crate::causes::{Cause, main_cause, path_to_worst};
 use crate::facts::Fact;
-use crate::missing_evidence::{is_warning_sign, needs_explanation};
-use crate::model::Verdict;
+use crate::model::{Quote, Verdict};
+use crate::report::wrap::{COLUMNS, columns, truncate_words};
+use crate::resolve::UNKNOWN_HOST;
 use crate::rules::Severity;
-use crate::selection::{BEFORE, Quotes};
+use crate::selection::{Act, BEFORE, Quotes};
+use crate::vocabulary::Vocabulary;
 use crate::words::Localised;
 
-/// The state of the evidence, for a report without a cause.
+/// Minimum width of the part of a line that a headline quotes, even if the headline then needs a second row.
+const MIN_GIST_COLUMNS: usize = 32;
+/// Maximum width of a quoted command or reason.
+const QUOTE_COLUMNS: usize = 160;
+
+/// The state of the evidence.
 pub struct Findings<'a> {
     /// The facts of the moment.
     pub facts: &'a [Fact],
     pub quotes: &'a Quotes,
+    pub words: &'a Vocabulary,
     /// Number of facts that `--since`, `--until` or `--host` exclude.
     pub excluded_facts: usize,
     /// Number of files that were not read whole.
@@ -28,75 +37,112 @@ pub struct Findings<'a> {
 }
 
 impl Findings<'_> {
-    /// Returns the verdict and headline for a report without a main cause. The strongest statement that holds wins: a
-    /// program's own reason, repeating complaints, errors, warnings, or nothing new.
-    pub fn verdict(&self) -> (Verdict, Localised) {
-        let Quotes { lines, is_incident, .. } = self.quotes;
-        // A usual error beside a new warning does not make that warning a failure.
-        let worst = lines
-            .iter()
-            .filter(|line| line.history.is_none() || line.rank == 1)
-            .map(|line| line.severity)
-            .max()
-            .unwrap_or(Severity::Info);
-        let has_failed =
-            worst >= Severity::Error || self.facts.iter().any(|f| needs_explanation(f.severity, f.role));
-        let has_warned =
-            worst == Severity::Warning || self.facts.iter().any(|f| is_warning_sign(f.severity, f.role));
-
-        let ranked = |rank| lines.iter().find(|line| line.rank == rank);
-        if let Some(line) = self.quotes.reason.and_then(ranked) {
-            let speaker = if line.speaker.is_empty() { line.evidence.file_name() } else { &line.speaker };
-            let headline = Localised::new(
-                "No cause is established. The reason that {speaker} gives: “{reason}”",
-                &[("speaker", &speaker), ("reason", &line.message.trim())],
-            );
-            return (Verdict::ReasonGiven, headline);
+    /// Returns the verdict and the headline. The strongest statement that holds wins: a cause, a program's own reason, a
+    /// failure, or nothing new.
+    pub fn verdict(&self, causes: &[Cause]) -> (Verdict, Localised) {
+        if let Some(cause) = main_cause(causes) {
+            // A break-in is a finding of its own, even if the failure is known only by its symptoms.
+            let is_found = !cause.reason_unknown || causes.iter().any(|it| it.is_break_in);
+            let verdict = if is_found { Verdict::CauseFound } else { Verdict::SomethingFailed };
+            return (verdict, Localised::both(cause.title.clone(), cause.title_zh.clone()));
         }
-
-        if let Some(history) = self.shared_history() {
-            let headline = Localised::new(
-                "No cause is established. The complaints here repeat: the heaviest came {history}",
-                &[],
-            );
-            return (Verdict::SomethingFailed, headline.with("history", history));
-        }
-
-        let headline = if has_failed && !is_incident {
-            Localised::new(
-                "New lines report errors, which may be harmless. No cause is established; --at narrows the search",
-                &[],
-            )
-        } else if has_failed {
-            Localised::new("Something failed. No cause is established; read the lines below", &[])
-        } else if has_warned {
-            Localised::new("There are signs of trouble. No cause is established; read the lines below", &[])
-        } else {
+        let Some(failure) = self.ranked(self.quotes.failure) else {
             return (Verdict::NothingNew, self.nothing_new_headline());
         };
-        (Verdict::SomethingFailed, headline)
+
+        let reason = self.ranked(self.quotes.reason);
+        let headline = match (reason.and_then(|line| Some((line, line.annotation.stated_reason.as_ref()?))), &failure.history) {
+            (Some((line, reason)), _) if line.rank != failure.rank => Localised::new(
+                "{what}; no cause is established, but {speaker} says “{reason}”",
+                &[("speaker", &speaker(line)), ("reason", &truncate_words(reason, QUOTE_COLUMNS))],
+            ),
+            (_, Some(history)) => {
+                Localised::new("{what} ({history}); the cause is not established", &[]).with("history", history)
+            }
+            _ => Localised::new("{what}; the cause is not established", &[]),
+        };
+        let verdict = if reason.is_some() { Verdict::ReasonGiven } else { Verdict::SomethingFailed };
+        (verdict, self.describe(failure, headline))
     }
 
-    /// Returns the headline for a moment in which no new line reports trouble.
-    fn nothing_new_headline(&self) -> Localised {
-        let Quotes { lines, other_moments, recurring, .. } = self.quotes;
-        let has_trouble =
-            other_moments.iter().flat_map(|moment| &moment.lines).any(|line| line.severity > Severity::Info);
+    /// Says what failed in a report that has a cause. `time` formats the start of a fact.
+    pub fn outcome(&self, cause: &Cause, time: &dyn Fn(&Fact) -> Option<String>) -> Option<Localised> {
+        worst_effect(cause, self.facts, time).or_else(|| {
+            let line = self.ranked(self.quotes.failure.or(Some(1)))?;
+            Some(self.describe(line, Localised::both("{what}".into(), "{what}".into())))
+        })
+    }
 
-        match &self.missed_logs {
-            Some((a, b)) => Localised::new(
+    fn ranked(&self, rank: Option<usize>) -> Option<&Quote> {
+        self.quotes.lines.iter().find(|line| Some(line.rank) == rank)
+    }
+
+    /// Begins a sentence with the host and time of a line, and replaces `{what}` by what that line says.
+    fn describe(&self, line: &Quote, sentence: Localised) -> Localised {
+        let sentence = placed(&place(line), sentence);
+        let room = COLUMNS.saturating_sub(columns(&sentence.en.replace("{what}", ".")));
+
+        let what = match (&line.title, line.unit()) {
+            (Some(title), _) => {
+                // A long title explains itself after a colon.
+                let is_long = columns(&title.en) > room;
+                let short = |text: &str, colon| text.split(colon).next().filter(|_| is_long).unwrap_or(text).to_owned();
+                Localised::both(short(&title.en, ": "), short(&title.zh, "："))
+            }
+            (None, Some(unit)) if self.words.reports_stop(&line.message) => {
+                Localised::new("{unit} failed", &[("unit", &unit)])
+            }
+            (None, _) => {
+                let words = Localised::new("{speaker} reports “{gist}”", &[("speaker", &speaker(line))]);
+                let room = room.saturating_sub(columns(&words.en.replace("{gist}", "")));
+                let gist = self.gist(line.message.trim(), room.max(MIN_GIST_COLUMNS));
+                words.with("gist", &Localised::both(gist.clone(), gist))
+            }
+        };
+        sentence.with("what", &what)
+    }
+
+    /// Returns at most `room` columns of a message. If its first word of error would be cut off, starts at that clause.
+    fn gist(&self, message: &str, room: usize) -> String {
+        let keyword = self.words.first_keyword(message).filter(|at| *at > room / 2 && columns(message) > room);
+        let clause = keyword.and_then(|at| {
+            let ends = [": ", "] ", "|", ", "].map(|end| message[..at].rfind(end).map(|start| start + end.len()));
+            ends.into_iter().flatten().max()
+        });
+        match clause {
+            Some(start) => format!("...{}", truncate_words(&message[start..], room - "...".len())),
+            None => truncate_words(message, room),
+        }
+    }
+
+    /// Returns the headline for a moment in which no line shows a new failure.
+    fn nothing_new_headline(&self) -> Localised {
+        let Quotes { lines, leads, other_moments, recurring, .. } = self.quotes;
+        if let Some((a, b)) = &self.missed_logs {
+            return Localised::new(
                 "no log line lies in that time: the logs reach from {a} to {b}",
                 &[("a", a), ("b", b)],
-            ),
-            None if has_trouble => Localised::new(
-                "No new line reports trouble at this time, but lines at other moments do. No cause is established",
+            );
+        }
+
+        let has_trouble =
+            other_moments.iter().flat_map(|moment| &moment.lines).any(|line| line.severity > Severity::Info);
+        match leads.first().or(lines.first()) {
+            Some(line @ Quote { history: Some(history), .. }) => Localised::new(
+                "Nothing new failed, and no cause is established. The complaint of {place} came {history}",
                 &[],
-            ),
-            None if !lines.is_empty() => {
-                Localised::new("No cause is established, and no new line has a word of error", &[])
+            )
+            .with("history", history)
+            .with("place", &place(line)),
+            Some(line) => {
+                Localised::new("Nothing is known to have failed, and no cause is established. Most unusual: {place}", &[])
+                    .with("place", &place(line))
+            }
+            None if has_trouble => {
+                Localised::new("Nothing failed at this time, but lines at other moments report trouble", &[])
             }
             None if !recurring.is_empty() => {
-                Localised::new("Nothing is new, but complaints repeat throughout the logs", &[])
+                Localised::new("Nothing new failed, but complaints repeat throughout the logs", &[])
             }
             None if !self.has_clock => Localised::new(
                 "no line of this input has a time that can be read: nothing can be said about an incident",
@@ -113,13 +159,55 @@ impl Findings<'_> {
             None => Localised::new("no sign of an incident in this evidence", &[]),
         }
     }
+}
 
-    /// Returns the history of the heaviest complaint, if every complaint of the moment also occurred on other days.
-    fn shared_history(&self) -> Option<&Localised> {
-        let mut complaints = self.quotes.lines.iter().filter(|line| line.severity > Severity::Info);
-        let heaviest = complaints.clone().min_by_key(|line| line.rank)?;
-        heaviest.history.as_ref().filter(|_| complaints.all(|line| line.history.is_some()))
+fn speaker(line: &Quote) -> &str {
+    if line.speaker.is_empty() { line.evidence.file_name() } else { &line.speaker }
+}
+
+/// Returns the host and time of a line. Its file and number stand in for a time that is unknown.
+fn place(line: &Quote) -> Localised {
+    let when = match (&line.at, line.uptime_seconds) {
+        (Some(at), _) => Localised::both(day_and_time(at), day_and_time(at)),
+        (None, Some(seconds)) => Localised::new("{s} s after the boot", &[("s", &seconds)]),
+        (None, None) if line.evidence.line == 0 => Localised::new("in {file}", &[("file", &line.evidence.file_name())]),
+        (None, None) => Localised::new(
+            "in line {n} of {file}",
+            &[("n", &line.evidence.line), ("file", &line.evidence.file_name())],
+        ),
+    };
+    on_host(&line.host, when)
+}
+
+/// Puts the name of a host before a time, if the name is known.
+fn on_host(host: &str, when: Localised) -> Localised {
+    if ["", UNKNOWN_HOST, "cluster"].contains(&host) {
+        return when;
     }
+    Localised::both(format!("{host}, {}", when.en), format!("{host}，{}", when.zh))
+}
+
+fn placed(place: &Localised, text: Localised) -> Localised {
+    Localised::both(format!("{}: {}", place.en, text.en), format!("{}：{}", place.zh, text.zh))
+}
+
+/// Returns `2016-01-07 18:14:49` for `2016-01-07T18:14:49+08:00`.
+fn day_and_time(at: &str) -> String {
+    at.get(..19).unwrap_or(at).replace('T', " ")
+}
+
+/// Mentions a deliberate act that came just before the trouble.
+pub fn act(Act { quote, seconds }: &Act) -> Localised {
+    let command = quote.message.split_once("COMMAND=").map_or(&*quote.message, |(_, command)| command);
+    Localised::new(
+        "Seen {s} s earlier, a deliberate act ({file}:{n}): “{command}”",
+        &[
+            ("s", seconds),
+            ("file", &quote.evidence.file_name()),
+            ("n", &quote.evidence.line),
+            ("command", &truncate_words(command.trim(), QUOTE_COLUMNS)),
+        ],
+    )
 }
 
 /// Mentions a cause that was set aside, with its distance from the heaviest line.
@@ -135,8 +223,9 @@ pub fn context(cause: &Cause, facts: &[Fact], quotes: &Quotes) -> Localised {
     words.with("title", &Localised::both(cause.title.clone(), cause.title_zh.clone()))
 }
 
-/// Says what the worst effect of a cause was, and how long after the first dated step it came.
-pub fn outcome(cause: &Cause, facts: &[Fact]) -> Option<Localised> {
+/// Says what the worst effect of a cause was, and how long after the first dated step it came. Returns `None` unless that
+/// effect is critical.
+fn worst_effect(cause: &Cause, facts: &[Fact], time: &dyn Fn(&Fact) -> Option<String>) -> Option<Localised> {
     let path = path_to_worst(cause, facts);
     let steps = Vec::from_iter(
         path.iter().map(|(fact, _)| &facts[*fact]).filter(|fact| !fact.standing && fact.start.is_some()),
@@ -160,21 +249,20 @@ pub fn outcome(cause: &Cause, facts: &[Fact]) -> Option<Localised> {
     }
 
     let seconds = ((last.start? - first.start?).max(0) + MICROS / 2) / MICROS;
-    let place = if last.title.contains(&last.host) || last.host == "cluster" {
-        String::new()
-    } else {
-        format!("{}: ", last.host)
-    };
+    let at = day_and_time(&time(last)?);
+    let host = if last.title.contains(&last.host) { "" } else { &last.host };
+    let place = on_host(host, Localised::both(at.clone(), at));
 
     // The two titles differ by language, so each language's template is filled separately.
     let words = Localised::new("{effect}, {s} s after {sign}", &[("s", &seconds)]);
     let fill = |text: &str, effect: &str, sign: &str| {
         let (before, rest) = text.split_once("{effect}")?;
         let (between, after) = rest.split_once("{sign}")?;
-        Some(format!("{place}{before}{effect}{between}{sign}{after}"))
+        Some(format!("{before}{effect}{between}{sign}{after}"))
     };
-    Some(Localised::both(
+    let text = Localised::both(
         fill(&words.en, &last.title, &first.title)?,
         fill(&words.zh, &last.title_zh, &first.title_zh)?,
-    ))
+    );
+    Some(placed(&place, text))
 }

@@ -24,6 +24,9 @@ struct WordFile {
     lifecycle: String,
     stopped: String,
     tolerated: String,
+    background: String,
+    deliberate: String,
+    reading: String,
     subsystems: String,
     forking: Vec<String>,
 }
@@ -40,6 +43,9 @@ pub struct Vocabulary {
     lifecycle: Regex,
     stopped: Regex,
     tolerated: Regex,
+    background: Regex,
+    deliberate: Regex,
+    reading: Regex,
     subsystems: Regex,
     forking: Vec<String>,
 }
@@ -64,6 +70,9 @@ impl Vocabulary {
             lifecycle: Regex::new(&file.lifecycle)?,
             stopped: Regex::new(&file.stopped)?,
             tolerated: Regex::new(&file.tolerated)?,
+            background: Regex::new(&file.background)?,
+            deliberate: Regex::new(&file.deliberate)?,
+            reading: Regex::new(&file.reading)?,
             subsystems: Regex::new(&file.subsystems)?,
             forking: file.forking,
         })
@@ -114,6 +123,22 @@ impl Vocabulary {
     /// Returns true if a program calls its own error harmless.
     pub fn is_tolerated(&self, message: &str) -> bool {
         self.tolerated.is_match(message)
+    }
+
+    /// Returns true for a program or message whose complaints a healthy host logs too.
+    pub fn is_background(&self, text: &str) -> bool {
+        self.background.is_match(text)
+    }
+
+    /// Returns true if a message records a command or task that somebody has started, and that may change the host.
+    pub fn is_deliberate(&self, message: &str) -> bool {
+        self.deliberate.is_match(message) && !self.reading.is_match(message)
+    }
+
+    /// Returns the offset of the first keyword in a message, whatever its context.
+    pub fn first_keyword(&self, message: &str) -> Option<usize> {
+        let lower = message.to_ascii_lowercase();
+        self.keywords.iter().filter_map(|keyword| lower.find(&keyword.text)).min()
     }
 
     /// Returns true if a text names a program or driver that storage, clustering or virtual machines depend on.

@@ -20,6 +20,7 @@ pub fn translate(report: &mut Report) {
         report.lines.iter_mut().chain(report.other_moments.iter_mut().flat_map(|moment| &mut moment.lines));
     lines
         .chain(&mut report.recurring)
+        .chain(&mut report.leads)
         .flat_map(|line| line.title.iter_mut().chain(&mut line.because).chain(&mut line.history))
         .for_each(switch);
     report.facts.iter_mut().map(|f| &mut f.refuted_by).for_each(switch);

@@ -1,28 +1,32 @@
-//! The first screen of the report: the verdict, the lines of the moment in the order of time, and what to do.
+//! The first screen of the report: the verdict, the likeliest lines, the lines of the moment in the order of time, and
+//! what to do.
 //!
 //! The lines are quoted, never paraphrased, and each cites its file and line. The most important ones that fit are shown.
 
 use holdfast_why::format_utc;
 
 use super::Lang;
-use super::lines::{self, citation, time_of_day};
+use super::lines::{self, Leads, citation, time_of_day};
 use super::wrap::{COLUMNS, paragraph, rows, truncate};
-use crate::model::{CauseOut, Quote, Report};
+use crate::model::{CauseOut, Quote, Report, Verdict};
 
 /// Number of rows, not counting empty ones, that the screen aims at.
 const ROWS: usize = 25;
 /// Minimum number of rows for the quoted lines, however long the rest of the screen is.
 const MIN_LINE_ROWS: usize = 17;
+/// Number of rows that the opening sentences and the leads share, and the minimum for the leads.
+const TOP_ROWS: usize = 6;
+const MIN_LEAD_ROWS: usize = 3;
 /// Maximum number of entries in each list at the foot of the screen.
 const MAX_LISTED: usize = 3;
 
 pub fn render(report: &Report, lang: Lang) -> String {
-    let head = head(report, lang);
+    let (head, leads) = head(report, lang);
     let foot = foot(report, lang);
     let others = |lines| other_moments(report, lang, lines) + &repeated(report, lang, 0..1);
     let room = ROWS.saturating_sub(rows(&head) + rows(&others(0)));
     let room = room.saturating_sub(rows(&foot)).max(MIN_LINE_ROWS.min(room)).max(MIN_LINE_ROWS / 2);
-    let lines = lines::fitting(report, lang, room);
+    let lines = lines::fitting(report, lang, room, &leads);
     // The other moments get the rows that are left.
     let left = room.saturating_sub(rows(&lines)) + rows(&others(0));
     let others =
@@ -32,37 +36,48 @@ pub fn render(report: &Report, lang: Lang) -> String {
     Vec::from_iter([head, lines, others, foot].into_iter().filter(|part| !part.is_empty())).join("\n")
 }
 
-/// Returns the sentences that open a report: the break-ins, the outcome, and the cause or verdict.
+/// Returns all sentences at the top of a report.
 pub fn sentences(report: &Report, lang: Lang) -> Vec<String> {
+    [opening(report, lang), remarks(report, lang)].concat()
+}
+
+/// Returns the sentences that open a report: the failure, the cause or verdict, and the break-ins.
+fn opening(report: &Report, lang: Lang) -> Vec<String> {
     let summary = &report.summary;
     let headline = lang.pick(&summary.headline, &summary.headline_zh);
     let (main, others): (Vec<&CauseOut>, Vec<&CauseOut>) =
         report.causes.iter().partition(|it| Some(it.rank) == summary.main_cause);
-    let title = |cause: &CauseOut| lang.pick(&cause.title, &cause.title_zh).to_owned();
+    let act_first = |cause| format!("{}{}", lang.pick("Act first: ", "首先处理："), break_in(report, cause, lang));
 
     let mut out = Vec::from_iter(summary.outcome.iter().map(ToString::to_string));
     out.push(match main.first() {
-        Some(cause) if cause.is_break_in => {
-            format!("{}{}", lang.pick("Act first: ", "首先处理："), break_in(report, cause, lang))
+        Some(cause) if cause.is_break_in => act_first(cause),
+        Some(cause) if summary.verdict == Verdict::CauseFound => {
+            format!("{} ({}): {headline}", lang.pick("Cause", "原因"), cause.confidence)
         }
-        Some(cause) => format!("{} ({}): {headline}", lang.pick("Cause", "原因"), cause.confidence),
+        Some(_) => format!("{}{headline}", lang.pick("No cause yet: ", "尚无原因：")),
+        // The name of a host keeps its spelling.
+        None if report.hosts.iter().any(|host| headline.starts_with(&format!("{}, ", host.name))) => headline.to_owned(),
         None => capitalise(headline),
     });
-    for cause in others.iter().filter(|cause| cause.is_break_in) {
-        out.push(format!("{}{}", lang.pick("Act first: ", "首先处理："), break_in(report, cause, lang)));
-    }
+    out.extend(others.into_iter().filter(|cause| cause.is_break_in).map(act_first));
+    out.into_iter().map(|sentence| sentence + lang.pick(".", "。")).collect()
+}
 
+/// Returns the sentences about further faults and causes, and about what came before the failure.
+fn remarks(report: &Report, lang: Lang) -> Vec<String> {
     let further = report.conclusion.iter().flat_map(|conclusion| &conclusion.other_faults);
-    out.extend(
+    let mut out = Vec::from_iter(
         further.map(|fault| format!("{}{}", lang.pick("Also: ", "另外："), fault.trim_end_matches('.'))),
     );
-    let also = others.iter().filter(|cause| !cause.is_break_in && cause.consequence_of.is_none());
-    out.extend(
-        also.take(2)
-            .map(|cause| format!("{} ({}): {}", lang.pick("Also", "另外"), cause.confidence, title(cause))),
-    );
 
-    out.extend(summary.context.iter().take(2).map(ToString::to_string));
+    let others = report.causes.iter().filter(|cause| Some(cause.rank) != report.summary.main_cause);
+    let also = others.filter(|cause| !cause.is_break_in && cause.consequence_of.is_none());
+    out.extend(also.take(2).map(|cause| {
+        format!("{} ({}): {}", lang.pick("Also", "另外"), cause.confidence, lang.pick(&cause.title, &cause.title_zh))
+    }));
+
+    out.extend(report.summary.context.iter().take(MAX_LISTED).map(ToString::to_string));
     out.into_iter().map(|sentence| sentence + lang.pick(".", "。")).collect()
 }
 
@@ -77,11 +92,11 @@ fn break_in(report: &Report, cause: &CauseOut, lang: Lang) -> String {
     )
 }
 
-/// Returns the top of the first screen: the opening sentences, the evidence for the cluster's own conclusion, and the
-/// hosts and files that could not be read.
-fn head(report: &Report, lang: Lang) -> String {
+/// Returns the top of the first screen, and the leads that it quotes. It has the opening sentences, the evidence for them,
+/// the remarks, and the hosts and files that could not be read.
+fn head(report: &Report, lang: Lang) -> (String, Leads) {
     let mut out = String::new();
-    let mut sentences = sentences(report, lang);
+    let mut sentences = opening(report, lang);
     if let Some(conclusion) = &report.conclusion {
         // The conclusion is not wrapped, so the first line is the same as that of `holdfast why`.
         out += &(sentences.remove(0) + "\n");
@@ -96,6 +111,16 @@ fn head(report: &Report, lang: Lang) -> String {
     }
 
     sentences.iter().for_each(|sentence| paragraph(&mut out, "", 2, sentence));
+
+    // The cluster's conclusion has its own evidence, and a few lines need no leads to be seen.
+    let room = TOP_ROWS.saturating_sub(rows(&out)).max(MIN_LEAD_ROWS);
+    let remarks = remarks(report, lang);
+    let are_few = remarks.is_empty()
+        && report.leads.iter().all(|lead| lead.rank > 0)
+        && rows(&lines::all(report, lang)) <= room;
+    let leads = if report.conclusion.is_some() || are_few { Leads::default() } else { lines::leads(report, room) };
+    out += &leads.text;
+    remarks.iter().for_each(|sentence| paragraph(&mut out, "", 2, sentence));
 
     let silent = report.notices.iter().filter(|notice| notice.is_silent_host());
     list(
@@ -113,7 +138,7 @@ fn head(report: &Report, lang: Lang) -> String {
         lang.pick("Not read whole: ", "未完整读取："),
         unread.map(|it| format!("{}: {}", it.path, it.detail)),
     );
-    out
+    (out, leads)
 }
 
 /// Lists each other moment with the `--at` option that selects it, and quotes `count` of its lines. If `count` is 0,
@@ -158,7 +183,7 @@ fn repeated(report: &Report, lang: Lang, range: std::ops::Range<usize>) -> Strin
 
 fn quote(line: &Quote) -> String {
     match (&line.title, line.message.trim()) {
-        (Some(title), _) if !lines::is_quoted(line) => title.to_string(),
+        (Some(title), _) if !line.has_text() => title.to_string(),
         (_, message) if line.speaker.is_empty() => message.to_owned(),
         (_, message) => format!("{}: {message}", line.speaker),
     }

@@ -15,30 +15,102 @@ const MIN_QUOTE_COLUMNS: usize = 20;
 /// Width of the time before a line, with its margins.
 const TIME_COLUMNS: usize = 12;
 
-/// The lines to show, by rank, each with a flag that is false if the line is cut to one row. Only lines with a title
-/// are cut.
+/// Maximum number of rows of the first lead, and of each other one.
+const FIRST_LEAD_ROWS: usize = 3;
+const LEAD_ROWS: usize = 2;
+
+/// The lines to show, by rank, each with a flag that is false if the line is cut to one row.
 type Shown = BTreeMap<usize, bool>;
+
+/// The leads at the top of the screen.
+#[derive(Default)]
+pub struct Leads {
+    pub text: String,
+    /// The ranks of the lines that `text` quotes whole.
+    whole: BTreeSet<usize>,
+}
+
+/// Returns the leads that fit into `room` rows, each marked with `>`.
+pub fn leads(report: &Report, room: usize) -> Leads {
+    let mut leads = Leads::default();
+    let Some(first) = report.leads.first() else { return leads };
+    for line in &report.leads {
+        let limit = if leads.text.is_empty() { FIRST_LEAD_ROWS } else { LEAD_ROWS };
+        let limit = limit.min(room.saturating_sub(rows(&leads.text)));
+        if limit == 0 {
+            break;
+        }
+
+        // The headline has named the day and the host of the first lead.
+        let mut parts = Vec::from_iter(line.at.as_deref().map(|at| {
+            let is_same_day = first.at.as_deref().and_then(|at| at.get(..10)) == at.get(..10);
+            if is_same_day { time_of_day(at) } else { at.get(..19).unwrap_or(at) }.to_owned()
+        }));
+        parts.extend((line.host != first.host && line.at.is_some()).then(|| line.host.clone()));
+        parts.extend((!line.speaker.is_empty()).then(|| format!("{}:", line.speaker)));
+        parts.extend(line.message.split_whitespace().map(str::to_owned));
+
+        let whole = parts.join(" ");
+        let wrap = |columns| {
+            let mut text = String::new();
+            paragraph(&mut text, "> ", 4, &truncate(&whole, columns));
+            text
+        };
+        let fitting = (MIN_QUOTE_COLUMNS..=limit * COLUMNS).rev().find(|columns| rows(&wrap(*columns)) <= limit);
+        let width = fitting.unwrap_or(MIN_QUOTE_COLUMNS);
+        leads.text += &wrap(width);
+        leads.whole.extend((columns(&whole) <= width).then_some(line.rank));
+
+        // A citation does not get a row of its own, because the lines below cite it too.
+        let cited = citation(line);
+        if columns(leads.text.lines().next_back().unwrap_or_default()) + 2 + columns(&cited) <= COLUMNS {
+            cite(&mut leads.text, &cited);
+        }
+    }
+    leads
+}
 
 /// Returns the most important lines that fit into `room` rows.
 ///
-/// Each step of a causal chain first gets one row. The mechanisms of the steps are added if all lines fit.
-pub fn fitting(report: &Report, lang: Lang, room: usize) -> String {
-    let mut steps = Vec::from_iter(
-        report.lines.iter().filter(|line| line.title.is_some()).map(|line| (line.rank, false)),
-    );
-    steps.sort_unstable();
-    steps.retain(|(rank, _)| *rank <= room);
+/// Each step of a causal chain first gets one row. The mechanisms of the steps are added if all lines fit. If the moment
+/// has new lines, its usual complaints share one row.
+pub fn fitting(report: &Report, lang: Lang, room: usize, leads: &Leads) -> String {
+    let mut ranked = Vec::from_iter(&report.lines);
+    ranked.sort_by_key(|line| line.rank);
+    let has_new = report.leads.iter().any(|lead| lead.rank > 0 && !lead.is_usual());
+    let is_lead = |line: &Quote| report.leads.iter().any(|lead| lead.rank == line.rank);
+    let usual = Vec::from_iter(ranked.extract_if(.., |line| has_new && line.is_usual() && !is_lead(line)));
+    let folded = folded(&usual, lang);
+    let room = room.saturating_sub(rows(&folded));
+
+    // A lead is repeated only if rows remain, unless it gains a title or an explanation here.
+    let steps = ranked.iter().filter(|line| line.title.is_some() && line.rank <= room);
+    let (repeated, fresh): (Vec<&Quote>, Vec<&Quote>) = ranked.iter().partition(|line| {
+        leads.whole.contains(&line.rank) && (line.title.is_some() || line.annotation.reason.is_none())
+    });
+    let whole = fresh.into_iter().chain(repeated).map(|line| (line.rank, true));
+
     let mut shown = Shown::new();
-    for (rank, is_whole) in steps.into_iter().chain((1..=report.lines.len()).map(|rank| (rank, true))) {
+    for (rank, is_whole) in steps.map(|line| (line.rank, false)).chain(whole) {
         let mut more = shown.clone();
         more.insert(rank, is_whole);
         if shown.is_empty() || rows(&layout(report, lang, &more, false)) <= room {
             shown = more;
         }
     }
-    Some(layout(report, lang, &shown, true))
-        .filter(|text| rows(text) <= room)
-        .unwrap_or_else(|| layout(report, lang, &shown, false))
+    let text = Some(layout(report, lang, &shown, true)).filter(|text| rows(text) <= room);
+    text.unwrap_or_else(|| layout(report, lang, &shown, false)) + &folded
+}
+
+/// Returns one row for the complaints that also came on other days. It quotes the first of them.
+fn folded(usual: &[&Quote], lang: Lang) -> String {
+    let Some(first) = usual.first() else { return String::new() };
+    let label = match lang {
+        Lang::En => format!("Also on other days ({} folded)", usual.len()),
+        Lang::Zh => format!("其他日期也出现（已折叠 {} 行）", usual.len()),
+    };
+    let speaker = if first.speaker.is_empty() { String::new() } else { format!("{}: ", first.speaker) };
+    truncate(&format!("  {label}: {speaker}{}", first.message.trim()), COLUMNS) + "\n"
 }
 
 /// Returns all lines.
@@ -61,11 +133,6 @@ pub fn citation(line: &Quote) -> String {
 /// Returns `18:14:49` for `2016-01-07T18:14:49+08:00`.
 pub fn time_of_day(at: &str) -> &str {
     at.get(11..19).unwrap_or(at)
-}
-
-/// Returns false if the message is only a placeholder for bytes or for a silence.
-pub fn is_quoted(line: &Quote) -> bool {
-    line.title.is_none() || !(line.message.starts_with('<') && line.message.ends_with('>'))
 }
 
 /// Formats the quoted log lines in sections with headings. `ranks` holds the ranks of the lines to show, each with whether
@@ -233,7 +300,7 @@ fn text(line: &Quote, has_hosts: bool, one_row: Option<usize>, lang: Lang) -> St
     let title = title.to_string();
     let title = format!("{}{title}{notes}", if title.starts_with(&host) { "" } else { &host });
     let room = one_row.map_or(limit, |row| row.saturating_sub(columns(&title) + ": \"\"".len()));
-    if room < MIN_QUOTE_COLUMNS || !is_quoted(line) {
+    if room < MIN_QUOTE_COLUMNS || !line.has_text() {
         return title;
     }
 
@@ -250,9 +317,13 @@ fn row(out: &mut String, margin: &str, text: &str, citation: &str) {
     } else {
         paragraph(out, margin, margin.len() + 2, text);
     }
-    if citation.is_empty() {
-        return;
+    if !citation.is_empty() {
+        cite(out, citation);
     }
+}
+
+/// Writes a citation at the right edge of the last row, or else of a new row.
+fn cite(out: &mut String, citation: &str) {
     let used = columns(out.lines().next_back().unwrap_or_default());
     let used = if used + 2 + columns(citation) <= COLUMNS { out.pop().map_or(0, |_| used) } else { 0 };
     *out += &format!("{}{citation}\n", " ".repeat(COLUMNS.saturating_sub(used + columns(citation))));

@@ -8,7 +8,7 @@ pub mod html;
 mod lines;
 pub mod pack;
 pub mod terminal;
-mod wrap;
+pub(crate) mod wrap;
 
 /// The language of the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -94,7 +94,7 @@ fn cited(line: &Quote) -> String {
     parts.extend((line.count > 1).then(|| format!("x{}", line.count)));
     parts.extend(line.title.iter().chain(&line.history).map(|note| format!("({note})")));
     parts.extend((!line.speaker.is_empty()).then(|| format!("{}:", line.speaker)));
-    parts.extend(lines::is_quoted(line).then(|| line.message.trim().to_owned()));
+    parts.extend(line.has_text().then(|| line.message.trim().to_owned()));
     parts.join(" ")
 }
 

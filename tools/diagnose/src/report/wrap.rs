@@ -82,6 +82,16 @@ pub fn truncate(line: &str, columns: usize) -> String {
     out
 }
 
+/// Truncates a line like [`truncate`], but between words. A pack would not recognise a part of a name, and so not hide it.
+pub fn truncate_words(line: &str, columns: usize) -> String {
+    let cut = truncate(line, columns);
+    match cut.rsplit_once(' ') {
+        _ if cut == line => cut,
+        Some((whole_words, _)) => format!("{whole_words}..."),
+        None => "...".to_owned(),
+    }
+}
+
 /// Truncates a line like [`truncate`], but keeps its end.
 pub fn truncate_start(line: &str, columns: usize) -> String {
     truncate(&String::from_iter(line.chars().rev()), columns).chars().rev().collect()

@@ -17,6 +17,8 @@ const MAX_CHOSEN_FILES: usize = 8;
 const BOOT_TIME: i64 = 150 * MICROS;
 /// Share of its weight that a complaint keeps if it may be a usual part of a boot.
 const BOOT_SHARE: f64 = 0.15;
+/// Share of its weight that a line keeps if a healthy host logs such lines too.
+const BACKGROUND_SHARE: f64 = 0.15;
 /// Maximum time from the first line of a shutdown to the next boot.
 const SHUTDOWN_TIME: i64 = 900 * MICROS;
 /// In a file without timestamps, a boot or shutdown lasts while rare lines follow each other at this distance.
@@ -122,6 +124,12 @@ impl<'a> Candidate<'a> {
         [self.speaker.as_str(), self.message]
             .iter()
             .any(|text| input.book.rules.vocabulary.names_subsystem(text))
+    }
+
+    /// Returns true if a healthy host logs such complaints too.
+    pub fn is_background(&self, input: Input<'_>) -> bool {
+        let words = &input.book.rules.vocabulary;
+        self.fact().is_none() && (words.is_background(&self.speaker) || words.is_background(self.message))
     }
 
     /// Returns a value that is equal for candidates of the same kind or rule.
@@ -311,7 +319,14 @@ fn of_line<'a>(
         is_chosen: false,
         has_only_uptime: matches!(sample.line.at, LogTime::Uptime(..)),
     };
-    Candidate { weight: weight * if line.is_of_subsystem(input) { 1.8 } else { 1.0 }, ..line }
+    let factor = if line.is_background(input) && !words.reports_stop(message) {
+        BACKGROUND_SHARE
+    } else if line.is_of_subsystem(input) {
+        1.8
+    } else {
+        1.0
+    };
+    Candidate { weight: weight * factor, ..line }
 }
 
 /// Returns the weight that a fact has if it is new.

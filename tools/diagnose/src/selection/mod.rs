@@ -4,15 +4,19 @@
 //! 2. `moments` groups the candidates by time, and chooses the group that the report is about.
 //! 3. `quotes` ranks the lines of that moment and annotates them. `history` says when else they occurred.
 //! 4. `relevance` decides whether a cause or a stated reason belongs to the heaviest of those lines.
+//! 5. `failure` finds the line that says what failed, and `leads` the lines that most likely say why.
 //!
 //! The selection never names a cause. It only decides which facts the causes may rest on.
 
 mod candidates;
+mod failure;
 mod history;
+mod leads;
 mod moments;
 mod novelty;
 mod quotes;
 mod relevance;
+mod subjects;
 
 use holdfast_evidence::civil::MICROS;
 
@@ -25,6 +29,7 @@ use crate::window::Window;
 use candidates::{Axis, Candidate};
 use moments::Choice;
 
+pub use failure::Act;
 pub use quotes::Quotes;
 
 /// The parts of an analysis that a selection reads.

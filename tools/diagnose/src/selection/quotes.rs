@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_evidence::civil::MICROS;
 use holdfast_evidence::format::event_text;
 
-use super::Selection;
+use super::{Act, Selection};
 use super::candidates::{Axis, Candidate, Source};
 use super::moments::Moment;
-use crate::causes::{Cause, Edge, path_to_worst};
+use crate::causes::{Cause, Edge, main_cause, path_to_worst};
 use crate::facts::Fact;
 use crate::model::{OtherMoment, Quote};
 use crate::rules::{FactRole, Severity};
@@ -34,8 +34,10 @@ pub struct Quotes {
     /// The time of the chosen moment in UTC microseconds. `None` if all lines count as one moment, or have no clock.
     pub at: Option<i64>,
     pub lines: Vec<Quote>,
-    /// True if the lines certainly show an incident: an operator has chosen them or their time, or a line reports a stop.
-    pub is_incident: bool,
+    pub leads: Vec<Quote>,
+    /// The rank of the line that says what failed. `None` if no line shows a failure.
+    pub failure: Option<usize>,
+    pub act: Option<Act>,
     /// The rank of the line whose stated reason the headline may quote.
     pub reason: Option<usize>,
     pub other_moments: Vec<OtherMoment>,
@@ -82,17 +84,23 @@ impl Selection<'_> {
             }
         }
 
-        // It counts as an incident if the operator pointed at it, or if a quoted line shows a real failure.
-        let words = &self.input.book.rules.vocabulary;
-        let is_stop = |it: &Candidate<'_>| {
-            it.fact().is_some() && it.severity >= Severity::Error || words.reports_stop(it.message)
-        };
-        let is_incident = self.input.window.at.is_some()
-            || self.input.is_excerpt()
-            || quoted.iter().map(|index| &self.candidates[*index]).any(|it| it.is_chosen || is_stop(it));
-
         let mut order = Vec::from_iter(quoted.into_iter().map(|index| &self.candidates[index]).zip(lines));
         let reason = self.reason(&order);
+        let cause = main_cause(causes);
+        let failure = self.failure(&order, cause, facts);
+        let roots = Vec::from_iter(cause.iter().flat_map(|cause| &cause.roots).map(|root| &facts[*root]));
+
+        // If nothing is known to have failed and no time was given, another moment may be the incident just as well.
+        let is_open = failure.is_none() && self.input.window.at.is_none();
+        let peaks = self.choice.others.iter().filter(|_| is_open).map(|moment| moment.peak(&self.candidates));
+        let peaks = Vec::from_iter(peaks.map(|peak| (peak, self.quote(peak, &names))));
+        let leads = self.leads(&order, &peaks, &roots);
+
+        // The trouble begins with the failure, or with the likeliest lead.
+        let first_lead = leads.first().map(|lead| lead.rank).filter(|_| failure.is_some());
+        let trouble = order.iter().filter(|(_, quote)| [failure, first_lead].contains(&Some(quote.rank)));
+        let act = self.act_before(&Vec::from_iter(trouble.map(|(line, _)| *line)));
+        let act = act.map(|(line, seconds)| Act { quote: self.quote(line, &names), seconds });
 
         // Lines with a clock come in the order of time, and the others by file. The more important part comes first.
         let part = |it: &Candidate<'_>| (it.axis != Axis::Clock).then_some(it.file);
@@ -114,7 +122,9 @@ impl Selection<'_> {
 
         Quotes {
             at: self.choice.at,
-            is_incident,
+            leads,
+            failure,
+            act,
             reason,
             lines: order.into_iter().map(|(_, quote)| quote).collect(),
             other_moments: self.choice.others.iter().map(other).collect(),

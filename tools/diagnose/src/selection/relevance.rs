@@ -10,6 +10,7 @@ use holdfast_evidence::civil::MICROS;
 use super::Selection;
 use super::candidates::{Axis, Candidate, fact_weight};
 use super::moments::nearness;
+use super::subjects::{is_about, program, shares_subject};
 use crate::causes::{Cause, Edge, connected};
 use crate::facts::Fact;
 use crate::inventory::is_same_machine;
@@ -22,8 +23,6 @@ const NEAR: i64 = 120 * MICROS;
 const CRASH_TIME: i64 = 2 * MICROS;
 /// Maximum time from the line in which a program states a reason to the line that reports its stop.
 const REASON_WITHIN: i64 = 60 * MICROS;
-/// Maximum number of letters that the name of a unit adds to that of its program.
-const MAX_UNIT_ENDING: usize = 2;
 /// Precision of the asked time. An operator gives that time to the minute.
 const ASKED_PRECISION: i64 = 60 * MICROS;
 
@@ -65,13 +64,14 @@ impl Selection<'_> {
             .map(|index| &self.candidates[*index])
             .filter(|it| it.severity > Severity::Info && is_comparable(it));
 
-        // No edge leads to a line that no rule knows, so a fault is taken to explain the next complaints of its host.
+        // No edge leads to a line that no rule knows, so a fault is taken to explain the next complaints of its host. A
+        // confined cause has harmed nothing that a rule knows, and explains only the lines that share a subject with it.
         let is_lone = cause.thin_evidence && cause.explains.is_empty();
+        let is_harmless = |fact: &Fact| fact.role != FactRole::Impact && fact.severity < Severity::Critical;
+        let is_confined = roots().chain(cause.explains.iter().map(|fact| &facts[*fact])).all(is_harmless)
+            && story_lines.windows(2).all(|pair| pair[0].host == pair[1].host);
         let explains = |fault: &Candidate<'_>, line: &Candidate<'_>| {
-            let reaches = !is_lone
-                || program(fault).is_none()
-                || fault.is_of_subsystem(self.input)
-                || is_about(line, fault);
+            let reaches = !is_confined || self.concerns(fault, line);
             // A driver often complains before the line that a rule knows.
             let is_first_sign = !is_lone && line.speaker == fault.speaker && line.is_of_subsystem(self.input);
             let is_in_order = fault.from <= line.from + CRASH_TIME || is_first_sign;
@@ -90,13 +90,17 @@ impl Selection<'_> {
             .fold(0.0, f64::max);
         let is_outweighed = open.iter().any(|it| it.weight * self.nearness(it) > heaviest);
 
-        // A single kind of line, or an ordinary act such as a reboot, is too weak a cause if another program has
-        // stopped.
+        // A confined cause, or an ordinary act such as a reboot, is a bystander if something else has failed.
         let is_act = roots().all(|root| root.severity == Severity::Info);
         let is_weak = is_lone || is_act;
-        let has_stop =
-            |lines: &[&Candidate<'_>]| lines.iter().any(|it| self.reports_stop(it) && !self.is_picked(it));
-        let is_bystander = is_weak && has_stop(&open) && !has_stop(&explained);
+        let is_failure = |it: &&Candidate<'_>| {
+            let is_vital = program(it).is_some() && it.is_of_subsystem(self.input) && self.is_new_error(it);
+            let follows = story_lines.iter().any(|fault| fault.from <= it.from && is_near(fault, it));
+            let is_stop = self.reports_stop(it);
+            is_stop && !self.is_picked(it) || is_confined && !is_act && follows && (is_stop || is_vital)
+        };
+        let is_bystander =
+            (is_confined || is_act) && open.iter().any(is_failure) && !explained.iter().any(is_failure);
 
         // A cause that may be a mere effect is one if a foreign fault precedes its first error.
         let first =
@@ -119,6 +123,14 @@ impl Selection<'_> {
         !(is_outweighed || is_bystander || is_effect || is_remote)
     }
 
+    /// Returns true if `line` shares a device, process or unit with `fault`, or belongs to the same report of the kernel.
+    fn concerns(&self, fault: &Candidate<'_>, line: &Candidate<'_>) -> bool {
+        let is_same_report = ["", "kernel"].contains(&&*fault.speaker)
+            && line.speaker == fault.speaker
+            && line.from <= fault.to + CRASH_TIME;
+        is_same_report || is_about(line, fault) || shares_subject(&self.input.book.annotator, fault, line)
+    }
+
     /// Returns true if a line is nearer to the asked time than all `others`, by more than `margin`.
     fn is_nearer(&self, line: &Candidate<'_>, others: &[&Candidate<'_>], margin: i64) -> bool {
         let distance = |it: &Candidate<'_>| {
@@ -133,14 +145,20 @@ impl Selection<'_> {
         line.severity >= Severity::Error && self.is_complaint(line) && self.history(line).is_none()
     }
 
-    /// Returns true for a warning or error that its program does not call harmless.
-    fn is_complaint(&self, line: &Candidate<'_>) -> bool {
-        line.severity > Severity::Info && !self.input.book.rules.vocabulary.is_tolerated(line.message)
+    /// Returns true for a warning or error that its program does not call harmless, and that is no background.
+    pub(super) fn is_complaint(&self, line: &Candidate<'_>) -> bool {
+        let is_tolerated = self.input.book.rules.vocabulary.is_tolerated(line.message);
+        line.severity > Severity::Info && !is_tolerated && !line.is_background(self.input)
     }
 
     fn is_fault_before(&self, line: &Candidate<'_>, crash: &Candidate<'_>) -> bool {
+        // A driver begins its lines with its name, which is in lower case. The crash's own lines do not.
+        let is_from_driver = line.speaker == crash.speaker
+            && line.message.starts_with(|c: char| c.is_ascii_lowercase())
+            && line.message.contains(": ");
         let is_fault = match line.fact() {
             Some(fact) => fact.role != FactRole::State && line.from < crash.from,
+            None if is_from_driver && line.file == crash.file => line.line() < crash.line(),
             None => line.is_of_subsystem(self.input) && line.from + CRASH_TIME < crash.from,
         };
         is_fault && line.severity >= Severity::Error && line.host == crash.host && is_near(line, crash)
@@ -202,11 +220,11 @@ impl Selection<'_> {
         line.is_chosen || self.input.window.at.is_none() && self.input.is_excerpt()
     }
 
-    fn reports_stop(&self, line: &Candidate<'_>) -> bool {
+    pub(super) fn reports_stop(&self, line: &Candidate<'_>) -> bool {
         self.input.book.rules.vocabulary.reports_stop(line.message)
     }
 
-    fn nearness(&self, line: &Candidate<'_>) -> f64 {
+    pub(super) fn nearness(&self, line: &Candidate<'_>) -> f64 {
         self.input
             .window
             .at
@@ -215,7 +233,7 @@ impl Selection<'_> {
     }
 }
 
-fn is_near(a: &Candidate<'_>, b: &Candidate<'_>) -> bool {
+pub(super) fn is_near(a: &Candidate<'_>, b: &Candidate<'_>) -> bool {
     a.axis == b.axis && a.from <= b.to + NEAR && b.from <= a.to + NEAR
 }
 
@@ -229,28 +247,3 @@ fn precedes(line: &Candidate<'_>, next: &Candidate<'_>) -> bool {
     line.axis == next.axis && line.host == next.host && is_earlier && next.from - line.to <= REASON_WITHIN
 }
 
-/// Returns the program that logged a line. Returns `None` for the kernel and systemd, which log for many drivers and
-/// units.
-fn program<'c>(line: &'c Candidate<'_>) -> Option<&'c str> {
-    Some(line.speaker.as_str()).filter(|name| !["", "kernel", "systemd"].contains(name))
-}
-
-/// Returns true if `line` comes from the program, driver or unit of `other`, or names that program.
-fn is_about(line: &Candidate<'_>, other: &Candidate<'_>) -> bool {
-    // A unit's name often lacks the final "d" of its daemon, as with docker.service and dockerd.
-    let has_name = |name: &str| {
-        let mut words = line.message.split([' ', '.', '@', ':']);
-        words.any(|word| word.trim_end_matches('d').eq_ignore_ascii_case(name.trim_end_matches('d')))
-    };
-    // A unit may also have a longer name, as postgresql.service does.
-    let unit = line.message.split_once(".service:").and_then(|(unit, _)| unit.split('@').next());
-    let has_unit = |name: &str| {
-        unit.and_then(|unit| unit.strip_prefix(name)).is_some_and(|rest| rest.len() <= MAX_UNIT_ENDING)
-    };
-    match program(other) {
-        Some(name) => line.speaker == name || has_name(name) || has_unit(name),
-        None => {
-            line.speaker == other.speaker && line.message.split(' ').next() == other.message.split(' ').next()
-        }
-    }
-}

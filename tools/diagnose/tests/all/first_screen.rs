@@ -62,7 +62,7 @@ fn one_line_yields_one_cause_and_advice_fits_the_failure() {
         "Mar  3 10:00:01 n1 kernel: [9.1] sd 4:0:0:0: [sdc] tag#0 Sense Key : Medium Error [current]\n",
     );
     let todo: Vec<&str> = report.recommendations.iter().map(|r| &*r.text).collect();
-    assert_eq!(todo, ["save the SMART data (smartctl -x DEV), then replace the device"]);
+    assert_eq!(todo, ["save the SMART data (smartctl -x DEV), and replace the device if they confirm the errors"]);
     assert!(report.recommendations.iter().all(|r| !r.facts.is_empty()));
 }
 

@@ -40,7 +40,7 @@ fn nightly(line: &str) -> [String; 5] {
 
 #[test]
 fn a_reboot_is_only_context_for_a_later_failure() {
-    check(&[REBOOT, BOOT], "an administrator rebooted the host");
+    check(&[REBOOT, BOOT], "somebody or something asked the host to reboot or power off");
     check(&[REBOOT, BOOT, "7 03:12:00 pumpd[4]: cannot find the uplink"], FAILED);
     check(&[REBOOT, BOOT, "7 03:03:20 systemd[1]: Failed to start the pump."], FAILED);
     let text = screen(&check(&[REBOOT, BOOT, STOP], FAILED));
@@ -65,7 +65,7 @@ fn a_kernel_crash_does_not_lead_after_another_fault() {
 fn a_lone_line_is_the_cause_only_for_its_own_program() {
     let expired =
         |program: &str| format!("7 03:12:00 {program}[3]: x509: certificate has expired or is not yet valid");
-    check(&[&*expired("pumpd"), STOP], "a certificate has expired");
+    check(&[&*expired("pumpd"), STOP], "a certificate has expired or is not yet valid, by the clock of the host that checked it");
     check(&[&*expired("updater"), STOP], FAILED);
 }
 
@@ -183,7 +183,7 @@ fn a_date_in_a_sentence_does_not_move_the_clock() {
 
 #[test]
 fn a_fault_explains_nothing_before_it_or_on_another_host() {
-    check(&[&format!("7 03:12:00 {OOM}"), STOP], "the host ran out of memory");
+    check(&[&format!("7 03:12:00 {OOM}"), STOP], "the kernel killed a process because it was out of memory");
     check(&[&format!("7 03:13:40 {OOM}"), STOP], FAILED);
     let elsewhere = week("n1", &[&format!("7 03:12:00 {OOM}"), STOP]).replace("n1 kernel", "n2 kernel");
     assert_eq!(at(ASKED, &elsewhere).summary.headline, FAILED);

@@ -1,0 +1,99 @@
+//! Finds the line that says what failed, and the deliberate act that came just before it.
+
+use holdfast_evidence::civil::MICROS;
+
+use super::Selection;
+use super::candidates::{Axis, Candidate};
+use super::relevance::is_near;
+use crate::causes::Cause;
+use crate::facts::Fact;
+use crate::missing_evidence::{is_warning_sign, needs_explanation};
+use crate::model::Quote;
+use crate::rules::{FactRole, Severity};
+
+/// Maximum time from a deliberate act to the first complaint that it may have caused.
+const ACT_WITHIN: i64 = 300 * MICROS;
+
+/// The strength with which a line shows that something has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Sign {
+    /// A plain line, or a complaint of the sort that healthy hosts log too.
+    None,
+    /// A new complaint that is grave, or that the operator has pointed at.
+    Complaint,
+    /// A rule knows the line as trouble.
+    Fault,
+    /// A program or unit has stopped.
+    Stop,
+    /// A rule knows the line as damage that users feel.
+    Damage,
+}
+
+/// A command or task that somebody started before the trouble.
+pub struct Act {
+    pub quote: Quote,
+    /// Seconds from the act to the first complaint.
+    pub seconds: i64,
+}
+
+impl<'a> Selection<'a> {
+    /// Returns the rank of the line that says best what has failed, or `None` if no line shows a failure. `lines` are
+    /// sorted by rank.
+    pub(super) fn failure(
+        &self,
+        lines: &[(&Candidate<'_>, Quote)],
+        cause: Option<&Cause>,
+        facts: &[Fact],
+    ) -> Option<usize> {
+        let signs = Vec::from_iter(lines.iter().map(|(line, quote)| (self.sign(line, quote), *line, quote)));
+        let (_, top, _) = signs.iter().find(|(sign, ..)| *sign > Sign::None)?;
+
+        // A worse line speaks for the heaviest one only if the two belong together.
+        let story = cause.into_iter().flat_map(|cause| cause.roots.iter().chain(&cause.explains));
+        let story = Vec::from_iter(story.map(|fact| &facts[*fact].id));
+        let belongs = |line: &Candidate<'_>| {
+            is_near(line, top) || line.fact().is_some_and(|fact| story.contains(&&fact.id))
+        };
+        let related = signs.iter().rev().filter(|(_, line, _)| belongs(line));
+        related.max_by_key(|(sign, ..)| *sign).map(|(.., quote)| quote.rank)
+    }
+
+    fn sign(&self, line: &Candidate<'_>, quote: &Quote) -> Sign {
+        let is_wanted = quote.history.is_none() || quote.rank == 1;
+        if let Some(fact) = line.fact() {
+            return match (fact.role, fact.severity) {
+                (FactRole::Impact, Severity::Error | Severity::Critical) => Sign::Damage,
+                (role, severity) if needs_explanation(severity, role) => Sign::Fault,
+                (role, severity) if is_warning_sign(severity, role) && is_wanted => Sign::Fault,
+                _ => Sign::None,
+            };
+        }
+        if self.reports_stop(line) && is_wanted {
+            return Sign::Stop;
+        }
+
+        // A healthy host logs a few new errors every day. They count only if something else speaks for them.
+        let is_asked = line.is_asked_complaint(self.input) && self.nearness(line) == 1.0;
+        let is_grave =
+            line.severity == Severity::Critical || line.severity == Severity::Error && line.is_of_subsystem(self.input);
+        let is_new = self.is_complaint(line) && quote.history.is_none();
+        if is_new && (is_asked || is_grave || line.is_chosen || self.input.is_excerpt()) {
+            Sign::Complaint
+        } else {
+            Sign::None
+        }
+    }
+
+    /// Returns the last deliberate act shortly before the first of the `trouble` lines on its host, with the seconds
+    /// between them.
+    pub(super) fn act_before(&self, trouble: &[&Candidate<'_>]) -> Option<(&Candidate<'a>, i64)> {
+        let is_act = |it: &&Candidate<'_>| {
+            !matches!(it.axis, Axis::Lines(_)) && self.input.book.rules.vocabulary.is_deliberate(it.message)
+        };
+        self.candidates.iter().rev().filter(is_act).find_map(|act| {
+            let on_host = trouble.iter().filter(|it| it.axis == act.axis && it.host == act.host);
+            let delay = on_host.map(|it| it.from).min()? - act.from;
+            (0..=ACT_WITHIN).contains(&delay).then_some((act, delay / MICROS))
+        })
+    }
+}
