@@ -255,7 +255,7 @@ impl Builder<'_> {
     /// Assembles the report from the ranked `causes`, the `edges` from cause to effect between facts, and the `notices`
     /// about the input. The incident lasts from the first to the last impact, which is a fact that users felt.
     fn report(&self, causes: &[Cause], edges: &[Edge], notices: &[Notice]) -> Report {
-        let quotes = self.selection.quotes(causes, self.facts);
+        let quotes = self.selection.quotes(causes, self.aside, self.facts);
         let impacts: Vec<&Fact> =
             self.facts.iter().filter(|f| f.role == FactRole::Impact && f.start.is_some()).collect();
         let incident_start = impacts.iter().filter_map(|f| f.start).min();

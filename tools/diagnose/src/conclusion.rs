@@ -90,7 +90,8 @@ fn excuse_absences(report: &mut Report) {
     let mut errors = report.lines.iter().filter(|line| line.severity >= Severity::Error).peekable();
     let has_only_absences =
         errors.peek().is_some() && errors.all(|line| line.fact.as_ref().is_some_and(is_absence));
-    if has_only_absences && report.summary.verdict == Verdict::SomethingFailed {
+    let is_open = report.summary.verdict == Verdict::SomethingFailed && report.summary.main_cause.is_none();
+    if has_only_absences && is_open {
         let text = Localised::new(
             "The cluster knows no fault at the asked time, by default the last day. An orderly stop also silences a host",
             &[],

@@ -333,7 +333,8 @@ mod tests {
     #[test]
     fn a_cause_whose_roots_are_only_symptoms_says_that_its_reason_is_not_in_the_evidence() {
         let rules = RuleSet::read(Vec::new()).expect("the rules compile");
-        let is_symptom = |id: &String| rules.rules.iter().any(|it| it.id == *id && it.role != FactRole::Trigger);
+        let is_symptom =
+            |id: &String| rules.rules.iter().any(|it| it.id == *id && it.role != FactRole::Trigger);
         for cause in Knowledge::read(Vec::new(), Vec::new()).expect("the knowledge is valid").causes {
             assert!(cause.reason_unknown || !cause.roots.iter().all(is_symptom), "{}", cause.id);
             assert!(!cause.reason_unknown || cause.title.ends_with("not in the evidence"), "{}", cause.id);

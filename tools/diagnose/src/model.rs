@@ -332,10 +332,11 @@ impl Quote {
         self.history.is_some() && self.fact.is_none()
     }
 
-    /// Returns the unit of systemd with whose name the message begins.
+    /// Returns the unit that a message of systemd is about.
     pub fn unit(&self) -> Option<&str> {
-        let (first, _) = self.message.split_once(": ")?;
-        [".service", ".mount", ".socket"].iter().any(|ending| first.ends_with(ending) && !first.contains(' ')).then_some(first)
+        let message = self.message.strip_prefix("systemd[1]: ").unwrap_or(&self.message);
+        let (first, _) = message.split_once(": ").filter(|(first, _)| !first.contains(' '))?;
+        [".service", ".mount", ".socket"].iter().any(|ending| first.ends_with(ending)).then_some(first)
     }
 }
 

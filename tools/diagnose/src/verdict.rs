@@ -9,6 +9,7 @@ use holdfast_evidence::civil::MICROS;
 use crate::causes::{Cause, main_cause, path_to_worst};
 use crate::facts::Fact;
 use crate::model::{Quote, Verdict};
+use crate::report::lines::citation;
 use crate::report::wrap::{COLUMNS, columns, truncate_words};
 use crate::resolve::UNKNOWN_HOST;
 use crate::rules::Severity;
@@ -51,14 +52,16 @@ impl Findings<'_> {
         };
 
         let reason = self.ranked(self.quotes.reason);
-        let headline = match (reason.and_then(|line| Some((line, line.annotation.stated_reason.as_ref()?))), &failure.history) {
+        let headline = match (
+            reason.and_then(|line| Some((line, line.annotation.stated_reason.as_ref()?))),
+            &failure.history,
+        ) {
             (Some((line, reason)), _) if line.rank != failure.rank => Localised::new(
                 "{what}; no cause is established, but {speaker} says “{reason}”",
                 &[("speaker", &speaker(line)), ("reason", &truncate_words(reason, QUOTE_COLUMNS))],
             ),
-            (_, Some(history)) => {
-                Localised::new("{what} ({history}); the cause is not established", &[]).with("history", history)
-            }
+            (_, Some(history)) => Localised::new("{what} ({history}); the cause is not established", &[])
+                .with("history", history),
             _ => Localised::new("{what}; the cause is not established", &[]),
         };
         let verdict = if reason.is_some() { Verdict::ReasonGiven } else { Verdict::SomethingFailed };
@@ -86,14 +89,19 @@ impl Findings<'_> {
             (Some(title), _) => {
                 // A long title explains itself after a colon.
                 let is_long = columns(&title.en) > room;
-                let short = |text: &str, colon| text.split(colon).next().filter(|_| is_long).unwrap_or(text).to_owned();
+                let short = |text: &str, colon| {
+                    text.split(colon).next().filter(|_| is_long).unwrap_or(text).to_owned()
+                };
                 Localised::both(short(&title.en, ": "), short(&title.zh, "："))
             }
             (None, Some(unit)) if self.words.reports_stop(&line.message) => {
                 Localised::new("{unit} failed", &[("unit", &unit)])
             }
             (None, _) => {
-                let words = Localised::new("{speaker} reports “{gist}”", &[("speaker", &speaker(line))]);
+                let words = match &*line.speaker {
+                    "" => Localised::both("“{gist}”".into(), "“{gist}”".into()),
+                    speaker => Localised::new("{speaker} reports “{gist}”", &[("speaker", &speaker)]),
+                };
                 let room = room.saturating_sub(columns(&words.en.replace("{gist}", "")));
                 let gist = self.gist(line.message.trim(), room.max(MIN_GIST_COLUMNS));
                 words.with("gist", &Localised::both(gist.clone(), gist))
@@ -104,9 +112,11 @@ impl Findings<'_> {
 
     /// Returns at most `room` columns of a message. If its first word of error would be cut off, starts at that clause.
     fn gist(&self, message: &str, room: usize) -> String {
-        let keyword = self.words.first_keyword(message).filter(|at| *at > room / 2 && columns(message) > room);
+        let keyword =
+            self.words.first_keyword(message).filter(|at| *at > room / 2 && columns(message) > room);
         let clause = keyword.and_then(|at| {
-            let ends = [": ", "] ", "|", ", "].map(|end| message[..at].rfind(end).map(|start| start + end.len()));
+            let ends =
+                [": ", "] ", "|", ", "].map(|end| message[..at].rfind(end).map(|start| start + end.len()));
             ends.into_iter().flatten().max()
         });
         match clause {
@@ -134,10 +144,11 @@ impl Findings<'_> {
             )
             .with("history", history)
             .with("place", &place(line)),
-            Some(line) => {
-                Localised::new("Nothing is known to have failed, and no cause is established. Most unusual: {place}", &[])
-                    .with("place", &place(line))
-            }
+            Some(line) => Localised::new(
+                "Nothing is known to have failed, and no cause is established. Most unusual: {place}",
+                &[],
+            )
+            .with("place", &place(line)),
             None if has_trouble => {
                 Localised::new("Nothing failed at this time, but lines at other moments report trouble", &[])
             }
@@ -170,11 +181,7 @@ fn place(line: &Quote) -> Localised {
     let when = match (&line.at, line.uptime_seconds) {
         (Some(at), _) => Localised::both(day_and_time(at), day_and_time(at)),
         (None, Some(seconds)) => Localised::new("{s} s after the boot", &[("s", &seconds)]),
-        (None, None) if line.evidence.line == 0 => Localised::new("in {file}", &[("file", &line.evidence.file_name())]),
-        (None, None) => Localised::new(
-            "in line {n} of {file}",
-            &[("n", &line.evidence.line), ("file", &line.evidence.file_name())],
-        ),
+        (None, None) => Localised::both(citation(line), citation(line)),
     };
     on_host(&line.host, when)
 }
@@ -200,11 +207,10 @@ fn day_and_time(at: &str) -> String {
 pub fn act(Act { quote, seconds }: &Act) -> Localised {
     let command = quote.message.split_once("COMMAND=").map_or(&*quote.message, |(_, command)| command);
     Localised::new(
-        "Seen {s} s earlier, a deliberate act ({file}:{n}): “{command}”",
+        "Seen {s} s earlier, a deliberate act ({place}): “{command}”",
         &[
             ("s", seconds),
-            ("file", &quote.evidence.file_name()),
-            ("n", &quote.evidence.line),
+            ("place", &citation(quote)),
             ("command", &truncate_words(command.trim(), QUOTE_COLUMNS)),
         ],
     )

@@ -138,7 +138,10 @@ impl Vocabulary {
     /// Returns the offset of the first keyword in a message, whatever its context.
     pub fn first_keyword(&self, message: &str) -> Option<usize> {
         let lower = message.to_ascii_lowercase();
-        self.keywords.iter().filter_map(|keyword| lower.find(&keyword.text)).min()
+        let start = |keyword: &Keyword| {
+            Some(lower.find(&keyword.text)? + usize::from(keyword.text.starts_with([' ', '|'])))
+        };
+        self.keywords.iter().filter_map(start).min()
     }
 
     /// Returns true if a text names a program or driver that storage, clustering or virtual machines depend on.

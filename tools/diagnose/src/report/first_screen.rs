@@ -47,7 +47,8 @@ fn opening(report: &Report, lang: Lang) -> Vec<String> {
     let headline = lang.pick(&summary.headline, &summary.headline_zh);
     let (main, others): (Vec<&CauseOut>, Vec<&CauseOut>) =
         report.causes.iter().partition(|it| Some(it.rank) == summary.main_cause);
-    let act_first = |cause| format!("{}{}", lang.pick("Act first: ", "首先处理："), break_in(report, cause, lang));
+    let act_first =
+        |cause| format!("{}{}", lang.pick("Act first: ", "首先处理："), break_in(report, cause, lang));
 
     let mut out = Vec::from_iter(summary.outcome.iter().map(ToString::to_string));
     out.push(match main.first() {
@@ -56,8 +57,8 @@ fn opening(report: &Report, lang: Lang) -> Vec<String> {
             format!("{} ({}): {headline}", lang.pick("Cause", "原因"), cause.confidence)
         }
         Some(_) => format!("{}{headline}", lang.pick("No cause yet: ", "尚无原因：")),
-        // The name of a host keeps its spelling.
-        None if report.hosts.iter().any(|host| headline.starts_with(&format!("{}, ", host.name))) => headline.to_owned(),
+        // The name of a host or file keeps its spelling.
+        None if summary.verdict != Verdict::NothingNew && report.conclusion.is_none() => headline.to_owned(),
         None => capitalise(headline),
     });
     out.extend(others.into_iter().filter(|cause| cause.is_break_in).map(act_first));
@@ -74,7 +75,12 @@ fn remarks(report: &Report, lang: Lang) -> Vec<String> {
     let others = report.causes.iter().filter(|cause| Some(cause.rank) != report.summary.main_cause);
     let also = others.filter(|cause| !cause.is_break_in && cause.consequence_of.is_none());
     out.extend(also.take(2).map(|cause| {
-        format!("{} ({}): {}", lang.pick("Also", "另外"), cause.confidence, lang.pick(&cause.title, &cause.title_zh))
+        format!(
+            "{} ({}): {}",
+            lang.pick("Also", "另外"),
+            cause.confidence,
+            lang.pick(&cause.title, &cause.title_zh)
+        )
     }));
 
     out.extend(report.summary.context.iter().take(MAX_LISTED).map(ToString::to_string));
@@ -118,7 +124,8 @@ fn head(report: &Report, lang: Lang) -> (String, Leads) {
     let are_few = remarks.is_empty()
         && report.leads.iter().all(|lead| lead.rank > 0)
         && rows(&lines::all(report, lang)) <= room;
-    let leads = if report.conclusion.is_some() || are_few { Leads::default() } else { lines::leads(report, room) };
+    let leads =
+        if report.conclusion.is_some() || are_few { Leads::default() } else { lines::leads(report, room) };
     out += &leads.text;
     remarks.iter().for_each(|sentence| paragraph(&mut out, "", 2, sentence));
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Lang;
 use super::wrap::{COLUMNS, columns, paragraph, rows, truncate, truncate_start};
 use crate::model::{Quote, Report};
+use crate::resolve::UNKNOWN_HOST;
 
 /// Maximum length of a message. The most important line may have twice as much.
 const MESSAGE_COLUMNS: usize = 300;
@@ -46,7 +47,8 @@ pub fn leads(report: &Report, room: usize) -> Leads {
             let is_same_day = first.at.as_deref().and_then(|at| at.get(..10)) == at.get(..10);
             if is_same_day { time_of_day(at) } else { at.get(..19).unwrap_or(at) }.to_owned()
         }));
-        parts.extend((line.host != first.host && line.at.is_some()).then(|| line.host.clone()));
+        let is_elsewhere = line.at.is_some() && line.host != first.host && line.host != UNKNOWN_HOST;
+        parts.extend(is_elsewhere.then(|| line.host.clone()));
         parts.extend((!line.speaker.is_empty()).then(|| format!("{}:", line.speaker)));
         parts.extend(line.message.split_whitespace().map(str::to_owned));
 
@@ -56,7 +58,8 @@ pub fn leads(report: &Report, room: usize) -> Leads {
             paragraph(&mut text, "> ", 4, &truncate(&whole, columns));
             text
         };
-        let fitting = (MIN_QUOTE_COLUMNS..=limit * COLUMNS).rev().find(|columns| rows(&wrap(*columns)) <= limit);
+        let fitting =
+            (MIN_QUOTE_COLUMNS..=limit * COLUMNS).rev().find(|columns| rows(&wrap(*columns)) <= limit);
         let width = fitting.unwrap_or(MIN_QUOTE_COLUMNS);
         leads.text += &wrap(width);
         leads.whole.extend((columns(&whole) <= width).then_some(line.rank));

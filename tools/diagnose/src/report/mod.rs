@@ -5,7 +5,7 @@
 pub mod chinese;
 pub mod first_screen;
 pub mod html;
-mod lines;
+pub(crate) mod lines;
 pub mod pack;
 pub mod terminal;
 pub(crate) mod wrap;

@@ -510,8 +510,9 @@ fn boots_and_shutdowns(input: Input<'_>) -> (Positions, Positions) {
     (boots, shutdowns)
 }
 
-/// Returns the last position of the candidates that follow each other closely from `start` on.
+/// Returns the last position of the candidates that follow each other closely from `start` on. The repetitions of a line
+/// count too, because a boot lists many devices in the same words.
 fn end_of_run(sorted: &[&mut Candidate<'_>], start: i64) -> i64 {
-    let later = sorted[sorted.partition_point(|it| it.from < start)..].iter().map(|it| it.from);
-    later.fold(start, |end, next| if next - end <= BOOT_LINE_GAP { next } else { end })
+    let later = sorted[sorted.partition_point(|it| it.from < start)..].iter();
+    later.fold(start, |end, next| if next.from - end <= BOOT_LINE_GAP { end.max(next.to) } else { end })
 }

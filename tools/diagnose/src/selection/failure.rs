@@ -19,14 +19,44 @@ const ACT_WITHIN: i64 = 300 * MICROS;
 enum Sign {
     /// A plain line, or a complaint of the sort that healthy hosts log too.
     None,
+    /// The line belongs to a cause that was set aside, because it does not explain other lines.
+    Bystander,
     /// A new complaint that is grave, or that the operator has pointed at.
     Complaint,
-    /// A rule knows the line as trouble.
+    /// A rule knows the line as trouble, or the kernel has given something up.
     Fault,
     /// A program or unit has stopped.
     Stop,
     /// A rule knows the line as damage that users feel.
     Damage,
+}
+
+/// The causes of a report, for finding the part that a line plays in them.
+pub(super) struct Story<'s> {
+    pub main: Option<&'s Cause>,
+    pub aside: &'s [Cause],
+    /// The facts to which the indices in the causes refer.
+    pub facts: &'s [Fact],
+}
+
+impl Story<'_> {
+    pub fn has_root(&self, line: &Candidate<'_>) -> bool {
+        self.main.is_some_and(|cause| self.is_among(&cause.roots, line))
+    }
+
+    fn has_effect(&self, line: &Candidate<'_>) -> bool {
+        self.main.is_some_and(|cause| self.is_among(&cause.explains, line))
+    }
+
+    /// Returns true for a line of a cause that was set aside. A crash that follows another fault is still the failure.
+    pub fn has_bystander(&self, line: &Candidate<'_>) -> bool {
+        let mut unrelated = self.aside.iter().filter(|cause| !cause.may_be_effect);
+        unrelated.any(|cause| self.is_among(&cause.roots, line) || self.is_among(&cause.explains, line))
+    }
+
+    fn is_among(&self, facts: &[usize], line: &Candidate<'_>) -> bool {
+        line.fact().is_some_and(|fact| facts.iter().any(|index| self.facts[*index].id == fact.id))
+    }
 }
 
 /// A command or task that somebody started before the trouble.
@@ -39,43 +69,39 @@ pub struct Act {
 impl<'a> Selection<'a> {
     /// Returns the rank of the line that says best what has failed, or `None` if no line shows a failure. `lines` are
     /// sorted by rank.
-    pub(super) fn failure(
-        &self,
-        lines: &[(&Candidate<'_>, Quote)],
-        cause: Option<&Cause>,
-        facts: &[Fact],
-    ) -> Option<usize> {
-        let signs = Vec::from_iter(lines.iter().map(|(line, quote)| (self.sign(line, quote), *line, quote)));
-        let (_, top, _) = signs.iter().find(|(sign, ..)| *sign > Sign::None)?;
+    pub(super) fn failure(&self, lines: &[(&Candidate<'_>, Quote)], story: &Story<'_>) -> Option<usize> {
+        let signs =
+            Vec::from_iter(lines.iter().map(|(line, quote)| (self.sign(line, quote, story), *line, quote)));
+        let first_above = |least| signs.iter().find(|(sign, ..)| *sign > least);
+        let (_, top, _) = first_above(Sign::Bystander).or(first_above(Sign::None))?;
 
         // A worse line speaks for the heaviest one only if the two belong together.
-        let story = cause.into_iter().flat_map(|cause| cause.roots.iter().chain(&cause.explains));
-        let story = Vec::from_iter(story.map(|fact| &facts[*fact].id));
-        let belongs = |line: &Candidate<'_>| {
-            is_near(line, top) || line.fact().is_some_and(|fact| story.contains(&&fact.id))
-        };
+        let belongs =
+            |line: &Candidate<'_>| is_near(line, top) || story.has_root(line) || story.has_effect(line);
         let related = signs.iter().rev().filter(|(_, line, _)| belongs(line));
         related.max_by_key(|(sign, ..)| *sign).map(|(.., quote)| quote.rank)
     }
 
-    fn sign(&self, line: &Candidate<'_>, quote: &Quote) -> Sign {
+    fn sign(&self, line: &Candidate<'_>, quote: &Quote, story: &Story<'_>) -> Sign {
         let is_wanted = quote.history.is_none() || quote.rank == 1;
         if let Some(fact) = line.fact() {
             return match (fact.role, fact.severity) {
                 (FactRole::Impact, Severity::Error | Severity::Critical) => Sign::Damage,
+                (_, severity) if severity > Severity::Info && story.has_bystander(line) => Sign::Bystander,
                 (role, severity) if needs_explanation(severity, role) => Sign::Fault,
                 (role, severity) if is_warning_sign(severity, role) && is_wanted => Sign::Fault,
                 _ => Sign::None,
             };
         }
         if self.reports_stop(line) && is_wanted {
-            return Sign::Stop;
+            // The kernel says "aborting" or "giving up" of a single request too.
+            return if line.speaker == "kernel" { Sign::Fault } else { Sign::Stop };
         }
 
         // A healthy host logs a few new errors every day. They count only if something else speaks for them.
         let is_asked = line.is_asked_complaint(self.input) && self.nearness(line) == 1.0;
-        let is_grave =
-            line.severity == Severity::Critical || line.severity == Severity::Error && line.is_of_subsystem(self.input);
+        let is_grave = line.severity == Severity::Critical
+            || line.severity == Severity::Error && line.is_of_subsystem(self.input);
         let is_new = self.is_complaint(line) && quote.history.is_none();
         if is_new && (is_asked || is_grave || line.is_chosen || self.input.is_excerpt()) {
             Sign::Complaint

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use super::Selection;
-use super::candidates::{Candidate, fact_weight};
+use super::candidates::{Axis, Candidate, fact_weight};
+use super::failure::Story;
 use super::subjects::shares_subject;
-use crate::facts::Fact;
 use crate::model::Quote;
 use crate::rules::Severity;
 
@@ -20,6 +20,8 @@ const USUAL_SHARE: f64 = 0.25;
 const OTHER_MOMENT_SHARE: f64 = 0.4;
 /// Share of the promise that a line keeps if it says only that a unit has failed. The headline says that already.
 const BARE_STOP_SHARE: f64 = 0.3;
+/// Share of the promise that a line keeps if its cause was set aside.
+const BYSTANDER_SHARE: f64 = 0.5;
 /// Factor for the first complaint of a moment, and for the roots of the main cause.
 const FIRST_FACTOR: f64 = 1.5;
 const ROOT_FACTOR: f64 = 2.0;
@@ -41,22 +43,26 @@ struct Entry<'c, 'a> {
 
 impl Selection<'_> {
     /// Returns the leads, the likeliest first. `lines` are those of the chosen moment, sorted by rank. `others` are the
-    /// heaviest lines of other moments that may be the incident just as well. `roots` are those of the main cause.
+    /// heaviest lines of other moments that may be the incident just as well.
     pub(super) fn leads(
         &self,
         lines: &[(&Candidate<'_>, Quote)],
         others: &[(&Candidate<'_>, Quote)],
-        roots: &[&Fact],
+        story: &Story<'_>,
     ) -> Vec<Quote> {
         // A silence or a run of NUL bytes has no line that could be quoted.
         let own = lines.iter().filter(|(_, quote)| quote.has_text()).map(|(line, quote)| {
-            let is_root = line.fact().is_some_and(|fact| roots.iter().any(|root| root.id == fact.id));
-            let factor = if is_root { ROOT_FACTOR } else { self.share_of_moment(line) };
+            let factor = if story.has_root(line) {
+                ROOT_FACTOR
+            } else {
+                self.share_of_moment(line) * if story.has_bystander(line) { BYSTANDER_SHARE } else { 1.0 }
+            };
             self.entry(line, quote, factor)
         });
-        let others = others.iter().filter(|(_, quote)| quote.has_text());
-        let mut open =
-            Vec::from_iter(own.chain(others.map(|(line, quote)| self.entry(line, quote, OTHER_MOMENT_SHARE))));
+        let others = others.iter().filter(|(line, quote)| quote.has_text() && self.is_complaint(line));
+        let mut open = Vec::from_iter(
+            own.chain(others.map(|(line, quote)| self.entry(line, quote, OTHER_MOMENT_SHARE))),
+        );
 
         // A complaint that also came on other days is a lead only if it outweighs all new lines.
         let best_new = open.iter().filter(|it| it.quote.history.is_none()).map(|it| it.promise);
@@ -65,10 +71,13 @@ impl Selection<'_> {
 
         let mut leads = Vec::<Entry<'_, '_>>::new();
         while leads.len() < MAX_LEADS
-            && let Some(best) = (0..open.len()).rev().max_by(|a, b| open[*a].promise.total_cmp(&open[*b].promise))
+            && let Some(best) =
+                (0..open.len()).rev().max_by(|a, b| open[*a].promise.total_cmp(&open[*b].promise))
             && open[best].promise > leads.first().map_or(0.0, |first| first.promise * MIN_SHARE)
         {
             let lead = open.remove(best);
+            // Two rules may know the same line.
+            open.retain(|entry| entry.quote.evidence != lead.quote.evidence);
             open.iter_mut().for_each(|entry| self.reconsider(entry, &lead, leads.is_empty()));
             leads.push(lead);
         }
@@ -93,7 +102,8 @@ impl Selection<'_> {
             _ => line.weight,
         };
 
-        let is_bare_stop = self.reports_stop(line) && quote.unit().is_some() && quote.annotation.reason.is_none();
+        let is_bare_stop =
+            self.reports_stop(line) && quote.unit().is_some() && quote.annotation.reason.is_none();
         for (applies, share) in [
             (quote.is_usual(), USUAL_SHARE),
             (is_bare_stop, BARE_STOP_SHARE),
@@ -109,7 +119,8 @@ impl Selection<'_> {
     /// Changes the promise of a line after `lead` was chosen. The context of the first lead gains, and repetitions lose.
     fn reconsider(&self, entry: &mut Entry<'_, '_>, lead: &Entry<'_, '_>, is_first: bool) {
         if is_first && entry.line.axis == lead.line.axis {
-            let is_beside = entry.line.file == lead.line.file && entry.line.line().abs_diff(lead.line.line()) <= 1;
+            let is_beside =
+                entry.line.file == lead.line.file && entry.line.line().abs_diff(lead.line.line()) <= 1;
             let is_related = shares_subject(&self.input.book.annotator, lead.line, entry.line);
             let reasons = f64::from(u8::from(is_beside) + u8::from(is_related));
             entry.promise += reasons * NEIGHBOUR_SHARE * lead.promise * entry.line.weight.min(1.0);
@@ -123,9 +134,18 @@ impl Selection<'_> {
 
     /// Returns the score of a line's moment as a share of the best score in its part of the report.
     fn share_of_moment(&self, line: &Candidate<'_>) -> f64 {
-        let shares = self.choice.parts.iter().flat_map(|part| part.iter().map(|it| (it, it.score / part[0].score)));
-        let mut own = shares.filter(|(moment, _)| moment.lines(&self.candidates).any(|it| std::ptr::eq(it, line)));
-        own.next().map_or(1.0, |(_, share)| share)
+        let shares =
+            self.choice.parts.iter().flat_map(|part| part.iter().map(|it| (it, it.score / part[0].score)));
+        let mut own =
+            shares.filter(|(moment, _)| moment.lines(&self.candidates).any(|it| std::ptr::eq(it, line)));
+        let share = own.next().map_or(1.0, |(_, share)| share);
+
+        // Nothing links the worst moment of the logs to the files that a person has put beside them.
+        let has_chosen =
+            self.choice.parts.first().is_some_and(|part| part[0].peak(&self.candidates).is_chosen);
+        let is_asked = line.axis == Axis::Clock && self.input.window.at.is_some();
+        let is_unlinked = has_chosen && !line.is_chosen && !is_asked && line.fact().is_none();
+        share * if is_unlinked { OTHER_MOMENT_SHARE } else { 1.0 }
     }
 
     /// Returns true if no new complaint of its moment and file comes before this one.

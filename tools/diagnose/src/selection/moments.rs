@@ -56,7 +56,10 @@ impl Moment {
         &candidates[self.members[0]]
     }
 
-    pub fn lines<'c, 'a>(&self, candidates: &'c [Candidate<'a>]) -> impl Iterator<Item = &'c Candidate<'a>> + Clone {
+    pub fn lines<'c, 'a>(
+        &self,
+        candidates: &'c [Candidate<'a>],
+    ) -> impl Iterator<Item = &'c Candidate<'a>> + Clone {
         self.members.iter().map(|index| &candidates[*index])
     }
 
@@ -169,7 +172,8 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
     if !chosen.is_empty() {
         let files = Moment::new(chosen, candidates);
         // The person's choice outranks any moment that has neither a stop nor a line that a rule knows.
-        let is_grave = |it: &Candidate<'_>| it.fact().is_some() || input.book.rules.vocabulary.reports_stop(it.message);
+        let is_grave =
+            |it: &Candidate<'_>| it.fact().is_some() || input.book.rules.vocabulary.reports_stop(it.message);
         let vague = choice.parts.iter().flatten().filter(|moment| !is_grave(moment.peak(candidates)));
         let least = vague.map(|moment| moment.score).fold(CHOSEN_SCORE, f64::max);
         choice.parts.push(vec![Moment { score: files.score + least, ..files }]);

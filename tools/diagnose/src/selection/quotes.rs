@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_evidence::civil::MICROS;
 use holdfast_evidence::format::event_text;
 
-use super::{Act, Selection};
 use super::candidates::{Axis, Candidate, Source};
+use super::failure::Story;
 use super::moments::Moment;
+use super::{Act, Selection};
 use crate::causes::{Cause, Edge, main_cause, path_to_worst};
 use crate::facts::Fact;
 use crate::model::{OtherMoment, Quote};
@@ -47,8 +48,8 @@ pub struct Quotes {
 }
 
 impl Selection<'_> {
-    /// Returns the quotes. The indices in `causes` refer to `facts`.
-    pub fn quotes(&self, causes: &[Cause], facts: &[Fact]) -> Quotes {
+    /// Returns the quotes. The indices in `causes`, and in those that were set `aside`, refer to `facts`.
+    pub fn quotes(&self, causes: &[Cause], aside: &[Cause], facts: &[Fact]) -> Quotes {
         let names = self.names();
         let steps = steps(causes, facts);
         let by_fact =
@@ -86,15 +87,14 @@ impl Selection<'_> {
 
         let mut order = Vec::from_iter(quoted.into_iter().map(|index| &self.candidates[index]).zip(lines));
         let reason = self.reason(&order);
-        let cause = main_cause(causes);
-        let failure = self.failure(&order, cause, facts);
-        let roots = Vec::from_iter(cause.iter().flat_map(|cause| &cause.roots).map(|root| &facts[*root]));
+        let story = Story { main: main_cause(causes), aside, facts };
+        let failure = self.failure(&order, &story);
 
         // If nothing is known to have failed and no time was given, another moment may be the incident just as well.
         let is_open = failure.is_none() && self.input.window.at.is_none();
         let peaks = self.choice.others.iter().filter(|_| is_open).map(|moment| moment.peak(&self.candidates));
         let peaks = Vec::from_iter(peaks.map(|peak| (peak, self.quote(peak, &names))));
-        let leads = self.leads(&order, &peaks, &roots);
+        let leads = self.leads(&order, &peaks, &story);
 
         // The trouble begins with the failure, or with the likeliest lead.
         let first_lead = leads.first().map(|lead| lead.rank).filter(|_| failure.is_some());

@@ -125,9 +125,9 @@ impl Selection<'_> {
 
     /// Returns true if `line` shares a device, process or unit with `fault`, or belongs to the same report of the kernel.
     fn concerns(&self, fault: &Candidate<'_>, line: &Candidate<'_>) -> bool {
-        let is_same_report = ["", "kernel"].contains(&&*fault.speaker)
-            && line.speaker == fault.speaker
-            && line.from <= fault.to + CRASH_TIME;
+        let is_at_once = matches!(line.axis, Axis::Lines(_)) || line.from <= fault.to + CRASH_TIME;
+        let is_kernels = |it: &Candidate<'_>| it.speaker != "systemd" && program(it).is_none();
+        let is_same_report = is_kernels(fault) && is_kernels(line) && is_at_once;
         is_same_report || is_about(line, fault) || shares_subject(&self.input.book.annotator, fault, line)
     }
 
@@ -246,4 +246,3 @@ fn precedes(line: &Candidate<'_>, next: &Candidate<'_>) -> bool {
     };
     line.axis == next.axis && line.host == next.host && is_earlier && next.from - line.to <= REASON_WITHIN
 }
-

@@ -12,7 +12,11 @@ const NAME_FIELDS: [&str; 13] =
 /// Returns the program that logged a line. Returns `None` for the kernel and systemd, which log for many drivers and
 /// units.
 pub fn program<'c>(line: &'c Candidate<'_>) -> Option<&'c str> {
-    Some(line.speaker.as_str()).filter(|name| !["", "kernel", "systemd"].contains(name))
+    // A line without a timestamp has kept its tag, such as `etcd[54]:`.
+    let tag = line.message.split_once("]: ").and_then(|(tag, _)| tag.split_once('['));
+    let tag = tag.filter(|(name, pid)| !name.contains(' ') && pid.parse::<u32>().is_ok());
+    let speaker = tag.filter(|_| line.speaker.is_empty()).map_or(line.speaker.as_str(), |(name, _)| name);
+    Some(speaker).filter(|name| !["", "kernel", "systemd"].contains(name))
 }
 
 /// Returns true if `line` comes from the program, driver or unit of `other`, or names that program.
@@ -27,7 +31,8 @@ pub fn is_about(line: &Candidate<'_>, other: &Candidate<'_>) -> bool {
 
 /// Returns true if `line` names, or comes from, a device, file, address, process or unit that `fault` names.
 pub fn shares_subject(annotator: &Annotator, fault: &Candidate<'_>, line: &Candidate<'_>) -> bool {
-    let fields = fault.fact().into_iter().flat_map(|fact| NAME_FIELDS.iter().filter_map(|it| fact.fields.get(*it)));
+    let fields =
+        fault.fact().into_iter().flat_map(|fact| NAME_FIELDS.iter().filter_map(|it| fact.fields.get(*it)));
     let subjects = fields.map(String::as_str).chain(annotator.objects(fault.message));
     subjects.map(|name| name.trim_start_matches("/dev/")).filter(|name| name.len() > 2).any(|name| {
         // A partition belongs to its disk, and a file to its folder.
@@ -53,12 +58,14 @@ fn names(line: &Candidate<'_>, name: &str) -> bool {
     // A unit's name often lacks the final "d" of its daemon, as with docker.service and dockerd.
     let stem = if name.len() > 3 { name.trim_end_matches('d') } else { name };
     let is_name = |word: &str| {
-        word.eq_ignore_ascii_case(name) || name.len() > 3 && word.trim_end_matches('d').eq_ignore_ascii_case(stem)
+        word.eq_ignore_ascii_case(name)
+            || name.len() > 3 && word.trim_end_matches('d').eq_ignore_ascii_case(stem)
     };
     let mut words = line.message.split([' ', '.', '@', ':', ',', '(', ')', '[', ']', '\'', '"']);
 
     // A unit may also have a longer name, as postgresql.service does.
     let unit = line.message.split_once(".service:").and_then(|(unit, _)| unit.split('@').next());
-    let has_unit = unit.and_then(|unit| unit.strip_prefix(name)).is_some_and(|rest| rest.len() <= MAX_UNIT_ENDING);
+    let has_unit =
+        unit.and_then(|unit| unit.strip_prefix(name)).is_some_and(|rest| rest.len() <= MAX_UNIT_ENDING);
     line.speaker == name || words.any(is_name) || has_unit
 }

@@ -59,7 +59,7 @@ fn the_exit_code_says_whether_a_cause_was_found() {
     assert_eq!(Bundle::story("switch-dies").run(&["b"]).status.code(), Some(0));
     let open = Bundle::with("b/syslog", LOCKUP).run(&["b"]);
     assert_eq!(open.status.code(), Some(1));
-    assert!(out(&open).contains("No cause is established") && out(&open).contains("would decide more"));
+    assert!(out(&open).contains("the cause is not established") && out(&open).contains("would decide more"));
     let empty = Bundle::new();
     std::fs::create_dir(empty.path("b")).expect("made");
     for (args, said) in [

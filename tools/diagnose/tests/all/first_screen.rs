@@ -62,7 +62,10 @@ fn one_line_yields_one_cause_and_advice_fits_the_failure() {
         "Mar  3 10:00:01 n1 kernel: [9.1] sd 4:0:0:0: [sdc] tag#0 Sense Key : Medium Error [current]\n",
     );
     let todo: Vec<&str> = report.recommendations.iter().map(|r| &*r.text).collect();
-    assert_eq!(todo, ["save the SMART data (smartctl -x DEV), and replace the device if they confirm the errors"]);
+    assert_eq!(
+        todo,
+        ["save the SMART data (smartctl -x DEV), and replace the device if they confirm the errors"]
+    );
     assert!(report.recommendations.iter().all(|r| !r.facts.is_empty()));
 }
 
@@ -86,7 +89,9 @@ fn without_a_cause_the_screen_says_what_failed_and_where() {
     let (report, text) = screen("insufficient", 3);
     assert!(report.causes.is_empty());
     assert!(
-        text.starts_with("Something failed.") && text.contains("stopped without an orderly shutdown"),
+        text.lines()
+            .next()
+            .is_some_and(|first| first.contains(": the host stopped without an orderly shutdown")),
         "{text}"
     );
     // An impact that the cause does not explain is described in words, not only by ID.

@@ -7,7 +7,7 @@ use std::path::Path;
 fn the_first_screen_tells_the_story_as_the_readme_shows_it() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let text = screen(&read(&root.join("examples/incident")));
-    assert!(text.starts_with("host-4 fenced itself (OCFS2), 99 s after"), "{text}");
+    assert!(text.starts_with("2016-01-07 18:14:49: host-4 fenced itself (OCFS2), 99 s after"), "{text}");
     for words in [
         "18:12:59",
         "= host-1",

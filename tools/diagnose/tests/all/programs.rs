@@ -271,9 +271,10 @@ fn harmless_events_yield_no_cause() {
 #[test]
 fn warning_signs_are_reported_with_the_missing_evidence() {
     let report = n1(&["08:03:14 kernel: [9000.1] igb 0000:01:00.0 eth1: igb: eth1 NIC Link is Down"]);
-    assert_eq!(
-        report.summary.headline,
-        "There are signs of trouble. No cause is established; read the lines below"
+    let headline = &report.summary.headline;
+    assert!(
+        headline.ends_with("08:03:14: network link eth1 went down; the cause is not established"),
+        "{headline}"
     );
     assert!(
         report.missing_evidence.iter().any(|m| m.how.contains("ethtool")),

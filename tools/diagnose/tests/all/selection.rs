@@ -61,7 +61,7 @@ fn a_given_date_supplies_the_year_that_a_log_lacks() {
 fn errors_throughout_a_log_are_not_new_and_are_not_called_healthy() {
     let seen = syslog(week("n1", &[]));
     assert_eq!((seen.summary.verdict, seen.lines.len()), (Verdict::NothingNew, 0));
-    assert_eq!(seen.summary.headline, "Nothing is new, but complaints repeat throughout the logs");
+    assert_eq!(seen.summary.headline, "Nothing new failed, but complaints repeat throughout the logs");
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn week_with_daily(line: &str, others: &[&str]) -> String {
 #[test]
 fn a_daily_error_is_quoted_at_the_time_that_the_operator_asks_about() {
     let seen = at("2026-03-06 02:03", &week_with_daily("pumpd[4]: error: dry", &[]));
-    assert_eq!((messages(&seen), seen.summary.verdict), (vec!["error: dry"], Verdict::SomethingFailed));
+    assert_eq!((messages(&seen), seen.summary.verdict), (vec!["error: dry"], Verdict::NothingNew));
 }
 
 #[test]
