@@ -452,7 +452,8 @@ fn is_self_evident(rule: &CauseRule, roots: &[usize], facts: &[Fact]) -> bool {
 fn roots_of(rule: &CauseRule, facts: &[Fact]) -> Option<Vec<usize>> {
     let mut roots: Vec<usize> =
         (0..facts.len()).filter(|i| rule.roots.iter().any(|p| id_matches(p, &facts[*i].rule))).collect();
-    if roots.is_empty() || !rule.all.iter().all(|p| facts.iter().any(|f| id_matches(p, &f.rule))) {
+    let is_present = |pattern: &String| facts.iter().any(|fact| id_matches(pattern, &fact.rule));
+    if roots.is_empty() || !rule.all.iter().all(is_present) || rule.unless.iter().any(is_present) {
         return None;
     }
     if rule.min_hosts > 0 {

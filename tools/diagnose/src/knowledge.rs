@@ -64,6 +64,9 @@ pub struct CauseRule {
     pub(crate) roots: Vec<String>,
     #[serde(default)]
     pub(crate) all: Vec<String>,
+    /// Fact ID patterns that rule this cause out, because another cause then says more.
+    #[serde(default)]
+    pub(crate) unless: Vec<String>,
     #[serde(default)]
     pub(crate) supports: Vec<String>,
     #[serde(default)]
@@ -272,7 +275,7 @@ impl Knowledge {
             out.extend(lists.into_iter().flatten().map(String::as_str));
         }
         for cause in &self.causes {
-            let lists = [&cause.roots, &cause.all, &cause.supports, &cause.contradicts];
+            let lists = [&cause.roots, &cause.all, &cause.unless, &cause.supports, &cause.contradicts];
             out.extend(lists.into_iter().flatten().map(String::as_str));
             out.extend(cause.alone.iter().flat_map(|a| a.with.iter().chain([&a.rule])).map(String::as_str));
             out.extend(cause.recommend.iter().flat_map(|r| &r.when).map(String::as_str));
@@ -296,6 +299,7 @@ impl CauseRule {
 
         line("begins with", self.roots.join(", "));
         line("needs", self.all.join(", "));
+        line("unless", self.unless.join(", "));
         line("supported by", self.supports.join(", "));
         line("against it", self.contradicts.join(", "));
         if self.min_hosts > 0 {

@@ -332,6 +332,11 @@ impl Quote {
         self.history.is_some() && self.fact.is_none()
     }
 
+    /// Returns true if a rule knows the line as an ordinary event, such as a reboot.
+    pub fn is_orderly(&self) -> bool {
+        self.fact.is_some() && self.severity == crate::rules::Severity::Info
+    }
+
     /// Returns the unit that a message of systemd is about.
     pub fn unit(&self) -> Option<&str> {
         let message = self.message.strip_prefix("systemd[1]: ").unwrap_or(&self.message);

@@ -64,6 +64,10 @@ pub struct Rule {
     /// rejected.
     #[serde(default)]
     pub except: Option<String>,
+    /// Regular expression for lines that `pattern` also matches, but that report another fault. They give no fact, and
+    /// keep the severity of their words.
+    #[serde(default)]
+    pub other_fault: Option<String>,
     /// Regular expression for a file's path within the bundle. Only set for rules about files rather than
     /// lines.
     #[serde(default)]
@@ -208,6 +212,7 @@ impl LazyRegex {
 struct Patterns {
     pattern: Option<LazyRegex>,
     except: Option<LazyRegex>,
+    other_fault: Option<LazyRegex>,
     path: Option<LazyRegex>,
 }
 
@@ -269,6 +274,7 @@ impl RuleSet {
             patterns.push(Patterns {
                 pattern: pattern.map(LazyRegex::new),
                 except: rule.except.as_deref().map(LazyRegex::new),
+                other_fault: rule.other_fault.as_deref().map(LazyRegex::new),
                 path: rule.path.as_deref().map(LazyRegex::new),
             });
 
@@ -297,7 +303,12 @@ impl RuleSet {
             let path = Regex::new(rule.path.as_deref().unwrap_or_default());
             let names = path.iter().flat_map(Regex::capture_names).flatten();
             let any: BTreeMap<String, String> = names.map(|n| (n.to_owned(), "x".to_owned())).collect();
-            let whole = rule.except.iter().chain([&rule.pattern]).map(|text| Regex::new(text));
+            let whole = rule
+                .except
+                .iter()
+                .chain(&rule.other_fault)
+                .chain([&rule.pattern])
+                .map(|text| Regex::new(text));
             let built = whole.chain(rule.holds.iter().map(|h| content_pattern(h, &any)));
             let faults = built.chain([path]).filter_map(Result::err);
             out.extend(faults.map(|e| format!("{}: {e}", rule.id)));
@@ -348,7 +359,9 @@ impl RuleSet {
     pub fn matches<'h>(&self, rule: usize, line: &'h [u8]) -> Option<Captures<'h>> {
         let patterns = &self.patterns[rule];
         let captures = patterns.pattern.as_ref()?.get()?.captures(line)?;
-        (!self.is_exception(rule, line)).then_some(captures)
+        let is_other =
+            patterns.other_fault.as_ref().and_then(LazyRegex::get).is_some_and(|it| it.is_match(line));
+        (!is_other && !self.is_exception(rule, line)).then_some(captures)
     }
 
     /// Returns the named captures of a match, which become the fields of a fact.

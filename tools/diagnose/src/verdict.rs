@@ -137,7 +137,7 @@ impl Findings<'_> {
 
         let has_trouble =
             other_moments.iter().flat_map(|moment| &moment.lines).any(|line| line.severity > Severity::Info);
-        match leads.first().or(lines.first()) {
+        match leads.iter().find(|lead| !lead.is_orderly()).or(lines.first()) {
             Some(line @ Quote { history: Some(history), .. }) => Localised::new(
                 "Nothing new failed, and no cause is established. The complaint of {place} came {history}",
                 &[],

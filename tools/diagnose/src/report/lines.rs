@@ -95,6 +95,8 @@ pub fn fitting(report: &Report, lang: Lang, room: usize, leads: &Leads) -> Strin
 
     let mut shown = Shown::new();
     for (rank, is_whole) in steps.map(|line| (line.rank, false)).chain(whole) {
+        // The leads must not cost the chain a step.
+        let room = if is_whole { room } else { room + rows(&leads.text) };
         let mut more = shown.clone();
         more.insert(rank, is_whole);
         if shown.is_empty() || rows(&layout(report, lang, &more, false)) <= room {

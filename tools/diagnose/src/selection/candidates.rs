@@ -23,6 +23,8 @@ const BACKGROUND_SHARE: f64 = 0.15;
 const SHUTDOWN_TIME: i64 = 900 * MICROS;
 /// In a file without timestamps, a boot or shutdown lasts while rare lines follow each other at this distance.
 const BOOT_LINE_GAP: i64 = OCCASION_GAP;
+/// Maximum length of a list of similar lines in such a boot. It stands for 100 lines.
+const BOOT_LIST_LINES: i64 = 1000 * MICROS;
 /// Maximum distance from the first line of a shutdown to the next boot in such a file. It stands for 1,000 lines.
 const SHUTDOWN_LINES: i64 = 10_000 * MICROS;
 /// An error that occurs this many times on one occasion gets more weight than a single error.
@@ -514,5 +516,7 @@ fn boots_and_shutdowns(input: Input<'_>) -> (Positions, Positions) {
 /// count too, because a boot lists many devices in the same words.
 fn end_of_run(sorted: &[&mut Candidate<'_>], start: i64) -> i64 {
     let later = sorted[sorted.partition_point(|it| it.from < start)..].iter();
-    later.fold(start, |end, next| if next.from - end <= BOOT_LINE_GAP { end.max(next.to) } else { end })
+    later.fold(start, |end, next| {
+        if next.from - end <= BOOT_LINE_GAP { end.max(next.to.min(next.from + BOOT_LIST_LINES)) } else { end }
+    })
 }

@@ -64,8 +64,11 @@ impl Selection<'_> {
             own.chain(others.map(|(line, quote)| self.entry(line, quote, OTHER_MOMENT_SHARE))),
         );
 
-        // A complaint that also came on other days is a lead only if it outweighs all new lines.
-        let best_new = open.iter().filter(|it| it.quote.history.is_none()).map(|it| it.promise);
+        // A complaint that also came on other days is a lead only if it outweighs all new lines but orderly acts.
+        let best_new = open
+            .iter()
+            .filter(|it| it.quote.history.is_none() && !it.quote.is_orderly())
+            .map(|it| it.promise);
         let best_new = best_new.fold(0.0, f64::max);
         open.retain(|it| !it.quote.is_usual() || it.promise > best_new);
 

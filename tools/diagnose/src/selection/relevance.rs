@@ -64,14 +64,13 @@ impl Selection<'_> {
             .map(|index| &self.candidates[*index])
             .filter(|it| it.severity > Severity::Info && is_comparable(it));
 
-        // No edge leads to a line that no rule knows, so a fault is taken to explain the next complaints of its host. A
-        // confined cause has harmed nothing that a rule knows, and explains only the lines that share a subject with it.
+        // No edge leads to a line that no rule knows, so a fault is taken to explain the next complaints of its host.
         let is_lone = cause.thin_evidence && cause.explains.is_empty();
-        let is_harmless = |fact: &Fact| fact.role != FactRole::Impact && fact.severity < Severity::Critical;
-        let is_confined = roots().chain(cause.explains.iter().map(|fact| &facts[*fact])).all(is_harmless)
-            && story_lines.windows(2).all(|pair| pair[0].host == pair[1].host);
         let explains = |fault: &Candidate<'_>, line: &Candidate<'_>| {
-            let reaches = !is_confined || self.concerns(fault, line);
+            let reaches = !is_lone
+                || program(fault).is_none()
+                || fault.is_of_subsystem(self.input)
+                || is_about(line, fault);
             // A driver often complains before the line that a rule knows.
             let is_first_sign = !is_lone && line.speaker == fault.speaker && line.is_of_subsystem(self.input);
             let is_in_order = fault.from <= line.from + CRASH_TIME || is_first_sign;
@@ -90,17 +89,14 @@ impl Selection<'_> {
             .fold(0.0, f64::max);
         let is_outweighed = open.iter().any(|it| it.weight * self.nearness(it) > heaviest);
 
-        // A confined cause, or an ordinary act such as a reboot, is a bystander if something else has failed.
+        // A single kind of line, or an ordinary act such as a reboot, is too weak a cause if another program has
+        // stopped.
         let is_act = roots().all(|root| root.severity == Severity::Info);
         let is_weak = is_lone || is_act;
-        let is_failure = |it: &&Candidate<'_>| {
-            let is_vital = program(it).is_some() && it.is_of_subsystem(self.input) && self.is_new_error(it);
-            let follows = story_lines.iter().any(|fault| fault.from <= it.from && is_near(fault, it));
-            let is_stop = self.reports_stop(it);
-            is_stop && !self.is_picked(it) || is_confined && !is_act && follows && (is_stop || is_vital)
-        };
-        let is_bystander =
-            (is_confined || is_act) && open.iter().any(is_failure) && !explained.iter().any(is_failure);
+        let has_stop =
+            |lines: &[&Candidate<'_>]| lines.iter().any(|it| self.reports_stop(it) && !self.is_picked(it));
+        let is_bystander = is_weak && has_stop(&open) && !has_stop(&explained)
+            || !is_act && self.is_beside_failure(cause, facts, &story_lines, explained.iter().chain(&open));
 
         // A cause that may be a mere effect is one if a foreign fault precedes its first error.
         let first =
@@ -121,6 +117,32 @@ impl Selection<'_> {
             && rivals.any(|it| self.is_nearer(it, &story_lines, ASKED_PRECISION));
 
         !(is_outweighed || is_bystander || is_effect || is_remote)
+    }
+
+    /// Returns true if a cause is confined, and shares no subject with the failures that follow its `story_lines`.
+    ///
+    /// A confined cause stays on one host, and has done no damage that a rule knows. A failure is a stop, or a new error of
+    /// a vital program.
+    fn is_beside_failure<'c>(
+        &self,
+        cause: &Cause,
+        facts: &[Fact],
+        story_lines: &[&Candidate<'_>],
+        complaints: impl Iterator<Item = &'c &'c Candidate<'c>>,
+    ) -> bool {
+        let mut own = cause.roots.iter().chain(&cause.explains).map(|fact| &facts[*fact]);
+        let is_confined = own.all(|fact| fact.role != FactRole::Impact && fact.severity < Severity::Critical)
+            && story_lines.windows(2).all(|pair| pair[0].host == pair[1].host);
+
+        let is_failure = |it: &&&Candidate<'_>| {
+            let is_vital = program(it).is_some() && it.is_of_subsystem(self.input) && self.is_new_error(it);
+            let follows = story_lines.iter().any(|fault| fault.from <= it.from && is_near(fault, it));
+            it.fact().is_none() && follows && (is_vital || self.reports_stop(it))
+        };
+        let failures = Vec::from_iter(complaints.filter(is_failure));
+        let is_shared =
+            failures.iter().any(|line| story_lines.iter().any(|fault| self.concerns(fault, line)));
+        is_confined && !failures.is_empty() && !is_shared
     }
 
     /// Returns true if `line` shares a device, process or unit with `fault`, or belongs to the same report of the kernel.

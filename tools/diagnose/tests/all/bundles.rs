@@ -258,7 +258,8 @@ fn a_tar_with_names_that_lead_out_writes_nothing_and_is_read() {
 fn chinese_logs_are_read_in_both_encodings_and_with_months_in_chinese() {
     let dir = tempfile::tempdir().expect("a folder");
     let gbk =
-        [&b"Mar  3 10:02:00 h app: "[..], &[0xb4, 0xe6, 0xb4, 0xa2], b" No space left on device\n"].concat();
+        [&b"Mar  3 10:02:00 h app: "[..], &[0xb4, 0xe6, 0xb4, 0xa2], b" write: No space left on device\n"]
+            .concat();
     std::fs::write(dir.path().join("gbk.log"), gbk).expect("written");
     let utf8 = " 3月 03 10:02:01 h chronyd[7]: System clock was stepped by -32400.283303 seconds\n";
     std::fs::write(dir.path().join("zh.log"), utf8).expect("written");

@@ -33,7 +33,7 @@ fn order(report: &Report) -> Vec<(&str, &str)> {
 }
 
 const DOWN: &str = "kernel: [99.000001] ens1f0: NIC Link is Down";
-const FULL: &str = "app: No space left on device";
+const FULL: &str = "app: write: No space left on device";
 
 /// Returns the log lines of both ends of an OCFS2 cluster connection (o2net) that is established at each of
 /// `times`.

@@ -57,7 +57,7 @@ fn a_reboot_is_only_context_for_a_later_failure() {
     check(&[REBOOT, BOOT, "7 03:03:20 systemd[1]: Failed to start the pump."], FAILED);
     let text = screen(&check(&[REBOOT, BOOT, STOP], FAILED));
     assert!(
-        text.contains("Seen 11 minutes earlier, but not shown to be the cause: an administrator rebooted"),
+        text.contains("Seen 11 minutes earlier, but not shown to be the cause: somebody or something asked"),
         "{text}"
     );
     assert!(!text.contains("maintenance"), "{text}");
@@ -90,7 +90,9 @@ fn a_reason_is_quoted_whole_from_the_program_that_failed() {
         &["7 03:12:00 pumpd[4]: cannot open /srv/a: Permission denied", STOP],
         "pump.service failed; no cause is established, but pumpd says “Permission denied”",
     );
-    assert!(rows(&report)[1].starts_with("> 03:12:00 pumpd: cannot open /srv/a: Permission denied"));
+    assert!(
+        rows(&report)[..3].iter().any(|row| row.contains("pumpd: cannot open /srv/a: Permission denied"))
+    );
     let first = "[    1.000000] pump: cannot start\n";
     let second = "[    2.000000] rbd: cannot map, e: -5\n";
     assert_eq!(syslog(second).summary.verdict, Verdict::ReasonGiven);

@@ -47,7 +47,7 @@ fn invalid_dates_are_ignored_and_hide_no_other_line() {
 
 #[test]
 fn crlf_and_lf_lines_give_the_same_facts() {
-    let text = "Mar  3 10:00:00 h kernel: [8.1] Kernel panic - not syncing: x\nMar  3 10:00:01 h app: No space left on device\n";
+    let text = "Mar  3 10:00:00 h kernel: [8.1] Kernel panic - not syncing: x\nMar  3 10:00:01 h app: write: No space left on device\n";
     let facts = |text: &str| -> Vec<(String, String)> {
         syslog(text.as_bytes()).facts.into_iter().map(|f| (f.title, f.evidence[0].text.clone())).collect()
     };

@@ -52,7 +52,7 @@ fn a_disk_that_comes_back_after_its_reset_has_not_failed() {
     let lost = "Mar  3 10:01:03 n1 kernel: [71.1] ata5: reset failed, giving up\n\
                 Mar  3 10:01:03 n1 kernel: [71.2] md/raid:md1: Disk failure on sdc, disabling device.\n";
     assert_eq!(first(&format!("{reset}{back}")), None);
-    assert_eq!(first(&format!("{reset}{lost}")).as_deref(), Some("disk-failure"));
+    assert_eq!(first(&format!("{reset}{lost}")).as_deref(), Some("ata-disk-lost"));
 }
 
 #[test]
