@@ -118,7 +118,7 @@ pub const STORIES: [Story; 28] = [
     },
     Story {
         name: "fabric-lost",
-        cause: Some("storage-path-lost"),
+        cause: Some("fc-link-down"),
         // The Fibre Channel fabric fails. Leases expire, and watchdogs reset every host.
         generate: more_stories::fabric_lost,
     },
