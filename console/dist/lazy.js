@@ -13,7 +13,7 @@ export function lazy(load) {
     };
     effect(() => {
         // The timer lets the first view render before the requests leave.
-        if (link.value === "live" && !module.peek())
+        if (["live", "enrolling"].includes(link.value) && !module.peek())
             setTimeout(() => load().then((loaded) => (module.value = loaded), fail));
     });
     return module;

@@ -17,6 +17,9 @@ function Page() {
 function App() {
     if (link.value === "logged-out")
         return _jsx(Login, { hasEnded: !!me.value });
+    const Enrolment = link.value === "enrolling" && pages.value?.Enrolment;
+    if (Enrolment)
+        return _jsx(Enrolment, {});
     if (!cluster.value)
         return _jsx("main", { class: "plain", children: _jsx("p", { class: "dim", children: "Connecting\u2026" }) });
     return _jsx(Frame, { children: _jsx(Page, {}) });

@@ -5,7 +5,7 @@ import { Icon } from "./icons.js";
 const TONES = {
     // hosts, disks
     up: "ok", ok: "ok", down: "critical", expelled: "critical", stopping: "busy", maintenance: "info",
-    cancelled: "off", full: "critical", "nearly-full": "warning", failed: "critical", missing: "critical", silent: "warning", slow: "warning",
+    cancelled: "off", full: "critical", "nearly-full": "warning", failed: "critical", missing: "critical", silent: "warning", locked: "warning", slow: "warning",
     preparing: "busy", evacuating: "busy", evacuated: "off",
     // pools
     balanced: "ok", rebalancing: "busy", waiting: "info", uneven: "info",

@@ -7,7 +7,7 @@ import { addPolicyFor } from "./policies.js";
 import { nameOfVm } from "./rights.js";
 import { DEFAULTS } from "./rules.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
-import { one } from "./store.js";
+import { may, one } from "./store.js";
 export const noun = (type) => (type === "vm" ? "VM" : "volume");
 /** Returns the object's path, both in the console and in the API. */
 export const pathOf = ({ type, name }) => `/${type}s/${pathSegment(name)}`;
@@ -68,7 +68,10 @@ const deleteSnapshot = (of, { name, clones, kind }) => openDialog({
 export const snapshotActions = (of) => [
     { label: "Clone…", role: "admin", run: (snapshot) => clone(of, snapshot.name, snapshot.missing) },
     { label: "Roll back…", role: "admin", route: "POST /vms/{vm}/snapshots/{snapshot}/rollback", vm: () => nameOfVm(of), isDangerous: true, run: (snapshot) => rollBack(of, snapshot) },
-    { label: "Delete…", role: "admin", route: "DELETE /vms/{vm}/snapshots/{snapshot}", vm: () => nameOfVm(of), isDangerous: true, run: (snapshot) => deleteSnapshot(of, snapshot) },
+    {
+        label: "Delete…", role: "admin", route: "DELETE /vms/{vm}/snapshots/{snapshot}", vm: () => nameOfVm(of), isDangerous: true,
+        fits: ({ kind }) => may("admin") || (kind !== "scheduled" && kind !== "backup"), run: (snapshot) => deleteSnapshot(of, snapshot),
+    },
 ];
 async function scheduleSnapshots(of) {
     const { schedule } = await callApi("GET", `${pathOf(of)}/snapshots`);
@@ -91,7 +94,7 @@ async function backUp(of) {
     });
 }
 export const unscheduleSnapshots = {
-    label: "Remove schedule…", role: "admin", route: "DELETE /vms/{vm}/snapshot-schedule", vm: nameOfVm, isDangerous: true,
+    label: "Remove schedule…", role: "admin", isDangerous: true,
     run: (of) => openDialog({
         title: `End the scheduled snapshots of ${of.name}?`, verb: "Remove schedule",
         request: () => ["DELETE", `${pathOf(of)}/snapshot-schedule`],
@@ -111,7 +114,7 @@ const setCopies = (of, current) => openDialog({
 /** Returns the actions that protect the data of a volume or a VM. */
 export const protections = (type, fits) => [
     { label: "Take snapshot…", role: "operator", route: "POST /vms/{vm}/snapshots", vm: ({ name }) => nameOfVm({ type, name }), part: "snapshots", fits, run: ({ name }) => takeSnapshot({ type, name }) },
-    { label: "Schedule snapshots…", role: "admin", route: "PUT /vms/{vm}/snapshot-schedule", vm: ({ name }) => nameOfVm({ type, name }), part: "snapshots", fits, run: ({ name }) => void scheduleSnapshots({ type, name }).catch(showError) },
+    { label: "Schedule snapshots…", role: "admin", part: "snapshots", fits, run: ({ name }) => void scheduleSnapshots({ type, name }).catch(showError) },
     { label: "Clone…", role: "admin", fits, run: ({ name }) => clone({ type, name }) },
     { label: "Change copies…", role: "admin", fits, run: ({ name }) => setCopies({ type, name }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
     { label: "Back up now…", role: "operator", route: "POST /backup-targets/{target}/backups", vm: ({ name }) => nameOfVm({ type, name }), part: "backups", fits, run: ({ name }) => void backUp({ type, name }).catch(showError) },

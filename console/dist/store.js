@@ -68,6 +68,8 @@ export async function listen() {
             setTimeout(listen, RECONNECT_MS);
         return;
     }
+    if (me.value.user?.must_enrol)
+        return void (link.value = "enrolling");
     const stream = new EventSource("/v1/watch");
     let [said, isFirst, last] = [[], true, Date.now()];
     const opened = last;

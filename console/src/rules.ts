@@ -36,13 +36,15 @@ export const DANGERS: Record<string, Danger[]> = {
   "POST /hosts/{host}/lost": [{"harm":"irreversible","warning":"All copies on host {host} are given up, and do not return by themselves.","when":"always"},{"field":"accept_loss","harm":"irreversible","value":"true","warning":"Acknowledged writes that have no other copy are lost.","when":"field"},{"harm":"irreversible","warning":"","when":"losses"}],
   "POST /hosts/{host}/stop": [{"harm":"disruptive","warning":"The daemon of host {host} stops. You can start it again only on that host.","when":"always"}],
   "DELETE /images/{image}": [{"harm":"irreversible","warning":"Image {image} is deleted permanently. VMs that were created from it are not affected.","when":"always"}],
+  "DELETE /join-tokens/{token}": [{"harm":"disruptive","warning":"No host can join with token {token} any more.","when":"always"}],
+  "PUT /login-policy": [{"field":"require_totp","harm":"disruptive","value":"true","warning":"Users without a second factor can do nothing else until they have enrolled one.","when":"field"}],
   "DELETE /login-providers/{provider}": [{"harm":"disruptive","warning":"Everybody who logged in at {provider} is logged out, and its groups lose their roles.","when":"always"}],
   "DELETE /networks/{network}": [{"harm":"disruptive","warning":"Network {network} is deleted, with the bridges that Holdfast created for it.","when":"always"}],
   "DELETE /pools/{pool}": [{"harm":"disruptive","warning":"Pool {pool} is deleted with its settings.","when":"always"}],
   "DELETE /rules/{rule}": [{"harm":"disruptive","warning":"Rule {rule} is deleted, and no longer limits where its VMs run.","when":"always"}],
   "POST /salvage": [{"harm":"irreversible","warning":"Salvaging volumes may lose acknowledged writes.","when":"always"},{"harm":"irreversible","warning":"","when":"losses"}],
   "POST /trust/reset": [{"harm":"irreversible","warning":"The old keys, tokens and passwords never work again.","when":"always"}],
-  "DELETE /users/{user}": [{"harm":"disruptive","warning":"User {user} loses all roles, and their sessions end.","when":"always"}],
+  "DELETE /users/{user}": [{"harm":"disruptive","warning":"User {user} loses all roles, and their sessions and join tokens end.","when":"always"}],
   "POST /vm-actions": [{"field":"action","harm":"disruptive","value":"stop","warning":"This cuts the power of the selected guests. They lose unsaved data.","when":"field"},{"field":"action","harm":"disruptive","value":"shutdown","warning":"The selected guests shut down.","when":"field"},{"field":"action","harm":"disruptive","value":"restart","warning":"The selected guests shut down and start again.","when":"field"}],
   "DELETE /vms/{vm}": [{"field":"force","harm":"disruptive","value":"true","warning":"If {vm} runs, it stops as in a power cut.","when":"field"},{"field":"now","harm":"irreversible","value":"true","warning":"Virtual machine {vm} and its own disks are deleted permanently.","when":"field"}],
   "PATCH /vms/{vm}": [{"harm":"irreversible","warning":"","when":"losses"},{"field":"lower","harm":"irreversible","value":"true","warning":"The surplus copies of the disks of {vm} are deleted.","when":"field"}],
@@ -71,14 +73,12 @@ export const TAG_FIELDS = {
   "POST /backup-targets/{target}/backups": ["name"],
   "POST /backup-targets/{target}/backups/{backup}/restore": ["in_place","accept_loss","force"],
   "POST /backups/{name}/rehearsals/{target}": ["wait_seconds"],
-  "POST /bin/{entry}/restore": ["new_identity"],
   "POST /vm-actions": ["action","names","tags"],
   "PATCH /vms/{vm}": ["cpus","cores_per_socket","cpu","memory","uefi","secure_boot","tpm","windows","boot","physical_block_size","freeze","upgrade_hardware","note"],
   "POST /vms/{vm}/disks": ["size","bus"],
   "PATCH /vms/{vm}/disks/{volume}": ["bus","boot_first"],
   "POST /vms/{vm}/freeze": ["seconds"],
   "POST /vms/{vm}/migrate": ["host"],
-  "PUT /vms/{vm}/snapshot-schedule": ["every_seconds","offset_seconds","keep","keep_daily","keep_weekly","keep_monthly","keep_yearly","zone"],
   "POST /vms/{vm}/snapshots": ["name","description"],
   "POST /vms/{vm}/snapshots/{snapshot}/rollback": ["restart","force","partial"],
   "POST /volumes/{volume}/resize": ["size"],
@@ -97,7 +97,6 @@ export type TagRoute =
   | "POST /backups/{name}/rehearsals/{target}"
   | "GET /backups/{name}/rehearsals/{target}/screen"
   | "GET /bin"
-  | "DELETE /bin/{entry}"
   | "POST /bin/{entry}/restore"
   | "GET /events"
   | "GET /events/follow"
@@ -129,8 +128,6 @@ export type TagRoute =
   | "POST /vms/{vm}/restart"
   | "GET /vms/{vm}/screen"
   | "POST /vms/{vm}/shutdown"
-  | "DELETE /vms/{vm}/snapshot-schedule"
-  | "PUT /vms/{vm}/snapshot-schedule"
   | "GET /vms/{vm}/snapshots"
   | "POST /vms/{vm}/snapshots"
   | "DELETE /vms/{vm}/snapshots/{snapshot}"

@@ -61,7 +61,7 @@ export type Allowance = "mac-spoofing" | "dhcp-server" | "spanning-tree";
 export type ApiError = { code?: string | null; detail: string; field?: string | null; hint?: string | null; kind: ErrorKind; see?: string | null; status?: number; title?: string; type?: string; };
 
 /** An API token, without its secret. */
-export type ApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; tag?: string | null; };
+export type ApiToken = { created_by?: string | null; created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; tag?: string | null; };
 
 /** A page of a list. */
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
@@ -184,7 +184,7 @@ export type CloudInit = { gateway?: string | null; ip?: string | null; name_serv
 export type ClusterSettings = { migration_rate?: number | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "host-rejected" | "control-state-lost" | "writes-blocked" | "copies-stale" | "writes-in-doubt" | "data-lost" | "host-down" | "host-stopping" | "host-stopped" | "host-removed" | "disk-full" | "disk-nearly-full" | "journal-full" | "journal-nearly-full" | "host-many-copies" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "cluster-shutdown" | "update-stopped" | "evacuation-failed" | "upgrade-unconfirmed" | "vm-forced-off" | "clock-skew" | "certificate-expiring" | "logins-failing" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "tpm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "host-stuck" | "host-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "login-provider-failing" | "address-unusable" | "trust-reset-unfinished" | "host-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined" | "rule-broken" | "vm-started-early" | "vm-restarted" | "vm-thaw-overdue" | "vm-shutdown-waiting" | "vm-restart-waiting";
+export type Code = "no-quorum" | "control-slow" | "host-rejected" | "control-state-lost" | "writes-blocked" | "copies-stale" | "writes-in-doubt" | "data-lost" | "host-down" | "host-stopping" | "host-stopped" | "host-removed" | "disk-full" | "disk-nearly-full" | "journal-full" | "journal-nearly-full" | "host-many-copies" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-locked" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "cluster-shutdown" | "update-stopped" | "evacuation-failed" | "upgrade-unconfirmed" | "vm-forced-off" | "clock-skew" | "certificate-expiring" | "logins-failing" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "tpm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "host-stuck" | "host-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "login-provider-failing" | "address-unusable" | "trust-reset-unfinished" | "host-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined" | "rule-broken" | "vm-started-early" | "vm-restarted" | "vm-thaw-overdue" | "vm-shutdown-waiting" | "vm-restart-waiting";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -231,6 +231,12 @@ export type CreateVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | nul
 /** A request to create a volume. */
 export type CreateVolume = { copies?: number | null; name: string; pool?: string | null; size: number; };
 
+/** A way into the cluster, without its secret. */
+export type Credential = { access?: string | null; created_by?: string | null; created_ms?: number | null; is_orphaned: boolean; kind: string; name: string; revoke_command: string; };
+
+/** A page of a list. */
+export type CredentialList = { items: (Credential)[]; next?: string | null; revision: number; total: number; };
+
 /** A request to declare a host or disk permanently lost. */
 export type DeclareLost = { accept_loss?: boolean; };
 
@@ -256,7 +262,7 @@ export type DisableTotp = { code: string; password: string; };
 export type Disarm = { seconds: number; };
 
 /** A disk. */
-export type Disk = { copies: number; evacuation?: Evacuation | null; free: number; host: number; id: string; incarnation: number; journal?: Journal | null; path: string; pool: string; size: number; smart?: Smart | null; state: DiskState; };
+export type Disk = { copies: number; encrypted?: boolean | null; evacuation?: Evacuation | null; free: number; host: number; id: string; incarnation: number; journal?: Journal | null; path: string; pool: string; size: number; smart?: Smart | null; state: DiskState; };
 
 /** The bus through which a guest sees a disk. - `virtio`: Virtio: fast, but the guest needs a driver. - `sata`: SATA: supported by every guest without extra drivers. - `virtio-scsi`: Virtio SCSI, for guests from libvirt. - `pvscsi`: VMware's paravirtual SCSI controller. - `lsi-sas`: LSI Logic SAS 1068, for guests from VMware. */
 export type DiskBus = "virtio" | "sata" | "virtio-scsi" | "pvscsi" | "lsi-sas";
@@ -267,8 +273,8 @@ export type DiskFill = { host: number; id: string; path: string; size: number; u
 /** A page of a list. */
 export type DiskList = { items: (Disk)[]; next?: string | null; revision: number; total: number; };
 
-/** State of a disk. - `ok`: In use. - `full`: In use, but without space for new data. Overwrites and discards are still accepted. - `nearly-full`: In use, with little free space. No new volumes are placed on the disk. - `failed`: Not in use, because of a failed flush or a metadata error. - `missing`: The disk is absent, or its host is down. - `silent`: The disk is present but does not respond. - `slow`: In use, but responding too slowly. - `preparing`: The host is initialising the disk before its first use. The disk has no ID or size yet. - `evacuating`: In use, while its copies move to other disks. The disk receives no new copies. - `evacuated`: All copies have moved to other disks, so the disk can be removed. */
-export type DiskState = "ok" | "full" | "nearly-full" | "failed" | "missing" | "silent" | "slow" | "preparing" | "evacuating" | "evacuated";
+/** State of a disk. - `ok`: In use. - `full`: In use, but without space for new data. Overwrites and discards are still accepted. - `nearly-full`: In use, with little free space. No new volumes are placed on the disk. - `failed`: Not in use, because of a failed flush or a metadata error. - `missing`: The disk is absent, or its host is down. - `silent`: The disk is present but does not respond. - `slow`: In use, but responding too slowly. - `preparing`: The host is initialising the disk before its first use. The disk has no ID or size yet. - `evacuating`: In use, while its copies move to other disks. The disk receives no new copies. - `evacuated`: All copies have moved to other disks, so the disk can be removed. - `locked`: The disk is encrypted, and waits until it is unlocked. Its data is intact. */
+export type DiskState = "ok" | "full" | "nearly-full" | "failed" | "missing" | "silent" | "slow" | "preparing" | "evacuating" | "evacuated" | "locked";
 
 /** An empty query, request body or success response. */
 export type Empty = Record<string, unknown>;
@@ -310,7 +316,7 @@ export type FreezeVm = { seconds?: number; };
 export type Frozen = { file_systems: number; };
 
 /** A role for a local user, or for a user or group of a login provider. */
-export type Grant = { created_ms: number; group?: string | null; id: number; provider?: string | null; role: Role; tag?: string | null; user?: string | null; };
+export type Grant = { created_by?: string | null; created_ms: number; group?: string | null; id: number; provider?: string | null; role: Role; tag?: string | null; user?: string | null; };
 
 /** A page of a list. */
 export type GrantList = { items: (Grant)[]; next?: string | null; revision: number; total: number; };
@@ -349,7 +355,10 @@ export type Host = { address: string; copies: number; disks: number; failure_dom
 export type HostApproval = { id: string; text: string; until_ms: number; };
 
 /** A host with its disks. */
-export type HostDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; hardware?: HostHardware | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; live?: LiveHost | null; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: HostState; tie_breaker?: boolean; voter: boolean; };
+export type HostDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; encryption?: HostEncryption | null; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; hardware?: HostHardware | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; live?: LiveHost | null; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: HostState; tie_breaker?: boolean; voter: boolean; };
+
+/** The encryption of the places, besides the disks, in which a host keeps secrets or the memory of guests. */
+export type HostEncryption = { data_directory: boolean; swap?: boolean | null; };
 
 /** An open finding of a host's guard. */
 export type HostFinding = { advice: string; id: string; severity: Severity; since_ms?: number | null; text: string; };
@@ -412,7 +421,7 @@ export type InterfaceModel = "virtio" | "e1000e" | "vmxnet3" | "e1000" | "pcnet"
 export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; host: number; map_version?: number; outgrown_volumes?: number; peers: Record<string, unknown>; };
 
 /** A host's request to join the cluster, authorised by the secret of a join token. */
-export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; formats?: (number)[]; host_port: number; name: string; public_key: string; rejoin?: Rejoin | null; secret: string; tie_breaker?: boolean; };
+export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; formats?: (number)[]; host_port: number; name: string; proof?: string | null; public_key: string; rejoin?: Rejoin | null; secret: string; tie_breaker?: boolean; };
 
 /** The journal of a disk. Each copy and each of its snapshots takes room there, even while it holds no data. */
 export type Journal = { fill_percent: number; size: number; };
@@ -422,6 +431,12 @@ export type Line = { name: string; points: (number | null)[]; };
 
 /** The place of a line. */
 export type LinePlace = { file: string; line: number; };
+
+/** A join token, without its secret. */
+export type ListedJoinToken = { created_by?: string | null; created_ms?: number | null; expires_ms: number; id: string; is_expired: boolean; used_by?: string | null; };
+
+/** A page of a list. */
+export type ListedJoinTokenList = { items: (ListedJoinToken)[]; next?: string | null; revision: number; total: number; };
 
 /** The facts that only a running host can tell. */
 export type LiveHost = { kernel: string; load?: Load | null; version: string; };
@@ -440,6 +455,9 @@ export type LoginLink = { direct_url?: string | null; expires_ms: number; role: 
 
 /** The choices on the login form. */
 export type LoginOptions = { has_users: boolean; providers: (string)[]; };
+
+/** The rules for the logins of local users. */
+export type LoginPolicy = { require_totp: boolean; };
 
 /** A login provider, without its client secret. */
 export type LoginProvider = { ca?: string | null; client_id: string; created_ms: number; groups_claim: string; issuer: string; name: string; name_claim: string; needs_secret: boolean; redirect_url: string; scopes: string; };
@@ -493,7 +511,7 @@ export type NetworkResult = { code?: Code | null; state: NetworkState; };
 export type NetworkState = "ok" | "checking" | "untested" | "missing" | "unused" | "faulty";
 
 /** A newly created API token. The secret is returned only once. */
-export type NewApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; tag?: string | null; token: string; };
+export type NewApiToken = { created_by?: string | null; created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; tag?: string | null; token: string; };
 
 /** A new backup target. */
 export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per_second?: number | null; check_bytes?: number | null; created: boolean; damage?: string | null; described?: BackupAttempt | null; failed_hosts: Record<string, string>; location: string; name: string; password?: string | null; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
@@ -751,7 +769,7 @@ export type Summary = { backups: (ProtectionCount)[]; ha: HaStatus; hosts: (Host
 export type TableEntry = { check: string; meaning: string; name: string; other_meaning?: string | null; };
 
 /** A long-running operation. */
-export type Task = { actor?: string | null; cancelled?: boolean; description: string; ended_ms?: number | null; error?: string | null; host: number; id: number; is_by_admin?: boolean; is_import?: boolean; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; vm?: string | null; warnings?: (string)[]; };
+export type Task = { actor?: string | null; cancelled?: boolean; description: string; ended_ms?: number | null; error?: string | null; host: number; id: number; is_by_admin?: boolean; is_import?: boolean; is_scheduled?: boolean; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; vm?: string | null; warnings?: (string)[]; };
 
 /** A page of a list. */
 export type TaskList = { items: (Task)[]; next?: string | null; revision: number; total: number; };
@@ -769,7 +787,7 @@ export type TestReport = { rows: (TestRow)[]; step?: string | null; };
 export type TestRow = { advice: string; check: string; result: string; subject: string; verdict: Verdict; };
 
 /** A newly created join token. */
-export type Token = { command: string; expires_ms: number; token: string; };
+export type Token = { command: string; expires_ms: number; id?: string; token: string; };
 
 /** The totals of the hosts that have a current measurement. */
 export type TotalLoad = { cpus: number; hosts: number; load: Load; memory: number; };
@@ -814,7 +832,7 @@ export type UpgradeStatus = { earlier_hosts: (string)[]; format: number; lost_ho
 export type Upload = { id: string; idle_timeout_ms: number; received: number; size: number; };
 
 /** A local user, without secrets. */
-export type User = { created_ms: number; grants: (Grant)[]; has_password: boolean; has_totp: boolean; name: string; recovery_codes: number; };
+export type User = { created_by?: string | null; created_ms: number; grants: (Grant)[]; has_password: boolean; has_totp: boolean; must_enrol?: boolean; name: string; recovery_codes: number; };
 
 /** A page of a list. */
 export type UserList = { items: (User)[]; next?: string | null; revision: number; total: number; };

@@ -4,12 +4,13 @@ import { openDialog } from "../dialog.js";
 import { Text } from "../parts.js";
 import { go } from "../place.js";
 import { DEFAULTS } from "../rules.js";
-import { all } from "../store.js";
+import { all, may } from "../store.js";
 import { withNumbers } from "./shared.js";
 const vmOf = ({ subject: { type, id } }) => type === "vm" ? id : type === "volume" ? all("vm").find((vm) => vm.disks.some((disk) => disk.volume === id))?.name : undefined;
 export const alarmActions = [
     {
-        label: "Acknowledge", role: "operator", route: "POST /alarms/{alarm}/acknowledge", vm: vmOf, fits: (alarm) => !!alarm.id && !alarm.acknowledged,
+        label: "Acknowledge", role: "operator", route: "POST /alarms/{alarm}/acknowledge", vm: vmOf,
+        fits: (alarm) => !!alarm.id && !alarm.acknowledged && (may("operator") || alarm.code.startsWith("vm-")),
         order: (alarm) => ["POST", `/alarms/${alarm.id}/acknowledge`, "Alarm acknowledged"],
     },
     {

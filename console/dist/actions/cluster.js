@@ -5,14 +5,19 @@ import { go, place } from "../place.js";
 import { mayOn } from "../rights.js";
 import { DEFAULTS } from "../rules.js";
 import { ShutdownPlan } from "../shutdown.js";
-import { all } from "../store.js";
+import { all, may, me } from "../store.js";
 import { UpdatePlan } from "../update.js";
 import { withNumbers } from "./shared.js";
+function mayCancel({ actor, is_by_admin, is_scheduled, vm }) {
+    if (!actor)
+        return may(is_scheduled ? "admin" : "operator");
+    return is_by_admin && actor !== me.value?.actor ? may("admin") : mayOn("operator", vm ?? undefined);
+}
 export const taskActions = [
     { label: "Report", role: "admin", fits: (task) => !!task.is_import && place.value.path !== `/imports/${task.id}`, run: (task) => go(`/imports/${task.id}`) },
     {
         label: "Cancel", role: "operator", route: "DELETE /tasks/{task}", order: (task) => ["DELETE", `/tasks/${task.id}`, "Task cancelled"],
-        fits: (task) => task.state === "running" && mayOn(task.is_by_admin ? "admin" : "operator", task.vm ?? undefined),
+        fits: (task) => task.state === "running" && mayCancel(task),
     },
 ];
 export const clusterCreations = [

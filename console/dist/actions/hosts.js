@@ -101,7 +101,7 @@ export const hostCreations = [
             fields: [{ name: "tie_breaker", label: "As a tie-breaker for two hosts, without disks or VMs", kind: "check" }],
             act: async ({ tie_breaker }) => {
                 const made = await callApi("POST", "/join-tokens");
-                const command = tie_breaker ? `holdfast join ${made.token} --addr ADDRESS --tie-breaker` : made.command;
+                const command = tie_breaker ? made.command.replace("--disk PATH", "--tie-breaker") : made.command;
                 openDialog({ title: "Run this on the new host", about: _jsx("code", { class: "secret", children: command }), verb: "Done", act: async () => "the host is listed once it has joined" });
             },
         }),

@@ -1,6 +1,6 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 import { allPages, callApi, pathSegment } from "../api.js";
-import { openDialog, showError } from "../dialog.js";
+import { note, openDialog, showError } from "../dialog.js";
 import { count } from "../format.js";
 import { roleText } from "../rights.js";
 import { DEFAULTS } from "../rules.js";
@@ -16,6 +16,15 @@ const granteeText = ({ provider, user, group }) => `${group ? `group ${group}` :
 const isOwn = (name) => !!name && name === me.value?.user?.name;
 const OWN_ACCOUNT = "This is your own account, so you will be logged out.";
 const userPath = ({ name }) => `/users/${pathSegment(name)}`;
+/** Warns of the credentials that former admins have left. The request fails if the user has just removed their own access. */
+function warnOfOrphans() {
+    const warn = ({ length }) => length > 0 && note(_jsxs(_Fragment, { children: ["Former admins have left ", count(length, "credential"), ". ", _jsx("a", { href: "/settings?tab=credentials", children: "Review them" })] }), "warning");
+    allPages("/credentials?is_orphaned=true").then(warn, () => { });
+}
+export const setTotpPolicy = (require_totp) => openDialog({
+    title: require_totp ? "Require a second factor of all local users?" : "Make the second factor optional?", verb: require_totp ? "Require" : "Make optional",
+    request: () => ["PUT", "/login-policy", { require_totp }], done: () => `A second factor is now ${require_totp ? "required" : "optional"}`,
+});
 const addGrant = (title, fields, grantee) => openDialog({
     title, fields: [...fields, ...roleFields()], verb: "Grant",
     request: (values) => ["POST", "/grants", { ...grantee(values), role: values.role, tag: values.tag }],
@@ -49,7 +58,11 @@ export const userActions = [
         label: "Remove…", role: "admin", isDangerous: true,
         run: (user) => openDialog({
             title: `Remove user ${user.name}?`, about: isOwn(user.name) && OWN_ACCOUNT,
-            verb: "Remove", request: () => ["DELETE", userPath(user)], done: () => `User ${user.name} is removed`,
+            verb: "Remove", request: () => ["DELETE", userPath(user)],
+            done: () => {
+                warnOfOrphans();
+                return `User ${user.name} is removed`;
+            },
         }),
     },
 ];
@@ -57,7 +70,7 @@ export const removeGrant = {
     label: "Remove…", role: "admin", isDangerous: true,
     run: (grant) => openDialog({
         title: `Take the role ${roleText(grant)} from ${granteeText(grant)}?`, about: !grant.provider && isOwn(grant.user) && OWN_ACCOUNT,
-        verb: "Remove", request: () => ["DELETE", `/grants/${grant.id}`],
+        verb: "Remove", request: () => ["DELETE", `/grants/${grant.id}`], done: warnOfOrphans,
     }),
 };
 const providerPath = ({ name }) => `/login-providers/${pathSegment(name)}`;
@@ -85,12 +98,16 @@ export const providerActions = [
     },
     {
         label: "Remove…", role: "admin", isDangerous: true,
-        run: (provider) => openDialog({ title: `Remove login provider ${provider.name}?`, verb: "Remove", request: () => ["DELETE", providerPath(provider)] }),
+        run: (provider) => openDialog({ title: `Remove login provider ${provider.name}?`, verb: "Remove", request: () => ["DELETE", providerPath(provider)], done: warnOfOrphans }),
     },
 ];
 export const deleteToken = {
     label: "Delete…", role: "admin", isDangerous: true,
-    run: ({ name }) => openDialog({ title: `Delete token ${name}?`, verb: "Delete", request: () => ["DELETE", `/api-tokens/${pathSegment(name)}`] }),
+    run: ({ name }) => openDialog({ title: `Delete token ${name}?`, verb: "Delete", request: () => ["DELETE", `/api-tokens/${pathSegment(name)}`], done: warnOfOrphans }),
+};
+export const revokeJoinToken = {
+    label: "Revoke…", role: "admin", isDangerous: true,
+    run: ({ id }) => openDialog({ title: `Revoke join token ${id}?`, verb: "Revoke", request: () => ["DELETE", `/join-tokens/${id}`] }),
 };
 export const peopleCreations = [
     {

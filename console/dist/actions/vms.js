@@ -172,8 +172,8 @@ export const vmActions = [
             openDialog({
                 title: `Delete ${vm.name}?`,
                 about: `${vm.state === "creating" ? "The unfinished VM is discarded." : binNotice("VM")}${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
-                fields: [force, PERMANENTLY], verb: "Delete",
-                request: ({ force, now }) => ["DELETE", `${vmPath(vm)}?force=${force}&now=${now}`],
+                fields: may("admin") ? [force, PERMANENTLY] : [force], verb: "Delete",
+                request: ({ force, now = false }) => ["DELETE", `${vmPath(vm)}?force=${force}&now=${now}`],
                 done: (deleted) => {
                     leavePage(vmPath(vm), "/vms");
                     return deletedNote(vm.name, deleted);

@@ -4,9 +4,9 @@ import { Button } from "../actions.js";
 import { newPassword } from "../actions/people.js";
 import { useAnswer } from "../answer.js";
 import { Refused, callApi } from "../api.js";
-import { openDialog, showError } from "../dialog.js";
+import { Dialog, Notes, openDialog, showError } from "../dialog.js";
 import { count, time } from "../format.js";
-import { logoutReason } from "../login.js";
+import { logOut, logoutReason } from "../login.js";
 import { Facts, Section, State } from "../parts.js";
 import { ownRoles } from "../rights.js";
 import { me } from "../store.js";
@@ -46,7 +46,7 @@ async function enableTotp({ name }) {
     });
 }
 const disableTotp = ({ name }) => openDialog({
-    title: "Turn off the second factor?", about: "Your password is then enough to log in. Your recovery codes are deleted.", account: name,
+    title: "Turn off the second factor?", about: "Your recovery codes are deleted. If the cluster requires a second factor, you must then add a new one.", account: name,
     fields: [{ ...CODE, hint: "from the app, or a recovery code" }, PASSWORD], verb: "Turn off",
     request: (values) => ["POST", "/me/totp/disable", values], done: () => "The second factor is off",
 });
@@ -64,6 +64,11 @@ function CommandLine({ user }) {
     return (user || links.length > 0) && (_jsx(Section, { title: "Command line", tools: user ? _jsx(Button, { label: "New personal token\u2026", run: () => createToken(user) }) : links, children: _jsxs("p", { class: "dim", children: ["A personal token lets a script act under your name, with your roles. On a workstation, ", _jsx("code", { children: "holdfast login" }), " gets one for you."] }) }));
 }
 const SecondFactor = ({ of: user }) => user.has_totp ? (_jsxs(Section, { title: "Second factor", tools: _jsx(Button, { label: "Turn off\u2026", isDangerous: true, run: () => disableTotp(user) }), children: [_jsx("p", { children: _jsxs(State, { of: user.recovery_codes ? "ok" : "warning", children: ["on, with ", count(user.recovery_codes, "recovery code"), " left"] }) }), _jsx("p", { class: "dim", children: "To use another app or get new recovery codes, turn it off and on again." })] })) : (_jsxs(Section, { title: "Second factor", tools: _jsx(Button, { label: "Turn on\u2026", run: () => void enableTotp(user).catch(showError) }), children: [_jsx("p", { children: _jsx(State, { of: "off", tone: "off" }) }), _jsx("p", { class: "dim", children: "With a second factor, a login also needs a one-time code from an authenticator app." })] }));
+/** The only page for a user who lacks a required second factor. */
+export function Enrolment() {
+    const { user } = useAnswer("/me").is ?? me.value;
+    return (_jsxs("main", { class: "login", children: [_jsx("h1", { children: "Add a second factor" }), user?.must_enrol ? (_jsxs(_Fragment, { children: [_jsx("p", { children: "This cluster requires a one-time code at each login. You need an authenticator app, for example on your phone." }), _jsx("button", { class: "main", onClick: () => void enableTotp(user).catch(showError), children: "Turn on\u2026" })] })) : (_jsx("button", { class: "main", onClick: () => location.reload(), children: "Continue to the console" })), _jsx("button", { onClick: () => logOut("/"), children: "Log out" }), _jsx(Notes, {}), _jsx(Dialog, {})] }));
+}
 export function Account() {
     const { user, session_user, actor, until_ms } = useAnswer("/me").is ?? me.value;
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page", children: [_jsx("h1", { children: "Your account" }), _jsx("span", { class: "tools", children: user && _jsx(Button, { label: "Change password\u2026", run: () => changePassword(user) }) })] }), _jsx(Facts, { of: [["Name", session_user ?? actor], ["Roles", ownRoles()], ["Session ends", until_ms && time(until_ms)]] }), user ? _jsx(SecondFactor, { of: user }) : _jsx("p", { class: "dim", children: "You logged in with a link or at a login provider, so the cluster has no password for you." }), _jsx(CommandLine, { user: user })] }));

@@ -7,7 +7,7 @@ import { openDialog } from "../dialog.js";
 import { bytes, minute, time } from "../format.js";
 import { Age, Section, Text } from "../parts.js";
 import { freedNote, holderText, noun, pathOf } from "../protection.js";
-import { mayOnTags, permittedFields } from "../rights.js";
+import { mayOnTags } from "../rights.js";
 import { all, lastTaskEnd, may } from "../store.js";
 import { Table } from "../table.js";
 const holdersText = (holders) => holders.map(holderText).join(", ");
@@ -18,11 +18,11 @@ const entryActions = [
         run: ({ id, type, name }) => openDialog({
             title: `Restore ${name}`,
             about: `The ${noun(type)} returns with its snapshots, but without its snapshot schedule.${type === "vm" ? " It is stopped." : ""}`,
-            fields: permittedFields("POST /bin/{entry}/restore", [
+            fields: !may("admin") ? [] : [
                 { name: "name", label: "Name", value: name, required: true },
                 ...(type === "vm" ? [{ name: "new_identity", label: "New MAC addresses and UUID", kind: "check" }] : []),
                 { name: "force", label: "Even if its policies then delete some of its backups", kind: "check", isRare: true },
-            ]),
+            ],
             verb: "Restore",
             act: async (values) => {
                 const restored = await callApi("POST", `/bin/${id}/restore`, values);
@@ -31,7 +31,7 @@ const entryActions = [
         }),
     },
     {
-        label: "Delete permanently…", role: "admin", route: "DELETE /bin/{entry}", fits, isDangerous: true,
+        label: "Delete permanently…", role: "admin", isDangerous: true,
         run: ({ id, name, held_by }) => openDialog({
             title: `Delete ${name} permanently?`,
             about: `Its snapshots are deleted too.${held_by.length ? ` Its space is not freed: it is held by ${holdersText(held_by)}.` : ""}`,

@@ -15,6 +15,7 @@ import { UpdateProgress, UpgradeReminder } from "../update.js";
 import { HostedVms } from "./vm-list.js";
 /** Describes a drive from its SMART data. */
 const drive = ({ smart }) => !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
+const encryption = (isEncrypted) => (isEncrypted ? "encrypted" : "not encrypted");
 const memory = (host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
 export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, { summary: useCurrent("/summary") }), _jsx(UpgradeReminder, {}), _jsx(UpdateProgress, {}), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
 const HostTable = ({ summary }) => (_jsx(Table, { title: "Hosts", rows: all("host"), id: (host) => host.id, sort: "host", empty: "No hosts.", tools: _jsx(Creations, { of: "host" }), many: (hosts) => _jsx(BulkActions, { of: "host", them: hosts, name: (host) => host.name }), act: (host) => _jsx(ActionMenu, { of: "host", it: host, name: host.name }), columns: [
@@ -41,6 +42,7 @@ export function HostPage({ id }) {
     const detail = useAnswer(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`);
     const live = useCurrent(`/hosts/${encodeURIComponent(id)}`)?.live;
     const [hardware, load] = [detail.is?.hardware, live?.load ?? undefined];
+    const files = detail.is?.encryption;
     const placement = [...all("host").map((host) => host.state), ...all("vm").map((vm) => vm.host)];
     const loss = useAnswer(`/ha/what-if/${encodeURIComponent(id)}`, placement);
     if (!host)
@@ -55,6 +57,7 @@ export function HostPage({ id }) {
                     ["Host ID", host.id], ["Address", host.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
                     ["Owns", `${host.owned_segments} segments`], ["Copies", host.copies], ["iSCSI and NBD sessions", detail.is?.sessions.length],
                     ["Votes", host.voter ? "yes" : "no"], ["Failure domain", host.failure_domain], ["Fault", host.fault],
+                    ["Data directory", files && encryption(files.data_directory)], ["Swap space", files && (files.swap == null ? "none" : encryption(files.swap))],
                     ["If it fails", host.state === "up" && loss.is && failover(loss.is)],
                 ] }), _jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === host.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: disks, id: (disk) => disk.id, empty: "No disks.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [
                         { title: "Path", by: (disk) => disk.path },
@@ -64,6 +67,7 @@ export function HostPage({ id }) {
                         { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
                         { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
                         { title: "Journal", by: (disk) => disk.journal?.fill_percent ?? -1, show: ({ journal }) => journal && _jsxs("span", { title: `The share that copies and snapshots fill. The journal has ${bytes(journal.size)}.`, children: [journal.fill_percent, " %"] }), right: true, wide: true },
+                        { title: "Encrypted", by: ({ encrypted }) => (encrypted == null ? "" : encrypted ? "yes" : "no"), wide: true },
                         { title: "Drive", by: drive, wide: true },
                         { title: "Pool", by: (disk) => disk.pool, wide: true },
                         { title: "ID", by: (disk) => disk.id, show: (disk) => _jsx("code", { children: disk.id.slice(0, 8) }), wide: true },

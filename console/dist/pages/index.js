@@ -56,3 +56,4 @@ export function Page() {
             return _jsx(Overview, {});
     }
 }
+export { Enrolment } from "./account.js";

@@ -9,13 +9,13 @@ import { may } from "../store.js";
 import { Table } from "../table.js";
 import { Account } from "./account.js";
 import { Certificate } from "./certificate.js";
-import { Grants, Providers, Tokens, Users } from "./people.js";
+import { Credentials, Grants, JoinTokens, Providers, Tokens, Users } from "./people.js";
 import { Trust } from "./trust.js";
-const TITLES = { alarms: "Notification targets", providers: "Login providers", tokens: "API tokens", account: "Your account" };
+const TITLES = { alarms: "Notification targets", providers: "Login providers", tokens: "API tokens", joins: "Join tokens", account: "Your account" };
 export function Settings() {
     const pages = {
         ...(may("viewer") && { alarms: Targets, certificate: Certificate, trust: Trust }),
-        ...(may("admin") && { users: Users, grants: Grants, providers: Providers, tokens: Tokens }),
+        ...(may("admin") && { users: Users, grants: Grants, providers: Providers, tokens: Tokens, joins: JoinTokens, credentials: Credentials }),
         account: Account,
     };
     const tabs = Object.keys(pages);
