@@ -2,6 +2,10 @@
 //!
 //! A lineage is a chain of executions. A forked process shares its parent's execution until it executes a program of
 //! its own. Each execution holds the one before, so a lineage stays whole when a parent exits.
+//!
+//! The kernel also reports an exit for a process that lives on: one that executes a set-id program, a program with file
+//! capabilities, or a program that it may not read (`begin_new_exec` in fs/exec.c). That record lies between the exec and
+//! the mapping of the program, so only this one mapping cancels an exit (docs/decisions/0161).
 
 use crate::{Author, Certainty, Process};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -87,10 +91,20 @@ impl Execution {
 #[derive(Debug)]
 struct Entry {
     execution: Rc<Execution>,
+    /// The latest possible start of the process, in milliseconds. A process that started later has only reused the ID.
+    born_ms: u64,
     exited: Option<Time>,
+    /// True if the main thread was in the guard's network namespace at its exit.
+    was_local: bool,
     /// The time when the ID last passed from another process, or from another program of this one. An event that
     /// is read later may belong to that predecessor.
     replaced: Option<Time>,
+}
+
+impl Entry {
+    fn new(execution: Rc<Execution>, born_ms: u64, replaced: Option<Time>) -> Entry {
+        Entry { execution, born_ms, exited: None, was_local: false, replaced }
+    }
 }
 
 /// The lineage of all running and recently exited processes.
@@ -110,6 +124,7 @@ impl ProcessTable {
     /// A record is a process event from the kernel. An entry's `replaced` is the time when its ID last passed from another
     /// process or program, to which a file event that is read later may still belong.
     pub fn apply(&mut self, at: Time, event: ProcessEvent) {
+        let at_ms = at.0 / 1_000_000;
         match event {
             ProcessEvent::Forked { pid, parent } if pid != parent => {
                 // The child runs its parent's program. An earlier holder of the ID matters only if it exited after the
@@ -119,7 +134,7 @@ impl ProcessTable {
                     earlier_holder.is_some_and(|entry| entry.exited >= Some(self.settled));
                 let replaced = may_have_unread_events.then_some(at);
                 if let Some(execution) = self.execution(parent) {
-                    self.entries.insert(pid, Entry { execution, exited: None, replaced });
+                    self.entries.insert(pid, Entry::new(execution, at_ms, replaced));
                 }
             }
             ProcessEvent::Forked { .. } => {}
@@ -133,23 +148,26 @@ impl ProcessTable {
                     None => None,
                 };
 
-                let started_ms = at.0 / 1_000_000;
-                let execution =
-                    Rc::new(Execution::new(pid, name, started_ms, before.map(|entry| entry.execution)));
-                self.entries.insert(pid, Entry { execution, exited: None, replaced });
+                let born_ms = before.as_ref().map_or(at_ms, |entry| entry.born_ms);
+                let execution = Execution::new(pid, name, at_ms, before.map(|entry| entry.execution));
+                self.entries.insert(pid, Entry::new(Rc::new(execution), born_ms, replaced));
             }
             ProcessEvent::Mapped { pid, path } => {
-                // The first file that a process maps is its program.
-                if let Some(entry) = self.entries.get(&pid) {
-                    entry.execution.program.get_or_init(|| path);
+                // The first file that a process maps after an exec is its program. It proves that the exec has succeeded.
+                if let Some(entry) = self.entries.get_mut(&pid).filter(|entry| entry.execution.pid == pid)
+                    && entry.execution.program.set(path).is_ok()
+                {
+                    entry.exited = None;
+                    self.local_threads.extend(entry.was_local.then_some(pid));
                 }
             }
             ProcessEvent::Exited { pid, tid } => {
-                self.local_threads.remove(&tid);
+                let was_local = self.local_threads.remove(&tid);
 
                 // Only the exit of the main thread, whose ID is that of the process, counts.
                 if let Some(entry) = self.entries.get_mut(&pid).filter(|_| pid == tid) {
                     entry.exited = Some(at);
+                    entry.was_local = was_local;
                 }
             }
             ProcessEvent::JoinedNetwork { tid, is_local: true } => _ = self.local_threads.insert(tid),
@@ -173,7 +191,10 @@ impl ProcessTable {
     }
 
     fn add(&mut self, RunningProcess { process, parent, .. }: RunningProcess) {
-        if self.execution(process.pid).is_some_and(|execution| execution.runs(&process)) {
+        // The lost records may hide that the ID has passed to another process, which must not inherit the lineage.
+        let born_ms = process.started_ms;
+        let is_same = |entry: &Entry| born_ms <= entry.born_ms && entry.execution.runs(&process);
+        if self.entries.get(&process.pid).is_some_and(is_same) {
             return;
         }
         let execution = match self.execution(parent) {
@@ -184,7 +205,7 @@ impl ProcessTable {
                 ..Execution::new(process.pid, process.name, process.started_ms, parent)
             }),
         };
-        self.entries.insert(process.pid, Entry { execution, exited: None, replaced: None });
+        self.entries.insert(process.pid, Entry::new(execution, born_ms, None));
     }
 
     fn execution(&self, pid: u32) -> Option<Rc<Execution>> {

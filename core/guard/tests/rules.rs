@@ -49,6 +49,57 @@ fn a_reused_id_or_lost_records_make_an_author_only_probable() {
     assert_eq!(table.author(2).certainty, Certainty::Probable);
 }
 
+/// Applies the records that the kernel writes for a set-id program, up to the mapping of that program.
+fn begin_set_id(table: &mut ProcessTable, pid: u32, parent: u32) {
+    table.apply(at(1), ProcessEvent::Forked { pid, parent });
+    table.apply(at(1), ProcessEvent::JoinedNetwork { tid: pid, is_local: true });
+    table.apply(at(1), ProcessEvent::Executed { pid, name: "sudo".into() });
+    table.apply(at(1), ProcessEvent::Exited { pid, tid: pid });
+}
+
+#[test]
+fn a_set_id_program_lives_until_its_second_exit() {
+    let mut table = table();
+    begin_set_id(&mut table, 2, 1);
+    table.settle(at(2));
+    table.apply(at(3), ProcessEvent::Mapped { pid: 2, path: "/bin/sudo".into() });
+    table.settle(at(3_600_000));
+    assert!(table.is_running(2) && table.is_local(2));
+    let child = start(&mut table, at(3_600_001), 3, 2, "tee");
+    assert_eq!((&*child.to_string(), child.running), ("tee < sudo < cron", 3));
+
+    // Neither a library nor a child can undo the real exit. The child is a daemon from then on.
+    table.apply(at(3_600_002), ProcessEvent::Exited { pid: 2, tid: 2 });
+    table.apply(at(3_600_003), ProcessEvent::Mapped { pid: 2, path: "/lib/libc.so".into() });
+    start(&mut table, at(3_600_003), 4, 2, "late");
+    table.settle(at(3_605_000));
+    assert!(!table.is_running(2) && !table.is_local(2));
+    assert_eq!(table.author(3).running, 1);
+}
+
+#[test]
+fn a_process_that_reuses_an_id_inherits_no_lineage() {
+    let mut table = table();
+    start(&mut table, at(0), 2, 1, "approved");
+
+    // The exec fails, so its exit is real.
+    begin_set_id(&mut table, 3, 2);
+    table.settle(at(2));
+    assert!(!table.is_running(3));
+    table.apply(at(3), ProcessEvent::Forked { pid: 3, parent: 1 });
+    table.apply(at(3), ProcessEvent::Mapped { pid: 3, path: "/bin/sudo".into() });
+    assert_eq!(table.author(3).to_string(), "cron");
+
+    // The kernel drops the records in which the ID 5 passes to another shell. The shell 4 is still the same.
+    let running = [(1, 0, 0), (4, 1, 0), (5, 1, 50)].map(|(pid, parent, started_ms)| {
+        let known = if pid == 1 { table.author(1) } else { start(&mut table, at(4), pid, 2, "sh") };
+        let process = Process { started_ms, ..known.processes[0].clone() };
+        RunningProcess { process, parent, local_threads: Vec::new() }
+    });
+    table.align(at(60), running.into());
+    assert_eq!([4, 5].map(|pid| table.author(pid).to_string()), ["sh < approved < cron", "sh < cron"]);
+}
+
 #[test]
 fn a_link_change_goes_to_the_new_sample_or_to_the_common_ancestor() {
     let mut table = table();
