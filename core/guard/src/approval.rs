@@ -1,6 +1,6 @@
 //! Decides which changes an approval of planned work covers, and how the hosts share approvals (docs/decisions/0107).
 
-use crate::{Author, Fingerprint, Version};
+use crate::{Author, Fingerprint, Process, Version};
 use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Approval, GuardSummary, Login};
@@ -51,12 +51,27 @@ impl Window<'_> {
 
     /// Returns true if the approval covers a change that this author made at this time.
     pub fn covers(&self, at: UnixSeconds, author: &Author) -> bool {
-        let Approval { login, command, from, .. } = self.approval;
-        let is_login = login.is_some() && login.as_ref() == author.direct_login();
-        let is_command = command.filter(|_| self.is_own).is_some_and(|command| {
-            author.waiting().any(|it| it.pid == command.pid && it.started_ms >= command.started_ms)
+        self.includes(at) && author.can_be_approved() && self.names(author.direct_login(), author.waiting())
+    }
+
+    /// Returns true if the approved work may have brought this author about, also through a daemon, tmux or the init
+    /// process. Such an author is no stranger, but only [`Window::covers`] lets the guard accept a change.
+    pub fn expects(&self, at: UnixSeconds, author: &Author) -> bool {
+        let is_named = author.can_be_approved() && self.names(author.login.as_ref(), author.session().iter());
+        self.includes(at) && (is_named || author.is_init())
+    }
+
+    fn includes(&self, at: UnixSeconds) -> bool {
+        (self.approval.from..=self.approval.until()).contains(&at)
+    }
+
+    /// Returns true if the approval is for this login, or for a command among these processes.
+    fn names<'a>(&self, login: Option<&Login>, mut processes: impl Iterator<Item = &'a Process>) -> bool {
+        let is_login = login.is_some() && login == self.approval.login.as_ref();
+        let is_command = self.approval.command.filter(|_| self.is_own).is_some_and(|command| {
+            processes.any(|it| it.pid == command.pid && it.started_ms >= command.started_ms)
         });
-        (*from..=self.approval.until()).contains(&at) && author.can_be_approved() && (is_login || is_command)
+        is_login || is_command
     }
 }
 

@@ -36,6 +36,11 @@ impl Process {
         programs.contains(&self.program.trim_end_matches(" (deleted)"))
     }
 
+    /// Returns true if both processes run the same program or script, of whatever version.
+    pub(crate) fn is_like(&self, other: &Process) -> bool {
+        self.name == other.name && self.runs(&[other.program.trim_end_matches(" (deleted)")])
+    }
+
     pub fn is_sshd(&self) -> bool {
         self.runs(&LOGIN_SERVERS)
     }
@@ -72,11 +77,20 @@ pub struct Author {
     pub running: usize,
     /// `None` for a service or a scheduled job, and for a login that the logs do not show.
     pub login: Option<Login>,
+    /// True if an approval expected this author at the time of the change. `None` if no guard has checked that, as in
+    /// the records of version 0.1.
+    #[serde(default, rename = "approved")]
+    pub is_approved: Option<bool>,
 }
 
 impl Author {
-    pub const UNKNOWN: Author =
-        Author { certainty: Certainty::Unknown, processes: Vec::new(), running: 0, login: None };
+    pub const UNKNOWN: Author = Author {
+        certainty: Certainty::Unknown,
+        processes: Vec::new(),
+        running: 0,
+        login: None,
+        is_approved: None,
+    };
 
     /// Returns the end of a sentence about a change, which names its authors.
     pub fn credits(authors: &[Author]) -> String {
@@ -134,6 +148,20 @@ impl Author {
         self.login.clone().map(Actor::Login).or(first.cloned().map(Actor::Process))
     }
 
+    /// Returns the first process of the author's service. A login has none. Nor has a scheduled job, because all jobs
+    /// begin with the same shell.
+    pub(crate) fn service(&self) -> Option<&Process> {
+        // Both the init process and its child may have executed several programs. The child's last one is the service.
+        let init = self.processes.last().filter(|_| self.session().len() == self.processes.len())?;
+        let child = self.processes.iter().rfind(|process| process.pid != init.pid)?;
+        self.processes.iter().find(|process| process.pid == child.pid)
+    }
+
+    /// Returns true for the init process itself, which links units for whoever runs `systemctl`.
+    pub(crate) fn is_init(&self) -> bool {
+        !self.processes.is_empty() && self.processes.iter().all(|process| process.pid == 1)
+    }
+
     /// Returns true if a scheduled job made the change while it ran the program or script at `path`. The kernel
     /// records only the name of a script, so use the answer to raise suspicion, never to trust.
     pub(crate) fn is_job_of(&self, path: &str) -> bool {
@@ -157,10 +185,9 @@ impl Author {
 
     /// Returns true if both authors ran the same programs, with whatever process IDs.
     pub(crate) fn is_like(&self, other: &Author) -> bool {
-        let is_same = |(a, b): (&Process, &Process)| a.name == b.name && a.program == b.program;
         self.login == other.login
             && self.processes.len() == other.processes.len()
-            && self.processes.iter().zip(&other.processes).all(is_same)
+            && self.processes.iter().zip(&other.processes).all(|(a, b)| a.is_like(b))
     }
 
     /// Returns the nearest ancestor that both authors have.

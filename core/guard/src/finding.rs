@@ -156,6 +156,9 @@ pub struct Fact {
     pub is_stock: bool,
     /// The way to end the finding, if that is not a restore.
     pub remedy: Option<String>,
+    /// True if the effect is code that root runs. For a file that only another effect runs, that effect decides.
+    #[serde(default)]
+    pub is_run_by_root: bool,
 }
 
 impl Fact {
@@ -172,6 +175,7 @@ impl Fact {
             programs: Vec::new(),
             is_stock: false,
             remedy: None,
+            is_run_by_root: false,
         }
     }
 }
@@ -263,6 +267,7 @@ impl Finding {
             version: self.version,
             covers: self.covers.clone(),
             login: if let Some(Actor::Login(login)) = self.actor() { Some(login) } else { None },
+            service: self.actor().and_then(|_| self.authors.first()?.service().cloned()),
             approval: None,
         }
     }

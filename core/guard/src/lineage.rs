@@ -239,7 +239,7 @@ impl ProcessTable {
             running: entry.execution.chain().take_while(was_running).count(),
             certainty: Certainty::Seen,
             processes: entry.execution.chain().map(process).collect(),
-            login: None,
+            ..Author::UNKNOWN
         };
         if self.lost.is_some() || entry.replaced >= Some(self.settled) { author.inferred() } else { author }
     }

@@ -98,7 +98,8 @@ impl ObservedProcess {
         let fingerprint = Fingerprint::of(&[self.program.as_bytes(), text.as_bytes()]);
         let Some(id) = &self.quarantine else {
             let remedy = Some(format!("run `holdfast guard quarantine {}`", fingerprint.id()));
-            return Some(Fact { remedy, ..Fact::new(code, fingerprint, level, text) });
+            let is_run_by_root = self.uid == 0;
+            return Some(Fact { remedy, is_run_by_root, ..Fact::new(code, fingerprint, level, text) });
         };
 
         // A frozen process gets its own fingerprint, because the same program may run again beside it.

@@ -1,6 +1,9 @@
-//! Groups findings by the person or the process behind them, and ranks them by what that author did in all.
+//! Groups findings by the person or the process behind them, and ranks them by that author (docs/decisions/0162).
+//!
+//! A stranger is an author whom no approval expected, and of whom this host has accepted no work.
 
-use crate::{Accepted, Finding, FindingCode, Level, Process};
+use crate::{Acceptance, Accepted, Author, ExaminedFile, Finding, FindingCode, Level, Process};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
 use core::fmt;
@@ -51,27 +54,69 @@ pub fn stories(findings: &[Finding]) -> Vec<(Option<Actor>, Vec<&Finding>)> {
     stories
 }
 
-/// Raises findings to critical if one stranger has added both a way to log in and code that runs. A login is not a
-/// stranger if earlier work with its key was accepted on this host. A deed is a finding's index with its author and time.
+/// Returns true unless an approval expected the author, or the host has accepted work of its login or its service. A
+/// login is known by its account, key and address, so a login without a key is never known.
+fn is_stranger(author: &Author, accepted: &Accepted) -> bool {
+    let login = author.login.as_ref().filter(|login| login.key.is_some());
+    let service = author.service();
+    let is_own_work = |work: &Acceptance| {
+        let is_same_login = login.is_some() && login == work.login.as_ref();
+        is_same_login || service.zip(work.service.as_ref()).is_some_and(|(a, b)| a.is_like(b))
+    };
+    !author.processes.is_empty() && author.is_approved != Some(true) && !accepted.values().any(is_own_work)
+}
+
+/// Returns the paths of the files that root's jobs, units and hooks run, directly or through other scripts.
+fn scripts_of_root<'a>(files: &[&'a ExaminedFile]) -> BTreeSet<&'a str> {
+    let with_facts = files.iter().filter(|file| !file.facts.is_empty());
+    let facts = BTreeMap::from_iter(with_facts.map(|file| (file.path.as_str(), &file.facts)));
+    let mut waiting = Vec::from_iter(facts.values().copied().flatten().filter(|fact| fact.is_run_by_root));
+    let mut scripts = BTreeSet::new();
+    while let Some(fact) = waiting.pop() {
+        let new = fact.programs.iter().filter(|path| scripts.insert(path.as_str()));
+        waiting.extend(new.filter_map(|path| facts.get(path.as_str()).copied()).flatten());
+    }
+    scripts
+}
+
+/// Raises findings to critical if they are about code that root runs, and a stranger has brought it.
+pub(crate) fn rank_code_of_root(findings: &mut [Finding], files: &[&ExaminedFile], accepted: &Accepted) {
+    let scripts = scripts_of_root(files);
+    for finding in findings.iter_mut().filter(|finding| finding.fact.level == Level::Warning) {
+        let Finding { fact, path, authors, details, .. } = finding;
+        let is_code_of_root =
+            !fact.code.is_damage() && (fact.is_run_by_root || scripts.contains(path.as_str()));
+        // Services start programs and generate units in /run all the time, and a reboot ends both.
+        let is_passing = path.starts_with("/run/")
+            || matches!(fact.code, FindingCode::ProcessUnexplained | FindingCode::ListenerUnexplained);
+        let is_suspect = |author: &Author| {
+            let is_routine = is_passing && author.entrance().is_empty();
+            author.is_approved.is_some() && !is_routine && is_stranger(author, accepted)
+        };
+
+        if is_code_of_root && authors.iter().any(is_suspect) {
+            fact.level = Level::Critical;
+            details.push(
+                "root runs this code, and its author is neither approved nor known on this host".into(),
+            );
+        }
+    }
+}
+
+/// Raises findings to critical if one stranger has added both a way to log in and code that runs. A deed is a finding's
+/// index with its author and time.
 pub(crate) fn rank_stories(findings: &mut [Finding], accepted: &Accepted) {
     use FindingCode::{
         AccessUnexplained, AutostartUnexplained, ListenerUnexplained, ProcessUnexplained, ProgramChanged,
     };
-    let is_colleague = |actor: &Actor| match actor {
-        Actor::Login(login) => {
-            login.key.is_some()
-                && accepted.values().any(|acceptance| acceptance.login.as_ref() == Some(login))
-        }
-        Actor::Process(_) => false,
-    };
-
     let deeds = |codes: &[FindingCode]| {
         let chosen = findings
             .iter()
             .enumerate()
             .filter(|(_, finding)| finding.fact.level > Level::Note && codes.contains(&finding.fact.code));
-        let deeds = chosen.filter_map(|(index, finding)| Some((index, finding.actor()?, finding.since?)));
-        Vec::from_iter(deeds.filter(|(_, actor, _)| !is_colleague(actor)))
+        let foreign =
+            chosen.filter(|(_, finding)| finding.authors.iter().any(|it| is_stranger(it, accepted)));
+        Vec::from_iter(foreign.filter_map(|(index, finding)| Some((index, finding.actor()?, finding.since?))))
     };
     let access = deeds(&[AccessUnexplained]);
     let code = deeds(&[AutostartUnexplained, ProgramChanged, ListenerUnexplained, ProcessUnexplained]);

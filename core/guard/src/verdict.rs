@@ -8,13 +8,13 @@
 //! 3. The file equals its package's checksum: silent.
 //! 4. A packaged version or template of the file had the same effect, or the package manager was seen to add it: silent.
 //! 5. Otherwise a finding. It is critical if the job has changed the host, if its author logged in after a burst of
-//!    failures, or if a stranger has added both access and code.
+//!    failures, or if a stranger has added code that root runs, or both access and code.
 
 use crate::repair::is_empty;
-use crate::story::rank_stories;
+use crate::story::{rank_code_of_root, rank_stories};
 use crate::{
     Author, Condition, Fact, FileHistory, FileState, Finding, FindingCode, Fingerprint, Level, LinkChange,
-    LinkLog, Source, Version, Window, approval_key,
+    LinkLog, Process, Source, Version, Window, approval_key,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -48,6 +48,9 @@ pub struct Acceptance {
     pub(crate) covers: Vec<Fingerprint>,
     /// The login that made the change.
     pub(crate) login: Option<Login>,
+    /// The first process of the service that made the change.
+    #[serde(default)]
+    pub(crate) service: Option<Process>,
     /// The key of the approval under which the guard has accepted the finding by itself.
     pub approval: Option<Fingerprint>,
 }
@@ -117,6 +120,7 @@ impl Judge<'_> {
     pub fn findings(&self, files: &[&ExaminedFile]) -> Vec<Finding> {
         let mut findings = self.single_findings(files);
         rank_stories(&mut findings, self.accepted);
+        rank_code_of_root(&mut findings, files, self.accepted);
         findings.sort_by_key(|finding| Reverse(finding.fact.level));
         findings
     }

@@ -335,12 +335,19 @@ fn an_approved_command_covers_neither_a_server_that_it_started_nor_a_crowd_with_
     start(&mut table, at(6), 4, 2, "../sbin/cron");
     let job = start(&mut table, at(7), 5, 4, "job");
     assert!(!covers(own_host, 10, &job));
+    let expects =
+        |second, author: &Author| Window { approval, is_own: true }.expects(UnixSeconds(second), author);
+    assert!(!expects(10, &job));
 
     // The command leaves a daemon behind.
     start(&mut table, at(7), 6, 3, "daemon");
     table.apply(at(7), ProcessEvent::Exited { pid: 3, tid: 3 });
     table.settle(at(5000));
     assert!(!covers(own_host, 10, &table.author(6)));
+    assert!(
+        expects(10, &table.author(6)) && !expects(71, &table.author(6)),
+        "it is no stranger for that time"
+    );
 
     // One of ten writers is not a descendant of the command.
     for pid in 10..20 {
@@ -356,4 +363,130 @@ fn an_approved_command_covers_neither_a_server_that_it_started_nor_a_crowd_with_
         approval_key(approval),
         approval_key(&holdfast_alarm::Approval { from: UnixSeconds(99), ..approval.clone() })
     );
+}
+
+/// Returns an author that no approval has expected. `programs` is its lineage below systemd, the nearest first.
+fn unapproved(programs: &[&str], login: Option<(&str, Option<&str>)>) -> Author {
+    let process = |(program, pid): (&&str, u32)| Process {
+        pid,
+        name: program.rsplit('/').next().unwrap_or_default().into(),
+        program: (*program).into(),
+        started_ms: 0,
+    };
+    let mut processes =
+        Vec::from_iter(["/sbin/init"].iter().chain(programs.iter().rev()).zip(1..).map(process));
+    processes.reverse();
+    let login = login.map(|(address, key)| holdfast_alarm::Login {
+        account: "root".into(),
+        address: Some(address.into()),
+        key: key.map(String::from),
+    });
+    Author {
+        certainty: Certainty::Seen,
+        running: processes.len(),
+        processes,
+        login,
+        is_approved: Some(false),
+    }
+}
+
+fn by_ssh(address: &str, key: Option<&str>) -> Author {
+    unapproved(&["/bin/tee", "/usr/sbin/sshd"], Some((address, key)))
+}
+
+/// Returns a child of a service. systemd has executed itself again, and has started the service through its helper.
+fn service(program: &str) -> Author {
+    let mut author = unapproved(&["/bin/cp", program, "/lib/systemd-executor", "/lib/systemd"], None);
+    author.processes.iter_mut().zip([3, 2, 2, 1, 1]).for_each(|(process, pid)| process.pid = pid);
+    author
+}
+
+fn job_of_root(name: &str) -> Fact {
+    Fact { is_run_by_root: true, ..job(name) }
+}
+
+/// Returns a file to which these authors have added a fact.
+fn changed(path: &str, fact: Fact, authors: &[Author]) -> ExaminedFile {
+    let mut file = ExaminedFile { path: path.into(), ..ExaminedFile::default() };
+    record(&mut file, &[], Writers::default());
+    record(&mut file, &[fact], Writers { authors: authors.into(), ..Writers::default() });
+    file
+}
+
+#[test]
+fn the_author_decides_whether_new_code_of_root_is_critical() {
+    use Level::{Critical, Warning};
+    let admin = by_ssh("desk", Some("key"));
+    let stranger = unapproved(&["/bin/sed", "/usr/sbin/sshd"], Some(("desk", Some("other key"))));
+    let agent = service("/opt/agent");
+    let cron_job = unapproved(&["/bin/sh", "/usr/sbin/cron"], None);
+    let other_service = service("/bin/sh");
+    let init = unapproved(&[], None);
+
+    // The host has accepted one change of each of these authors.
+    let earlier = [admin.clone(), by_ssh("desk", None), agent.clone(), cron_job.clone(), init.clone()];
+    let accepted = Accepted::from_iter(earlier.map(|author| {
+        let file = changed("/earlier", job_of_root(&author.to_string()), &[author]);
+        let finding = with_judge(|judge| judge.findings(&[&file])).remove(0);
+        (finding.fact.fingerprint.clone(), finding.acceptance(UnixSeconds(0), "ours".into()))
+    }));
+
+    for (case, path, authors, level) in [
+        ("a known login", "/etc/a", vec![admin.clone()], Warning),
+        ("a known service", "/etc/a", vec![agent], Warning),
+        ("approved work", "/etc/a", vec![Author { is_approved: Some(true), ..stranger.clone() }], Warning),
+        ("a record of 0.1", "/etc/a", vec![Author { is_approved: None, ..stranger.clone() }], Warning),
+        ("no author", "/etc/a", vec![], Warning),
+        ("a lost lineage", "/etc/a", vec![Author { is_approved: Some(false), ..Author::UNKNOWN }], Warning),
+        ("a generator", "/run/a", vec![other_service.clone()], Warning),
+        ("another key", "/etc/a", vec![stranger.clone()], Critical),
+        ("another key, in /run", "/run/a", vec![stranger.clone()], Critical),
+        ("another address", "/etc/a", vec![by_ssh("far", Some("key"))], Critical),
+        ("a password", "/etc/a", vec![by_ssh("desk", None)], Critical),
+        ("a login that the log lacks", "/etc/a", vec![Author { login: None, ..admin.clone() }], Critical),
+        ("a stranger beside a known login", "/etc/a", vec![admin, stranger], Critical),
+        ("another service, as from systemd-run", "/etc/a", vec![other_service], Critical),
+        ("a scheduled job", "/etc/a", vec![cron_job], Critical),
+        ("systemctl link", "/etc/a", vec![init], Critical),
+    ] {
+        let file = changed(path, job_of_root("new"), &authors);
+        let findings = with_judge(|judge| Judge { accepted: &accepted, ..judge }.findings(&[&file]));
+        assert_eq!(findings[0].fact.level, level, "{case}");
+    }
+}
+
+#[test]
+fn a_strangers_script_or_process_is_critical_only_if_root_runs_it() {
+    let stranger = by_ssh("far", None);
+    for (uid, level) in [(0, Level::Critical), (1000, Level::Warning)] {
+        let running = |fact, path: &str| Fact { programs: vec![path.into()], ..fact };
+        let job_file =
+            changed("/job", running(Fact { is_run_by_root: uid == 0, ..job("job") }, "/outer"), &[]);
+        let outer = changed("/outer", running(job("outer"), "/inner"), &[]);
+        let inner = changed("/inner", running(job("inner"), "/outer"), core::slice::from_ref(&stranger));
+
+        let process = |path: &str, author: Author| {
+            let process = ObservedProcess {
+                origin: Origin::Unpackaged,
+                program: path.into(),
+                uid,
+                age_seconds: 100,
+                listeners: [].into(),
+                quarantine: None,
+            };
+            Condition {
+                authors: vec![author],
+                ..Condition::of(path, process.fact().expect("it is old enough"))
+            }
+        };
+        let conditions =
+            [process("/left", stranger.clone()), process("/agent", unapproved(&["/agent"], None))];
+
+        let findings = with_judge(|judge| {
+            Judge { conditions: &conditions, ..judge }.findings(&[&job_file, &outer, &inner])
+        });
+        let level_of = |path| findings.iter().find(|it| it.path == path).map(|it| it.fact.level);
+        let expected = [level, level, Level::Warning, Level::Warning].map(Some);
+        assert_eq!(["/inner", "/left", "/outer", "/agent"].map(level_of), expected, "user {uid}");
+    }
 }

@@ -178,7 +178,7 @@ impl Stat {
 /// Returns a process with its present parents, which lack those that have exited.
 pub fn author(pid: u32) -> Author {
     let processes = Vec::from_iter(ancestry(pid).map(|stat| stat.process()));
-    Author { certainty: Certainty::Seen, running: processes.len(), processes, login: None }
+    Author { certainty: Certainty::Seen, running: processes.len(), processes, ..Author::UNKNOWN }
 }
 
 /// Returns the network sockets of the process with this folder. The flag is true if the list is complete.

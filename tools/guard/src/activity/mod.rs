@@ -76,10 +76,12 @@ impl Activity {
             .chain(&self.losses)
     }
 
-    /// Adds to each new finding the ancestry of its process, as recorded at its start.
-    pub fn name_authors(&mut self, mut author: impl FnMut(u32) -> Author) {
+    /// Adds to each new finding the ancestry of its process, as recorded at its start. `author` gets the process's
+    /// ID and the time of that start.
+    pub fn name_authors(&mut self, mut author: impl FnMut(u32, UnixSeconds) -> Author) {
         for suspect in self.suspects.iter_mut().filter(|suspect| suspect.needs_author) {
-            let known = suspect.processes.first().map(|first| author(first.pid));
+            let since = suspect.condition.since.unwrap_or_else(now);
+            let known = suspect.processes.first().map(|first| author(first.pid, since));
             if let Some(known) = known.filter(|it| !it.processes.is_empty()) {
                 suspect.condition.authors = vec![known];
                 suspect.needs_author = false;

@@ -74,7 +74,7 @@ pub fn has_any(line: &str, words: &[&str]) -> bool {
 /// Makes an effect of a line in which any path may be a program.
 fn naming(line: &Line) -> Effect {
     let text = line.text.replace(['=', '"', '|', '^', ','], ";");
-    line.effect().running(&text).critical_if(shell::executed_download(&line.text).is_some())
+    line.effect().running(&text).critical_if(shell::hidden_code(&line.text).is_some())
 }
 
 /// Returns the lines for which `is_effect` holds.

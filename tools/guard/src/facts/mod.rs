@@ -8,6 +8,7 @@ mod cron;
 mod damage;
 pub mod lines;
 pub mod pam;
+mod pipes;
 pub mod programs;
 pub mod shell;
 pub mod ssh;
@@ -82,6 +83,8 @@ pub struct Effect {
     is_stock: bool,
     /// True if other lines depend on this one, although the lines of its place usually stand alone.
     affects_others: bool,
+    /// True if the effect is code that root runs. `None` leaves that to the place.
+    is_run_by_root: Option<bool>,
 }
 
 impl Line {
@@ -104,6 +107,10 @@ impl Effect {
     fn running(mut self, command: &str) -> Effect {
         self.uses.extend(shell::uses(command));
         self.critical_if(shell::suspicion(command).is_some())
+    }
+
+    fn run_by_root_if(self, is_run_by_root: bool) -> Effect {
+        Effect { is_run_by_root: Some(is_run_by_root), ..self }
     }
 
     fn critical_if(self, is_critical: bool) -> Effect {
@@ -272,6 +279,7 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
     let lines = Vec::from_iter(source.content.split(|byte| *byte == b'\n'));
     let quote = |number: u64| Some(printable(lines.get(number as usize - 1)?.trim_ascii(), MAX_QUOTE_CHARS));
 
+    let is_roots = applies_to_root(source.host, source.path);
     let convert = |mut effect: Effect| {
         effect.is_stock |= stock.contains(&effect.identity);
         effect.text.get_or_insert_with(|| place.text.into());
@@ -279,13 +287,22 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
         let quote = effect.line.filter(|_| is_open && !is_private).and_then(quote);
         effect.uses.retain(|_| is_open);
         let stands_alone = place.has_single_lines && !effect.affects_others;
+        let is_run_by_root =
+            is_roots && effect.is_run_by_root.unwrap_or(place.code == FindingCode::AutostartUnexplained);
         let fact = fact(source, place.code, effect, &mut lookups);
         // Advise against a restore: an earlier version of the whole file may give access back, or lack the accounts of
         // packages.
         let remedy = (place.is_secret && is_open && !fact.code.is_damage()).then(|| REVOKE.into());
-        Fact { quote, remedy, stands_alone, ..fact }
+        Fact { quote, remedy, stands_alone, is_run_by_root, ..fact }
     };
     file_effects.drain(..).map(convert).collect()
+}
+
+/// Returns false for a file that only its place in another user's home folder gives a meaning. The file's owner does not
+/// decide, because an intruder chooses it.
+fn applies_to_root(host: Context<'_>, path: &HostPath) -> bool {
+    let roots = || Vec::from_iter(host.accounts.iter().filter(|account| account.uid == 0).cloned());
+    host.homes.place(path).is_none() || Homes::new(&roots()).place(path).is_some()
 }
 
 /// Returns the intact packaged files from which a script or an administrator may have copied this one.
@@ -355,6 +372,10 @@ fn whole_file(source: Source<'_>, file: &HostFile) -> Effect {
         script.map(|text| Vec::from_iter(text.split('\n').enumerate().filter(is_code).map(|(_, line)| line)));
     let content = code.as_ref().map_or(file.state.sha256.clone(), |code| code.join("\n"));
 
+    // In another language, "|" is no pipe, but a text may still hold the command for a download.
+    let hidden_code =
+        if pipes::is_shell_script(&content) { shell::hidden_code } else { shell::executed_download };
+
     let own = Use::Read(source.path.to_string());
     Effect {
         identity: format!("{} {} {content}", file.state.uid, file.state.mode & 0o002),
@@ -365,8 +386,7 @@ fn whole_file(source: Source<'_>, file: &HostFile) -> Effect {
         ..Effect::default()
     }
     .critical_if(
-        code.is_some()
-            && content.replace("\\\n", " ").lines().any(|line| shell::executed_download(line).is_some()),
+        code.is_some() && content.replace("\\\n", " ").lines().any(|line| hidden_code(line).is_some()),
     )
 }
 

@@ -3,7 +3,7 @@
 //! dpkg records no modes, so the set-id programs and capabilities of Debian are listed here.
 
 use super::accounts::FIRST_USER_ID;
-use super::{Context, fingerprint};
+use super::{Context, applies_to_root, fingerprint};
 use crate::packages::{DOCUMENT_FOLDERS, Database, Shipped};
 use crate::path::{HostPath, SYSTEM_FOLDERS};
 use crate::places::{Place, is_backup};
@@ -205,7 +205,10 @@ pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool)
     let remedy = package
         .filter(|_| database.shipped(path) != Some(Shipped::Listed))
         .map(|package| package.reinstall());
-    let of_content = of_content.map(|(level, text)| fact(level, text, &state.sha256, remedy));
+    let of_content = of_content.map(|(level, text)| Fact {
+        is_run_by_root: applies_to_root(host, path),
+        ..fact(level, text, &state.sha256, remedy)
+    });
 
     // A link has no mode of its own, and the set-id bits of a configuration file mean nothing.
     let mode_matters =

@@ -2,7 +2,7 @@
 //!
 //! A line of a start-up file is an effect unless it is known to be harmless.
 
-use super::{Effect, Source, lines_of};
+use super::{Effect, Source, lines_of, pipes};
 use crate::packages::Database;
 use crate::path::{HostPath, SYSTEM_FOLDERS};
 use crate::places::{Grammar, Place};
@@ -11,9 +11,9 @@ const LOCAL_FOLDERS: [&str; 4] = ["/usr/local/bin", "/usr/local/sbin", "/usr/gam
 pub const TEMPORARY_FOLDERS: [&str; 4] = ["/tmp", "/var/tmp", "/dev/shm", "/run/shm"];
 /// Programs that start their argument.
 const WRAPPERS: [&str; 9] = ["nice", "ionice", "nohup", "setsid", "env", "exec", "sudo", "timeout", "time"];
-/// Programs that read their argument as code. A version may follow the name.
-const INTERPRETERS: [&str; 11] =
-    [".", "source", "sh", "bash", "dash", "zsh", "python", "perl", "ruby", "php", "node"];
+const SHELLS: [&str; 4] = ["sh", "bash", "dash", "zsh"];
+/// Other programs that read their argument as code. A version may follow the name.
+const INTERPRETERS: [&str; 6] = ["source", "python", "perl", "ruby", "php", "node"];
 /// Programs that deliver code which nobody can read on the host.
 const DOWNLOADERS: [&str; 4] = ["curl", "wget", "lwp-request", "base64"];
 const KEYWORDS: [&str; 9] = ["if", "then", "else", "elif", "fi", "do", "done", "esac", "!"];
@@ -122,8 +122,20 @@ fn base_name(word: &str) -> &str {
     word.rsplit('/').next().unwrap_or(word)
 }
 
-fn is_interpreter(word: &str) -> bool {
+pub fn is_shell(word: &str) -> bool {
+    SHELLS.contains(&base_name(word))
+}
+
+/// Returns true for an option, a number, a keyword or a wrapper, which may precede a command's program.
+pub fn is_prefix(word: &str) -> bool {
+    word.starts_with(|c: char| c == '-' || c.is_ascii_digit())
+        || KEYWORDS.contains(&word)
+        || WRAPPERS.contains(&base_name(word))
+}
+
+pub fn is_interpreter(word: &str) -> bool {
     word == "."
+        || is_shell(word)
         || INTERPRETERS.contains(&base_name(word).trim_end_matches(|c: char| c.is_ascii_digit() || c == '.'))
 }
 
@@ -148,15 +160,12 @@ fn commands(line: &str) -> Vec<Vec<Use>> {
             if word.contains('=') {
                 continue;
             }
-            let is_prefix = word.starts_with(|c: char| c == '-' || c.is_ascii_digit())
-                || KEYWORDS.contains(&word)
-                || WRAPPERS.contains(&base_name(word));
 
             // After one of the system's interpreters, the program is a script that is read.
             let is_system_program = word.rsplit_once('/').is_none_or(|(folder, _)| is_system_folder(folder));
             if is_interpreter(word) && is_system_program {
                 is_read = true;
-            } else if !is_prefix {
+            } else if !is_prefix(word) {
                 uses.push(if is_read { Use::Read(word.into()) } else { Use::Run(word.into()) });
             }
         }
@@ -243,9 +252,14 @@ pub fn executed_download(line: &str) -> Option<String> {
         .then(|| program.into())
 }
 
+/// Returns the program whose download or other output a line hands to an interpreter as code.
+pub fn hidden_code(line: &str) -> Option<String> {
+    executed_download(line).or_else(|| pipes::executed_output(line))
+}
+
 /// Returns a program of the line together with the reason why no administrator would run it in this way.
 pub fn suspicion(line: &str) -> Option<(String, &'static str)> {
-    if let Some(program) = executed_download(line) {
+    if let Some(program) = hidden_code(line) {
         return Some((program, ", and executes what it delivers"));
     } else if line.contains("/dev/tcp/") && line.contains("sh -i") {
         return Some(("a shell".into(), ", which takes its orders from the network"));

@@ -70,7 +70,7 @@ pub fn server(source: &Source<'_>) -> Vec<Effect> {
             | "pamservicename"
                 if !is("none") =>
             {
-                effect.running(&value)
+                effect.running(&value).run_by_root_if(true)
             }
             "setenv" if value.split(' ').any(shell::environment) => effect,
             "acceptenv" if value.split(' ').any(|name| name == "*" || shell::is_code_variable(name, "/")) => {

@@ -235,6 +235,47 @@ fn a_planted_change_is_found_in_every_place() {
 }
 
 #[test]
+fn code_counts_as_roots_by_its_place_and_its_user() {
+    for (path, text, is_run_by_root) in [
+        ("/etc/cron.d/a", "@daily root /opt/inert", true),
+        ("/etc/cron.d/a", "@daily alice /opt/inert", false),
+        ("/var/spool/cron/crontabs/root", "BASH_ENV=/opt/inert", true),
+        ("/var/spool/cron/crontabs/alice", "BASH_ENV=/opt/inert", false),
+        ("/var/spool/cron/crontabs/alice", "@daily /opt/inert", false),
+        ("/etc/systemd/system/a.service", "[Service]\nUser=alice\nExecStart=+/opt/inert", true),
+        ("/usr/lib/systemd/system/b.service", "ExecStartPre=/opt/inert", true),
+        ("/usr/local/lib/python3.11/dist-packages/a.pth", "import inert", true),
+        ("/srv/admin/.bashrc", "/opt/inert", true),
+        ("/srv/alice/.bashrc", "/opt/inert", false),
+        ("/usr/local/bin/ls", SCRIPT, true),
+        ("/srv/alice/bin/ls", SCRIPT, false),
+        ("/etc/pam.d/sshd", "session optional pam_exec.so /opt/inert", true),
+        ("/etc/ssh/sshd_config.d/a.conf", "AuthorizedKeysCommand /opt/inert", true),
+        ("/srv/admin/.ssh/authorized_keys", "ssh-ed25519 AAAAinert a@b", false),
+    ] {
+        let flags = Vec::from_iter(findings_after(path, text).iter().map(|it| it.fact.is_run_by_root));
+        assert_eq!(flags, [is_run_by_root], "{path}: {text}");
+    }
+}
+
+#[test]
+fn a_pipe_into_a_shell_is_critical_wherever_a_shell_reads_it() {
+    for (path, text, level) in [
+        ("/etc/cron.daily/a", "#!/bin/sh\nrev /opt/a \\\n | sh", Level::Critical),
+        ("/etc/cron.daily/a", "#!/usr/bin/python3\nmask = leaf | node", Level::Warning),
+        (
+            "/etc/systemd/system/a.service",
+            "[Service]\nExecStart=/bin/sh -c 'rev /opt/a | sh'",
+            Level::Critical,
+        ),
+        ("/etc/udev/rules.d/a.rules", "RUN+=\"/bin/sh -c 'rev /opt/a | sh'\"", Level::Critical),
+        ("/srv/alice/.bashrc", "rev /opt/a | bash", Level::Critical),
+    ] {
+        assert_eq!(findings_after(path, text)[0].fact.level, level, "{path}: {text}");
+    }
+}
+
+#[test]
 fn ordinary_changes_are_silent() {
     let findings = ORDINARY.iter().flat_map(|(path, text)| findings_after(path, text));
     assert_eq!(Vec::from_iter(findings.map(|finding| finding.summary())), [""; 0]);

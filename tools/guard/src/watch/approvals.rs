@@ -5,7 +5,7 @@ use crate::host::now;
 use crate::sensors::writers::WriterSensor;
 use crate::{output, proc};
 use holdfast_alarm::{Approval, ApprovedCommand, GuardSummary};
-use holdfast_guard_core::{Fingerprint, SharedApprovals, Window};
+use holdfast_guard_core::{Author, Fingerprint, SharedApprovals, Window};
 use holdfast_types::UnixSeconds;
 use std::collections::BTreeSet;
 use std::io;
@@ -39,6 +39,12 @@ impl Approvals {
         let own = self.own.iter().map(|approval| Window { approval, is_own: true });
         let foreign = self.shared.foreign.iter().map(|approval| Window { approval, is_own: false });
         own.chain(foreign).filter(|window| window.is_in_force(now())).collect()
+    }
+
+    /// Notes in an author whether an approval expected it to be at work at this time.
+    pub fn classify(&self, at: UnixSeconds, author: Author) -> Author {
+        let is_approved = self.windows().iter().any(|window| window.expects(at, &author));
+        Author { is_approved: Some(is_approved), ..author }
     }
 
     pub fn add_to(&self, summary: GuardSummary) -> GuardSummary {

@@ -7,6 +7,8 @@ mod approvals;
 mod canary;
 mod journal;
 mod surveys;
+#[cfg(test)]
+mod tests;
 
 use crate::error::Error;
 use crate::host::{self, Host};
@@ -511,8 +513,8 @@ impl Watch {
             self.symbolic_links.iter().for_each(|path| self.pending.touch(now, path.as_str()));
         }
 
-        self.is_stale |= self.surveys.advance_activity(now, &mut self.host, |host, pid| {
-            self.logins.identify(host, self.table.author(pid))
+        self.is_stale |= self.surveys.advance_activity(now, &mut self.host, |host, pid, since| {
+            self.approvals.classify(since, self.logins.identify(host, self.table.author(pid)))
         });
         if self.host.lacks_activity() {
             self.losses.note(now, "processes and listeners");
@@ -548,8 +550,8 @@ impl Watch {
             writers.authors = seen;
             writers.is_indirect = false;
         }
-        let authors =
-            writers.authors.into_iter().map(|author| self.logins.identify(&self.host, author)).collect();
+        let authors = writers.authors.into_iter().map(|author| self.logins.identify(&self.host, author));
+        let authors = authors.map(|author| self.approvals.classify(host::now(), author)).collect();
         Writers { authors, ..writers }
     }
 

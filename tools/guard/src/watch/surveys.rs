@@ -8,7 +8,7 @@ use crate::inventory::Inventory;
 use crate::job::Job;
 use crate::path::HostPath;
 use holdfast_guard_core::{Author, BURST_SECONDS};
-use holdfast_types::{Duration, Time};
+use holdfast_types::{Duration, Time, UnixSeconds};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -87,13 +87,13 @@ impl Surveys {
         &mut self,
         now: Time,
         host: &mut Host,
-        mut author: impl FnMut(&Host, u32) -> Author,
+        mut author: impl FnMut(&Host, u32, UnixSeconds) -> Author,
     ) -> bool {
         // dpkg may have begun during the survey, whose verdicts would then be too early.
         if let Some(mut result) =
             result(&mut self.activity).filter(|_| self.was_installing || !host.is_installing())
         {
-            _ = result.as_mut().map(|activity| activity.name_authors(|pid| author(host, pid)));
+            _ = result.as_mut().map(|activity| activity.name_authors(|pid, since| author(host, pid, since)));
             return host.set_activity(result);
         }
         if self.activity.is_none() && now >= self.next_activity {
