@@ -48,7 +48,7 @@ pub struct Acceptance {
     pub(crate) covers: Vec<Fingerprint>,
     /// The login that made the change.
     pub(crate) login: Option<Login>,
-    /// The first process of the service that made the change.
+    /// The first process of the service that made the change, if an operator has accepted it by hand.
     #[serde(default)]
     pub(crate) service: Option<Process>,
     /// The key of the approval under which the guard has accepted the finding by itself.
@@ -140,9 +140,10 @@ impl Judge<'_> {
                 self.is_work_of(window, file, origin, &facts) && !self.is_foreign_copy(window, files, origin)
             })?;
             let acceptance = finding.acceptance(self.now, approval.reason.clone());
+            // The approval of one command says nothing about the other work of the service that has started it.
             Some((
                 finding.fact.fingerprint,
-                Acceptance { approval: Some(approval_key(approval)), ..acceptance },
+                Acceptance { approval: Some(approval_key(approval)), service: None, ..acceptance },
                 origin,
             ))
         };
