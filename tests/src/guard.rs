@@ -199,6 +199,14 @@ impl Drop for GuardedTree {
     }
 }
 
+/// Returns true if the guard of `host` has told the cluster of a finding with these words. Asks the host `asked`.
+///
+/// This shows how soon a finding is known. `guard check` does not, because it first hashes all packaged programs.
+pub fn is_reported(cluster: &Cluster, asked: usize, host: usize, words: &str) -> bool {
+    let shown = cluster.try_json(asked, &["host", "show", &host.to_string()]);
+    shown.is_some_and(|shown| shown["guard"]["findings"].to_string().contains(words))
+}
+
 /// Returns the names in an author's lineage, as in `sed < cron.sh < sh < cron`.
 pub fn lineage(author: &Value) -> String {
     let names =

@@ -4,7 +4,7 @@ use crate::guests::{self, Guest};
 use crate::narrator::Narrator;
 use crate::site::{SCRIPTS, Site, list, text};
 use crate::table::Table;
-use holdfast_tests::guard::{authors, lineage};
+use holdfast_tests::guard::{authors, is_reported, lineage};
 use holdfast_tests::namespaces::{Cut, address};
 use holdfast_tests::wait::{LIMIT, holds_within};
 use holdfast_tests::{until, wait_for};
@@ -113,14 +113,12 @@ impl Story {
             self.site.shell(host, "/tmp/intruder.sh");
         }
 
-        let alarm = self.site.wait_alarm(DESK, "host-changed", &format!("cron runs {JOB}"));
+        let words = format!("cron runs {JOB}");
+        let alarm = self.site.wait_alarm(DESK, "host-changed", &words);
         // The alarm's summary changes at most once a minute, so it may not list the second host yet.
         for host in INFECTED {
             until("the host's guard names the job", LIMIT, || {
-                self.site
-                    .findings(host, "autostart-unexplained")
-                    .iter()
-                    .any(|finding| finding["path"] == CRONTAB)
+                is_reported(self.site.cluster(), DESK, host, &words)
             });
         }
         let took = began.elapsed();
