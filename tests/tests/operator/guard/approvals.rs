@@ -14,32 +14,37 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
-const SSH: &str = "-F none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR";
+pub const SSH: &str = "-F none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR";
 const JOB: &str = "autostart-unexplained";
 /// A quoted command that follows [`job`] in an ssh command, and adds a rule for sudo.
 const RULE: &str = "'; echo bob ALL=ALL >>/etc/sudoers.d/rule'";
 
-/// The recipe of the manual, with a new colleague, a job and its script. `STRANGERS` runs in the middle.
-const PLAYBOOK: &str = r##"
-- hosts: all
-  gather_facts: false
-  tasks:
-    - command: holdfast guard expect --reason 'Ansible run' --for 30m --json
-      register: approval
-      run_once: true
-    - copy: { dest: /var/local/bob/.ssh/, src: authorized_keys, owner: "1000", mode: "600" }
-    - lineinfile: { path: /etc/passwd, line: "bob:x:1000:1000::/var/local/bob:/bin/sh" }
-    - raw: STRANGERS
-      delegate_to: localhost
-      run_once: true
-    - copy: { dest: /var/local/report, content: "#!/bin/sh\ntrue\n", mode: "755" }
-    - lineinfile: { path: /etc/cron.d/report, line: "@daily root /var/local/report", create: true, mode: "644" }
-    - command: holdfast guard expect --end {{ (approval.stdout | from_json).id }}
-      run_once: true
+/// The role that the manual's playbook runs, with a new colleague, a job and its script. `STRANGERS` runs in the middle.
+/// The slow task outlasts the time for which the guard remembers a process that has exited.
+const ROLE: &str = r##"
+- copy: { dest: /var/local/bob/.ssh/, src: authorized_keys, owner: "1000", mode: "600" }
+- lineinfile: { path: /etc/passwd, line: "bob:x:1000:1000::/var/local/bob:/bin/sh" }
+- raw: STRANGERS
+  delegate_to: localhost
+  run_once: true
+- copy: { dest: /var/local/report, content: "#!/bin/sh\ntrue\n", mode: "755" }
+- lineinfile: { path: /etc/cron.d/report, line: "@daily root /var/local/report", create: true, mode: "644" }
+- shell: sleep 12; echo @daily root /opt/slow >/etc/cron.d/slow
 "##;
 
-/// Starts journald and sshd on 127.0.0.N. Their logins see the tree's /etc and /var/local.
-fn serve(tree: &GuardedTree, number: usize, keys: &str) -> ChildGuard {
+/// Returns the playbook as the manual prints it.
+fn playbook_of_the_manual() -> String {
+    let manual = include_str!("../../../../docs/manual/guard.md");
+    let playbook = manual.split("\n\n").find(|paragraph| paragraph.starts_with("    - hosts: all"));
+    playbook
+        .filter(|it| it.contains("become: true"))
+        .expect("the manual has a playbook that uses sudo")
+        .into()
+}
+
+/// Starts journald and sshd on 127.0.0.N. Their logins see the tree's /etc and /var/local. The account `deploy` may use
+/// sudo and su, and the guard's history has accepted that.
+pub fn serve(tree: &GuardedTree, number: usize, keys: &str) -> ChildGuard {
     let programs = binary().with_file_name("");
     let state = tree.state.display();
     tree.write("/etc/machine-id", "0123456789abcdef0123456789abcdef\n");
@@ -53,7 +58,17 @@ fn serve(tree: &GuardedTree, number: usize, keys: &str) -> ChildGuard {
             programs.display()
         ),
     );
-    tree.shell("mkdir -p var/local run/log etc/cron.d etc/sudoers.d");
+    tree.write(
+        "/etc/sudoers",
+        "Defaults !fqdn, env_keep += HOLDFAST_GUARD_STATE\ndeploy ALL=(ALL) NOPASSWD: ALL\n",
+    );
+    tree.shell(
+        "mkdir -p var/local/tmp run/log etc/cron.d etc/sudoers.d etc/pam.d; chmod 1777 var/local/tmp
+        echo deploy:x:1001:1001::/:/bin/sh >>etc/passwd; printf '%s required pam_permit.so\\n' auth account session >etc/pam.d/other",
+    );
+    tree.baseline();
+    tree.accept_all(&["warning"]);
+
     let script = "mkdir /run/log /run/systemd /run/dev; mount --bind $0/../run/log /run/log; mount --bind $0/../var/local /var/local
         cp -a /dev/null /dev/urandom /run/dev; ln -s /run/systemd/journal/dev-log /run/dev/log; mount --bind /run/dev /dev
         setpriv --pdeathsig KILL /lib/systemd/systemd-journald &
@@ -64,7 +79,8 @@ fn serve(tree: &GuardedTree, number: usize, keys: &str) -> ChildGuard {
 }
 
 /// An approval tells the guards to expect changes from one ssh login. `desk` is the admin's computer, with the keys
-/// `admin` and `other`. Strangers change host 2 while the approved playbook runs, so only that host has findings.
+/// `admin` and `other`. Ansible logs in as `deploy`, and uses sudo. Strangers change host 2 while the approved playbook
+/// runs, so only that host has findings.
 #[test]
 fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
     isolated(|| {
@@ -87,12 +103,14 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
         let [first, second, third] = hosts.each_ref().map(|(tree, _)| tree);
         for host_without_strangers in [first, third] {
             assert_eq!(host_without_strangers.levels(), Vec::<String>::new());
+            let log = host_without_strangers.log();
+            assert!(!log.contains("warning") && !log.contains("critical") && log.contains("/opt/slow"));
         }
         check_strangers_are_found(&desk, second);
 
         // The approval has ended. The guard knows the admin's login by now, so the change that was critical from a
         // stranger is only a warning.
-        desk.shell(&format!("ssh {SSH} -i admin root@127.0.0.3 {} {RULE}", job("late")));
+        desk.shell(&format!("echo {} {RULE} | ssh {SSH} -i admin deploy@127.0.0.3 sudo sh", job("late")));
         third.wait_finding("access-unexplained", "/etc/sudoers.d/rule");
         assert_eq!(third.levels(), ["warning /etc/cron.d/late", "warning /etc/sudoers.d/rule"]);
 
@@ -140,23 +158,27 @@ fn run_playbook_with_strangers(cluster: &Cluster, desk: &GuardedTree) {
     let by_password = ssh_by_password();
     let strangers = [
         format!("ssh {SSH} -i other root@127.0.0.2 {} {RULE}", job("key")),
-        format!("ssh {SSH} -i admin -b 127.0.0.9 root@127.0.0.2 {}", job("address")),
+        format!("echo {} | ssh {SSH} -i admin -b 127.0.0.9 deploy@127.0.0.2 sudo sh", job("address")),
         format!("{by_password} {}", job("password")),
         format!("{} host show 1 --dir {} >shown", binary().display(), cluster.dir(3).display()),
     ];
 
     desk.write("/strangers", strangers.join("\n"));
     desk.write("/authorized_keys", "ssh-ed25519 AAAAinert bob\n");
-    desk.write("/site.yml", PLAYBOOK.replace("STRANGERS", "cd {{ playbook_dir }}; sh -e strangers"));
+    desk.write("/site.yml", playbook_of_the_manual());
+    desk.write(
+        "/roles/site/tasks/main.yml",
+        ROLE.replace("STRANGERS", "cd {{ playbook_dir }}; sh -e strangers"),
+    );
     desk.write(
         "/ansible.cfg",
         format!(
-            "[defaults]\nhome=ansible\nremote_tmp=/var/local/tmp\ninterpreter_python=/usr/bin/python3\ntimeout=120\ninternal_poll_interval=0.05\n\
+            "[defaults]\ngathering=explicit\nhome=ansible\nremote_tmp=/var/local/tmp\ninterpreter_python=/usr/bin/python3\ntimeout=120\ninternal_poll_interval=0.05\n\
              [ssh_connection]\npipelining=true\nusetty=false\ncontrol_path_dir=/run\nssh_args={SSH} -o ControlMaster=auto -o ControlPersist=10\n"
         ),
     );
 
-    desk.shell("LC_ALL=C.UTF-8 ansible-playbook -i 127.0.0.1,127.0.0.2,127.0.0.3 -u root --private-key admin site.yml </dev/null");
+    desk.shell("LC_ALL=C.UTF-8 ansible-playbook -i 127.0.0.1,127.0.0.2,127.0.0.3 -u deploy --private-key admin site.yml </dev/null");
     assert!(desk.shell("cat shown").contains("on all hosts: Ansible run"));
 }
 
@@ -165,17 +187,17 @@ fn check_strangers_are_found(desk: &GuardedTree, second: &GuardedTree) {
     assert_eq!(
         second.levels(),
         [
+            "critical /etc/cron.d/address",
             "critical /etc/cron.d/key",
             "critical /etc/cron.d/password",
             "critical /etc/sudoers.d/rule",
-            "warning /etc/cron.d/address"
         ]
     );
 
     let login = |path| second.wait_finding(JOB, path)["author"]["login"].take();
     assert_eq!(
         login("/etc/cron.d/address"),
-        json!({ "account": "root", "address": "127.0.0.9", "key": fingerprint(desk, "admin") })
+        json!({ "account": "deploy", "address": "127.0.0.9", "key": fingerprint(desk, "admin") })
     );
     assert_eq!(
         login("/etc/cron.d/password"),
@@ -197,7 +219,7 @@ fn check_strangers_are_found(desk: &GuardedTree, second: &GuardedTree) {
 /// Tells the guard of host 3, as its root could, of an approval that no witness has seen. A witness must announce it.
 fn forge_approval(desk: &GuardedTree, third: &GuardedTree, web: &WebServer) {
     let from: u64 = desk.shell("date +%s").trim().parse().expect("a number");
-    let login = json!({ "account": "root", "address": "127.0.0.1", "key": fingerprint(desk, "admin") });
+    let login = json!({ "account": "deploy", "address": "127.0.0.1", "key": fingerprint(desk, "admin") });
     let forged =
         json!({ "reason": "forged", "approver": "", "login": login, "from": from - 600, "seconds": 3600 });
     until("the guard uses the forged approval", LIMIT, || {
@@ -209,7 +231,8 @@ fn forge_approval(desk: &GuardedTree, third: &GuardedTree, web: &WebServer) {
 
 /// `guard expect` runs a command whose changes are approved. The command pauses at `read line`, while a stranger changes
 /// some of the same files. Each file that the stranger has touched stays a finding, and so does older content that the
-/// command only moves, copies or extends. The command's own job `grave` is critical, because it runs a program in `/tmp`,
+/// command only moves, copies or extends. What the stranger has written is critical.
+/// The command's own job `grave` is critical, because it runs a program in `/tmp`,
 /// so the approval does not cover it.
 #[test]
 fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
@@ -252,17 +275,10 @@ fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
     let umask_of_command = tree.shell("cat began");
     assert_eq!(umask_of_command, tree.shell("umask"));
 
-    let warnings = [
-        "/etc/cron.d/both",
-        "/etc/cron.d/copy",
-        "/etc/cron.d/old",
-        "/etc/cron.daily/edited",
-        "/opt/appended",
-        "/opt/planted",
-        "/opt/replaced",
-        "/opt/shared",
-    ];
-    let mut expected = vec!["critical /etc/cron.d/grave".to_owned()];
+    let critical = ["/etc/cron.d/both", "/etc/cron.d/grave", "/opt/planted", "/opt/shared"];
+    let warnings =
+        ["/etc/cron.d/copy", "/etc/cron.d/old", "/etc/cron.daily/edited", "/opt/appended", "/opt/replaced"];
+    let mut expected = Vec::from(critical.map(|path| format!("critical {path}")));
     expected.extend(warnings.map(|path| format!("warning {path}")));
     assert_eq!(tree.levels(), expected);
 

@@ -1,13 +1,15 @@
 //! Tests the guard in a cluster: alarms, events, `why`, metrics, the console, and its units at boot.
 
 use super::{CRONTAB, FOREIGN_LINE};
+use holdfast_powercut::PowerCut;
 use holdfast_tests::browser::Browser;
 use holdfast_tests::cluster::{Cluster, Options};
-use holdfast_tests::guard::{GuardedTree, STOCK_CRONTAB};
+use holdfast_tests::guard::{GuardedTree, STOCK_CRONTAB, is_reported};
 use holdfast_tests::namespaces::isolated;
 use holdfast_tests::post::WebServer;
+use holdfast_tests::process::ChildGuard;
 use holdfast_tests::systemd::SystemdHost;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
@@ -31,10 +33,10 @@ fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
     let other = guard_of(&cluster, leader);
     let is_told = |words: &str| web.posts().iter().any(|post| post.body.contains(words));
 
-    tree.write("/job", "@daily root /opt/dump --password=hunter2\n");
+    tree.write("/job", "@daily backup /opt/dump --password=hunter2\n");
     let began = Instant::now();
     tree.shell("sed -i '$r job' etc/crontab");
-    until("the job is notified", LIMIT, || is_told("cron runs /opt/dump as root (@daily); by sed < sh"));
+    until("the job is notified", LIMIT, || is_told("cron runs /opt/dump as backup (@daily); by sed < sh"));
     record_measurement("a change on a host is notified after", began.elapsed(), Duration::from_secs(10));
 
     // An open alarm must not hide the next finding of its kind.
@@ -66,6 +68,33 @@ fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
     tree.signal("KILL");
     until("the cluster knows that the guard is gone", LIMIT, || guard()["running"] == false);
     assert_eq!(guard()["total"], 1, "silence closes no finding");
+}
+
+/// `guard check` and the watching guard's inventory hash every packaged program, which takes long on a busy host. Here
+/// they never end, because one program lies on a file system that hangs.
+#[test]
+fn the_cluster_names_a_job_without_waiting_for_the_checksums_of_programs() {
+    isolated(|| {
+        let cluster = Cluster::start(1);
+        let mut tree = GuardedTree::of_host(&cluster, 1);
+        tree.write("/var/lib/dpkg/status", "Package: large\nStatus: install ok installed\nVersion: 1\n");
+        tree.shell("mkdir -p opt/large var/lib/dpkg/info ../backing");
+        let disk =
+            PowerCut::mount(&tree.path("/opt/large"), &tree.folder().join("backing")).expect("FUSE mounts");
+        tree.shell("echo a >opt/large/program; md5sum opt/large/program >var/lib/dpkg/info/large.md5sums");
+
+        let hung = disk.hang();
+        tree.watch();
+        let mut check = ChildGuard::spawn_quiet(&mut tree.command(&["check"]));
+        tree.write(CRONTAB, [STOCK_CRONTAB, FOREIGN_LINE].concat());
+        until("the cluster names the job", LIMIT, || {
+            is_reported(&cluster, 1, 1, "cron runs /etc/cron.hourly/cron.sh")
+        });
+        until("it is an alarm", LIMIT, || cluster.cli(1, &["alarm", "ls"]).contains("cron.sh"));
+        let has_ended = check.0.try_wait().expect("it is our child").is_some();
+        drop(hung);
+        assert_in_time(!has_ended, "`check` still waits");
+    });
 }
 
 #[test]
@@ -113,7 +142,7 @@ fn a_damaged_crontab_is_repaired_at_boot_before_cron_reads_it_and_storage_never_
 
         shell(
             &host,
-            "holdfast guard accept $(holdfast guard check | grep -o '^warning [0-9a-f]*' | cut -c9-) --reason test",
+            "holdfast guard accept $(holdfast guard check | grep -E '^(warning|critical) ' | cut -d' ' -f2) --reason test",
         );
 
         let host = host.crash(|root| {

@@ -1,5 +1,6 @@
 //! Tests of `holdfast guard` with real cron, dpkg, systemd and file systems, in trees and namespaces of their own.
 
+mod administration;
 mod approvals;
 mod cluster;
 mod exposure;

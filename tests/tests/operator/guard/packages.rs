@@ -97,7 +97,7 @@ fn the_script_of_an_accepted_job_is_watched_too() {
     tree.write("/var/log/job", "");
     tree.shell("chmod +x opt/job; echo '@daily root /opt/job --log /var/log/job' >etc/cron.d/job");
     tree.wait_finding("autostart-unexplained", "/opt/settings");
-    assert_eq!(tree.accept_all(&["warning"]), 3);
+    assert_eq!(tree.accept_all(&["warning", "critical"]), 3);
 
     tree.shell("echo a >>var/log/job; echo '# a note' >>opt/job; sed -i '1a /bin/true' opt/settings");
     assert!(

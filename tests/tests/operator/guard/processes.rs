@@ -85,21 +85,27 @@ fn hidden_programs_and_listeners_are_found_and_packaged_or_upgraded_ones_are_not
         until("both programs run", LIMIT, || runs_from_tree(upgraded_pid) && runs_from_tree(deleted_pid));
         tree.shell("rm opt/gone; cp usr/bin/sleep new; mv new usr/bin/sleep");
 
-        let expected = [
+        let mut expected = [
             "critical process-unexplained /memfd:kworker a program runs that has no file, as root",
             "critical process-unexplained /opt/gone a program runs whose file was deleted, as root",
             "critical process-unexplained /tmp/x a program runs from a temporary folder, as root",
             "critical process-unexplained /usr/bin/sh a shell or interpreter runs, as root; it takes its input from a network connection",
             "warning listener-unexplained /opt/server a program runs that no package has shipped, as root; it listens on port 4444",
             "warning listener-unexplained /usr/bin/nc a program that runs no packaged script is active, as root; it listens on port 4445",
-        ];
-        for line in expected {
+        ]
+        .map(String::from);
+        for line in &expected {
             // The text follows the level, the code and the path.
             let text = line.splitn(4, ' ').last().unwrap_or_default();
             until(line, LIMIT, || tree.log().contains(text));
         }
 
         let findings = tree.findings();
+        // If this test runs in a login, that login is a stranger to the tree.
+        if [" < sshd", " < login"].iter().any(|server| lineage(&findings[0]["author"]).contains(server)) {
+            expected = expected.map(|line| line.replace("warning", "critical"));
+            expected.sort();
+        }
         let mut found = Vec::from_iter(findings.iter().map(brief));
         found.sort();
         assert_eq!(found, expected);
