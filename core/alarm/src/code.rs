@@ -1,6 +1,7 @@
 //! The columns of the table of problem codes, and the methods that look up a code's properties.
 
-use crate::{Code, Severity};
+use crate::{Code, ObjectType, Severity, Subject};
+use holdfast_types::HostId;
 
 /// The overall health of a cluster or volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -35,6 +36,8 @@ pub struct CodeInfo<'a> {
     /// True if only the leader detects the problem. Other hosts take it from the active alarms.
     pub is_leader_only: bool,
     pub(crate) family: Option<Family>,
+    /// True if this fault can silence a running host, provided that it hits the storage network.
+    pub(crate) may_cut_off: bool,
     /// Lists of the codes that this problem alone can cause. They must form no cycle.
     pub(crate) explains: &'static [&'static [Code]],
 }
@@ -60,6 +63,7 @@ macro_rules! codes {
         advice: $advice:expr,
         $(is_leader_only: $leader:literal,)?
         $(family: $family:ident,)?
+        $(may_cut_off: $cuts:literal,)?
         $(explains: [$($effects:expr),+],)?
     })*) => {
         /// The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but
@@ -90,6 +94,7 @@ macro_rules! codes {
                         health: Health::$health,
                         is_leader_only: false $(|| $leader)?,
                         family: None$(.or(Some(Family::$family)))?,
+                        may_cut_off: false $(|| $cuts)?,
                         explains: &[$($($effects),+)?],
                     },)*
                 }
@@ -111,6 +116,7 @@ impl<'a> CodeInfo<'a> {
             health: Health::Healthy,
             is_leader_only: true,
             family: None,
+            may_cut_off: false,
             explains: &[],
         }
     }
@@ -130,6 +136,24 @@ impl Code {
     /// Returns true for every fault of a network, including those that the heartbeats reveal.
     pub fn is_network_fault(self) -> bool {
         matches!(self.entry().family, Some(Family::NetworkCheck | Family::Path))
+    }
+
+    /// Returns true if this fault of `subject` lies on the paths between the hosts, and can thus silence a running host.
+    /// `storage_device` returns the device that has a host's address.
+    pub fn cuts_storage_paths<'a>(
+        self,
+        subject: &Subject,
+        storage_device: impl Fn(HostId) -> Option<&'a str>,
+    ) -> bool {
+        // The other faults of a link concern the guest networks on it.
+        let is_storage_link = self == Code::LinkFlapping
+            && subject.hosts().any(|host| storage_device(host) == subject.link_name());
+        let is_on_storage = match subject.object_type {
+            ObjectType::Link => is_storage_link,
+            ObjectType::Network => false,
+            _ => true,
+        };
+        self.entry().may_cut_off && is_on_storage
     }
 
     /// Returns true for the faults of hosts and links, which often return soon after they have ended.

@@ -509,6 +509,7 @@ codes! {
             host.",
         advice: "give every device and switch port of this network the same MTU",
         family: NetworkCheck,
+        may_cut_off: true,
     }
     PathOneWay = "path-one-way", Warning after 5 s, Degraded {
         title: "A network path works in only one direction",
@@ -516,12 +517,14 @@ codes! {
             down.",
         advice: "check the firewalls, fibres and switch ports on this path",
         family: NetworkCheck,
+        may_cut_off: true,
     }
     AddressDuplicate = "address-duplicate", Critical after 5 s, Degraded {
         title: "Another machine uses a host's address",
         impact: "Traffic for the host reaches the other machine at times. The host may then count as down.",
         advice: "find the MAC address in the switch's table, and give that machine another address",
         family: NetworkCheck,
+        may_cut_off: true,
     }
     LinkFlapping = "link-flapping", Warning after 5 s, Healthy {
         title: "A network link keeps going down",
@@ -529,6 +532,7 @@ codes! {
         advice: "check the cable, the transceiver and the switch port; in a bond, keep the member down until \
             then",
         family: NetworkCheck,
+        may_cut_off: true,
     }
     BondDegraded = "bond-degraded", Warning after 5 s, Healthy {
         title: "A bond has lost its redundancy",

@@ -5,7 +5,7 @@ use crate::clients::client_problems;
 use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, take_back, unplaceable_copies};
 use crate::guard_problems::{MAX_NAMED_HOSTS, guard_findings};
 use crate::host_problems::{HostFacts, SpaceHistory, console_certificate, hosts};
-use crate::path_problems::{is_of_storage, paths};
+use crate::path_problems::paths;
 use crate::segments::SegmentHealth;
 use crate::stale::{awaited_copies_advice, stale_problem};
 use crate::vm_problems::check_vms;
@@ -28,7 +28,8 @@ const MAINTENANCE_SECONDS: u64 = 4 * 3600;
 /// Returns the overall health that follows from `problems`. It is never `Healthy` beside a critical one.
 pub fn health(problems: &[Problem]) -> Health {
     let by = |problem: &Problem| {
-        let hinders_storage = problem.code == Code::MtuMismatch && is_of_storage(&problem.subject);
+        let hinders_storage =
+            problem.code == Code::MtuMismatch && problem.code.cuts_storage_paths(&problem.subject, |_| None);
         let is_serious = problem.severity == Severity::Critical || hinders_storage;
         problem.code.entry().health.max(if is_serious { Health::Degraded } else { Health::Healthy })
     };
@@ -261,7 +262,8 @@ fn host(map: &ClusterMap, host: &holdfast_cluster::Host) -> Option<Problem> {
         );
     } else if code == Code::HostDown && map.volume_needing_host(host.id).is_some() {
         problem.advice =
-            "bring the host back, or add a replacement host; until then, no other host can take its copies"
+            "check its power, daemon and network, and bring the host back; only if it is permanently \
+            lost, add a replacement host, because no other host can take its copies"
                 .into();
     }
 

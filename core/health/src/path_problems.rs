@@ -12,11 +12,6 @@ const MAX_LISTED: usize = 4;
 
 type Loss = (HostId, HostId, Packets);
 
-/// Returns false if a network fault with this subject concerns a guest network or a single device.
-pub(crate) fn is_of_storage(subject: &Subject) -> bool {
-    !matches!(subject.object_type, ObjectType::Link | ObjectType::Network)
-}
-
 fn pair(a: HostId, b: HostId) -> (HostId, HostId) {
     (a.min(b), a.max(b))
 }
@@ -24,16 +19,10 @@ fn pair(a: HostId, b: HostId) -> (HostId, HostId) {
 /// Returns the problems for paths that lose packets or need a relay, unless an alarm already names the cause.
 pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
     // Collect the subjects of the alarms that already explain a faulty path.
-    let alarms = || facts.map.alarms.iter().flat_map(|registry| registry.active());
-    let causes = alarms()
-        .filter(|alarm| matches!(alarm.code, Code::MtuMismatch | Code::PathOneWay | Code::AddressDuplicate));
-    let causes = causes.map(|alarm| &alarm.subject).filter(|subject| is_of_storage(subject));
-    let is_storage_link = |link: &Subject| {
-        link.hosts().any(|member| facts.devices.get(&member).map(String::as_str) == link.link_name())
-    };
-    let flapping =
-        alarms().filter(|alarm| alarm.code == Code::LinkFlapping && is_storage_link(&alarm.subject));
-    let causes = Vec::from_iter(causes.chain(flapping.map(|alarm| &alarm.subject)));
+    let alarms = facts.map.alarms.iter().flat_map(|registry| registry.active());
+    let storage_device = |host| facts.devices.get(&host).map(String::as_str);
+    let causes = alarms.filter(|alarm| alarm.code.cuts_storage_paths(&alarm.subject, storage_device));
+    let causes = Vec::from_iter(causes.map(|alarm| &alarm.subject));
     let is_explained =
         |a, b| causes.iter().any(|cause| cause.hosts().all(|member| member == a || member == b));
 

@@ -50,8 +50,8 @@ impl KnownProblem {
 }
 
 /// Lists the alarms near the incident, and those near the time that the user asked about. If the user asked about the
-/// present of one object, the headline names the worst open ones.
-pub(crate) fn add(facts: &AccountFacts, account: &mut Explanation) {
+/// present of one object, the headline names the worst open ones, except those that it has `covered` already.
+pub(crate) fn add(facts: &AccountFacts, account: &mut Explanation, covered: &[&KnownProblem]) {
     let times = [account.at_ms, Some(facts.moment_ms())];
     let is_near = |known: &&KnownProblem| {
         let until = known.ended_ms.unwrap_or(u64::MAX).saturating_add(NEAR_MS);
@@ -64,11 +64,13 @@ pub(crate) fn add(facts: &AccountFacts, account: &mut Explanation) {
         return;
     }
     near.retain(|known| known.ended_ms.is_none() && known.problem.severity > Severity::Info);
+    let count = near.len();
+    near.retain(|known| !covered.contains(known));
     for known in near.iter().take(MAX_NAMED) {
         account.headline += &format!(" {}", known.sentence());
         account.advice.extend(known.advice());
     }
     if near.len() > MAX_NAMED {
-        account.headline += &format!(" It has {} problems in all.", near.len());
+        account.headline += &format!(" It has {count} problems in all.");
     }
 }

@@ -2,7 +2,7 @@
 //! evidence.
 
 use crate::facts::AccountFacts;
-use alloc::{format, string::String, vec::Vec};
+use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
@@ -25,7 +25,7 @@ pub struct Explanation {
     pub contradictions: Vec<Claim>,
     /// Unavailable evidence that would answer the open questions.
     pub missing_evidence: Vec<MissingEvidence>,
-    /// The cluster's further faults, the most important first. Empty for other objects.
+    /// The further faults of the cluster or host, the most important first. Empty for other objects.
     pub other_faults: Vec<String>,
     /// The advice of the alarms that the explanation names.
     pub advice: Vec<String>,
@@ -129,10 +129,12 @@ impl Explanation {
         Self { headline, ..Self::default() }
     }
 
-    /// Sorts and deduplicates the timeline, and lists every unreachable host as missing evidence.
+    /// Sorts the timeline, removes repetitions from it and from the advice, and lists every unreachable host as missing evidence.
     pub(crate) fn finalise(&mut self, facts: &AccountFacts) {
         self.timeline.sort_by(|a, b| (a.at_ms, &a.text).cmp(&(b.at_ms, &b.text)));
         self.timeline.dedup();
+        let mut given = BTreeSet::new();
+        self.advice.retain(|advice| given.insert(advice.clone()));
         for host in facts.hosts.iter().filter(|host| host.events.is_none()) {
             let missing = MissingEvidence::host(&host.name, "what that host observed");
             // Skip a host that is already listed, because the existing entry says more precisely what its

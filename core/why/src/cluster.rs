@@ -1,13 +1,15 @@
-//! Finds the fault that matters most in a cluster at some time (docs/decisions/0109).
+//! Finds the fault that matters most in a cluster, or on one host, at some time (docs/decisions/0109 and 0165).
 //!
 //! Outages, events and problems all become faults with a problem code. The table of codes says which fault follows from
 //! which. The remaining faults are ranked without the flight recorders, because the leading fault selects their data.
+
+mod network;
 
 use crate::alarms::KnownProblem;
 use crate::answer::{Explanation, Verdict, format_utc};
 use crate::facts::{AccountFacts, HostNow, Period, Record};
 use crate::fate::{SKEW_TOLERANCE_MS, fate, stopped};
-use crate::outages::{self, Kind, Outage};
+use crate::outages::{self, Kind, Outage, PASSING_MS};
 use crate::{host, vm};
 use alloc::{collections::BTreeSet, format, string::String, vec, vec::Vec};
 use core::cmp::Reverse;
@@ -29,6 +31,21 @@ const MAX_OTHER_FAULTS: usize = 3;
 /// Maximum number of further hosts that a headline names.
 const MAX_NAMED_HOSTS: usize = 5;
 
+/// The faults that are ranked.
+#[derive(Clone, Copy)]
+pub(crate) enum Scope {
+    Cluster(Period),
+    /// The faults of this host. The facts must hold no problems of others.
+    Host(u16),
+}
+
+/// The account of the most important faults.
+pub(crate) struct Ranked<'a> {
+    pub(crate) account: Explanation,
+    /// The problems that are the leading fault, or follow from it.
+    pub(crate) covered: Vec<&'a KnownProblem>,
+}
+
 /// The record that shows a fault.
 #[derive(Clone, Copy)]
 enum Sign<'a> {
@@ -47,7 +64,7 @@ enum Class {
     Background,
     /// An event about a guest's own traffic.
     Minor,
-    /// Slowness that is too new for an alarm.
+    /// Slowness, or a relayed path, that is too new for an alarm.
     Unconfirmed,
     /// A short stall that ended by itself, as on any busy host.
     Passing,
@@ -62,64 +79,103 @@ struct Fault<'a> {
     severity: Severity,
     since_ms: u64,
     ended_ms: Option<u64>,
+    /// True for a fault of the storage network that can silence a running host.
+    cuts_paths: bool,
 }
 
-pub(crate) fn incident_time(facts: &AccountFacts, period: Period) -> Option<u64> {
-    roots(facts, &faults(facts, &outages::find(facts), period)).first().map(|fault| fault.since_ms)
+pub(crate) fn incident_time(facts: &AccountFacts, scope: Scope) -> Option<u64> {
+    roots(facts, &faults(facts, &outages::find(facts), scope)).first().map(|fault| fault.since_ms)
 }
 
-/// Explains the faults of the whole cluster in `period`. Each root, which is a fault that follows from no other, gets an
-/// account of its own. The accounts are then merged into one.
 pub(crate) fn account(facts: &AccountFacts, period: Period) -> Explanation {
+    if let Some(ranked) = rank(facts, Scope::Cluster(period)) {
+        return ranked.account;
+    }
+    let mut account = Explanation::nothing("this cluster in that time");
+    account.headline.extend(last_orderly_stop(facts, period).map(|sentence| format!(" {sentence}")));
+    account
+}
+
+/// Describes the latest recent stop of a daemon or a guest. It is no fault, but may be the reason for the question.
+fn last_orderly_stop(facts: &AccountFacts, period: Period) -> Option<String> {
+    let (from, to) = searched_time(facts, period);
+    let from = from.max(facts.moment_ms().saturating_sub(BEFORE_MS));
+    let is_recent = |event: &Record| (from..to).contains(&event.at_ms);
+
     let outages = outages::find(facts);
-    let all = faults(facts, &outages, period);
+    let daemons = outages.iter().filter(|outage| outage.kind == Kind::Planned && is_recent(outage.event));
+    let daemon = daemons.max_by_key(|outage| outage.event.at_ms).map(|Outage { host, event, .. }| {
+        (event.at_ms, format!("Host {} {}.", facts.name(*host), stopped(event.at_ms)))
+    });
+
+    let guests = facts.events().filter(|event| is_recent(event)).filter_map(|event| match &event.clue {
+        Clue::Vm { name, event: VmEvent::Ended { exit: Exit::ShutDown, .. } } => Some((name, event)),
+        _ => None,
+    });
+    let guest = guests.max_by_key(|(_, event)| event.at_ms).and_then(|(name, event)| {
+        Some((event.at_ms, format!("Virtual machine {name} {}", vm::explain(facts, name, event)?.headline)))
+    });
+    daemon.max(guest).map(|(_, sentence)| sentence)
+}
+
+/// Explains the faults in `scope`, if there are any. Each root, which is a fault that follows from no other, gets an
+/// account of its own. The accounts are then merged into one.
+pub(crate) fn rank(facts: &AccountFacts, scope: Scope) -> Option<Ranked<'_>> {
+    let outages = outages::find(facts);
+    let all = faults(facts, &outages, scope);
     let mut roots = roots(facts, &all);
 
-    let mut accounts = Vec::new();
-    while !roots.is_empty() && accounts.len() <= MAX_OTHER_FAULTS {
+    // The most important fault leads the explanation, and the others are listed after it.
+    let leader = *roots.first()?;
+    let next_account = |roots: &mut Vec<&Fault>| {
         let root = roots.remove(0);
         let mut account = root.account(facts, &all);
-        root.absorb_alike(facts, &mut roots, &mut account);
-
-        // A lost majority and the worst critical effect of this fault go into its headline.
-        if let Some(loss) =
-            all.iter().find(|it| matches!(it.sign, Sign::NoMajority(_)) && root.explains(facts, it))
-        {
-            account.headline += &format!(" {}", loss.account(facts, &all).headline);
-        }
-
-        let effects = all.iter().filter(|it| it.severity == Severity::Critical && root.explains(facts, it));
-        if let Some(effect) =
-            effects.filter_map(Fault::problem).max_by_key(|it| it.problem.code.entry().health)
-        {
-            account.headline += &format!(" Effect: {}.", effect.problem.summary);
-        }
-
-        accounts.push(account);
+        root.absorb_repetitions(roots, &mut account);
+        root.absorb_alike(facts, roots, &mut account);
+        root.add_effects(facts, &all, &mut account);
+        account
+    };
+    let mut account = next_account(&mut roots);
+    while !roots.is_empty() && account.other_faults.len() < MAX_OTHER_FAULTS {
+        let other = next_account(&mut roots);
+        account.other_faults.push(other.headline);
+        account.timeline.extend(other.timeline);
+        account.advice.extend(other.advice);
     }
 
-    // The most important fault leads the explanation, and the others are listed after it.
-    let mut accounts = accounts.into_iter();
-    let Some(mut first) = accounts.next() else { return Explanation::nothing("this cluster in that time") };
-    for other in accounts {
-        first.other_faults.push(other.headline);
-        first.timeline.extend(other.timeline);
-        first.advice.extend(other.advice);
-    }
-    first.advice.dedup();
-    first
+    let causes = leader.with_outages(facts, &all);
+    let is_covered = |known: &&KnownProblem| {
+        let fault = Fault::of_problem(facts, known);
+        let is_leader = leader.problem() == Some(known);
+        is_leader || causes.iter().any(|cause| cause.explains(facts, &fault) || cause.replaces(&fault))
+    };
+    Some(Ranked { account, covered: facts.problems.iter().filter(is_covered).collect() })
 }
 
-/// Returns the faults of the asked time, the most important first.
-fn faults<'a>(facts: &'a AccountFacts, outages: &'a [Outage<'a>], period: Period) -> Vec<Fault<'a>> {
+/// Returns the start and the end of the time in which faults count.
+fn searched_time(facts: &AccountFacts, period: Period) -> (u64, u64) {
     let (from, to) = match facts.at_ms {
         Some(at) => (at.saturating_sub(BEFORE_MS), at.saturating_add(AFTER_MS)),
         None if period.since_ms.is_some() => (0, u64::MAX),
         None => (period.until_ms.unwrap_or(facts.asked.1).saturating_sub(DAY_MS), u64::MAX),
     };
-    let from = from.max(period.since_ms.unwrap_or(0));
-    let to = to.min(period.until_ms.unwrap_or(u64::MAX));
-    let all = (outages.iter().copied().filter(|outage| outage.kind != Kind::Planned).map(Fault::of_outage))
+    (from.max(period.since_ms.unwrap_or(0)), to.min(period.until_ms.unwrap_or(u64::MAX)))
+}
+
+/// Returns the faults of the asked time, the most important first.
+fn faults<'a>(facts: &'a AccountFacts, outages: &'a [Outage<'a>], scope: Scope) -> Vec<Fault<'a>> {
+    let (from, to) = match scope {
+        Scope::Cluster(period) => searched_time(facts, period),
+        Scope::Host(_) => searched_time(facts, Period::default()),
+    };
+    let is_in_scope = |fault: &Fault| match scope {
+        Scope::Cluster(_) => true,
+        Scope::Host(host) => {
+            fault.hosts.contains(&host) || fault.hosts.is_empty() && fault.problem().is_some()
+        }
+    };
+
+    let all = (outages::failures(outages).into_iter().map(Fault::of_outage))
         .chain(
             outages::without_majority(facts, outages)
                 .into_iter()
@@ -127,7 +183,8 @@ fn faults<'a>(facts: &'a AccountFacts, outages: &'a [Outage<'a>], period: Period
         )
         .chain(facts.events().filter_map(|event| Fault::of_event(facts, event)))
         .chain(facts.problems.iter().map(|known| Fault::of_problem(facts, known)));
-    let mut all = Vec::from_iter(all.filter(|fault| fault.since_ms < to && fault.end_ms() >= from));
+    let mut all =
+        Vec::from_iter(all.filter(is_in_scope).filter(|fault| fault.since_ms < to && fault.end_ms() >= from));
     all.sort_by_key(|fault| fault.rank(facts, fault.severity));
     // A failing disk logs many events. Keep only one of them.
     let mut seen = BTreeSet::new();
@@ -154,7 +211,7 @@ fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
     };
 
     let mut roots =
-        Vec::from_iter(all.iter().filter(|it| it.is_incident()).filter(is_root).filter(is_relevant));
+        Vec::from_iter(all.iter().filter(|it| it.is_incident(facts)).filter(is_root).filter(is_relevant));
     roots.sort_by_cached_key(|root| root.rank(facts, severity(root)));
 
     // A fault is acute if it is recent, or if it is critical, still open and no break-in.
@@ -231,6 +288,7 @@ impl<'a> Fault<'a> {
             severity: Severity::Critical,
             since_ms: outage.event.at_ms,
             ended_ms: outage.ended_ms,
+            cuts_paths: false,
         }
     }
 
@@ -246,6 +304,7 @@ impl<'a> Fault<'a> {
             severity,
             since_ms,
             ended_ms,
+            cuts_paths: false,
         }
     }
 
@@ -284,6 +343,7 @@ impl<'a> Fault<'a> {
             severity,
             since_ms,
             ended_ms: Some(since_ms),
+            cuts_paths: false,
         })
     }
 
@@ -298,6 +358,7 @@ impl<'a> Fault<'a> {
             severity,
             since_ms,
             ended_ms,
+            cuts_paths: network::cuts_paths(facts, known),
         }
     }
 
@@ -344,7 +405,7 @@ impl<'a> Fault<'a> {
             _ if is_asked_for => Class::Hard,
             _ if self.has_passed() => Class::Passing,
             Some(_) if is_slow => Class::Background,
-            None if is_slow => Class::Unconfirmed,
+            None if is_slow || self.code == Code::PathBroken => Class::Unconfirmed,
             _ => Class::Hard,
         }
     }
@@ -364,10 +425,11 @@ impl<'a> Fault<'a> {
     }
 
     /// Returns false for planned states, and for risks such as a missing backup.
-    fn is_incident(&self) -> bool {
+    fn is_incident(&self, facts: &AccountFacts) -> bool {
         let (Some(known), code) = (self.problem(), self.code) else { return true };
-        // Every orderly restart has such effects for a moment.
-        let may_pass = known.alarm.is_none() && Code::HostStopped.explains(code);
+        // Every orderly restart has such effects for a moment. It breaks a path for a few seconds at most.
+        let stays_broken = code == Code::PathBroken && self.since_ms + PASSING_MS <= facts.asked.1;
+        let may_pass = known.alarm.is_none() && Code::HostStopped.explains(code) && !stays_broken;
         let does_harm = code.entry().health > holdfast_alarm::Health::Healthy
             || self.is_break_in()
             || code.is_network_fault()
@@ -382,10 +444,17 @@ impl<'a> Fault<'a> {
 
     /// Returns true if `effect` follows from this fault.
     ///
-    /// A lost majority follows from each outage that covers its start. Any other effect needs all of these: this fault can
+    /// A fault of the storage network has its own rule. A lost majority follows from each outage that covers its start. Any other effect needs all of these: this fault can
     /// account for the effect's severity and duration, both concern a common host (or one names no host), their times
     /// overlap or nearly do, this fault did not begin clearly later, and its code is a known cause of the effect's code.
     fn explains(&self, facts: &AccountFacts, effect: &Fault) -> bool {
+        if self.cuts_paths {
+            return self.cuts_off(facts, effect);
+        }
+        // The table lets a silent host explain packet loss, but an alarm shows that the loss is the cause.
+        if effect.cuts_paths && network::SILENCES.contains(&self.code) {
+            return false;
+        }
         if matches!(effect.sign, Sign::NoMajority(_)) {
             return matches!(self.sign, Sign::Outage(outage) if outage.covers(effect.since_ms));
         }
@@ -443,7 +512,7 @@ impl<'a> Fault<'a> {
         let mut replaced = all.iter().filter(|other| self.replaces(other));
         let (headline, claim, advice) = match self.sign {
             Sign::NoMajority(outages) => return lost_majority(facts, outages, self.since_ms, self.ended_ms),
-            Sign::Outage(Outage { host: host_id, event, ended_ms, .. }) => {
+            Sign::Outage(outage @ Outage { host: host_id, event, ended_ms, .. }) => {
                 let now = HostNow {
                     host: host_id,
                     is_up: ended_ms.is_some() && facts.answers(host_id),
@@ -454,7 +523,10 @@ impl<'a> Fault<'a> {
                     .filter(|_| !facts.is_minority_view())
                     .filter_map(|other| other.problem()?.advice())
                     .collect();
-                return Explanation { advice, ..host::outage(facts, &now, event) };
+                let mut account = Explanation { advice, ..host::outage(facts, &now, event) };
+                account.headline += &outage.describe_relapses();
+                self.add_suspect(facts, all, &mut account);
+                return account;
             }
             Sign::Event(event) => {
                 if let Some(account) = vm::explain(facts, &self.subject.id, event) {
@@ -501,6 +573,56 @@ impl<'a> Fault<'a> {
             advice: Vec::from_iter(advice),
             ..Explanation::default()
         }
+    }
+
+    /// Returns this fault, followed by the outages that it has caused. Their effects are its effects too.
+    fn with_outages<'b>(&'b self, facts: &AccountFacts, all: &'b [Fault<'a>]) -> Vec<&'b Fault<'a>> {
+        let outages = all.iter().filter(|it| matches!(it.sign, Sign::Outage(_)) && self.explains(facts, it));
+        [self].into_iter().chain(outages).collect()
+    }
+
+    /// Adds the outages, the lost majority and the worst critical problem that follow from this fault to its headline.
+    fn add_effects(&self, facts: &AccountFacts, all: &[Fault<'a>], account: &mut Explanation) {
+        let causes = self.with_outages(facts, all);
+        network::add_outages(facts, &causes[1..], account);
+
+        let effects = all.iter().filter(|it| causes.iter().any(|cause| cause.explains(facts, it)));
+        if let Some(loss) = effects.clone().find(|it| matches!(it.sign, Sign::NoMajority(_))) {
+            account.headline += &format!(" {}", loss.account(facts, all).headline);
+        }
+        let critical = effects.filter(|it| it.severity == Severity::Critical).filter_map(Fault::problem);
+        if let Some(effect) = critical.max_by_key(|it| it.problem.code.entry().health) {
+            account.headline += &format!(" Effect: {}.", effect.problem.summary);
+        }
+    }
+
+    /// Moves the similar outages of the same host from `roots` into the account of this one, so that they cannot push
+    /// other faults off the list. An outage that still lasts keeps its place.
+    fn absorb_repetitions(&self, roots: &mut Vec<&Fault>, account: &mut Explanation) {
+        let Sign::Outage(own) = self.sign else { return };
+        let is_repetition = |other: &mut &Fault| match other.sign {
+            Sign::Outage(other) => {
+                other.host == own.host
+                    && other.was_interrupted == own.was_interrupted
+                    && other.ended_ms.is_some()
+            }
+            _ => false,
+        };
+        let mut times = Vec::from_iter(roots.extract_if(.., is_repetition).map(|other| other.since_ms));
+        times.sort_unstable();
+
+        account.headline += &match times[..] {
+            [] => return,
+            [only] => format!(" It had another outage at {}.", format_utc(only)),
+            [first, .., last] => {
+                format!(
+                    " It had {} more outages from {} to {}.",
+                    times.len(),
+                    format_utc(first),
+                    format_utc(last)
+                )
+            }
+        };
     }
 
     /// Moves the outages that have the same time and cause as this one from `roots` into its account.

@@ -90,6 +90,8 @@ pub struct HostRecords {
     pub recorded: Option<RecorderHistory>,
     /// The IDs of the host's disks.
     pub disks: Vec<String>,
+    /// The network device that has the host's address, if it is known.
+    pub storage_device: Option<String>,
     /// The orderly stops that the host has announced to the cluster.
     pub stops: Vec<crate::KnownProblem>,
 }

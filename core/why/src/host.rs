@@ -1,10 +1,14 @@
-//! Explains why a host was down, whether it is up again, and what its guard has found.
+//! Explains a host's most important fault, whether it is up again, and what its guard has found.
+//!
+//! The faults are ranked like those of the cluster. Without a recent one, the account tells of the host's last absence.
 
+use crate::alarms::KnownProblem;
 use crate::answer::{Claim, Evidence, Explanation, Source, Verdict, format_utc};
+use crate::cluster::{self, Ranked, Scope};
 use crate::facts::{AccountFacts, HostNow, Record};
 use crate::fate::fate;
-use crate::outages;
-use alloc::format;
+use crate::outages::{self, Kind, Outage};
+use alloc::{format, vec::Vec};
 
 /// Time span before a host's start, stop or failure that is searched for a failure detector event about that
 /// host.
@@ -28,15 +32,35 @@ fn last<'a>(facts: &'a AccountFacts, host: &HostNow) -> Option<&'a Record> {
     })
 }
 
-pub(crate) fn incident_time(facts: &AccountFacts, host: &HostNow) -> Option<u64> {
-    last(facts, host).map(|event| event.at_ms)
+/// Returns true if an operator has stopped or expelled the host at the asked time. That matters more than its faults.
+fn is_away_on_purpose(facts: &AccountFacts, host: u16) -> bool {
+    let is_stop = |outage: &Outage| {
+        outage.host == host && outage.kind == Kind::Planned && outage.covers(facts.moment_ms())
+    };
+    outages::find(facts).iter().any(is_stop) || facts.latest(|event| event.is_expulsion_of(host)).is_some()
 }
 
-pub(crate) fn account(facts: &AccountFacts, host: &HostNow) -> Explanation {
-    let mut account = match last(facts, host) {
+pub(crate) fn incident_time(facts: &AccountFacts, host: &HostNow) -> Option<u64> {
+    let of_fault = cluster::incident_time(facts, Scope::Host(host.host));
+    let of_fault = of_fault.filter(|_| !is_away_on_purpose(facts, host.host));
+    of_fault.or_else(|| last(facts, host).map(|event| event.at_ms))
+}
+
+/// Returns the host's account, and the problems that its headline covers.
+pub(crate) fn account<'a>(facts: &'a AccountFacts, host: &HostNow) -> (Explanation, Vec<&'a KnownProblem>) {
+    let last_absence = || match last(facts, host) {
         Some(event) => outage(facts, host, event),
         None => Explanation::nothing(&facts.name(host.host)),
     };
+    let (mut account, covered) = match cluster::rank(facts, Scope::Host(host.host)) {
+        Some(Ranked { account, .. }) if is_away_on_purpose(facts, host.host) => {
+            let other_faults = [account.headline].into_iter().chain(account.other_faults).collect();
+            (Explanation { other_faults, ..last_absence() }, Vec::new())
+        }
+        Some(Ranked { account, covered }) => (account, covered),
+        None => (last_absence(), Vec::new()),
+    };
+
     for (at_ms, text) in host.findings.iter().cloned() {
         let claim = format!("The guard reports: {text}");
         let evidence = Evidence {
@@ -53,7 +77,7 @@ pub(crate) fn account(facts: &AccountFacts, host: &HostNow) -> Explanation {
         1 => account.headline += " Its guard has an open finding.",
         _ => account.headline += " Its guard has open findings.",
     }
-    account
+    (account, covered)
 }
 
 /// Explains the outage that `event` belongs to.
@@ -99,7 +123,9 @@ pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Ex
                 facts.name(facts.asked.0)
             )
         }
-        None => "it is still down".into(),
+        None if fate.is_known() => "it is still down".into(),
+        // Only the host's own records tell these apart.
+        None => "it is still silent, so it has lost its power, its daemon or its network".into(),
     };
 
     // The timeline also shows the last report about the host's liveness up to the event.

@@ -6,7 +6,7 @@
 //! logs of other systems (see tools/diagnose).
 //!
 //! The `fate` module determines what happened to a host. The `vm`, `host` and `volume` modules explain the
-//! effect on each type of object. The `cluster` module chooses among the faults of all objects.
+//! effect on each type of object. The `cluster` module chooses among the faults of the cluster or of one host.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
@@ -21,6 +21,9 @@ mod outages;
 mod vm;
 mod volume;
 
+use alloc::vec::Vec;
+use cluster::Scope;
+
 pub use alarms::KnownProblem;
 pub use answer::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, format_utc};
 pub use facts::{
@@ -32,7 +35,7 @@ pub use facts::{
 /// events, not flight recorder data.
 pub fn incident_time(facts: &AccountFacts) -> Option<u64> {
     match &facts.object {
-        Object::Cluster(period) => cluster::incident_time(facts, *period),
+        Object::Cluster(period) => cluster::incident_time(facts, Scope::Cluster(*period)),
         Object::Vm(vm) => vm::incident_time(facts, vm),
         Object::Host(host) => host::incident_time(facts, host),
         Object::Volume(volume) => volume::incident_time(facts, volume),
@@ -41,13 +44,13 @@ pub fn incident_time(facts: &AccountFacts) -> Option<u64> {
 
 /// Builds the account of what happened to `facts.object`, and why.
 pub fn account(facts: &AccountFacts) -> Explanation {
-    let mut account = match &facts.object {
-        Object::Cluster(period) => cluster::account(facts, *period),
-        Object::Vm(vm) => vm::account(facts, vm),
+    let (mut account, covered) = match &facts.object {
+        Object::Cluster(period) => (cluster::account(facts, *period), Vec::new()),
+        Object::Vm(vm) => (vm::account(facts, vm), Vec::new()),
         Object::Host(host) => host::account(facts, host),
-        Object::Volume(volume) => volume::account(facts, volume),
+        Object::Volume(volume) => (volume::account(facts, volume), Vec::new()),
     };
-    alarms::add(facts, &mut account);
+    alarms::add(facts, &mut account, &covered);
     account.finalise(facts);
     account
 }

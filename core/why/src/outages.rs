@@ -4,9 +4,10 @@
 //! then. A single host's word is not enough, because a host that is cut off declares all others dead. A start without a
 //! stop before it is an outage too.
 
+use crate::answer::format_utc;
 use crate::facts::{AccountFacts, HostRecords, Record};
 use crate::fate::SKEW_TOLERANCE_MS;
-use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
+use alloc::{collections::BTreeMap, collections::BTreeSet, format, string::String, vec::Vec};
 use core::ops::Range;
 use holdfast_events::{Clue, HostEvent, Liveness, VmEvent};
 
@@ -14,7 +15,9 @@ use holdfast_events::{Clue, HostEvent, Liveness, VmEvent};
 /// silences, and no flight recorder shows them.
 const MIN_OUTAGE_MS: u64 = 3_000;
 /// Time within which a busy host recovers, or the hosts of a cluster stop or start together.
-const PASSING_MS: u64 = 10_000;
+pub(crate) const PASSING_MS: u64 = 10_000;
+/// Longest return of a host that does not end its outage.
+const RELAPSE_MS: u64 = 60_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -32,11 +35,33 @@ pub(crate) struct Outage<'a> {
     /// The first event that shows the outage.
     pub(crate) event: &'a Record,
     pub(crate) ended_ms: Option<u64>,
+    /// True if the daemon was restarted or suspended. No fault of the network does that.
+    pub(crate) was_interrupted: bool,
+    /// The short returns within an outage that [`failures`] has joined.
+    pub(crate) relapses: Option<Relapses>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Relapses {
+    count: usize,
+    /// The time at which the host last fell silent.
+    last_ms: u64,
 }
 
 impl Outage<'_> {
     pub(crate) fn covers(&self, at_ms: u64) -> bool {
         (self.event.at_ms..self.ended_ms.unwrap_or(u64::MAX)).contains(&at_ms)
+    }
+
+    /// Returns true if the host's daemon is known to have run through a silence.
+    pub(crate) fn was_survived(&self) -> bool {
+        !self.was_interrupted && (self.ended_ms.is_some() || self.relapses.is_some())
+    }
+
+    /// Returns a sentence to append to a headline, which is empty if the host did not return in between.
+    pub(crate) fn describe_relapses(&self) -> String {
+        let Some(Relapses { count, last_ms }) = self.relapses else { return String::new() };
+        format!(" It fell silent {} times in a row, last at {}.", count + 1, format_utc(last_ms))
     }
 }
 
@@ -46,19 +71,48 @@ pub(crate) fn find(facts: &AccountFacts) -> Vec<Outage<'_>> {
     let answering = facts.hosts.iter().filter(|host| host.events.is_some());
     let witnesses = answering.map(|host| (host.host, downtimes(host.host, &events))).collect();
     let mut outages = Vec::from_iter(facts.hosts.iter().flat_map(|host| of_host(host, &witnesses, &events)));
-    let hard_signs = BTreeSet::from_iter(facts.events().filter_map(|event| match event.clue {
-        Clue::Host(HostEvent::Continued) => Some((event.host, event.at_ms)),
+
+    let signals = facts.events().filter(|event| event.is_continuation_of(event.host));
+    let signals = BTreeSet::from_iter(signals.map(|event| (event.host, event.at_ms)));
+    let failovers = BTreeSet::from_iter(facts.events().filter_map(|event| match event.clue {
         Clue::Vm { event: VmEvent::Started { failed_host, .. }, .. } => Some((failed_host?.0, event.at_ms)),
         _ => None,
     }));
-    for Outage { host: host_id, kind, event, .. } in outages.iter_mut().filter(|it| it.kind == Kind::Passing)
-    {
-        let until_ms = event.at_ms + PASSING_MS + SKEW_TOLERANCE_MS;
-        if hard_signs.range((*host_id, event.at_ms)..(*host_id, until_ms)).next().is_some() {
-            *kind = Kind::Failure;
+    for outage in &mut outages {
+        let since_ms = outage.event.at_ms;
+        let Some(ended_ms) = outage.ended_ms else { continue };
+        let until_ms = ended_ms.max(since_ms + PASSING_MS) + SKEW_TOLERANCE_MS;
+        let during = (outage.host, since_ms)..(outage.host, until_ms);
+        let was_suspended = signals.range(during.clone()).next().is_some();
+        outage.was_interrupted |= was_suspended;
+        if outage.kind == Kind::Passing && (was_suspended || failovers.range(during).next().is_some()) {
+            outage.kind = Kind::Failure;
         }
     }
     outages
+}
+
+/// Returns the outages that nobody has planned. A host that comes and goes with the same daemon has only one. A passing
+/// silence begins no such series, because it would misdate a real failure that follows it.
+pub(crate) fn failures<'a>(outages: &[Outage<'a>]) -> Vec<Outage<'a>> {
+    let mut joined = Vec::<Outage>::new();
+    for next in outages.iter().filter(|outage| outage.kind != Kind::Planned) {
+        let since_ms = next.event.at_ms;
+        let is_continued = |last: &&mut Outage| {
+            let is_soon = last.ended_ms.is_some_and(|ended_ms| since_ms <= ended_ms + RELAPSE_MS);
+            let is_same_daemon = !last.was_interrupted && !next.was_interrupted;
+            last.host == next.host && last.kind == Kind::Failure && is_soon && is_same_daemon
+        };
+        match joined.last_mut().filter(is_continued) {
+            Some(last) => {
+                let count = last.relapses.map_or(1, |earlier| earlier.count + 1);
+                last.relapses = Some(Relapses { count, last_ms: since_ms });
+                last.ended_ms = next.ended_ms;
+            }
+            None => joined.push(*next),
+        }
+    }
+    joined
 }
 
 /// Returns the start and end of each period in which some hosts ran, but not a majority. No alarm can be recorded in such
@@ -123,10 +177,12 @@ fn of_host<'a>(
 
     let mut outages = Vec::new();
     let mut accusers = BTreeSet::new();
-    let mut add = |kind, event: &'a Record, ended_ms| {
+    let mut add = |kind, event: &'a Record, end: Option<&Record>| {
+        let ended_ms = end.map(|end| end.at_ms);
+        let was_interrupted = end.is_some_and(|end| end.is_start_of(host_id));
         let was_announced = host.announced_stop(event.at_ms, ended_ms).is_some();
         let kind = if was_announced { Kind::Planned } else { kind };
-        outages.push(Outage { host: host_id, kind, event, ended_ms });
+        outages.push(Outage { host: host_id, kind, event, ended_ms, was_interrupted, relapses: None });
     };
 
     // `death` is the event with which the accusers became a majority. `stop` is a clean stop that awaits its start.
@@ -148,8 +204,8 @@ fn of_host<'a>(
             }
             _ if event.is_start_of(host_id) => {
                 match stop.take() {
-                    Some(stop) => add(Kind::Planned, stop, Some(now)),
-                    None if should_run => add(Kind::Failure, death.take().unwrap_or(event), Some(now)),
+                    Some(stop) => add(Kind::Planned, stop, Some(event)),
+                    None if should_run => add(Kind::Failure, death.take().unwrap_or(event), Some(event)),
                     None => {}
                 }
                 should_run = true;
@@ -183,7 +239,7 @@ fn of_host<'a>(
             && now - death.at_ms >= MIN_OUTAGE_MS
         {
             let has_passed = now - death.at_ms < PASSING_MS;
-            add(if has_passed { Kind::Passing } else { Kind::Failure }, death, Some(now));
+            add(if has_passed { Kind::Passing } else { Kind::Failure }, death, Some(event));
         }
     }
 

@@ -301,13 +301,13 @@ fn why_ended(
     };
 
     match exit {
-        Exit::Panicked => "its guest kernel panicked".into(),
+        Exit::Panicked => format!("its guest kernel panicked on {host}"),
         Exit::WithCluster => "its guest was shut down with the whole cluster".into(),
         Exit::ForcedOff => "it was forced off to keep the deadline of the cluster's shutdown".into(),
         Exit::Refused => format!("{host} could not start it ({})", end.reason),
         Exit::ShutDown if cite_command(PowerRequest::ShutDown) => "its guest was shut down by command".into(),
         Exit::ShutDown if cite_command(PowerRequest::Restart) => "it was restarted by command".into(),
-        Exit::ShutDown => "its guest shut down by itself".into(),
+        Exit::ShutDown => format!("its guest shut down by itself on {host}"),
         Exit::Crashed => match oom_evidence(facts.host(end.host), end, pid) {
             Some(said) => {
                 evidence.push(said);

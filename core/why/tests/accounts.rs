@@ -225,8 +225,8 @@ fn why_explains_a_vm_that_ended_on_a_running_host() {
             Some(other_process_killed),
             "its QEMU on kvm1 was killed or crashed (signal 9)",
         ),
-        (vec![ended(Exit::Panicked, "")], None, "its guest kernel panicked"),
-        (vec![ended(Exit::ShutDown, "")], None, "its guest shut down by itself"),
+        (vec![ended(Exit::Panicked, "")], None, "its guest kernel panicked on kvm1"),
+        (vec![ended(Exit::ShutDown, "")], None, "its guest shut down by itself on kvm1"),
         (
             vec![ended(Exit::ShutDown, ""), command(PowerRequest::ShutDown)],
             None,
@@ -333,7 +333,7 @@ fn why_explains_a_migrated_pending_or_unknown_vm() {
     }
 
     // A pending VM gets its present state before its last incident.
-    let headline = "Virtual machine web is pending now: no host has room. It ended at 2027-01-15 03:12:19 UTC: its guest kernel panicked.";
+    let headline = "Virtual machine web is pending now: no host has room. It ended at 2027-01-15 03:12:19 UTC: its guest kernel panicked on kvm1.";
     let events = vec![ended(Exit::Panicked, "")];
     check(
         web("pending", Some("no host has room")),
@@ -374,7 +374,7 @@ fn why_explains_the_absence_of_a_host() {
 
     let mut away = hosts(vec![dead], reset);
     away[0] = HostRecords { host: 1, name: "kvm1".into(), ..HostRecords::default() };
-    let headline = "Host kvm1 became unreachable at 2027-01-15 03:12:07 UTC; it is still down.";
+    let headline = "Host kvm1 became unreachable at 2027-01-15 03:12:07 UTC; it is still silent, so it has lost its power, its daemon or its network.";
     check(host(false), away, Verdict::NothingConclusive, headline);
 
     let headline = "Host kvm1 started at 2027-01-15 03:12:00 UTC; there are no earlier records.";

@@ -18,6 +18,7 @@ impl History {
             name: format!("kvm{host_id}"),
             events: Some(Vec::new()),
             disks: vec![host_id.to_string()],
+            storage_device: Some("eth0".into()),
             ..HostRecords::default()
         };
         let hosts = (1..=3).map(host).collect();
@@ -53,16 +54,23 @@ impl History {
         self
     }
 
-    fn alarm(mut self, code: Code, id: usize, since: u64, until: Option<u64>) -> Self {
+    fn alarm(self, code: Code, id: usize, since: u64, until: Option<u64>) -> Self {
         let object_type = if code == Code::DiskSlow { ObjectType::Disk } else { ObjectType::Host };
-        let problem = Problem::new(code, Subject::new(object_type, id), code.entry().word.into());
+        self.alarm_about(code, Subject::new(object_type, id), since, until)
+    }
+
+    fn alarm_about(mut self, code: Code, subject: Subject, since: u64, until: Option<u64>) -> Self {
+        let stopped = subject.hosts().find(|_| code == Code::HostStopped);
+        let problem = Problem::new(code, subject, code.entry().word.into());
         let known = KnownProblem {
             problem,
             alarm: Some(1),
             since_ms: since * 1000,
             ended_ms: until.map(|it| it * 1000),
         };
-        self.0.hosts[id - 1].stops.extend((code == Code::HostStopped).then(|| known.clone()));
+        if let Some(host) = stopped {
+            self.0.hosts[usize::from(host.0) - 1].stops.push(known.clone());
+        }
         self.0.problems.push(known);
         self
     }
@@ -113,7 +121,7 @@ fn the_announced_stops_of_a_silent_host_are_no_outages() {
     planned.says(cluster(), None, "No incident");
     planned.says(host(3, false), None, "was stopped on request at 00:40; it is still down");
     let killed = twice().alarm(Code::HostStopped, 3, 10, Some(50));
-    assert!(killed.says(cluster(), None, "unreachable at 00:40; it is still down").other_faults.is_empty());
+    assert!(killed.says(cluster(), None, "unreachable at 00:40; it is still silent").other_faults.is_empty());
     twice().alarm(Code::HostStopped, 3, 39, None).says(
         cluster(),
         None,
@@ -202,4 +210,121 @@ fn an_effect_that_is_raised_late_follows_its_cause_until_it_outlasts_the_recover
     }
     let disk = History::new().alarm(DiskFull, 2, 500, Some(590)).alarm(IoWaiting, 2, 598, None);
     disk.says(cluster(), None, "disk-full. Effect: io-waiting");
+}
+
+/// Host 3 falls silent at second 100, is heard for a moment at seconds 140 and 190, and is silent now.
+fn comes_and_goes() -> History {
+    let times = [(100, Some(140)), (141, Some(190)), (191, None)];
+    let history =
+        times.into_iter().fold(History::new(), |it, (since, until)| it.unheard(3, &[1, 2], since, until));
+    history.silent(3).alarm(Code::HostDown, 3, 101, None)
+}
+
+#[test]
+fn a_fault_of_the_storage_network_explains_the_silence_of_the_hosts_on_its_paths() {
+    use Code::*;
+    let of_host = |id| Subject::new(ObjectType::Host, id);
+    for (code, subject, explains) in [
+        (MtuMismatch, of_host(3), true),
+        (MtuMismatch, Subject::cluster(), true),
+        (PathOneWay, Subject::path(HostId(1), HostId(3)), true),
+        (AddressDuplicate, of_host(3), true),
+        (PacketsLost, of_host(3), true),
+        (LinkFlapping, Subject::link(HostId(3), "eth0"), true),
+        (MtuMismatch, of_host(2), false),
+        (PathOneWay, Subject::path(HostId(1), HostId(2)), false),
+        (MtuMismatch, Subject::link(HostId(3), "lan"), false),
+        (MtuMismatch, Subject::new(ObjectType::Network, "lan"), false),
+        (LinkFlapping, Subject::link(HostId(3), "eth1"), false),
+        (BondDegraded, Subject::link(HostId(3), "eth0"), false),
+    ] {
+        let history = comes_and_goes().alarm_about(code, subject, 125, None).alarm(IoWaiting, 3, 300, None);
+        if !explains {
+            history.says(cluster(), None, "Host kvm3 became unreachable at 01:40");
+            continue;
+        }
+        let words = format!(
+            "Alarm since 02:05: {}. As a result, kvm3 has been unreachable since 01:40. It fell silent 3 times in a \
+             row, last at 03:11. Effect: io-waiting.",
+            code.entry().word
+        );
+        for object in [cluster(), host(3, false)] {
+            let account = history.says(object, None, &words);
+            assert!(account.other_faults.is_empty(), "{account:#?}");
+            assert_eq!(account.advice, [code.entry().advice]);
+        }
+    }
+}
+
+#[test]
+fn an_old_network_fault_is_only_a_suspect_and_explains_no_restart() {
+    let old = || History::new().alarm(Code::MtuMismatch, 3, 10, None);
+    let silent = old().unheard(3, &[1, 2], 400, None).silent(3).alarm(Code::HostDown, 3, 401, None);
+    let account =
+        silent.says(cluster(), None, "or its network. A network fault may be the reason: mtu-mismatch.");
+    assert_eq!(
+        account.advice,
+        [Code::MtuMismatch, Code::HostDown].map(|code| code.entry().advice.to_owned())
+    );
+
+    let returned = || old().unheard(3, &[1, 2], 400, Some(450));
+    returned().says(
+        cluster(),
+        None,
+        "mtu-mismatch. As a result, kvm3 was unreachable from 06:40 until 07:30.",
+    );
+    for own_sign in [START, Clue::Host(HostEvent::Continued)] {
+        let account = returned().log(3, 450, own_sign).says(cluster(), Some(400), "Host kvm3 ");
+        assert!(account.other_faults[0].ends_with("mtu-mismatch."), "{account:#?}");
+    }
+    let mended = History::new().alarm(Code::MtuMismatch, 3, 380, Some(390));
+    mended.unheard(3, &[1, 2], 400, None).silent(3).says(cluster(), None, "Host kvm3 became unreachable");
+}
+
+#[test]
+fn the_repeated_outages_of_a_host_are_one_fault() {
+    let account =
+        comes_and_goes().says(cluster(), None, "unreachable at 01:40; it came back, but does not answer now");
+    assert!(account.other_faults.is_empty(), "{account:#?}");
+
+    let crashes = (1..=5).fold(History::new(), |it, round| it.log(3, 100 * round, START));
+    let history = crashes.alarm(Code::DiskFailing, 2, 10, None);
+    let account = history.says(cluster(), None, "It had 4 more outages from 01:40 to 06:40.");
+    assert!(matches!(&account.other_faults[..], [only] if only.contains("disk-failing")), "{account:#?}");
+
+    // A busy moment must not date the failure that follows it.
+    let stall = History::new().unheard(3, &[1, 2], 100, Some(104));
+    stall.unheard(3, &[1, 2], 130, None).silent(3).says(
+        cluster(),
+        None,
+        "unreachable at 02:10; it is still silent",
+    );
+}
+
+#[test]
+fn the_account_of_a_host_begins_with_its_most_important_fault() {
+    let disk = Subject::new(ObjectType::Disk, 2);
+    let first_start = Clue::Host(HostEvent::Started { run: 1 });
+    let history = || {
+        let others = History::new().log(2, 1, first_start.clone()).log(3, 400, START);
+        others.alarm_about(Code::DiskFailed, disk.clone(), 300, None).alarm(Code::HostWithoutKvm, 2, 5, None)
+    };
+    let account =
+        history().says(host(2, true), None, "Alarm since 05:00: disk-failed. Open alarm: host-without-kvm.");
+    assert!(account.headline.starts_with("Alarm") && account.other_faults.is_empty(), "{account:#?}");
+
+    let stopped = history().unheard(2, &[1, 3], 501, None).silent(2).alarm(Code::HostStopped, 2, 500, None);
+    let account =
+        stopped.says(host(2, false), None, "Host kvm2 was stopped on request at 08:21; it is still down");
+    assert!(account.other_faults[0].contains("disk-failed"), "{account:#?}");
+}
+
+#[test]
+fn a_path_that_stays_broken_is_named_before_its_alarm() {
+    for (since, words) in [(580, "Current problem: path-broken"), (595, "No incident")] {
+        let path = Subject::path(HostId(1), HostId(2));
+        let mut history = History::new().alarm_about(Code::PathBroken, path, since, None);
+        history.0.problems[0].alarm = None;
+        history.says(cluster(), None, words);
+    }
 }

@@ -90,9 +90,8 @@ fn an_orderly_restart_is_no_fault_but_a_suspended_daemon_and_a_killed_one_are() 
 
     cluster.signal(2, Signal::Stop);
     cluster.wait_alarm(1, "host-down", "host-2");
-    until("the host's account has the alarm", LIMIT, || {
-        cluster.cli(1, &["why", "host-2"]).contains("still down. Open alarm: host-2 does not answer")
-    });
+    let account = faults_of(&cluster.json(1, &["why", "host-2"]));
+    assert_in_time(leads_with(&account, &["Host host-2 became unreachable"]), account.join("\n"));
     cluster.signal(2, Signal::Cont);
     cluster.wait_diagnosed(1, &["Host host-2 had its daemon suspended by a signal"]);
 

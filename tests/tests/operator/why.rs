@@ -39,7 +39,7 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
         assert_eq!(account["verdict"], "nothing-conclusive", "{account:#}");
         let missing = format!("the flight recorder of host-{home}");
         assert!(account["missing_evidence"].to_string().contains(&missing), "{account:#}");
-        cluster.wait_diagnosed(other, &[&format!("Host host-{home} became unreachable"), "still down"]);
+        cluster.wait_diagnosed(other, &[&format!("Host host-{home} became unreachable"), "still silent"]);
 
         simulate_reboot(cluster.folder());
         cluster.start_host(home);

@@ -52,7 +52,8 @@ impl NetworkChecker {
         if judge.rounds() == 0 { alarmed(map) } else { judge.problems().cloned().collect() }
     }
 
-    pub(crate) fn storage_devices(&self) -> BTreeMap<HostId, String> {
+    /// Returns the network device that has each host's address, where it is known.
+    pub fn storage_devices(&self) -> BTreeMap<HostId, String> {
         self.probes.get().map(HostProbes::storage_devices).unwrap_or_default()
     }
 

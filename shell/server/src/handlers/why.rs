@@ -129,6 +129,7 @@ impl Context {
         let mut problems = self.known_problems(&map);
         let stops =
             problems.iter().filter(|it| matches!(it.problem.code, Code::HostStopping | Code::HostStopped));
+        let mut devices = self.services.findings.network_check.storage_devices();
         // The account names the hosts whose events are missing.
         let host = |host_id: &HostId| HostRecords {
             host: host_id.0,
@@ -136,6 +137,7 @@ impl Context {
             events: events.remove(host_id).map(|events| events.into_iter().filter_map(decode).collect()),
             recorded: None,
             disks: map.disks_of(*host_id).map(|disk| disk.id.to_string()).collect(),
+            storage_device: devices.remove(host_id),
             stops: stops.clone().filter(|it| it.problem.subject.hosts().eq([*host_id])).cloned().collect(),
         };
 

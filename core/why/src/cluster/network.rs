@@ -1,0 +1,92 @@
+//! Decides when a fault of the storage network explains the silence of a host (docs/decisions/0165).
+//!
+//! A silent host looks the same whether it is off or cut off. The network is blamed only if its fault began together with
+//! the silence, or if the same daemon was heard again. Otherwise the fault is only named as a suspect.
+
+use super::{Fault, RECOVERY_MS, Sign, TOGETHER_MS};
+use crate::alarms::KnownProblem;
+use crate::answer::{Explanation, format_utc};
+use crate::facts::AccountFacts;
+use crate::fate::{Cause, fate};
+use alloc::format;
+use holdfast_alarm::{Code, Problem};
+use holdfast_types::HostId;
+
+/// The problems that a running host has while it is cut off.
+pub(super) const SILENCES: [Code; 3] = [Code::HostDown, Code::HostStuck, Code::NoQuorum];
+
+/// Returns true if this problem can silence a running host.
+pub(super) fn cuts_paths(facts: &AccountFacts, known: &KnownProblem) -> bool {
+    let Problem { code, subject, .. } = &known.problem;
+    // Every outage loses some packets. Only the loss on the paths of a running host lasts long enough for an alarm.
+    let is_lasting_loss = *code == Code::PacketsLost && known.alarm.is_some();
+    let storage_device = |host: HostId| facts.host(host.0)?.storage_device.as_deref();
+    is_lasting_loss || code.cuts_storage_paths(subject, storage_device)
+}
+
+/// Adds the outages that a network fault has caused to its account. The most important one comes first.
+pub(super) fn add_outages(facts: &AccountFacts, outages: &[&Fault], account: &mut Explanation) {
+    let Some(Sign::Outage(outage)) = outages.first().map(|fault| fault.sign) else { return };
+    let name = facts.name(outage.host);
+    let since = format_utc(outage.event.at_ms);
+    let fate = fate(facts, outage.host, outage.event.at_ms);
+
+    account.headline += &match (fate.cause, outage.ended_ms) {
+        // The ranking had no flight recorders, and this host's recorder knows better.
+        (Some(cause), _) if cause != Cause::CutOff => format!(" Besides, {name} {}.", fate.text),
+        (_, None) => format!(" As a result, {name} has been unreachable since {since}."),
+        (_, Some(ended)) => {
+            format!(" As a result, {name} was unreachable from {since} until {}.", format_utc(ended))
+        }
+    };
+    account.headline += &outage.describe_relapses();
+    if outages.len() > 1 {
+        account.headline += &format!(" There were {} outages in all.", outages.len());
+    }
+    account.timeline.extend(fate.claims);
+}
+
+impl Fault<'_> {
+    /// Returns true if `other` concerns a host on the paths that this network fault cuts.
+    fn is_on_paths_of(&self, facts: &AccountFacts, other: &Fault) -> bool {
+        // A host that is cut off misses all others.
+        let hits_observer = facts.is_minority_view() && self.hosts.contains(&facts.asked.0);
+        let names_no_host = self.hosts.is_empty() || other.hosts.is_empty();
+        hits_observer || names_no_host || self.hosts.iter().any(|host| other.hosts.contains(host))
+    }
+
+    /// Returns true if `effect` follows from this fault of the storage network.
+    pub(super) fn cuts_off(&self, facts: &AccountFacts, effect: &Fault) -> bool {
+        let is_outlasted = self.ended_ms.is_some() && effect.ended_ms.is_none();
+        if effect.cuts_paths || is_outlasted || !self.overlaps(effect) || !self.is_on_paths_of(facts, effect)
+        {
+            return false;
+        }
+
+        // The checks need some rounds to confirm a fault, so they may find it well after its effect.
+        let began_together = (effect.since_ms.saturating_sub(TOGETHER_MS)..=effect.since_ms + RECOVERY_MS)
+            .contains(&self.since_ms);
+        match effect.sign {
+            // An operator may restart a host that is cut off. A fault that was found in the silence shows that it ran.
+            Sign::Outage(outage) if outage.was_interrupted => began_together && outage.covers(self.since_ms),
+            Sign::Outage(outage) => began_together || outage.was_survived(),
+            // The alarm `host-down` is no effect here, because its outage has the better evidence.
+            Sign::Problem(_) => {
+                began_together && (effect.code == Code::HostStuck || Code::HostDown.explains(effect.code))
+            }
+            Sign::Event(_) | Sign::NoMajority(_) => false,
+        }
+    }
+
+    /// Names an open network fault in the account of this outage, if the outage still lasts. Its advice comes first,
+    /// because it does no harm to a host that is really off.
+    pub(super) fn add_suspect(&self, facts: &AccountFacts, all: &[Fault], account: &mut Explanation) {
+        let is_suspect =
+            |it: &&Fault| it.cuts_paths && it.ended_ms.is_none() && it.is_on_paths_of(facts, self);
+        let suspect = all.iter().filter(is_suspect).find_map(Fault::problem);
+        let Some(suspect) = suspect.filter(|_| self.ended_ms.is_none()) else { return };
+
+        account.headline += &format!(" A network fault may be the reason: {}.", suspect.problem.summary);
+        account.advice.splice(..0, suspect.advice());
+    }
+}
