@@ -1,6 +1,7 @@
 //! A cluster whose hosts have guest networks, for tests of the network checks. Use it inside [`namespaces::isolated`].
 
 use crate::cluster::{Cluster, Options};
+use crate::diagnosis::{faults_of, leads_with};
 use crate::ovs::OpenVswitch;
 use crate::wait::{LIMIT, wait_for};
 use crate::{namespaces, record_measurement, succeed, until};
@@ -90,8 +91,8 @@ impl Cluster {
         names
     }
 
-    /// Waits for an alarm with `words`, and records the time since the fault `began`. Checks that `holdfast why` tells
-    /// the same about `host`.
+    /// Waits for an alarm with `words`, and records the time since the fault `began`. Checks that `holdfast why` begins
+    /// with the same, for the cluster and for `host`.
     pub fn wait_named(&self, began: Instant, host: usize, code: &str, words: &str) {
         let mut seen = Vec::new();
         until(&format!("the alarm {code} says {words:?}"), LIMIT, || {
@@ -106,7 +107,31 @@ impl Cluster {
             seen.iter().any(|summary| summary.contains(words))
         });
         record_measurement(format!("until the alarm {code} says {words:?}"), began.elapsed(), GOAL);
-        let account = self.query_any(&["why", &format!("host:{host}")]).to_string();
-        assert!(account.contains(words), "{account}");
+        self.wait_leading(&["why"], &[words]);
+        self.wait_leading(&["why", &format!("host:{host}")], &[words]);
+    }
+
+    /// Waits until a question leads with all of `words`, and returns the answer. Only the other network alarms of the
+    /// test, and the faults of a busy machine, may come before.
+    pub fn wait_leading(&self, question: &[&str], words: &[&str]) -> Value {
+        let mut last = Vec::new();
+        wait_for(&format!("{question:?} begins with {words:?}"), LIMIT, || {
+            let alarms = self.query_any(&["alarm", "ls", "--all"]);
+            let others = alarms.as_array().expect("a list").iter().filter_map(|alarm| {
+                let is_of_network = holdfast_alarm::Code::named(alarm["code"].as_str()?)?.is_network_fault();
+                alarm["summary"].as_str().filter(|summary| is_of_network && !summary.contains(words[0]))
+            });
+
+            let answer = self.query_any(question);
+            let mut faults = faults_of(&answer);
+            if faults != last {
+                println!("{question:?}: {faults:?}");
+                last.clone_from(&faults);
+            }
+            faults.retain(|fault| {
+                fault.contains(words[0]) || !others.clone().any(|other| fault.contains(other))
+            });
+            leads_with(&faults, words).then_some(answer)
+        })
     }
 }

@@ -38,34 +38,39 @@ pub enum Fault {
     CommandsKilled,
 }
 
-/// All faults, with their weights and their words.
-const FAULTS: [(Fault, usize, &str); 21] = [
-    (Fault::PowerCut, 10, "loses power"),
-    (Fault::DaemonCrash, 8, "has its daemon killed and restarted"),
-    (Fault::DaemonAway, 3, "loses its daemon"),
-    (Fault::DaemonRestart, 2, "restarts its daemon"),
-    (Fault::DaemonPause, 3, "has its daemon paused"),
-    (Fault::Isolation, 4, "loses all its links"),
-    (Fault::Firewall, 1, "drops incoming connections"),
-    (Fault::BrokenLink, 2, "loses its link to the next host"),
-    (Fault::ConnectionsReset, 3, "has its connections reset"),
-    (Fault::SlowNetwork, 1, "floods the network"),
-    (Fault::DataDisk(DiskFault::Fails), 1, "gets errors from its data disk"),
-    (Fault::DataDisk(DiskFault::Hangs), 1, "has a data disk that hangs"),
-    (Fault::DataDisk(SLOW_FLUSH), 1, "has a slow data disk"),
-    (Fault::SystemDisk(DiskFault::Fails), 1, "gets errors from its system disk"),
-    (Fault::SystemDisk(DiskFault::Hangs), 1, "has a system disk that hangs"),
-    (Fault::SystemDisk(SLOW_FLUSH), 1, "has a slow system disk"),
-    (Fault::ClockJump, 1, "has its clock set two hours ahead"),
-    (Fault::QemuCrash, 2, "has a QEMU killed"),
-    (Fault::GuestPanic, 1, "has a guest that panics"),
-    (Fault::GuestPowerOff, 1, "has a guest that powers off"),
-    (Fault::CommandsKilled, 2, "has an operator who kills his commands"),
+/// All faults, with their names on the command line, their weights and their words.
+const FAULTS: [(Fault, &str, usize, &str); 21] = [
+    (Fault::PowerCut, "power-cut", 10, "loses power"),
+    (Fault::DaemonCrash, "daemon-crash", 8, "has its daemon killed and restarted"),
+    (Fault::DaemonAway, "daemon-away", 3, "loses its daemon"),
+    (Fault::DaemonRestart, "daemon-restart", 2, "restarts its daemon"),
+    (Fault::DaemonPause, "daemon-pause", 3, "has its daemon paused"),
+    (Fault::Isolation, "isolation", 4, "loses all its links"),
+    (Fault::Firewall, "firewall", 1, "drops incoming connections"),
+    (Fault::BrokenLink, "broken-link", 2, "loses its link to the next host"),
+    (Fault::ConnectionsReset, "connections-reset", 3, "has its connections reset"),
+    (Fault::SlowNetwork, "slow-network", 1, "floods the network"),
+    (Fault::DataDisk(DiskFault::Fails), "data-disk-fails", 1, "gets errors from its data disk"),
+    (Fault::DataDisk(DiskFault::Hangs), "data-disk-hangs", 1, "has a data disk that hangs"),
+    (Fault::DataDisk(SLOW_FLUSH), "data-disk-slow", 1, "has a slow data disk"),
+    (Fault::SystemDisk(DiskFault::Fails), "system-disk-fails", 1, "gets errors from its system disk"),
+    (Fault::SystemDisk(DiskFault::Hangs), "system-disk-hangs", 1, "has a system disk that hangs"),
+    (Fault::SystemDisk(SLOW_FLUSH), "system-disk-slow", 1, "has a slow system disk"),
+    (Fault::ClockJump, "clock-jump", 1, "has its clock set two hours ahead"),
+    (Fault::QemuCrash, "qemu-crash", 2, "has a QEMU killed"),
+    (Fault::GuestPanic, "guest-panic", 1, "has a guest that panics"),
+    (Fault::GuestPowerOff, "guest-power-off", 1, "has a guest that powers off"),
+    (Fault::CommandsKilled, "commands-killed", 2, "has an operator who kills his commands"),
 ];
 
 impl Fault {
+    /// Returns all faults with their names.
+    pub fn all() -> impl Iterator<Item = (Self, &'static str)> + Send {
+        FAULTS.into_iter().map(|(fault, name, ..)| (fault, name))
+    }
+
     pub fn choose(random: &mut fastrand::Rng) -> Self {
-        let lots = Vec::from_iter(FAULTS.iter().flat_map(|(fault, weight, _)| vec![*fault; *weight]));
+        let lots = Vec::from_iter(FAULTS.iter().flat_map(|(fault, _, weight, _)| vec![*fault; *weight]));
         lots[random.usize(..lots.len())]
     }
 

@@ -13,7 +13,7 @@
 mod checks;
 mod cluster;
 mod endpoints;
-mod faults;
+pub mod faults;
 pub mod guest;
 pub mod history;
 mod kernel;

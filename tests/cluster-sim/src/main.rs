@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
+use holdfast_cluster_sim::faults::Fault;
 use holdfast_cluster_sim::history::{self, Plot};
 use holdfast_cluster_sim::{operations, sandbox};
 use nix::sys::resource::{UsageWho, getrusage};
@@ -48,6 +49,14 @@ enum Task {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
+    /// Inflict a single fault, and check that `holdfast why` names it. Without a name, do so for all, and print those that
+    /// fail.
+    Explain {
+        fault: Option<String>,
+        /// The seed also chooses the host: 1 hits the first one, which leads.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+    },
     /// Play each operation once, and check that they use the whole API.
     Tour,
     /// Play a fixed history.
@@ -82,6 +91,15 @@ fn run(options: &Options) -> Result<bool> {
         Task::Interrupt { operation: None, seed } => play_all(
             operations.iter().map(|(_, operation)| format!("interrupt {} --seed {seed}", operation.name)),
         ),
+        Task::Explain { fault: Some(name), seed } => {
+            let names = Vec::from_iter(Fault::all().map(|(_, name)| name)).join(", ");
+            let found = Fault::all().find(|(_, known)| known == name);
+            let (fault, _) = found.with_context(|| format!("{name} is none of the faults {names}"))?;
+            play(options, *seed, &Plot::Explanation(fault))
+        }
+        Task::Explain { fault: None, seed } => {
+            play_all(Fault::all().map(|(_, name)| format!("explain {name} --seed {seed}")))
+        }
         Task::Search { minutes, from } => {
             let first = from.unwrap_or(SystemTime::UNIX_EPOCH.elapsed()?.as_micros() as u64);
             let end = Instant::now() + Duration::from_secs(minutes * 60);

@@ -26,6 +26,13 @@ fn each_endpoint_that_changes_something_is_played_or_has_a_reason() {
 }
 
 #[test]
+fn the_first_line_of_why_names_each_single_fault_and_its_host() {
+    for (_, name) in holdfast_cluster_sim::faults::Fault::all() {
+        play(&format!("explain {name}"));
+    }
+}
+
+#[test]
 fn a_rollback_survives_an_interruption_at_each_step() {
     let history = play("interrupt rollback");
     assert!(history.contains("Step 4 is stored"), "{history}");

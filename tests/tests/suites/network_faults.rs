@@ -1,7 +1,7 @@
 //! Tests that each network fault becomes one alarm with a name, and that nothing else does. `./x test networks` runs these
 //! tests and prints the time until each alarm.
 
-use holdfast_tests::cluster::{Cluster, Options};
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::guard::GuardedTree;
 use holdfast_tests::guest::in_debian_kernel;
 use holdfast_tests::namespaces::{self, Cut, isolated};
@@ -96,6 +96,24 @@ fn a_storage_port_with_a_small_mtu_is_named() {
         assert_only(&cluster, &["mtu-mismatch 3"]);
         on_switch("ip link set port3 mtu 1500");
         cluster.wait_networks_ok();
+    });
+}
+
+/// The heartbeats queue behind the first large packet, so host 3 is declared dead although it runs.
+#[test]
+#[ignore = "takes minutes: ./x test networks"]
+fn a_host_that_a_small_mtu_cuts_off_is_not_called_dead() {
+    isolated(|| {
+        let cluster = tested_hosts();
+        on_switch("ip link set port3 mtu 1400");
+        cluster.fill(VOLUME, 0..8, 1);
+        cluster.wait_alarm(1, "host-down", "host-3");
+
+        for question in [&["why"][..], &["why", "host:3"]] {
+            let answer = cluster.wait_leading(question, &["packets of 1400 bytes", "As a result, host-3"]);
+            let advice = answer["advice"].to_string();
+            assert!(advice.contains("the same MTU") && !advice.contains("bring the host back"), "{answer:#}");
+        }
     });
 }
 

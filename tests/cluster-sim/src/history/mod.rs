@@ -2,6 +2,7 @@
 //! faults are mended and the cluster must settle.
 
 mod blanks;
+mod explanations;
 mod random;
 mod scripts;
 mod systematic;
@@ -9,6 +10,7 @@ mod systematic;
 pub use scripts::Script;
 
 use crate::checks::FIRST_VMS;
+use crate::faults::Fault;
 use crate::kernel::{HostIndex, Kernel};
 use crate::operations::{Operation, Theme};
 use crate::world::World;
@@ -35,6 +37,8 @@ pub enum Plot {
     /// Each operation runs once, without faults. Together they must use the whole API.
     Tour,
     Script(Script),
+    /// The fault hits a sound cluster, and `holdfast why` must name it.
+    Explanation(Fault),
 }
 
 /// Plays and prints a history, inside a furnished sandbox. The error begins with the name of the broken rule.
@@ -67,6 +71,7 @@ pub fn play(seed: u64, plot: &Plot, trace: Option<Box<dyn Write>>) -> Result<()>
         Plot::Interruptions(theme, operation) => history.interrupt_each_step(*theme, *operation),
         Plot::Tour => history.tour(),
         Plot::Script(script) => history.follow(*script),
+        Plot::Explanation(fault) => history.explain(*fault, seed),
     };
     history.world.narrate(format_args!(
         "The history ends with the digest {:016x}.",
