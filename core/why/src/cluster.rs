@@ -427,8 +427,11 @@ impl<'a> Fault<'a> {
     /// Returns false for planned states, and for risks such as a missing backup.
     fn is_incident(&self, facts: &AccountFacts) -> bool {
         let (Some(known), code) = (self.problem(), self.code) else { return true };
-        // Every orderly restart has such effects for a moment. It breaks a path for a few seconds at most.
-        let stays_broken = code == Code::PathBroken && self.since_ms + PASSING_MS <= facts.asked.1;
+        // Every orderly restart has such effects for a moment. It breaks a path only while the daemon connects.
+        let is_restart = |event: &Record| event.is_start_of(event.host) || event.is_stop_of(event.host);
+        let stays_broken = code == Code::PathBroken
+            && known.alarm.is_none()
+            && facts.before(facts.asked.1, PASSING_MS, is_restart).is_none();
         let may_pass = known.alarm.is_none() && Code::HostStopped.explains(code) && !stays_broken;
         let does_harm = code.entry().health > holdfast_alarm::Health::Healthy
             || self.is_break_in()

@@ -320,10 +320,11 @@ fn the_account_of_a_host_begins_with_its_most_important_fault() {
 }
 
 #[test]
-fn a_path_that_stays_broken_is_named_before_its_alarm() {
-    for (since, words) in [(580, "Current problem: path-broken"), (595, "No incident")] {
+fn a_broken_path_is_named_before_its_alarm_unless_a_daemon_has_just_started() {
+    for (start, words) in [(580, "Current problem: path-broken"), (595, "No incident")] {
         let path = Subject::path(HostId(1), HostId(2));
-        let mut history = History::new().alarm_about(Code::PathBroken, path, since, None);
+        let restart = History::new().log(2, 570, STOP).log(2, start, START);
+        let mut history = restart.alarm_about(Code::PathBroken, path, 600, None);
         history.0.problems[0].alarm = None;
         history.says(cluster(), None, words);
     }

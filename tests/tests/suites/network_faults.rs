@@ -105,12 +105,16 @@ fn a_storage_port_with_a_small_mtu_is_named() {
 fn a_host_that_a_small_mtu_cuts_off_is_not_called_dead() {
     isolated(|| {
         let cluster = tested_hosts();
-        on_switch("ip link set port3 mtu 1400");
+        // A virtual port with a small MTU still passes the large segments of TCP, so a filter must drop them.
+        for port in ["port1", "port2"] {
+            drop_from(port, &format!("ip daddr {} meta length gt 1400", namespaces::address(3)));
+        }
+        drop_from("port3", "meta length gt 1400");
         cluster.fill(VOLUME, 0..8, 1);
         cluster.wait_alarm(1, "host-down", "host-3");
 
         for question in [&["why"][..], &["why", "host:3"]] {
-            let answer = cluster.wait_leading(question, &["packets of 1400 bytes", "As a result, host-3"]);
+            let answer = cluster.wait_leading(question, &["but not of 1500", "As a result, host-3"]);
             let advice = answer["advice"].to_string();
             assert!(advice.contains("the same MTU") && !advice.contains("bring the host back"), "{answer:#}");
         }

@@ -58,7 +58,7 @@ fn expectation(fault: Fault) -> Expectation {
         Fault::DaemonCrash => named(5, KILLED, ""),
         Fault::DaemonRestart => named(8, "No incident *. Host HOST was stopped on request at *", ""),
         Fault::BrokenLink => {
-            named(25, "*HOST* cannot reach each other directly*", "check the network between these two hosts")
+            named(10, "*HOST* cannot reach each other directly*", "check the network between these two hosts")
         }
         Fault::DataDisk(DiskFault::Fails) => named(
             10,
@@ -83,7 +83,7 @@ fn expectation(fault: Fault) -> Expectation {
         )),
         // Only the leader compares the clocks, so the other hosts know of it once it is an alarm.
         Fault::ClockJump => {
-            named(125, "*: the clock of HOST is * s ahead of that of the others.", "run chrony*")
+            named(95, "*: the clock of HOST is * s ahead of that of the others.", "run chrony*")
         }
         Fault::QemuCrash => {
             named(3, "Virtual machine * ended at *: its QEMU on HOST was killed or crashed*", "")
