@@ -105,7 +105,8 @@ fn last_orderly_stop(facts: &AccountFacts, period: Period) -> Option<String> {
     let outages = outages::find(facts);
     let daemons = outages.iter().filter(|outage| outage.kind == Kind::Planned && is_recent(outage.event));
     let daemon = daemons.max_by_key(|outage| outage.event.at_ms).map(|Outage { host, event, .. }| {
-        (event.at_ms, format!("Host {} {}.", facts.name(*host), stopped(event.at_ms)))
+        let name = facts.name(*host);
+        (event.at_ms, format!("Host {name} {}.", stopped(event.at_ms)))
     });
 
     let guests = facts.events().filter(|event| is_recent(event)).filter_map(|event| match &event.clue {
