@@ -167,7 +167,8 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::DiskServes { .. } => (
             Refused,
             "a working disk cannot be removed or declared lost; move its copies away first with `holdfast \
-             disk evacuate`; for a slow or silent disk, you can also run `holdfast disk lost`",
+             disk evacuate`; unlock a locked disk for that; for a slow or silent disk, you can also run `holdfast \
+             disk lost`",
         ),
         E::WouldLose { .. } => (
             Refused,

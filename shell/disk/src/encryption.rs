@@ -1,14 +1,16 @@
 //! Finds out whether dm-crypt lies below a device or a file, and recognises a LUKS header (docs/decisions/0169).
 //!
-//! This module only reads sysfs. It sees through partitions, loop devices, LVM and RAID. It does not see a drive's own
+//! This module only reads. It sees through partitions, loop devices, LVM and RAID. It does not see a drive's own
 //! encryption, or the devices of a file system that manages them itself, such as Btrfs or ZFS.
 //!
 //! Source: "LUKS2 On-Disk Format Specification", section 2.1. LUKS1 has its magic and its UUID in the same places.
 
 use crate::devices::{BACKING_FILE, attribute, node_of, sysfs_folder};
+use crate::error::DiskError;
+use crate::signatures::partition_offsets;
 use std::fs;
 use std::ops::Range;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 const LUKS_MAGIC: &[u8] = b"LUKS\xba\xbe";
@@ -34,6 +36,17 @@ pub fn encryption_below(path: &Path) -> Layers {
 pub fn luks_uuid(head: &[u8]) -> Option<String> {
     let field = head.get(LUKS_UUID_BYTES).filter(|_| head.starts_with(LUKS_MAGIC))?;
     Some(field.iter().filter(|byte| byte.is_ascii_hexdigit()).map(|byte| char::from(*byte)).collect())
+}
+
+/// Returns true if a device or file, or one of its partitions, begins with a LUKS header.
+pub fn contains_luks(path: &Path) -> Result<bool, DiskError> {
+    let file = fs::File::open(path).map_err(|e| DiskError::os(path, "open it", e))?;
+    let has_header = |offset: u64| {
+        let mut magic = [0; LUKS_MAGIC.len()];
+        // A table may list a partition beyond the end of the device.
+        file.read_exact_at(&mut magic, offset).is_ok() && magic == LUKS_MAGIC
+    };
+    Ok(has_header(0) || partition_offsets(path)?.into_iter().any(has_header))
 }
 
 /// Returns the device that holds the ciphertext of a dm-crypt device. Returns `None` for any other path.

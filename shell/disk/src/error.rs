@@ -31,8 +31,8 @@ pub enum DiskErrorKind {
     Busy,
     #[error("is one path of a multipath device; use that device, which `multipath -ll` names")]
     MultipathPath,
-    #[error("cannot be examined or wiped with wipefs ({0}); check that util-linux is installed")]
-    Wipefs(String),
+    #[error("cannot be examined or wiped ({0}); check that util-linux is installed")]
+    Signatures(String),
     /// The file system does not support O_DIRECT.
     #[error(
         "is on a file system without O_DIRECT (tmpfs, some network file systems); use ext4, xfs or a block \

@@ -34,7 +34,7 @@ pub use backend::Backend;
 pub use create::{create_file, fill_holes, prewrite};
 pub use devices::{block_devices, medium_ids, peek};
 pub use disks::{DiskSlot, Disks};
-pub use encryption::{Layers, ciphertext_device, encryption_below, luks_uuid};
+pub use encryption::{Layers, ciphertext_device, contains_luks, encryption_below, luks_uuid};
 pub use error::{DiskError, DiskErrorKind};
 pub use open::{LengthWatch, OpenDisk};
 pub use resident::lock_memory;

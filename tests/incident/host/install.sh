@@ -14,7 +14,7 @@ ln -s usr/{bin,sbin,lib,lib64} .
 ln -s /run var/run
 
 for program in sh busybox cat cp chmod df env free head hostname mkdir ps setsid sleep setpriv unshare qemu-nbd touch umount ip bridge tc nft \
-    ethtool ovs-{appctl,ofctl,vsctl,vswitchd} ovsdb-server qemu-system-x86_64 qemu-img wipefs timeout; do
+    ethtool ovs-{appctl,ofctl,vsctl,vswitchd} ovsdb-server qemu-system-x86_64 qemu-img wipefs partx timeout; do
     cp "$(type -P "$program" || echo "$program")" usr/bin/
 done
 cp "$holdfast" usr/bin/holdfast

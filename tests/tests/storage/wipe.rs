@@ -5,7 +5,7 @@ use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern::{BLOCK, content};
 use holdfast_tests::process::binary;
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::{fail_run, run, until};
+use holdfast_tests::{fail_run, run, succeed, until};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -106,4 +106,25 @@ fn a_disk_of_an_obsolete_format_is_refused_with_its_version() {
     let file = File::create(&disk).expect("the folder is writable");
     file.set_len(1 << 30).and_then(|()| file.write_all_at(&superblock, 0)).expect("the file is writable");
     assert_refused(cluster.try_cli(1, &["disk", "add", &disk.to_string_lossy()]), &disk, "format version 5");
+}
+
+#[test]
+fn a_luks_device_is_not_wiped_in_a_partition_or_without_its_first_header() {
+    let cluster = Cluster::start(1);
+    let format =
+        "cryptsetup luksFormat -q --key-file=/proc/version --pbkdf=pbkdf2 --pbkdf-force-iterations=1000 luks";
+    let in_partition =
+        "echo 2048 | sfdisk -q --label gpt disk; dd if=luks of=disk bs=1M seek=1 count=1 conv=notrunc";
+    let second_header = "dd if=luks of=disk bs=4K skip=1 seek=1 count=255 conv=notrunc";
+    let disk = cluster.folder().join("disk");
+
+    for layout in [in_partition, second_header] {
+        let script = format!("cd $0; rm -f disk; truncate -s 1G disk luks; {format}; {layout}");
+        succeed("sh", &["-ec", &script, &cluster.folder().to_string_lossy()]);
+        let said = add(&cluster, &disk);
+        assert!(
+            said.as_ref().is_err_and(|said| said.contains("LUKS device that is locked")),
+            "{layout}: {said:?}"
+        );
+    }
 }

@@ -117,7 +117,7 @@ pub enum RefusedReason {
     OtherFormat(u16),
     /// The disk has a LUKS header, behind which a disk of this cluster may lie.
     #[error(
-        "is an encrypted LUKS device that is locked; nothing was written; unlock it and use its device in /dev/mapper, \
+        "holds an encrypted LUKS device that is locked; nothing was written; unlock it and use its device in /dev/mapper, \
          as \"Encrypt the disks\" in the manual describes"
     )]
     Locked,
@@ -226,14 +226,17 @@ impl DiskSpec {
         }
 
         // Nobody can check what a locked device holds, so even `wipe` does not accept it.
-        let head = disk.read_head(HEAD_BYTES)?;
-        if holdfast_disk::luks_uuid(&head).is_some() {
+        let unusable = |error: DiskError| RefusedReason::Unusable(error.kind);
+        if holdfast_disk::contains_luks(&self.path).map_err(unusable)? {
             return Err(RefusedReason::Locked);
         }
 
-        let signatures =
-            holdfast_disk::signatures(&self.path).map_err(|e| RefusedReason::Unusable(e.kind))?;
-        match content(&head, signatures) {
+        let signatures = holdfast_disk::signatures(&self.path).map_err(unusable)?;
+        match content(&disk.read_head(HEAD_BYTES)?, signatures) {
+            // LUKS2 works with its second header alone.
+            Content::Other(signatures) if signatures.iter().any(|it| it == "crypto_LUKS") => {
+                Err(RefusedReason::Locked)
+            }
             Content::Holdfast(owner) if !wipe => Err(RefusedReason::Owned(Box::new(owner))),
             Content::OtherFormat(version) if !wipe => Err(RefusedReason::OtherFormat(version)),
             Content::Other(signatures) if !wipe => Err(RefusedReason::HoldsData(signatures)),
