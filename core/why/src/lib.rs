@@ -48,7 +48,7 @@ pub fn account(facts: &AccountFacts) -> Explanation {
         Object::Cluster(period) => (cluster::account(facts, *period), Vec::new()),
         Object::Vm(vm) => (vm::account(facts, vm), Vec::new()),
         Object::Host(host) => host::account(facts, host),
-        Object::Volume(volume) => (volume::account(facts, volume), Vec::new()),
+        Object::Volume(volume) => volume::account(facts, volume),
     };
     alarms::add(facts, &mut account, &covered);
     account.finalise(facts);

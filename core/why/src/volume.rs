@@ -1,9 +1,11 @@
 //! Explains when a volume's I/O stalled, and which host or disk caused the stall. Also tells who has fenced a client.
 
+use crate::alarms::KnownProblem;
 use crate::answer::{Claim, Explanation, MissingEvidence, Verdict, format_utc};
 use crate::facts::{AccountFacts, Record, StuckDisk, VolumeNow};
 use crate::fate::fate;
 use alloc::{collections::BTreeSet, format, string::String, vec, vec::Vec};
+use holdfast_alarm::ObjectType;
 use holdfast_events::{Clue, StallEvent};
 
 /// Time range before a stall that is searched for its cause.
@@ -40,8 +42,18 @@ pub(crate) fn incident_time(facts: &AccountFacts, volume: &VolumeNow) -> Option<
 
 /// Explains the last stall and the last removal of SCSI keys, unless the removal is older than the stall. A stall may be
 /// the reason why a client was fenced.
-pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
-    let mut account = stall_account(facts, volume);
+///
+/// Also returns the problems that the headline has named.
+pub(crate) fn account<'a>(
+    facts: &'a AccountFacts,
+    volume: &VolumeNow,
+) -> (Explanation, Vec<&'a KnownProblem>) {
+    let mut named = Vec::new();
+    let stall = stall_account(facts, volume, &mut named);
+    (with_key_removal(facts, volume, stall), named)
+}
+
+fn with_key_removal(facts: &AccountFacts, volume: &VolumeNow, mut account: Explanation) -> Explanation {
     let since_ms = account.at_ms.unwrap_or(0).saturating_sub(LOOKBACK_MS);
     let removal = facts.latest(|event| matches!(event.clue, Clue::KeysRemoved(id) if id.0 == volume.id));
     let Some(removal) = removal.filter(|event| event.at_ms >= since_ms) else { return account };
@@ -58,7 +70,11 @@ pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
     Explanation { headline: sentence, at_ms: Some(removal.at_ms), ..account }
 }
 
-fn stall_account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
+fn stall_account<'a>(
+    facts: &'a AccountFacts,
+    volume: &VolumeNow,
+    named: &mut Vec<&'a KnownProblem>,
+) -> Explanation {
     let name = &volume.name;
     let Some(last) = last(facts, volume) else {
         return Explanation::nothing(&format!("volume {name}: no request is known to have waited"));
@@ -67,6 +83,16 @@ fn stall_account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
     let mut account = Explanation { at_ms: Some(last.at_ms), ..Explanation::default() };
     let mut reasons = disks(facts, volume, last, &mut account);
     reasons.extend(hosts(facts, volume, last, &mut account));
+
+    // A disk that is locked, missing or failed has never fallen silent. The facts have the problems of such disks.
+    if reasons.is_empty() && facts.at_ms.is_none() {
+        let is_of_disk = |known: &&KnownProblem| known.problem.subject.object_type == ObjectType::Disk;
+        named.extend(facts.problems.iter().filter(|known| known.ended_ms.is_none()).filter(is_of_disk));
+        reasons.extend(named.iter().map(|known| known.problem.summary.clone()));
+        account.causes.extend(named.iter().map(|known| known.claim(facts)));
+        account.advice.extend(named.iter().filter_map(|known| known.advice()));
+    }
+
     account.timeline = account.causes.clone();
     account.timeline.push(facts.claim(last));
     account.verdict = if reasons.is_empty() { Verdict::NothingConclusive } else { Verdict::CauseFound };

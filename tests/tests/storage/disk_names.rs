@@ -125,6 +125,8 @@ fn a_locked_disk_waits_and_is_never_wiped() {
     let problems = cluster.json(1, &["status"])["problems"].to_string();
     assert!(problems.contains("disk-locked"), "{problems}");
     assert!(!["wipe", "disk lost", "disk-missing"].iter().any(|it| problems.contains(it)), "{problems}");
+    let why = cluster.json(1, &["why", &format!("volume:{VOLUME}")])["headline"].to_string();
+    assert!(why.contains("is locked") && !why.contains("not recorded"), "{why}");
 
     for add in [&["disk", "add", &device.0][..], &["disk", "add", &device.0, "--wipe-disk", "--yes"]] {
         let said = cluster.refused(1, add);

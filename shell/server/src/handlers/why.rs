@@ -13,7 +13,8 @@ use holdfast_cluster::ClusterMap;
 use holdfast_control::events::log::LogQuery;
 use holdfast_control::observe::history::{GetClues, GetRecorded};
 use holdfast_control::{unix_ms, unix_seconds, view};
-use holdfast_types::HostId;
+use holdfast_health::UnhealthySegments;
+use holdfast_types::{HostId, SegmentInfo, VolumeId};
 use holdfast_why::{
     AccountFacts, HostNow, HostRecords, KnownProblem, Object, Period, Record, VmNow, VolumeNow, account,
     incident_time,
@@ -43,7 +44,7 @@ fn decode(event: Event) -> Option<Record> {
 }
 
 /// Returns true if a problem belongs into the account of an object. A host's account lists its guard's findings
-/// instead of their alarms.
+/// instead of their alarms. A disk's problem belongs to each volume that waits for the disk, and to its VM.
 fn concerns(map: &ClusterMap, named: &Named, Problem { code, subject, .. }: &Problem) -> bool {
     let is_on = |host: HostId| match subject.object_type {
         ObjectType::Cluster | ObjectType::Network => code.is_network_fault(),
@@ -51,10 +52,18 @@ fn concerns(map: &ClusterMap, named: &Named, Problem { code, subject, .. }: &Pro
         _ => subject.hosts().any(|own| own == host),
     };
     let is = |object_type, name: &str| subject.object_type == object_type && subject.id == name;
+    let stalls = |volume: VolumeId| {
+        let has_absent_copy = |info: &SegmentInfo| {
+            info.members.iter().any(|copy| !map.reachable(copy) && copy.disk.to_string() == subject.id)
+        };
+        subject.object_type == ObjectType::Disk
+            && map.segments_of(volume).any(|info| has_absent_copy(info))
+            && UnhealthySegments::of_volume(map, volume).stalled > 0
+    };
 
     match named {
         Named::Host(host) => is_on(*host) && !code.is_from_guard(),
-        Named::Volume(volume) => is(ObjectType::Volume, &volume.name),
+        Named::Volume(volume) => is(ObjectType::Volume, &volume.name) || stalls(volume.id),
         Named::Vm(vm) => {
             let mut hosts =
                 vm.run.map(|run| run.host).into_iter().chain(vm.ended.as_ref().map(|ended| ended.host));
@@ -67,6 +76,7 @@ fn concerns(map: &ClusterMap, named: &Named, Problem { code, subject, .. }: &Pro
                 && map.rules.get(&subject.id).is_some_and(|rule| rule.vms.contains(&vm.history));
             is(ObjectType::Vm, &vm.name)
                 || is_its_rule
+                || vm.spec.volumes().any(stalls)
                 || code.is_network_fault() && hosts.any(is_on) && !is_foreign
         }
     }
