@@ -4,16 +4,14 @@ import subprocess
 from checks import manual, manual_file, wait_until_healthy
 from servers import require, until
 
-LOAD_KEY = """(umask 077; read -rsp 'Recovery key: ' key; printf %s "$key" >/run/recovery-key)"""
-CHECK_KEY = ("""cryptsetup open --test-passphrase --key-file /run/recovery-key "$(awk '/^holdfast_/ { print $2; exit }' /etc/crypttab)" """
-             "&& echo correct")
+FORMAT = "sha256sum --check /etc/recovery-key.sha256 &&\n    [["
 OPEN = """cryptsetup open --key-file /run/recovery-key "$(awk -v name=$name '$1 == name { print $2 }' /etc/crypttab)" $name"""
 
 
-def block(server, start, variables=""):
+def block(server, start, variables="", stdin=""):
     """Runs the manual's block of lines that begins with this text."""
-    print(f"  {server.name}# {variables} {start} ...", flush=True)
-    return server.run(f"{variables}\n{manual_file(start)}")
+    print(f"  {server.name}# {variables} {start.splitlines()[0]} ...", flush=True)
+    return server.run(f"{variables}\n{manual_file(start)}", stdin)
 
 
 def files_with(text, files):
@@ -24,22 +22,33 @@ def files_with(text, files):
 
 def make_recovery_key(server):
     require("/dev/tpmrm0" in manual(server, "systemd-cryptenroll --tpm2-device list"), "the server has no TPM")
-    manual(server, r"(umask 077; od -An -N24 -tx1 /dev/urandom | tr -d ' \n' >/run/recovery-key)")
-    key = manual(server, "cat /run/recovery-key; echo")
-    compare = """read -rsp 'Recovery key: ' key; printf %s "$key" | cmp - /run/recovery-key && echo stored"""
-    require(manual(server, compare, stdin=key) == "stored\n", "the key differs")
+    key = block(server, "(umask 077; printf 'holdfast-recovery")
+    require(block(server, "(set -C; read", stdin=key) == "stored\n", "the key differs")
     return key
 
 
 def load_recovery_key(server, key):
-    manual(server, LOAD_KEY, stdin=key)
-    require(manual(server, CHECK_KEY) == "correct\n", "the key is not accepted")
+    block(server, "(umask 077; read -rsp 'Recovery key", stdin=key)
 
 
 def encrypt_device(server, device, name):
     variables = f"device={device} name={name}"
-    block(server, "wipefs --all $device && blkdiscard", variables)
-    block(server, "cryptsetup luksFormat", variables)
+    block(server, "! cryptsetup isLuks $device && wipefs", variables)
+    block(server, FORMAT, variables)
+
+
+def check_refusals(server, key):
+    """Pastes the destructive block with the mistakes that it must catch. The swap space is encrypted, and /dev/vdb is not."""
+    def attempt(device, name):
+        server.run(f"device={device} name={name}\n{manual_file(FORMAT).rstrip()} || :")
+        require(server.run("blkid /dev/vd[bc]; cat /etc/crypttab") == before, f"the recipe has accepted {device} as {name}")
+
+    before = server.run("blkid /dev/vd[bc]; cat /etc/crypttab")
+    attempt("/dev/vdb", "holdfast_swap")
+    attempt("/dev/vdc", "holdfast_other")
+    server.run(": >/run/recovery-key")
+    attempt("/dev/vdb", "holdfast_data")
+    load_recovery_key(server, key)
 
 
 def encrypt_swap(server):
@@ -70,3 +79,8 @@ def convert_disks(server):
         manual(server, "holdfast disk rm 3fa2", own)
         encrypt_device(server, disk["path"], name)
         manual(server, "holdfast disk add /dev/mapper/$name --wipe-disk", {"$name": name})
+
+
+def retire(server, name):
+    block(server, "retired=$(awk", f"name={name}")
+    block(server, 'sed -i "/^$name /d"', f"name={name}")

@@ -464,6 +464,7 @@ def encryption():
     before = last_block(ALPHA, "web")
     keys = on_all(recipe.make_recovery_key)
     on_all(recipe.encrypt_swap)
+    recipe.check_refusals(ALPHA, keys[0])
     for server in SERVERS:
         recipe.encrypt_data_directory(server)
     on_all(recipe.convert_disks)
@@ -509,7 +510,7 @@ def survive_new_tpm(server, keys):
     said = refusal(lambda: server.run("holdfast disk add /dev/nvme0n1 --wipe-disk --yes"))
     require("is locked" in said, said)
 
-    recipe.block(server, "for device in $(awk")
+    recipe.block(server, "sha256sum --check /etc/recovery-key.sha256 && for")
     manual(server, "systemctl start cryptsetup.target swap.target holdfast")
     until("both disks are back", lambda: states() == ["ok"] * 2)
     require(all(disk["incarnation"] == 1 for disk in ALPHA.ask("disk ls")), "a disk was emptied")
@@ -527,6 +528,8 @@ def failing_disk():
     until("the disk is evacuated", lambda: ALPHA.ask(f"disk show {disk['id']}")["state"] == "evacuated")
     print(manual(ALPHA, "holdfast disk show 3fa2", {"3fa2": disk["id"]}))
     manual(ALPHA, "holdfast disk rm 3fa2", {"3fa2": disk["id"]})
+    if disk["encrypted"]:
+        recipe.retire(BETA, Path(disk["path"]).name)
     return {"disk-failing"}
 
 
