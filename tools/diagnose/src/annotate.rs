@@ -72,8 +72,8 @@ impl Annotator {
             code: Regex::new(
                 r"(?x-u) Sense\ Key\ ?:\ (?:0x(?P<sense>[0-9a-f])\b|(?P<sense_name>[A-Z][a-z]+(?:\ [A-Z][a-z]+)?))
                 | \b(?P<name>E[A-Z2]{2,12}|SIG[A-Z]{3,4})\b
-                | (?:[Ss]ignal[\ =:]+|code=(?:killed|dumped),\ status=)(?P<signal>\d{1,2})\b
-                | code=exited,\ status=(?P<exit>\d{3})\b
+                | (?:[Ss]ignal[\ =:]+|code=(?:killed|dumped),\ status=)(?P<signal>\d{1,2})\b(?:/[A-Z]+)?
+                | code=exited,\ status=(?P<exit>\d{3})\b(?:/[A-Z_]+)?
                 | (?:(?i:errno|os\ error)[\ =:]+-?|\b(?i:err(?:or)?|ret|rc|r|e|returned|status|failed)[\ =:(]+-|\(-)
                   (?P<errno>\d{1,3})\b",
             )?,

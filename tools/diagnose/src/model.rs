@@ -321,6 +321,9 @@ pub struct Quote {
     pub evidence: Proof,
 }
 
+/// The words of systemd (src/core/job.c) for a unit that needs a failed one.
+const DEPENDENCY_FAILED: &str = "Dependency failed for ";
+
 impl Quote {
     /// Returns false if the message is only a placeholder for bytes or for a silence.
     pub fn has_text(&self) -> bool {
@@ -340,8 +343,19 @@ impl Quote {
     /// Returns the unit that a message of systemd is about.
     pub fn unit(&self) -> Option<&str> {
         let message = self.message.strip_prefix("systemd[1]: ").unwrap_or(&self.message);
-        let (first, _) = message.split_once(": ").filter(|(first, _)| !first.contains(' '))?;
-        [".service", ".mount", ".socket"].iter().any(|ending| first.ends_with(ending)).then_some(first)
+        let of_job = ["Failed to start ", "Failed to mount ", DEPENDENCY_FAILED]
+            .iter()
+            .find_map(|result| message.strip_prefix(result)?.split(' ').next());
+        let name = of_job
+            .map(|name| name.trim_end_matches('.'))
+            .or(message.split_once(": ").map(|(first, _)| first))?;
+        let is_unit = [".service", ".mount", ".socket"].iter().any(|ending| name.ends_with(ending));
+        (is_unit && !name.contains(' ')).then_some(name)
+    }
+
+    /// Returns true if systemd did not start a unit only because another one has failed.
+    pub fn is_of_dependent_unit(&self) -> bool {
+        self.message.contains(DEPENDENCY_FAILED)
     }
 }
 

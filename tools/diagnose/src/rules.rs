@@ -102,6 +102,7 @@ pub struct Rule {
     #[serde(default)]
     pub boot: bool,
     /// English title of the resulting fact. `{name}` expands to the capture group `name`, and `{host}` to the host.
+    /// A part between `[[` and `]]` is left out if none of its groups has matched.
     pub title: String,
     /// The source code or document on which the rule is based.
     pub source: String,
@@ -408,18 +409,39 @@ fn named_captures(regex: &Regex, captures: &Captures<'_>) -> BTreeMap<String, St
     regex.capture_names().flatten().filter_map(|n| Some((n.to_owned(), value(n)?))).collect()
 }
 
-/// Replaces each `{name}` with the value of that field, or with nothing if the field is absent.
+/// Replaces each `{name}` with the value of that field, or with nothing if the field is absent. A part between `[[` and
+/// `]]` is left out if none of its fields has a value.
 pub fn fill(template: &str, fields: &BTreeMap<String, String>) -> String {
     let mut out = String::new();
     let mut rest = template;
-    while let Some(open) = rest.find('{') {
-        let Some(len) = rest[open..].find('}') else { break };
-        out.push_str(&rest[..open]);
-        out.push_str(fields.get(&rest[open + 1..open + len]).map_or("", String::as_str));
-        rest = &rest[open + len + 1..];
+    while let Some((before, after)) = rest.split_once("[[")
+        && let Some((optional, after)) = after.split_once("]]")
+    {
+        out += &substitute(before, fields);
+        let filled = substitute(optional, fields);
+        if filled != substitute(optional, &BTreeMap::new()) {
+            out += &filled;
+        }
+        rest = after;
     }
-    out.push_str(rest);
+    out += &substitute(rest, fields);
     out.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Replaces each `{name}` with the value of that field. The punctuation that separated a value in its line is dropped.
+fn substitute(template: &str, fields: &BTreeMap<String, String>) -> String {
+    let mut out = String::new();
+    let mut rest = template;
+    while let Some((before, after)) = rest.split_once('{')
+        && let Some((name, after)) = after.split_once('}')
+    {
+        let value = fields.get(name).map_or("", String::as_str);
+        let is_address = value.ends_with("::");
+        out += before;
+        out += if is_address { value } else { value.trim_end_matches([':', ',', ';']) };
+        rest = after;
+    }
+    out + rest
 }
 
 #[cfg(test)]
@@ -518,5 +540,26 @@ mod tests {
     fn a_title_is_filled_with_its_fields() {
         let fields = BTreeMap::from([("a".to_owned(), "1".to_owned())]);
         assert_eq!(fill("x {a} y {b} z", &fields), "x 1 y z");
+        assert_eq!(fill("x[[ by {a}{b}]][[: {b}]].", &fields), "x by 1.");
+        assert_eq!(
+            fill("{a} failed", &BTreeMap::from([("a".to_owned(), "card0:".to_owned())])),
+            "card0 failed"
+        );
+    }
+
+    #[test]
+    fn no_title_has_a_gap_or_joins_two_values_without_a_word() {
+        let set = RuleSet::read(Vec::new()).expect("the shipped rules are read");
+        let optional = regex::Regex::new(r"\[\[.*?\]\]").expect("a pattern");
+        let slot = regex::Regex::new(r"(?:\{\w+\})+").expect("a pattern");
+        for (index, rule) in set.rules.iter().enumerate().filter(|(_, rule)| rule.path.is_none()) {
+            assert!(!rule.title.contains("} {"), "{}", rule.id);
+            let required = optional.replace_all(&rule.title, "").replace("{host}", "");
+            for line in rule.examples() {
+                let fields = set.fields(index, &set.matches(index, line.as_bytes()).expect("an example"));
+                let gap = slot.find_iter(&required).find(|slot| fill(slot.as_str(), &fields).is_empty());
+                assert!(gap.is_none(), "{}: {gap:?} is empty for {line}", rule.id);
+            }
+        }
     }
 }

@@ -4,6 +4,8 @@
 //! "No sign of an incident" requires timestamped lines in the window, files that were read whole, and no line anywhere
 //! that reports an error or repeats a warning.
 
+use std::fmt::Display;
+
 use holdfast_evidence::civil::MICROS;
 
 use crate::causes::{Cause, main_cause, path_to_worst};
@@ -87,12 +89,12 @@ impl Findings<'_> {
 
         let what = match (&line.title, line.unit()) {
             (Some(title), _) => {
-                // A long title explains itself after a colon.
-                let is_long = columns(&title.en) > room;
-                let short = |text: &str, colon| {
-                    text.split(colon).next().filter(|_| is_long).unwrap_or(text).to_owned()
-                };
-                Localised::both(short(&title.en, ": "), short(&title.zh, "："))
+                // A long title explains itself after a colon. A single word before the colon is only a label.
+                let statement = title.en.split_once(": ").map(|(statement, _)| statement);
+                match statement.filter(|it| columns(&title.en) > room && it.contains(' ')) {
+                    Some(en) => Localised::both(en.into(), title.zh.split('：').next().unwrap_or(en).into()),
+                    None => title.clone(),
+                }
             }
             (None, Some(unit)) if self.words.reports_stop(&line.message) => {
                 Localised::new("{unit} failed", &[("unit", &unit)])
@@ -110,19 +112,30 @@ impl Findings<'_> {
         sentence.with("what", &what)
     }
 
-    /// Returns at most `room` columns of a message. If its first word of error would be cut off, starts at that clause.
+    /// Returns at most `room` columns of a message, in whole words. The part has the worst keyword, and begins with the
+    /// message or with a clause if it can.
     fn gist(&self, message: &str, room: usize) -> String {
-        let keyword =
-            self.words.first_keyword(message).filter(|at| *at > room / 2 && columns(message) > room);
-        let clause = keyword.and_then(|at| {
-            let ends =
-                [": ", "] ", "|", ", "].map(|end| message[..at].rfind(end).map(|start| start + end.len()));
-            ends.into_iter().flatten().max()
-        });
-        match clause {
-            Some(start) => format!("...{}", truncate_words(&message[start..], room - "...".len())),
-            None => truncate_words(message, room),
+        let all = Vec::from_iter(message.split_whitespace());
+        let whole = all.join(" ");
+        if columns(&whole) <= room {
+            return whole;
         }
+
+        // Times, levels and process IDs at the start tell nothing.
+        let is_label =
+            |word: &str| !word.contains(char::is_alphabetic) || word.starts_with('[') && word.ends_with(']');
+        let text = all[all.iter().position(|word| !is_label(word)).unwrap_or(0)..].join(" ");
+
+        let keyword = self.words.worst_keyword(&text).unwrap_or(0);
+        let ends = [": ", "] ", "|", ", "].map(|end| text[..keyword].rfind(end).map(|at| at + end.len()));
+        let clause = ends.into_iter().flatten().max().unwrap_or(0);
+        let words = text[clause..keyword].match_indices(' ').map(|(at, _)| clause + at + 1);
+        let shows_keyword =
+            |start: &usize| keyword - start <= room / 2 || columns(&text[*start..]) + "...".len() <= room;
+        let start = [0, clause].into_iter().chain(words).find(shows_keyword).unwrap_or(keyword);
+
+        let mark = if text.len() - start < whole.len() { "..." } else { "" };
+        format!("{mark}{}", truncate_words(&text[start..], room - mark.len()))
     }
 
     /// Returns the headline for a moment in which no line shows a new failure.
@@ -133,6 +146,23 @@ impl Findings<'_> {
                 "no log line lies in that time: the logs reach from {a} to {b}",
                 &[("a", a), ("b", b)],
             );
+        }
+
+        // A real fault may leave no more than this, so the headline must not sound like an all-clear.
+        if let Some(line) = &self.quotes.suspect {
+            let fields = [("speaker", &speaker(line) as &dyn Display)];
+            let headline = if line.severity >= Severity::Error {
+                Localised::new(
+                    "No failure is proven and no cause is established, but {speaker} logged a new error ({place})",
+                    &fields,
+                )
+            } else {
+                Localised::new(
+                    "No failure is proven and no cause is established, but {speaker} logged a new warning ({place})",
+                    &fields,
+                )
+            };
+            return headline.with("place", &place(line));
         }
 
         let has_trouble =
@@ -149,9 +179,10 @@ impl Findings<'_> {
                 &[],
             )
             .with("place", &place(line)),
-            None if has_trouble => {
-                Localised::new("Nothing failed at this time, but lines at other moments report trouble", &[])
-            }
+            None if has_trouble => Localised::new(
+                "No line shows a failure at this time, but lines at other moments report trouble",
+                &[],
+            ),
             None if !recurring.is_empty() => {
                 Localised::new("Nothing new failed, but complaints repeat throughout the logs", &[])
             }

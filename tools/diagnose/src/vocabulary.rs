@@ -3,6 +3,8 @@
 //! A keyword proves nothing and is never part of a causal chain. Keywords are found by the same case-sensitive
 //! search as the rules' literals, so each has three spellings, such as `error`, `Error` and `ERROR`.
 
+use std::cmp::Reverse;
+
 use holdfast_evidence::format::Level;
 use regex::Regex;
 use serde::Deserialize;
@@ -13,6 +15,9 @@ use crate::rules::{RuleError, Severity, parse};
 const NEGATIONS: [&[u8]; 3] = [b"no ", b" 0 ", b"without "];
 /// Suffixes that turn a keyword into a mount option, as in `errors=remount-ro`.
 const MOUNT_OPTIONS: [&[u8]; 2] = [b"=remount", b"=continue"];
+/// Nouns after which "full" means "complete", as in `full duplex`.
+const COMPLETE: [&str; 10] =
+    ["duplex", "speed", "backup", "sync", "resync", "scan", "path", "name", "version", "dynticks"];
 const SPELLINGS: usize = 3;
 
 #[derive(Deserialize)]
@@ -21,6 +26,9 @@ struct WordFile {
     critical: Vec<String>,
     error: Vec<String>,
     warning: Vec<String>,
+    failing: String,
+    succeeded: String,
+    negated: String,
     lifecycle: String,
     stopped: String,
     tolerated: String,
@@ -40,6 +48,9 @@ struct Keyword {
 /// The parsed word lists.
 pub struct Vocabulary {
     keywords: Vec<Keyword>,
+    failing: Regex,
+    succeeded: Regex,
+    negated: Regex,
     lifecycle: Regex,
     stopped: Regex,
     tolerated: Regex,
@@ -67,6 +78,9 @@ impl Vocabulary {
         });
         Ok(Vocabulary {
             keywords: keywords.collect(),
+            failing: Regex::new(&file.failing)?,
+            succeeded: Regex::new(&file.succeeded)?,
+            negated: Regex::new(&file.negated)?,
             lifecycle: Regex::new(&file.lifecycle)?,
             stopped: Regex::new(&file.stopped)?,
             tolerated: Regex::new(&file.tolerated)?,
@@ -107,7 +121,8 @@ impl Vocabulary {
         let is_setting = keyword.severity == Severity::Warning && after.starts_with(b"=")
             || MOUNT_OPTIONS.iter().any(|option| after.starts_with(option));
         let is_harmless = goes_on && !keyword.has_any_ending || NEGATIONS.iter().any(ends_with) || is_setting;
-        (!is_harmless && !is_zero(after) && !is_empty_field(after)).then_some(keyword.severity)
+        let is_void = is_zero(after) || is_empty_field(after) || means_complete(found, after);
+        (!is_harmless && !is_void).then_some(keyword.severity)
     }
 
     /// Returns true if a message only says that a unit, session or job began or ended in order.
@@ -118,6 +133,18 @@ impl Vocabulary {
     /// Returns true if a message says that something has stopped working, and does not call itself information.
     pub fn reports_stop(&self, message: &str) -> bool {
         self.stopped.is_match(message) && Level::of_message(message.as_bytes()) != Some(Level::Info)
+    }
+
+    /// Returns true if a message of this severity says that something went wrong, and is no mere remark.
+    pub fn reports_failure(&self, message: &str, severity: Severity) -> bool {
+        let is_bad =
+            severity >= Severity::Error || severity == Severity::Warning && self.failing.is_match(message);
+        is_bad && !self.reports_success(message)
+    }
+
+    /// Returns true if a message says that something works, or works again.
+    pub fn reports_success(&self, message: &str) -> bool {
+        self.succeeded.is_match(message) && !self.negated.is_match(message)
     }
 
     /// Returns true if a program calls its own error harmless.
@@ -135,13 +162,15 @@ impl Vocabulary {
         self.deliberate.is_match(message) && !self.reading.is_match(message)
     }
 
-    /// Returns the offset of the first keyword in a message, whatever its context.
-    pub fn first_keyword(&self, message: &str) -> Option<usize> {
-        let lower = message.to_ascii_lowercase();
-        let start = |keyword: &Keyword| {
-            Some(lower.find(&keyword.text)? + usize::from(keyword.text.starts_with([' ', '|'])))
-        };
-        self.keywords.iter().filter_map(start).min()
+    /// Returns the offset of the first of the worst keywords in a message.
+    pub fn worst_keyword(&self, message: &str) -> Option<usize> {
+        let found = self.literals().enumerate().filter_map(|(index, literal)| {
+            message.match_indices(&literal).find_map(|(at, _)| {
+                let severity = self.severity(index, message.as_bytes(), at + literal.len())?;
+                Some((Reverse(severity), at + usize::from(literal.starts_with([' ', '|']))))
+            })
+        });
+        found.min().map(|(_, at)| at)
     }
 
     /// Returns true if a text names a program or driver that storage, clustering or virtual machines depend on.
@@ -166,6 +195,14 @@ fn is_name(before: &[u8], found: &[u8], after: &[u8]) -> bool {
     let is_between_hyphens = last == Some(&b'-') && after.first() == Some(&b'-');
     let is_file_name = after.first() == Some(&b'.') && is_letter(after.get(1)) || after.starts_with(b"_log");
     ends_longer_word || has_version || is_between_hyphens || is_file_name
+}
+
+/// Returns true if the keyword is "full", and describes the next word.
+fn means_complete(found: &[u8], after: &[u8]) -> bool {
+    let [b' ' | b'-', next @ ..] = after else { return false };
+    let is_next =
+        |noun: &&str| next.get(..noun.len()).is_some_and(|it| it.eq_ignore_ascii_case(noun.as_bytes()));
+    found.eq_ignore_ascii_case(b" full") && COMPLETE.iter().any(is_next)
 }
 
 /// Returns true if the keyword is a key without a value, as in `"error": null` or `error=""`.
@@ -217,6 +254,8 @@ mod tests {
             "scrub repaired 0B with 0 errors",
             "EXT4-fs (sda1): re-mounted. Opts: errors=remount-ro",
             "errors: 0 dropped=0",
+            "link is up, 1000 Mbps Full Duplex",
+            "new full-speed USB device",
             "failover to the fully synchronised peer, timeout=30",
             "opened /var/log/nginx/error.log",
             "status installed libgpg-error0:amd64 1.46-1",

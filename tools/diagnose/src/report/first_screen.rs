@@ -9,6 +9,7 @@ use super::Lang;
 use super::lines::{self, Leads, citation, time_of_day};
 use super::wrap::{COLUMNS, paragraph, rows, truncate};
 use crate::model::{CauseOut, Quote, Report, Verdict};
+use crate::rules::Severity;
 
 /// Number of rows, not counting empty ones, that the screen aims at.
 const ROWS: usize = 25;
@@ -118,10 +119,14 @@ fn head(report: &Report, lang: Lang) -> (String, Leads) {
 
     sentences.iter().for_each(|sentence| paragraph(&mut out, "", 2, sentence));
 
-    // The cluster's conclusion has its own evidence, and a few lines need no leads to be seen.
+    // The cluster's conclusion has its own evidence, and a few lines need no leads to be seen. A headline that names
+    // no failure needs the new complaint directly below it.
     let room = TOP_ROWS.saturating_sub(rows(&out)).max(MIN_LEAD_ROWS);
     let remarks = remarks(report, lang);
+    let is_open = report.summary.verdict == Verdict::NothingNew
+        && report.leads.iter().any(|lead| lead.severity > Severity::Info && lead.history.is_none());
     let are_few = remarks.is_empty()
+        && !is_open
         && report.leads.iter().all(|lead| lead.rank > 0)
         && rows(&lines::all(report, lang)) <= room;
     let leads =

@@ -87,7 +87,7 @@ pub fn truncate_words(line: &str, columns: usize) -> String {
     let cut = truncate(line, columns);
     match cut.rsplit_once(' ') {
         _ if cut == line => cut,
-        Some((whole_words, _)) => format!("{whole_words}..."),
+        Some((whole_words, _)) => format!("{}...", whole_words.trim_end_matches([' ', '-', ':', ',', ';'])),
         None => "...".to_owned(),
     }
 }

@@ -75,6 +75,8 @@ pub struct Candidate<'a> {
     pub is_chosen: bool,
     /// True if the line's time is known only from the kernel's uptime.
     pub has_only_uptime: bool,
+    /// True if the line may be a usual part of a boot or shutdown.
+    pub is_of_boot: bool,
 }
 
 /// The origin of a candidate.
@@ -132,6 +134,18 @@ impl<'a> Candidate<'a> {
     pub fn is_background(&self, input: Input<'_>) -> bool {
         let words = &input.book.rules.vocabulary;
         self.fact().is_none() && (words.is_background(&self.speaker) || words.is_background(self.message))
+    }
+
+    /// Returns true if this line is in the run of lines that `first` stands for, and another program has logged it.
+    pub fn echoes(&self, first: &Candidate<'_>, input: Input<'_>) -> bool {
+        let rules = &input.book.rules;
+        let (Source::Line(_, sample), Source::Fact(fact)) = (self.source, first.source) else { return false };
+        let is_inside = self.axis == first.axis
+            && self.host == first.host
+            && self.from <= first.to
+            && self.to >= first.from;
+        let matches = |rule| rules.matches(rule, sample.line.text.as_bytes()).is_some();
+        is_inside && self.speaker != first.speaker && rules.index(&fact.rule).is_some_and(matches)
     }
 
     /// Returns a value that is equal for candidates of the same kind or rule.
@@ -320,6 +334,7 @@ fn of_line<'a>(
         weight,
         is_chosen: false,
         has_only_uptime: matches!(sample.line.at, LogTime::Uptime(..)),
+        is_of_boot: false,
     };
     let factor = if line.is_background(input) && !words.reports_stop(message) {
         BACKGROUND_SHARE
@@ -396,6 +411,7 @@ fn of_facts<'a>(
             weight: fact_weight(fact),
             is_chosen: chosen.contains(&file) && axis != Axis::Clock,
             has_only_uptime: matches!(at, LogTime::Uptime(..)),
+            is_of_boot: false,
         });
     }
 
@@ -464,7 +480,7 @@ fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
                 let is_fatal = candidate.severity >= Severity::Error
                     && stops.range(candidate.from..=candidate.from + LAST_WORDS).next().is_some();
                 let is_usual = boots_with[&candidate.likeness()].len() > 1;
-                candidate.weight *= match candidate.source {
+                let share = match candidate.source {
                     Source::Fact(fact) if fact.severity != Severity::Warning => 1.0,
                     _ if is_fatal && is_usual => 0.3,
                     _ if is_fatal => 1.0,
@@ -481,6 +497,8 @@ fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
                     _ if candidate.severity == Severity::Info => 0.0,
                     _ => BOOT_SHARE,
                 };
+                candidate.weight *= share;
+                candidate.is_of_boot |= share <= BOOT_SHARE;
             }
         }
     }

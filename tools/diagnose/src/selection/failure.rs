@@ -4,7 +4,8 @@ use holdfast_evidence::civil::MICROS;
 
 use super::Selection;
 use super::candidates::{Axis, Candidate};
-use super::relevance::is_near;
+use super::relevance::{CRASH_TIME, is_near, precedes};
+use super::subjects::{is_about, program};
 use crate::causes::Cause;
 use crate::facts::Fact;
 use crate::missing_evidence::{is_warning_sign, needs_explanation};
@@ -94,20 +95,58 @@ impl<'a> Selection<'a> {
             };
         }
         if self.reports_stop(line) && is_wanted {
-            // The kernel says "aborting" or "giving up" of a single request too.
-            return if line.speaker == "kernel" { Sign::Fault } else { Sign::Stop };
+            // The kernel says "aborting" or "giving up" of a single request too. A dependent unit is only an effect.
+            return if line.speaker == "kernel" || quote.is_of_dependent_unit() {
+                Sign::Fault
+            } else {
+                Sign::Stop
+            };
         }
 
         // A healthy host logs a few new errors every day. They count only if something else speaks for them.
         let is_asked = line.is_asked_complaint(self.input) && self.nearness(line) == 1.0;
         let is_grave = line.severity == Severity::Critical
             || line.severity == Severity::Error && line.is_of_subsystem(self.input);
-        let is_new = self.is_complaint(line) && quote.history.is_none();
-        if is_new && (is_asked || is_grave || line.is_chosen || self.input.is_excerpt()) {
-            Sign::Complaint
-        } else {
-            Sign::None
-        }
+        let is_pointed_at = is_asked && !line.is_of_boot || line.is_chosen || self.input.is_excerpt();
+        let is_failure = self.is_new_complaint(line, quote)
+            && self.input.book.rules.vocabulary.reports_failure(line.message, line.severity);
+        if is_failure && (is_pointed_at || is_grave) { Sign::Complaint } else { Sign::None }
+    }
+
+    /// Returns true for a complaint that came on no other day, and that reports no success.
+    pub(super) fn is_new_complaint(&self, line: &Candidate<'_>, quote: &Quote) -> bool {
+        let is_success = self.input.book.rules.vocabulary.reports_success(line.message);
+        self.is_complaint(line) && quote.history.is_none() && !is_success
+    }
+
+    /// Returns the rank of the last words of a unit, if the line with the rank `failure` says that it has stopped.
+    ///
+    /// The last words are the last new error of the unit's program, preferably with a known error code, or else its
+    /// last warning. A unit may run a program of any name, so the program that complained at the very stop comes next.
+    pub(super) fn last_words(
+        &self,
+        lines: &[(&Candidate<'_>, Quote)],
+        failure: Option<usize>,
+    ) -> Option<usize> {
+        let (stop, _) =
+            lines.iter().find(|(line, quote)| Some(quote.rank) == failure && self.reports_stop(line))?;
+        let before = lines.iter().filter(|(line, quote)| {
+            let is_complaint = self.is_new_complaint(line, quote) && !self.reports_stop(line);
+            let is_at_stop = stop.from - line.to <= CRASH_TIME;
+            let is_own = is_about(stop, line) || is_at_stop && line.severity >= Severity::Error;
+            is_complaint && program(line).is_some() && precedes(line, stop) && is_own
+        });
+        let merit = |(line, quote): &&(&Candidate<'_>, Quote)| {
+            let is_error = line.severity >= Severity::Error;
+            (
+                is_about(stop, line),
+                is_error,
+                is_error && quote.annotation.reason.is_some(),
+                line.to,
+                line.line(),
+            )
+        };
+        before.max_by_key(merit).map(|(_, quote)| quote.rank)
     }
 
     /// Returns the last deliberate act shortly before the first of the `trouble` lines on its host, with the seconds
@@ -118,6 +157,7 @@ impl<'a> Selection<'a> {
         };
         self.candidates.iter().rev().filter(is_act).find_map(|act| {
             let on_host = trouble.iter().filter(|it| it.axis == act.axis && it.host == act.host);
+            let on_host = on_host.filter(|it| (it.file, it.line()) != (act.file, act.line()));
             let delay = on_host.map(|it| it.from).min()? - act.from;
             (0..=ACT_WITHIN).contains(&delay).then_some((act, delay / MICROS))
         })

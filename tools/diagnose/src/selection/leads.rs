@@ -43,12 +43,14 @@ struct Entry<'c, 'a> {
 
 impl Selection<'_> {
     /// Returns the leads, the likeliest first. `lines` are those of the chosen moment, sorted by rank. `others` are the
-    /// heaviest lines of other moments that may be the incident just as well.
+    /// heaviest lines of other moments that may be the incident just as well. `failure` is the rank of the line that
+    /// says what failed.
     pub(super) fn leads(
         &self,
         lines: &[(&Candidate<'_>, Quote)],
         others: &[(&Candidate<'_>, Quote)],
         story: &Story<'_>,
+        failure: Option<usize>,
     ) -> Vec<Quote> {
         // A silence or a run of NUL bytes has no line that could be quoted.
         let own = lines.iter().filter(|(_, quote)| quote.has_text()).map(|(line, quote)| {
@@ -71,6 +73,13 @@ impl Selection<'_> {
             .map(|it| it.promise);
         let best_new = best_new.fold(0.0, f64::max);
         open.retain(|it| !it.quote.is_usual() || it.promise > best_new);
+
+        // A failed unit's own last words come first.
+        let best = open.iter().map(|it| it.promise).fold(0.0, f64::max);
+        let last_words = self.last_words(lines, failure);
+        if let Some(entry) = open.iter_mut().find(|it| Some(it.quote.rank) == last_words) {
+            entry.promise = best.next_up();
+        }
 
         let mut leads = Vec::<Entry<'_, '_>>::new();
         while leads.len() < MAX_LEADS
@@ -105,8 +114,8 @@ impl Selection<'_> {
             _ => line.weight,
         };
 
-        let is_bare_stop =
-            self.reports_stop(line) && quote.unit().is_some() && quote.annotation.reason.is_none();
+        let is_of_unit = quote.unit().is_some() || line.speaker == "systemd";
+        let is_bare_stop = self.reports_stop(line) && is_of_unit && quote.annotation.reason.is_none();
         for (applies, share) in [
             (quote.is_usual(), USUAL_SHARE),
             (is_bare_stop, BARE_STOP_SHARE),

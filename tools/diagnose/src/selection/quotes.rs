@@ -10,6 +10,7 @@ use holdfast_evidence::format::event_text;
 use super::candidates::{Axis, Candidate, Source};
 use super::failure::Story;
 use super::moments::Moment;
+use super::subjects::program;
 use super::{Act, Selection};
 use crate::causes::{Cause, Edge, main_cause, path_to_worst};
 use crate::facts::Fact;
@@ -38,6 +39,8 @@ pub struct Quotes {
     pub leads: Vec<Quote>,
     /// The rank of the line that says what failed. `None` if no line shows a failure.
     pub failure: Option<usize>,
+    /// The likeliest lead that is a new complaint. It may be the only trace of a fault.
+    pub suspect: Option<Quote>,
     pub act: Option<Act>,
     /// The rank of the line whose stated reason the headline may quote.
     pub reason: Option<usize>,
@@ -94,7 +97,12 @@ impl Selection<'_> {
         let is_open = failure.is_none() && self.input.window.at.is_none();
         let peaks = self.choice.others.iter().filter(|_| is_open).map(|moment| moment.peak(&self.candidates));
         let peaks = Vec::from_iter(peaks.map(|peak| (peak, self.quote(peak, &names))));
-        let leads = self.leads(&order, &peaks, &story);
+        let leads = self.leads(&order, &peaks, &story, failure);
+        let is_suspect = |lead: &&Quote| {
+            let mut lines = order.iter().chain(&peaks);
+            lines.any(|(line, quote)| quote.evidence == lead.evidence && self.is_new_complaint(line, quote))
+        };
+        let suspect = leads.iter().find(is_suspect).cloned();
 
         // The trouble begins with the failure, or with the likeliest lead.
         let first_lead = leads.first().map(|lead| lead.rank).filter(|_| failure.is_some());
@@ -124,6 +132,7 @@ impl Selection<'_> {
             at: self.choice.at,
             leads,
             failure,
+            suspect,
             act,
             reason,
             lines: order.into_iter().map(|(_, quote)| quote).collect(),
@@ -272,10 +281,11 @@ fn text_of<'a>(candidate: &Candidate<'a>) -> Cow<'a, str> {
 fn says_the_same(first: &Candidate<'_>, second: &Candidate<'_>) -> bool {
     match (first.source, second.source) {
         (Source::Fact(a), Source::Fact(b)) => a.rule == b.rule && (a.title == b.title || a.host != b.host),
-        // A rule's title and count stand for all lines of its episode.
+        // A rule's title and count stand for all lines of its episode, but not for the words of another program.
         (Source::Fact(fact), Source::Line(..)) => {
-            text_of(first) == text_of(second)
-                || fact.evidence.iter().take(2).any(|proof| *proof == second.proof())
+            let is_cited = fact.evidence.iter().take(2).any(|proof| *proof == second.proof());
+            let is_foreign = program(second).is_some_and(|name| program(first) != Some(name));
+            !is_foreign && (is_cited || text_of(first) == text_of(second))
         }
         (Source::Line(..), Source::Fact(_)) => false,
         (Source::Line(..), Source::Line(..)) => text_of(first) == text_of(second),

@@ -20,7 +20,7 @@ use crate::rules::{FactRole, Severity};
 /// Lines that are at most this far apart may belong to one fault.
 const NEAR: i64 = 120 * MICROS;
 /// A crash or a stop takes this long to print its own lines, in any order.
-const CRASH_TIME: i64 = 2 * MICROS;
+pub(super) const CRASH_TIME: i64 = 2 * MICROS;
 /// Maximum time from the line in which a program states a reason to the line that reports its stop.
 const REASON_WITHIN: i64 = 60 * MICROS;
 /// Precision of the asked time. An operator gives that time to the minute.
@@ -50,7 +50,12 @@ impl Selection<'_> {
     fn may_lead(&self, cause: &Cause, facts: &[Fact], edges: &[Edge]) -> bool {
         let story = connected(edges, cause.roots.iter().copied());
         let story = BTreeSet::from_iter(story.iter().chain(&cause.supports).map(|fact| &facts[*fact].id));
-        let is_in_story = |it: &Candidate<'_>| it.fact().is_some_and(|fact| story.contains(&fact.id));
+        let is_step = |it: &Candidate<'_>| it.fact().is_some_and(|fact| story.contains(&fact.id));
+        let steps = Vec::from_iter(self.candidates.iter().filter(|it| is_step(it)));
+
+        // A fact quotes only its first line, but the same fault may have hit further programs.
+        let is_in_story =
+            |it: &Candidate<'_>| is_step(it) || steps.iter().any(|step| it.echoes(step, self.input));
         let story_lines = Vec::from_iter(self.candidates.iter().filter(|it| is_in_story(it)));
         let roots = || cause.roots.iter().map(|root| &facts[*root]);
 
@@ -260,7 +265,7 @@ pub(super) fn is_near(a: &Candidate<'_>, b: &Candidate<'_>) -> bool {
 }
 
 /// Returns true if a host logged `line` just before `next`.
-fn precedes(line: &Candidate<'_>, next: &Candidate<'_>) -> bool {
+pub(super) fn precedes(line: &Candidate<'_>, next: &Candidate<'_>) -> bool {
     let is_earlier = if line.file == next.file {
         (line.from, line.line()) < (next.from, next.line())
     } else {

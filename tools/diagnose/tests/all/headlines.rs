@@ -330,8 +330,6 @@ fn a_healthy_host_is_said_to_have_no_failure() {
             assert_eq!(report.summary.verdict, Verdict::NothingNew);
         }
     }
-    let unasked = syslog(week("n1", &["7 03:12:00 updater[4]: cannot refresh"]));
-    assert!(unasked.summary.headline.starts_with("Nothing is known to have failed"), "{}", screen(&unasked));
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod crashed;
 mod decides;
 mod fence_timing;
 mod field_notes;
+mod first_rows;
 mod first_screen;
 mod headlines;
 mod healthy;
