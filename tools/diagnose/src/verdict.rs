@@ -129,10 +129,11 @@ impl Findings<'_> {
         let keyword = self.words.worst_keyword(&text).unwrap_or(0);
         let ends = [": ", "] ", "|", ", "].map(|end| text[..keyword].rfind(end).map(|at| at + end.len()));
         let clause = ends.into_iter().flatten().max().unwrap_or(0);
-        let words = text[clause..keyword].match_indices(' ').map(|(at, _)| clause + at + 1);
-        let shows_keyword =
-            |start: &usize| keyword - start <= room / 2 || columns(&text[*start..]) + "...".len() <= room;
-        let start = [0, clause].into_iter().chain(words).find(shows_keyword).unwrap_or(keyword);
+        let mut words = text[clause..keyword].match_indices(' ').map(|(at, _)| clause + at + 1);
+        let has_end = |start: &usize| columns(&text[*start..]) + "...".len() <= room;
+        let has_keyword = |start: &usize| keyword - start <= room / 2;
+        let start = [0, clause].into_iter().find(|start| has_end(start) || has_keyword(start));
+        let start = start.or(words.clone().find(has_end)).or(words.find(has_keyword)).unwrap_or(keyword);
 
         let mark = if text.len() - start < whole.len() { "..." } else { "" };
         format!("{mark}{}", truncate_words(&text[start..], room - mark.len()))
@@ -153,12 +154,12 @@ impl Findings<'_> {
             let fields = [("speaker", &speaker(line) as &dyn Display)];
             let headline = if line.severity >= Severity::Error {
                 Localised::new(
-                    "No failure is proven and no cause is established, but {speaker} logged a new error ({place})",
+                    "No failure is proven and no cause is established, but {speaker} has a new error ({place})",
                     &fields,
                 )
             } else {
                 Localised::new(
-                    "No failure is proven and no cause is established, but {speaker} logged a new warning ({place})",
+                    "No failure is proven and no cause is established, but {speaker} has a new warning ({place})",
                     &fields,
                 )
             };

@@ -41,6 +41,7 @@ fn only_a_line_that_reports_a_failure_is_named_as_the_failure() {
         ("pumpd[4]: setting the timeout to 30 s", false),
         ("systemd-networkd[4]: tap3: Lost carrier", false),
         ("systemd-networkd[4]: eno1: Lost carrier", true),
+        ("pumpd[4]: backups: 2 failed, 3 succeeded", true),
         ("pumpd[4]: the request to the valve timed out", true),
         ("multipathd[4]: mpatha: the failed path was not recovered", true),
     ] {
@@ -55,23 +56,16 @@ fn a_long_line_is_cut_to_the_words_that_say_what_failed() {
     for (message, gist) in [
         (
             "2026-03-07 03:12:00 0 [ERROR] Error in accept: Too many open files",
-            "...Error in accept: Too many open files",
+            "“...Error in accept: Too many open files",
         ),
-        (
-            "zone a: loading from the master file /srv/zones/a failed: not a zone",
-            "...file /srv/zones/a failed: not a zone",
-        ),
+        ("zone a: loading from the master file /srv/zones/a failed: not a zone", "failed: not a zone"),
         (
             "cannot open the valve of the second pump - supercalifragilistic",
             "cannot open the valve of the second pump...",
         ),
     ] {
         let [asked, _] = reports(&[&format!("7 03:12:00 pumpd[4]: {message}")]);
-        assert!(
-            row(&asked, 0).contains(&format!("{}”", gist.trim_start_matches("..."))),
-            "{}",
-            screen(&asked)
-        );
+        assert!(row(&asked, 0).contains(&format!("{gist}”")), "{}", screen(&asked));
     }
 }
 
@@ -114,7 +108,7 @@ fn a_new_complaint_that_proves_no_failure_is_no_all_clear() {
         [("cannot accept: Too many open files", "error"), ("the valve is slow", "warning")]
     {
         let [_, report] = reports(&[&format!("7 03:12:00 pumpd[4]: {message}")]);
-        let end = format!("but pumpd logged a new {level} (n1, 2026-03-07 03:12:00).");
+        let end = format!("but pumpd has a new {level} (n1, 2026-03-07 03:12:00).");
         assert!(row(&report, 0).starts_with("No failure is proven") && row(&report, 0).ends_with(&end));
         assert!(row(&report, 1).starts_with(&format!("> 03:12:00 pumpd: {message}")), "{}", screen(&report));
     }
