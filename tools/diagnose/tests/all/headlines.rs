@@ -186,7 +186,8 @@ fn the_time_and_level_are_read_wherever_a_line_states_them() {
                 + "\n"
         };
         let report = at(ASKED, &(line(4, "fatal: no plugin") + &line(7, "the pump is on battery")));
-        assert_ends(&report, if is_error { FAILED } else { "2026-03-07 03:12:00)" });
+        let is_failure = is_error || layout.contains("cannot");
+        assert_ends(&report, if is_failure { FAILED } else { "2026-03-07 03:12:00)" });
         assert_eq!(heaviest(&report).severity >= Severity::Error, is_error, "{layout}");
         assert_eq!(heaviest(&report).at.as_deref(), Some("2026-03-07T03:12:00+00:00"), "{layout}");
     }
