@@ -133,8 +133,14 @@ fn held(context: &Context) -> Result<(), Failure> {
 
 /// Returns the sentences that tell how to undo a deletion, and what holds its space. They begin with a space.
 pub fn deleted_text(deleted: &Deleted) -> String {
-    let undo =
-        |id| format!(" It stays in the bin for up to 7 days: `holdfast bin restore {id}` brings it back.");
+    let undo = |id| {
+        let command = format!("`holdfast bin restore {id}`");
+        let way_back = match deleted.restore_needs_admin {
+            true => format!("to get it back, ask an admin of the whole cluster to run {command}"),
+            false => format!("{command} brings it back"),
+        };
+        format!(" It stays in the bin for up to 7 days: {way_back}.")
+    };
     let mut text = deleted.bin_entry.map(undo).unwrap_or_default();
     if !deleted.held_by.is_empty() {
         let even = if deleted.bin_entry.is_some() { ", not even after that" } else { "" };

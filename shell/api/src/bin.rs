@@ -100,6 +100,9 @@ pub struct Deleted {
     pub bin_entry: Option<u64>,
     /// The objects that keep the space in use, even after a permanent deletion.
     pub held_by: Vec<Holder>,
+    /// True if the caller cannot restore the entry, because that needs an admin of the whole cluster.
+    #[serde(default, skip_serializing_if = "crate::defaults::is_unset")]
+    pub restore_needs_admin: bool,
 }
 
 /// A request to take an entry out of the bin.

@@ -56,7 +56,7 @@ pub(crate) struct ServerState {
     pub(crate) watched: WatchState,
     pub(crate) providers: holdfast_control::access::oidc::Clients,
     pub(crate) quotas: Quotas,
-    /// The lock of [`Context::admit_growth`].
+    /// The lock of [`Context::admit_effect`].
     pub(crate) delegates_turn: tokio::sync::Mutex<()>,
     pub(crate) unrecorded_steps: crate::handlers::credentials::UnrecordedSteps,
     pub(crate) uploads: Uploads,
@@ -152,7 +152,7 @@ impl Context {
     pub(crate) async fn propose(&self, command: Command) -> Result<CommandResult, ApiError> {
         self.shared.check_membership()?;
         self.confirm_caller().await?;
-        let _turn = self.admit_growth(&command).await?;
+        let _turn = self.admit_effect(&command).await?;
         match self.caller().dry_run {
             true => self.simulate(command).await,
             false => self.shared.control.propose(command).await.map_err(api_error),
@@ -235,7 +235,7 @@ impl Context {
                 true => Command::AtVersion { version: map.version, commands: commands.clone() },
                 false => Command::Batch(commands.clone()),
             };
-            self.check_growth(&map, &command)?;
+            self.check_effect(&map, &command)?;
 
             self.shared.check_membership()?;
             let result = match self.caller().dry_run {

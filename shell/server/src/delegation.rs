@@ -1,11 +1,12 @@
 //! Applies the limits of operators and of roles on a tag to requests, and words the denials (docs/decisions/0168).
 //!
-//! core/director decides. Each proposal of such a caller passes [`Context::check_growth`], so a new operation cannot
-//! exceed a share either. The handlers ask about the protections.
+//! core/director decides. Each proposal of such a caller passes [`Context::check_effect`], so a new operation cannot
+//! exceed a share or undo a protection of data either. The handlers ask about tasks, alarms and the turns of policies.
 
 use crate::context::Context;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, Role, apply};
+use holdfast_control::rejection::rejected;
 use holdfast_control::unix_seconds;
 use holdfast_director::delegation::{
     self, DELEGATED_OVERCOMMIT, DELEGATED_TASKS, DELEGATED_VOLUMES, Denial, MAX_DISARM_SECONDS, Resource,
@@ -16,6 +17,7 @@ use tokio::time::timeout;
 
 /// Maximum time that a delegate's proposal waits for those before it.
 const TURN_TIMEOUT: Duration = Duration::from_secs(20);
+const ASK_ADMIN: &str = "ask an admin of the whole cluster";
 
 impl Context {
     /// Returns true for a caller who may change something, but is no admin of the whole cluster.
@@ -23,25 +25,26 @@ impl Context {
         self.caller().rights.highest() >= Some(Role::Operator) && !self.caller().is_admin()
     }
 
-    /// Fails if a delegate's command would exceed a share, when it is applied to `map`.
-    pub(crate) fn check_growth(&self, map: &ClusterMap, command: &Command) -> Result<(), ApiError> {
+    /// Words a next step that needs an admin of the whole cluster, so that the caller can follow it. `step` begins with a verb.
+    pub(crate) fn admins_step(&self, step: &str) -> String {
+        if self.caller().is_admin() { step.into() } else { format!("{ASK_ADMIN} to {step}") }
+    }
+
+    /// Fails if a delegate's command would undo a protection or exceed a share, when it is applied to `map`.
+    pub(crate) fn check_effect(&self, map: &ClusterMap, command: &Command) -> Result<(), ApiError> {
         if !self.is_delegate() {
             return Ok(());
         }
 
+        // A command that this map rejects must not be proposed: a later map may accept it, and nothing would check it then.
         let mut after = map.clone();
-        match apply(&mut after, command.clone()) {
-            Ok(_) => {
-                delegation::check_growth(map, &after, &self.caller().rights, unix_seconds()).map_err(denied)
-            }
-            // The proposal explains the rejection.
-            Err(_) => Ok(()),
-        }
+        apply(&mut after, command.clone()).map_err(rejected)?;
+        delegation::check_effect(map, &after, &self.caller().rights, unix_seconds()).map_err(denied)
     }
 
     /// Checks a delegate's command against the latest map. Until the result is dropped, this host admits no other such
     /// command, because parallel requests would all see the same free share.
-    pub(crate) async fn admit_growth(
+    pub(crate) async fn admit_effect(
         &self,
         command: &Command,
     ) -> Result<Option<MutexGuard<'_, ()>>, ApiError> {
@@ -56,14 +59,13 @@ impl Context {
             )
             .hint("try again in a moment")
         })?;
-        self.check_growth(&*self.newest_map().await, command)?;
+        self.check_effect(&*self.newest_map().await, command)?;
         Ok(Some(turn))
     }
 }
 
 /// Returns the API's error for a denial, with the next step.
 pub(crate) fn denied(denial: Denial) -> ApiError {
-    const ASK_ADMIN: &str = "ask an admin of the whole cluster";
     const ASK_OPERATOR: &str = "ask an operator of the whole cluster";
     let forbidden = |what: &str, hint: &str| ApiError::new(ErrorKind::Forbidden, what).hint(hint);
     let waits = |what: &str| {
@@ -106,9 +108,21 @@ pub(crate) fn denied(denial: Denial) -> ApiError {
             "a role on a tag may delete a virtual machine only into the recycle bin",
             "omit `now`, and wait until the virtual machine is created; or ask an admin of the whole cluster",
         ),
-        Denial::EndsSchedule => forbidden(
-            "the deletion would end a schedule of snapshots, which a role on a tag cannot do",
+        Denial::LeavesSchedule { volume } => forbidden(
+            &format!("a role on a tag cannot take volume {volume} out of its schedule of snapshots"),
             ASK_ADMIN,
+        ),
+        Denial::LeavesPolicy { volume, policy } => forbidden(
+            &format!("a role on a tag cannot take volume {volume} out of backup policy {policy}"),
+            ASK_ADMIN,
+        ),
+        Denial::AbandonsVolume { volume } => forbidden(
+            &format!(
+                "volume {volume} would keep its space without a VM, where a role on a tag cannot reach it"
+            ),
+            &format!(
+                "if nobody needs its data, remove the disk with `delete`; otherwise {ASK_ADMIN} to detach it"
+            ),
         ),
         Denial::BackupDue { policy } => {
             waits(&format!("the backup of policy {policy} is due, and goes first"))
@@ -153,5 +167,5 @@ fn beyond_share(resource: Resource) -> ApiError {
         ),
     };
     ApiError::new(ErrorKind::Refused, format!("the request exceeds the share of your role: {what}"))
-        .hint(format!("{remedy}, or ask an admin of the whole cluster"))
+        .hint(format!("{remedy}, or {ASK_ADMIN}"))
 }

@@ -211,9 +211,10 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
     lose_the_tag(&cluster, &user, &own);
     mix_roles(&cluster);
     use_the_command_line(&cluster, &token);
+    follow_the_advice(&cluster, &user);
     user.send("POST", &format!("/v1/volumes/{}/resize", own.disk), json!({"size": 6 << 20}));
     assert!(user.curl("/v1/events", &[]).contains("volume-resized"));
-    undo_no_protection(&cluster, &user);
+    undo_no_protection(&cluster, &user, &own);
     use_up_nothing(&cluster, &user, &own);
 
     lose_the_repository(&cluster, &user);
@@ -307,6 +308,7 @@ fn escalate(user: &Client, own: &Objects, foreign: &Objects, namesake: &Objects)
         (403, "POST", "/v1/bin/mine-post/restore", json!({"new_identity": true})),
         (403, "DELETE", "/v1/bin/mine-delete", json!({})),
         (403, "DELETE", "/v1/vms/mine?force=true&now=true", json!({})),
+        (403, "DELETE", &format!("/v1/vms/mine/disks/{}", own.disk), json!({})),
         (404, "POST", "/v1/vm-actions", json!({"action": "stop", "tags": ["office", FOREIGN]})),
         (404, "POST", "/v1/backup-targets/nas/backups", json!({"name": format!("volume:{}", foreign.disk)})),
         (404, "GET", &format!("/v1/why/volume:{}", foreign.disk), json!({})),
@@ -416,8 +418,32 @@ fn use_the_command_line(cluster: &Cluster, token: &str) {
     }
 }
 
+/// Checks that the user is told to restore only what she can restore. [`use_the_command_line`] has stored her token.
+fn follow_the_advice(cluster: &Cluster, user: &Client) {
+    const ASK: &str = "ask an admin of the whole cluster to run `holdfast bin restore";
+    let file = cluster.folder().join("token");
+    let remote = ["--connect", cluster.address(1), "--token-file", &file.to_string_lossy()];
+    let run = |line: &str| cluster.cli(1, &Vec::from_iter(line.split(' ').chain(remote)));
+    let Objects { disk, backup, .. } = populate(cluster, "spare", "office");
+
+    let said = run(&format!("vm disk rm spare {disk} --delete --yes"));
+    assert!(said.contains(ASK), "{said}");
+    let restore = format!("/v1/backup-targets/nas/backups/{backup}/restore");
+    for (path, body) in
+        [("/v1/vms/spare/snapshots/first/rollback", json!({})), (&restore, json!({"in_place": true}))]
+    {
+        let (status, answer) = call(user, "POST", path, &body);
+        assert!(status == 409 && answer.contains(ASK), "{path}: {status} {answer}");
+    }
+
+    let said = run("vm rm spare --yes");
+    assert!(!said.contains(ASK), "{said}");
+    run(said.split("`holdfast ").nth(1).and_then(|rest| rest.split('`').next()).expect("a command"));
+    cluster.cli(1, &["vm", "rm", "spare", "--now", "--yes"]);
+}
+
 /// Lets the cluster's admin protect the user's VM with a policy and a schedule, and tries to undo both.
-fn undo_no_protection(cluster: &Cluster, user: &Client) {
+fn undo_no_protection(cluster: &Cluster, user: &Client, own: &Objects) {
     let admin = Client::named(cluster, "protector", "admin");
     let schedule_path = "/v1/vms/mine/snapshot-schedule";
     let schedule = |keep: u16| json!({"every_seconds": 86_400, "keep": keep});
@@ -467,8 +493,20 @@ fn undo_no_protection(cluster: &Cluster, user: &Client) {
     let left = get(cluster, "/v1/vms/mine/snapshots").to_string().matches("racing-").count();
     assert!((1..=2).contains(&left), "{left} snapshots");
 
+    // Each protection alone keeps the disk in its VM.
+    let disk_path = format!("/v1/vms/mine/disks/{}?delete=true", own.disk);
+    let disk_schedule = format!("/v1/volumes/{}/snapshot-schedule", own.disk);
+    let keeps_disk = |protection: &str| {
+        let (status, answer) = call(user, "DELETE", &disk_path, &json!({}));
+        assert!(status == 403 && answer.contains(protection), "{status} {answer}");
+    };
+    keeps_disk("schedule of snapshots");
     assert_eq!(call(&admin, "DELETE", schedule_path, &json!({})).0, 200);
+    keeps_disk("backup policy daily");
     assert_eq!(call(&admin, "DELETE", "/v1/backup-policies/daily", &json!({})).0, 200);
+    assert_eq!(call(&admin, "PUT", &disk_schedule, &schedule(3)).0, 200);
+    keeps_disk("schedule of snapshots");
+    assert_eq!(call(&admin, "DELETE", &disk_schedule, &json!({})).0, 200);
 }
 
 /// Returns the sorted statuses of the requests.
@@ -522,7 +560,11 @@ fn work(cluster: &Cluster, user: &Client, operation: &Operation, own: &Objects) 
         _ => &[200, 202],
     };
 
-    let query = if operation.has_dry_run() { "?dry_run=true" } else { "" };
+    let query = match (&*operation.method, operation.path) {
+        ("DELETE", "/v1/vms/{vm}/disks/{volume}") => "?delete=true",
+        _ if operation.has_dry_run() => "?dry_run=true",
+        _ => "",
+    };
     let (status, answer) = call(user, &operation.method, &format!("{path}{query}"), &body);
     assert!(
         expected.contains(&status) && !answer.contains(FOREIGN),

@@ -209,7 +209,8 @@ If the volume does not exist, it is created with the given --size.")]
   holdfast vm disk rm web archive
   holdfast vm disk rm web web-2 --delete --yes
 
-Unmount the disk in the guest first. The volume is kept unless you pass --delete.")]
+Unmount the disk in the guest first. The volume is kept unless you pass --delete.
+An admin on a tag must pass it, and cannot restore the volume from the bin.")]
     Rm {
         /// Name of the virtual machine
         #[arg(value_parser = value::name)]

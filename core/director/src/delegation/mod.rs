@@ -5,19 +5,20 @@
 //!
 //! These are no quotas. All delegates share each limit, and nothing here limits what guests write.
 
+mod losses;
 mod protections;
 mod shares;
 
 pub use protections::{
     MAX_DISARM_SECONDS, check_acknowledgement, check_backup, check_cancellation, check_disarming,
-    check_rehearsal, check_snapshot_deletion, check_vm_deletion, is_scheduled,
+    check_rehearsal, is_scheduled,
 };
 pub use shares::{
-    DELEGATED_OVERCOMMIT, DELEGATED_TASKS, DELEGATED_VOLUMES, SNAPSHOT_RESERVE, check_growth, check_snapshot,
+    DELEGATED_OVERCOMMIT, DELEGATED_TASKS, DELEGATED_VOLUMES, SNAPSHOT_RESERVE, check_snapshot,
 };
 
 use alloc::string::String;
-use holdfast_cluster::{Rights, Role, TaskId};
+use holdfast_cluster::{ClusterMap, Rights, Role, TaskId, UnixSeconds};
 
 /// The reason why a request needs a higher role.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,8 +35,19 @@ pub enum Denial {
     BackupSnapshot,
     /// The deletion would bypass the recycle bin.
     PermanentDeletion,
-    /// The deletion would end a schedule of snapshots, which the recycle bin does not keep.
-    EndsSchedule,
+    /// A snapshot schedule would no longer cover the volume. The recycle bin keeps no schedule.
+    LeavesSchedule {
+        volume: String,
+    },
+    /// The backup policy would no longer cover the volume.
+    LeavesPolicy {
+        volume: String,
+        policy: String,
+    },
+    /// The volume would keep its share of space, out of the caller's reach.
+    AbandonsVolume {
+        volume: String,
+    },
     BackupDue {
         policy: String,
     },
@@ -61,6 +73,21 @@ pub enum Resource {
     BackupJobs(String),
     /// The memory that the VMs of others need after a host failure.
     FailoverCapacity,
+}
+
+/// Checks the caller's change of the map from `before` to `after`, whichever command has made it. The change must undo no
+/// protection of data, and exceed no share.
+pub fn check_effect(
+    before: &ClusterMap,
+    after: &ClusterMap,
+    rights: &Rights,
+    now: UnixSeconds,
+) -> Result<(), Denial> {
+    if is_admin(rights) {
+        return Ok(());
+    }
+    losses::check_losses(before, after, rights, now)?;
+    shares::check_growth(before, after, rights, now)
 }
 
 fn is_admin(rights: &Rights) -> bool {

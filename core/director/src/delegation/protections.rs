@@ -1,11 +1,11 @@
-//! Keeps delegates from cancelling, deleting or starving the work of admins and policies.
+//! Keeps delegates from cancelling, silencing or starving the work of admins and policies.
 
 use super::{Denial, is_admin, is_cluster_operator, require};
 use crate::HostIndex;
 use crate::rehearsals::{self, Due};
 use holdfast_alarm::Code;
-use holdfast_cluster::{ClusterMap, Rights, Subject, Task, TaskWork, UnixSeconds, Vm};
-use holdfast_types::{SnapshotId, SnapshotKind, VmId};
+use holdfast_cluster::{ClusterMap, Rights, Subject, Task, TaskWork, UnixSeconds};
+use holdfast_types::VmId;
 
 /// Longest time for which an operator may disarm high availability. A mute has the same limit.
 pub const MAX_DISARM_SECONDS: u64 = 30 * 24 * 3600;
@@ -52,37 +52,6 @@ pub fn check_acknowledgement(rights: &Rights, code: Code) -> Result<(), Denial> 
 
 pub fn check_disarming(rights: &Rights, seconds: u64) -> Result<(), Denial> {
     require(seconds <= MAX_DISARM_SECONDS || is_admin(rights), Denial::LongDisarming)
-}
-
-/// Checks that the caller may delete the parts of a snapshot.
-pub fn check_snapshot_deletion(
-    map: &ClusterMap,
-    rights: &Rights,
-    parts: &[SnapshotId],
-) -> Result<(), Denial> {
-    parts.iter().filter_map(|id| map.snapshot(*id)).try_for_each(|snapshot| match snapshot.kind {
-        SnapshotKind::Scheduled => require(is_admin(rights), Denial::ScheduledSnapshot),
-        SnapshotKind::Backup => require(is_admin(rights), Denial::BackupSnapshot),
-        SnapshotKind::Manual | SnapshotKind::Rollback | SnapshotKind::Origin => Ok(()),
-    })
-}
-
-/// Checks that an admin could undo the caller's deletion of a VM completely.
-pub fn check_vm_deletion(
-    map: &ClusterMap,
-    rights: &Rights,
-    vm: &Vm,
-    is_permanent: bool,
-) -> Result<(), Denial> {
-    if is_admin(rights) {
-        return Ok(());
-    }
-
-    // The bin keeps no unfinished VM.
-    require(!is_permanent && vm.creation_task.is_none(), Denial::PermanentDeletion)?;
-
-    let mut deleted = vm.spec.own_volumes().map(Subject::Volume).chain([Subject::Vm(vm.id)]);
-    require(deleted.all(|subject| !map.snapshot_schedules.contains_key(&subject)), Denial::EndsSchedule)
 }
 
 /// Checks that a requested backup does not hold up a policy's.

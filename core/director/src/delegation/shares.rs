@@ -26,17 +26,13 @@ const _: () = assert!(2 * DELEGATED_OVERCOMMIT <= OVERCOMMIT && 2 * DELEGATED_VO
 // Scheduled backups may take half of the tasks.
 const _: () = assert!(DELEGATED_TASKS < MAX_TASKS / 2);
 
-/// Checks the caller's change of the map from `before` to `after`, whichever command has made it.
-pub fn check_growth(
+/// Checks that a delegate's change from `before` to `after` exceeds no share.
+pub(super) fn check_growth(
     before: &ClusterMap,
     after: &ClusterMap,
     rights: &Rights,
     now: UnixSeconds,
 ) -> Result<(), Denial> {
-    if is_admin(rights) {
-        return Ok(());
-    }
-
     let exceeded = exceeded_space(before, after)
         .or_else(|| exceeded_copies(before, after))
         .or_else(|| exceeded_tasks(before, after))

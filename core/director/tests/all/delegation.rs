@@ -7,6 +7,7 @@ use holdfast_alarm::Code;
 use holdfast_cluster::*;
 use holdfast_director::delegation::*;
 use holdfast_director::schedules::due_backup_job;
+use holdfast_director::vm_requests::{DiskAddition, add_disk};
 use holdfast_types::{HostId, JournalFill, SnapshotKind, SnapshotNumber, VmId, VolumeId};
 
 const TAG: &str = "office";
@@ -26,12 +27,17 @@ const EVERYBODY: [bool; 4] = [true; 4];
 const CLUSTER_ROLES: [bool; 4] = [false, false, true, true];
 const ADMIN: [bool; 4] = [false, false, false, true];
 
-/// Applies a command unless it exceeds the share of an admin on a tag. An admin of the cluster must always pass.
-fn grow(map: &mut ClusterMap, command: Command) -> Result<(), Resource> {
+fn applied(map: &ClusterMap, command: Command) -> ClusterMap {
     let mut after = map.clone();
     must_apply(&mut after, command);
-    assert_eq!(check_growth(map, &after, &Role::Admin.into(), CLOCK), Ok(()));
-    match check_growth(map, &after, &on_tag(Role::Admin), CLOCK) {
+    after
+}
+
+/// Applies a command unless it exceeds the share of an admin on a tag. An admin of the cluster must always pass.
+fn grow(map: &mut ClusterMap, command: Command) -> Result<(), Resource> {
+    let after = applied(map, command);
+    assert_eq!(check_effect(map, &after, &Role::Admin.into(), CLOCK), Ok(()));
+    match check_effect(map, &after, &on_tag(Role::Admin), CLOCK) {
         Ok(()) => *map = after,
         Err(Denial::Share(resource)) => return Err(resource),
         Err(other) => panic!("{other:?}"),
@@ -120,31 +126,187 @@ fn only_an_admin_deletes_the_snapshots_of_schedules_and_backups() {
         ("auto", SnapshotKind::Scheduled, ADMIN),
         ("base", SnapshotKind::Backup, ADMIN),
     ] {
-        let parts = take(&mut map, name, kind, 0);
-        assert_eq!(passing(|rights| check_snapshot_deletion(&map, rights, &parts)), expected, "{name}");
+        let snapshots = take(&mut map, name, kind, 0);
+        let after = applied(&map, Command::Snapshot(SnapshotCommand::Delete { snapshots }));
+        assert_eq!(passing(|rights| check_effect(&map, &after, rights, CLOCK)), expected, "{name}");
     }
 }
 
-#[test]
-fn a_delegate_deletes_a_vm_only_if_the_bin_keeps_all_of_it() {
-    type Cause = fn(&mut ClusterMap, &mut Vm);
-    let cases: [(Cause, bool, [bool; 4]); 5] = [
-        (|_, _| (), false, EVERYBODY),
-        (|_, _| (), true, ADMIN),
-        (|_, vm| vm.creation_task = Some(TaskId(1)), false, ADMIN),
-        (|map, vm| set_schedule(map, Subject::Vm(vm.id), 1), false, ADMIN),
-        (|map, vm| set_schedule(map, Subject::Volume(vm.spec.disks[0].volume), 1), false, ADMIN),
-    ];
-    for (number, (cause, is_permanent, expected)) in cases.into_iter().enumerate() {
+/// The VM `a`, which has the tag and the second disk `a-2`.
+struct Tagged {
+    map: ClusterMap,
+    vm: VmId,
+    disk: VolumeId,
+}
+
+impl Tagged {
+    fn new(is_running: bool) -> Self {
         let mut rig = Rig::new("a||", "");
-        let mut vm = rig.vm('a').clone();
-        cause(&mut rig.map, &mut vm);
-        assert_eq!(
-            passing(|rights| check_vm_deletion(&rig.map, rights, &vm, is_permanent)),
-            expected,
-            "{number}"
-        );
+        rig.map.format = Format::V0_2;
+        let vm = rig.vm('a').id;
+        let request = DiskAddition { size: Some(1 << 20), ..Default::default() };
+        let disk = add_disk(&rig.map, rig.vm('a'), request, CLOCK).unwrap().into();
+        must_apply(&mut rig.map, Command::Vm(VmCommand::AddDisk { vm, disk }));
+        if !is_running {
+            rig.end('a', VmExitKind::ShutDown);
+        }
+
+        let disk = rig.vm('a').spec.disks[1].volume;
+        let mut tagged = Self { map: rig.map, vm, disk };
+        tagged.record().labels.make_mut().tags.insert(TAG.into());
+        tagged
     }
+
+    fn record(&mut self) -> &mut Vm {
+        self.map.vms.get_mut(&self.vm).unwrap().make_mut()
+    }
+
+    fn add_policy(&mut self) -> &mut BackupPolicy {
+        add_policy(&mut self.map, &[], None);
+        let policy = self.map.backup_policies.get_mut("daily").unwrap().make_mut();
+        policy.tags.insert(TAG.into());
+        policy
+    }
+
+    /// Turns the second disk into a volume that existed before it was attached.
+    fn borrow_disk(&mut self) {
+        self.record().spec.make_mut().disks[1].make_mut().outlives_vm = true;
+    }
+
+    fn detach(&self) -> Command {
+        Command::Vm(VmCommand::RemoveDevice { vm: self.vm, device: VmDevice::Disk(self.disk) })
+    }
+
+    fn delete_disk(&self) -> Command {
+        Command::Vm(VmCommand::DetachAndDelete { vm: self.vm, volume: self.disk, now: CLOCK })
+    }
+
+    fn delete_vm(&self, is_permanent: bool) -> Command {
+        let deletion = Deletion { requested: CLOCK, is_permanent };
+        Command::Vm(VmCommand::StopAndDelete { vm: self.vm, deletion })
+    }
+
+    /// Returns the denial for an admin on the tag. An admin of the cluster must always pass.
+    fn denial(&self, command: Command) -> Option<Denial> {
+        let after = applied(&self.map, command);
+        assert_eq!(check_effect(&self.map, &after, &Role::Admin.into(), CLOCK), Ok(()));
+        check_effect(&self.map, &after, &on_tag(Role::Admin), CLOCK).err()
+    }
+}
+
+fn leaves_schedule(volume: &str) -> Option<Denial> {
+    Some(Denial::LeavesSchedule { volume: volume.into() })
+}
+
+fn leaves_policy() -> Option<Denial> {
+    Some(Denial::LeavesPolicy { volume: "a-2".into(), policy: "daily".into() })
+}
+
+fn abandons() -> Option<Denial> {
+    Some(Denial::AbandonsVolume { volume: "a-2".into() })
+}
+
+/// Each row has the denials for detaching the second disk, for deleting it, and for deleting the VM into the bin.
+#[test]
+fn no_removal_takes_a_volume_out_of_a_schedule_a_policy_or_the_callers_reach() {
+    type Row = (fn(&mut Tagged), [Option<Denial>; 3]);
+    let scheduled = || leaves_schedule("a-2");
+    let rows: [Row; 8] = [
+        (|_| (), [abandons(), None, None]),
+        (Tagged::borrow_disk, [abandons(), None, abandons()]),
+        (|it| set_schedule(&mut it.map, Subject::Volume(it.disk), 1), [abandons(), scheduled(), scheduled()]),
+        (
+            |it| set_schedule(&mut it.map, Subject::Vm(it.vm), 1),
+            [scheduled(), scheduled(), leaves_schedule("a")],
+        ),
+        (|it| _ = it.add_policy(), [leaves_policy(), leaves_policy(), None]),
+        (
+            |it| add_policy(&mut it.map, &[Subject::Volume(it.disk)], None),
+            [abandons(), leaves_policy(), None],
+        ),
+        (
+            |it| {
+                it.add_policy();
+                it.borrow_disk();
+            },
+            [leaves_policy(), leaves_policy(), leaves_policy()],
+        ),
+        (
+            |it| {
+                let disk = it.disk;
+                it.add_policy().excluded_disks.insert(disk);
+            },
+            [abandons(), None, None],
+        ),
+    ];
+    for (number, (protect, expected)) in rows.into_iter().enumerate() {
+        for is_running in [false, true] {
+            let mut it = Tagged::new(is_running);
+            protect(&mut it);
+            let denials =
+                [it.detach(), it.delete_disk(), it.delete_vm(false)].map(|command| it.denial(command));
+            assert_eq!(denials, expected, "row {number}, running: {is_running}");
+            assert_eq!(it.denial(it.delete_vm(true)), Some(Denial::PermanentDeletion));
+        }
+    }
+}
+
+/// The API offers none of these commands to a role on a tag, so they stand for future operations.
+#[test]
+fn a_protection_holds_against_any_command() {
+    let mut it = Tagged::new(false);
+    it.add_policy();
+    let subject = Subject::Volume(it.disk);
+    set_schedule(&mut it.map, subject, 5);
+    for schedule in [None, Some(schedule(1).into())] {
+        let change = Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule });
+        assert_eq!(it.denial(change), leaves_schedule("a-2"));
+    }
+
+    let labels = LabelChange { tags: Some(Vec::new()), ..LabelChange::default() }.into();
+    let untag = VmCommand::Change { vm: it.vm, change: VmChange { labels, ..VmChange::default() }.into() };
+    assert!(matches!(it.denial(Command::Vm(untag)), Some(Denial::LeavesPolicy { .. })));
+
+    it.map = applied(&it.map, it.delete_vm(false));
+    let entry = *it.map.bin.keys().next().unwrap();
+    assert_eq!(
+        it.denial(Command::Bin(BinCommand::Restore { entry, name: "a".into(), identity: None })),
+        None
+    );
+    assert_eq!(it.denial(Command::Bin(BinCommand::Delete { entry })), Some(Denial::PermanentDeletion));
+}
+
+#[test]
+fn a_delegate_deletes_no_unfinished_vm_but_may_end_a_temporary_one() {
+    let mut it = Tagged::new(false);
+    let task = requested(&it.map).into();
+    must_apply(
+        &mut it.map,
+        Command::Task(TaskCommand::Begin { task, work: TaskWork::Check(VOLUME), now: CLOCK }),
+    );
+    it.record().creation_task = Some(TaskId(it.map.last_task));
+    assert_eq!(it.denial(it.delete_vm(false)), Some(Denial::PermanentDeletion));
+
+    it.record().is_temporary = true;
+    let cancel = TaskCommand::Cancel { task: TaskId(it.map.last_task), now: CLOCK };
+    assert_eq!(it.denial(Command::Task(cancel)), None);
+}
+
+#[test]
+fn a_removal_that_waits_neither_blocks_a_delegate_nor_hides_his_own() {
+    // The cluster's admin removes a protected disk. The delegate's stop completes that.
+    let mut it = Tagged::new(true);
+    it.add_policy();
+    it.map = applied(&it.map, it.delete_disk());
+    let stop = VmCommand::SetDesiredState { vm: it.vm, wanted: DesiredState::Stopped, now: CLOCK };
+    assert_eq!(it.denial(Command::Vm(stop)), None);
+    assert_eq!(it.denial(it.detach()), abandons(), "the latest request decides whether the volume stays");
+
+    // A start would withdraw the deletion of the VM, but not that of the disk.
+    let mut it = Tagged::new(true);
+    it.add_policy();
+    it.map = applied(&it.map, it.delete_vm(false));
+    assert_eq!(it.denial(it.delete_disk()), leaves_policy());
 }
 
 #[test]
@@ -277,10 +439,10 @@ fn a_role_on_a_tag_starts_no_vm_in_the_failover_capacity_of_others() {
         let before = rig.map.clone();
         rig.want('z', DesiredState::Running);
         assert_eq!(
-            passing(|rights| check_growth(&before, &rig.map, rights, CLOCK)),
+            passing(|rights| check_effect(&before, &rig.map, rights, CLOCK)),
             expected,
             "{layout} {own}"
         );
-        assert_eq!(passing(|rights| check_growth(&rig.map, &before, rights, CLOCK)), EVERYBODY, "a stop");
+        assert_eq!(passing(|rights| check_effect(&rig.map, &before, rights, CLOCK)), EVERYBODY, "a stop");
     }
 }

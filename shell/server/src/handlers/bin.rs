@@ -11,7 +11,7 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::snapshots::{SnapshotQuery, SubjectType};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    BinCommand, ClusterMap, Command, CommandError, Holder, Holders, ObjectType, Reach, SingleCommand,
+    BinCommand, ClusterMap, Command, CommandError, Holder, Holders, ObjectType, Reach, Role, SingleCommand,
     Subject, VmCommand, VolumeCommand,
 };
 use holdfast_control::backups::losses;
@@ -83,7 +83,9 @@ impl Context {
         let found =
             map.bin.iter().find(|(_, entry)| volumes.iter().any(|volume| entry.volumes.contains(volume)));
         let held_by = api_holders(&map, &Holders::new(&map).of_volumes(volumes));
-        Deleted { bin_entry: found.map(|(id, _)| *id), held_by }
+        let bin_entry = found.map(|(id, _)| *id);
+        let may_restore = |id| Reach::new(&map, &self.caller().rights, Role::Admin).has_bin_entry(id);
+        Deleted { bin_entry, held_by, restore_needs_admin: bin_entry.is_some_and(|id| !may_restore(id)) }
     }
 
     async fn bin(self, query: ListQuery) -> Result<List<BinEntry>, ApiError> {
@@ -115,7 +117,11 @@ impl Context {
                 if !has_successor =>
             {
                 return Err(ApiError::new(ErrorKind::Conflict, error.to_string())
-                    .hint("restore it with `new_identity`, or delete that virtual machine first")
+                    .hint(
+                        self.admins_step(
+                            "restore it with `new_identity`, or delete that virtual machine first",
+                        ),
+                    )
                     .field("new_identity"));
             }
             // The proposal explains any other rejection.

@@ -37,7 +37,7 @@ impl Context {
             return Err(rejected(CommandError::NameTaken { what, name: request.name.clone() }));
         }
         match &request.snapshot {
-            Some(name) => find_whole_snapshot(map, subject, name, (Purpose::Clone, request.partial)),
+            Some(name) => find_whole_snapshot(self, map, subject, name, (Purpose::Clone, request.partial)),
             None => take(&self.shared, subject, String::new(), SnapshotKind::Origin).await,
         }
     }

@@ -51,7 +51,7 @@ fn original(map: &ClusterMap, description: &Description, position: u16) -> Optio
 }
 
 /// Fails unless the VM would start with the firmware under which the backup's disks were written.
-fn check_firmware(blueprint: &Blueprint, vm: &Vm) -> Result<(), ApiError> {
+fn check_firmware(host: &Context, blueprint: &Blueprint, vm: &Vm) -> Result<(), ApiError> {
     let mut states = Vec::new();
     let mut command = vec![format!("holdfast vm set {}", vm.name)];
     for (setting, option, was_on) in blueprint.other_firmware_than(vm) {
@@ -64,7 +64,11 @@ fn check_firmware(blueprint: &Blueprint, vm: &Vm) -> Result<(), ApiError> {
     }
     Err(conflict(
         format!("the backup was made with {}, unlike virtual machine {} now", states.join(" and "), vm.name),
-        &format!("run `{}` first, or restore it as a new virtual machine", command.join(" ")),
+        &format!(
+            "run `{}` first, or {}",
+            command.join(" "),
+            host.admins_step("restore it as a new virtual machine")
+        ),
     ))
 }
 
@@ -80,12 +84,14 @@ fn buses(manifest: &Manifest, subject: Subject, volumes: &[(VolumeId, u16)]) -> 
 /// The description is the backup's record of its VM or volume, and the blueprint is the VM's configuration in it.
 /// `fitting` checks that a volume can take a disk of the backup.
 fn overwritten(
+    host: &Context,
     map: &ClusterMap,
     manifest: &Manifest,
     request: &RestoreBackup,
 ) -> Result<(Subject, Vec<(VolumeId, u16)>), ApiError> {
     const INSTEAD: &str = "restore it as a new object, or restore single disks with `disk` and `name`";
-    let unknown = || conflict("this version cannot read the backup's description".into(), INSTEAD);
+    let instead = host.admins_step(INSTEAD);
+    let unknown = || conflict("this version cannot read the backup's description".into(), &instead);
     let single_disk = chosen_disk(manifest, request)?;
 
     // A single disk can be restored even if the description is unreadable.
@@ -104,7 +110,9 @@ fn overwritten(
             None => original(map, &description, position).ok_or_else(|| {
                 conflict(
                     format!("the original of {} is deleted, or belongs to another machine", disk.name),
-                    "restore it as a new volume, or name the volume to overwrite with `name`",
+                    &host.admins_step(
+                        "restore it as a new volume, or name the volume to overwrite with `name`",
+                    ),
                 )
             })?,
         };
@@ -118,10 +126,10 @@ fn overwritten(
     if !blueprint.is_of(vm) {
         return Err(conflict(
             format!("the backup is of another virtual machine than the present {name}"),
-            INSTEAD,
+            &instead,
         ));
     }
-    check_firmware(blueprint, vm)?;
+    check_firmware(host, blueprint, vm)?;
     if vm.run.is_some() {
         return Err(is_running(name));
     }
@@ -132,10 +140,11 @@ fn overwritten(
         let volume = map.identified_disk(vm, identity).ok_or_else(|| {
             let what = format!("virtual machine {name} no longer has the disk that was {}", disk.name);
             match missing_disk(map, vm, identity) {
-                Some(former) => {
-                    conflict(format!("{what}: {}", former.state), &format!("{}; or {INSTEAD}", former.advice))
-                }
-                None => conflict(what, INSTEAD),
+                Some(former) => conflict(
+                    format!("{what}: {}", former.state),
+                    &format!("{}; or {INSTEAD}", host.admins_step(&former.advice)),
+                ),
+                None => conflict(what, &instead),
             }
         })?;
         Ok((fitting(map, volume, disk)?, position))
@@ -164,7 +173,7 @@ impl Context {
         }
 
         let map = self.newest_map().await;
-        let (subject, volumes) = overwritten(&map, manifest, &request)?;
+        let (subject, volumes) = overwritten(self, &map, manifest, &request)?;
         // A restored successor of the backup's VM may have appeared since the request was admitted.
         self.require(&map, (ObjectType::Backup, &backup), |reach| reach.has(subject))?;
         check_snapshot(&map, &self.caller().rights, subject).map_err(denied)?;
@@ -179,7 +188,10 @@ impl Context {
         {
             return Err(conflict(
                 format!("backup {backup:.8} {warning}"),
-                "choose another backup, restore it as a new object, or use `accept_loss`",
+                &format!(
+                    "choose another backup, use `accept_loss`, or {}",
+                    self.admins_step("restore it as a new object")
+                ),
             ));
         }
         if !request.force {

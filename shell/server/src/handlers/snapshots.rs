@@ -22,7 +22,7 @@ use holdfast_control::snapshots::rollback::check_before_stop;
 use holdfast_control::snapshots::{queries, take_new, timed_name};
 use holdfast_control::unix_seconds;
 use holdfast_control::view::schedules::{api_schedule, cluster_schedule};
-use holdfast_director::delegation::{check_snapshot, check_snapshot_deletion};
+use holdfast_director::delegation::check_snapshot;
 use holdfast_director::fit::Demand;
 use holdfast_director::obstacles::running_user;
 use holdfast_director::outlook::former_disk;
@@ -104,6 +104,7 @@ fn volume_name(map: &ClusterMap, volume: VolumeId) -> String {
 ///
 /// Returns the IDs of the snapshot's parts, one for each disk.
 pub(super) fn find_whole_snapshot(
+    host: &Context,
     map: &ClusterMap,
     subject: Subject,
     name: &str,
@@ -146,12 +147,12 @@ pub(super) fn find_whole_snapshot(
     );
     let other_way = match purpose {
         Purpose::Clone => "use `partial` to clone the other disks, or use another snapshot",
-        Purpose::Rollback if ids.is_empty() => "clone the snapshot",
+        Purpose::Rollback if ids.is_empty() => &host.admins_step("clone the snapshot"),
         Purpose::Rollback => "use `partial` to roll back only the other disks",
     };
     // A deleted part has no remedy, so the snapshot cannot become whole again.
     let hint = match remedies.len() == faults.len() {
-        true => format!("{}; or {other_way}", remedies.join("; ")),
+        true => format!("{}; or {other_way}", host.admins_step(&remedies.join("; "))),
         false => other_way.into(),
     };
     Err(ApiError::new(ErrorKind::Conflict, what).hint(hint))
@@ -283,11 +284,10 @@ impl Context {
         let map = self.newest_map().await;
         let subject = find_subject(&map, of, &name)?;
         let snapshots = find_snapshot(&map, subject, &snapshot)?;
-        check_snapshot_deletion(&map, &self.caller().rights, &snapshots).map_err(denied)?;
         self.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: snapshots.clone() })).await?;
         let after = self.newest_map().await;
         let held_by = api_holders(&after, &Holders::new(&after).of_snapshots(snapshots));
-        let deleted = Deleted { bin_entry: None, held_by };
+        let deleted = Deleted { held_by, ..Deleted::default() };
         self.audit(SnapshotAction::Deleted {
             of: object_of(&map, subject),
             name: snapshot,
@@ -340,7 +340,7 @@ impl Context {
         request: Rollback,
     ) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
-        let snapshots = find_whole_snapshot(&map, subject, name, (Purpose::Rollback, request.partial))?;
+        let snapshots = find_whole_snapshot(self, &map, subject, name, (Purpose::Rollback, request.partial))?;
         check_snapshot(&map, &self.caller().rights, subject).map_err(denied)?;
 
         let what = format!("roll {} back to snapshot {name}", map.describe(subject));

@@ -14,10 +14,11 @@ use holdfast_api::vms::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, Format, Interface, InterfaceChange, LabelChange, NewDisk, ObjectType, SingleCommand,
-    StartGraph, StartOrderChange, VmChange, VmCommand, VmDevice, VmDiskChange,
+    ClusterMap, Command, CommandError, Format, Interface, InterfaceChange, LabelChange, NewDisk, ObjectType,
+    SingleCommand, StartGraph, StartOrderChange, Subject, VmChange, VmCommand, VmDevice, VmDiskChange,
 };
 use holdfast_control::backups::losses;
+use holdfast_control::rejection::rejected;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_mac;
 use holdfast_control::vms::view;
@@ -442,11 +443,30 @@ impl Context {
             VmDevice::Disk(volume) if to_delete.is_some() => Some(volume),
             _ => None,
         };
-        let command = match doomed {
-            Some(volume) if is_recorded => VmCommand::DetachAndDelete { vm, volume, now: unix_seconds() },
-            _ => VmCommand::RemoveDevice { vm, device },
-        };
-        self.propose(Command::Vm(command)).await?;
+        let removal = VmCommand::RemoveDevice { vm, device };
+        let mut deleted_later = None;
+        match doomed {
+            Some(volume) if is_recorded => {
+                self.propose(Command::Vm(VmCommand::DetachAndDelete { vm, volume, now: unix_seconds() }))
+                    .await?;
+            }
+            // A delegate may not leave a detached volume behind, so both steps must be one proposal.
+            Some(_) if self.is_delegate() && current.run.is_some() => {
+                let confirm =
+                    self.admins_step("run `holdfast cluster confirm-upgrade` once all hosts are upgraded");
+                return Err(
+                    rejected(CommandError::FormatNotAgreed).hint(format!("stop the VM first, or {confirm}"))
+                );
+            }
+            Some(volume) if self.is_delegate() => {
+                let deletion = Self::delete_command(Subject::Volume(volume), false);
+                self.propose_all_if_match(|_| None, vec![SingleCommand::Vm(removal), deletion]).await?;
+            }
+            _ => {
+                self.propose(Command::Vm(removal)).await?;
+                deleted_later = doomed;
+            }
+        }
         self.audit(event.of(name));
 
         let mut maps = self.shared.control.map();
@@ -457,9 +477,8 @@ impl Context {
         let shown = self.show_vm(&map, name).await?;
 
         if is_gone {
-            if let Some(volume) = doomed.filter(|_| !is_recorded) {
-                self.propose_one(Self::delete_command(holdfast_cluster::Subject::Volume(volume), false))
-                    .await?;
+            if let Some(volume) = deleted_later {
+                self.propose_one(Self::delete_command(Subject::Volume(volume), false)).await?;
             }
             return Ok(shown);
         }
@@ -496,7 +515,13 @@ impl Context {
         if delete && self.find_vm(&map, name)?.has_device(VmDevice::Disk(id)) {
             let way_out =
                 format!("holdfast vm disk rm {name} {volume} && holdfast volume rm {volume} --force");
-            self.check_no_clients(&map, &[id], &way_out).await?;
+            self.check_no_clients(&map, &[id], &way_out).await.map_err(|mut error| {
+                // Only an admin of the whole cluster may take that way out, or end a reservation.
+                if error.kind == ErrorKind::Conflict {
+                    error.hint = error.hint.map(|hint| self.admins_step(&hint));
+                }
+                error
+            })?;
         }
 
         let event = if delete {

@@ -2,7 +2,6 @@
 
 use super::vm_refusals::explain;
 use crate::context::Context;
-use crate::delegation::denied;
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
 use holdfast_api::console::Console;
@@ -25,7 +24,7 @@ use holdfast_control::vms::guest_agent::{Freeze, MAX_FREEZE, Thaw};
 use holdfast_control::vms::view::{self, Reports};
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::vm_requests::{self, Power};
-use holdfast_director::{HostIndex, delegation, migration, obstacles, outlook, waits_for_host};
+use holdfast_director::{HostIndex, migration, obstacles, outlook, waits_for_host};
 use holdfast_events::{Channel, PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_types::{Growing, HostId, VmId};
@@ -102,7 +101,12 @@ impl Context {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?;
         let id = vm.id;
-        delegation::check_vm_deletion(&map, &self.caller().rights, vm, now).map_err(denied)?;
+
+        // An earlier format needs two commands. Judge the whole deletion now, so that a refused one stops no VM.
+        let requested = unix_seconds();
+        let deletion =
+            VmCommand::StopAndDelete { vm: id, deletion: Deletion { requested, is_permanent: now } };
+        self.check_effect(&map, &Command::Vm(deletion.clone()))?;
 
         if vm.run.is_some() && !force {
             return Err(rejected(CommandError::VmRuns { name: name.into() }));
@@ -114,7 +118,7 @@ impl Context {
             let what =
                 format!("the bin cannot keep virtual machine {name}, which has no disk of its own{detail}");
             return Err(ApiError::new(ErrorKind::Refused, what)
-                .hint("use `now` to delete it; its volumes stay")
+                .hint(self.admins_step("use `now` to delete it; its volumes stay"))
                 .field("now"));
         }
         // The only client of unfinished disks is the task that fills them.
@@ -123,10 +127,9 @@ impl Context {
         }
 
         // The map deletes the VM when its process has ended. An earlier format can record only the stop.
-        let requested = unix_seconds();
         let is_recorded = map.format >= Format::V0_2;
         let stop = if is_recorded {
-            VmCommand::StopAndDelete { vm: id, deletion: Deletion { requested, is_permanent: now } }
+            deletion
         } else {
             VmCommand::SetDesiredState { vm: id, wanted: DesiredState::Stopped, now: requested }
         };
@@ -329,9 +332,10 @@ impl Context {
                 let to = self.find_host(&host)?;
                 hosts.can_take(vm, to).map_err(|why| {
                     let next = match why {
-                        migration::Obstacle::Rule(_) | migration::Obstacle::Group(_) => {
-                            "choose another `host`, or change the rule with `holdfast rule set`"
-                        }
+                        migration::Obstacle::Rule(_) | migration::Obstacle::Group(_) => &format!(
+                            "choose another `host`, or {}",
+                            self.admins_step("change the rule with `holdfast rule set`")
+                        ),
                         migration::Obstacle::Companion { .. } => {
                             "try again when that VM can migrate, or is off"
                         }
