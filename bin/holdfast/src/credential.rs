@@ -4,8 +4,13 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::Subcommand;
-use holdfast_api::credentials::{self as api, CREDENTIALS, JOIN_TOKEN_KIND};
+use holdfast_api::credentials::{
+    self as api, ADOPT_CREDENTIAL, AdoptCredential, CREDENTIALS, JOIN_TOKEN_KIND,
+};
 use serde::Serialize;
+
+const HOW_TO_REVIEW: &str =
+    "Revoke those that you do not trust. Keep the others with `holdfast credential adopt KIND NAME`.";
 
 /// List all ways into the cluster, and who has created them
 #[derive(Subcommand)]
@@ -15,21 +20,58 @@ pub enum Credential {
   holdfast credential ls
   holdfast credential ls --orphaned")]
     Ls {
-        /// List only those whose creator is no longer an admin
+        /// List only those that need a review, because somebody behind them has left or is unknown
         #[arg(long)]
         orphaned: bool,
+    },
+    /// Keep credentials that you have reviewed, and take the place of their creator
+    ///
+    /// This changes no secret. Replace a secret that a former admin may know, instead of adopting it.
+    #[command(after_help = "Examples:
+  holdfast credential adopt user bob carol
+  holdfast credential adopt grant 2")]
+    Adopt {
+        /// The kind, as `credential ls` shows it
+        kind: String,
+        /// The names or IDs, as `credential ls` shows them
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
     },
 }
 
 impl Credential {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let Self::Ls { orphaned } = self;
-        let mut all = context.all_pages(&CREDENTIALS, ())?;
-        all.retain(|it| it.is_orphaned || !orphaned);
-        let empty = if orphaned { "No orphaned credentials." } else { "No credentials but the admin token." };
-        let text = if all.is_empty() { empty.to_owned() } else { table(&all) };
-        output::done(context.json(), &all, &text)
+        match self {
+            Self::Ls { orphaned } => list(context, orphaned),
+            Self::Adopt { kind, names } => adopt(context, &kind, &names),
+        }
     }
+}
+
+fn list(context: &Context, only_orphaned: bool) -> Result<(), Failure> {
+    let mut all = context.all_pages(&CREDENTIALS, ())?;
+    all.retain(|it| it.is_orphaned || !only_orphaned);
+    let text = match (all.is_empty(), only_orphaned) {
+        (true, true) => "No orphaned credentials.".to_owned(),
+        (true, false) => "No credentials but the admin token.".to_owned(),
+        (false, true) => format!("{}\n{HOW_TO_REVIEW}", table(&all)),
+        (false, false) => table(&all),
+    };
+    output::done(context.json(), &all, &text)
+}
+
+fn adopt(context: &Context, kind: &str, names: &[String]) -> Result<(), Failure> {
+    let mut adopted = Vec::new();
+    for name in names {
+        let request = AdoptCredential { kind: kind.into(), name: name.clone() };
+        context.send(&ADOPT_CREDENTIAL, (), &request)?;
+        adopted.push(request);
+        // A later name may fail, so each success is printed at once.
+        if !context.json() {
+            output::line(&format!("The credential {kind} {name} is adopted."))?;
+        }
+    }
+    if context.json() { output::json(&adopted) } else { Ok(()) }
 }
 
 /// The effect of a removal on the credentials that others use.
@@ -72,11 +114,13 @@ impl Leftovers {
         };
         let revoked_join_tokens = before.iter().filter(is_revoked).map(|it| it.name.clone()).collect();
 
-        let was_orphaned = |it: &api::Credential| {
-            before.iter().any(|old| old.is_orphaned && old.kind == it.kind && old.name == it.name)
+        // A credential that was orphaned before is shown again if it has lost another link.
+        let is_affected = |it: &api::Credential| {
+            let old = before.iter().find(|old| old.kind == it.kind && old.name == it.name);
+            it.departed.len() > old.map_or(0, |old| old.departed.len())
         };
-        let doubtful = after.into_iter().filter(|it| it.is_orphaned || it.created_by.is_none());
-        let (orphaned, rest): (Vec<_>, Vec<_>) = doubtful.partition(|it| it.is_orphaned && !was_orphaned(it));
+        let (orphaned, rest): (Vec<_>, Vec<_>) =
+            after.into_iter().filter(|it| it.is_orphaned).partition(is_affected);
         let (unattributed_join_tokens, others): (Vec<_>, Vec<_>) =
             rest.into_iter().partition(|it| is_join_token(it) && it.created_by.is_none());
         Self { revoked_join_tokens, orphaned, unattributed_join_tokens, others_to_review: others.len() }
@@ -88,10 +132,7 @@ impl Leftovers {
             text += &format!("\nThese join tokens are revoked too: {}.", self.revoked_join_tokens.join(", "));
         }
         for (credentials, heading) in [
-            (
-                &self.orphaned,
-                "These credentials stay, although their creator is no longer an admin. Revoke those that you do not trust:",
-            ),
+            (&self.orphaned, "These credentials stay, although somebody behind them is no longer an admin:"),
             (
                 &self.unattributed_join_tokens,
                 "These join tokens still work, because their creator is unknown. Each gives full access:",
@@ -101,9 +142,12 @@ impl Leftovers {
                 text += &format!("\n\n{heading}\n{}", table(credentials));
             }
         }
+        if !self.orphaned.is_empty() || !self.unattributed_join_tokens.is_empty() {
+            text += &format!("\n{HOW_TO_REVIEW}");
+        }
         if self.others_to_review > 0 {
             text += &format!(
-                "\n\nOther credentials whose creator is unknown or has left: {}. `holdfast credential ls` lists them.",
+                "\n\nOther credentials whose creator is unknown or has left: {}. `holdfast credential ls --orphaned` lists them.",
                 self.others_to_review
             );
         }
@@ -118,11 +162,16 @@ pub fn creator_text(created_by: &Option<String>) -> String {
 
 fn table(credentials: &[api::Credential]) -> String {
     let row = |it: &api::Credential| {
-        let mark = if it.is_orphaned { " (orphaned)" } else { "" };
+        let adopter = it.adopted_by.as_ref().map(|name| format!(", adopted by {name}")).unwrap_or_default();
+        let mark = match it.departed.is_empty() {
+            false => format!(" (orphaned by {})", it.departed.join(", ")),
+            true if it.is_orphaned && it.created_by.is_some() => " (origin unknown)".into(),
+            true => String::new(),
+        };
         [
             it.kind.clone(),
             it.access.as_ref().map_or_else(|| it.name.clone(), |access| format!("{} ({access})", it.name)),
-            format!("{}{mark}", creator_text(&it.created_by)),
+            format!("{}{adopter}{mark}", creator_text(&it.created_by)),
             output::or_dash(it.created_ms.map(output::time)),
             it.revoke_command.clone(),
         ]

@@ -115,6 +115,7 @@ fn tables_match_their_snapshot() {
         "api-token show graphs",
         "api-token rm graphs",
         "credential ls",
+        "credential adopt user old",
         "ha show",
         "ha what-if beta",
         "ha disarm --for 2h",

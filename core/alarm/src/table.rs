@@ -287,9 +287,11 @@ codes! {
         is_leader_only: true,
     }
     LoginsFailing = "logins-failing", Warning after 0 s, Healthy {
-        title: "Many logins are failing",
-        impact: "Somebody may be guessing passwords. The attempts are slowed down, and no user is locked.",
-        advice: "find the `login-failed` entries in `holdfast events`, and block the address if you do not know it",
+        title: "Suspicious logins or joins are failing",
+        impact: "Somebody may be guessing passwords, or may have a leaked join token. Guesses are slowed down, and \
+            no user is locked.",
+        advice: "find the `login-failed` or `token-misused` entries in `holdfast events`, and block the address if \
+            you do not know it; expel a host that you have not added",
         is_leader_only: true,
     }
     DiskFilling = "disk-filling", Warning after 0 s, Healthy {

@@ -42,9 +42,11 @@ mod uptime;
 mod vms;
 mod volumes;
 
+pub use access::apply::tokens::{EndedJoinToken, Misuse};
 pub use access::apply::users::PeopleCommand;
+pub use access::chain::Chain;
 pub use access::command::*;
-pub use access::creators::{Creator, Credential, NewCredential};
+pub use access::creators::{Creator, Credential, NewCredential, Origin};
 pub use access::logouts::{ConsoleSession, Logouts};
 pub use access::people::*;
 pub use access::providers::LoginProvider;

@@ -142,6 +142,8 @@ pub struct ClusterMap {
     pub recent_boots: BTreeMap<String, Growing<crate::RecentBoot>>,
     /// The creators of credentials. An entry may outlive its credential, so use [`ClusterMap::creator_of`].
     pub creators: alloc::sync::Arc<BTreeMap<crate::Credential, Growing<crate::Creator>>>,
+    /// The last join tokens that were revoked or dropped after their use, oldest first.
+    pub ended_join_tokens: alloc::sync::Arc<alloc::vec::Vec<Growing<crate::EndedJoinToken>>>,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

@@ -48,7 +48,7 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     map.last_vm += ID_LEAP;
     map.last_task += ID_LEAP;
     map.next_host = map.next_host.saturating_add(HOST_LEAP);
-    map.tokens.clear();
+    map.end_join_tokens(|_, _, _| true);
     map.stop_update("the cluster was recovered");
     map.update.make_mut().attempt += LEAP;
 

@@ -17,7 +17,7 @@ const FOR_ADMINS: &[&str] = &[
     "admin-token-rotated", "api-token-created", "api-token-deleted", "backup-closed", "backup-opened",
     "backup-password-shown", "browser-refused", "chap-set", "code-requested", "console-opened", "data-read",
     "grant-added", "grant-removed", "logged-in", "logged-out", "login-failed", "login-link-created",
-    "login-policy-set",
+    "credential-adopted", "login-policy-set", "token-misused",
     "login-provider-added", "login-provider-changed", "login-provider-failed", "login-provider-removed",
     "login-without-role", "outcome-unknown", "password-set", "recovery-code-used", "request-failed",
     "request-refused", "request-succeeded", "token-created", "token-deleted", "totp-set", "user-added",

@@ -8,7 +8,7 @@ use holdfast_types::{DiskId, HostId, Size};
 /// A change to hosts, disks, pools, networks or tasks.
 #[derive(Clone, Debug)]
 pub enum ClusterAction {
-    HostJoined { host: HostId, name: String, is_tie_breaker: bool },
+    HostJoined { host: HostId, name: String, is_tie_breaker: bool, token: JoinTokenName },
     DefaultCopiesRose { copies: u8, outgrown: usize },
     HostRemoved { host: HostId, name: String },
     HostRenamed { host: HostId, from: String, to: String },
@@ -51,9 +51,9 @@ impl ClusterAction {
                 "default-copies-rose",
                 format!("new volumes now get {copies} copies; existing volumes that keep fewer: {outgrown}"),
             ),
-            Self::HostJoined { host, name, is_tie_breaker } => {
+            Self::HostJoined { host, name, is_tie_breaker, token } => {
                 let role = if is_tie_breaker { " as a tie-breaker" } else { "" };
-                info("host-joined", format!("{name} was admitted{role}")).about("host", host)
+                info("host-joined", format!("{name} was admitted{role} with {token}")).about("host", host)
             }
             Self::HostRemoved { host, name } => {
                 info("host-removed", format!("{name} and its disks were removed")).about("host", host)
@@ -357,6 +357,19 @@ impl BackupAction {
     }
 }
 
+/// A join token's ID, and its creator if that is known.
+#[derive(Clone, Debug)]
+pub struct JoinTokenName {
+    pub id: String,
+    pub creator: Option<String>,
+}
+
+impl core::fmt::Display for JoinTokenName {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        write!(f, "join token {} of {}", self.id, self.creator.as_deref().unwrap_or("an unknown creator"))
+    }
+}
+
 /// A change to credentials, or a login. No variant may hold a secret.
 #[derive(Clone, Debug)]
 pub enum AccessAction {
@@ -366,7 +379,9 @@ pub enum AccessAction {
     JoinTokenCreated { id: String },
     JoinTokenDeleted { id: String },
     TrustResetStarted,
-    HostRejoined { name: String },
+    HostRejoined { name: String, token: JoinTokenName },
+    JoinTokenMisused { token: JoinTokenName, used_by: Option<String> },
+    CredentialAdopted { kind: String, name: String, departed: alloc::vec::Vec<String> },
     CertificateInstalled { name: String, until: String },
     CertificateRemoved { name: String },
     ProviderSet { name: String, issuer: String, is_new: bool },
@@ -392,7 +407,22 @@ impl AccessAction {
             Self::TrustResetStarted => {
                 info("trust-reset", "a trust reset was started, and all tokens were revoked")
             }
-            Self::HostRejoined { name } => info("host-rejoined", format!("{name} rejoined with a new key")),
+            Self::HostRejoined { name, token } => {
+                info("host-rejoined", format!("{name} rejoined with a new key and {token}"))
+            }
+            Self::JoinTokenMisused { token, used_by } => {
+                let fate =
+                    used_by.map_or("was revoked".into(), |host| format!("has already admitted {host}"));
+                warning("token-misused", format!("a join was refused, because {token} {fate}"))
+            }
+            Self::CredentialAdopted { kind, name, departed } => {
+                let left = if departed.is_empty() {
+                    String::new()
+                } else {
+                    format!(" from {}", departed.join(", "))
+                };
+                info("credential-adopted", format!("the credential {kind} {name} was adopted{left}"))
+            }
             Self::JoinTokenCreated { id } => info("token-created", format!("join token {id} was created")),
             Self::JoinTokenDeleted { id } => info("token-deleted", format!("join token {id} was revoked")),
             Self::CertificateInstalled { name, until } => info(

@@ -23,7 +23,7 @@ mod vm;
 
 pub use alarm::AlarmEvent;
 pub use audience::Audience;
-pub use audit::{AccessAction, BackupAction, ClusterAction, SnapshotAction, VolumeAction};
+pub use audit::{AccessAction, BackupAction, ClusterAction, JoinTokenName, SnapshotAction, VolumeAction};
 pub use control::{DatabaseEvent, Exclusion, LeaderEvent, MemberEvent, RAFT_STATE_LOST};
 pub use entry::{Entry, EventLevel, Hosts, Object};
 pub use host::{HostEvent, Liveness};

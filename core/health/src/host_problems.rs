@@ -41,6 +41,8 @@ pub struct HostFacts {
     pub missing_shards: u8,
     /// The user and source of the last failed login, if many have failed recently.
     pub failed_login: Option<String>,
+    /// The ID and source of a spent or revoked join token that was used recently.
+    pub misused_token: Option<String>,
 }
 
 /// Returns the problems that follow from the hosts' reports.
@@ -95,9 +97,11 @@ pub fn hosts(map: &ClusterMap, hosts: &[HostFacts], now: UnixSeconds) -> Vec<Pro
 
     let logins = hosts.iter().filter_map(|host| {
         let name = map.host_name(host.host);
-        let last = host.failed_login.as_ref()?;
-        let what = format!("many logins have failed on {name}, the last {last}");
-        Some(Problem::new(Code::LoginsFailing, subject(host.host), what))
+        let join = |token| format!("{name} has refused the spent or revoked join token {token}");
+        let login = |last| format!("many logins have failed on {name}, the last {last}");
+        let all =
+            Vec::from_iter(host.misused_token.iter().map(join).chain(host.failed_login.iter().map(login)));
+        (!all.is_empty()).then(|| Problem::new(Code::LoginsFailing, subject(host.host), all.join("; ")))
     });
 
     clocks.chain(logins).chain(drifting).chain(threads).chain(certificates).chain(listeners).collect()
@@ -203,6 +207,7 @@ mod tests {
             listen_error: None,
             lacks_time_server: false,
             failed_login: None,
+            misused_token: None,
             missing_shards: 0,
             host: HostId(host_id),
             clock_ms,

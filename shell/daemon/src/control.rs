@@ -7,7 +7,8 @@
 use crate::stop;
 use anyhow::Context;
 use holdfast_cluster::{
-    ClusterMap, CommandResult, Creator, Format, NewCredential, NewHost, TokenHash, UnixSeconds,
+    AccessCommand, ClusterMap, Command, CommandResult, Creator, Credential, Format, NewCredential, NewHost,
+    TokenHash, UnixSeconds,
 };
 use holdfast_consensus::{Director, DirectorConfig};
 use holdfast_control::access::token_sync;
@@ -343,7 +344,15 @@ async fn first_run(shared: &Shared, bootstrap: &Bootstrap) -> anyhow::Result<()>
     let hash = TokenHash(hash.context("bootstrap.json: invalid token hash")?);
     let expires = UnixSeconds(token_expires_ms / 1000);
     let creator = Creator::named("holdfast init", holdfast_control::unix_seconds());
-    let format = shared.newest_map().await.format;
-    shared.propose_until_done(NewCredential::JoinToken { hash, expires }.command(format, creator)).await?;
+    let map = shared.newest_map().await;
+    let token = NewCredential::JoinToken { hash, expires };
+    shared.propose_until_done(token.command(map.format, creator.clone())).await?;
+
+    // No join token has admitted this host, so its key would count as orphaned.
+    let credential = Credential::Host(shared.host);
+    if map.format >= Format::V0_2 && map.creator_of(&credential).is_none() {
+        let command = AccessCommand::SetCreator { credential, old: None, new: creator.into() };
+        shared.propose_until_done(Command::Access(command)).await?;
+    }
     Ok(())
 }

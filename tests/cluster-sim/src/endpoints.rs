@@ -13,6 +13,7 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
         "POST /login-providers", "PATCH /login-providers/{provider}", "DELETE /login-providers/{provider}",
         "PUT /me/password", "POST /me/totp-secret", "POST /me/totp/enable", "POST /me/totp/disable",
         "PUT /certificate", "DELETE /certificate", "PUT /login-policy", "DELETE /join-tokens/{token}",
+        "POST /credentials/adopt",
     ]),
     ("They would hide or invent the messages that the checks demand.", &[
         "PATCH /alarm-targets/{target}", "DELETE /alarm-targets/{target}", "POST /alarm-targets/{target}/test",

@@ -87,6 +87,7 @@ fn sessions_end_with_their_grant_user_password_or_logout() {
     assert!(login(&["--fingerprint", &"0".repeat(64)]).unwrap_err().contains("different clusters"));
     login(&["--fingerprint", cluster.json(1, &["trust", "show"])["authority"].as_str().unwrap()]).unwrap();
 
+    assert!(bob(&["web-console"]).unwrap_err().contains(":7402 and log in there"));
     assert!(bob(&["pool", "create", "fast"]).unwrap_err().contains("needs the role admin"));
     cluster.cli(1, &["grant", "add", "--user", "bob", "--role", "admin"]);
     bob(&["pool", "create", "fast"]).unwrap();
@@ -128,7 +129,9 @@ fn a_removed_admin_keeps_no_join_token_and_a_required_second_factor_locks_nobody
     add(&cluster, "alice", "admin");
     let alice = session(&cluster, 1, log_in(&cluster, 1, "alice", ""));
     let [revoked, kept] = [(); 2].map(|()| alice.send("POST", "/v1/join-tokens", json!({})));
-    alice.send("POST", "/v1/api-tokens", json!({"name": "prometheus", "role": "admin"}));
+    let script = alice.send("POST", "/v1/api-tokens", json!({"name": "prometheus", "role": "admin"}));
+    let script = session(&cluster, 1, script);
+    let indirect = script.send("POST", "/v1/join-tokens", json!({}));
     alice.send("POST", "/v1/users", json!({"name": "bob", "role": "admin", "password": PASSWORD}));
 
     let text = |value: &Value| value.as_str().expect("a text").to_owned();
@@ -143,15 +146,29 @@ fn a_removed_admin_keeps_no_join_token_and_a_required_second_factor_locks_nobody
     };
     assert_eq!(cluster.cli(1, &["join-token", "ls"]).matches("alice").count(), 2);
     cluster.cli(1, &["join-token", "rm", &text(&revoked["id"]), "--yes"]);
+    // An earlier refusal from the same address does not hide the use of the token.
+    assert_eq!(stranger(&cluster, 1).send("POST", "/v1/join-tokens", json!({}))["status"], 401);
     let said = paste(&revoked);
     assert!(said.contains("arguments: join - --addr") && said.contains("not known"), "{said}");
+    let misuse = wait_for("the event", LIMIT, || cluster.events("token-misused").pop());
+    assert!(text(&misuse["message"]).contains(&format!("{} of alice was revoked", text(&revoked["id"]))));
+    cluster.wait_alarm(1, "logins-failing", &text(&revoked["id"]));
 
     let said = cluster.cli(1, &["user", "rm", "alice", "--yes"]);
     for expected in [&*text(&kept["id"]), "api-token rm prometheus", "user rm bob", "grant rm 2"] {
         assert!(said.contains(expected), "{expected}: {said}");
     }
-    assert!(paste(&kept).contains("not known"));
-    assert_eq!(cluster.json(1, &["credential", "ls", "--orphaned"]).as_array().map(Vec::len), Some(3));
+    assert!(paste(&kept).contains("not known") && paste(&indirect).contains("not known"));
+    let orphans = || cluster.json(1, &["credential", "ls", "--orphaned"]).as_array().map(Vec::len);
+    assert_eq!(orphans(), Some(3));
+
+    // Her token cannot clear an entry, but root can.
+    let own =
+        script.send("POST", "/v1/credentials/adopt", json!({"kind": "api-token", "name": "prometheus"}));
+    assert!(text(&own["detail"]).contains("own access is orphaned"), "{own}");
+    cluster.cli(1, &["credential", "adopt", "user", "bob"]);
+    assert_eq!(orphans(), Some(2));
+    assert!(cluster.cli(1, &["credential", "ls"]).contains("alice, adopted by local-admin"));
 
     // The demand reaches an open session, and a new login gets no further.
     let open = session(&cluster, 1, log_in(&cluster, 1, "bob", ""));

@@ -48,6 +48,12 @@ pub enum AccessCommand {
     Issue { new: crate::NewCredential, creator: Growing<crate::Creator> },
     /// Revokes a join token, whether it is spent or not. A retry succeeds.
     DeleteJoinToken { hash: TokenHash },
+    /// Replaces the creator `old` of an existing credential. See [`crate::Creator::adopt`].
+    SetCreator {
+        credential: crate::Credential,
+        old: Option<Growing<crate::Creator>>,
+        new: Growing<crate::Creator>,
+    },
 }
 
 impl AccessCommand {
@@ -66,7 +72,7 @@ impl AccessCommand {
             Self::DeleteApiToken { .. } | Self::DeleteAllApiTokens | Self::RemoveLoginProvider { .. } => {
                 Handling::once(Format::FIRST)
             }
-            Self::DeleteJoinToken { .. } => Handling::idempotent(Format::V0_2),
+            Self::DeleteJoinToken { .. } | Self::SetCreator { .. } => Handling::idempotent(Format::V0_2),
             Self::Issue { new, .. } => new.handling(),
             Self::Trust(command) => command.handling(),
             Self::People(command) => command.handling(),
@@ -95,6 +101,7 @@ impl AccessCommand {
             Self::Trust(command) => command.apply(map),
             Self::CreateJoinToken { hash, expires } => tokens::create(map, hash, expires),
             Self::Issue { new, creator } => creators::issue(map, new, creator),
+            Self::SetCreator { credential, old, new } => creators::set(map, credential, old, new),
             Self::DeleteJoinToken { hash } => tokens::delete(map, hash),
             Self::RotateAdminToken { hash } => tokens::rotate_admin(map, hash),
             Self::CreateApiToken(token) => access::create_token(map, token),

@@ -3,13 +3,14 @@
 //! A single table serves all kinds, because the records of join tokens, grants and the CHAP account cannot grow. A
 //! credential has no recorded creator if it was created before format 55.
 //!
-//! A join token ends with its creator's access. All other credentials stay, and count as orphaned.
+//! A join token ends when anybody in its [`Chain`] loses access. All other credentials stay, and count as orphaned until an
+//! admin adopts them.
 
 use crate::apply::{Changed, Outcome};
 use crate::format::{Format, Handling};
 use crate::{
-    AccessCommand, ApiToken, Chap, ClusterMap, Command, CommandError, Grant, GrantId, LoginProvider,
-    PasswordHash, PeopleCommand, Person, Role, SessionCommand, TokenHash, UserId,
+    AccessCommand, ApiToken, Chain, Chap, ClusterMap, Command, CommandError, Grant, GrantId, LoginProvider,
+    PasswordHash, PeopleCommand, Person, Role, SessionCommand, SingleResult, TokenHash, UserId,
 };
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -23,43 +24,94 @@ pub enum Credential {
     JoinToken(TokenHash),
     ApiToken(String),
     User(UserId),
-    /// A password that an admin has reset, until its user changes it.
+    /// A password that an admin has reset. A change by its user proves nothing, because the admin can make it too.
     Password(UserId),
     Grant(GrantId),
     LoginProvider(String),
     Chap,
-    /// The key of a host that a join token has admitted.
+    /// The key of a host.
     Host(HostId),
 }
 
-/// The creator of a credential, and the time of the creation.
+/// The creator of a credential, and the time of the creation. An admin who adopts the credential takes this place.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Creator {
     /// The creator's name in events.
     pub actor: String,
     pub at: UnixSeconds,
-    /// The person who was logged in, or else the person behind `token`.
+    /// The person who was logged in.
     pub person: Option<Person>,
     /// The named API token that the creator has used.
     pub token: Option<TokenHash>,
+    /// The creator, and all who have given access to the creator. `apply` computes it, and ignores a proposer's value.
+    pub chain: Chain,
+    /// The first creator, if the credential was adopted.
+    pub adopted_from: Option<Origin>,
+}
+
+/// The first creator of a credential, as far as it is known.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    pub actor: Option<String>,
+    pub at: Option<UnixSeconds>,
 }
 
 /// A credential to be created. The order of variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NewCredential {
-    JoinToken { hash: TokenHash, expires: UnixSeconds },
+    JoinToken {
+        hash: TokenHash,
+        expires: UnixSeconds,
+    },
     ApiToken(Growing<ApiToken>),
-    User { name: String, password: Option<PasswordHash>, roles: Vec<(Role, Option<String>)> },
-    Password { user: Person, password: PasswordHash, remove_totp: bool },
+    User {
+        name: String,
+        password: Option<PasswordHash>,
+        roles: Vec<(Role, Option<String>)>,
+    },
+    Password {
+        user: Person,
+        password: PasswordHash,
+        remove_totp: bool,
+    },
     Grant(Grant),
     LoginProvider(Growing<LoginProvider>),
-    Chap { chap: Chap, disconnect: bool },
+    Chap {
+        chap: Chap,
+        disconnect: bool,
+    },
+    /// New settings for a provider. They decide who can log in, so their author joins the provider's chain.
+    ProviderSettings {
+        old: Growing<LoginProvider>,
+        new: Growing<LoginProvider>,
+    },
 }
 
 impl Creator {
     /// Returns a creator who is neither a person nor a named token, such as root on a host.
     pub fn named(actor: &str, at: UnixSeconds) -> Self {
-        Self { actor: actor.into(), at, person: None, token: None }
+        Self {
+            actor: actor.into(),
+            at,
+            person: None,
+            token: None,
+            chain: Chain::default(),
+            adopted_from: None,
+        }
+    }
+
+    /// Returns the first creator, whether or not the credential was adopted since.
+    pub fn origin(&self) -> Origin {
+        let own = || Origin { actor: Some(self.actor.clone()), at: Some(self.at) };
+        self.adopted_from.clone().unwrap_or_else(own)
+    }
+
+    /// Returns the command with which this creator adopts a credential of `map`.
+    pub fn adopt(self, map: &ClusterMap, credential: Credential) -> Command {
+        let old = map.creator_of(&credential).cloned();
+        let adopted_from = Some(old.as_ref().map(Self::origin).unwrap_or_default());
+        let new = Self { adopted_from, ..self }.into();
+        Command::Access(AccessCommand::SetCreator { credential, old: old.map(Into::into), new })
     }
 }
 
@@ -74,9 +126,11 @@ impl NewCredential {
 
     pub(crate) fn handling(&self) -> Handling {
         match self {
-            Self::JoinToken { .. } | Self::ApiToken(_) | Self::LoginProvider(_) | Self::Chap { .. } => {
-                Handling::idempotent(Format::V0_2)
-            }
+            Self::JoinToken { .. }
+            | Self::ApiToken(_)
+            | Self::LoginProvider(_)
+            | Self::ProviderSettings { .. }
+            | Self::Chap { .. } => Handling::idempotent(Format::V0_2),
             Self::User { .. } | Self::Password { .. } | Self::Grant(_) => Handling::once(Format::V0_2),
         }
     }
@@ -96,6 +150,9 @@ impl NewCredential {
             }
             Self::Grant(grant) => people(PeopleCommand::AddGrant(grant)),
             Self::LoginProvider(new) => Command::Access(AccessCommand::PutLoginProvider { old: None, new }),
+            Self::ProviderSettings { old, new } => {
+                Command::Access(AccessCommand::PutLoginProvider { old: Some(old), new })
+            }
             Self::Chap { chap, disconnect } => {
                 Command::Session(SessionCommand::SetChap { chap: Some(chap), disconnect })
             }
@@ -109,7 +166,9 @@ impl NewCredential {
             Self::ApiToken(token) => Credential::ApiToken(token.name.clone()),
             Self::User { name, .. } => Credential::User(map.people.user_named(name)?.id),
             Self::Password { user: Person::Local { id, .. }, .. } => Credential::Password(*id),
-            Self::LoginProvider(provider) => Credential::LoginProvider(provider.name.clone()),
+            Self::LoginProvider(new) | Self::ProviderSettings { new, .. } => {
+                Credential::LoginProvider(new.name.clone())
+            }
             Self::Chap { .. } => Credential::Chap,
             Self::Password { .. } | Self::Grant(_) => return None,
         })
@@ -132,20 +191,18 @@ impl ClusterMap {
         all.extend(self.people.grants.keys().copied().map(Credential::Grant));
         all.extend(self.login_providers.keys().cloned().map(Credential::LoginProvider));
         all.extend(self.chap.as_ref().map(|_| Credential::Chap));
+        all.extend(self.hosts.keys().copied().map(Credential::Host).filter(|it| self.has_credential(it)));
         all.into_iter()
     }
 
-    /// Returns true if the creator's API token is revoked, or if the person behind the credential is no longer an admin.
-    pub fn is_orphaned(&self, creator: &Creator) -> bool {
-        let is_admin = |person: &Person| match person {
-            // A new password ends a user's login, but the user has not left.
-            Person::Local { id, .. } => {
-                self.people.users.get(id).is_some_and(|user| self.people.is_admin(&user.person()))
-            }
-            Person::Provided { .. } => self.people.is_admin(person),
-        };
-        let has_token = creator.token.is_none_or(|hash| self.api_token_with(hash).is_some());
-        !has_token || !creator.person.as_ref().is_none_or(is_admin)
+    /// Returns true unless everybody behind the credential is known and is still an admin.
+    pub fn is_orphaned(&self, credential: &Credential) -> bool {
+        !self.creator_of(credential).is_some_and(|creator| creator.chain.is_sound(self))
+    }
+
+    /// Returns true unless the creator relies on an orphaned credential. A former admin could otherwise clear her own traces.
+    pub fn may_adopt(&self, creator: &Creator) -> bool {
+        self.still_admits(creator) && Chain::behind(self, creator).is_sound(self)
     }
 
     /// Returns true if the token or login with which the creator has acted still gives full access.
@@ -156,7 +213,7 @@ impl ClusterMap {
         }
     }
 
-    fn api_token_with(&self, hash: TokenHash) -> Option<&ApiToken> {
+    pub(super) fn api_token_with(&self, hash: TokenHash) -> Option<&ApiToken> {
         self.api_tokens.values().map(|token| &**token).find(|token| token.hash == hash)
     }
 
@@ -179,50 +236,78 @@ pub(crate) fn issue(map: &mut ClusterMap, new: NewCredential, mut creator: Growi
     if !map.still_admits(&creator) {
         return Err(CommandError::UserChanged);
     }
-    // A person must not hide behind a token of their own.
-    if let Some(token) = creator.token.and_then(|hash| map.api_token_with(hash)) {
-        let of_token = map.creator_of(&Credential::ApiToken(token.name.clone()));
-        creator.make_mut().person = of_token.and_then(|it| it.person.clone());
-    }
+    // The chain comes first, because the command may replace one of the creator's own credentials.
+    creator.make_mut().chain = Chain::behind(map, &creator);
 
     let last_grant = map.people.last_grant;
     let (result, changed) = crate::apply::route(map, new.clone().without_creator(creator.at))?;
-    if changed == Changed::Yes {
-        let grants = (last_grant.0..map.people.last_grant.0).map(|id| Credential::Grant(GrantId(id + 1)));
-        for credential in grants.chain(new.name_in(map)) {
-            Arc::make_mut(&mut map.creators).insert(credential, creator.clone());
-        }
+    if changed == Changed::No {
+        return Ok((result, changed));
+    }
+
+    let grants = (last_grant.0..map.people.last_grant.0).map(|id| Credential::Grant(GrantId(id + 1)));
+    for credential in grants.chain(new.name_in(map)) {
+        let entry = match new {
+            NewCredential::ProviderSettings { .. } => {
+                let Some(mut first) = map.creator_of(&credential).cloned() else { continue };
+                first.chain.extend(map, &creator.chain);
+                first.into()
+            }
+            _ => creator.clone(),
+        };
+        Arc::make_mut(&mut map.creators).insert(credential, entry);
     }
     Ok((result, changed))
 }
 
-/// Records the creator of a join token as that of the host's key.
-pub(crate) fn pass_to_host(map: &mut ClusterMap, token: TokenHash, host: HostId, now: UnixSeconds) {
-    if let Some(creator) = map.creator_of(&Credential::JoinToken(token)) {
-        let creator = Creator { at: now, ..creator.clone() };
-        Arc::make_mut(&mut map.creators).insert(Credential::Host(host), creator.into());
+/// Replaces the creator `old`. Fails if the credential has changed meanwhile, because nobody has reviewed that change.
+pub(crate) fn set(
+    map: &mut ClusterMap,
+    credential: Credential,
+    old: Option<Growing<Creator>>,
+    mut new: Growing<Creator>,
+) -> Outcome {
+    if !map.may_adopt(&new) {
+        return Err(CommandError::UserChanged);
     }
+    new.make_mut().chain = Chain::behind(map, &new);
+
+    let known = map.creator_of(&credential);
+    if known == Some(&*new) {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    if known != old.as_deref() || !map.has_credential(&credential) {
+        return Err(CommandError::MapChanged);
+    }
+    Arc::make_mut(&mut map.creators).insert(credential, new);
+    Ok((SingleResult::Done, Changed::Yes))
 }
 
-pub(crate) fn forget(map: &mut ClusterMap, credential: &Credential) {
+/// Records the creator of a join token as that of the host's key. If it is unknown, so is the creator of the key.
+pub(crate) fn pass_to_host(map: &mut ClusterMap, token: TokenHash, host: HostId, now: UnixSeconds) {
+    let Some(creator) = map.creator_of(&Credential::JoinToken(token)) else {
+        return forget(map, &Credential::Host(host));
+    };
+    let creator = Creator { at: now, adopted_from: None, ..creator.clone() };
+    Arc::make_mut(&mut map.creators).insert(Credential::Host(host), creator.into());
+}
+
+fn forget(map: &mut ClusterMap, credential: &Credential) {
     if map.creators.contains_key(credential) {
         Arc::make_mut(&mut map.creators).remove(credential);
     }
 }
 
-/// Revokes the join tokens whose creator has lost access, and drops the creators of all credentials that are gone.
+/// Revokes the join tokens that have lost a link of their chain, and drops the creators of all credentials that are gone.
 ///
 /// It follows every change of access, so that no way of removing an admin can leave a join token behind.
 pub(crate) fn sweep(map: &mut ClusterMap) {
-    let has_ended = |(credential, creator): &(&Credential, &Growing<Creator>)| match credential {
-        Credential::JoinToken(_) if !map.still_admits(creator) => true,
-        _ => !map.has_credential(credential),
-    };
-    let ended = Vec::from_iter(map.creators.iter().filter(has_ended).map(|(it, _)| it.clone()));
-    for credential in ended {
-        if let Credential::JoinToken(hash) = &credential {
-            map.tokens.remove(hash);
-        }
+    map.end_join_tokens(|map, hash, _| {
+        let creator = map.creator_of(&Credential::JoinToken(hash));
+        creator.is_some_and(|it| !map.still_admits(it) || it.chain.has_broken(map))
+    });
+    let gone = Vec::from_iter(map.creators.keys().filter(|it| !map.has_credential(it)).cloned());
+    for credential in gone {
         forget(map, &credential);
     }
 }

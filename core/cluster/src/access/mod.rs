@@ -1,6 +1,7 @@
 //! Access to the cluster: users, join tokens, API tokens, the certificate, and retried requests.
 
 pub(crate) mod apply;
+pub(crate) mod chain;
 pub(crate) mod command;
 pub(crate) mod creators;
 pub(crate) mod logouts;

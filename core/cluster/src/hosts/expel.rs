@@ -34,7 +34,7 @@ pub(crate) fn expel(map: &mut ClusterMap, host: HostId, accept_loss: bool, now: 
     entry.service = HostService::default();
     // The expelled host may still receive this command, so a later command must set the new admin token.
     map.admin_token = Some(TokenHash::REVOKED);
-    map.tokens.clear();
+    map.end_join_tokens(|_, _, _| true);
     map.people.make_mut().revoke_secrets();
     crate::access::providers::forget_secrets(map);
     // The entries stay, because they may show what the intruder did.

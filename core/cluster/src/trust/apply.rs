@@ -28,7 +28,7 @@ pub(super) fn begin(
     lock_out(map, without, voters)?;
     map.admin_token = Some(no_token);
     crate::access::providers::forget_secrets(map);
-    map.tokens.clear();
+    map.end_join_tokens(|_, _, _| true);
     map.api_tokens.clear();
     map.people.make_mut().revoke_secrets();
     let trust = map.trust.make_mut();

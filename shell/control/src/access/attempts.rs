@@ -55,11 +55,16 @@ pub struct Attempts {
     wrong_codes: BTreeMap<String, VecDeque<Instant>>,
     /// The last wrong code of a user who has too many.
     guessed_code: Option<(Instant, String)>,
+    /// The last use of a spent or revoked join token, with its ID and source in words.
+    misused_token: Option<(Instant, String)>,
+}
+
+fn source(from: Option<IpAddr>) -> String {
+    from.map_or_else(|| "the local socket".into(), |from| from.to_string())
 }
 
 fn describe(user: Option<&str>, from: Option<IpAddr>) -> String {
-    let from = from.map_or_else(|| "the local socket".into(), |from| from.to_string());
-    format!("as {} from {from}", user.unwrap_or("an unknown user"))
+    format!("as {} from {}", user.unwrap_or("an unknown user"), source(from))
 }
 
 impl Attempts {
@@ -112,6 +117,17 @@ impl Attempts {
             let text = format!("{}, with the right password but a wrong code", describe(Some(user), from));
             self.guessed_code = Some((now, text));
         }
+    }
+
+    /// Notes the use of a spent or revoked join token. A single use raises the alarm.
+    pub fn note_misused_token(&mut self, now: Instant, id: &str, from: Option<IpAddr>) {
+        self.misused_token = Some((now, format!("{id} from {}", source(from))));
+    }
+
+    /// Returns the ID and source of the last misused join token, while it is recent.
+    pub fn misused_token(&self, now: Instant) -> Option<String> {
+        let recent = self.misused_token.as_ref().filter(|(at, _)| now.duration_since(*at) < ALARM_PERIOD);
+        recent.map(|(_, text)| text.clone())
     }
 
     /// Returns the user and source of the last failure, while there are enough failures for the alarm.

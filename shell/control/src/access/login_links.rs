@@ -70,11 +70,13 @@ impl Links {
         session_key: &str,
     ) -> Result<LoginLink, ApiError> {
         if caller.session_until.is_some() {
-            // Refuse to create a login link from a console session. Otherwise a session could renew itself
-            // indefinitely.
-            let what = "a web console session cannot create login links";
-            return Err(ApiError::new(ErrorKind::Forbidden, what)
-                .hint("run `holdfast web-console` on a host to get a link"));
+            // A session could otherwise renew itself indefinitely.
+            let what = format!("{} is logged in, and a login cannot create login links", caller.who);
+            let hint = match caller.login {
+                Some(_) => format!("open {} and log in there", console_url(certificate, api)),
+                None => "run `holdfast web-console` on a host to get a link".into(),
+            };
+            return Err(ApiError::new(ErrorKind::Forbidden, what).hint(hint));
         }
 
         let role = asked.role.unwrap_or(caller.role());

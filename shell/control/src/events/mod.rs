@@ -16,9 +16,9 @@ use holdfast_director::MoverStep;
 use holdfast_director::vms::PlannedStart;
 use holdfast_engine::{EngineEvent, FrontEndKind};
 use holdfast_events::{
-    AlarmEvent, ConnectionEvent, CopyEvent, DatabaseEvent, DiskEvent, DiskRecovery, Entry, Event, EventLevel,
-    Exit, HostEvent, Hosts, LeaderEvent, LoginFault, Object, Outcome, PathChange, PeopleAction, RebuildCause,
-    RelayCause, RequestEvent, StallEvent, VmEvent,
+    AccessAction, AlarmEvent, ConnectionEvent, CopyEvent, DatabaseEvent, DiskEvent, DiskRecovery, Entry,
+    Event, EventLevel, Exit, HostEvent, Hosts, JoinTokenName, LeaderEvent, LoginFault, Object, Outcome,
+    PathChange, PeopleAction, RebuildCause, RelayCause, RequestEvent, StallEvent, VmEvent,
 };
 use holdfast_health::{format_packet_loss, unplaced_problems};
 use holdfast_liveness::{Liveness, PathEvent, PathFault};
@@ -48,6 +48,10 @@ pub struct Events {
     repeated_actions: Arc<Mutex<Repeats>>,
     /// The source of the hosts' names. `holdfast recover` has none.
     map: Option<watch::Receiver<Arc<ClusterMap>>>,
+}
+
+fn stranger(from: Option<IpAddr>) -> Caller {
+    Caller { who: "a stranger".into(), from, ..Caller::default() }
 }
 
 impl Events {
@@ -92,8 +96,7 @@ impl Events {
     pub fn audit_request(&self, caller: Option<&Caller>, from: Option<IpAddr>, event: RequestEvent) {
         let outcome = event.outcome.clone();
         let Some(caller) = caller else {
-            let stranger = Caller { who: "a stranger".into(), from, ..Caller::default() };
-            let entry = self.describe_action(&stranger, event.into());
+            let entry = self.describe_action(&stranger(from), event.into());
             return self.count_action(Topic::RefusedAddress(from.map(network_of)), entry);
         };
 
@@ -106,6 +109,13 @@ impl Events {
             Outcome::Changed | Outcome::Read | Outcome::Unknown => return self.append_action(entry),
         };
         self.count_action(topic, entry);
+    }
+
+    /// Logs the use of a spent or revoked join token. Repeats are counted for each token, so no other refusal can hide it.
+    pub fn join_token_misused(&self, from: Option<IpAddr>, token: JoinTokenName, used_by: Option<String>) {
+        let topic = Topic::JoinToken(token.id.clone());
+        let event = AccessAction::JoinTokenMisused { token, used_by };
+        self.count_action(topic, self.describe_action(&stranger(from), event.into()));
     }
 
     /// Logs a failed login. Strangers can cause any number of these, so repeats are only counted.

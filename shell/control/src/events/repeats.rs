@@ -52,6 +52,8 @@ pub(crate) enum Topic {
     RefusedCaller(Option<String>),
     /// The refused requests of strangers at an address. `None` stands for all beyond `MAX_REFUSED_ADDRESSES`.
     RefusedAddress(Option<IpAddr>),
+    /// The uses of a spent or revoked join token, by its ID. Only a token that the cluster has issued gets a topic.
+    JoinToken(String),
     Resync(DiskId),
     ResyncDiffers(DiskId),
     Superseded,

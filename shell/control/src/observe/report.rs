@@ -54,6 +54,9 @@ pub struct Condition {
     pub missing_shards: u8,
     /// The user and source of the last failed login, if many have failed recently.
     pub failed_login: Option<String>,
+    /// The ID and source of a spent or revoked join token that was used recently.
+    #[serde(default)]
+    pub misused_token: Option<String>,
 }
 
 /// Asks hosts for their sessions, VM processes and other current work.
@@ -74,6 +77,7 @@ pub(crate) fn condition(shared: &Shared, listeners: &Listeners, attempts: &Attem
         missing_shards: shards.saturating_sub(shared.engine.shards),
         listen_error: listeners.error(&shared.config),
         failed_login: attempts.alarming_failure(std::time::Instant::now()),
+        misused_token: attempts.misused_token(std::time::Instant::now()),
         clock_ms: unix_ms(),
         certificate_ends,
     }

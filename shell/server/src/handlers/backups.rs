@@ -79,10 +79,11 @@ fn target(name: &str, target: &cluster::BackupTarget) -> BackupTarget {
     }
 }
 
+/// Returns a random password for a repository. Its prefix lets `holdfast collect` redact it wherever it stands.
 fn new_password() -> String {
     let mut random = [0; 16];
     holdfast_net::pin::random(&mut random);
-    format!("{:032x}", u128::from_be_bytes(random))
+    format!("holdfast-backup-{:032x}", u128::from_be_bytes(random))
 }
 
 impl Context {

@@ -1,17 +1,22 @@
-//! Records the caller as the creator of a new credential, and lists all credentials with their creators.
+//! Records the caller as the creator of a new credential, lists all credentials with their creators, and adopts them.
 
 use crate::context::Context;
 use crate::routes::{Routes, no_longer_valid};
-use holdfast_api::ApiError;
-use holdfast_api::credentials::{self as api, CREDENTIALS, JOIN_TOKEN_KIND};
+use holdfast_api::credentials::{
+    self as api, ADOPT_CREDENTIAL, AdoptCredential, CREDENTIALS, JOIN_TOKEN_KIND,
+};
 use holdfast_api::list::{List, ListQuery};
+use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Creator, Credential, Format, NewCredential, UnixSeconds};
 use holdfast_control::callers::token_id;
 use holdfast_control::unix_seconds;
+use holdfast_events::AccessAction;
 use std::sync::Arc;
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&CREDENTIALS, |ask| ask.host.credentials(ask.query))
+    routes
+        .on(&CREDENTIALS, |ask| ask.host.credentials(ask.query))
+        .on(&ADOPT_CREDENTIAL, |ask| ask.host.adopt_credential(ask.body))
 }
 
 impl Context {
@@ -20,19 +25,46 @@ impl Context {
         // This also brings the map up to date, whose format decides whether the creator is recorded.
         self.confirm_caller().await?;
         let map = self.shared.map();
+        self.propose(new.command(map.format, self.as_creator(&map)?)).await?;
+        Ok(self.newest_map().await)
+    }
 
+    fn as_creator(&self, map: &ClusterMap) -> Result<Creator, ApiError> {
         let caller = self.caller();
         let hash_of = |id: &String| {
             let mut hashes = map.api_tokens.values().map(|token| token.hash);
             hashes.find(|hash| token_id(&hash.0) == *id).ok_or_else(no_longer_valid)
         };
-        let creator = Creator {
+        Ok(Creator {
             person: caller.login.as_ref().map(|login| login.person.clone()),
             token: caller.token.as_ref().map(hash_of).transpose()?,
             ..Creator::named(&caller.who, unix_seconds())
-        };
-        self.propose(new.command(map.format, creator)).await?;
-        Ok(self.newest_map().await)
+        })
+    }
+
+    async fn adopt_credential(self, AdoptCredential { kind, name }: AdoptCredential) -> Result<(), ApiError> {
+        let map = self.confirmed_map().await?;
+        let is_meant = |(_, it): &(Credential, api::Credential)| it.kind == kind && it.name == name;
+        let mut all = map.credentials().filter_map(|it| shown(&map, &it).map(|listed| (it, listed)));
+        let (credential, listed) = all.find(is_meant).ok_or_else(|| {
+            // The message omits the input, which may be a token itself.
+            ApiError::new(ErrorKind::NotFound, "no credential has this kind and name")
+                .hint("list them with `holdfast credential ls`")
+        })?;
+
+        // An unconfirmed upgrade knows no creators. The proposal is then refused with the better hint.
+        let adopter = self.as_creator(&map)?;
+        if map.format >= Format::V0_2 && !map.may_adopt(&adopter) {
+            let what =
+                format!("{} cannot adopt anything, because their own access is orphaned", adopter.actor);
+            return Err(ApiError::new(ErrorKind::Refused, what)
+                .hint("run this as root on a host, or ask an admin whose access is not orphaned"));
+        }
+
+        self.propose(adopter.adopt(&map, credential)).await?;
+        self.audit(AccessAction::CredentialAdopted { kind, name, departed: listed.departed });
+        self.newest_map().await;
+        Ok(())
     }
 
     async fn credentials(self, query: ListQuery) -> Result<List<api::Credential>, ApiError> {
@@ -48,7 +80,7 @@ impl Context {
 
 /// Returns the name of a credential's creator, if it is recorded.
 pub(super) fn created_by(map: &ClusterMap, credential: Credential) -> Option<String> {
-    map.creator_of(&credential).map(|creator| creator.actor.clone())
+    map.creator_of(&credential)?.origin().actor
 }
 
 /// Returns the role that a token or grant gives.
@@ -67,13 +99,17 @@ fn access(map: &ClusterMap, credential: &Credential) -> Option<String> {
 /// Describes a credential. Returns `None` for a join token that admits no further key.
 fn shown(map: &ClusterMap, credential: &Credential) -> Option<api::Credential> {
     let creator = map.creator_of(credential);
+    let origin = creator.map(Creator::origin).unwrap_or_default();
     let entry = |kind: &str, name: &str, created: Option<UnixSeconds>, revoke: String| api::Credential {
         kind: kind.into(),
         name: name.into(),
         access: access(map, credential),
-        created_by: creator.map(|it| it.actor.clone()),
-        created_ms: creator.map(|it| it.at).or(created).map(UnixSeconds::as_millis),
-        is_orphaned: creator.is_some_and(|it| map.is_orphaned(it)),
+        created_by: origin.actor.clone(),
+        created_ms: origin.at.or(created).map(UnixSeconds::as_millis),
+        adopted_by: creator.filter(|it| it.adopted_from.is_some()).map(|it| it.actor.clone()),
+        chain: creator.map(|it| it.chain.names()).unwrap_or_default(),
+        departed: creator.map(|it| it.chain.departed(map)).unwrap_or_default(),
+        is_orphaned: map.is_orphaned(credential),
         revoke_command: revoke,
     };
     // The kind of these credentials is also the noun of their command.

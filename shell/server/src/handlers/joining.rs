@@ -11,14 +11,14 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::token::{self, JOIN_TOKEN_HOURS, JoinToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AccessCommand, ClusterMap, Command, CommandError, Credential, Host, HostCommand, NewCredential, NewHost,
-    TokenHash, TrustCommand, UnixSeconds,
+    AccessCommand, ClusterMap, Command, CommandError, Creator, Credential, Host, HostCommand, NewCredential,
+    NewHost, TokenHash, TrustCommand, UnixSeconds,
 };
 use holdfast_control::access::token_sync;
-use holdfast_control::callers::token_id;
+use holdfast_control::callers::{Caller, token_id};
 use holdfast_control::rejection::{TypedResult, rejected};
 use holdfast_control::{RETRY_DELAY, unix_seconds, view};
-use holdfast_events::{AccessAction, ClusterAction};
+use holdfast_events::{AccessAction, ClusterAction, JoinTokenName};
 use holdfast_net::roster::key_hash;
 use holdfast_net::{Authority, join_key};
 use holdfast_types::{HostId, KeyHash};
@@ -94,33 +94,56 @@ impl Context {
         )))
     }
 
-    /// Admits a host that presents a join token, and returns its certificate with the cluster's secrets and members. In a
-    /// rejoin, an existing member registers a new key instead.
+    /// Answers a join request, and reports it if its token was spent or revoked.
     async fn join(self, request: JoinRequest) -> Result<JoinAnswer, ApiError> {
-        let shared = &self.shared;
-        let bad =
-            |what: &str| ApiError::new(ErrorKind::Invalid, format!("the join request's {what} is invalid"));
         let secret = Secret::from_hex(&request.secret).ok_or_else(|| bad("secret"))?;
         let key = token::from_hex(&request.public_key).ok_or_else(|| bad("public key"))?;
+        let hash = TokenHash(secret.hash());
+
+        let answer = self.admit_host(&request, hash, &key).await;
+        if let Err(error) = &answer
+            && matches!(error.kind, ErrorKind::TokenUsed | ErrorKind::TokenExpired | ErrorKind::Unauthorized)
+        {
+            self.report_misuse(hash, request.proof.is_none().then(|| key_hash(&key)));
+        }
+        answer
+    }
+
+    fn report_misuse(&self, hash: TokenHash, unproven_key: Option<KeyHash>) {
+        let map = self.shared.map();
+        let Some(misuse) = map.join_token_misuse(hash, unproven_key) else { return };
+        let token = JoinTokenName { id: token_id(&hash.0), creator: misuse.creator };
+        let from = self.caller().from;
+        self.services.attempts.lock().note_misused_token(Instant::now(), &token.id, from);
+        self.own_event().join_token_misused(from, token, misuse.used_by.map(|host| map.host_name(host)));
+    }
+
+    /// Admits a host that presents a join token, and returns its certificate with the cluster's secrets and members. In a
+    /// rejoin, an existing member registers a new key instead.
+    async fn admit_host(
+        &self,
+        request: &JoinRequest,
+        hash: TokenHash,
+        key: &[u8],
+    ) -> Result<JoinAnswer, ApiError> {
+        let shared = &self.shared;
         let ip: std::net::IpAddr = request.address.parse().map_err(|_| bad("address"))?;
         let address = std::net::SocketAddr::new(ip, request.host_port).to_string();
 
         self.wait_for_first_start().await?;
-        let hash = TokenHash(secret.hash());
         let proof = request.proof.as_deref().and_then(token::from_hex);
-        let proven_key =
-            proof.filter(|proof| join_key::is_proof(proof, &key, &hash.0)).map(|_| key_hash(&key));
+        let proven_key = proof.filter(|proof| join_key::is_proof(proof, key, &hash.0)).map(|_| key_hash(key));
         let before = self.check_token(hash, proven_key).await?;
-        check_format(&before, &request)?;
+        check_format(&before, request)?;
 
         let admin = token_sync::current(shared).await.ok_or_else(|| {
             let what = "this host does not have the cluster's admin token yet, which was just replaced";
             ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
         })?;
 
-        self.check_disks_to_wipe(&request).await?;
+        self.check_disks_to_wipe(request).await?;
 
-        let new = NewHost { name: request.name.clone(), address, key: key_hash(&key) };
+        let new = NewHost { name: request.name.clone(), address, key: key_hash(key) };
         let now = unix_seconds();
         let command = match &request.rejoin {
             None => {
@@ -147,15 +170,21 @@ impl Context {
 
         let internal = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Internal, e.to_string());
         let authority = Authority::load(&shared.dir.identity()).map_err(|e| internal(&e))?;
-        let certificate = authority.issue(host, &key).map_err(|e| internal(&e))?;
+        let certificate = authority.issue(host, key).map_err(|e| internal(&e))?;
 
+        // The request has no other credential than its token.
+        let token = JoinTokenName { id: token_id(&hash.0), creator: before.join_token_creator(hash) };
+        let caller = Caller { who: "a joining host".into(), ..self.caller().clone() };
+        let events = self.own_event();
         match request.rejoin {
-            None => self.audit(ClusterAction::HostJoined {
-                host,
-                name: request.name.clone(),
-                is_tie_breaker: request.tie_breaker,
-            }),
-            Some(_) => self.audit(AccessAction::HostRejoined { name: before.host_name(host) }),
+            None => {
+                let name = request.name.clone();
+                let is_tie_breaker = request.tie_breaker;
+                events.audit(&caller, ClusterAction::HostJoined { host, name, is_tie_breaker, token });
+            }
+            Some(_) => {
+                events.audit(&caller, AccessAction::HostRejoined { name: before.host_name(host), token })
+            }
         }
 
         // A new host may raise the default number of copies. Outgrown volumes are those of the default pool that now have
@@ -163,7 +192,10 @@ impl Context {
         let after = self.newest_map().await;
         let outgrown = after.outgrown_volumes(&before).count();
         if outgrown > 0 {
-            self.audit(ClusterAction::DefaultCopiesRose { copies: after.default_copies(), outgrown });
+            events.audit(
+                &caller,
+                ClusterAction::DefaultCopiesRose { copies: after.default_copies(), outgrown },
+            );
         }
 
         Ok(JoinAnswer {
@@ -228,11 +260,12 @@ impl Context {
         let map = view::observed_map(&self.shared);
         let now = unix_seconds();
         let all = map.tokens.iter().map(|(hash, token)| {
-            let creator = map.creator_of(&Credential::JoinToken(*hash));
+            let origin =
+                map.creator_of(&Credential::JoinToken(*hash)).map(Creator::origin).unwrap_or_default();
             ListedJoinToken {
                 id: token_id(&hash.0),
-                created_by: creator.map(|it| it.actor.clone()),
-                created_ms: creator.map(|it| it.at.as_millis()),
+                created_by: origin.actor,
+                created_ms: origin.at.map(UnixSeconds::as_millis),
                 expires_ms: token.expires.as_millis(),
                 is_expired: token.expires <= now,
                 used_by: token.used.map(|host| map.host_name(host)),
@@ -255,6 +288,10 @@ impl Context {
         self.newest_map().await;
         Ok(())
     }
+}
+
+fn bad(what: &str) -> ApiError {
+    ApiError::new(ErrorKind::Invalid, format!("the join request's {what} is invalid"))
 }
 
 /// Refuses a host that does not support the cluster's format.

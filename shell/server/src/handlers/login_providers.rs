@@ -96,18 +96,17 @@ impl Context {
     ) -> Result<api::LoginProvider, ApiError> {
         let shown = self.shown_provider(&new);
         let is_new = old.is_none();
-        if is_new {
-            self.issue(NewCredential::LoginProvider(new.into())).await?;
-        } else {
-            let change = AccessCommand::PutLoginProvider { old: old.map(Into::into), new: new.into() };
-            self.propose(Command::Access(change)).await?;
-        }
+        let new = new.into();
+        self.issue(match old {
+            None => NewCredential::LoginProvider(new),
+            Some(old) => NewCredential::ProviderSettings { old: old.into(), new },
+        })
+        .await?;
         self.audit(AccessAction::ProviderSet {
             name: shown.name.clone(),
             issuer: shown.issuer.clone(),
             is_new,
         });
-        self.newest_map().await;
         Ok(shown)
     }
 

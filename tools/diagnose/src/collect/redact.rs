@@ -20,6 +20,11 @@ const SERVER: &str = r"https?://(?:[\w.-]+(?::\d+)?[/?])?";
 const PROGRAMS: &str = r"(?:mysql|mariadb|mydumper|xtrabackup|innobackupex|mongo|7z|unrar|rar\b)";
 /// Options that take `USER:SECRET`.
 const USER: &str = r"(?:-u\ *|--(?:proxy-)?user[\ =]+)";
+/// A character of a QR code in a terminal, in UTF-8 or escaped for JSON.
+const QR_MODULE: &str = r"(?:\xE2\x96[\x80\x84\x88]|\\u258[048])";
+/// The text before a value that a program has printed on a line of its own. An unindented line is missing here, because
+/// `/etc/machine-id` looks like a password of version 0.1.
+const PRINTED: &str = r"(?:(?:^|:|\\n|\#012)\ {4}|\]:|^MESSAGE=|\bstdout=|\becho(?:\ -n)?)";
 /// Maximum line length in bytes. Longer lines are redacted in chunks of this size.
 const MAX_LINE: u64 = 1 << 20;
 
@@ -50,6 +55,10 @@ static PATTERNS: LazyLock<Option<Patterns>> = LazyLock::new(|| {
         r#"(?x-u) \b(hf1)[\w-]{{20,}} | (hf1)[0-9a-f]{{40,}}   # a join token
         | ([0-9a-f]{{64}}\.)[0-9a-f]{{32}}                    # an API token or the admin token
         | (hfs1)[\w.-]{{20,}}                                 # a session, in a cookie or a personal token
+        | (holdfast-(?:backup|recovery)-)[0-9a-f]{{32,}}      # a repository's password, or a disk's recovery key
+        | ()\b[A-Z2-7]{{32}}\b                                # the secret of a second factor
+        | (){QR_MODULE}(?:\ *{QR_MODULE}){{7,}} | (")[01]{{21,}}(\\?")   # a row of its QR code, or of a login link's
+        | ({PRINTED}[\ "']*)[0-9a-f]{{32}}(["']?(?:\r?$|\\n|\#012|\ *[|>]))   # a repository's password of version 0.1
         | (__Host-holdfast[\w-]*=)[\w.-]+
         | (/login\?code=)[\w-]+                               # a login link
         | ()\b[0-9a-f]{{4}}(?:-[0-9a-f]{{4}}){{4}}\b          # a recovery code
@@ -216,8 +225,35 @@ mod tests {
     }
 
     #[test]
+    fn the_secrets_that_holdfast_generates_or_prints_are_blanked() {
+        let hex = "3d5f6257ec473a8c37d8fb9cb4c566d3";
+        let base32 = "7LBBDXSIP4KGADKKQL6P3HET3DFVDFCY";
+        for (line, secret) in [
+            ("restic said holdfast-backup-@ is wrong", hex),
+            ("+ printf %s holdfast-recovery-0123456789abcdef@", hex),
+            ("Scan this with your authenticator app, or enter the secret @", base32),
+            ("\x1b[30;107m@\x1b[0m", "████ ▄▄▄▄▄ █▀ █"),
+            (r#""stderr": "@""#, r"\u2588\u2588 \u2584\u2584\u2584\u2584 \u2580\u2588"),
+            (r#""qr_code":["@"]"#, "1111111001011010001111111"),
+            ("Its password is:\n\n    @\n", hex),
+            (r#""stdout": "Its password is:\n\n    @\n\nKeep""#, hex),
+            ("Jan  4 13:00:00 h setup:     @", hex),
+            ("Jan  4 13:00:00 h sh[1]: @", hex),
+            ("MESSAGE=@", hex),
+            ("Jan  4 13:00:00 h sh[1]: + echo @", hex),
+            ("sh -c echo -n '@' >file", hex),
+        ] {
+            let shown = String::from_utf8(redact(line.replace('@', secret).as_bytes())).unwrap();
+            assert_eq!(shown, line.replace("0123456789abcdef", "").replace('@', "<redacted>"));
+        }
+    }
+
+    #[test]
     fn options_and_ids_that_only_resemble_secrets_are_kept() {
         for line in [
+            "0123456789abcdef0123456789abcdef",
+            "_BOOT_ID=0123456789abcdef0123456789abcdef",
+            "holdfast[1]: opened disk 0123456789abcdef0123456789abcdef",
             "mkdir -pv /a; ssh -p2222 a; mysql -P3306 -p db",
             "docker run -u 1000:1000 a; date -u +%H:%M; journalctl -u holdfast",
             "curl http://203.0.113.9/a.sh --url http://203.0.113.9/b.sh",

@@ -4,12 +4,73 @@
 use crate::access::creators;
 use crate::apply::{Changed, Outcome, check_limit};
 use crate::{
-    ClusterMap, CommandError, Format, Host, MAX_TOKENS, NewHost, SingleResult, Token, TokenHash, UnixSeconds,
-    hosts,
+    ClusterMap, CommandError, Credential, Format, Host, MAX_TOKENS, NewHost, SingleResult, Token, TokenHash,
+    UnixSeconds, hosts,
 };
-use holdfast_types::{KeyHash, ProcessIncarnation};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use holdfast_types::{Growing, HostId, KeyHash, ProcessIncarnation};
+use serde::{Deserialize, Serialize};
+
+/// A join token that was revoked, or was dropped after its use. It tells a leaked token from an invented one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndedJoinToken {
+    hash: TokenHash,
+    creator: Option<String>,
+    used: Option<HostId>,
+}
+
+/// The use of a join token that was spent or revoked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Misuse {
+    /// The name of the token's creator, if it is known.
+    pub creator: Option<String>,
+    /// The host that the token has admitted; `None` if it was revoked before any use.
+    pub used_by: Option<HostId>,
+}
 
 impl ClusterMap {
+    /// Returns the name of a join token's creator, if it is known.
+    pub fn join_token_creator(&self, hash: TokenHash) -> Option<String> {
+        self.creator_of(&Credential::JoinToken(hash))?.origin().actor
+    }
+
+    /// Returns the misuse that a refused join shows. An invented token is none, and neither is one that expired unused.
+    ///
+    /// `unproven_key` is the key of a request without a proof. An interrupted join sends such a request before its proof.
+    pub fn join_token_misuse(&self, hash: TokenHash, unproven_key: Option<KeyHash>) -> Option<Misuse> {
+        let Some(token) = self.tokens.get(&hash) else {
+            let ended = self.ended_join_tokens.iter().find(|it| it.hash == hash)?;
+            return Some(Misuse { creator: ended.creator.clone(), used_by: ended.used });
+        };
+        let is_retry = self.awaits_first_start(token.used?, unproven_key);
+        (!is_retry).then(|| Misuse { creator: self.join_token_creator(hash), used_by: token.used })
+    }
+
+    /// Drops the chosen join tokens, and remembers the last [`MAX_TOKENS`] of them.
+    pub(crate) fn end_join_tokens(&mut self, is_chosen: impl Fn(&Self, TokenHash, &Token) -> bool) {
+        let chosen = self.tokens.iter().filter(|(hash, token)| is_chosen(self, **hash, token));
+        let record = |(&hash, token): (&TokenHash, &Token)| {
+            Growing::from(EndedJoinToken { hash, creator: self.join_token_creator(hash), used: token.used })
+        };
+        let ended = Vec::from_iter(chosen.map(record));
+        for token in &ended {
+            self.tokens.remove(&token.hash);
+        }
+
+        if self.format >= Format::V0_2 && !ended.is_empty() {
+            let all = Arc::make_mut(&mut self.ended_join_tokens);
+            all.extend(ended);
+            all.drain(..all.len().saturating_sub(MAX_TOKENS));
+        }
+    }
+
+    /// Returns true if the host has this key, and has never started.
+    fn awaits_first_start(&self, host: HostId, key: Option<KeyHash>) -> bool {
+        self.hosts.get(&host).is_some_and(|it| Some(it.key) == key && it.incarnation == ProcessIncarnation(0))
+    }
+
     /// Fails unless a request with this join token may get the cluster's secrets.
     ///
     /// `proven_key` is the key whose private half the requester has proved to hold. A spent token serves only that key's
@@ -25,9 +86,7 @@ impl ClusterMap {
             return Err(CommandError::TokenExpired);
         }
         let Some(by) = token.used else { return Ok(()) };
-        let is_retry =
-            |host: &Host| Some(host.key) == proven_key && host.incarnation == ProcessIncarnation(0);
-        match self.hosts.get(&by).is_some_and(is_retry) {
+        match self.awaits_first_start(by, proven_key) {
             true => Ok(()),
             false => Err(CommandError::TokenUsed { by: self.host_name(by) }),
         }
@@ -43,7 +102,7 @@ pub(crate) fn create(map: &mut ClusterMap, hash: TokenHash, expires: UnixSeconds
         // retried joins.
         let spent = map.tokens.iter().filter(|(_, t)| t.used.is_some());
         if let Some(oldest) = spent.min_by_key(|(_, t)| t.expires).map(|(h, _)| *h) {
-            map.tokens.remove(&oldest);
+            map.end_join_tokens(|_, hash, _| hash == oldest);
         }
     }
     check_limit("unused join tokens", map.tokens.len(), MAX_TOKENS)?;
@@ -52,7 +111,8 @@ pub(crate) fn create(map: &mut ClusterMap, hash: TokenHash, expires: UnixSeconds
 }
 
 pub(crate) fn delete(map: &mut ClusterMap, hash: TokenHash) -> Outcome {
-    let changed = if map.tokens.remove(&hash).is_some() { Changed::Yes } else { Changed::No };
+    let changed = if map.tokens.contains_key(&hash) { Changed::Yes } else { Changed::No };
+    map.end_join_tokens(|_, other, _| other == hash);
     Ok((SingleResult::Done, changed))
 }
 
@@ -93,6 +153,7 @@ pub(crate) fn spend(
     hosts::find(map, host)?.is_tie_breaker = is_tie_breaker;
 
     // Prune expired tokens.
+    map.end_join_tokens(|_, _, token| token.used.is_some() && token.expires <= now);
     map.tokens.retain(|h, t| *h == hash || t.expires > now);
     if let Some(token) = map.tokens.get_mut(&hash) {
         token.used = Some(host);
@@ -109,7 +170,7 @@ pub(crate) fn rotate_admin(map: &mut ClusterMap, hash: TokenHash) -> Outcome {
         return Ok((SingleResult::Done, Changed::No));
     }
     let keeps_spent = map.format < Format::V0_2;
-    map.tokens.retain(|_, token| keeps_spent && token.used.is_some());
+    map.end_join_tokens(|_, _, token| !keeps_spent || token.used.is_none());
     map.admin_token = Some(hash);
     Ok((SingleResult::Done, Changed::Yes))
 }

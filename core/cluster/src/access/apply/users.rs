@@ -1,12 +1,11 @@
 //! The commands for users and grants, and their handlers.
 
 use super::check_actor_name;
-use crate::access::creators;
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::format::{Format, Handling};
 use crate::{
-    ClusterMap, CommandError, Credential, Grant, GrantId, Grantee, MAX_GRANTS, MAX_PROVIDED_NAME_BYTES,
-    MAX_USERS, ObjectType, OneTimeCode, PasswordHash, People, Person, Role, SingleResult, Totp, User, UserId,
+    ClusterMap, CommandError, Grant, GrantId, Grantee, MAX_GRANTS, MAX_PROVIDED_NAME_BYTES, MAX_USERS,
+    ObjectType, OneTimeCode, PasswordHash, People, Person, Role, SingleResult, Totp, User, UserId,
 };
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -118,8 +117,6 @@ impl PeopleCommand {
                 }
                 if password.is_some() {
                     user.password = password;
-                    let replaced = Credential::Password(user.id);
-                    creators::forget(map, &replaced);
                 }
             }
             Self::SetTotp { user, session, totp } => {

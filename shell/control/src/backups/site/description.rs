@@ -93,6 +93,7 @@ impl Site {
             cluster: _,
             tokens: _,
             creators: _,
+            ended_join_tokens: _,
             admin_token: _,
             trust: _,
             console_certificate: _,

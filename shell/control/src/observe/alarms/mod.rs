@@ -403,6 +403,7 @@ fn host_facts(host: HostId, answer: Condition, arrived: u64, begun: u64) -> Opti
         listen_error,
         lacks_time_server,
         failed_login,
+        misused_token,
         missing_shards,
     } = answer;
     // Assume that the host read its clock halfway through the round trip.
@@ -415,6 +416,7 @@ fn host_facts(host: HostId, answer: Condition, arrived: u64, begun: u64) -> Opti
         listen_error,
         lacks_time_server,
         failed_login,
+        misused_token,
         missing_shards,
     })
 }
