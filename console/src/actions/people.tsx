@@ -25,10 +25,10 @@ const isOwn = (name?: string | null) => !!name && name === me.value?.user?.name;
 const OWN_ACCOUNT = "This is your own account, so you will be logged out.";
 const userPath = ({ name }: User) => `/users/${pathSegment(name)}`;
 
-/** Warns of the credentials that former admins have left. The request fails if the user has just removed their own access. */
+/** Warns of the orphaned credentials. The request fails if the user has just removed their own access. */
 function warnOfOrphans() {
   const warn = ({ length }: Credential[]) =>
-    length > 0 && note(<>Former admins have left {count(length, "credential")}. <a href="/settings?tab=credentials">Review them</a></>, "warning");
+    length > 0 && note(<>Nobody answers for {count(length, "credential")}. <a href="/settings?tab=credentials">Review them</a></>, "warning");
   allPages<Credential>("/credentials?is_orphaned=true").then(warn, () => {});
 }
 
@@ -135,6 +135,16 @@ export const deleteToken: Action<ApiToken> = {
 export const revokeJoinToken: Action<ListedJoinToken> = {
   label: "Revoke…", role: "admin", isDangerous: true,
   run: ({ id }) => openDialog({ title: `Revoke join token ${id}?`, verb: "Revoke", request: () => ["DELETE", `/join-tokens/${id}`] }),
+};
+
+export const adoptCredential: Action<Credential> = {
+  label: "Adopt…", role: "admin",
+  run: ({ kind, name }) =>
+    openDialog({
+      title: `Adopt the credential ${kind} ${name}?`, verb: "Adopt",
+      about: "You take the place of its creator. No secret changes, so replace the credential instead if a former admin may still use it.",
+      request: () => ["POST", "/credentials/adopt", { kind, name }], done: () => `The credential ${kind} ${name} is adopted`,
+    }),
 };
 
 export const peopleCreations: Creation[] = [

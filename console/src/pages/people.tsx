@@ -1,6 +1,6 @@
 // The settings tabs that say who has access: users, grants, login providers, tokens, and the list of all credentials.
 import { ActionButtons, Button, Creations } from "../actions.js";
-import { deleteToken, providerActions, removeGrant, revokeJoinToken, setTotpPolicy, userActions } from "../actions/people.js";
+import { adoptCredential, deleteToken, providerActions, removeGrant, revokeJoinToken, setTotpPolicy, userActions } from "../actions/people.js";
 import { type Answer, useAnswer, useList } from "../answer.js";
 import { time } from "../format.js";
 import { Age, State, Text } from "../parts.js";
@@ -77,6 +77,7 @@ export function Tokens() {
   return (
     <Table<ApiToken> title="API tokens" rows={tokens.is ?? []} id={(token) => token.name} sort="token" tools={<Creations of="token" />}
       empty={emptyText(tokens, "No named tokens. The admin token is in each host's data directory.")}
+      act={(it) => it.is_orphaned && <ActionButtons of={[adoptCredential]} it={it} name={`${it.kind} ${it.name}`} />}
       act={(token) => <ActionButtons of={[deleteToken]} it={token} name={token.name} />}
       columns={[
         { title: "Token", by: (token) => token.name },
@@ -105,7 +106,7 @@ export function JoinTokens() {
 
 export function Credentials() {
   const credentials = useList<Credential>("/credentials");
-  const state = (it: Credential) => (it.is_orphaned ? "creator is no longer an admin" : "");
+  const state = (it: Credential) => (it.departed.length > 0 ? `orphaned by ${it.departed.join(", ")}` : it.is_orphaned ? "origin unknown" : "");
   return (
     <Table<Credential> title="Credentials" rows={credentials.is ?? []} id={(it) => `${it.kind} ${it.name}`} sort="-state" texts
       empty={emptyText(credentials, "No credentials but the admin token, which is in each host's data directory.")}
@@ -113,7 +114,7 @@ export function Credentials() {
         { title: "Kind", by: (it) => it.kind, pick: true },
         { title: "Name", by: (it) => it.name, show: (it) => <>{it.name} <small>{it.access}</small></> },
         CREATOR,
-        { title: "State", by: state, show: (it) => it.is_orphaned && <State of="warning">{state(it)}</State> },
+        { title: "State", by: state, show: (it) => (it.is_orphaned ? <State of="warning">{state(it)}</State> : it.adopted_by && `adopted by ${it.adopted_by}`) },
         CREATED,
         { title: "To revoke", by: (it) => it.revoke_command, show: (it) => <code>{it.revoke_command}</code>, wide: true },
       ]} />
