@@ -164,6 +164,7 @@ fn table(credentials: &[api::Credential]) -> String {
     let row = |it: &api::Credential| {
         let adopter = it.adopted_by.as_ref().map(|name| format!(", adopted by {name}")).unwrap_or_default();
         let mark = match it.departed.is_empty() {
+            false if it.departed == it.created_by.as_slice() => " (orphaned)".into(),
             false => format!(" (orphaned by {})", it.departed.join(", ")),
             true if it.is_orphaned && it.created_by.is_some() => " (origin unknown)".into(),
             true => String::new(),

@@ -77,7 +77,6 @@ export function Tokens() {
   return (
     <Table<ApiToken> title="API tokens" rows={tokens.is ?? []} id={(token) => token.name} sort="token" tools={<Creations of="token" />}
       empty={emptyText(tokens, "No named tokens. The admin token is in each host's data directory.")}
-      act={(it) => it.is_orphaned && <ActionButtons of={[adoptCredential]} it={it} name={`${it.kind} ${it.name}`} />}
       act={(token) => <ActionButtons of={[deleteToken]} it={token} name={token.name} />}
       columns={[
         { title: "Token", by: (token) => token.name },
@@ -110,6 +109,7 @@ export function Credentials() {
   return (
     <Table<Credential> title="Credentials" rows={credentials.is ?? []} id={(it) => `${it.kind} ${it.name}`} sort="-state" texts
       empty={emptyText(credentials, "No credentials but the admin token, which is in each host's data directory.")}
+      act={(it) => it.is_orphaned && <ActionButtons of={[adoptCredential]} it={it} name={`${it.kind} ${it.name}`} />}
       columns={[
         { title: "Kind", by: (it) => it.kind, pick: true },
         { title: "Name", by: (it) => it.name, show: (it) => <>{it.name} <small>{it.access}</small></> },

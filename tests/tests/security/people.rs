@@ -152,7 +152,6 @@ fn a_removed_admin_keeps_no_join_token_and_a_required_second_factor_locks_nobody
     assert!(said.contains("arguments: join - --addr") && said.contains("not known"), "{said}");
     let misuse = wait_for("the event", LIMIT, || cluster.events("token-misused").pop());
     assert!(text(&misuse["message"]).contains(&format!("{} of alice was revoked", text(&revoked["id"]))));
-    cluster.wait_alarm(1, "logins-failing", &text(&revoked["id"]));
 
     let said = cluster.cli(1, &["user", "rm", "alice", "--yes"]);
     for expected in [&*text(&kept["id"]), "api-token rm prometheus", "user rm bob", "grant rm 2"] {
@@ -229,6 +228,15 @@ fn guessing_is_slowed_down_and_reported_but_locks_nobody_out() {
         let body = json!({"user": user, "password": password}).to_string();
         stranger(&cluster, 1).curl("/login#[1-12]", &["-i", "--interface", from, "-d", &body])
     };
+
+    // The same alarm reports a revoked join token.
+    let token = cluster.json(1, &["join-token", "create"]);
+    let [id, token] = ["id", "token"].map(|field| token[field].as_str().expect("a text"));
+    cluster.cli(1, &["join-token", "rm", id, "--yes"]);
+    let dir = cluster.folder().join("laptop");
+    let join = ["--dir", &dir.to_string_lossy(), "join", token, "--addr", "127.200.0.98"];
+    assert!(run(&binary().to_string_lossy(), &join).unwrap_err().contains("not known"));
+
     for name in [PASSWORD, "alice"] {
         let answers = form(name, "a guess", "127.0.0.9");
         assert!(
@@ -240,6 +248,7 @@ fn guessing_is_slowed_down_and_reported_but_locks_nobody_out() {
     let url = format!("https://{}:7402/login", cluster.address(1));
     assert!(succeed("curl", &["-sk", "-d", "{}", &url]).contains("cross-origin"));
     cluster.wait_alarm(1, "logins-failing", "as alice from 127.0.0.9");
+    cluster.wait_alarm(1, "logins-failing", id);
     cluster.wait_event("login-failed", "an unknown user from 127.0.0.9", "");
     let logged =
         std::fs::read_to_string(cluster.log(1)).unwrap() + &cluster.cli(1, &["events", "--last", "999"]);

@@ -150,10 +150,9 @@ fn all_that_a_removed_admin_has_created_is_orphaned_even_if_she_used_a_token() {
     let mut map = site(Format::KNOWN);
     issue(&mut map, &root(), admin("bob"));
     let alice = by(local(&map, "alice"));
-    let reset = reset(&map, "bob");
     let chap =
         NewCredential::Chap { chap: Chap { user: "u".into(), secret: "s".repeat(12) }, disconnect: false };
-    for new in [script(), reset, provider("hers"), chap, join_token(HERS), group_grant("it")] {
+    for new in [script(), reset(&map, "bob"), provider("hers"), chap, join_token(HERS), group_grant("it")] {
         issue(&mut map, &alice, new);
     }
     issue(&mut map, &by_script(), admin("carol"));
