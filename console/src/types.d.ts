@@ -39,6 +39,9 @@ export type AddVmDisk = { bus?: DiskBus | null; copies?: number | null; force?: 
 /** A request to take over another cluster's backups and policies in a target. */
 export type AdoptBackups = { cluster?: string | null; force?: boolean; };
 
+/** A credential that the caller has reviewed. */
+export type AdoptCredential = { kind: string; name: string; };
+
 /** The result of an adoption. */
 export type Adoption = { cluster: string; losses: (string)[]; policies: (string)[]; task?: number | null; };
 
@@ -232,7 +235,7 @@ export type CreateVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | nul
 export type CreateVolume = { copies?: number | null; name: string; pool?: string | null; size: number; };
 
 /** A way into the cluster, without its secret. */
-export type Credential = { access?: string | null; created_by?: string | null; created_ms?: number | null; is_orphaned: boolean; kind: string; name: string; revoke_command: string; };
+export type Credential = { access?: string | null; adopted_by?: string | null; chain: (string)[]; created_by?: string | null; created_ms?: number | null; departed: (string)[]; is_orphaned: boolean; kind: string; name: string; revoke_command: string; };
 
 /** A page of a list. */
 export type CredentialList = { items: (Credential)[]; next?: string | null; revision: number; total: number; };
@@ -244,7 +247,7 @@ export type DeclareLost = { accept_loss?: boolean; };
 export type DeclaredLost = { losses: (string)[]; };
 
 /** The result of deleting a volume, a virtual machine, an image, a snapshot or an entry of the bin. */
-export type Deleted = { bin_entry?: number | null; held_by: (Holder)[]; };
+export type Deleted = { bin_entry?: number | null; held_by: (Holder)[]; restore_needs_admin?: boolean; };
 
 /** A cause that a rule has found. */
 export type DiagnosedCause = { confidence: string; is_break_in: boolean; title: string; };

@@ -16,9 +16,9 @@ const granteeText = ({ provider, user, group }) => `${group ? `group ${group}` :
 const isOwn = (name) => !!name && name === me.value?.user?.name;
 const OWN_ACCOUNT = "This is your own account, so you will be logged out.";
 const userPath = ({ name }) => `/users/${pathSegment(name)}`;
-/** Warns of the credentials that former admins have left. The request fails if the user has just removed their own access. */
+/** Warns of the orphaned credentials. The request fails if the user has just removed their own access. */
 function warnOfOrphans() {
-    const warn = ({ length }) => length > 0 && note(_jsxs(_Fragment, { children: ["Former admins have left ", count(length, "credential"), ". ", _jsx("a", { href: "/settings?tab=credentials", children: "Review them" })] }), "warning");
+    const warn = ({ length }) => length > 0 && note(_jsxs(_Fragment, { children: ["Nobody answers for ", count(length, "credential"), ". ", _jsx("a", { href: "/settings?tab=credentials", children: "Review them" })] }), "warning");
     allPages("/credentials?is_orphaned=true").then(warn, () => { });
 }
 export const setTotpPolicy = (require_totp) => openDialog({
@@ -108,6 +108,14 @@ export const deleteToken = {
 export const revokeJoinToken = {
     label: "Revoke…", role: "admin", isDangerous: true,
     run: ({ id }) => openDialog({ title: `Revoke join token ${id}?`, verb: "Revoke", request: () => ["DELETE", `/join-tokens/${id}`] }),
+};
+export const adoptCredential = {
+    label: "Adopt…", role: "admin",
+    run: ({ kind, name }) => openDialog({
+        title: `Adopt the credential ${kind} ${name}?`, verb: "Adopt",
+        about: "You take the place of its creator. No secret changes, so replace the credential instead if a former admin may still use it.",
+        request: () => ["POST", "/credentials/adopt", { kind, name }], done: () => `The credential ${kind} ${name} is adopted`,
+    }),
 };
 export const peopleCreations = [
     {

@@ -1,7 +1,7 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The settings tabs that say who has access: users, grants, login providers, tokens, and the list of all credentials.
 import { ActionButtons, Button, Creations } from "../actions.js";
-import { deleteToken, providerActions, removeGrant, revokeJoinToken, setTotpPolicy, userActions } from "../actions/people.js";
+import { adoptCredential, deleteToken, providerActions, removeGrant, revokeJoinToken, setTotpPolicy, userActions } from "../actions/people.js";
 import { useAnswer, useList } from "../answer.js";
 import { time } from "../format.js";
 import { Age, State, Text } from "../parts.js";
@@ -70,12 +70,12 @@ export function JoinTokens() {
 }
 export function Credentials() {
     const credentials = useList("/credentials");
-    const state = (it) => (it.is_orphaned ? "creator is no longer an admin" : "");
-    return (_jsx(Table, { title: "Credentials", rows: credentials.is ?? [], id: (it) => `${it.kind} ${it.name}`, sort: "-state", texts: true, empty: emptyText(credentials, "No credentials but the admin token, which is in each host's data directory."), columns: [
+    const state = (it) => (it.departed.length > 0 ? `orphaned by ${it.departed.join(", ")}` : it.is_orphaned ? "origin unknown" : "");
+    return (_jsx(Table, { title: "Credentials", rows: credentials.is ?? [], id: (it) => `${it.kind} ${it.name}`, sort: "-state", texts: true, empty: emptyText(credentials, "No credentials but the admin token, which is in each host's data directory."), act: (it) => it.is_orphaned && _jsx(ActionButtons, { of: [adoptCredential], it: it, name: `${it.kind} ${it.name}` }), columns: [
             { title: "Kind", by: (it) => it.kind, pick: true },
             { title: "Name", by: (it) => it.name, show: (it) => _jsxs(_Fragment, { children: [it.name, " ", _jsx("small", { children: it.access })] }) },
             CREATOR,
-            { title: "State", by: state, show: (it) => it.is_orphaned && _jsx(State, { of: "warning", children: state(it) }) },
+            { title: "State", by: state, show: (it) => (it.is_orphaned ? _jsx(State, { of: "warning", children: state(it) }) : it.adopted_by && `adopted by ${it.adopted_by}`) },
             CREATED,
             { title: "To revoke", by: (it) => it.revoke_command, show: (it) => _jsx("code", { children: it.revoke_command }), wide: true },
         ] }));
