@@ -31,6 +31,10 @@ pub enum ProcessEvent {
         pid: u32,
         parent: u32,
     },
+    ThreadStarted {
+        pid: u32,
+        tid: u32,
+    },
     Executed {
         pid: u32,
         name: String,
@@ -58,6 +62,8 @@ pub enum ProcessEvent {
 pub struct RunningProcess {
     pub process: Process,
     pub parent: u32,
+    /// The threads that have not exited. The main thread need not be among them.
+    pub threads: Vec<u32>,
     /// The threads that are in the guard's network namespace.
     pub local_threads: Vec<u32>,
 }
@@ -93,8 +99,10 @@ struct Entry {
     execution: Rc<Execution>,
     /// The latest possible start of the process, in milliseconds. A process that started later has only reused the ID.
     born_ms: u64,
+    /// The threads that have not exited. A process ends with its last thread, which need not be the main one.
+    threads: BTreeSet<u32>,
     exited: Option<Time>,
-    /// True if the main thread was in the guard's network namespace at its exit.
+    /// True if the last thread was in the guard's network namespace at its exit.
     was_local: bool,
     /// The time when the ID last passed from another process, or from another program of this one. An event that
     /// is read later may belong to that predecessor.
@@ -102,8 +110,8 @@ struct Entry {
 }
 
 impl Entry {
-    fn new(execution: Rc<Execution>, born_ms: u64, replaced: Option<Time>) -> Entry {
-        Entry { execution, born_ms, exited: None, was_local: false, replaced }
+    fn new(pid: u32, execution: Rc<Execution>, born_ms: u64, replaced: Option<Time>) -> Entry {
+        Entry { execution, born_ms, threads: [pid].into(), exited: None, was_local: false, replaced }
     }
 }
 
@@ -126,7 +134,7 @@ impl ProcessTable {
     pub fn apply(&mut self, at: Time, event: ProcessEvent) {
         let at_ms = at.0 / 1_000_000;
         match event {
-            ProcessEvent::Forked { pid, parent } if pid != parent => {
+            ProcessEvent::Forked { pid, parent } => {
                 // The child runs its parent's program. An earlier holder of the ID matters only if it exited after the
                 // time up to which all changes have their authors.
                 let earlier_holder = self.entries.remove(&pid);
@@ -134,10 +142,14 @@ impl ProcessTable {
                     earlier_holder.is_some_and(|entry| entry.exited >= Some(self.settled));
                 let replaced = may_have_unread_events.then_some(at);
                 if let Some(execution) = self.execution(parent) {
-                    self.entries.insert(pid, Entry::new(execution, at_ms, replaced));
+                    self.entries.insert(pid, Entry::new(pid, execution, at_ms, replaced));
                 }
             }
-            ProcessEvent::Forked { .. } => {}
+            ProcessEvent::ThreadStarted { pid, tid } => {
+                if let Some(entry) = self.entries.get_mut(&pid) {
+                    entry.threads.insert(tid);
+                }
+            }
             ProcessEvent::Executed { pid, name } => {
                 // A forked child shares its parent's execution. So an execution with the process's own ID means that
                 // the process has executed a program before, and now replaces it.
@@ -150,7 +162,7 @@ impl ProcessTable {
 
                 let born_ms = before.as_ref().map_or(at_ms, |entry| entry.born_ms);
                 let execution = Execution::new(pid, name, at_ms, before.map(|entry| entry.execution));
-                self.entries.insert(pid, Entry::new(Rc::new(execution), born_ms, replaced));
+                self.entries.insert(pid, Entry::new(pid, Rc::new(execution), born_ms, replaced));
             }
             ProcessEvent::Mapped { pid, path } => {
                 // The first file that a process maps after an exec is its program. It proves that the exec has succeeded.
@@ -158,14 +170,17 @@ impl ProcessTable {
                     && entry.execution.program.set(path).is_ok()
                 {
                     entry.exited = None;
+                    entry.threads.insert(pid);
                     self.local_threads.extend(entry.was_local.then_some(pid));
                 }
             }
             ProcessEvent::Exited { pid, tid } => {
                 let was_local = self.local_threads.remove(&tid);
 
-                // Only the exit of the main thread, whose ID is that of the process, counts.
-                if let Some(entry) = self.entries.get_mut(&pid).filter(|_| pid == tid) {
+                if let Some(entry) = self.entries.get_mut(&pid)
+                    && entry.threads.remove(&tid)
+                    && entry.threads.is_empty()
+                {
                     entry.exited = Some(at);
                     entry.was_local = was_local;
                 }
@@ -180,13 +195,17 @@ impl ProcessTable {
     pub fn align(&mut self, now: Time, running: Vec<RunningProcess>) {
         self.local_threads = running.iter().flat_map(|found| &found.local_threads).copied().collect();
         let mut waiting = BTreeMap::from_iter(running.into_iter().map(|found| (found.process.pid, found)));
-        for (pid, entry) in &mut self.entries {
-            entry.exited = if waiting.contains_key(pid) { None } else { entry.exited.or(Some(now)) };
-        }
+        let mut threads =
+            BTreeMap::from_iter(waiting.iter().map(|(pid, found)| (*pid, found.threads.clone())));
         while let Some((_, first)) = waiting.pop_first() {
             // Add parents before their children. Sorting by ID would not do that, because IDs wrap around.
             let family = Vec::from_iter(successors(Some(first), |child| waiting.remove(&child.parent)));
             family.into_iter().rev().for_each(|found| self.add(found));
+        }
+
+        for (pid, entry) in &mut self.entries {
+            entry.threads = threads.remove(pid).into_iter().flatten().collect();
+            entry.exited = entry.threads.is_empty().then(|| entry.exited.unwrap_or(now));
         }
     }
 
@@ -205,7 +224,7 @@ impl ProcessTable {
                 ..Execution::new(process.pid, process.name, process.started_ms, parent)
             }),
         };
-        self.entries.insert(process.pid, Entry::new(execution, born_ms, None));
+        self.entries.insert(process.pid, Entry::new(process.pid, execution, born_ms, None));
     }
 
     fn execution(&self, pid: u32) -> Option<Rc<Execution>> {

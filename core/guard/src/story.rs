@@ -63,7 +63,9 @@ fn is_stranger(author: &Author, accepted: &Accepted) -> bool {
         let is_same_login = login.is_some() && login == work.login.as_ref();
         is_same_login || service.zip(work.service.as_ref()).is_some_and(|(a, b)| a.is_like(b))
     };
-    !author.processes.is_empty() && author.is_approved != Some(true) && !accepted.values().any(is_own_work)
+    // A writer whose lineage is lost is a stranger too, because an intruder can cause that loss.
+    let is_unexpected = author.is_approved.map_or(!author.processes.is_empty(), |is_approved| !is_approved);
+    is_unexpected && !accepted.values().any(is_own_work)
 }
 
 /// Returns the paths of the files that root's jobs, units and hooks run, directly or through other scripts.

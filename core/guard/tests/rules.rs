@@ -11,7 +11,7 @@ fn at(milliseconds: u64) -> Time {
 fn table() -> ProcessTable {
     let mut table = ProcessTable::default();
     let process = Process { pid: 1, name: "cron".into(), program: "/usr/sbin/cron".into(), started_ms: 0 };
-    table.align(at(0), vec![RunningProcess { process, parent: 0, local_threads: vec![1] }]);
+    table.align(at(0), vec![RunningProcess { process, parent: 0, threads: vec![1], local_threads: vec![1] }]);
     table
 }
 
@@ -47,6 +47,27 @@ fn a_reused_id_or_lost_records_make_an_author_only_probable() {
     assert_eq!(table.author(2).certainty, Certainty::Seen);
     table.apply(at(5), ProcessEvent::Lost);
     assert_eq!(table.author(2).certainty, Certainty::Probable);
+}
+
+#[test]
+fn a_process_ends_with_its_last_thread() {
+    for is_realigned in [false, true] {
+        let mut table = table();
+        let process = start(&mut table, at(1), 2, 1, "python").processes.remove(0);
+        table.apply(at(2), ProcessEvent::ThreadStarted { pid: 2, tid: 3 });
+        table.apply(at(3), ProcessEvent::Exited { pid: 2, tid: 2 });
+        if is_realigned {
+            table.align(
+                at(4),
+                vec![RunningProcess { process, parent: 1, threads: vec![3], local_threads: vec![] }],
+            );
+        }
+        table.settle(at(60_000));
+        assert_eq!(table.author(2).to_string(), "python < cron");
+
+        table.apply(at(60_001), ProcessEvent::Exited { pid: 2, tid: 3 });
+        assert!(!table.is_running(2));
+    }
 }
 
 /// Applies the records that the kernel writes for a set-id program, up to the mapping of that program.
@@ -94,7 +115,7 @@ fn a_process_that_reuses_an_id_inherits_no_lineage() {
     let running = [(1, 0, 0), (4, 1, 0), (5, 1, 50)].map(|(pid, parent, started_ms)| {
         let known = if pid == 1 { table.author(1) } else { start(&mut table, at(4), pid, 2, "sh") };
         let process = Process { started_ms, ..known.processes[0].clone() };
-        RunningProcess { process, parent, local_threads: Vec::new() }
+        RunningProcess { process, parent, threads: vec![pid], local_threads: Vec::new() }
     });
     table.align(at(60), running.into());
     assert_eq!([4, 5].map(|pid| table.author(pid).to_string()), ["sh < approved < cron", "sh < cron"]);
@@ -437,7 +458,7 @@ fn the_author_decides_whether_new_code_of_root_is_critical() {
         ("approved work", "/etc/a", vec![Author { is_approved: Some(true), ..stranger.clone() }], Warning),
         ("a record of 0.1", "/etc/a", vec![Author { is_approved: None, ..stranger.clone() }], Warning),
         ("no author", "/etc/a", vec![], Warning),
-        ("a lost lineage", "/etc/a", vec![Author { is_approved: Some(false), ..Author::UNKNOWN }], Warning),
+        ("a lost lineage", "/etc/a", vec![Author { is_approved: Some(false), ..Author::UNKNOWN }], Critical),
         ("a generator", "/run/a", vec![other_service.clone()], Warning),
         ("another key", "/etc/a", vec![stranger.clone()], Critical),
         ("another key, in /run", "/run/a", vec![stranger.clone()], Critical),

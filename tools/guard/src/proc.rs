@@ -37,6 +37,8 @@ pub struct ProcessId {
 pub struct Stat {
     pub id: ProcessId,
     pub name: String,
+    /// True if the main thread has exited. Other threads may still run.
+    pub is_zombie: bool,
     pub parent: u32,
     pub session: u32,
     pub cpu_ticks: u64,
@@ -91,6 +93,7 @@ pub fn stat(pid: u32) -> Option<Stat> {
     Some(Stat {
         id: ProcessId { pid, start: field(22)? },
         name: escape(stat.get(open + 1..close)?),
+        is_zombie: fields.first() == Some(&"Z"),
         parent: field(4)? as u32,
         session: field(6)? as u32,
         cpu_ticks: field(14)? + field(15)?,
@@ -165,7 +168,7 @@ pub fn program(path: &[u8]) -> String {
 impl Stat {
     pub fn process(&self) -> Process {
         // A kernel thread has no program.
-        let exe = fs::read_link(path(self.id.pid, "exe")).unwrap_or_default();
+        let exe = folder(self.id.pid).map(|(_, program)| program).unwrap_or_default();
         Process {
             pid: self.id.pid,
             name: self.name.clone(),

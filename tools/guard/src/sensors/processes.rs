@@ -130,6 +130,9 @@ fn convert(record: Record<'_>, misc: u16, network: u64) -> Option<PerfRecord> {
     /// PERF_RECORD_MISC_COMM_EXEC, which tells an exec from a process that renames itself.
     const IS_EXEC: u16 = 1 << 13;
     Some(PerfRecord::Process(match record {
+        Record::Fork(fork) if fork.pid != fork.tid => {
+            ProcessEvent::ThreadStarted { pid: fork.pid, tid: fork.tid }
+        }
         Record::Fork(fork) => ProcessEvent::Forked { pid: fork.pid, parent: fork.ppid },
         // All processes outside the guard's PID namespace have the ID 0. They would merge into one false parent.
         Record::Comm(comm) if misc & IS_EXEC != 0 && comm.pid != 0 => {
@@ -156,8 +159,12 @@ fn running_process(pid: u32, network: u64) -> Option<RunningProcess> {
     let is_local = |tid: &u32| {
         fs::metadata(proc::path(pid, &format!("task/{tid}/ns/net"))).is_ok_and(|net| net.ino() == network)
     };
-    let local_threads = proc::numbers_in(&proc::path(pid, "task")).filter(is_local).collect();
-    Some(RunningProcess { process: stat.process(), parent: stat.parent, local_threads })
+    // The kernel lists a main thread that has exited until the whole process is gone.
+    let threads = Vec::from_iter(
+        proc::numbers_in(&proc::path(pid, "task")).filter(|tid| *tid != pid || !stat.is_zombie),
+    );
+    let local_threads = threads.iter().copied().filter(is_local).collect();
+    Some(RunningProcess { process: stat.process(), parent: stat.parent, threads, local_threads })
 }
 
 fn own_network() -> io::Result<u64> {

@@ -551,7 +551,11 @@ impl Watch {
             writers.is_indirect = false;
         }
         let authors = writers.authors.into_iter().map(|author| self.logins.identify(&self.host, author));
-        let authors = authors.map(|author| self.approvals.classify(host::now(), author)).collect();
+        // Without the sensor for processes, no author is known, and so none can count as a stranger.
+        let authors = match self.processes {
+            Some(_) => authors.map(|author| self.approvals.classify(host::now(), author)).collect(),
+            None => authors.collect(),
+        };
         Writers { authors, ..writers }
     }
 
