@@ -11,6 +11,13 @@ use serde::{Deserialize, Serialize};
 /// Programs that start scheduled jobs.
 const SCHEDULERS: [&str; 4] = ["/sbin/cron", "/sbin/crond", "/sbin/anacron", "/sbin/atd"];
 const INSTALLERS: [&str; 1] = ["/usr/bin/dpkg"];
+/// The services that install updates by themselves, each with its name and the start of its interpreter's path. They are
+/// apt-daily-upgrade.service, unattended-upgrades.service and holdfast-update.service.
+const UPDATERS: [(&str, &str); 3] = [
+    ("apt.systemd.dai", "/usr/bin/dash"),
+    ("unattended-upgr", "/usr/bin/python3"),
+    ("update", "/usr/bin/bash"),
+];
 const LOGIN_SERVERS: [&str; 2] = ["/usr/sbin/sshd", "/usr/lib/openssh/sshd-session"];
 const CONSOLE_LOGINS: [&str; 2] = ["/usr/bin/login", "/bin/login"];
 /// Programs that run commands for whoever connects to them.
@@ -170,9 +177,18 @@ impl Author {
         self.job().iter().any(|process| process.program == path || process.name == name)
     }
 
-    /// Returns the ID of the nearest dpkg in the lineage.
-    pub fn installer(&self) -> Option<u32> {
-        self.processes.iter().find(|process| process.runs(&INSTALLERS)).map(|process| process.pid)
+    /// Returns the nearest dpkg in the lineage, unless a server that it has started lies in between.
+    pub fn installer(&self) -> Option<&Process> {
+        self.session().iter().find(|process| process.runs(&INSTALLERS))
+    }
+
+    /// Returns true if the author belongs to a service that installs updates. A login that runs the same script does not.
+    pub(crate) fn is_updater(&self) -> bool {
+        self.service().is_some_and(|service| {
+            UPDATERS
+                .iter()
+                .any(|(name, program)| service.name == *name && service.program.starts_with(program))
+        })
     }
 
     pub(crate) fn is_remote(&self) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! - [`ProcessTable`] knows the lineage of every process, also after it has exited.
 //! - [`PendingWrites`] and [`LinkAuthors`] join changes of files and network interfaces to their authors.
-//! - [`FileHistory`] and [`LinkLog`] keep those changes within bounds.
+//! - [`FileHistory`], [`LinkLog`] and [`InstallLog`] keep those changes within bounds.
 //! - [`Judge`] turns the facts about files into findings, and chooses the version to restore.
 //! - [`Window`] says which changes are planned work, and [`stories`] groups the others by their authors.
 //! - [`ObservedProcess`] and [`FloodMeter`] judge what the host is doing now.
@@ -19,6 +19,7 @@ mod budget;
 mod finding;
 mod floods;
 mod history;
+mod installs;
 mod journal;
 mod lineage;
 mod links;
@@ -36,6 +37,7 @@ pub use author::{Author, Certainty, Process};
 pub use finding::{Condition, Fact, Finding, FindingCode, Fingerprint, Level, summarise};
 pub use floods::{Flood, FloodMeter, SentCounters};
 pub use history::{Change, FileHistory, FileState, Source, Version};
+pub use installs::InstallLog;
 pub use journal::{Entry, GuardRequest, JournalPolicy, PAGE_ENTRIES, Record, RecordKind};
 pub use lineage::{ProcessEvent, ProcessTable, RunningProcess};
 pub use links::{LinkAuthors, LinkChange, LinkLog};

@@ -56,7 +56,7 @@ pub fn stories(findings: &[Finding]) -> Vec<(Option<Actor>, Vec<&Finding>)> {
 
 /// Returns true unless an approval expected the author, or the host has accepted work of its login or its service. A
 /// login is known by its account, key and address, so a login without a key is never known.
-fn is_stranger(author: &Author, accepted: &Accepted) -> bool {
+pub(crate) fn is_stranger(author: &Author, accepted: &Accepted) -> bool {
     let login = author.login.as_ref().filter(|login| login.key.is_some());
     let service = author.service();
     let is_own_work = |work: &Acceptance| {

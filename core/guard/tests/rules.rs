@@ -511,3 +511,56 @@ fn a_strangers_script_or_process_is_critical_only_if_root_runs_it() {
         assert_eq!(["/inner", "/left", "/outer", "/agent"].map(level_of), expected, "user {uid}");
     }
 }
+
+/// Returns the acceptance by hand of the only finding about a file.
+fn accept(file: &ExaminedFile) -> (Fingerprint, Acceptance) {
+    let finding = with_judge(|judge| judge.findings(&[file])).remove(0);
+    (finding.fact.fingerprint.clone(), finding.acceptance(UnixSeconds(0), "ours".into()))
+}
+
+#[test]
+fn a_run_of_dpkg_is_one_critical_finding_if_a_stranger_has_started_it() {
+    let admin = by_ssh("desk", Some("key"));
+    let stranger = by_ssh("far", Some("key"));
+    let script = |name: &str, mut author: Author| {
+        author.processes[1].name = name.into();
+        author
+    };
+    let by_hand = unapproved(&["/usr/bin/dpkg", "/usr/bin/bash", "/usr/sbin/sshd"], Some(("far", None)));
+    let known =
+        Accepted::from([accept(&changed("/earlier", job_of_root("ours"), core::slice::from_ref(&admin)))]);
+
+    for (case, author, is_reported) in [
+        ("a known login", admin, false),
+        ("approved work", Author { is_approved: Some(true), ..stranger.clone() }, false),
+        ("the daily upgrade", script("apt.systemd.dai", service("/usr/bin/dash")), false),
+        (
+            "the upgrade at shutdown",
+            script("unattended-upgr", service("/usr/bin/python3.11 (deleted)")),
+            false,
+        ),
+        ("holdfast cluster update", script("update", service("/usr/bin/bash")), false),
+        ("another login", stranger, true),
+        ("another service", service("/usr/bin/bash"), true),
+        ("another program with an updater's name", service("/tmp/update"), true),
+        ("a login's script with an updater's name", script("update", by_hand), true),
+    ] {
+        let mut log = InstallLog::default();
+        let mut accepted = known.clone();
+        // An acceptance covers the runs so far, and no later one.
+        for round in [0, 10] {
+            for second in round..round + 3 {
+                assert_eq!(log.record(UnixSeconds(second), author.clone(), &accepted), is_reported, "{case}");
+            }
+            let conditions = Vec::from_iter(log.conditions("/status"));
+            let findings = with_judge(|judge| {
+                Judge { accepted: &accepted, conditions: &conditions, ..judge }.findings(&[])
+            });
+            let levels = Vec::from_iter(findings.iter().map(|finding| finding.fact.level));
+            assert_eq!(levels, Vec::from_iter(is_reported.then_some(Level::Critical)), "{case}");
+            let (_, anonymous) = accept(&changed("/other", job("other"), &[]));
+            accepted
+                .extend(findings.into_iter().map(|finding| (finding.fact.fingerprint, anonymous.clone())));
+        }
+    }
+}

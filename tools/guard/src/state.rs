@@ -9,7 +9,7 @@ use crate::tree::{HostFile, MAX_CONTENT_BYTES, sha256};
 use crate::{exposure, inventory};
 use holdfast_alarm::Approval;
 use holdfast_atomic::{self as atomic, CheckedError, PRIVATE};
-use holdfast_guard_core::{Accepted, FileHistory, FileState, Fingerprint, LinkLog};
+use holdfast_guard_core::{Accepted, FileHistory, FileState, Fingerprint, InstallLog, LinkLog};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -24,6 +24,7 @@ const HOST: &str = "host.json";
 const ACCEPTED: &str = "accepted.json";
 const APPROVALS: &str = "approvals.json";
 const LINKS: &str = "links.json";
+const INSTALLS: &str = "installs.json";
 const PACKAGES: &str = "packages.json";
 const INVENTORY: &str = "inventory.json";
 const EXPOSURE: &str = "exposure.json";
@@ -171,8 +172,16 @@ impl State {
         load(&self.0.join(LINKS)).map(Option::unwrap_or_default)
     }
 
+    pub fn installs(&self) -> io::Result<InstallLog> {
+        load(&self.0.join(INSTALLS)).map(Option::unwrap_or_default)
+    }
+
     pub fn set_links(&self, links: &LinkLog) -> io::Result<()> {
         save(&self.0.join(LINKS), links)
+    }
+
+    pub fn set_installs(&self, installs: &InstallLog) -> io::Result<()> {
+        save(&self.0.join(INSTALLS), installs)
     }
 
     pub fn ledger(&self) -> io::Result<Ledger> {

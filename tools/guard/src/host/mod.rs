@@ -18,7 +18,7 @@ use crate::state::State;
 use crate::tree::{HostFile, Tree, is_no_file};
 use holdfast_guard_core::{
     Acceptance, Accepted, Author, Change, Condition, ExaminedFile, FileHistory, FileState, Finding,
-    Fingerprint, Judge, LinkLog, Record, RecordKind, Source, Version, Window, Writers,
+    Fingerprint, InstallLog, Judge, LinkLog, Record, RecordKind, Source, Version, Window, Writers,
 };
 use holdfast_types::UnixSeconds;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,6 +71,7 @@ pub struct Host {
     conditions: Vec<Condition>,
     accepted: Accepted,
     links: LinkLog,
+    installs: InstallLog,
     files: BTreeMap<HostPath, ExaminedFile>,
     unsaved: BTreeMap<HostPath, Unsaved>,
     /// The changes that the journal has not taken yet, each with the owner of its file.
@@ -79,6 +80,7 @@ pub struct Host {
     unsaved_ledger: Option<Ledger>,
     has_unsaved_surveys: bool,
     has_unsaved_links: bool,
+    has_unsaved_installs: bool,
     has_unsaved_baseline: bool,
     /// True while the first histories are written, which are flushed together.
     has_unflushed_files: bool,
@@ -112,16 +114,19 @@ impl Host {
             has_unsaved_surveys: false,
             accepted: Accepted::default(),
             links: LinkLog::default(),
+            installs: InstallLog::default(),
             files: BTreeMap::new(),
             unsaved: BTreeMap::new(),
             unsaved_bytes: 0,
             has_unsaved_links: false,
+            has_unsaved_installs: false,
             has_unsaved_baseline: false,
             has_unflushed_files: false,
             not_checked: BTreeMap::new(),
         };
 
         host.links = host.load("the history of interfaces", State::links).unwrap_or_default();
+        host.installs = host.load("the installations by strangers", State::installs).unwrap_or_default();
         host.inventory.memory = host.load("the last inventory", State::inventory).unwrap_or_default();
         host.exposure.memory = host.load("the last logins", State::exposure).unwrap_or_default();
         host.refresh_accepted();
@@ -427,9 +432,22 @@ impl Host {
         &self.links
     }
 
+    /// Judges a process that writes the package database. Returns true if it works for a stranger.
+    pub fn record_install(&mut self, author: Author) -> bool {
+        let is_strangers = self.installs.record(now(), author, &self.accepted);
+        self.has_unsaved_installs |= is_strangers;
+        self.collect_conditions();
+        is_strangers
+    }
+
+    pub fn installs(&self) -> &InstallLog {
+        &self.installs
+    }
+
     pub fn is_saved(&self) -> bool {
         self.unsaved.is_empty()
             && !self.has_unsaved_links
+            && !self.has_unsaved_installs
             && !self.has_unsaved_baseline
             && !self.has_unsaved_surveys
             && self.unsaved_ledger.is_none()
@@ -441,6 +459,10 @@ impl Host {
         if self.has_unsaved_links {
             state.set_links(&self.links)?;
             self.has_unsaved_links = false;
+        }
+        if self.has_unsaved_installs {
+            state.set_installs(&self.installs)?;
+            self.has_unsaved_installs = false;
         }
 
         // Store the required files first, because a flood of files in one folder must not delay them.

@@ -25,6 +25,7 @@ impl Host {
     pub(super) fn collect_conditions(&mut self) {
         let of_packages = self.database.conditions.iter().cloned().chain(self.inventory.memory.conditions());
         self.conditions = of_packages
+            .chain(self.installs.conditions(crate::packages::STATUS))
             .chain(self.exposure.conditions.iter().chain(self.activity.conditions()).cloned())
             .collect();
     }

@@ -80,16 +80,21 @@ pub struct Database {
 /// Returns true from dpkg's first change until dpkg and apt have given up their locks. An apt that downloads, or waits at
 /// its question, holds the locks too, but the database is still true. dpkg keeps a file in `updates` while it runs.
 pub fn is_at_work(root: &Root, has_begun: bool) -> bool {
-    is_locked(root)
+    locks(root).next().is_some()
         && (has_begun
             || root.list(&HostPath::new(FOLDER).join(b"updates")).is_ok_and(|files| !files.is_empty()))
 }
 
-/// Returns true if dpkg or apt holds a lock. Never takes a lock itself.
-fn is_locked(root: &Root) -> bool {
-    LOCKS.iter().filter_map(|lock| root.open_regular(&HostPath::new(lock)).ok()).any(|lock| {
-        fcntl_getlk(lock, &Flock::from(FlockType::WriteLock)).is_ok_and(|holder| holder.is_some())
-    })
+/// Returns the process IDs of the dpkg and the apt that are at work.
+pub fn workers(root: &Root) -> Vec<u32> {
+    let holders = locks(root).filter_map(|lock| Some(lock.pid?.as_raw_nonzero().get().unsigned_abs()));
+    if is_at_work(root, false) { holders.collect() } else { Vec::new() }
+}
+
+/// Returns the locks that dpkg or apt holds. Never takes a lock itself.
+fn locks(root: &Root) -> impl Iterator<Item = Flock> {
+    let files = LOCKS.iter().filter_map(|lock| root.open_regular(&HostPath::new(lock)).ok());
+    files.filter_map(|file| fcntl_getlk(file, &Flock::from(FlockType::WriteLock)).ok()?)
 }
 
 pub fn stamp(root: &Root) -> io::Result<Stamp> {

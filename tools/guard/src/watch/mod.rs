@@ -5,6 +5,7 @@
 
 mod approvals;
 mod canary;
+mod installers;
 mod journal;
 mod surveys;
 #[cfg(test)]
@@ -32,6 +33,7 @@ use holdfast_guard_core::{
     Source, Write, Writers, summarise,
 };
 use holdfast_types::{Duration, Time};
+use installers::Installers;
 use journal::JournalWriter;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::SignalFd;
@@ -56,8 +58,6 @@ const SHORT_SCAN_INTERVAL: Duration = Duration::from_secs(3);
 const SCAN_TIME_PER_FILE: Duration = Duration::from_millis(40);
 /// Time that polling may take for each symbolic link. Checking a link costs about a millisecond.
 const POLL_TIME_PER_LINK: Duration = Duration::from_millis(250);
-/// Time after its last write to the database for which the descendants of a dpkg count as the package manager.
-const INSTALLER_TIME: Duration = Duration::from_secs(60);
 /// Time for which the guard reads or stores files before it publishes, and looks for new work.
 const STEP_TIME: Duration = Duration::from_millis(300);
 /// Maximum number of times that a search is repeated while it finds new folders.
@@ -96,8 +96,7 @@ struct Watch {
     next_flush: Time,
     /// The watched paths that are symbolic links. Any folder on the way may change their targets, so they are polled.
     symbolic_links: BTreeSet<HostPath>,
-    /// The dpkg processes that have written the package database, each with the time when it was last seen.
-    installers: BTreeMap<u32, Time>,
+    installers: Installers,
     surveys: Surveys,
     searches_left: u32,
     next_poll: Time,
@@ -168,6 +167,7 @@ impl Watch {
         watch.refresh_approvals();
 
         watch.open_sensors();
+        watch.inherit_installers(clock());
 
         let files = watch.search(&HostPath::new("/"));
         // Every verdict needs the database, which can take a minute. The sensors collect the authors meanwhile.
@@ -238,7 +238,7 @@ impl Watch {
             next_flush: Time(0),
             next_scan: clock() + SCAN_INTERVAL,
             symbolic_links: BTreeSet::new(),
-            installers: BTreeMap::new(),
+            installers: Installers::default(),
             surveys,
             searches_left: SEARCHES_PER_TICK,
             next_poll: Time(0),
@@ -385,11 +385,7 @@ impl Watch {
 
     fn touched(&mut self, now: Time, path: &HostPath, write: Write, pid: u32) {
         if path.is_within_any(&[packages::FOLDER]) && write != Write::Closed {
-            // Only root can write the package database. The name dpkg proves nothing, because anybody can run dpkg on a
-            // tree of their own.
-            self.installers.extend(
-                self.table.author(pid).installer().filter(|dpkg| *dpkg == pid).map(|dpkg| (dpkg, now)),
-            );
+            self.note_installer(now, path, write, pid);
             self.host.distrust_packages();
         }
         if self.host.is_watched(path) {
@@ -479,12 +475,7 @@ impl Watch {
 
         self.refresh_packages();
         self.pending.forget_exited(now, |pid| self.table.is_running(pid));
-        self.installers.retain(|pid, seen| {
-            if self.table.is_running(*pid) {
-                *seen = now;
-            }
-            now.since(*seen) < INSTALLER_TIME
-        });
+        self.installers.forget_exited(now, &self.table);
 
         // The full scan finds the changes that the sensors have missed.
         if now >= self.next_scan {
@@ -582,11 +573,9 @@ impl Watch {
             false => self.symbolic_links.remove(path),
         };
 
-        // The change counts as an installation only if all its authors descend from dpkg.
-        let is_by_dpkg =
-            |author: &Author| author.installer().is_some_and(|dpkg| self.installers.contains_key(&dpkg));
+        // The change counts as an installation only if all its authors are part of one.
         let is_seen = writers.authors.iter().any(|author| !author.processes.is_empty());
-        let source = if is_seen && writers.authors.iter().all(is_by_dpkg) {
+        let source = if is_seen && writers.authors.iter().all(|author| self.installers.explain(author)) {
             Source::Installed
         } else {
             Source::Changed
