@@ -6,7 +6,9 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use holdfast_alarm::{Code, GuardFinding, GuardSummary, MAX_GUARD_FINDINGS, MAX_UNLISTED_FINDINGS, Severity};
+use holdfast_alarm::{
+    Code, GuardFinding, GuardSummary, Login, MAX_GUARD_FINDINGS, MAX_UNLISTED_FINDINGS, Severity,
+};
 use holdfast_types::UnixSeconds;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -256,8 +258,25 @@ impl Finding {
         self.fact.fingerprint == fact.fingerprint || self.covers.contains(&fact.fingerprint)
     }
 
-    /// Returns an operator's statement that this finding is intended.
+    /// Returns true if the finding is about code that root runs.
+    pub(crate) fn is_code_of_root(&self) -> bool {
+        self.fact.is_run_by_root && self.fact.level > Level::Note && !self.fact.code.is_damage()
+    }
+
+    /// Returns true for a process or a file in /run. Services make those all the time, and a reboot ends both.
+    pub(crate) fn is_passing(&self) -> bool {
+        self.path.starts_with("/run/")
+            || matches!(self.fact.code, FindingCode::ProcessUnexplained | FindingCode::ListenerUnexplained)
+    }
+
+    pub(crate) fn login(&self) -> Option<Login> {
+        if let Some(Actor::Login(login)) = self.actor() { Some(login) } else { None }
+    }
+
+    /// Returns an operator's statement that this finding is intended. It makes the author known only if the finding is
+    /// lasting code of root, because anything less does not show that the author may manage the host.
     pub fn acceptance(&self, at: UnixSeconds, reason: String) -> Acceptance {
+        let vouches = self.is_code_of_root() && !self.is_passing();
         Acceptance {
             at,
             path: self.path.clone(),
@@ -266,8 +285,8 @@ impl Finding {
             is_critical: self.fact.level == Level::Critical,
             version: self.version,
             covers: self.covers.clone(),
-            login: if let Some(Actor::Login(login)) = self.actor() { Some(login) } else { None },
-            service: self.actor().and_then(|_| self.authors.first()?.service().cloned()),
+            login: self.login().filter(|_| vouches),
+            service: self.actor().filter(|_| vouches).and_then(|_| self.authors.first()?.service().cloned()),
             approval: None,
         }
     }

@@ -1,6 +1,7 @@
 //! Groups findings by the person or the process behind them, and ranks them by that author (docs/decisions/0162).
 //!
-//! A stranger is an author whom no approval expected, and of whom this host has accepted no work.
+//! A stranger is an author whom no approval expected, and of whom this host has accepted neither approved work nor code
+//! of root.
 
 use crate::{Acceptance, Accepted, Author, ExaminedFile, Finding, FindingCode, Level, Process};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -84,24 +85,26 @@ fn scripts_of_root<'a>(files: &[&'a ExaminedFile]) -> BTreeSet<&'a str> {
 /// Raises findings to critical if they are about code that root runs, and a stranger has brought it.
 pub(crate) fn rank_code_of_root(findings: &mut [Finding], files: &[&ExaminedFile], accepted: &Accepted) {
     let scripts = scripts_of_root(files);
-    for finding in findings.iter_mut().filter(|finding| finding.fact.level == Level::Warning) {
-        let Finding { fact, path, authors, details, .. } = finding;
-        let is_code_of_root =
-            !fact.code.is_damage() && (fact.is_run_by_root || scripts.contains(path.as_str()));
-        // Services start programs and generate units in /run all the time, and a reboot ends both.
-        let is_passing = path.starts_with("/run/")
-            || matches!(fact.code, FindingCode::ProcessUnexplained | FindingCode::ListenerUnexplained);
-        let is_suspect = |author: &Author| {
-            let is_routine = is_passing && author.entrance().is_empty();
+    for finding in findings {
+        finding.fact.is_run_by_root |= scripts.contains(finding.path.as_str());
+        let is_suspect = |author: &&Author| {
+            let is_routine = finding.is_passing() && author.entrance().is_empty();
             author.is_approved.is_some() && !is_routine && is_stranger(author, accepted)
         };
+        let may_rise = finding.fact.level == Level::Warning && finding.is_code_of_root();
+        let Some(stranger) = finding.authors.iter().find(is_suspect).filter(|_| may_rise) else { continue };
 
-        if is_code_of_root && authors.iter().any(is_suspect) {
-            fact.level = Level::Critical;
-            details.push(
-                "root runs this code, and its author is neither approved nor known on this host".into(),
+        // The guard cannot see for whom a service works, so an approval must not cover it.
+        if let Some(Process { name, .. }) = stranger.service() {
+            finding.advice += &format!(
+                ". No approval covers the service {name}, even if it worked for an approved command. Accepting this \
+                 finding makes its later changes on this host warnings"
             );
         }
+        finding.fact.level = Level::Critical;
+        finding
+            .details
+            .push("root runs this code, and its author is neither approved nor known on this host".into());
     }
 }
 

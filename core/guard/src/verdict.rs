@@ -46,9 +46,9 @@ pub struct Acceptance {
     pub(crate) version: u32,
     /// The facts of a finding that joins several lines.
     pub(crate) covers: Vec<Fingerprint>,
-    /// The login that made the change.
+    /// The login that made the change, if this acceptance makes it known.
     pub(crate) login: Option<Login>,
-    /// The first process of the service that made the change, if an operator has accepted it by hand.
+    /// The first process of the service that made the change, if this acceptance makes it known.
     #[serde(default)]
     pub(crate) service: Option<Process>,
     /// The key of the approval under which the guard has accepted the finding by itself.
@@ -140,10 +140,12 @@ impl Judge<'_> {
                 self.is_work_of(window, file, origin, &facts) && !self.is_foreign_copy(window, files, origin)
             })?;
             let acceptance = finding.acceptance(self.now, approval.reason.clone());
-            // The approval of one command says nothing about the other work of the service that has started it.
+            // Only root can give an approval, so any approved work makes its login known. But the approval of one
+            // command says nothing about the other work of the service that has started it.
+            let login = finding.login();
             Some((
                 finding.fact.fingerprint,
-                Acceptance { approval: Some(approval_key(approval)), service: None, ..acceptance },
+                Acceptance { approval: Some(approval_key(approval)), login, service: None, ..acceptance },
                 origin,
             ))
         };

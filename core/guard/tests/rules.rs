@@ -446,11 +446,9 @@ fn the_author_decides_whether_new_code_of_root_is_critical() {
 
     // The host has accepted one change of each of these authors.
     let earlier = [admin.clone(), by_ssh("desk", None), agent.clone(), cron_job.clone(), init.clone()];
-    let accepted = Accepted::from_iter(earlier.map(|author| {
-        let file = changed("/earlier", job_of_root(&author.to_string()), &[author]);
-        let finding = with_judge(|judge| judge.findings(&[&file])).remove(0);
-        (finding.fact.fingerprint.clone(), finding.acceptance(UnixSeconds(0), "ours".into()))
-    }));
+    let accepted = Accepted::from_iter(
+        earlier.map(|author| accept(&changed("/earlier", job_of_root(&author.to_string()), &[author]))),
+    );
 
     for (case, path, authors, level) in [
         ("a known login", "/etc/a", vec![admin.clone()], Warning),
@@ -561,6 +559,32 @@ fn a_run_of_dpkg_is_one_critical_finding_if_a_stranger_has_started_it() {
             let (_, anonymous) = accept(&changed("/other", job("other"), &[]));
             accepted
                 .extend(findings.into_iter().map(|finding| (finding.fact.fingerprint, anonymous.clone())));
+        }
+    }
+}
+
+#[test]
+fn only_accepted_code_of_root_makes_its_author_known() {
+    let listener = Fact { code: FindingCode::ListenerUnexplained, ..job_of_root("listener") };
+    let key = Fact { code: FindingCode::AccessUnexplained, ..job("key") };
+    for author in [service("/opt/webapp"), by_ssh("desk", Some("key"))] {
+        let authors = [author];
+        for (path, fact, level) in [
+            ("/etc/a", job_of_root("a job of root"), Level::Warning),
+            ("/etc/a", job("a user's job"), Level::Critical),
+            ("/etc/a", key.clone(), Level::Critical),
+            ("/etc/a", Fact { level: Level::Note, ..job_of_root("a note") }, Level::Critical),
+            ("/opt/a", listener.clone(), Level::Critical),
+            ("/run/a", job_of_root("a generated unit"), Level::Critical),
+        ] {
+            let accepted = Accepted::from([accept(&changed(path, fact.clone(), &authors))]);
+            let file = changed("/etc/b", job_of_root("new"), &authors);
+            let finding =
+                with_judge(|judge| Judge { accepted: &accepted, ..judge }.findings(&[&file])).remove(0);
+            assert_eq!(finding.fact.level, level, "{} by {}", fact.text, authors[0]);
+
+            let is_unknown_service = level == Level::Critical && authors[0].login.is_none();
+            assert_eq!(finding.advice.contains("No approval covers the service webapp"), is_unknown_service);
         }
     }
 }
