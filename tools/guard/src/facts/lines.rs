@@ -351,6 +351,21 @@ pub fn runs_tool_hook(line: &str) -> bool {
     !is_comment && (line.starts_with('!') || has_any(line, &hooks) || sets_unusual_editor)
 }
 
+/// Returns true unless a line of needrestart's configuration, which is Perl, gives a setting a number or a plain word.
+pub fn runs_needrestart_code(line: &str) -> bool {
+    let is_plain =
+        |text: &str, signs: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c));
+    let setting = line.strip_prefix("$nrconf{").and_then(|rest| rest.strip_suffix(';')?.split_once("} = "));
+    setting.is_none_or(|(key, value)| {
+        // The rule for one service has a second key, which is a regular expression.
+        let pattern = key.strip_prefix("override_rc}{qr(").and_then(|rest| rest.strip_suffix(')'));
+        let is_plain_key =
+            pattern.map_or(is_plain(key, "_"), |it| is_plain(it.trim_end_matches('$'), r"^\._-"));
+        let word = value.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
+        !is_plain_key || !word.map_or(value.parse::<i32>().is_ok(), |word| is_plain(word, ""))
+    })
+}
+
 /// Returns the lines of apt.conf(5) that run a hook, or allow unsigned packages. A list goes on over several lines, so
 /// every string in a file with a hook is an effect.
 pub fn apt(source: &Source<'_>) -> Vec<Effect> {

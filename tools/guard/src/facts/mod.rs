@@ -23,7 +23,8 @@ pub use accounts::Account;
 use holdfast_evidence::text::printable;
 use holdfast_guard_core::{Fact, FileHistory, FindingCode, Fingerprint, Level};
 use shell::Use;
-use std::collections::BTreeSet;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of effects that are listed for one file.
 const MAX_EFFECTS: usize = 500;
@@ -78,7 +79,7 @@ pub struct Effect {
     /// The code and the level, if they are not the place's code and a warning.
     code: Option<FindingCode>,
     level: Option<Level>,
-    /// The files that it may run or read. A path may begin with `~`.
+    /// The files that it may run or read. A path may begin with `~`, or be a bare name.
     uses: Vec<Use>,
     is_stock: bool,
     /// True if other lines depend on this one, although the lines of its place usually stand alone.
@@ -209,7 +210,10 @@ pub fn of(
         let effect = whole_file(source, file)
             .saying(format!("{by} runs or reads this file{why}"))
             .critical_if(is_hidden);
-        facts.push(fact(source, code, effect, &mut lookups(file)));
+        // A file among the system's programs stays root's code, even if only a user's job names it.
+        let as_program = programs::facts(host, path, file, false);
+        let is_run_by_root = as_program.iter().any(|fact| fact.is_run_by_root && fact.level > Level::Note);
+        facts.push(Fact { is_run_by_root, ..fact(source, code, effect, &mut Lookups::new(file)) });
     }
     facts
 }
@@ -275,7 +279,7 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
 
     // Never quote the lines of a secret file, or of a link, which may lead to credentials.
     let is_private = place.is_secret || file.target.is_some();
-    let mut lookups = lookups(file);
+    let mut lookups = Lookups::new(file);
     let lines = Vec::from_iter(source.content.split(|byte| *byte == b'\n'));
     let quote = |number: u64| Some(printable(lines.get(number as usize - 1)?.trim_ascii(), MAX_QUOTE_CHARS));
 
@@ -394,16 +398,44 @@ fn fingerprint(path: &HostPath, identity: &str) -> Fingerprint {
     Fingerprint::of(&[path.as_str().as_bytes(), identity.as_bytes()])
 }
 
-fn lookups(file: &HostFile) -> usize {
-    if file.state.uid == 0 { MAX_LOOKUPS } else { MAX_USER_LOOKUPS }
+/// The search for the files that the effects of one file use.
+struct Lookups {
+    /// Number of paths that may still be looked up.
+    left: usize,
+    /// The files that a bare name may stand for, by that name.
+    on_path: OnceCell<BTreeMap<String, Vec<HostPath>>>,
 }
 
-/// Turns an effect into a fact. Looks up at most `lookups` paths, and subtracts their number from `lookups`.
-fn fact(source: Source<'_>, code: FindingCode, effect: Effect, lookups: &mut usize) -> Fact {
+impl Lookups {
+    fn new(file: &HostFile) -> Lookups {
+        let left = if file.state.uid == 0 { MAX_LOOKUPS } else { MAX_USER_LOOKUPS };
+        Lookups { left, on_path: OnceCell::new() }
+    }
+
+    /// Returns every file of this name on the PATH. The guard cannot know which PATH a command will get.
+    fn find(&self, source: Source<'_>, name: &str) -> &[HostPath] {
+        let list = || {
+            let mut files = BTreeMap::<String, Vec<HostPath>>::new();
+            for folder in shell::path_folders(source.content) {
+                for file in source.host.tree.list(&folder).unwrap_or_default().0 {
+                    files.entry(file.split().1.into()).or_default().push(file);
+                }
+            }
+            files
+        };
+        self.on_path.get_or_init(list).get(name).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// Turns an effect into a fact, and finds the files that it uses.
+fn fact(source: Source<'_>, code: FindingCode, effect: Effect, lookups: &mut Lookups) -> Fact {
     let Effect { line, identity, text, level, uses, is_stock, .. } = effect;
 
     // A pattern stands for itself and for the files that match it now.
     let expand = |used: Use| match &used {
+        _ if !used.word().contains('/') => {
+            lookups.find(source, used.word()).iter().map(|it| used.of(it)).collect()
+        }
         Use::Read(pattern) if pattern.contains('*') => {
             let pattern = HostPath::new(pattern);
             let (folder, name) = pattern.split();
@@ -414,8 +446,8 @@ fn fact(source: Source<'_>, code: FindingCode, effect: Effect, lookups: &mut usi
         _ => vec![used],
     };
 
-    let uses = Vec::from_iter(BTreeSet::from_iter(uses).into_iter().flat_map(expand).take(*lookups));
-    *lookups -= uses.len();
+    let uses = Vec::from_iter(BTreeSet::from_iter(uses).into_iter().flat_map(expand).take(lookups.left));
+    lookups.left -= uses.len();
     let programs =
         uses.iter().filter_map(|used| followed(source, used)).filter(|path| !path.as_str().contains('*'));
 
@@ -431,7 +463,7 @@ fn fact(source: Source<'_>, code: FindingCode, effect: Effect, lookups: &mut usi
 
 /// Returns the path of a file that a command uses, unless it is data or a packaged program.
 fn followed(Source { host, path: by, .. }: Source<'_>, used: &Use) -> Option<HostPath> {
-    let (Use::Read(word) | Use::Run(word) | Use::Named(word)) = used;
+    let word = used.word();
 
     // Expand `~` to the home that holds the file, or to that of the account after which the file is named.
     let home = || {

@@ -288,7 +288,7 @@ fn unpackaged(host: Context<'_>, path: &HostPath, file: &HostFile, is_code: bool
             (Level::Warning, "a service may run this program, which no package has shipped in this form")
         }
         () if is_on_path && path.is_within_any(&["/usr/local"]) => {
-            (Level::Note, "no package has shipped this program, and nothing starts it by itself")
+            (Level::Note, "no package has shipped this program, and no watched job names it")
         }
         () => return None,
     };

@@ -6,8 +6,11 @@ use super::{Effect, Source, lines_of, pipes};
 use crate::packages::Database;
 use crate::path::{HostPath, SYSTEM_FOLDERS};
 use crate::places::{Grammar, Place};
+use std::collections::BTreeSet;
 
-const LOCAL_FOLDERS: [&str; 4] = ["/usr/local/bin", "/usr/local/sbin", "/usr/games", "/usr/local/games"];
+pub const LOCAL_FOLDERS: [&str; 4] = ["/usr/local/bin", "/usr/local/sbin", "/usr/games", "/usr/local/games"];
+/// Maximum number of folders in which the commands of one file are looked for.
+const MAX_PATH_FOLDERS: usize = 12;
 pub const TEMPORARY_FOLDERS: [&str; 4] = ["/tmp", "/var/tmp", "/dev/shm", "/run/shm"];
 /// Programs that start their argument.
 const WRAPPERS: [&str; 9] = ["nice", "ionice", "nohup", "setsid", "env", "exec", "sudo", "timeout", "time"];
@@ -101,6 +104,20 @@ pub enum Use {
 }
 
 impl Use {
+    pub fn word(&self) -> &str {
+        let (Use::Read(word) | Use::Run(word) | Use::Named(word)) = self;
+        word
+    }
+
+    /// Returns the same use of the file at `path`.
+    pub fn of(&self, path: &HostPath) -> Use {
+        match self {
+            Use::Read(_) => Use::Read(path.to_string()),
+            Use::Run(_) => Use::Run(path.to_string()),
+            Use::Named(_) => Use::Named(path.to_string()),
+        }
+    }
+
     fn program(self) -> Option<String> {
         match self {
             Use::Read(word) | Use::Run(word) => Some(word),
@@ -161,11 +178,12 @@ fn commands(line: &str) -> Vec<Vec<Use>> {
                 continue;
             }
 
-            // After one of the system's interpreters, the program is a script that is read.
+            // After one of the system's interpreters, the program is a script that is read. A file elsewhere is neither
+            // an interpreter nor a wrapper, even if it has the name of one, as in `. /opt/app/env`.
             let is_system_program = word.rsplit_once('/').is_none_or(|(folder, _)| is_system_folder(folder));
             if is_interpreter(word) && is_system_program {
                 is_read = true;
-            } else if !is_prefix(word) {
+            } else if !is_prefix(word) || !is_system_program && !word.starts_with('-') {
                 uses.push(if is_read { Use::Read(word.into()) } else { Use::Run(word.into()) });
             }
         }
@@ -179,7 +197,21 @@ fn programs(line: &str) -> impl Iterator<Item = String> {
     commands(line).into_iter().flatten().filter_map(Use::program)
 }
 
-/// Returns the files that a line names by their whole path, or after a `cd`. A name that is read may have a `*`.
+/// Returns the folders in which a file's commands may be found, apart from the system's own. They are the local ones, and
+/// those that the file puts on a PATH.
+pub fn path_folders(content: &[u8]) -> BTreeSet<HostPath> {
+    let lines = Vec::from_iter(lines_of(content).filter(|line| line.text.contains("PATH")));
+    let values =
+        lines.iter().filter_map(|line| line.text.split_once("PATH")?.1.trim_start().strip_prefix('='));
+    let words =
+        values.filter_map(|value| value.split([' ', '\t', '"', '\'', ';']).find(|word| !word.is_empty()));
+    let own =
+        words.flat_map(|word| word.split(':')).filter(|it| it.starts_with('/') && !is_standard_folder(it));
+    LOCAL_FOLDERS.into_iter().chain(own).take(MAX_PATH_FOLDERS).map(HostPath::new).collect()
+}
+
+/// Returns the files that a line names by their whole path or after a `cd`, and the bare names, which a PATH resolves.
+/// A path that is read may have a `*`.
 pub fn uses(line: &str) -> Vec<Use> {
     let mut uses = Vec::new();
     let mut folder = None;
@@ -206,10 +238,10 @@ pub fn uses(line: &str) -> Vec<Use> {
         }
     }
 
-    // Keep only the full paths of files that have no variable in them.
+    // Keep only the full paths and the bare names of files that have no variable in them.
     uses.retain(|used| {
-        let (Use::Read(word) | Use::Run(word) | Use::Named(word)) = used;
-        (word.starts_with('/') || word.starts_with("~/"))
+        let word = used.word();
+        (word.starts_with('/') || word.starts_with("~/") || !word.contains('/'))
             && !word.contains(['$', '%'])
             && !word.ends_with('/')
     });

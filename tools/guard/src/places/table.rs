@@ -158,6 +158,7 @@ pub static PLACES: &[Place] = &[
     runs("/etc/apt/sources.list /etc/apt/sources.list.d/*.{list,sources}", Lines(lines::trusts_unsigned_source), "apt installs unsigned packages"),
     runs("/etc/apt/trusted.gpg /etc/apt/trusted.gpg.d/*.{gpg,asc}", Content, "apt trusts this key for every source"),
     runs("/etc/dpkg/dpkg.cfg /etc/dpkg/dpkg.cfg.d/* ~/.dpkg.cfg", Keywords(&["invoke", "status-logger"]), "dpkg runs a command as root"),
+    runs("/etc/needrestart/needrestart.conf /etc/needrestart/conf.d/*.conf", Lines(lines::runs_needrestart_code), "needrestart runs Perl code as root after apt"),
 
     // Programs and libraries. The inventory looks at all others.
     runs("/usr/{,local/}{bin,sbin}/* ~/{,.local/}bin/* /usr/{,local/}lib/{,*-linux-gnu/}*.so /usr/local/lib/{,*-linux-gnu/}lib*

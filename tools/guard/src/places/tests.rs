@@ -84,6 +84,7 @@ const PLANTED: &[(&str, &str)] = &[
     ("/etc/apt/sources.list.d/a.list", "deb [trusted=yes] file:/opt ./"),
     ("/etc/apt/trusted.gpg.d/a.asc", "inert"),
     ("/etc/dpkg/dpkg.cfg.d/a", "post-invoke=/opt/inert"),
+    ("/etc/needrestart/conf.d/a.conf", "$nrconf{restart} = system(q(id));"),
     ("/usr/local/bin/ls", SCRIPT),
     ("/usr/bin/ls", SCRIPT),
     ("/usr/sbin/a", SCRIPT),
@@ -143,6 +144,7 @@ const ORDINARY: &[(&str, &str)] = &[
     ("/etc/pam.d/sshd", "account required pam_access.so\nsession optional pam_umask.so"),
     ("/etc/apt/apt.conf.d/99a", "APT::Install-Recommends \"false\";\nAcquire::http::Proxy \"http://proxy\";"),
     ("/etc/apt/sources.list.d/a.list", "deb [signed-by=/etc/apt/keyrings/a.gpg] file:/opt ./"),
+    ("/etc/needrestart/conf.d/a.conf", "$nrconf{restart} = 'l';\n$nrconf{override_rc}{qr(^a\\.service$)} = 0;"),
     ("/etc/hosts", "10.0.0.1 a"),
     ("/usr/local/bin/report", SCRIPT),
     ("/usr/lib/python3/__pycache__/a.pyc", "inert"),
@@ -181,6 +183,10 @@ fn append(root: &Path, path: &str, text: &str) {
 
 /// Returns the findings above a note that one change causes after a baseline.
 fn findings_after(path: &str, text: &str) -> Vec<Finding> {
+    findings_after_all(&[(path, text)])
+}
+
+fn findings_after_all(changes: &[(&str, &str)]) -> Vec<Finding> {
     // Build a tree with one package, "a", and three accounts.
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().join("tree");
@@ -208,8 +214,8 @@ fn findings_after(path: &str, text: &str) -> Vec<Finding> {
     host.save(|| true).unwrap();
     assert_eq!(host.findings(), []);
 
-    // Append the text, and examine the tree afresh.
-    append(&root, path, text);
+    // Append the texts, and examine the tree afresh.
+    changes.iter().for_each(|(path, text)| append(&root, path, text));
     let mut host = Host::open(&root, Some(state)).unwrap();
     host.refresh_packages();
     let suspects = host.survey(|| {});
@@ -255,6 +261,26 @@ fn code_counts_as_roots_by_its_place_and_its_user() {
     ] {
         let flags = Vec::from_iter(findings_after(path, text).iter().map(|it| it.fact.is_run_by_root));
         assert_eq!(flags, [is_run_by_root], "{path}: {text}");
+    }
+}
+
+#[test]
+fn a_script_is_followed_however_a_job_names_it() {
+    for (job, text, script, is_run_by_root) in [
+        ("/etc/crontab", "@daily root nightly", "/usr/local/bin/nightly", true),
+        ("/etc/crontab", "@daily root flock /run/a nightly", "/usr/local/sbin/nightly", true),
+        ("/etc/crontab", "PATH=/opt/bin:/usr/bin\n@daily root nightly", "/opt/bin/nightly", true),
+        ("/etc/systemd/system/a.service", "[Service]\nExecStart=nightly", "/usr/local/bin/nightly", true),
+        ("/etc/cron.daily/a", "#!/bin/sh\ndf && nightly", "/usr/local/bin/nightly", true),
+        ("/etc/cron.daily/a", "#!/bin/sh\nexport PATH=\"$PATH:/opt\"\nnightly", "/opt/nightly", true),
+        ("/etc/cron.daily/a", "#!/bin/sh\n. /opt/env", "/opt/env", true),
+        ("/etc/crontab", "@daily root /opt/time", "/opt/time", true),
+        ("/etc/crontab", "@daily alice nightly", "/usr/local/bin/nightly", false),
+        ("/etc/crontab", "@daily alice ls", "/usr/local/bin/ls", true),
+    ] {
+        let findings = findings_after_all(&[(job, text), (script, "#!/bin/sh\ndf")]);
+        let found = findings.iter().find(|finding| finding.path == script);
+        assert_eq!(found.map(|finding| finding.fact.is_run_by_root), Some(is_run_by_root), "{text}");
     }
 }
 

@@ -12,6 +12,7 @@ mod surveys;
 mod tests;
 
 use crate::error::Error;
+use crate::facts::shell::LOCAL_FOLDERS;
 use crate::host::{self, Host};
 use crate::logins::Logins;
 use crate::output;
@@ -602,7 +603,16 @@ impl Watch {
 
         // A new account brings a home folder with further files to watch.
         let has_new_homes = path.as_str() == "/etc/passwd" && self.host.refresh_accounts();
-        self.is_stale |= self.host.record(path, file.as_ref(), source, writers);
+        let is_new_command = file.is_some()
+            && LOCAL_FOLDERS.contains(&path.split().0.as_str())
+            && self.host.run_by(path).is_none();
+        let has_changed = self.host.record(path, file.as_ref(), source, writers);
+        self.is_stale |= has_changed;
+        if is_new_command && has_changed {
+            // A job may have named this program before it existed.
+            let with_effects = self.host.files().filter(|(_, file)| !file.facts.is_empty());
+            with_effects.for_each(|(path, _)| self.pending.touch(now, path.as_str()));
+        }
         if has_new_homes {
             let files = self.search(&HostPath::new("/"));
             let in_homes = files
