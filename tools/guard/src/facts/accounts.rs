@@ -29,6 +29,9 @@ const PRIVILEGED_GROUP_IDS: [u32; 6] = [0, 6, 15, 27, 42, 50];
 pub const FIRST_USER_ID: u32 = 1000;
 const NOBODY: u32 = 65534;
 /// Options of sudo that run other code, or weaken its checks.
+/// The options of sudoers(5) that decide which code root runs, if their value is risky.
+const SUDO_CODE_OPTIONS: [&str; 8] =
+    ["env_file", "env_keep", "editor", "askpass", "mailerpath", "group_plugin", "secure_path", "pam_"];
 const SUDO_OPTIONS: [&str; 17] = [
     "!authenticate",
     "exempt_group",
@@ -163,7 +166,7 @@ pub fn passwd(source: &Source<'_>) -> Vec<Effect> {
         } else if !shell.is_empty() && !shell::is_system_folder(HostPath::new(shell).split().0.as_str()) {
             effects.push(Effect {
                 uses: vec![Use::Read(shell.clone())],
-                ..effect("has an unusual program as its shell", shell)
+                ..effect("has an unusual program as its shell", shell).run_by_root_if(*uid == 0)
             });
         } else if account.is_never_for_logins() || was_locked && !account.is_person() {
             effects.push(effect("belongs to a service, but has a login shell", ""));
@@ -248,7 +251,10 @@ pub fn sudoers(source: &Source<'_>) -> Vec<Effect> {
             [first, path] if first.ends_with("include") => {
                 Some(Effect { uses: vec![Use::Read(path.into())], ..effect })
             }
-            [first, ..] if first.starts_with("Defaults") => is_risky_default(&text).then_some(effect),
+            [first, ..] if first.starts_with("Defaults") => {
+                let brings_code = super::lines::has_any(&text, &SUDO_CODE_OPTIONS);
+                is_risky_default(&text).then(|| effect.run_by_root_if(brings_code))
+            }
             _ => Some(effect),
         }
     };

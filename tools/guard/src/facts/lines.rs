@@ -351,6 +351,22 @@ pub fn runs_tool_hook(line: &str) -> bool {
     !is_comment && (line.starts_with('!') || has_any(line, &hooks) || sets_unusual_editor)
 }
 
+/// Returns true if a line of lvm.conf(5) or iscsid.conf replaces one of the usual helper programs.
+pub fn runs_storage_helper(line: &str) -> bool {
+    let Some((key, value)) = line.split_once('=') else { return false };
+    let value = value.trim().trim_matches('"');
+    let is_usual = match Vec::from_iter(value.split_whitespace())[..] {
+        [] => true,
+        [program]
+        | [program, "start", "iscsid.socket"]
+        | [program, "start", "iscsid.socket", "iscsiuio.socket"] => {
+            program.rsplit_once('/').is_some_and(|(folder, _)| shell::is_system_folder(folder))
+        }
+        _ => false,
+    };
+    has_any(key, &["executable", "iscsid.startup"]) && !is_usual
+}
+
 /// Returns true unless a line of needrestart's configuration, which is Perl, gives a setting a number or a plain word.
 pub fn runs_needrestart_code(line: &str) -> bool {
     let is_plain =

@@ -291,8 +291,7 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
         let quote = effect.line.filter(|_| is_open && !is_private).and_then(quote);
         effect.uses.retain(|_| is_open);
         let stands_alone = place.has_single_lines && !effect.affects_others;
-        let is_run_by_root =
-            is_roots && effect.is_run_by_root.unwrap_or(place.code == FindingCode::AutostartUnexplained);
+        let is_run_by_root = is_roots && effect.is_run_by_root.unwrap_or(place.has_code);
         let fact = fact(source, place.code, effect, &mut lookups);
         // Advise against a restore: an earlier version of the whole file may give access back, or lack the accounts of
         // packages.

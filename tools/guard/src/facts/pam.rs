@@ -100,7 +100,7 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
             effects.push(Effect {
                 is_stock: generated.contains(&rule) || generated.contains(&format!("{rule} nullok")),
                 uses: uses(line),
-                ..line.effect_of(rule).run_by_root_if(!uses(line).is_empty())
+                ..line.effect_of(rule)
             });
         }
     }

@@ -48,7 +48,7 @@ pub fn server(source: &Source<'_>) -> Vec<Effect> {
                 reading(unusual_files().flat_map(|file| for_each_account(source, file)).collect())
             }
             "include" if !is("/etc/ssh/sshd_config.d/*.conf") => {
-                reading(value.split(' ').map(str::to_owned).collect())
+                reading(value.split(' ').map(str::to_owned).collect()).run_by_root_if(true)
             }
             "forcecommand" | "subsystem" if value.split(' ').take(2).any(|word| word == "internal-sftp") => {
                 return None;
@@ -72,7 +72,7 @@ pub fn server(source: &Source<'_>) -> Vec<Effect> {
             {
                 effect.running(&value).run_by_root_if(true)
             }
-            "setenv" if value.split(' ').any(shell::environment) => effect,
+            "setenv" if value.split(' ').any(shell::environment) => effect.run_by_root_if(true),
             "acceptenv" if value.split(' ').any(|name| name == "*" || shell::is_code_variable(name, "/")) => {
                 effect
             }

@@ -103,6 +103,8 @@ pub struct Place {
     pub links_enable: bool,
     /// True if no line depends on another one, so that a line can be taken out.
     pub has_single_lines: bool,
+    /// True if an effect is code that runs, unless the grammar says otherwise.
+    pub has_code: bool,
 }
 
 impl Place {

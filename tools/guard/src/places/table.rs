@@ -37,12 +37,18 @@ const fn runs(paths: &'static str, grammar: Grammar, text: &'static str) -> Plac
         is_secret: false,
         links_enable: false,
         has_single_lines: false,
+        has_code: true,
     }
 }
 
 /// Makes a place that grants access.
 const fn grants(paths: &'static str, grammar: Grammar, text: &'static str) -> Place {
-    Place { code: FindingCode::AccessUnexplained, is_secret: true, ..runs(paths, grammar, text) }
+    Place {
+        code: FindingCode::AccessUnexplained,
+        is_secret: true,
+        has_code: false,
+        ..runs(paths, grammar, text)
+    }
 }
 
 impl Place {
@@ -52,6 +58,10 @@ impl Place {
 
     const fn single_lines(self) -> Place {
         Place { has_single_lines: true, ..self }
+    }
+
+    const fn with_code(self) -> Place {
+        Place { has_code: true, ..self }
     }
 
     const fn with_links(self) -> Place {
@@ -144,14 +154,15 @@ pub static PLACES: &[Place] = &[
     grants("/etc/sudoers /etc/sudoers.d/*", Parsed(accounts::sudoers), "sudo grants rights").names(WithoutDot),
     grants("/etc/{doas.conf,hosts.equiv} /etc/ssh/shosts.equiv /etc/security/capability.conf ~/.{rhosts,shosts,k5login}",
         Lines(|_| true), "this file grants access or rights"),
-    grants("/etc/sudo.conf", Keywords(&["plugin", "path"]), "sudo loads other code"),
+    grants("/etc/sudo.conf", Keywords(&["plugin", "path"]), "sudo loads other code").with_code(),
     grants("/{etc,usr/share,usr/local/share}/polkit-1/rules.d/*.rules /etc/polkit-1/localauthority/*/*.pkla
             /{etc,usr/lib}/userdb/*.{user,group}",
         Content, "this file grants rights"),
     grants("/etc/ssh/sshd_config /etc/ssh/sshd_config.d/*.conf", Parsed(ssh::server), "sshd grants access or runs a command"),
     grants("~/.ssh/authorized_keys{,2}", Parsed(ssh::keys), "an ssh key may log in").single_lines(),
-    grants("/{etc,usr/lib}/pam.d/*", Parsed(pam::effects), "PAM runs other code or lets somebody in").names(WithoutDot),
-    grants("/usr/share/pam-configs/* /etc/security/namespace.init", Content, "PAM uses this file").names(NoBackups),
+    grants("/{etc,usr/lib}/pam.d/*", Parsed(pam::effects), "PAM runs other code or lets somebody in").names(WithoutDot).with_code(),
+    grants("/usr/share/pam-configs/* /etc/security/namespace.init /etc/security/namespace.d/*", Content, "PAM uses this file")
+        .names(NoBackups).with_code(),
 
     // The package manager
     runs("/etc/apt/apt.conf /etc/apt/apt.conf.d/*", Parsed(lines::apt), "apt runs a command, or installs unsigned packages").names(Apt),
@@ -166,7 +177,8 @@ pub static PLACES: &[Place] = &[
 
     // Storage and network
     runs("/etc/fstab", Lines(lines::mounts_over_system_folder), "a mount covers the system's files"),
-    runs("/etc/{hostname,hosts,multipath.conf} /etc/lvm/lvm.conf /etc/iscsi/initiatorname.iscsi
+    runs("/etc/{hostname,hosts,multipath.conf} /etc/iscsi/initiatorname.iscsi
           /etc/netplan/* /etc/systemd/network/*", Text, "").names(NoBackups),
-    grants("/etc/iscsi/iscsid.conf", Text, ""),
+    runs("/etc/lvm/lvm{,local}.conf", Lines(lines::runs_storage_helper), "LVM runs an unusual program as root"),
+    grants("/etc/iscsi/iscsid.conf", Lines(lines::runs_storage_helper), "open-iscsi runs an unusual command as root").with_code(),
 ];
