@@ -162,6 +162,11 @@ impl Tree {
         self.attempt(path, |root, path| Ok(root.link(path).map(|_| root.resolve(path)))).ok()??
     }
 
+    /// Returns the path without any symbolic link in it, which may not exist. Returns `None` if its file system hangs.
+    pub fn resolve(&self, path: &HostPath) -> Option<HostPath> {
+        self.attempt(path, |root, path| Ok(root.resolve(path))).ok()?
+    }
+
     /// Reads a file. A folder counts as no file, because the readers skip it too. So does a link to /dev/null.
     pub fn read(&self, path: &HostPath) -> io::Result<Option<HostFile>> {
         match self.attempt(path, Root::read) {

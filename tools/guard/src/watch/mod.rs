@@ -7,6 +7,7 @@ mod approvals;
 mod canary;
 mod installers;
 mod journal;
+mod references;
 mod surveys;
 #[cfg(test)]
 mod tests;
@@ -97,6 +98,8 @@ struct Watch {
     next_flush: Time,
     /// The watched paths that are symbolic links. Any folder on the way may change their targets, so they are polled.
     symbolic_links: BTreeSet<HostPath>,
+    /// The real path of each watched link, and of each file that a job runs.
+    references: BTreeMap<HostPath, HostPath>,
     installers: Installers,
     surveys: Surveys,
     searches_left: u32,
@@ -239,6 +242,7 @@ impl Watch {
             next_flush: Time(0),
             next_scan: clock() + SCAN_INTERVAL,
             symbolic_links: BTreeSet::new(),
+            references: BTreeMap::new(),
             installers: Installers::default(),
             surveys,
             searches_left: SEARCHES_PER_TICK,
@@ -391,6 +395,9 @@ impl Watch {
         }
         if self.host.is_watched(path) {
             self.pending.note(now, path.as_str(), write, pid, &self.table.author(pid));
+        }
+        if write == Write::Replaced {
+            self.note_way(now, path, pid);
         }
         if write == Write::Replaced
             && self.host.homes().leads_to_place(path)
@@ -553,6 +560,7 @@ impl Watch {
 
     /// Reads a file that is due, and records it with its writers.
     fn record_file(&mut self, now: Time, path: &HostPath) {
+        self.mark_way_to(path);
         self.mark(path, Role::File);
         let read_at = clock().max(now);
         let file = self.host.read(path);
@@ -569,10 +577,14 @@ impl Watch {
         };
         let has_reader = self.host.run_by(path).is_some()
             || self.host.homes().place(path).is_some_and(|place| place.is_configuration());
-        match is_polled && has_reader {
-            true => self.symbolic_links.insert(path.clone()),
-            false => self.symbolic_links.remove(path),
-        };
+        if !is_polled || !has_reader {
+            self.symbolic_links.remove(path);
+            if self.host.run_by(path).is_none() {
+                self.references.remove(path);
+            }
+        } else if self.symbolic_links.insert(path.clone()) && !self.references.contains_key(path) {
+            self.mark_way_to(path);
+        }
 
         // The change counts as an installation only if all its authors are part of one.
         let is_seen = writers.authors.iter().any(|author| !author.processes.is_empty());
