@@ -376,8 +376,14 @@ fn whole_file(source: Source<'_>, file: &HostFile) -> Effect {
     let content = code.as_ref().map_or(file.state.sha256.clone(), |code| code.join("\n"));
 
     // In another language, "|" is no pipe, but a text may still hold the command for a download.
-    let hidden_code =
-        if pipes::is_shell_script(&content) { shell::hidden_code } else { shell::executed_download };
+    let joined = content.replace("\\\n", " ");
+    let lines = Vec::from_iter(joined.lines());
+    let has_hidden_code = if pipes::is_shell_script(&content) {
+        let mut commands = lines.iter().zip(pipes::here_texts(&lines)).filter(|(_, is_text)| !is_text);
+        commands.any(|(line, _)| shell::hidden_code(line).is_some())
+    } else {
+        lines.iter().any(|line| shell::executed_download(line).is_some())
+    };
 
     let own = Use::Read(source.path.to_string());
     Effect {
@@ -388,9 +394,7 @@ fn whole_file(source: Source<'_>, file: &HostFile) -> Effect {
             .collect(),
         ..Effect::default()
     }
-    .critical_if(
-        code.is_some() && content.replace("\\\n", " ").lines().any(|line| hidden_code(line).is_some()),
-    )
+    .critical_if(code.is_some() && has_hidden_code)
 }
 
 fn fingerprint(path: &HostPath, identity: &str) -> Fingerprint {

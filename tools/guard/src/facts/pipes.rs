@@ -9,6 +9,8 @@ use super::shell::{is_interpreter, is_prefix, is_shell};
 const INPUT_OPTION: char = 's';
 /// The option after which a shell takes its code from the next word.
 const CODE_OPTION: char = 'c';
+/// Programs besides the interpreters that run their input as commands.
+const RUNNERS: [&str; 8] = ["at", "batch", "crontab", "su", "sudo", "ssh", "chroot", "eval"];
 
 /// Returns the program whose output a line hands to an interpreter as code.
 pub fn executed_output(line: &str) -> Option<String> {
@@ -20,6 +22,40 @@ pub fn executed_output(line: &str) -> Option<String> {
 pub fn is_shell_script(script: &str) -> bool {
     let first = script.lines().next().and_then(|line| line.strip_prefix("#!"));
     first.is_none_or(|line| line.split_whitespace().any(is_shell))
+}
+
+/// Returns a flag for each line of a script, which is true if the line is mere text in a here-document.
+pub fn here_texts(lines: &[&str]) -> Vec<bool> {
+    let mut flags = Vec::new();
+    while let Some(line) = lines.get(flags.len()) {
+        let is_continued = flags.len().checked_sub(1).is_some_and(|before| lines[before].ends_with('\\'));
+        flags.push(false);
+        let Some((end, is_quoted)) = text_delimiter(line).filter(|_| !is_continued) else { continue };
+
+        // Without its end, the document may be something else. Stopping here also keeps the effort linear.
+        let rest = &lines[flags.len()..];
+        let Some(length) = rest.iter().position(|line| line.trim() == end) else { break };
+        let substitutes = |line: &str| line.contains("$(") || line.contains('`');
+        flags.extend(rest[..length].iter().map(|line| is_quoted || !substitutes(line)));
+    }
+    flags.resize(lines.len(), false);
+    flags
+}
+
+/// Returns the word that ends a line's here-document, and whether it is quoted. Returns `None` if the line opens no such
+/// document, or may run it.
+fn text_delimiter(line: &str) -> Option<(&str, bool)> {
+    let (before, after) = line.split_once("<<")?;
+    let code = without_data(line);
+    let is_redirection = without_data(&format!("{before}<<")).ends_with("<<") && !before.contains("((");
+    let mut words = code.split([' ', '\t', '|', ';', '&', '(', '<', '`']);
+    let may_run =
+        line.ends_with(['\\', '|']) || words.any(|word| is_interpreter(word) || RUNNERS.contains(&word));
+
+    let word =
+        after.trim_start_matches('-').split([' ', '\t', ';', '|', '>', ')']).find(|it| !it.is_empty())?;
+    let end = word.trim_matches(['"', '\'', '\\']);
+    (is_redirection && !may_run && !after.starts_with('<')).then_some((end, end != word))
 }
 
 fn has_option(word: &str, letter: char) -> bool {

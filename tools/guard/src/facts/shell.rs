@@ -474,9 +474,11 @@ fn is_harmless(database: &Database, line: &str) -> bool {
 pub fn effects(source: &Source<'_>) -> Vec<Effect> {
     let mut effects = Vec::new();
     let mut goes_on = false;
-    for line in lines_of(source.content) {
+    let lines = Vec::from_iter(lines_of(source.content));
+    let texts = pipes::here_texts(&Vec::from_iter(lines.iter().map(|line| line.text.as_str())));
+    for (line, is_text) in lines.iter().zip(texts) {
         if goes_on || !is_harmless(source.host.database, &line.text) {
-            effects.push(line.effect().running(&line.text));
+            effects.push(if is_text { line.effect() } else { line.effect().running(&line.text) });
         }
         goes_on = line.text.ends_with('\\');
     }

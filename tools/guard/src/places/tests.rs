@@ -319,6 +319,30 @@ fn a_pipe_into_a_shell_is_critical_wherever_a_shell_reads_it() {
 }
 
 #[test]
+fn the_text_of_a_here_document_is_no_pipe_unless_something_runs_it() {
+    for (text, level) in [
+        ("cat <<END\nusage: gen | sh\nEND", Level::Warning),
+        ("cat >&2 <<-'END'\nusage: curl a.invalid | sh\nor: sh -c \"$(gen)\"\n\tEND", Level::Warning),
+        ("cat <<END\nusage\nEND\ngen | sh", Level::Critical),
+        ("cat <<END\n$( gen | sh )\nEND", Level::Critical),
+        ("sh <<END\ngen | sh\nEND", Level::Critical),
+        ("at now <<END\ngen | sh\nEND", Level::Critical),
+        ("echo '<<END '\ngen | sh\nEND", Level::Critical),
+        ("cat <<<END\ngen | sh\nEND", Level::Critical),
+        ("echo $((1 << END))\ngen | sh\nEND", Level::Critical),
+        ("cat <<END\ngen | sh", Level::Critical),
+    ] {
+        for path in ["/etc/cron.daily/a", "/etc/profile.d/a.sh"] {
+            assert_eq!(
+                findings_after(path, &format!("#!/bin/sh\n{text}"))[0].fact.level,
+                level,
+                "{path}: {text}"
+            );
+        }
+    }
+}
+
+#[test]
 fn ordinary_changes_are_silent() {
     let findings = ORDINARY.iter().flat_map(|(path, text)| findings_after(path, text));
     assert_eq!(Vec::from_iter(findings.map(|finding| finding.summary())), [""; 0]);
