@@ -123,7 +123,7 @@ waited_for_a_lock() { inside journalctl -u holdfast-update | grep 'Could not get
 # Keeps another dpkg at work until the update has met its lock.
 update_beside_dpkg() {
     offer test-slow 1 "" "touch /run/slow; while [ -e /run/slow ]; do sleep 0.2; done"
-    inside dpkg -i $REPOSITORY/test-slow/package.deb &
+    approved dpkg -i $REPOSITORY/test-slow/package.deb &
     until_it_does inside test -e /run/slow || return 1
     update "$@" &
     until_it_does waited_for_a_lock && inside rm /run/slow && wait $!
@@ -138,6 +138,8 @@ update_reboots() {
     container=""
     [ $status = 133 ]
 }
+# Runs a command under an approval. The guard would report a stranger's run of dpkg.
+approved() { inside holdfast guard expect --reason test -- "$@"; }
 only_the_source_is_suspect() {
     local found; found=$(inside holdfast guard check | grep -E '^(warning|critical) ')
     echo "$found"
@@ -149,7 +151,7 @@ test_update() {
     local old machine opened name
     old=$(daemon) machine=$(unit) opened=$(socket_since)
     for name in edited greedy held rival; do offer test-$name 1; done
-    check "four other packages are installed" inside sh -ec "dpkg -i $REPOSITORY/*/package.deb; apt-mark hold test-held; echo mine >/etc/test-edited"
+    check "four other packages are installed" approved sh -ec "dpkg -i $REPOSITORY/*/package.deb; apt-mark hold test-held; echo mine >/etc/test-edited"
     echo "deb http://user:swordfish@127.0.0.1:9/swordfish ./" >"$root/etc/apt/sources.list"
     check "an unreachable mirror stops an update" update_stops_with "could not fetch.*(a source)"
     check "the reason has no secret of that mirror" not grep swordfish <(update --status)
@@ -178,7 +180,7 @@ test_update() {
     boot "$1"
     check "the update is still stopped after a boot" until_it_does update_has state:stopped
     check "the incomplete kernel does not pass for up to date" update_stops_with "incomplete: linux-image-test" --resume
-    check "the kernel is mended" inside sh -ec 'touch /run/mended; dpkg --configure -a --force-confold'
+    check "the kernel is mended" approved sh -ec 'touch /run/mended; dpkg --configure -a --force-confold'
     check "the update then reboots the host" update_reboots --resume
     boot "$1"
     check "the update ends after the boot" until_it_does update_has state:done rebooted:true
@@ -186,7 +188,7 @@ test_update() {
     check "one more update goes through" update
     check "it has found nothing to do" update_has installed:0 rebooted:false needs_reboot:false
     offer linux-image-test 2
-    check "a kernel is installed by hand" inside dpkg -i $REPOSITORY/linux-image-test/package.deb
+    check "a kernel is installed by hand" approved dpkg -i $REPOSITORY/linux-image-test/package.deb
     check "an update that must not reboot goes through" update --reboot never --allow-downtime
     check "it says that a reboot is due" update_has installed:0 rebooted:false needs_reboot:true
     check "the guard reports the unsigned source, and nothing else" only_the_source_is_suspect

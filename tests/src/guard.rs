@@ -77,6 +77,14 @@ impl GuardedTree {
         succeed("sh", &["-ec", &format!("cd \"$0\"; {script}"), &self.root.to_string_lossy()])
     }
 
+    /// Runs shell commands as [`GuardedTree::shell`] does, but under an approval. The guard must be watching.
+    pub fn approved_shell(&self, script: &str) {
+        let mut expect = Command::new(binary());
+        expect.args(["guard", "expect", "--reason", "planned", "--", "sh", "-ec", script]);
+        let output = expect.env("HOLDFAST_GUARD_STATE", &self.state).current_dir(&self.root).output();
+        assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{output:?}");
+    }
+
     /// Returns `holdfast guard` with these arguments and this tree's history.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(binary());

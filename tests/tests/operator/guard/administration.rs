@@ -25,9 +25,8 @@ fn log_in(desk: &GuardedTree, key: &str, account: &str, shell: &str, script: &st
     desk.shell(&format!("ssh {SSH} -i {key} {account}@127.0.0.1 {shell} <script"));
 }
 
-/// Installs a version of a package with Holdfast's units and scripts. Its own script generates a job. apt runs outside any
-/// login of the host, as in unattended upgrades and in `holdfast cluster update`.
-fn update_with_apt(tree: &GuardedTree, version: u32) {
+/// Installs a version of a package with Holdfast's units and scripts. Its own script generates a job. `run` runs apt.
+fn update_with_apt(tree: &GuardedTree, version: u32, run: impl Fn(&str)) {
     let root = tree.root.display();
     tree.write(
         "/../apt.conf",
@@ -49,9 +48,9 @@ fn update_with_apt(tree: &GuardedTree, version: u32) {
         "install -D -t ../package/usr/lib/systemd/system {PACKAGING}/*.service
         install -D -t ../package/usr/lib/holdfast {PACKAGING}/update
         chmod -R 755 ../package; dpkg-deb -b ../package ../holdfast.deb
-        mkdir -p var/lib/dpkg/updates var/lib/dpkg/info var/cache/apt/archives/partial var/log/apt etc/apt/apt.conf.d etc/cron.d
-        APT_CONFIG=$PWD/../apt.conf apt-get install -y $PWD/../holdfast.deb 2>&1"
+        mkdir -p var/lib/dpkg/updates var/lib/dpkg/info var/cache/apt/archives/partial var/log/apt etc/apt/apt.conf.d etc/cron.d"
     ));
+    run("APT_CONFIG=$PWD/../apt.conf apt-get install -y $PWD/../holdfast.deb 2>&1");
 }
 
 /// `desk` is the computer of the administrator, who logs in as `deploy` with the key `admin`. The user alice and a
@@ -67,7 +66,7 @@ fn ordinary_administration_pages_nobody_and_a_strangers_code_does() {
             "install -d -o 1002 var/local/alice; echo alice:x:1002:1002::/var/local/alice:/bin/sh >>etc/passwd
             mkdir -p etc/systemd/system etc/python3",
         );
-        update_with_apt(&tree, 1);
+        update_with_apt(&tree, 1, |apt| _ = tree.shell(apt));
         let _sshd = serve(&tree, 1, &keys);
         tree.watch();
 
@@ -95,7 +94,7 @@ fn ordinary_administration_pages_nobody_and_a_strangers_code_does() {
         });
 
         // An update of Holdfast also restarts the guard.
-        update_with_apt(&tree, 2);
+        update_with_apt(&tree, 2, |apt| tree.approved_shell(apt));
         until("the update is recorded", LIMIT, || {
             tree.changes("/var/lib/dpkg/status").iter().any(|change| change["text"] == "upgraded holdfast 2")
         });
@@ -149,10 +148,7 @@ fn an_approval_and_a_lineage_outlast_every_kind_of_set_id_program() {
             let shell = if kind == "direct" { "direct sh" } else { kind };
             format!("setpriv --reuid=65534 --regid=65534 --clear-groups env /run/{shell} -p -c 'sleep 12; echo df >>var/lib/{kind}' &\n")
         });
-        let mut expect = std::process::Command::new(holdfast_tests::process::binary());
-        expect.args(["guard", "expect", "--reason", "planned", "--", "sh", "-c", &(work.concat() + "wait")]);
-        let output = expect.env("HOLDFAST_GUARD_STATE", &tree.state).current_dir(&tree.root).output();
-        assert!(output.as_ref().is_ok_and(|it| it.status.success()), "{output:?}");
+        tree.approved_shell(&(work.concat() + "wait"));
 
         assert_eq!(tree.levels(), [""; 0]);
         for kind in kinds {

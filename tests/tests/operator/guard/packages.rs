@@ -8,8 +8,15 @@ use holdfast_tests::{succeed, until};
 
 const PROGRAM: &str = "/usr/bin/tool";
 
-/// Installs a version of a package with two programs and a unit.
+const DPKG: &str = "dpkg --root=. --log=../dpkg.log --force-script-chrootless";
+
+/// Installs a version of the package while no guard watches.
 fn install(tree: &GuardedTree, version: u32) {
+    tree.shell(&build(tree, version));
+}
+
+/// Builds a version of a package with two programs and a unit. Returns the command that installs it.
+fn build(tree: &GuardedTree, version: u32) -> String {
     let control =
         format!("Package: tool\nVersion: {version}\nArchitecture: all\nMaintainer: a\nDescription: a\n");
     tree.write("/../package/DEBIAN/control", control);
@@ -21,9 +28,9 @@ fn install(tree: &GuardedTree, version: u32) {
         format!("[Service]\nExecStart={PROGRAM} {version}\n"),
     );
     tree.shell(
-        "mkdir -p var/lib/dpkg/updates var/lib/dpkg/info; chmod -R 755 ../package; dpkg-deb -b ../package ../tool.deb
-        dpkg --root=. --log=../dpkg.log --force-script-chrootless -i ../tool.deb",
+        "mkdir -p var/lib/dpkg/updates var/lib/dpkg/info; chmod -R 755 ../package; dpkg-deb -b ../package ../tool.deb",
     );
+    format!("{DPKG} -i ../tool.deb")
 }
 
 fn found(tree: &GuardedTree) -> Vec<String> {
@@ -40,7 +47,7 @@ fn an_upgrade_is_one_line_of_history_and_a_changed_program_has_an_author() {
     install(&tree, 1);
     tree.shell("mkdir -p etc/systemd/system/a.wants; ln -s /usr/lib/systemd/system/tool.service etc/systemd/system/a.wants");
     tree.watch();
-    install(&tree, 2);
+    tree.approved_shell(&build(&tree, 2));
     until("the upgrade is recorded", LIMIT, || !tree.changes("/var/lib/dpkg/status").is_empty());
     let changes = tree.json(&["changes"])["changes"].take();
     assert!(changes[0]["text"] == "upgraded tool 2" && changes[1].is_null(), "{changes:#}");
@@ -48,8 +55,66 @@ fn an_upgrade_is_one_line_of_history_and_a_changed_program_has_an_author() {
 
     tree.shell("sed -i s/2/3/ usr/bin/tool");
     assert!(lineage(&tree.wait_finding("program-changed", PROGRAM)["author"]).starts_with("sed < sh"));
-    install(&tree, 2);
+    tree.approved_shell(&build(&tree, 2));
     assert_eq!(found(&tree), [""; 0]);
+}
+
+/// Waits until the watching guard has reported a critical finding about each path.
+fn wait_critical(tree: &GuardedTree, paths: &[&str]) {
+    for path in paths {
+        until(&format!("{path} pages"), LIMIT, || {
+            tree.log().lines().any(|it| it.starts_with("critical") && it.contains(&format!(" {path}:")))
+        });
+    }
+}
+
+#[test]
+fn dpkg_hides_no_stranger_and_a_restart_of_the_guard_makes_none() {
+    let mut tree = GuardedTree::new();
+    install(&tree, 1);
+    tree.shell("mkdir etc/cron.d; mkfifo ../go");
+    let job = |name: &str| format!("echo @daily root /usr/bin/true >etc/cron.d/{name}");
+
+    // The guard starts while the package's script runs. The script ends once the guard has recorded its job.
+    let history = format!("grep -rq cron.d/generated {}/files", tree.state.display());
+    let script = format!("read go <../go; {}; until {history}; do sleep 0.1; done", job("generated"));
+    tree.write("/../package/DEBIAN/postinst", format!("#!/bin/sh\ncd $DPKG_ROOT; : >../waits; {script}\n"));
+    let command = build(&tree, 2).replace("--root=.", "--root=$PWD");
+    tree.shell(&format!("(timeout 180 {command}; : >../done) >/dev/null 2>&1 &"));
+    until("the script waits", LIMIT, || tree.path("/../waits").exists());
+    tree.watch();
+    tree.write("/../go", "\n");
+    until("dpkg has ended", LIMIT, || tree.path("/../done").exists());
+    assert_eq!(tree.levels(), [""; 0]);
+
+    // This test is a stranger to the guard.
+    tree.shell("rm ../package/DEBIAN/postinst");
+    tree.shell(&build(&tree, 3));
+    wait_critical(&tree, &["/var/lib/dpkg/status"]);
+    tree.shell(&format!("{DPKG} --post-invoke='{}' --configure -a", job("hook")));
+    wait_critical(&tree, &["/etc/cron.d/hook"]);
+    tree.signal("TERM");
+    assert_eq!(tree.levels(), ["critical /etc/cron.d/hook", "critical /var/lib/dpkg/status"]);
+}
+
+#[test]
+fn a_stranger_who_supplies_a_missing_script_or_unit_is_named() {
+    let mut tree = GuardedTree::new();
+    install(&tree, 1);
+    tree.write("/etc/cron.d/jobs", "@daily root /opt/new/deep/job\n@daily root nightly\n");
+    tree.shell("mkdir -p srv usr/local/bin etc/systemd/system");
+    tree.baseline();
+    tree.accept_all(&["warning"]);
+    tree.watch();
+
+    // The guard takes changes in their order, so this finding shows that it has looked at the dangling link.
+    tree.shell("ln -s /srv/a.service etc/systemd/system/a.service; echo @daily root df >etc/cron.d/later");
+    wait_critical(&tree, &["/etc/cron.d/later"]);
+    tree.shell(
+        "echo ExecStart=/usr/bin/true >srv/a.service; echo df >../script
+        install -D ../script opt/new/deep/job; install ../script usr/local/bin/nightly",
+    );
+    wait_critical(&tree, &["/etc/systemd/system/a.service", "/opt/new/deep/job", "/usr/local/bin/nightly"]);
 }
 
 #[test]

@@ -114,7 +114,7 @@ fn packages_and_ordinary_administration_cause_no_finding() {
             );
 
             tree.shell("chmod 755 ../package/DEBIAN ../package/DEBIAN/postinst; dpkg-deb -b ../package ../report.deb");
-            tree.shell(
+            tree.approved_shell(
                 "timeout 180 dpkg --root=. --log=../dpkg.log --force-script-chrootless -i ../report.deb",
             );
         };
@@ -133,7 +133,7 @@ fn packages_and_ordinary_administration_cause_no_finding() {
 
         tree.signal("TERM");
         assert_eq!(tree.findings(), Vec::<serde_json::Value>::new());
-        assert!(!tree.log().contains("warning"), "{}", tree.log());
+        assert!(!tree.log().contains("warning") && !tree.log().contains("accepted"), "{}", tree.log());
     });
 }
 
