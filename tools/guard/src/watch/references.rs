@@ -1,13 +1,16 @@
 //! Watches the way to the files that links and jobs refer to.
 //!
-//! Such a file may lie anywhere, and neither it nor its folder need exist yet. Whoever creates or replaces one of them
-//! is the probable author of the file.
+//! The file may lie anywhere, and neither it nor its folder need exist yet. A process that creates or replaces one of
+//! them is the probable author of the file.
 
 use super::Watch;
 use crate::path::HostPath;
 use crate::sensors::files::Role;
 use holdfast_guard_core::Write;
 use holdfast_types::Time;
+
+/// Maximum number of folders that are marked for one file. A user could otherwise stall the guard with deep paths.
+const MAX_FOLDERS: usize = 12;
 
 impl Watch {
     /// Marks the folders above a file that a job runs, or above a link's target. Call this before the file is read.
@@ -22,10 +25,11 @@ impl Watch {
 
         // Go downwards, so that a folder which appears meanwhile is either marked or reported.
         let parent = path.split().0;
-        for folder in Vec::from_iter(target.ancestors().skip(1)).into_iter().rev() {
-            if self.host.tree().is_folder(&folder).unwrap_or(false) {
-                self.mark(&folder, if folder == parent { Role::Folder } else { Role::Ancestor });
+        for folder in Vec::from_iter(target.ancestors().skip(1)).into_iter().rev().take(MAX_FOLDERS) {
+            if !self.host.tree().is_folder(&folder).unwrap_or(false) {
+                break;
             }
+            self.mark(&folder, if folder == parent { Role::Folder } else { Role::Ancestor });
         }
         self.references.insert(path.clone(), target);
     }
