@@ -13,7 +13,7 @@ use crate::outages::{self, Kind, Outage, PASSING_MS};
 use crate::{host, vm};
 use alloc::{collections::BTreeSet, format, string::String, vec, vec::Vec};
 use core::cmp::Reverse;
-use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
+use holdfast_alarm::{Code, Health, ObjectType, Problem, Severity, Subject};
 use holdfast_events::{Clue, Exit, StallEvent, VmEvent};
 
 /// Times before and after the asked moment in which a fault counts as recent.
@@ -197,7 +197,7 @@ fn faults<'a>(facts: &'a AccountFacts, outages: &'a [Outage<'a>], scope: Scope) 
 /// Returns the faults that follow from no other, the most important first. Each is as severe as its worst effect.
 ///
 /// The kind of a fault (its `Class`) decides before its rank does, but no kind counts for more than the best one among the
-/// acute faults.
+/// acute faults. A fault that is over never leads while another one impairs the cluster.
 fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
     let severity = |root: &Fault| {
         all.iter().filter(|it| root.explains(facts, it)).map(|it| it.severity).fold(root.severity, Ord::max)
@@ -225,6 +225,16 @@ fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
     {
         // Classes at least as good as that one now tie. The sort is stable, so ties keep their order by rank.
         roots.sort_by_key(|root| root.class(facts).max(best_acute_class));
+    }
+
+    let lasting_effects =
+        |root: &'a Fault<'a>| all.iter().filter(move |it| it.ended_ms.is_none() && root.explains(facts, it));
+    let is_current = |root: &'a Fault<'a>| match root.ended_ms {
+        None => root.impairs(facts) || lasting_effects(root).any(|it| it.impairs(facts)),
+        Some(_) => lasting_effects(root).any(|it| it.severity == Severity::Critical),
+    };
+    if facts.at_ms.is_none() && roots.first().is_some_and(|root| root.ended_ms.is_some()) {
+        roots.sort_by_cached_key(|root| !is_current(root));
     }
 
     // Other faults must not push an open break-in off the list.
@@ -411,6 +421,13 @@ impl<'a> Fault<'a> {
         }
     }
 
+    /// Returns true if this fault makes the cluster unhealthy while it lasts. Every busy host is slow at times, so
+    /// slowness counts only with an alarm.
+    fn impairs(&self, facts: &AccountFacts) -> bool {
+        let is_certain = self.class(facts) != Class::Unconfirmed || self.code.is_network_fault();
+        self.code.entry().health > Health::Healthy && is_certain
+    }
+
     /// Returns a sort key that puts the most important fault first. A fault gets a point for each step of severity, one
     /// for being recent, and one for lasting at the asked moment. In a tie, the fault wins whose start, or whose later
     /// end, is nearest to that moment.
@@ -428,13 +445,19 @@ impl<'a> Fault<'a> {
     /// Returns false for planned states, and for risks such as a missing backup.
     fn is_incident(&self, facts: &AccountFacts) -> bool {
         let (Some(known), code) = (self.problem(), self.code) else { return true };
-        // Every orderly restart has such effects for a moment. It breaks a path only while the daemon connects.
+        // Every orderly restart has such effects for a moment. It stalls requests and breaks paths only while the daemon
+        // connects. The packets that it has lost are counted for longer.
         let is_restart = |event: &Record| event.is_start_of(event.host) || event.is_stop_of(event.host);
-        let stays_broken = code == Code::PathBroken
-            && known.alarm.is_none()
-            && facts.before(facts.asked.1, PASSING_MS, is_restart).is_none();
-        let may_pass = known.alarm.is_none() && Code::HostStopped.explains(code) && !stays_broken;
-        let does_harm = code.entry().health > holdfast_alarm::Health::Healthy
+        let is_involved = |event: &Record| is_restart(event) && self.hosts.contains(&event.host);
+        let is_lasting = || match code {
+            Code::PacketsLost => facts.before(facts.asked.1, TOGETHER_MS, is_involved).is_none(),
+            _ if code == Code::PathBroken || code.entry().health == Health::Stalled => {
+                facts.before(facts.asked.1, PASSING_MS, is_restart).is_none()
+            }
+            _ => false,
+        };
+        let may_pass = known.alarm.is_none() && Code::HostStopped.explains(code) && !is_lasting();
+        let does_harm = code.entry().health > Health::Healthy
             || self.is_break_in()
             || code.is_network_fault()
             || code.explains(Code::CopiesMissing)

@@ -482,7 +482,8 @@ fn a_cause_leads_before_its_effects_and_risks_and_planned_work_never_lead() {
         (vec![open(WritesBlocked), open(DiskFailed)], None, "UTC: disk-failed. Effect: writes-blocked."),
         (vec![open(NoQuorum), open(HostDown)], None, "UTC: host-down. Effect: no-quorum."),
         (vec![alarm(HostDown, 0, Some(30)), open(VmPending)], None, "UTC: vm-pending."),
-        (vec![open(DiskSlow), alarm(HostStuck, 7000, Some(7030))], None, "UTC: host-stuck."),
+        (vec![open(DiskSlow), alarm(HostStuck, 7000, Some(7030))], None, "UTC: disk-slow."),
+        (vec![open(DiskSlow), alarm(HostStuck, 7000, None)], None, "UTC: host-stuck."),
         (vec![open(DiskSlow), alarm(HostStuck, 7000, Some(7030))], Some(0), "UTC: disk-slow."),
         (vec![open(DiskSlow)], Some(3600), "in that time."),
     ] {

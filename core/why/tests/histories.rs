@@ -75,6 +75,12 @@ impl History {
         self
     }
 
+    /// Takes the alarm from the latest problem, as if it were too new for one.
+    fn unconfirmed(mut self) -> Self {
+        self.0.problems.last_mut().expect("it has a problem").alarm = None;
+        self
+    }
+
     #[track_caller]
     fn says(&self, object: Object, second: Option<u64>, words: &str) -> Explanation {
         let account = account(&AccountFacts { object, at_ms: second.map(|it| it * 1000), ..self.0.clone() });
@@ -163,7 +169,7 @@ fn a_hard_fault_leads_before_slowness_and_a_passing_stall_and_hides_no_break_in(
     stall.says(cluster(), None, "Host kvm2");
     let slow = stall.alarm(Code::DiskSlow, 1, 400, None);
     slow.says(cluster(), None, "disk-slow");
-    let hard = slow.alarm(Code::DiskFailed, 3, 100, Some(110));
+    let hard = slow.alarm(Code::DiskFailed, 3, 100, None);
     hard.says(cluster(), None, "disk-failed");
     hard.says(cluster(), Some(503), "Host kvm2");
     let many = (1..=3).fold(hard, |it, id| it.alarm(Code::DiskFull, id, 200, None));
@@ -175,7 +181,7 @@ fn a_hard_fault_leads_before_slowness_and_a_passing_stall_and_hides_no_break_in(
 #[test]
 fn a_stall_that_cost_a_host_its_guests_is_a_hard_fault() {
     let event = VmEvent::Started { host: HostId(1), failed_host: Some(HostId(2)) };
-    let history = History::new().unheard(2, &[1, 3], 500, Some(509)).alarm(Code::DiskSlow, 1, 400, None);
+    let history = History::new().unheard(2, &[1, 3], 500, Some(509)).alarm(Code::DiskSlow, 1, 400, Some(590));
     history.log(1, 508, Clue::Vm { name: "web".into(), event }).says(cluster(), None, "Host kvm2");
 }
 
@@ -324,8 +330,37 @@ fn a_broken_path_is_named_before_its_alarm_unless_a_daemon_has_just_started() {
     for (start, words) in [(580, "Current problem: path-broken"), (595, "No incident")] {
         let path = Subject::path(HostId(1), HostId(2));
         let restart = History::new().log(2, 570, STOP).log(2, start, START);
-        let mut history = restart.alarm_about(Code::PathBroken, path, 600, None);
-        history.0.problems[0].alarm = None;
-        history.says(cluster(), None, words);
+        restart.alarm_about(Code::PathBroken, path, 600, None).unconfirmed().says(cluster(), None, words);
+    }
+}
+
+#[test]
+fn a_fault_that_impairs_the_cluster_now_leads_before_an_outage_that_is_over() {
+    use Code::*;
+    for (code, has_alarm, leads) in [
+        (VmUnresponsive, false, true),
+        (TpmUnresponsive, false, true),
+        (WritesBlocked, false, true),
+        (PacketsLost, false, true),
+        (PacketsLost, true, true),
+        (PathBroken, false, true),
+        (DiskSlow, true, true),
+        (DiskSlow, false, false),
+        (VmPending, false, false),
+        (MtuMismatch, true, false),
+    ] {
+        let history = History::new().alarm(code, 2, 300, None).unheard(3, &[1, 2], 500, Some(520));
+        let history = if has_alarm { history } else { history.unconfirmed() };
+        let account = history.says(cluster(), None, if leads { code.entry().word } else { "Host kvm3" });
+        assert_eq!(account.headline.starts_with("Host kvm3"), !leads, "{account:#?}");
+        history.says(cluster(), Some(500), "Host kvm3");
+    }
+}
+
+#[test]
+fn the_passing_effects_of_an_orderly_restart_are_no_fault() {
+    for (code, start) in [(Code::PacketsLost, 560), (Code::WritesBlocked, 595)] {
+        let restart = History::new().log(2, start - 2, STOP).log(2, start, START);
+        restart.alarm(code, 2, start, None).unconfirmed().says(cluster(), None, "No incident");
     }
 }
