@@ -23,6 +23,8 @@ const AFTER_MS: u64 = 5 * 60_000;
 const DAY_MS: u64 = 86_400_000;
 /// Maximum time between two records of the same incident.
 const TOGETHER_MS: u64 = 60_000;
+/// Time that the cluster needs to notice a change and to record it.
+const NOTICE_MS: u64 = 15_000;
 /// Time after the end of a fault within which its effects must end too. An effect that lasts longer is a fault of its own.
 const RECOVERY_MS: u64 = 3 * 60_000;
 /// Maximum number of faults that are compared with each other, and of the further faults listed after the headline.
@@ -172,7 +174,8 @@ fn faults<'a>(facts: &'a AccountFacts, outages: &'a [Outage<'a>], scope: Scope) 
     let is_in_scope = |fault: &Fault| match scope {
         Scope::Cluster(_) => true,
         Scope::Host(host) => {
-            fault.hosts.contains(&host) || fault.hosts.is_empty() && fault.problem().is_some()
+            let is_shared = fault.hosts.is_empty() && fault.subject.object_type != ObjectType::Vm;
+            fault.hosts.contains(&host) || is_shared && fault.problem().is_some()
         }
     };
 
@@ -252,6 +255,18 @@ fn hosts_of(facts: &AccountFacts, subject: &Subject) -> Vec<u16> {
         .iter()
         .filter(|host| subject.object_type == ObjectType::Disk && host.disks.contains(&subject.id));
     owners.map(|host| host.host).chain(subject.hosts().map(|host_id| host_id.0)).collect()
+}
+
+/// Returns the hosts to which a problem is confined. A VM's problem belongs to its present host, unless it ended before
+/// the VM came there.
+fn hosts_of_problem(facts: &AccountFacts, known: &KnownProblem) -> Vec<u16> {
+    let subject = &known.problem.subject;
+    if subject.object_type != ObjectType::Vm {
+        return hosts_of(facts, subject);
+    }
+    let was_there = |since_ms: &u64| known.ended_ms.is_none_or(|ended_ms| *since_ms < ended_ms);
+    let homes = facts.hosts.iter().filter(|host| host.guests.get(&subject.id).is_some_and(was_there));
+    homes.map(|host| host.host).collect()
 }
 
 /// Names the hosts whose absence left no majority.
@@ -365,7 +380,7 @@ impl<'a> Fault<'a> {
             sign: Sign::Problem(known),
             code,
             subject: subject.clone(),
-            hosts: hosts_of(facts, subject),
+            hosts: hosts_of_problem(facts, known),
             severity,
             since_ms,
             ended_ms,
@@ -471,9 +486,9 @@ impl<'a> Fault<'a> {
 
     /// Returns true if `effect` follows from this fault.
     ///
-    /// A fault of the storage network has its own rule. A lost majority follows from each outage that covers its start. Any other effect needs all of these: this fault can
-    /// account for the effect's severity and duration, both concern a common host (or one names no host), their times
-    /// overlap or nearly do, this fault did not begin clearly later, and its code is a known cause of the effect's code.
+    /// A fault of the storage network has its own rule. A lost majority follows from each outage that covers its start.
+    /// Any other effect needs all of these: this fault can account for the effect's severity and duration, both concern a
+    /// common host (or one names no host), the effect began during this fault, and the table of codes knows it as an effect.
     fn explains(&self, facts: &AccountFacts, effect: &Fault) -> bool {
         if self.cuts_paths {
             return self.cuts_off(facts, effect);
@@ -505,7 +520,11 @@ impl<'a> Fault<'a> {
             || effect.hosts.is_empty()
             || self.hosts.iter().any(|host| effect.hosts.contains(host));
 
-        let began_in_time = self.since_ms <= effect.since_ms.saturating_add(TOGETHER_MS);
+        // Heartbeats date an outage exactly, but other faults may be found late. An event does not tell when its fault ended.
+        let lead_ms = if self.code == Code::HostDown { NOTICE_MS } else { TOGETHER_MS };
+        let lag_ms = if matches!(self.sign, Sign::Event(_)) { TOGETHER_MS } else { NOTICE_MS };
+        let began_in_time = (self.since_ms.saturating_sub(lead_ms)..=self.end_ms().saturating_add(lag_ms))
+            .contains(&effect.since_ms);
         let is_known_cause = match (self.code, effect.code) {
             // Notifications list the absent hosts under the lost majority, but they are its cause.
             (Code::HostDown, Code::NoQuorum) => true,
@@ -618,7 +637,9 @@ impl<'a> Fault<'a> {
             account.headline += &format!(" {}", loss.account(facts, all).headline);
         }
         let critical = effects.filter(|it| it.severity == Severity::Critical).filter_map(Fault::problem);
-        if let Some(effect) = critical.max_by_key(|it| it.problem.code.entry().health) {
+        if let Some(effect) =
+            critical.max_by_key(|it| (it.ended_ms.is_none(), it.problem.code.entry().health))
+        {
             account.headline += &format!(" Effect: {}.", effect.problem.summary);
         }
     }

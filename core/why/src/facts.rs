@@ -1,7 +1,7 @@
 //! The input types: the records of the hosts, and the object's current state from the cluster map.
 
 use crate::answer::{Claim, Evidence, Source};
-use alloc::{format, string::String, vec::Vec};
+use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use holdfast_events::{Clue, HostEvent, Liveness, VmEvent};
 use serde::{Deserialize, Serialize};
 
@@ -90,6 +90,8 @@ pub struct HostRecords {
     pub recorded: Option<RecorderHistory>,
     /// The IDs of the host's disks.
     pub disks: Vec<String>,
+    /// The names of the VMs that run on the host, each with the time since which it does, in Unix milliseconds.
+    pub guests: BTreeMap<String, u64>,
     /// The network device that has the host's address, if it is known.
     pub storage_device: Option<String>,
     /// The orderly stops that the host has announced to the cluster.

@@ -202,7 +202,10 @@ fn an_effect_that_is_raised_late_follows_its_cause_until_it_outlasts_the_recover
         for (outage, since, until, follows) in [
             (540..590, 580, None, true),
             (540..590, 599, None, true),
-            (100..150, 180, Some(260), true),
+            (100..150, 160, Some(260), true),
+            (100..150, 180, Some(260), false),
+            (500..550, 580, None, false),
+            (540..590, 500, None, false),
             (100..150, 140, None, false),
             (100..150, 180, Some(590), false),
             (450..500, 590, None, false),
@@ -363,4 +366,25 @@ fn the_passing_effects_of_an_orderly_restart_are_no_fault() {
         let restart = History::new().log(2, start - 2, STOP).log(2, start, START);
         restart.alarm(code, 2, start, None).unconfirmed().says(cluster(), None, "No incident");
     }
+}
+
+/// The QEMU of `web` on host 1 has not answered since second `since`.
+fn hung_guest(since: u64, until: Option<u64>) -> History {
+    let mut history = History::new();
+    history.0.hosts[0].guests.insert("web".into(), 200_000);
+    history.alarm_about(Code::VmUnresponsive, Subject::new(ObjectType::Vm, "web"), since, until)
+}
+
+#[test]
+fn a_hung_guest_belongs_to_its_host_and_follows_from_another_only_through_its_storage() {
+    for until in [Some(560), None] {
+        let history = || hung_guest(550, None).unheard(3, &[1, 2], 540, until);
+        let account = history().says(cluster(), None, "Alarm since 09:10: vm-unresponsive.");
+        assert!(!account.other_faults[0].contains("Effect"), "{account:#?}");
+
+        let blocked = history().alarm_about(Code::WritesBlocked, Subject::cluster(), 541, None);
+        assert!(blocked.says(cluster(), None, "Effect: writes-blocked").other_faults.is_empty());
+    }
+    hung_guest(550, None).unconfirmed().says(host(1, true), None, "Current problem: vm-unresponsive.");
+    hung_guest(100, Some(150)).says(host(1, true), None, "No incident");
 }

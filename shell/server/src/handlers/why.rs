@@ -19,7 +19,7 @@ use holdfast_why::{
     AccountFacts, HostNow, HostRecords, KnownProblem, Object, Period, Record, VmNow, VolumeNow, account,
     incident_time,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Timeout for a host's reply. A loaded host needs several seconds to read its flight recorder.
@@ -49,6 +49,9 @@ fn concerns(map: &ClusterMap, named: &Named, Problem { code, subject, .. }: &Pro
     let is_on = |host: HostId| match subject.object_type {
         ObjectType::Cluster | ObjectType::Network => code.is_network_fault(),
         ObjectType::Disk => map.disks_of(host).any(|disk| disk.id.to_string() == subject.id),
+        ObjectType::Vm if code.entry().health == holdfast_alarm::Health::Stalled => {
+            map.vm_named(&subject.id).and_then(|vm| vm.run).is_some_and(|run| run.host == host)
+        }
         _ => subject.hosts().any(|own| own == host),
     };
     let is = |object_type, name: &str| subject.object_type == object_type && subject.id == name;
@@ -140,6 +143,10 @@ impl Context {
         let stops =
             problems.iter().filter(|it| matches!(it.problem.code, Code::HostStopping | Code::HostStopped));
         let mut devices = self.services.findings.network_check.storage_devices();
+        let mut guests = BTreeMap::<HostId, BTreeMap<String, u64>>::new();
+        for (vm, run) in map.vms.values().filter_map(|vm| Some((vm, vm.run?))) {
+            guests.entry(run.host).or_default().insert(vm.name.clone(), run.since.as_millis());
+        }
         // The account names the hosts whose events are missing.
         let host = |host_id: &HostId| HostRecords {
             host: host_id.0,
@@ -147,6 +154,7 @@ impl Context {
             events: events.remove(host_id).map(|events| events.into_iter().filter_map(decode).collect()),
             recorded: None,
             disks: map.disks_of(*host_id).map(|disk| disk.id.to_string()).collect(),
+            guests: guests.remove(host_id).unwrap_or_default(),
             storage_device: devices.remove(host_id),
             stops: stops.clone().filter(|it| it.problem.subject.hosts().eq([*host_id])).cloned().collect(),
         };
