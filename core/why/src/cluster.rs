@@ -571,7 +571,7 @@ impl<'a> Fault<'a> {
                     .collect();
                 let mut account = Explanation { advice, ..host::outage(facts, &now, event) };
                 account.headline += &outage.describe_relapses();
-                self.add_suspect(facts, all, &mut account);
+                network::add_suspect(self.suspect(facts, all), &mut account);
                 return account;
             }
             Sign::Event(event) => {

@@ -115,7 +115,7 @@ pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Ex
             "it can return only as a new member".into()
         }
         None if !facts.answers(number) && facts.return_ms(number, event.at_ms).is_some() => {
-            "it came back, but does not answer now".into()
+            "it came back, but does not answer now, so it may have lost its power or its daemon".into()
         }
         None if !fate.is_known() && facts.is_minority_view() => {
             format!(

@@ -16,8 +16,8 @@ use holdfast_events::{Clue, HostEvent, Liveness, VmEvent};
 const MIN_OUTAGE_MS: u64 = 3_000;
 /// Time within which a busy host recovers, or the hosts of a cluster stop or start together.
 pub(crate) const PASSING_MS: u64 = 10_000;
-/// Longest return of a host that does not end its outage.
-const RELAPSE_MS: u64 = 60_000;
+/// Longest return of a host that does not end its outage. A silence after a longer return may have another cause.
+const RELAPSE_MS: u64 = 10_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -51,11 +51,6 @@ pub(crate) struct Relapses {
 impl Outage<'_> {
     pub(crate) fn covers(&self, at_ms: u64) -> bool {
         (self.event.at_ms..self.ended_ms.unwrap_or(u64::MAX)).contains(&at_ms)
-    }
-
-    /// Returns true if the host's daemon is known to have run through a silence.
-    pub(crate) fn was_survived(&self) -> bool {
-        !self.was_interrupted && (self.ended_ms.is_some() || self.relapses.is_some())
     }
 
     /// Returns a sentence to append to a headline, which is empty if the host did not return in between.
@@ -92,16 +87,16 @@ pub(crate) fn find(facts: &AccountFacts) -> Vec<Outage<'_>> {
     outages
 }
 
-/// Returns the outages that nobody has planned. A host that comes and goes with the same daemon has only one. A passing
-/// silence begins no such series, because it would misdate a real failure that follows it.
+/// Returns the outages that nobody has planned. A host that returns only for moments, without a restart, has only one.
+/// A passing silence begins no such series, because it would misdate a real failure that follows it.
 pub(crate) fn failures<'a>(outages: &[Outage<'a>]) -> Vec<Outage<'a>> {
     let mut joined = Vec::<Outage>::new();
     for next in outages.iter().filter(|outage| outage.kind != Kind::Planned) {
         let since_ms = next.event.at_ms;
         let is_continued = |last: &&mut Outage| {
             let is_soon = last.ended_ms.is_some_and(|ended_ms| since_ms <= ended_ms + RELAPSE_MS);
-            let is_same_daemon = !last.was_interrupted && !next.was_interrupted;
-            last.host == next.host && last.kind == Kind::Failure && is_soon && is_same_daemon
+            let was_interrupted = last.was_interrupted || next.was_interrupted;
+            last.host == next.host && last.kind == Kind::Failure && is_soon && !was_interrupted
         };
         match joined.last_mut().filter(is_continued) {
             Some(last) => {

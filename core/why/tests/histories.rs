@@ -254,7 +254,7 @@ fn a_fault_of_the_storage_network_explains_the_silence_of_the_hosts_on_its_paths
         }
         let words = format!(
             "Alarm since 02:05: {}. As a result, kvm3 has been unreachable since 01:40. It fell silent 3 times in a \
-             row, last at 03:11. Effect: io-waiting.",
+             row, last at 03:11. Host kvm3 may also have lost its power or its daemon since. Effect: io-waiting.",
             code.entry().word
         );
         for object in [cluster(), host(3, false)] {
@@ -280,7 +280,7 @@ fn an_old_network_fault_is_only_a_suspect_and_explains_no_restart() {
     returned().says(
         cluster(),
         None,
-        "mtu-mismatch. As a result, kvm3 was unreachable from 06:40 until 07:30.",
+        "at 06:40; it is up now. A network fault may be the reason: mtu-mismatch.",
     );
     for own_sign in [START, Clue::Host(HostEvent::Continued)] {
         let account = returned().log(3, 450, own_sign).says(cluster(), Some(400), "Host kvm3 ");
@@ -387,4 +387,24 @@ fn a_hung_guest_belongs_to_its_host_and_follows_from_another_only_through_its_st
     }
     hung_guest(550, None).unconfirmed().says(host(1, true), None, "Current problem: vm-unresponsive.");
     hung_guest(100, Some(150)).says(host(1, true), None, "No incident");
+}
+
+#[test]
+fn a_network_fault_is_not_blamed_for_a_silence_that_did_not_begin_with_it() {
+    const SILENT: &str =
+        "Host kvm3 became unreachable at 08:20; it is still silent, so it has lost its power, its daemon";
+    // Each case has the time of the fault, and an earlier silence that the daemon has survived.
+    for (since, earlier) in [(470, None), (300, Some(460..486)), (440, Some(425..472))] {
+        let mut history = History::new().alarm(Code::MtuMismatch, 3, since, None);
+        if let Some(earlier) = earlier {
+            history = history.unheard(3, &[1, 2], earlier.start, Some(earlier.end));
+        }
+        let history = history.unheard(3, &[1, 2], 500, None).silent(3).alarm(Code::HostDown, 3, 500, None);
+        for object in [cluster(), host(3, false)] {
+            let account = history.says(object, None, SILENT);
+            assert!(!account.headline.contains("As a result"), "{account:#?}");
+        }
+    }
+    let later = History::new().unheard(3, &[1, 2], 400, Some(420)).alarm(Code::MtuMismatch, 3, 460, None);
+    assert!(later.says(cluster(), None, "mtu-mismatch").other_faults[0].ends_with("it is up now."));
 }

@@ -1,9 +1,9 @@
 //! Decides when a fault of the storage network explains the silence of a host (docs/decisions/0165).
 //!
 //! A silent host looks the same whether it is off or cut off. The network is blamed only if its fault began together with
-//! the silence, or if the same daemon was heard again. Otherwise the fault is only named as a suspect.
+//! the silence. An older fault has let the host be heard, so it is only named as a suspect.
 
-use super::{Fault, RECOVERY_MS, Sign, TOGETHER_MS};
+use super::{Fault, NOTICE_MS, RECOVERY_MS, Sign, TOGETHER_MS};
 use crate::alarms::KnownProblem;
 use crate::answer::{Explanation, format_utc};
 use crate::facts::AccountFacts;
@@ -40,6 +40,9 @@ pub(super) fn add_outages(facts: &AccountFacts, outages: &[&Fault], account: &mu
         }
     };
     account.headline += &outage.describe_relapses();
+    if outage.ended_ms.is_none() {
+        account.headline += &format!(" Host {name} may also have lost its power or its daemon since.");
+    }
     if outages.len() > 1 {
         account.headline += &format!(" There were {} outages in all.", outages.len());
     }
@@ -64,29 +67,39 @@ impl Fault<'_> {
         }
 
         // The checks need some rounds to confirm a fault, so they may find it well after its effect.
-        let began_together = (effect.since_ms.saturating_sub(TOGETHER_MS)..=effect.since_ms + RECOVERY_MS)
-            .contains(&self.since_ms);
+        let latest_ms = (effect.since_ms + RECOVERY_MS).min(effect.end_ms().saturating_add(NOTICE_MS));
+        let was_found_within =
+            |lead_ms| (effect.since_ms.saturating_sub(lead_ms)..=latest_ms).contains(&self.since_ms);
         match effect.sign {
             // An operator may restart a host that is cut off. A fault that was found in the silence shows that it ran.
-            Sign::Outage(outage) if outage.was_interrupted => began_together && outage.covers(self.since_ms),
-            Sign::Outage(outage) => began_together || outage.was_survived(),
+            Sign::Outage(outage) if outage.was_interrupted => {
+                was_found_within(0) && outage.covers(self.since_ms)
+            }
+            Sign::Outage(_) => was_found_within(NOTICE_MS),
             // The alarm `host-down` is no effect here, because its outage has the better evidence.
             Sign::Problem(_) => {
-                began_together && (effect.code == Code::HostStuck || Code::HostDown.explains(effect.code))
+                was_found_within(TOGETHER_MS)
+                    && (effect.code == Code::HostStuck || Code::HostDown.explains(effect.code))
             }
             Sign::Event(_) | Sign::NoMajority(_) => false,
         }
     }
 
-    /// Names an open network fault in the account of this outage, if the outage still lasts. Its advice comes first,
-    /// because it does no harm to a host that is really off.
-    pub(super) fn add_suspect(&self, facts: &AccountFacts, all: &[Fault], account: &mut Explanation) {
-        let is_suspect =
-            |it: &&Fault| it.cuts_paths && it.ended_ms.is_none() && it.is_on_paths_of(facts, self);
-        let suspect = all.iter().filter(is_suspect).find_map(Fault::problem);
-        let Some(suspect) = suspect.filter(|_| self.ended_ms.is_none()) else { return };
-
-        account.headline += &format!(" A network fault may be the reason: {}.", suspect.problem.summary);
-        account.advice.splice(..0, suspect.advice());
+    /// Returns a network fault that lasted throughout this outage. No such fault restarts or suspends a daemon.
+    pub(super) fn suspect<'a>(&self, facts: &AccountFacts, all: &[Fault<'a>]) -> Option<&'a KnownProblem> {
+        let is_silence = matches!(self.sign, Sign::Outage(outage) if !outage.was_interrupted);
+        let is_suspect = |it: &&Fault| {
+            let has_lasted = it.ended_ms.is_none() || it.end_ms() >= self.end_ms();
+            let was_there = self.ended_ms.is_none() || it.since_ms <= self.since_ms;
+            is_silence && it.cuts_paths && has_lasted && was_there && it.is_on_paths_of(facts, self)
+        };
+        all.iter().filter(is_suspect).find_map(Fault::problem)
     }
+}
+
+/// Names a network fault as a possible reason. Its advice comes first, because it does no harm to a host that is really off.
+pub(super) fn add_suspect(suspect: Option<&KnownProblem>, account: &mut Explanation) {
+    let Some(suspect) = suspect else { return };
+    account.headline += &format!(" A network fault may be the reason: {}.", suspect.problem.summary);
+    account.advice.splice(..0, suspect.advice());
 }
