@@ -1,8 +1,9 @@
 //! Finds the times in which hosts were away. The `fate` module explains them.
 //!
 //! A host is out once most of the witnesses declare it dead. The witnesses are the other hosts that answer now and ran
-//! then. A single host's word is not enough, because a host that is cut off declares all others dead. A start without a
-//! stop before it is an outage too.
+//! then. A single host's word is not enough, because a host that is cut off declares all others dead. For the same
+//! reason, a witness does not count if the accused host missed it too, but still heard a majority. A start without a stop
+//! before it is an outage too.
 
 use crate::answer::format_utc;
 use crate::facts::{AccountFacts, HostRecords, Record};
@@ -65,7 +66,9 @@ pub(crate) fn find(facts: &AccountFacts) -> Vec<Outage<'_>> {
     events.sort_by_key(|event| event.at_ms);
     let answering = facts.hosts.iter().filter(|host| host.events.is_some());
     let witnesses = answering.map(|host| (host.host, downtimes(host.host, &events))).collect();
-    let mut outages = Vec::from_iter(facts.hosts.iter().flat_map(|host| of_host(host, &witnesses, &events)));
+    let mut outages = Vec::from_iter(
+        facts.hosts.iter().flat_map(|host| of_host(host, facts.hosts.len(), &witnesses, &events)),
+    );
 
     let signals = facts.events().filter(|event| event.is_continuation_of(event.host));
     let signals = BTreeSet::from_iter(signals.map(|event| (event.host, event.at_ms)));
@@ -151,22 +154,55 @@ fn downtimes(host: u16, events: &[&Record]) -> Vec<Range<u64>> {
     times
 }
 
+/// Returns, for each other host, the times in which `observer` held it to be dead, oldest first.
+fn missed_by(observer: u16, events: &[&Record]) -> BTreeMap<u16, Vec<Range<u64>>> {
+    let mut missed = BTreeMap::<u16, Vec<Range<u64>>>::new();
+    let close = |times: &mut Vec<Range<u64>>, at_ms: u64| {
+        if let Some(last) = times.last_mut() {
+            last.end = last.end.min(at_ms);
+        }
+    };
+    for event in events.iter().filter(|event| event.host == observer) {
+        match event.clue {
+            Clue::Host(HostEvent::Judged { host, liveness }) => {
+                let times = missed.entry(host.0).or_default();
+                close(times, event.at_ms);
+                times.extend((liveness == Liveness::Dead).then_some(event.at_ms..u64::MAX));
+            }
+            Clue::Host(HostEvent::Started { .. } | HostEvent::Stopped) => {
+                missed.values_mut().for_each(|times| close(times, event.at_ms));
+            }
+            _ => {}
+        }
+    }
+    missed
+}
+
 /// An outage begins with a stop, or when most witnesses are accusers. It ends with the next start, or when that majority
 /// is gone.
 ///
 /// An accuser is a host that has declared this one dead. `witnesses` holds the periods in which each host was itself down.
 fn of_host<'a>(
     host: &HostRecords,
+    host_count: usize,
     witnesses: &BTreeMap<u16, Vec<Range<u64>>>,
     events: &[&'a Record],
 ) -> Vec<Outage<'a>> {
     let host_id = host.host;
 
-    // Tells whether the accusers are a majority of the other hosts that were running at that time.
-    let are_most = |accusers: &BTreeSet<u16>, at_ms| {
-        let running = witnesses
-            .iter()
-            .filter(|(id, down)| **id != host_id && !down.iter().any(|it| it.contains(&at_ms)));
+    let missed = missed_by(host_id, events);
+
+    // Tells whether the accusers are a majority of the other hosts that were running, and were not cut off themselves.
+    let are_most = |accusers: &BTreeSet<u16>, at_ms: u64| {
+        let is_missed = |times: &Vec<Range<u64>>| {
+            let next = times.get(times.partition_point(|it| it.end <= at_ms));
+            next.is_some_and(|it| it.start <= at_ms + SKEW_TOLERANCE_MS)
+        };
+        let heard_majority = 2 * missed.values().filter(|times| is_missed(times)).count() < host_count;
+        let running = witnesses.iter().filter(|(id, down)| {
+            let was_cut_off = heard_majority && missed.get(id).is_some_and(is_missed);
+            **id != host_id && !was_cut_off && !down.iter().any(|it| it.contains(&at_ms))
+        });
         2 * running.clone().filter(|(id, _)| accusers.contains(id)).count() > running.count()
     };
 

@@ -408,3 +408,20 @@ fn a_network_fault_is_not_blamed_for_a_silence_that_did_not_begin_with_it() {
     let later = History::new().unheard(3, &[1, 2], 400, Some(420)).alarm(Code::MtuMismatch, 3, 460, None);
     assert!(later.says(cluster(), None, "mtu-mismatch").other_faults[0].ends_with("it is up now."));
 }
+
+#[test]
+fn a_host_that_heard_a_majority_is_not_convicted_when_its_other_witnesses_are_silent() {
+    for own_second in [99, 102] {
+        let isolated = History::new().unheard(1, &[3], 100, Some(120)).unheard(2, &[3], 100, Some(120));
+        let healed = isolated.unheard(3, &[1, 2], own_second, Some(120));
+        let history = healed.unheard(2, &[1, 3], 500, None).silent(2).alarm(Code::HostStopped, 2, 499, None);
+        for second in [None, Some(100)] {
+            let account = history.says(cluster(), second, "Host kvm3 became unreachable");
+            assert!(
+                !account.headline.contains("majority") && account.other_faults.is_empty(),
+                "{account:#?}"
+            );
+        }
+        history.says(host(1, true), None, "No incident");
+    }
+}
