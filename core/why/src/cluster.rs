@@ -635,6 +635,12 @@ impl<'a> Fault<'a> {
         let effects = all.iter().filter(|it| causes.iter().any(|cause| cause.explains(facts, it)));
         if let Some(loss) = effects.clone().find(|it| matches!(it.sign, Sign::NoMajority(_))) {
             account.headline += &format!(" {}", loss.account(facts, all).headline);
+
+            // Another of the absent hosts may only be cut off, and then it is the easier one to bring back.
+            let own = self.problem().or_else(|| self.suspect(facts, all));
+            let absent = all.iter().filter(|it| it.explains(facts, loss));
+            let mut suspects = absent.filter_map(|outage| outage.suspect(facts, all));
+            network::add_suspect(suspects.find(|it| Some(*it) != own), account);
         }
         let critical = effects.filter(|it| it.severity == Severity::Critical).filter_map(Fault::problem);
         if let Some(effect) =

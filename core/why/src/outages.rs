@@ -10,6 +10,7 @@ use crate::facts::{AccountFacts, HostRecords, Record};
 use crate::fate::SKEW_TOLERANCE_MS;
 use alloc::{collections::BTreeMap, collections::BTreeSet, format, string::String, vec::Vec};
 use core::ops::Range;
+use holdfast_alarm::Code;
 use holdfast_events::{Clue, HostEvent, Liveness, VmEvent};
 
 /// Minimum time for which a running daemon must be declared dead to count as an outage. A busy host causes shorter
@@ -85,6 +86,18 @@ pub(crate) fn find(facts: &AccountFacts) -> Vec<Outage<'_>> {
         outage.was_interrupted |= was_suspended;
         if outage.kind == Kind::Passing && (was_suspended || failovers.range(during).next().is_some()) {
             outage.kind = Kind::Failure;
+        }
+    }
+
+    // Small heartbeats may get through again while nothing else does. The host is back only once it answers or counts as up.
+    let open = facts.problems.iter().filter(|it| it.problem.code == Code::HostDown && it.ended_ms.is_none());
+    for alarm in open {
+        let is_its_host = |outage: &&mut Outage| alarm.problem.subject.hosts().any(|it| it.0 == outage.host);
+        if let Some(last) = outages.iter_mut().rfind(is_its_host)
+            && last.kind == Kind::Failure
+            && !facts.answers(last.host)
+        {
+            last.ended_ms.take_if(|ended_ms| alarm.since_ms < *ended_ms);
         }
     }
     outages

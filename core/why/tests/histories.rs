@@ -425,3 +425,13 @@ fn a_host_that_heard_a_majority_is_not_convicted_when_its_other_witnesses_are_si
         history.says(host(1, true), None, "No incident");
     }
 }
+
+#[test]
+fn an_outage_lasts_while_only_heartbeats_get_through_and_its_reason_is_named_with_the_lost_majority() {
+    for heard_again in [Some(500), None] {
+        let cut = History::new().unheard(3, &[1], 400, heard_again).alarm(Code::HostDown, 3, 400, None);
+        let both = cut.alarm(Code::MtuMismatch, 3, 415, None).unheard(2, &[1], 501, None).silent(2).silent(3);
+        both.says(host(3, false), None, "As a result, kvm3 has been unreachable since 06:40.");
+        both.says(cluster(), None, "kvm3 did not answer. A network fault may be the reason: mtu-mismatch.");
+    }
+}
