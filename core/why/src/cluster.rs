@@ -135,6 +135,7 @@ pub(crate) fn rank(facts: &AccountFacts, scope: Scope) -> Option<Ranked<'_>> {
         let mut account = root.account(facts, &all);
         root.absorb_repetitions(roots, &mut account);
         root.absorb_alike(facts, roots, &mut account);
+        root.add_planned_stops(facts, &all, &mut account);
         root.add_effects(facts, &all, &mut account);
         account
     };
@@ -619,6 +620,27 @@ impl<'a> Fault<'a> {
             advice: Vec::from_iter(advice),
             ..Explanation::default()
         }
+    }
+
+    /// Names the orderly stops during which this problem began. They excuse nothing critical, but may well be its reason.
+    fn add_planned_stops(&self, facts: &AccountFacts, all: &[Fault], account: &mut Explanation) {
+        let is_reason = |stop: &&Fault| {
+            let is_related = self.hosts.is_empty() || stop.hosts.iter().any(|host| self.hosts.contains(host));
+            let time = stop.since_ms.saturating_sub(NOTICE_MS)..stop.end_ms();
+            stop.code == Code::HostStopped
+                && stop.code.explains(self.code)
+                && is_related
+                && time.contains(&self.since_ms)
+        };
+        let stops = Vec::from_iter(all.iter().filter(is_reason));
+        if self.problem().is_none() || stops.is_empty() {
+            return;
+        }
+        let phrases = stops.iter().map(|stop| {
+            format!("{} {}", stop.subject.describe(|host| facts.name(host.0)), stopped(stop.since_ms))
+        });
+        account.headline += &format!(" Planned work: {}.", listed(phrases));
+        account.advice.extend(stops.iter().filter_map(|stop| stop.problem()?.advice()));
     }
 
     /// Returns this fault, followed by the outages that it has caused. Their effects are its effects too.

@@ -478,7 +478,7 @@ fn a_cause_leads_before_its_effects_and_risks_and_planned_work_never_lead() {
     for (problems, seconds, end) in [
         (vec![open(BackupMissing), open(HostExposed)], None, "in that time."),
         (vec![open(HostStopped), open(CopiesMissing)], None, "in that time."),
-        (vec![open(HostStopped), open(WritesBlocked)], None, "UTC: writes-blocked."),
+        (vec![open(HostStopped), open(WritesBlocked)], None, "on request at 2027-01-15 03:12:00 UTC."),
         (vec![open(WritesBlocked), open(DiskFailed)], None, "UTC: disk-failed. Effect: writes-blocked."),
         (vec![open(NoQuorum), open(HostDown)], None, "UTC: host-down. Effect: no-quorum."),
         (vec![alarm(HostDown, 0, Some(30)), open(VmPending)], None, "UTC: vm-pending."),

@@ -435,3 +435,12 @@ fn an_outage_lasts_while_only_heartbeats_get_through_and_its_reason_is_named_wit
         both.says(cluster(), None, "kvm3 did not answer. A network fault may be the reason: mtu-mismatch.");
     }
 }
+
+#[test]
+fn a_critical_problem_names_the_orderly_stop_during_which_it_began() {
+    for (stopped, until, is_named) in [(3, None, true), (2, None, false), (3, Some(450), false)] {
+        let stop = History::new().alarm(Code::HostStopped, stopped, 400, until);
+        let account = stop.alarm(Code::VmDown, 3, 500, None).says(cluster(), None, "08:20: vm-down.");
+        assert_eq!(account.headline.contains("kvm3 was stopped on request"), is_named, "{account:#?}");
+    }
+}

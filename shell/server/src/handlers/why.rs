@@ -68,8 +68,8 @@ fn concerns(map: &ClusterMap, named: &Named, Problem { code, subject, .. }: &Pro
         Named::Host(host) => is_on(*host) && !code.is_from_guard(),
         Named::Volume(volume) => is(ObjectType::Volume, &volume.name) || stalls(volume.id),
         Named::Vm(vm) => {
-            let mut hosts =
-                vm.run.map(|run| run.host).into_iter().chain(vm.ended.as_ref().map(|ended| ended.host));
+            let former = [vm.run.and_then(|run| run.taken_from), vm.ended.as_ref().map(|ended| ended.host)];
+            let mut hosts = vm.run.map(|run| run.host).into_iter().chain(former.into_iter().flatten());
             let mut unused =
                 map.networks.keys().filter(|name| vm.spec.interfaces.iter().all(|it| it.network != **name));
             let is_foreign =
