@@ -250,6 +250,11 @@ fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
     roots
 }
 
+/// Returns true for a problem that holds up a guest or its requests.
+pub fn is_stall(code: Code) -> bool {
+    code.entry().health == Health::Stalled || Code::IoWaiting.explains(code)
+}
+
 fn hosts_of(facts: &AccountFacts, subject: &Subject) -> Vec<u16> {
     let owners = facts
         .hosts
@@ -467,7 +472,7 @@ impl<'a> Fault<'a> {
         let is_involved = |event: &Record| is_restart(event) && self.hosts.contains(&event.host);
         let is_lasting = || match code {
             Code::PacketsLost => facts.before(facts.asked.1, TOGETHER_MS, is_involved).is_none(),
-            _ if code == Code::PathBroken || code.entry().health == Health::Stalled => {
+            _ if code == Code::PathBroken || is_stall(code) => {
                 facts.before(facts.asked.1, PASSING_MS, is_restart).is_none()
             }
             _ => false,

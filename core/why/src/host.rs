@@ -115,7 +115,18 @@ pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Ex
             "it can return only as a new member".into()
         }
         None if !facts.answers(number) && facts.return_ms(number, event.at_ms).is_some() => {
-            "it came back, but does not answer now, so it may have lost its power or its daemon".into()
+            let stop = facts.host(number).and_then(|host| host.announced_stop(event.at_ms, None));
+            let doubt = match stop {
+                _ if facts.is_minority_view() => {
+                    format!(
+                        "; {} may itself have been cut off, so ask another host too",
+                        facts.name(facts.asked.0)
+                    )
+                }
+                Some(_) => ", because it is stopped on request".into(),
+                None => ", so it may have lost its power or its daemon".into(),
+            };
+            format!("it came back, but does not answer now{doubt}")
         }
         None if !fate.is_known() && facts.is_minority_view() => {
             format!(

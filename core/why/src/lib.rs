@@ -26,6 +26,7 @@ use cluster::Scope;
 
 pub use alarms::KnownProblem;
 pub use answer::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, format_utc};
+pub use cluster::is_stall;
 pub use facts::{
     AccountFacts, HostNow, HostRecords, KernelFault, KernelMessage, LinkChange, Object, Period, Record,
     RecordedPeriod, RecorderHistory, Silence, StuckDisk, VmNow, VolumeNow,

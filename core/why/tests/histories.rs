@@ -131,7 +131,7 @@ fn the_announced_stops_of_a_silent_host_are_no_outages() {
     twice().alarm(Code::HostStopped, 3, 39, None).says(
         cluster(),
         None,
-        "00:11; it came back, but does not answer now",
+        "00:11; it came back, but does not answer now, because it is stopped on request",
     );
 }
 
@@ -143,6 +143,8 @@ fn the_word_of_an_isolated_host_convicts_nobody() {
     let alone = History::new().unheard(2, &[1], 10, None).unheard(3, &[1], 10, None).silent(2).silent(3);
     let account = alone.alarm(Code::HostDown, 2, 10, None).says(cluster(), None, "or kvm1 is itself cut off");
     assert!(account.advice.is_empty(), "{account:#?}");
+    let was_alone = History::new().unheard(2, &[1], 10, Some(40)).unheard(3, &[1], 10, Some(40));
+    was_alone.silent(2).silent(3).says(cluster(), Some(10), "kvm1 may itself have been cut off");
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn concerns(map: &ClusterMap, named: &Named, Problem { code, subject, .. }: &Pro
     let is_on = |host: HostId| match subject.object_type {
         ObjectType::Cluster | ObjectType::Network => code.is_network_fault(),
         ObjectType::Disk => map.disks_of(host).any(|disk| disk.id.to_string() == subject.id),
-        ObjectType::Vm if code.entry().health == holdfast_alarm::Health::Stalled => {
+        ObjectType::Vm if holdfast_why::is_stall(*code) => {
             map.vm_named(&subject.id).and_then(|vm| vm.run).is_some_and(|run| run.host == host)
         }
         _ => subject.hosts().any(|own| own == host),
