@@ -148,10 +148,11 @@ pub(crate) fn rank(facts: &AccountFacts, scope: Scope) -> Option<Ranked<'_>> {
     }
 
     let causes = leader.with_outages(facts, &all);
+    let named = leader.problem().or_else(|| leader.suspect(facts, &all));
     let is_covered = |known: &&KnownProblem| {
         let fault = Fault::of_problem(facts, known);
-        let is_leader = leader.problem() == Some(known);
-        is_leader || causes.iter().any(|cause| cause.explains(facts, &fault) || cause.replaces(&fault))
+        named == Some(known)
+            || causes.iter().any(|cause| cause.explains(facts, &fault) || cause.replaces(&fault))
     };
     Some(Ranked { account, covered: facts.problems.iter().filter(is_covered).collect() })
 }

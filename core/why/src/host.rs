@@ -9,6 +9,7 @@ use crate::facts::{AccountFacts, HostNow, Record};
 use crate::fate::fate;
 use crate::outages::{self, Kind, Outage};
 use alloc::{format, vec::Vec};
+use holdfast_events::Liveness;
 
 /// Time span before a host's start, stop or failure that is searched for a failure detector event about that
 /// host.
@@ -116,6 +117,8 @@ pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Ex
         }
         None if !facts.answers(number) && facts.return_ms(number, event.at_ms).is_some() => {
             let stop = facts.host(number).and_then(|host| host.announced_stop(event.at_ms, None));
+            let verdict = facts.before(u64::MAX, u64::MAX, |it| it.liveness_of(number).is_some());
+            let is_silent = verdict.is_some_and(|it| it.liveness_of(number) != Some(Liveness::Alive));
             let doubt = match stop {
                 _ if facts.is_minority_view() => {
                     format!(
@@ -124,7 +127,8 @@ pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Ex
                     )
                 }
                 Some(_) => ", because it is stopped on request".into(),
-                None => ", so it may have lost its power or its daemon".into(),
+                None if is_silent => ", so it may have lost its power or its daemon".into(),
+                None => ", although its heartbeats arrive".into(),
             };
             format!("it came back, but does not answer now{doubt}")
         }

@@ -296,7 +296,10 @@ fn an_old_network_fault_is_only_a_suspect_and_explains_no_restart() {
 fn the_repeated_outages_of_a_host_are_one_fault() {
     let account =
         comes_and_goes().says(cluster(), None, "unreachable at 01:40; it came back, but does not answer now");
+    assert!(account.headline.contains("may have lost its power"), "{account:#?}");
     assert!(account.other_faults.is_empty(), "{account:#?}");
+    let heard = History::new().unheard(3, &[1, 2], 100, Some(140)).silent(3);
+    heard.says(cluster(), None, "does not answer now, although its heartbeats arrive");
 
     let crashes = (1..=5).fold(History::new(), |it, round| it.log(3, 100 * round, START));
     let history = crashes.alarm(Code::DiskFailing, 2, 10, None);
@@ -404,7 +407,10 @@ fn a_network_fault_is_not_blamed_for_a_silence_that_did_not_begin_with_it() {
         let history = history.unheard(3, &[1, 2], 500, None).silent(3).alarm(Code::HostDown, 3, 500, None);
         for object in [cluster(), host(3, false)] {
             let account = history.says(object, None, SILENT);
-            assert!(!account.headline.contains("As a result"), "{account:#?}");
+            assert!(
+                account.headline.contains("may be the reason") && !account.headline.contains("Open alarm"),
+                "{account:#?}"
+            );
         }
     }
     let later = History::new().unheard(3, &[1, 2], 400, Some(420)).alarm(Code::MtuMismatch, 3, 460, None);
