@@ -535,6 +535,7 @@ def failing_disk():
 
 def removal():
     """Removing the package leaves no device, filter, port or unit. The host returns with its data."""
+    manual(GAMMA, "holdfast guard expect --reason packages --for 30m")
     manual(GAMMA, "apt remove holdfast", stdin="y\n")
     left = GAMMA.run("ip -brief link; nft list tables; ovs-vsctl show; systemctl list-units --no-legend --type=service,socket,scope 'holdfast*'")
     require(not re.search(r"hf[btvp]|holdfast", left), left)
