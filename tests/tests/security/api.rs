@@ -226,7 +226,7 @@ fn a_logout_ends_copies_of_the_cookie_on_every_host() {
     stream.wait_closed();
     Client::new(&cluster, second, other);
 
-    // One of these hosts forwards the change to the leader. Only the host that got the request logs it.
+    // A follower forwards the change to the leader. Only the host that got the request logs it.
     for host in [1, second] {
         cluster.post(host, "/v1/pools", &json!({"name": format!("pool-{host}")})).expect("a pool");
     }

@@ -118,7 +118,7 @@ impl DiskSearch {
                 ([], Some(content)) => content,
             };
 
-            // Whatever has taken the disk's name, the disk itself is intact while its LUKS device is there.
+            // The disk is intact while its LUKS device is there, even if another device has taken its name.
             if let Some(device) = self.locked_device(disk, listed).await? {
                 return Err(DiskLocked(device).into());
             }
