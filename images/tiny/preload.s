@@ -101,6 +101,8 @@ preload:
     hlt
     cmp byte ptr [status], 0            # QEMU pauses a guest at an error, and then retries.
     jne 2b
+    cmp byte ptr [USED_RING + 2], 1     # The device writes this index last, where SYSLINUX is loaded next.
+    jne 2b
     push dword ptr [DISK_VECTOR]
     pop dword ptr [bios_service]
     dec word ptr [BASE_MEMORY_KIB]
