@@ -255,8 +255,8 @@ fn a_fault_of_the_storage_network_explains_the_silence_of_the_hosts_on_its_paths
             continue;
         }
         let words = format!(
-            "Alarm since 02:05: {}. As a result, kvm3 has been unreachable since 01:40. It fell silent 3 times in a \
-             row, last at 03:11. Host kvm3 may also have lost its power or its daemon since. Effect: io-waiting.",
+            "Alarm since 02:05: {}. Host kvm3 has been unreachable since 01:40, for this reason or because it has lost \
+             its power or its daemon. It fell silent 3 times in a row, last at 03:11. Effect: io-waiting.",
             code.entry().word
         );
         for object in [cluster(), host(3, false)] {
@@ -439,7 +439,7 @@ fn an_outage_lasts_while_only_heartbeats_get_through_and_its_reason_is_named_wit
     for heard_again in [Some(500), None] {
         let cut = History::new().unheard(3, &[1], 400, heard_again).alarm(Code::HostDown, 3, 400, None);
         let both = cut.alarm(Code::MtuMismatch, 3, 415, None).unheard(2, &[1], 501, None).silent(2).silent(3);
-        both.says(host(3, false), None, "As a result, kvm3 has been unreachable since 06:40.");
+        both.says(host(3, false), None, "Host kvm3 has been unreachable since 06:40, for this reason or");
         both.says(cluster(), None, "kvm3 did not answer. A network fault may be the reason: mtu-mismatch.");
     }
 }

@@ -114,7 +114,7 @@ fn a_host_that_a_small_mtu_cuts_off_is_not_called_dead() {
         cluster.wait_alarm(1, "host-down", "host-3");
 
         for question in [&["why"][..], &["why", "host:3"]] {
-            let answer = cluster.wait_leading(question, &["but not of 1500", "As a result, host-3"]);
+            let answer = cluster.wait_leading(question, &["but not of 1500", "host-3", "unreachable"]);
             let advice = answer["advice"].to_string();
             assert!(advice.contains("the same MTU") && !advice.contains("bring the host back"), "{answer:#}");
         }

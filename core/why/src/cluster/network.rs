@@ -34,15 +34,14 @@ pub(super) fn add_outages(facts: &AccountFacts, outages: &[&Fault], account: &mu
     account.headline += &match (fate.cause, outage.ended_ms) {
         // The ranking had no flight recorders, and this host's recorder knows better.
         (Some(cause), _) if cause != Cause::CutOff => format!(" Besides, {name} {}.", fate.text),
-        (_, None) => format!(" As a result, {name} has been unreachable since {since}."),
+        (_, None) => format!(
+            " Host {name} has been unreachable since {since}, for this reason or because it has lost its power or its daemon."
+        ),
         (_, Some(ended)) => {
             format!(" As a result, {name} was unreachable from {since} until {}.", format_utc(ended))
         }
     };
     account.headline += &outage.describe_relapses();
-    if outage.ended_ms.is_none() {
-        account.headline += &format!(" Host {name} may also have lost its power or its daemon since.");
-    }
     if outages.len() > 1 {
         account.headline += &format!(" There were {} outages in all.", outages.len());
     }
