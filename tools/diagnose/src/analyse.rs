@@ -23,7 +23,7 @@ use crate::rulebook::Rulebook;
 use crate::rules::{FactRole, RuleError, RuleSet, Severity};
 use crate::scan::{FileReport, scan};
 use crate::selection::{Input, Quotes, Selection};
-use crate::verdict::{Findings, act, context};
+use crate::verdict::{Findings, act, context, doubt};
 use crate::vocabulary::Vocabulary;
 use crate::window::{TimeArg, Window, host_has_evidence};
 use crate::words::Localised;
@@ -275,7 +275,8 @@ impl Builder<'_> {
         let time = |fact: &Fact| fact.start.map(|start| self.format_host_time(&fact.host, start));
         let outcome = main_cause(causes).and_then(|cause| findings.outcome(cause, &time));
         let aside = self.aside.iter().map(|cause| context(cause, self.facts, &quotes));
-        let context = quotes.act.iter().map(act).chain(aside).collect();
+        let doubt = (quotes.may_be_chance && verdict == Verdict::SomethingFailed).then(doubt);
+        let context = doubt.into_iter().chain(quotes.act.iter().map(act)).chain(aside).collect();
 
         Report {
             summary: Summary {

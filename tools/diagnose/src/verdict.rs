@@ -235,6 +235,11 @@ fn day_and_time(at: &str) -> String {
     at.get(..19).unwrap_or(at).replace('T', " ")
 }
 
+/// Warns that the failure in the headline may be another one than the operator has seen.
+pub fn doubt() -> Localised {
+    Localised::new("Only one line reports a failure at this time, and it may be unrelated to yours", &[])
+}
+
 /// Mentions a deliberate act that came just before the trouble.
 pub fn act(Act { quote, seconds }: &Act) -> Localised {
     let command = quote.message.split_once("COMMAND=").map_or(&*quote.message, |(_, command)| command);

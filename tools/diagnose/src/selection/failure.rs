@@ -83,6 +83,14 @@ impl<'a> Selection<'a> {
         related.max_by_key(|(sign, ..)| *sign).map(|(.., quote)| quote.rank)
     }
 
+    /// Returns true if a single complaint is the only sign of a failure at the time that the operator has given. A healthy
+    /// host logs such a line at any time, so it need not be what the operator has seen.
+    pub(super) fn may_be_chance(&self, lines: &[(&Candidate<'_>, Quote)], story: &Story<'_>) -> bool {
+        let mut signs = lines.iter().map(|(line, quote)| self.sign(line, quote, story));
+        let first = signs.find(|sign| *sign > Sign::None);
+        self.input.window.at.is_some() && first == Some(Sign::Complaint) && signs.all(|it| it == Sign::None)
+    }
+
     fn sign(&self, line: &Candidate<'_>, quote: &Quote, story: &Story<'_>) -> Sign {
         let is_wanted = quote.history.is_none() || quote.rank == 1;
         if let Some(fact) = line.fact() {

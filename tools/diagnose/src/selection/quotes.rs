@@ -39,6 +39,8 @@ pub struct Quotes {
     pub leads: Vec<Quote>,
     /// The rank of the line that says what failed. `None` if no line shows a failure.
     pub failure: Option<usize>,
+    /// True if that line may have come at the asked time by chance.
+    pub may_be_chance: bool,
     /// The likeliest lead that is a new complaint. It may be the only trace of a fault.
     pub suspect: Option<Quote>,
     pub act: Option<Act>,
@@ -92,6 +94,7 @@ impl Selection<'_> {
         let reason = self.reason(&order);
         let story = Story { main: main_cause(causes), aside, facts };
         let failure = self.failure(&order, &story);
+        let may_be_chance = self.may_be_chance(&order, &story);
 
         // If nothing is known to have failed and no time was given, another moment may be the incident just as well.
         let is_open = failure.is_none() && self.input.window.at.is_none();
@@ -132,6 +135,7 @@ impl Selection<'_> {
             at: self.choice.at,
             leads,
             failure,
+            may_be_chance,
             suspect,
             act,
             reason,

@@ -64,6 +64,16 @@ fn a_reboot_is_only_context_for_a_later_failure() {
 }
 
 #[test]
+fn a_single_complaint_at_the_asked_time_may_be_unrelated() {
+    let complaint = "7 03:12:00 updater[4]: error: cannot refresh";
+    let has_doubt = |lines: &[&str]| screen(&check(lines, FAILED)).contains("may be unrelated");
+    assert!(has_doubt(&[complaint]));
+    for other in [STOP, CORRUPT] {
+        assert!(!has_doubt(&[complaint, other]), "{other}");
+    }
+}
+
+#[test]
 fn a_kernel_crash_does_not_lead_after_another_fault() {
     let crashed = "the kernel of a host crashed; its own lines say in which code, or who asked for it";
     check(&["7 03:11:40 updater[4]: cannot refresh", PANIC], crashed);
