@@ -38,8 +38,17 @@ impl Findings {
 /// Keeps the map's record of the disks' encryption current. Never returns.
 pub async fn report(shared: Arc<Shared>, service: Arc<DiskService>) -> anyhow::Result<()> {
     let mut findings = service.encryption.0.subscribe();
+    let mut maps = shared.control.map();
     loop {
-        let _ = timeout(RETRY_INTERVAL, findings.changed()).await;
+        // A new disk is examined before the map has it.
+        let news = async {
+            tokio::select! {
+                Ok(()) = findings.changed() => {}
+                Ok(()) = maps.changed() => {}
+                else => std::future::pending().await,
+            }
+        };
+        let _ = timeout(RETRY_INTERVAL, news).await;
         let found = findings.borrow_and_update().clone();
 
         let map = shared.map();
