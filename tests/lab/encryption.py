@@ -78,7 +78,7 @@ def convert_disks(server):
         until("the disk is evacuated", lambda: server.ask(f"disk show {disk['id']}")["state"] == "evacuated")
         manual(server, "holdfast disk rm 3fa2", own)
         encrypt_device(server, disk["path"], name)
-        manual(server, "holdfast disk add /dev/mapper/$name --wipe-disk", {"$name": name})
+        manual(server, "holdfast disk add /dev/mapper/$name --wipe-disk", {"$name --wipe-disk": f"{name} --wipe-disk --yes"})
 
 
 def retire(server, name):

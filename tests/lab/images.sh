@@ -48,6 +48,10 @@ END
         printf '[Match]\nName=bond0\nKernelCommandLine=lab.server=%s\n[Network]\nAddress=198.51.100.%s/24\nVLAN=storage\n' $n $n >"$network/bond0-$n.network"
         printf '[Match]\nName=storage\nKernelCommandLine=lab.server=%s\n[Network]\nAddress=10.0.2.%s/24\n' $n $n >"$network/storage-$n.network"
     done
+    # Open vSwitch 3.1.0 counts no processor in the first ten seconds after a boot. If it starts then, it passes no frames.
+    mkdir -p "$root/etc/systemd/system/ovs-vswitchd.service.d"
+    printf '[Service]\nExecStartPre=sh -c "until grep -q ^[0-9][0-9] /proc/uptime; do sleep 1; done"\n' \
+        >"$root/etc/systemd/system/ovs-vswitchd.service.d/lab.conf"
     # A small initramfs boots much faster on an emulated CPU.
     echo MODULES=list >"$root/etc/initramfs-tools/conf.d/lab"
     printf '%s\n' virtio_pci virtio_blk ext4 crc32c_generic 9pnet_virtio >>"$root/etc/initramfs-tools/modules"

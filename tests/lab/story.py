@@ -470,8 +470,8 @@ def encryption():
     on_all(recipe.convert_disks)
     goes_on(before)
     wait_until_healthy()
+    until("all disks are shown as encrypted", lambda: [disk["encrypted"] for disk in ALPHA.ask("disk ls")] == [True] * 6)
     print(manual(ALPHA, "holdfast disk ls"))
-    require([disk["encrypted"] for disk in ALPHA.ask("disk ls")] == [True] * 6, "a disk is not shown as encrypted")
     until("SMART is read through LUKS", lambda: all(disk["smart"] for disk in ALPHA.ask("disk ls")))
     table = manual(ALPHA, "holdfast cluster test debian-13", {"debian-13": "tiny --memory 128M"})
     require(len(re.findall(r"^encryption .*  ok  ", table, re.MULTILINE)) == 3, table)
@@ -541,6 +541,7 @@ def removal():
     require(not re.search(r"hf[btvp]|holdfast", left), left)
     manual(GAMMA, "apt install ./holdfast_VERSION_amd64.deb", PACKAGE, "y\n")
     manual(GAMMA, START)
+    return {"guard-overruled"}
 
 
 INSTALLATION = [install, configure]
