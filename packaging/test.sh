@@ -140,11 +140,8 @@ update_reboots() {
 }
 # Runs a command under an approval. The guard would report a stranger's run of dpkg.
 approved() { inside holdfast guard expect --reason test -- "$@"; }
-only_the_source_is_suspect() {
-    local found; found=$(inside holdfast guard check | grep -E '^(warning|critical) ')
-    echo "$found"
-    [[ $found = */etc/apt/sources.list* && $found != *$'\n'* ]]
-}
+# An unsigned source from a stranger is critical, and an update waits while such a finding is open.
+use_source() { approved sh -c "echo 'deb $1 ./' >/etc/apt/sources.list"; }
 
 # Updates a host on which the VM runs, first without a reboot.
 test_update() {
@@ -152,11 +149,11 @@ test_update() {
     old=$(daemon) machine=$(unit) opened=$(socket_since)
     for name in edited greedy held rival; do offer test-$name 1; done
     check "four other packages are installed" approved sh -ec "dpkg -i $REPOSITORY/*/package.deb; apt-mark hold test-held; echo mine >/etc/test-edited"
-    echo "deb http://user:swordfish@127.0.0.1:9/swordfish ./" >"$root/etc/apt/sources.list"
+    check "a mirror is set" use_source http://user:swordfish@127.0.0.1:9/swordfish
     check "an unreachable mirror stops an update" update_stops_with "could not fetch.*(a source)"
     check "the reason has no secret of that mirror" not grep swordfish <(update --status)
 
-    echo "deb [trusted=yes] file:$REPOSITORY ./" >"$root/etc/apt/sources.list"
+    check "an unsigned source is set" use_source "[trusted=yes] file:$REPOSITORY"
     offer test-edited 2
     offer test-greedy 2 "Conflicts: test-rival"
     offer test-held 2
@@ -191,7 +188,7 @@ test_update() {
     check "a kernel is installed by hand" approved dpkg -i $REPOSITORY/linux-image-test/package.deb
     check "an update that must not reboot goes through" update --reboot never --allow-downtime
     check "it says that a reboot is due" update_has installed:0 rebooted:false needs_reboot:true
-    check "the guard reports the unsigned source, and nothing else" only_the_source_is_suspect
+    check "the guard has no finding after these updates" inside holdfast guard check
     check "the other packages are purged" inside dpkg --purge --force-hold test-{edited,greedy,held,rival,slow} linux-image-test
 }
 
