@@ -155,6 +155,38 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
     }
 }
 
+impl Command {
+    /// Returns the commands of a batch, or this command alone.
+    pub fn into_singles(self) -> Vec<SingleCommand> {
+        alloc::vec![match self {
+            Self::Batch(commands) | Self::AtVersion { commands, .. } => return commands,
+            Self::Bootstrap { cluster, name, first } => CommandOf::Bootstrap { cluster, name, first },
+            Self::RaiseFormat { to } => CommandOf::RaiseFormat { to },
+            Self::CountUptime { to } => CommandOf::CountUptime { to },
+            Self::Host(command) => CommandOf::Host(command),
+            Self::Disk(command) => CommandOf::Disk(command),
+            Self::Pool(command) => CommandOf::Pool(command),
+            Self::Volume(command) => CommandOf::Volume(command),
+            Self::Copy(command) => CommandOf::Copy(command),
+            Self::Session(command) => CommandOf::Session(command),
+            Self::Vm(command) => CommandOf::Vm(command),
+            Self::Image(command) => CommandOf::Image(command),
+            Self::Network(command) => CommandOf::Network(command),
+            Self::Task(command) => CommandOf::Task(command),
+            Self::Bin(command) => CommandOf::Bin(command),
+            Self::Access(command) => CommandOf::Access(command),
+            Self::Snapshot(command) => CommandOf::Snapshot(command),
+            Self::Backup(command) => CommandOf::Backup(command),
+            Self::Segment(command) => CommandOf::Segment(command),
+            Self::Alarm(command) => CommandOf::Alarm(command),
+            Self::Placement(command) => CommandOf::Placement(command),
+            Self::Shutdown(command) => CommandOf::Shutdown(command),
+            Self::Reservation(command) => CommandOf::Reservation(command),
+            Self::Update(command) => CommandOf::Update(command),
+        }]
+    }
+}
+
 fn batch_handling(commands: &[SingleCommand]) -> Handling {
     Handling {
         format: commands.iter().map(SingleCommand::format).max().unwrap_or_default(),

@@ -22,6 +22,7 @@ mod disks;
 mod error;
 mod format;
 mod hosts;
+mod identity;
 mod images;
 mod limits;
 mod map;
@@ -94,6 +95,7 @@ pub use hosts::service::{
     CRASH_LOOP_STARTS, ClientReport, HostFault, HostService, ServicePhase, ServiceReport,
 };
 pub use hosts::tie_breaker::DEFAULT_COPIES;
+pub use identity::{AssignedIds, Identity, Selector};
 pub use images::command::*;
 pub use images::record::*;
 pub use limits::*;

@@ -25,7 +25,7 @@ use holdfast_types::{Generation, HostId, LogPosition, Lsn, ProcessIncarnation, S
 /// Amount by which recovery raises epochs, daemon incarnations and the map version. No cluster assigns this
 /// many values, so none from the lost part of the log is reused.
 pub(crate) const LEAP: u64 = 1 << 32;
-/// Number of volume, VM and task IDs that recovery skips, because the lost part of the log may have assigned them.
+/// Number of IDs of each kind of object that recovery skips, because the lost part of the log may have assigned them.
 const ID_LEAP: u64 = 1 << 20;
 /// Number of host IDs that recovery skips, for hosts that joined in the lost part of the log. It is small
 /// because host IDs are scarce.
@@ -34,7 +34,7 @@ const HOST_LEAP: u16 = 16;
 const SNAPSHOT_LEAP: u32 = 4096;
 
 /// Rewrites the map so that the cluster continues without the `lost` hosts and reuses no epoch, incarnation,
-/// or ID of a host, volume, VM or task.
+/// or ID of an object.
 ///
 /// The end of the control plane's log may be lost with these hosts. These numbers therefore leap past the values that the
 /// lost part could have assigned.
@@ -56,6 +56,10 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     if map.format >= Format::V0_2 {
         // The lost part of the log may have withdrawn a deletion.
         vms::deletion::cancel_all(map);
+
+        map.assigned_ids.make_mut().last += ID_LEAP;
+        map.people.make_mut().last_user += ID_LEAP;
+        map.people.make_mut().last_grant.0 += ID_LEAP;
     }
 
     map.disks.values_mut().filter(|d| lost.contains(&d.host)).for_each(Disk::give_up);

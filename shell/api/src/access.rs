@@ -11,6 +11,12 @@ use serde::{Deserialize, Serialize};
 pub struct ApiToken {
     /// Token name. The event log attributes actions taken with the token to this name.
     pub name: String,
+    /// ID, which is never reused. A path takes it as `id:ID`. It is absent until the upgrade to version 0.2 is confirmed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Revision for use with `If-Match`. Changes whenever a setting changes that is no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub revision: String,
     /// Role that the token grants.
     pub role: Role,
     /// Tag of the virtual machines to which the role is limited; null if it holds in the whole cluster.
@@ -73,6 +79,8 @@ pub struct Rotation {
 
 pub const API_TOKENS: Endpoint<(), ListQuery, Empty, List<ApiToken>> =
     Endpoint::get("/v1/api-tokens", "List API tokens, without their secrets").require_role(Role::Admin);
+pub const API_TOKEN: Endpoint<String, Empty, Empty, ApiToken> =
+    Endpoint::get("/v1/api-tokens/{token}", "Get an API token, without its secret").require_role(Role::Admin);
 pub const CREATE_API_TOKEN: Endpoint<(), Empty, CreateApiToken, NewApiToken> =
     Endpoint::post("/v1/api-tokens", Role::Admin, "Create an API token").returns_secret().harmless();
 pub const DELETE_API_TOKEN: Endpoint<String, Empty, Empty, Empty> =

@@ -87,6 +87,12 @@ pub struct CreateMute {
 pub struct AlarmTarget {
     /// Target name.
     pub name: String,
+    /// ID, which is never reused. A path takes it as `id:ID`. It is absent until the upgrade to version 0.2 is confirmed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Revision for use with `If-Match`. Changes whenever a setting changes that is no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub revision: String,
     /// Delivery method: `mail`, `webhook`, `chat` or `alertmanager`.
     pub kind: String,
     /// Destination address, with secrets removed.
@@ -204,6 +210,8 @@ pub const UNMUTE: Endpoint<u64, Empty, Empty, Empty> =
     Endpoint::delete("/v1/mutes/{mute}", Role::Operator, "Remove a mute").harmless();
 pub const ALARM_TARGETS: Endpoint<(), ListQuery, Empty, List<AlarmTarget>> =
     Endpoint::get("/v1/alarm-targets", "List alarm targets");
+pub const ALARM_TARGET: Endpoint<String, Empty, Empty, AlarmTarget> =
+    Endpoint::get("/v1/alarm-targets/{target}", "Get an alarm target");
 pub const ADD_ALARM_TARGET: Endpoint<(), Empty, AddAlarmTarget, AlarmTarget> =
     Endpoint::post("/v1/alarm-targets", Role::Admin, "Add an alarm target").harmless();
 pub const CHANGE_ALARM_TARGET: Endpoint<String, Empty, ChangeAlarmTarget, AlarmTarget> =

@@ -9,12 +9,19 @@ use crate::snapshots::{Schedule, SubjectType};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A schedule of backups for many virtual machines and volumes.
+/// A schedule of backups for many virtual machines and volumes. A request may repeat `id` and `revision`, which have no
+/// effect there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BackupPolicy {
     /// Policy name: 1 to 63 characters from a-z, 0-9 and inner hyphens. It cannot be changed.
     pub name: String,
+    /// ID, which is never reused. A path takes it as `id:ID`. It is absent until the upgrade to version 0.2 is confirmed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Revision for use with `If-Match`. Changes whenever a setting changes that is no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub revision: String,
     /// Name of the target.
     pub target: String,
     /// The interval and the retention.
@@ -84,6 +91,8 @@ pub struct BackupStatus {
 
 pub const BACKUP_POLICIES: Endpoint<(), ListQuery, Empty, List<BackupPolicy>> =
     Endpoint::get("/v1/backup-policies", "List backup policies, sorted by name");
+pub const BACKUP_POLICY: Endpoint<String, Empty, Empty, BackupPolicy> =
+    Endpoint::get("/v1/backup-policies/{name}", "Get a backup policy");
 pub const ADD_BACKUP_POLICY: Endpoint<(), Empty, BackupPolicy, BackupChange> =
     Endpoint::post("/v1/backup-policies", Role::Admin, "Add a backup policy")
         .dry_run()

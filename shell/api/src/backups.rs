@@ -15,6 +15,12 @@ use std::collections::BTreeMap;
 pub struct BackupTarget {
     /// Target name.
     pub name: String,
+    /// ID, which is never reused. A path takes it as `id:ID`. It is absent until the upgrade to version 0.2 is confirmed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Revision for use with `If-Match`. Changes whenever a setting changes that is no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub revision: String,
     /// A folder, or an address that starts with `s3:`, `rest:` or `sftp:`.
     pub location: String,
     /// True if the cluster deletes nothing there.
@@ -315,6 +321,8 @@ pub struct VerifyBackup {
 
 pub const BACKUP_TARGETS: Endpoint<(), ListQuery, Empty, List<BackupTarget>> =
     Endpoint::get("/v1/backup-targets", "List backup targets, sorted by name").scoped(Scope::Filtered);
+pub const BACKUP_TARGET: Endpoint<String, Empty, Empty, BackupTarget> =
+    Endpoint::get("/v1/backup-targets/{target}", "Get a backup target");
 pub const ADD_BACKUP_TARGET: Endpoint<(), Empty, AddBackupTarget, NewBackupTarget> = Endpoint::post(
     "/v1/backup-targets",
     Role::Admin,

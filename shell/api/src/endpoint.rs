@@ -127,8 +127,6 @@ pub struct Endpoint<P, Q, B, A> {
     pub limited_body: Option<LimitedBody>,
     /// True if `?dry_run=true` is supported, which reports the outcome without changing anything.
     pub has_dry_run: bool,
-    /// True if `If-Match` is supported, which makes a change conditional on the object's revision.
-    pub has_if_match: bool,
     /// True if the response contains a secret, which must not be stored for retries.
     pub returns_secret: bool,
     /// The reasons for a client to ask before it sends a request. `None` means that the declaration has neither
@@ -143,7 +141,6 @@ pub struct Endpoint<P, Q, B, A> {
 impl<P, Q, B, A> Endpoint<P, Q, B, A> {
     const fn new(verb: Verb, path: &'static str, role: Role, what: &'static str) -> Self {
         let has_dry_run = false;
-        let has_if_match = false;
         let location = None;
         let types = PhantomData;
         Self {
@@ -154,7 +151,6 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
             scope: Scope::Cluster,
             limited_body: None,
             has_dry_run,
-            has_if_match,
             returns_secret: false,
             dangers: None,
             location,
@@ -215,11 +211,6 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
     /// Marks the response as containing a secret.
     pub const fn returns_secret(mut self) -> Self {
         self.returns_secret = true;
-        self
-    }
-    /// Enables support for `If-Match`.
-    pub const fn if_match(mut self) -> Self {
-        self.has_if_match = true;
         self
     }
 }

@@ -35,7 +35,9 @@ impl ApiError {
     pub fn not_among(entry: &str, what: &str, list: &[String]) -> Self {
         let hint =
             if list.is_empty() { "there are none".into() } else { format!("they are {}", list.join(", ")) };
-        Self::new(ErrorKind::NotFound, format!("{entry:?} is not among the {what}")).hint(hint)
+        Self::new(ErrorKind::NotFound, format!("{entry:?} is not among the {what}"))
+            .hint(hint)
+            .code("no-such-part")
     }
 }
 
@@ -66,7 +68,7 @@ pub(crate) fn list_path(what: ObjectType) -> String {
 pub enum ErrorKind {
     /// The request is invalid: a bad name, size or field.
     Invalid,
-    /// The requested object does not exist.
+    /// Something does not exist. Only the code `not-found` means that the object in the path is gone.
     NotFound,
     /// The object already exists or is in use.
     Conflict,
@@ -94,10 +96,12 @@ pub enum ErrorKind {
     TooManyRequests,
     /// An internal error in Holdfast.
     Internal,
+    /// The path exists, but not with this HTTP method.
+    WrongMethod,
 }
 
 impl ErrorKind {
-    pub const ALL: [ErrorKind; 15] = [
+    pub const ALL: [ErrorKind; 16] = [
         ErrorKind::Invalid,
         ErrorKind::NotFound,
         ErrorKind::Conflict,
@@ -113,6 +117,7 @@ impl ErrorKind {
         ErrorKind::Unreachable,
         ErrorKind::TooManyRequests,
         ErrorKind::Internal,
+        ErrorKind::WrongMethod,
     ];
 
     fn word(self) -> Box<str> {
@@ -126,6 +131,7 @@ impl ErrorKind {
             ErrorKind::Unauthorized => 401,
             ErrorKind::Forbidden => 403,
             ErrorKind::NotFound => 404,
+            ErrorKind::WrongMethod => 405,
             ErrorKind::Conflict => 409,
             ErrorKind::TokenUsed | ErrorKind::TokenExpired => 410,
             ErrorKind::Changed => 412,
@@ -143,6 +149,7 @@ impl ErrorKind {
         match self {
             ErrorKind::Invalid => "Invalid request",
             ErrorKind::NotFound => "Not found",
+            ErrorKind::WrongMethod => "Method not allowed",
             ErrorKind::Conflict => "Already exists or is in use",
             ErrorKind::Changed => "Changed since it was read",
             ErrorKind::Refused => "Not possible in the cluster's current state",

@@ -34,6 +34,9 @@ pub struct Host {
     pub id: u16,
     /// Host name.
     pub name: String,
+    /// Revision for use with `If-Match`. Changes whenever a setting changes that is no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub revision: String,
     /// Network address.
     pub address: String,
     /// Current state.

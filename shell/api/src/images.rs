@@ -14,6 +14,12 @@ use serde::{Deserialize, Serialize};
 pub struct Image {
     /// Image name.
     pub name: String,
+    /// ID, which is never reused. A path takes it as `id:ID`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Revision for use with `If-Match`. Changes whenever a setting changes that is no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub revision: String,
     pub kind: ImageKind,
     /// Virtual disk size in bytes.
     pub size: u64,

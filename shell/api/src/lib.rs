@@ -41,6 +41,7 @@ pub mod login_providers;
 pub mod maintenance;
 pub mod network_check;
 pub mod networks;
+pub mod paths;
 pub mod placement;
 pub mod pools;
 pub mod rebalancing;

@@ -26,7 +26,7 @@ pub struct List<T> {
 }
 
 /// Filtering, sorting and paging of a list. Any other parameter filters by the field of that name, for
-/// example `state=down`.
+/// example `state=down`. A field that is a list matches if any of its elements does.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ListQuery {
     /// Maximum number of items to return, 1 to 1000.
@@ -85,9 +85,9 @@ impl ListQuery {
                 // Items contain only plain fields, so serialisation cannot fail.
                 let value = serde_json::to_value(&item).unwrap_or_default();
                 if let Some(sort_field) = sort_field {
-                    sort = field(&value, sort_field)?.clone();
+                    sort = value[sort_field].clone();
                 }
-                if !self.matches(&value)? {
+                if !self.matches(&value) {
                     continue;
                 }
             }
@@ -119,24 +119,16 @@ impl ListQuery {
         Ok(List { items: entries.into_iter().map(|entry| entry.item).collect(), next, total, revision })
     }
 
-    fn matches(&self, item: &Value) -> Result<bool, ApiError> {
-        for (name, wanted) in &self.fields {
-            if !text(field(item, name)?).eq_ignore_ascii_case(wanted) {
-                return Ok(false);
-            }
-        }
-        Ok(self.q.as_ref().is_none_or(|q| has_text(item, &q.to_lowercase())))
+    /// Treats an absent field as null. The server has refused the fields that no item can have.
+    fn matches(&self, item: &Value) -> bool {
+        self.fields.iter().all(|(name, wanted)| has_value(&item[name], wanted))
+            && self.q.as_ref().is_none_or(|q| has_text(item, &q.to_lowercase()))
     }
 }
 
-fn field<'a>(item: &'a Value, name: &str) -> Result<&'a Value, ApiError> {
-    item.get(name).ok_or_else(|| {
-        let names = item.as_object().into_iter().flatten().map(|(name, _)| name.as_str());
-        let what = format!("the items of this list have no field {name:?}");
-        ApiError::new(ErrorKind::Invalid, what)
-            .hint(format!("their fields are {}", names.collect::<Vec<_>>().join(", ")))
-            .field(name)
-    })
+fn has_value(field: &Value, wanted: &str) -> bool {
+    let elements = field.as_array().into_iter().flatten();
+    elements.chain([field]).any(|value| text(value).eq_ignore_ascii_case(wanted))
 }
 
 fn text(value: &Value) -> String {
@@ -217,8 +209,7 @@ mod tests {
     #[test]
     fn lists_are_searched_filtered_and_sorted_page_by_page() {
         let all = || -> Vec<Value> {
-            let item =
-                |(name, size, state): (&str, u64, &str)| json!({"name": name, "size": size, "state": state});
+            let item = |(name, size, state): (&str, u64, &str)| json!({"name": name, "size": size, "state": state, "tags": [name, "prod"]});
             [("a", 5, "up"), ("b", 40, "down"), ("c", 5, "up"), ("d", 9, "up")].map(item).to_vec()
         };
         let names = |text: &str| {
@@ -233,8 +224,9 @@ mod tests {
         let rest = ListQuery { after: next, ..query("sort=-size") };
         let rest = rest.page(all(), 1, |item| item["name"].to_string()).unwrap();
         assert_eq!(rest.items.len(), 2);
-        let wrong = query("colour=red").page(all(), 1, |item| item["name"].to_string()).unwrap_err();
-        assert_eq!(wrong.hint.as_deref(), Some("their fields are name, size, state"));
+        assert_eq!(names("tags=prod").0, "abcd");
+        assert_eq!(names("tags=b").0, "b");
+        assert_eq!(names("tags=pro").0, "");
         assert!(serde_urlencoded::from_str::<ListQuery>("limit=0").is_err());
     }
 }

@@ -11,6 +11,12 @@ use serde::{Deserialize, Serialize};
 pub struct LoginProvider {
     /// Name on the login form, in grants and in events.
     pub name: String,
+    /// ID, which is never reused. A path takes it as `id:ID`. It is absent until the upgrade to version 0.2 is confirmed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Revision for use with `If-Match`. Changes whenever a setting changes that is no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub revision: String,
     /// The provider's issuer URL.
     pub issuer: String,
     /// The cluster's client ID at the provider.
@@ -89,6 +95,8 @@ pub const LOGIN_OPTIONS: Endpoint<(), Empty, Empty, LoginOptions> =
 pub const LOGIN_PROVIDERS: Endpoint<(), ListQuery, Empty, List<LoginProvider>> =
     Endpoint::get("/v1/login-providers", "List login providers, without their secrets")
         .require_role(Role::Admin);
+pub const LOGIN_PROVIDER: Endpoint<String, Empty, Empty, LoginProvider> =
+    Endpoint::get("/v1/login-providers/{provider}", "Get a login provider").require_role(Role::Admin);
 pub const ADD_LOGIN_PROVIDER: Endpoint<(), Empty, AddLoginProvider, LoginProvider> =
     Endpoint::post("/v1/login-providers", Role::Admin, "Check and add an OpenID Connect provider")
         .dry_run()

@@ -11,6 +11,12 @@ use serde::{Deserialize, Serialize};
 pub struct Network {
     /// Network name.
     pub name: String,
+    /// ID, which is never reused. A path takes it as `id:ID`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Revision for use with `If-Match`. Changes whenever a setting changes that is no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub revision: String,
     /// Name of the network's bridge on each host.
     pub bridge: String,
     /// The host network device, such as `eth1`, on which Holdfast creates the bridge; null if the network

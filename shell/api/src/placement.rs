@@ -24,6 +24,12 @@ pub enum RuleKind {
 pub struct PlacementRule {
     /// Rule name.
     pub name: String,
+    /// ID, which is never reused. A path takes it as `id:ID`. It is absent until the upgrade to version 0.2 is confirmed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Revision for use with `If-Match`. Changes whenever a setting changes that is no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub revision: String,
     /// The rule's demand.
     pub kind: RuleKind,
     /// Names of its virtual machines.

@@ -12,6 +12,12 @@ use serde::{Deserialize, Serialize};
 pub struct Pool {
     /// Pool name.
     pub name: String,
+    /// ID, which is never reused. A path takes it as `id:ID`. It is absent until the upgrade to version 0.2 is confirmed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Revision for use with `If-Match`. Changes whenever a setting changes that is no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub revision: String,
     /// Number of disks.
     pub disks: u32,
     /// Total size of the disks, in bytes.
@@ -52,6 +58,7 @@ pub struct SetReclaim {
 
 pub const POOLS: Endpoint<(), ListQuery, Empty, List<Pool>> =
     Endpoint::get("/v1/pools", "List pools, sorted by name");
+pub const POOL: Endpoint<String, Empty, Empty, Pool> = Endpoint::get("/v1/pools/{pool}", "Get a pool");
 pub const CREATE_POOL: Endpoint<(), Empty, CreatePool, Pool> =
     Endpoint::post("/v1/pools", Role::Admin, "Create a pool without disks").dry_run().harmless();
 pub const DELETE_POOL: Endpoint<String, Empty, Empty, Empty> =

@@ -13,6 +13,12 @@ use serde::{Deserialize, Serialize};
 pub struct User {
     /// The name for logins and events.
     pub name: String,
+    /// ID, which is never reused. A path takes it as `id:ID`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Revision for use with `If-Match`. Changes whenever a setting changes that is no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub revision: String,
     /// Creation time.
     pub created_ms: u64,
     /// The creator's name in events; null if it is unknown.
@@ -64,6 +70,9 @@ pub struct ChangeUser {
 pub struct Grant {
     /// The grant's ID.
     pub id: u64,
+    /// Revision for use with `If-Match`. Changes whenever a setting changes that is no secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub revision: String,
     /// The login provider; null for a local user.
     pub provider: Option<String>,
     /// The user; null for a group.
@@ -184,6 +193,8 @@ pub const DELETE_USER: Endpoint<String, Empty, Empty, Empty> =
     ]);
 pub const GRANTS: Endpoint<(), ListQuery, Empty, List<Grant>> =
     Endpoint::get("/v1/grants", "List the roles of users and groups").require_role(Role::Admin);
+pub const GRANT: Endpoint<u64, Empty, Empty, Grant> =
+    Endpoint::get("/v1/grants/{grant}", "Get a grant").require_role(Role::Admin);
 pub const ADD_GRANT: Endpoint<(), Empty, AddGrant, Grant> =
     Endpoint::post("/v1/grants", Role::Admin, "Grant a role to a user or group").dry_run().harmless();
 pub const DELETE_GRANT: Endpoint<u64, Empty, Empty, Empty> =

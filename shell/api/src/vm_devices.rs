@@ -145,7 +145,6 @@ pub struct VmAfterDetach {
 pub const CHANGE_VM: Endpoint<String, Empty, ChangeVm, ChangedVm> =
     Endpoint::patch("/v1/vms/{vm}", Role::Admin, "Change a virtual machine's settings, name, tags or note")
         .dry_run()
-        .if_match()
         .dangerous(&[Danger::LOSSES, FEWER_VM_COPIES])
         .scoped_with(
             Scope::Vm,

@@ -433,7 +433,6 @@ pub const DELETE_VM: Endpoint<String, DeleteVm, Empty, Deleted> = Endpoint::dele
     Role::Admin,
     "Move a virtual machine and its disks to the bin, or delete them",
 )
-.if_match()
 .dangerous(&[
     Danger::disruptive("If {vm} runs, it stops as in a power cut.").when("force"),
     Danger::irreversible("Virtual machine {vm} and its own disks are deleted permanently.").when("now"),

@@ -268,7 +268,6 @@ pub const CREATE_VOLUME: Endpoint<(), Empty, CreateVolume, Volume> =
 pub const RESIZE_VOLUME: Endpoint<String, Empty, ResizeVolume, Volume> =
     Endpoint::post("/v1/volumes/{volume}/resize", Role::Admin, "Change a volume's size")
         .dry_run()
-        .if_match()
         .harmless()
         .scoped_with(Scope::Volume, &["size"]);
 pub const DELETE_VOLUME: Endpoint<String, DeleteVolume, Empty, Deleted> = Endpoint::delete(
@@ -277,7 +276,6 @@ pub const DELETE_VOLUME: Endpoint<String, DeleteVolume, Empty, Deleted> = Endpoi
     "Move a volume to the bin, or delete it permanently",
 )
 .dry_run()
-.if_match()
 .dangerous(&[
     Danger::disruptive("The clients of volume {volume} are disconnected.").when("force"),
     Danger::irreversible("Volume {volume} is deleted permanently, with all its data.").when("now"),

@@ -52,9 +52,6 @@ pub struct Caller {
     pub is_at_socket: bool,
     /// True if the request must only report its outcome and change nothing.
     pub dry_run: bool,
-    /// Revision from the `If-Match` header, if any. The request is rejected unless the object that it
-    /// modifies still has this revision.
-    pub if_match: Option<String>,
 }
 
 /// A person's session, as one request sees it.

@@ -5,8 +5,8 @@
 
 use crate::http::ClientAddress;
 use crate::openapi::Operation;
-use axum::http::header;
 use axum::http::request::Parts;
+use axum::http::{Method, header};
 use holdfast_api::console::Console;
 use holdfast_api::endpoint::{Role, Scope, Verb};
 use holdfast_api::{ApiError, ErrorKind};
@@ -16,8 +16,8 @@ use holdfast_events::{Channel, ChannelEvent, Object, Outcome, RequestEvent};
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Instant;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -26,13 +26,16 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// logged.
 const UNLOGGED_QUERIES: &[&str] = &[
     "/v1/api-tokens",
+    "/v1/api-tokens/{token}",
     "/v1/chap",
     "/v1/credentials",
     "/v1/grants",
+    "/v1/grants/{grant}",
     "/v1/imports/{task}",
     "/v1/join-tokens",
     "/v1/login-policy",
     "/v1/login-providers",
+    "/v1/login-providers/{provider}",
     "/v1/uploads/{upload}",
     "/v1/users",
     "/v1/users/{user}",
@@ -48,9 +51,15 @@ pub(crate) struct Progress {
     is_admitted: AtomicBool,
     has_started: AtomicBool,
     is_logged: AtomicBool,
+    names: OnceLock<Vec<String>>,
 }
 
 impl Progress {
+    /// Notes the path's parameters with names in place of IDs. An event must stay readable when its object is gone.
+    pub(crate) fn name(&self, path: &[String]) {
+        self.names.get_or_init(|| path.to_vec());
+    }
+
     /// Notes that the caller may reach the objects that the request names.
     pub(crate) fn admit(&self) {
         self.is_admitted.store(true, Relaxed);
@@ -97,8 +106,9 @@ pub(crate) struct Trail {
     /// True for a query without a token or cookie. The console learns in this way that it must show the login form.
     is_anonymous_query: bool,
     effect: Effect,
-    request: String,
-    of: Option<Object>,
+    method: Method,
+    operation: Operation,
+    path: Vec<String>,
     has_ended: bool,
     pub(crate) progress: Arc<Progress>,
 }
@@ -115,27 +125,15 @@ impl Trail {
         let has_credential =
             [header::AUTHORIZATION, header::COOKIE].iter().any(|it| head.headers.contains_key(it));
 
-        let mut values = path.iter().map(|value| shown_parameter(value));
-        let fill =
-            |part: &str| if part.starts_with('{') { values.next() } else { None }.unwrap_or(part.into());
-        let shown = Vec::from_iter(operation.path.split('/').map(fill)).join("/");
-
-        let first = path.first().map(|value| shown_parameter(value));
-        let of = match operation.scope {
-            Scope::Vm => first.map(Object::Vm),
-            _ if operation.path.starts_with("/v1/vms/") => first.map(Object::Vm),
-            _ if operation.path.starts_with("/v1/volumes/") => first.map(Object::Volume),
-            _ => None,
-        };
-
         Self {
             events: events.clone(),
             caller: head.extensions.get::<Result<Caller, ApiError>>().and_then(|it| it.clone().ok()),
             from: head.extensions.get::<ClientAddress>().map(|from| from.0),
             is_anonymous_query: operation.verb == Verb::Get && !has_credential,
             effect: Effect::of(operation, is_dry_run),
-            request: format!("{} {shown}", head.method),
-            of,
+            method: head.method.clone(),
+            operation: *operation,
+            path: path.to_vec(),
             has_ended: false,
             progress: Arc::default(),
         }
@@ -183,9 +181,24 @@ impl Trail {
     }
 
     fn log(&self, outcome: Outcome) {
+        let operation = &self.operation;
+        let path = self.progress.names.get().unwrap_or(&self.path);
+        let mut values = path.iter().map(|value| shown_parameter(value));
+        let fill =
+            |part: &str| if part.starts_with('{') { values.next() } else { None }.unwrap_or(part.into());
+        let shown = Vec::from_iter(operation.path.split('/').map(fill)).join("/");
+
+        let first = path.first().map(|value| shown_parameter(value));
+        let of = match operation.scope {
+            Scope::Vm => first.map(Object::Vm),
+            _ if operation.path.starts_with("/v1/vms/") => first.map(Object::Vm),
+            _ if operation.path.starts_with("/v1/volumes/") => first.map(Object::Volume),
+            _ => None,
+        };
+
         // A refused request stays out of the history of the object, which it has not reached.
-        let of = self.of.clone().filter(|_| !matches!(outcome, Outcome::Refused { .. }));
-        let event = RequestEvent { request: self.request.clone(), of, outcome };
+        let of = of.filter(|_| !matches!(outcome, Outcome::Refused { .. }));
+        let event = RequestEvent { request: format!("{} {shown}", self.method), of, outcome };
         self.events.audit_request(self.caller.as_ref(), self.from, event);
     }
 }

@@ -9,6 +9,7 @@ use crate::handlers::watch::WatchState;
 use crate::lifetime::Lifetime;
 use crate::quotas::Quotas;
 use crate::routes::no_longer_valid;
+use crate::target::Target;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, MAX_BATCH, Role, SingleCommand, SingleResult, apply,
@@ -21,9 +22,10 @@ use holdfast_control::rejection::{TypedResult, api_error, rejected};
 use holdfast_control::services::Services;
 use holdfast_director::vm_requests::map_after;
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
-/// Maximum number of attempts for a request with `If-Match` or several commands. An attempt fails if anything in the
+/// Maximum number of attempts for a proposal that is tied to one version of the map. An attempt fails if anything in the
 /// cluster map changes between the check and the proposal.
 const MAX_ATTEMPTS: usize = 50;
 
@@ -36,6 +38,9 @@ struct RequestState {
     unconfirmed: Mutex<Option<Lifetime>>,
     dry_run_map: Mutex<Option<Arc<ClusterMap>>>,
     progress: Arc<Progress>,
+    target: OnceLock<Target>,
+    /// True once a proposal of the request has taken effect. Later ones continue that work, and do not check the target.
+    has_changed: AtomicBool,
 }
 
 /// The host as one request sees it. The handlers are its methods.
@@ -100,6 +105,19 @@ impl Context {
         &self.request.caller
     }
 
+    pub(crate) fn set_target(&self, target: Target) {
+        self.request.target.get_or_init(|| target);
+    }
+
+    /// Returns the objects that the request's path names.
+    pub(crate) fn target(&self) -> &Target {
+        self.request.target.get_or_init(Target::default)
+    }
+
+    pub(crate) fn has_changed(&self) -> bool {
+        self.request.has_changed.load(Relaxed)
+    }
+
     /// Returns the latest cluster map. In a dry run, the map includes the simulated changes.
     pub(crate) async fn newest_map(&self) -> Arc<ClusterMap> {
         let tried = self.request.dry_run_map.lock().clone();
@@ -155,8 +173,58 @@ impl Context {
         let _turn = self.admit_effect(&command).await?;
         match self.caller().dry_run {
             true => self.simulate(command).await,
-            false => self.shared.control.propose(command).await.map_err(api_error),
+            false => self.submit(command).await?.map_err(api_error),
         }
+    }
+
+    /// Sends a command to the control plane, and returns its answer. Fails if the request's target has changed.
+    pub(crate) async fn submit(
+        &self,
+        command: Command,
+    ) -> Result<Result<CommandResult, ProposeError>, ApiError> {
+        let target = self.target();
+        let answer = if self.has_changed() {
+            self.shared.control.propose(command).await
+        } else if !target.needs_same_map() {
+            target.check(&self.shared.map())?;
+            self.shared.control.propose(command).await
+        } else {
+            self.submit_on_checked_map(command).await?
+        };
+
+        let has_effect = match &answer {
+            Ok(CommandResult::Batch(results)) => results.iter().any(Result::is_ok),
+            other => other.is_ok(),
+        };
+        self.request.has_changed.fetch_or(has_effect, Relaxed);
+        Ok(answer)
+    }
+
+    /// Works like [`Self::submit`], and lets nothing come between the check of the target and the command.
+    async fn submit_on_checked_map(
+        &self,
+        command: Command,
+    ) -> Result<Result<CommandResult, ProposeError>, ApiError> {
+        let is_batch = matches!(command, Command::Batch(_));
+        for _ in 0..MAX_ATTEMPTS {
+            let map = self.confirmed_map().await?;
+            self.target().check(&map)?;
+            // The caller has tied this command to a map that is no newer.
+            if matches!(command, Command::AtVersion { .. }) {
+                return Ok(self.shared.control.propose(command).await);
+            }
+
+            let tied = Command::AtVersion { version: map.version, commands: command.clone().into_singles() };
+            return Ok(match self.shared.control.propose(tied).await {
+                // The map has changed, but perhaps not the target.
+                Err(ProposeError::Rejected(CommandError::MapChanged)) => continue,
+                Ok(CommandResult::Batch(mut results)) if !is_batch && results.len() == 1 => {
+                    results.remove(0).map(CommandResult::from).map_err(ProposeError::Rejected)
+                }
+                answer => answer,
+            });
+        }
+        Err(too_many_conflicts())
     }
 
     pub(crate) async fn propose_one(&self, command: SingleCommand) -> Result<SingleResult, ApiError> {
@@ -199,39 +267,20 @@ impl Context {
         Ok(result)
     }
 
-    /// Proposes a change to an object that has a revision. If the caller sent `If-Match`, the change is
-    /// applied only if the revision matches.
-    pub(crate) async fn propose_if_match(
+    /// Applies all commands or none. Returns the result of the first.
+    pub(crate) async fn propose_atomically(
         &self,
-        revision: impl Fn(&ClusterMap) -> Option<String>,
-        command: SingleCommand,
-    ) -> Result<SingleResult, ApiError> {
-        self.propose_all_if_match(revision, vec![command]).await
-    }
-
-    /// Works like [`Self::propose_if_match`], and applies all commands or none. Returns the result of the first.
-    pub(crate) async fn propose_all_if_match(
-        &self,
-        revision: impl Fn(&ClusterMap) -> Option<String>,
         commands: Vec<SingleCommand>,
     ) -> Result<SingleResult, ApiError> {
         self.confirm_caller().await?;
-        let seen = &self.caller().if_match;
         for _ in 0..MAX_ATTEMPTS {
             let map = self.newest_map().await;
-            if seen.is_some() && revision(&map) != *seen {
-                let what = "the object has changed since you read it; the request was not applied";
-                return Err(
-                    ApiError::new(ErrorKind::Changed, what).hint("review its current state, then retry")
-                );
-            }
-
             let are_several = commands.len() > 1;
             if are_several {
                 map_after(&map, &commands).map_err(rejected)?;
             }
             // The check of a delegate's share holds only for the map that it has seen.
-            let command = match are_several || seen.is_some() || self.is_delegate() {
+            let command = match are_several || self.is_delegate() {
                 true => Command::AtVersion { version: map.version, commands: commands.clone() },
                 false => Command::Batch(commands.clone()),
             };
@@ -240,8 +289,8 @@ impl Context {
             self.shared.check_membership()?;
             let result = match self.caller().dry_run {
                 true => self.simulate(command).await?,
-                false => match self.shared.control.propose(command).await {
-                    // The map changed, but perhaps not this object. Check the revision again.
+                false => match self.submit(command).await? {
+                    // The map has changed, so check the commands again.
                     Err(ProposeError::Rejected(CommandError::MapChanged)) => continue,
                     result => result.map_err(api_error)?,
                 },
@@ -250,10 +299,14 @@ impl Context {
             return result.into_first_of_batch();
         }
 
-        Err(ApiError::new(
-            ErrorKind::Unavailable,
-            "the request conflicted repeatedly with other changes to the cluster",
-        )
-        .hint("try again in a moment"))
+        Err(too_many_conflicts())
     }
+}
+
+fn too_many_conflicts() -> ApiError {
+    ApiError::new(
+        ErrorKind::Unavailable,
+        "the request conflicted repeatedly with other changes to the cluster",
+    )
+    .hint("try again in a moment")
 }

@@ -112,11 +112,11 @@ pub fn metrics_router(metrics: Metrics) -> Router {
 }
 
 fn no_such_path() -> ApiError {
-    ApiError::new(ErrorKind::NotFound, "unknown API path")
+    ApiError::new(ErrorKind::NotFound, "unknown API path").code("no-such-path").see("/v1/openapi.json")
 }
 
 fn no_such_method() -> ApiError {
-    ApiError::new(ErrorKind::NotFound, "this path does not support this method").see("/v1/openapi.json")
+    ApiError::new(ErrorKind::WrongMethod, "this path does not support this method").see("/v1/openapi.json")
 }
 
 /// The source address of a connection.

@@ -26,6 +26,7 @@ mod routes;
 mod scope;
 mod session;
 mod sizes;
+mod target;
 mod totp;
 mod unknown_fields;
 mod web;

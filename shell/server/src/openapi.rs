@@ -1,9 +1,9 @@
 //! The OpenAPI 3.1 document, generated from the endpoint declarations and their types.
 
 use crate::routes::Routes;
-use holdfast_api::ApiError;
 use holdfast_api::danger::Danger;
 use holdfast_api::endpoint::{Endpoint, LimitedBody, PathParams, Role, Scope, Verb};
+use holdfast_api::{ApiError, paths};
 use holdfast_control::defaults;
 use holdfast_director::vm_requests::NewHardware;
 use schemars::generate::SchemaSettings;
@@ -31,6 +31,13 @@ pub(crate) struct Operation {
     schemas: fn(&mut SchemaGenerator) -> [Value; 3],
     /// Function that generates the schema of the request body, without references.
     pub(crate) body_schema: fn() -> Value,
+    pub(crate) query_schema: fn() -> Value,
+    pub(crate) answer_schema: fn() -> Value,
+}
+
+fn inlined_schema<T: JsonSchema>() -> Value {
+    let settings = SchemaSettings::default().with(|it| it.inline_subschemas = true);
+    T::json_schema(&mut settings.into_generator()).to_value()
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -52,7 +59,7 @@ impl Operation {
             scope: endpoint.scope,
             limited_body: endpoint.limited_body.filter(|_| endpoint.scope != Scope::Cluster),
             has_dry_run: endpoint.has_dry_run,
-            has_if_match: endpoint.has_if_match,
+            has_if_match: paths::takes_if_match(endpoint.verb, endpoint.path),
             returns_secret: endpoint.returns_secret,
             dangers: endpoint.dangers,
             begins_task: endpoint.location.is_some(),
@@ -65,10 +72,9 @@ impl Operation {
                 let query = Q::json_schema(generator).to_value();
                 [query, generator.subschema_for::<B>().to_value(), generator.subschema_for::<A>().to_value()]
             },
-            body_schema: || {
-                let settings = SchemaSettings::default().with(|it| it.inline_subschemas = true);
-                B::json_schema(&mut settings.into_generator()).to_value()
-            },
+            body_schema: inlined_schema::<B>,
+            query_schema: inlined_schema::<Q>,
+            answer_schema: inlined_schema::<A>,
         }
     }
     pub(crate) fn streams(mut self) -> Self {
@@ -112,8 +118,14 @@ impl Operation {
         } else {
             json!({"type": "string"})
         };
-        let mut all: Vec<Value> =
-            names.map(|name| json!({"name": name, "in": "path", "required": true, "schema": kind})).collect();
+        let mut all = Vec::new();
+        for (name, what) in names.zip(paths::parameter_types(self.path)) {
+            let mut parameter = json!({"name": name, "in": "path", "required": true, "schema": kind});
+            if let Some(what) = what.filter(|_| !self.has_numeric_params) {
+                parameter["description"] = json!(format!("The name of the {what}, or `id:` and its ID"));
+            }
+            all.push(parameter);
+        }
 
         let required = |name: &str| {
             let all = query["required"].as_array();
@@ -188,6 +200,10 @@ impl Operation {
         if body != generator.subschema_for::<holdfast_api::endpoint::Empty>().to_value() {
             operation["requestBody"] =
                 json!({"required": true, "content": {"application/json": {"schema": body}}});
+        }
+        if paths::sends_etag(self.verb, self.path) {
+            operation["responses"][status]["headers"] =
+                json!({"ETag": {"description": "The revision, in quotes", "schema": {"type": "string"}}});
         }
         if let Some(body) = self.limited_body {
             operation["x-limited-fields"] = json!(body.fields);

@@ -16,7 +16,9 @@ fn text(text: String) -> Response {
 }
 
 fn no_page(word: &str) -> Response {
-    error_response(ApiError::new(ErrorKind::NotFound, format!("there is no page about {word:?}")))
+    error_response(
+        ApiError::new(ErrorKind::NotFound, format!("there is no page about {word:?}")).code("no-such-path"),
+    )
 }
 
 async fn error(Path(word): Path<String>) -> Response {

@@ -21,6 +21,7 @@ use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
 use holdfast_api::console::Console;
 use holdfast_api::endpoint::{Empty, Endpoint, PathParams, Role, Verb};
+use holdfast_api::paths::{ID_PREFIX, sends_etag};
 use holdfast_api::tasks::TASK;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_control::callers::{Caller, stored_role};
@@ -208,7 +209,7 @@ async fn serve(
         Handler::Receive(_) => std::mem::take(request.body_mut()),
         _ => Body::empty(),
     };
-    let request = RawRequest::read(operation, request).await?;
+    let mut request = RawRequest::read(operation, request).await?;
 
     // The caller's access is confirmed again before the first change. For a limited role, `vm` is the VM whose tags admit
     // the request.
@@ -216,14 +217,22 @@ async fn serve(
     host.require_confirmation(
         operation.role.and(request.head.extensions.get::<Option<Lifetime>>().cloned().flatten()),
     );
-    let vm = host.admit(operation, &request.path, &request.body).await;
-    let vm = vm.map_err(|error| host.without_locations(error))?;
+
+    // From here on, the path has names in place of IDs.
+    host.set_target(host.find_target(operation, &request.path, request.if_match.clone()).await);
+    request.path = host.target().names();
+    progress.name(&request.path);
+
+    let vm = match host.admit(operation, &request.path, &request.body).await {
+        Ok(vm) => vm,
+        Err(error) => return Err(host.without_locations(host.confirm_absence(error).await)),
+    };
     progress.admit();
 
     match handler {
         Handler::Reply(prepare) => {
             let work = request.admit(operation, prepare(host.clone(), &request))?;
-            let work = supervise(&host, progress, work, Reply::without_locations);
+            let work = supervise(&host, operation, progress, work, Reply::without_locations);
             let reply = match request.idempotency_key(operation)? {
                 Some(key) => {
                     return execute_once(operation, &host, key, request.identity(), work, ticket).await;
@@ -233,12 +242,13 @@ async fn serve(
             };
             // A dry run has created nothing to which a location could point.
             let location = if request.caller.dry_run { None } else { reply.location };
-            Ok(Reply { location, ..reply }.into_response(ticket))
+            let etag = sends_etag(operation.verb, operation.path).then(|| reply.etag()).flatten();
+            Ok((etag, Reply { location, ..reply }.into_response(ticket)).into_response())
         }
 
         Handler::Receive(prepare) => {
             let work = request.admit(operation, prepare(host.clone(), &request, content))?;
-            let work = supervise(&host, progress, work, Reply::without_locations);
+            let work = supervise(&host, operation, progress, work, Reply::without_locations);
             tokio::select! {
                 reply = work => Ok(reply?.into_response(Ticket::default())),
                 () = request.ended(ticket) => Err(no_longer_valid()),
@@ -247,7 +257,7 @@ async fn serve(
 
         Handler::Stream(prepare) => {
             let work = request.admit(operation, prepare(host.clone(), &request))?;
-            let work = supervise(&host, progress, work, |items, host| {
+            let work = supervise(&host, operation, progress, work, |items, host| {
                 items.map(move |line| host.json_without_locations(line)).boxed()
             });
             let items = ticket.run(work, Duration::ZERO).await?;
@@ -258,7 +268,7 @@ async fn serve(
 
         Handler::Socket(prepare) => {
             let open = request.admit(operation, prepare(host.clone(), &request))?;
-            let open = supervise(&host, progress, open, |(channel, console), host| -> Console {
+            let open = supervise(&host, operation, progress, open, |(channel, console), host| -> Console {
                 Box::new(Connection::open(
                     host.shared.events.clone(),
                     host.caller().clone(),
@@ -275,10 +285,12 @@ async fn serve(
 /// success.
 fn supervise<T: Send + 'static, U: 'static>(
     host: &Context,
+    operation: &Operation,
     progress: &Arc<Progress>,
     work: Work<T>,
     finish: fn(T, Context) -> U,
 ) -> Work<U> {
+    let work = host.on_target(operation.verb, work);
     let host = host.clone();
     let progress = progress.clone();
     Box::pin(async move {
@@ -294,6 +306,7 @@ pub(crate) struct RawRequest {
     head: Parts,
     path: Vec<String>,
     query: String,
+    if_match: Option<String>,
     body: Bytes,
 }
 
@@ -315,7 +328,7 @@ impl RawRequest {
         let Path(path) =
             head.extract::<Path<Vec<String>>>().await.map_err(|e| invalid(format!("invalid path: {e}")))?;
         let (query, dry_run) = take_dry_run(head.uri.query().unwrap_or_default())?;
-        caller.if_match = if_match(&head.headers)?;
+        let if_match = if_match(&head.headers)?;
         caller.dry_run = dry_run;
 
         let limit = if operation.role == Some(Role::Admin) && caller.is_admin() {
@@ -336,14 +349,18 @@ impl RawRequest {
         {
             return Err(no_longer_valid());
         }
-        Ok(Self { caller, head, path, query, body })
+        Ok(Self { caller, head, path, query, if_match, body })
     }
 
     pub(crate) fn parse<P: PathParams, Q: DeserializeOwned, B: DeserializeOwned>(
         &self,
         host: Context,
     ) -> Result<ApiRequest<P, Q, B>, ApiError> {
+        // A number may have the prefix too. It is still there if the object is gone.
+        let numbers =
+            || Vec::from_iter(self.path.iter().map(|it| it.strip_prefix(ID_PREFIX).unwrap_or(it).into()));
         let path = P::from_parts(&self.path)
+            .or_else(|| P::from_parts(&numbers()))
             .ok_or_else(|| invalid(format!("invalid path: {:?} is not an ID", self.path.join("/"))))?;
         let query =
             serde_urlencoded::from_str(&self.query).map_err(|e| invalid(format!("invalid query: {e}")))?;
@@ -355,9 +372,10 @@ impl RawRequest {
         if self.caller.dry_run && !operation.has_dry_run {
             return Err(invalid("this endpoint does not support dry_run: nothing was done").field(DRY_RUN));
         }
-        if self.caller.if_match.is_some() && !operation.has_if_match {
+        if self.if_match.is_some() && !operation.has_if_match {
             return Err(invalid("this endpoint does not support If-Match: nothing was done"));
         }
+        crate::unknown_fields::check_query(operation, &self.query)?;
         let work = work?;
         sizes::check(self.head.uri.path(), parse(&self.body)?)?;
         crate::unknown_fields::check(operation, &parse(&self.body)?)?;
@@ -420,6 +438,12 @@ impl RawRequest {
 impl Reply {
     fn without_locations(self, host: Context) -> Self {
         Self { json: host.json_without_locations(self.json), ..self }
+    }
+
+    /// Returns the header with the revision that the body shows.
+    fn etag(&self) -> Option<[(header::HeaderName, String); 1]> {
+        let object: serde_json::Value = serde_json::from_str(&self.json).ok()?;
+        Some([(header::ETAG, format!("\"{}\"", object["revision"].as_str()?))])
     }
 
     fn status(&self) -> StatusCode {

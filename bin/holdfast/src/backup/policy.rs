@@ -110,6 +110,8 @@ impl Settings {
         let every_seconds = self.every.map_or(old.schedule.every_seconds, |every| every.as_secs());
         BackupPolicy {
             name: self.name,
+            id: None,
+            revision: String::new(),
             target: self.target.target.unwrap_or(old.target),
             schedule: self.rules.applied_to(Schedule { every_seconds, ..old.schedule }),
             all,

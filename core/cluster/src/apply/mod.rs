@@ -54,9 +54,14 @@ fn apply_single<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Result<Single
     if !first && map.cluster == ClusterId::default() {
         return Err(CommandError::NotBootstrapped);
     }
+    // These commands come by the thousand, and create no named object.
+    let is_frequent = matches!(command, CommandOf::Segment(_) | CommandOf::Copy(_) | CommandOf::Session(_));
     let (result, changed) = route(map, command)?;
     if changed == Changed::Yes {
         map.version += 1;
+        if !is_frequent {
+            crate::identity::assign(map);
+        }
     }
     Ok(result)
 }

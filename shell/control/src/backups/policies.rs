@@ -18,11 +18,14 @@ fn names(map: &ClusterMap, all: impl Iterator<Item = Subject>) -> Vec<String> {
     all.filter_map(|subject| map.name_of(subject)).map(String::from).collect()
 }
 
+/// Returns a policy's settings. It leaves out the identity, which version 0.1 would refuse in the description of a site.
 pub fn api_policy(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) -> BackupPolicy {
     let cluster::BackupPolicy { target, schedule, all_vms_except, subjects, excluded_disks, rehearsal, tags } =
         policy;
     BackupPolicy {
         name: name.into(),
+        id: None,
+        revision: String::new(),
         target: target.clone(),
         schedule: api_schedule(schedule),
         all: all_vms_except.is_some(),

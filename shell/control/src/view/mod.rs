@@ -1,6 +1,9 @@
 //! Builds the API representation of the cluster from the cluster map, the consensus state and heartbeats.
 
+mod revisions;
 pub mod schedules;
+
+pub use revisions::{revision, revision_of};
 
 use crate::Shared;
 use crate::config::Ports;
@@ -10,14 +13,13 @@ use holdfast_api::placement::RuleKind;
 use holdfast_api::rebalancing::BalanceState;
 use holdfast_api::volumes::{self, CopyState, RollbackState, VolumeUrls};
 use holdfast_api::{disks, hosts as api_hosts, pools as api_pools};
-use holdfast_checksum::crc32c;
 use holdfast_cluster::{
-    ClusterMap, ConsoleCertificate, DiskState, HostState, MoveObstacle, Waiting, plan_balance,
+    ClusterMap, ConsoleCertificate, DiskState, HostState, MoveObstacle, ObjectType, Waiting, plan_balance,
     unmovable_copies,
 };
 use holdfast_health::{Health, SegmentHealth, UnhealthySegments, health};
 use holdfast_types::{DiskId, HostId, ReplicaRef, SegmentInfo};
-use serde::Serialize;
+use revisions::{host_revision, volume_revision};
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -98,6 +100,7 @@ pub fn host(
     api_hosts::Host {
         id: host.id.0,
         name: host.name.clone(),
+        revision: host_revision(host),
         address: host.address.clone(),
         state: if host.is_expelled { api_hosts::HostState::Expelled } else { host_state(host.state) },
         leader: leader == Some(host.id) && host.state.is_responsive(),
@@ -225,6 +228,8 @@ pub fn pools(map: &ClusterMap) -> Vec<api_pools::Pool> {
         let volumes = || map.volumes.values().filter(|v| v.pool == *name && !v.is_hidden());
         api_pools::Pool {
             name: name.clone(),
+            id: map.assigned_id(ObjectType::Pool, name),
+            revision: revision_of(map, ObjectType::Pool, name),
             disks: disks().count() as u32,
             size: present().map(|d| d.size).sum(),
             free: present().map(|d| d.free).sum(),
@@ -446,17 +451,6 @@ fn segment_counts(map: &ClusterMap, segments: &SegmentHealth) -> SegmentCounts {
     let total = map.segments.len() as u64;
     let UnhealthySegments { degraded, stalled, resyncing, .. } = segments.total();
     SegmentCounts { total, healthy: total - degraded - stalled, degraded, stalled, resyncing }
-}
-
-/// Returns a revision string that changes whenever the volume's settings change.
-pub fn volume_revision(volume: &holdfast_cluster::Volume) -> String {
-    revision(&(&volume.name, volume.size, volume.copies, &volume.pool))
-}
-
-/// Returns a short hash of a value, for use as its revision.
-pub fn revision(of: &impl Serialize) -> String {
-    // Serialising plain fields cannot fail.
-    format!("{:08x}", crc32c(&postcard::to_extend(of, Vec::with_capacity(128)).unwrap_or_default()))
 }
 
 const fn api_health(value: Health) -> holdfast_api::cluster::Health {

@@ -152,7 +152,7 @@ fn wait_text(map: &ClusterMap, graph: &StartGraph, vm: &holdfast_cluster::Vm) ->
 
 /// Returns a revision string that changes whenever the VM's settings change.
 pub fn revision(vm: &holdfast_cluster::Vm) -> String {
-    crate::view::revision(&(&*vm.spec, &vm.pending_config, &*vm.labels, &vm.start_order))
+    crate::view::revision(vm.id.0, &(&vm.name, &*vm.spec, &vm.pending_config, &*vm.labels, &vm.start_order))
 }
 
 /// Returns the report about the VM's current process.
@@ -364,6 +364,8 @@ fn unused_image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
     let volume = map.volumes.get(&image.volume);
     Image {
         name: image.name.clone(),
+        id: Some(image.volume.0),
+        revision: crate::view::revision_of(map, holdfast_cluster::ObjectType::Image, &image.name),
         size: volume.map_or(0, |v| v.size),
         volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
         source: crate::system::curl::without_secrets(&image.source),
@@ -399,6 +401,8 @@ fn network(map: &ClusterMap, network: &holdfast_cluster::Network, vms: Vec<Strin
         hosts().filter_map(|(host_id, reason)| Some(MissingBridge { host: host_id, reason: reason? }));
     Network {
         name: network.name.clone(),
+        id: Some(network.id),
+        revision: crate::view::revision_of(map, holdfast_cluster::ObjectType::Network, &network.name),
         bridge: network.bridge.clone(),
         uplink: network.uplink.clone(),
         vlan: if let Vlans::Access(id) = network.vlans { Some(id) } else { None },

@@ -364,7 +364,7 @@ async fn request_options_reach_the_handler_or_are_rejected() {
         ("POST", "/v1/volumes/db/resize", "if-match: 1f\r\n", "one revision in quotes"),
         ("GET", "/v1/hosts?limit=many", "", "limit must be a number from 1 to 1000"),
         ("GET", "/v1/hosts?colour=red", "", "no field"),
-        ("GET", "/v1/status?colour=red", "", "unknown field"),
+        ("GET", "/v1/status?colour=red", "", "unknown parameter `colour`"),
         ("GET", "/v1/tasks/seven", "", "invalid path"),
         ("GET", "/v1/vms/web/console", "", "requires a WebSocket"),
     ] {

@@ -4,8 +4,9 @@ use super::creators::created_by;
 use crate::context::Context;
 use crate::idempotency::IdempotencyLookup;
 use crate::routes::Routes;
+use crate::target::single;
 use holdfast_api::access::{
-    API_TOKENS, ApiToken, CREATE_API_TOKEN, CreateApiToken, DELETE_API_TOKEN, NewApiToken,
+    API_TOKEN, API_TOKENS, ApiToken, CREATE_API_TOKEN, CreateApiToken, DELETE_API_TOKEN, NewApiToken,
     ROTATE_ADMIN_TOKEN, RotateTokens, Rotation,
 };
 use holdfast_api::list::{List, ListQuery};
@@ -13,7 +14,7 @@ use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     AccessCommand, ClusterMap, Command, CommandError, Credential, IdempotentRequest, NewCredential,
-    RequestKey, SingleCommand, TokenHash, UnixSeconds,
+    ObjectType, RequestKey, SingleCommand, TokenHash, UnixSeconds,
 };
 use holdfast_control::callers::{api_role, stored_role};
 use holdfast_control::rejection::{TypedResult, rejected, unexpected_result};
@@ -27,6 +28,9 @@ const DAY_SECONDS: u64 = 86_400;
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
         .on(&API_TOKENS, |ask| ask.host.api_tokens(ask.query))
+        .on(&API_TOKEN, |ask| {
+            single(ObjectType::ApiToken, "name", ask.path, |query| ask.host.api_tokens(query))
+        })
         .on(&CREATE_API_TOKEN, |ask| ask.host.create_api_token(ask.body))
         .on(&DELETE_API_TOKEN, |ask| ask.host.delete_api_token(ask.path))
         .on(&ROTATE_ADMIN_TOKEN, |ask| ask.host.rotate_admin_token(ask.body))
@@ -35,6 +39,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
 fn token(map: &ClusterMap, token: &holdfast_cluster::ApiToken) -> ApiToken {
     ApiToken {
         name: token.name.clone(),
+        id: map.assigned_id(ObjectType::ApiToken, &token.name),
+        revision: view::revision_of(map, ObjectType::ApiToken, &token.name),
         role: api_role(token.role),
         tag: token.tag.clone(),
         created_ms: token.created.as_millis(),

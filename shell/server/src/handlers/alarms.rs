@@ -3,17 +3,18 @@
 use crate::context::Context;
 use crate::delegation::denied;
 use crate::routes::Routes;
+use crate::target::single;
 use holdfast_alarm::{
     AlarmChange, AlarmRegistry, Causes, DeliveryMethod, Message, MessageKind, NotificationTarget,
 };
 use holdfast_api::alarms::{
-    ACKNOWLEDGE_ALARM, ADD_ALARM_TARGET, ALARM, ALARM_TARGETS, ALARMS, AddAlarmTarget, Alarm, AlarmTarget,
-    CHANGE_ALARM_TARGET, ChangeAlarmTarget, CreateMute, DELETE_ALARM_TARGET, MUTE, MUTES, Mute,
+    ACKNOWLEDGE_ALARM, ADD_ALARM_TARGET, ALARM, ALARM_TARGET, ALARM_TARGETS, ALARMS, AddAlarmTarget, Alarm,
+    AlarmTarget, CHANGE_ALARM_TARGET, ChangeAlarmTarget, CreateMute, DELETE_ALARM_TARGET, MUTE, MUTES, Mute,
     TEST_ALARM_TARGET, UNMUTE, Via,
 };
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, ObjectType};
+use holdfast_cluster::{ClusterMap, Command, ObjectType};
 use holdfast_control::observe::alarms::{alarm, send, shown_target};
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::delegation::check_acknowledgement;
@@ -32,10 +33,21 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&MUTE, |ask| ask.host.mute(ask.body))
         .on(&UNMUTE, |ask| ask.host.unmute(ask.path))
         .on(&ALARM_TARGETS, |ask| ask.host.alarm_targets(ask.query))
+        .on(&ALARM_TARGET, |ask| {
+            single(ObjectType::AlarmTarget, "name", ask.path, |query| ask.host.alarm_targets(query))
+        })
         .on(&ADD_ALARM_TARGET, |ask| ask.host.add_alarm_target(ask.body))
         .on(&CHANGE_ALARM_TARGET, |ask| ask.host.change_alarm_target(ask.path, ask.body))
         .on(&DELETE_ALARM_TARGET, |ask| ask.host.delete_alarm_target(ask.path))
         .on(&TEST_ALARM_TARGET, |ask| ask.host.test_alarm_target(ask.path))
+}
+
+fn api_target(map: &ClusterMap, target: &NotificationTarget) -> AlarmTarget {
+    AlarmTarget {
+        id: map.assigned_id(ObjectType::AlarmTarget, &target.name),
+        revision: view::revision_of(map, ObjectType::AlarmTarget, &target.name),
+        ..shown_target(target)
+    }
 }
 
 /// Checks the syntax of a target's delivery settings and converts them.
@@ -239,9 +251,14 @@ impl Context {
     }
 
     async fn alarm_targets(self, query: ListQuery) -> Result<List<AlarmTarget>, ApiError> {
-        let (book, revision) = self.alarm_registry();
-        let all = book.targets.values().map(|one| shown_target(one)).collect();
-        query.page(all, revision, |target: &AlarmTarget| target.name.clone())
+        let map = view::observed_map(&self.shared);
+        let all = map
+            .alarms
+            .iter()
+            .flat_map(|book| book.targets.values())
+            .map(|one| api_target(&map, one))
+            .collect();
+        query.page(all, map.version, |target: &AlarmTarget| target.name.clone())
     }
 
     async fn add_alarm_target(self, request: AddAlarmTarget) -> Result<AlarmTarget, ApiError> {
@@ -267,8 +284,8 @@ impl Context {
         change: fn(NotificationTarget) -> AlarmChange,
         target: NotificationTarget,
     ) -> Result<AlarmTarget, ApiError> {
-        let shown = shown_target(&target);
-        self.propose_alarm_change(change(target)).await?;
+        self.propose_alarm_change(change(target.clone())).await?;
+        let shown = api_target(&self.shared.map(), &target);
         self.audit(AlarmEvent::TargetSet { name: shown.name.clone() });
         Ok(shown)
     }

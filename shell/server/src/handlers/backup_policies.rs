@@ -5,27 +5,38 @@ use super::rehearsals;
 use super::snapshots::subject_type;
 use crate::context::Context;
 use crate::routes::Routes;
+use crate::target::single;
 use holdfast_api::backup_policies::{
-    ADD_BACKUP_POLICY, BACKUP_POLICIES, BACKUP_STATUS, BackupChange, BackupPolicy, BackupStatus,
-    REMOVE_BACKUP_POLICY, SET_BACKUP_POLICY,
+    ADD_BACKUP_POLICY, BACKUP_POLICIES, BACKUP_POLICY, BACKUP_STATUS, BackupChange, BackupPolicy,
+    BackupStatus, REMOVE_BACKUP_POLICY, SET_BACKUP_POLICY,
 };
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{self as cluster, BackupCommand, ClusterMap, Command, Moment, Subject};
+use holdfast_cluster::{self as cluster, BackupCommand, ClusterMap, Command, Moment, ObjectType, Subject};
 use holdfast_control::backups::losses;
 use holdfast_control::backups::policies::{api_policy, cluster_policy};
-use holdfast_control::rejection::rejected;
-use holdfast_control::unix_seconds;
+use holdfast_control::{unix_seconds, view};
 use holdfast_events::BackupAction;
 use std::collections::BTreeSet;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
         .on(&BACKUP_POLICIES, |ask| ask.host.backup_policies(ask.query))
+        .on(&BACKUP_POLICY, |ask| {
+            single(ObjectType::BackupPolicy, "name", ask.path, |query| ask.host.backup_policies(query))
+        })
         .on(&ADD_BACKUP_POLICY, |ask| ask.host.set_backup_policy(None, ask.body))
         .on(&SET_BACKUP_POLICY, |ask| ask.host.set_backup_policy(Some(ask.path), ask.body))
         .on(&REMOVE_BACKUP_POLICY, |ask| ask.host.remove_backup_policy(ask.path))
         .on(&BACKUP_STATUS, |ask| ask.host.backup_status(ask.query))
+}
+
+fn shown(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) -> BackupPolicy {
+    BackupPolicy {
+        id: map.assigned_id(ObjectType::BackupPolicy, name),
+        revision: view::revision_of(map, ObjectType::BackupPolicy, name),
+        ..api_policy(map, name, policy)
+    }
 }
 
 /// Returns an entry for each target of the subject, or one without a target.
@@ -75,14 +86,14 @@ impl Context {
             return self.propose(Command::Backup(command)).await.map(|_| Vec::new());
         }
         let before = self.confirmed_map().await?;
-        let mut after = ClusterMap::clone(&before);
-        cluster::apply(&mut after, Command::Backup(command)).map_err(rejected)?;
+        self.simulate(Command::Backup(command)).await?;
+        let after = self.newest_map().await;
         Ok(losses::between(&self.shared, &before, &after).await)
     }
 
     async fn backup_policies(self, query: ListQuery) -> Result<List<BackupPolicy>, ApiError> {
         let map = self.newest_map().await;
-        let all = map.backup_policies.iter().map(|(name, policy)| api_policy(&map, name, policy)).collect();
+        let all = map.backup_policies.iter().map(|(name, policy)| shown(&map, name, policy)).collect();
         query.page(all, map.version, |policy: &BackupPolicy| policy.name.clone())
     }
 
@@ -101,9 +112,9 @@ impl Context {
             return Err(ApiError::new(ErrorKind::Invalid, what).hint("add another policy"));
         }
         let policy = cluster_policy(&map, given)?;
-        let shown = api_policy(&map, &name, &policy);
-        let command = BackupCommand::SetPolicy { name: name.clone(), policy: policy.into(), is_new };
+        let command = BackupCommand::SetPolicy { name: name.clone(), policy: policy.clone().into(), is_new };
         let losses = self.change_backups(command).await?;
+        let shown = shown(&*self.newest_map().await, &name, &policy);
         self.audit(BackupAction::Policy { name, is_set: true });
         Ok(BackupChange { policy: Some(shown), losses })
     }

@@ -5,11 +5,12 @@ mod targets;
 use crate::context::Context;
 use crate::delegation::denied;
 use crate::routes::Routes;
+use crate::target::single;
 use holdfast_api::backup_policies::BackupChange;
 use holdfast_api::backups::{
-    ACCEPT_BACKUP_LOSS, ADD_BACKUP_TARGET, AddBackupTarget, BACKUP_TARGETS, BACKUPS, Backup, BackupAttempt,
-    BackupTarget, CHECK_BACKUP_TARGET, CREATE_BACKUP, CreateBackup, DELETE_BACKUP, NewBackupTarget,
-    REMOVE_BACKUP_TARGET, RESTORE_BACKUP, RestoreBackup, VERIFY_BACKUP, VerifyBackup,
+    ACCEPT_BACKUP_LOSS, ADD_BACKUP_TARGET, AddBackupTarget, BACKUP_TARGET, BACKUP_TARGETS, BACKUPS, Backup,
+    BackupAttempt, BackupTarget, CHECK_BACKUP_TARGET, CREATE_BACKUP, CreateBackup, DELETE_BACKUP,
+    NewBackupTarget, REMOVE_BACKUP_TARGET, RESTORE_BACKUP, RestoreBackup, VERIFY_BACKUP, VerifyBackup,
 };
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::Task;
@@ -22,7 +23,7 @@ use holdfast_control::backups::new_object::restored;
 use holdfast_control::backups::{Repository, begin_command, losses};
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{TypedResult, rejected};
-use holdfast_control::unix_seconds;
+use holdfast_control::{unix_seconds, view};
 use holdfast_director::delegation::check_backup;
 use holdfast_events::{BackupAction, Object};
 use holdfast_worker::Operation;
@@ -30,6 +31,9 @@ use holdfast_worker::Operation;
 pub(super) fn routes(routes: Routes) -> Routes {
     targets::routes(routes)
         .on(&BACKUP_TARGETS, |ask| ask.host.backup_targets(ask.query))
+        .on(&BACKUP_TARGET, |ask| {
+            single(ObjectType::BackupTarget, "name", ask.path, |query| ask.host.backup_targets(query))
+        })
         .on(&ADD_BACKUP_TARGET, |ask| ask.host.add_backup_target(ask.body))
         .on(&REMOVE_BACKUP_TARGET, |ask| ask.host.remove_backup_target(ask.path))
         .on(&BACKUPS, |ask| ask.host.backups(ask.path, ask.query))
@@ -57,7 +61,7 @@ pub(super) fn attempt(attempt: &Attempt) -> BackupAttempt {
     BackupAttempt { ended_ms: attempt.ended.as_millis(), error: attempt.error.clone() }
 }
 
-fn target(name: &str, target: &cluster::BackupTarget) -> BackupTarget {
+fn target(map: &ClusterMap, name: &str, target: &cluster::BackupTarget) -> BackupTarget {
     let verified = target.verified.as_deref().map(attempt);
     let pruned = target.pruned.as_deref().map(attempt);
     let location = target.location.clone();
@@ -65,6 +69,8 @@ fn target(name: &str, target: &cluster::BackupTarget) -> BackupTarget {
     let damage = target.damage.as_ref().map(|damage| damage.reason.clone());
     BackupTarget {
         name: name.into(),
+        id: map.assigned_id(ObjectType::BackupTarget, name),
+        revision: view::revision_of(map, ObjectType::BackupTarget, name),
         location,
         append_only: target.is_append_only,
         bytes_per_second: target.bytes_per_second,
@@ -163,7 +169,7 @@ impl Context {
         let failed_hosts = self.survey_backup_target(&name, &new, is_new, began).await;
         let backups = backups.len() as u64;
         Ok(NewBackupTarget {
-            target: target(&name, &new),
+            target: target(&*self.newest_map().await, &name, &new),
             created: is_new,
             backups,
             failed_hosts,
@@ -221,7 +227,7 @@ impl Context {
         let map = self.newest_map().await;
         let all = map.backup_targets.iter().map(|(name, its)| match self.limit() {
             Some(_) => BackupTarget { name: name.clone(), ..BackupTarget::default() },
-            None => target(name, its),
+            None => target(&map, name, its),
         });
         query.page(all.collect(), map.version, |target: &BackupTarget| target.name.clone())
     }

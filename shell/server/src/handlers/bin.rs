@@ -128,7 +128,7 @@ impl Context {
             _ => {}
         }
 
-        self.propose_if_match(|_| None, SingleCommand::Bin(command)).await?;
+        self.propose_atomically(vec![SingleCommand::Bin(command)]).await?;
 
         // Wait until this host's map has the restored object.
         self.newest_map().await;

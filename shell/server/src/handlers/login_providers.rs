@@ -2,13 +2,14 @@
 
 use crate::context::Context;
 use crate::routes::Routes;
+use crate::target::single;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::login_providers::{
-    self as api, ADD_LOGIN_PROVIDER, AddLoginProvider, LOGIN_OPTIONS, LOGIN_PROVIDERS, LoginOptions,
-    REMOVE_LOGIN_PROVIDER, SET_LOGIN_PROVIDER, SetLoginProvider,
+    self as api, ADD_LOGIN_PROVIDER, AddLoginProvider, LOGIN_OPTIONS, LOGIN_PROVIDER, LOGIN_PROVIDERS,
+    LoginOptions, REMOVE_LOGIN_PROVIDER, SET_LOGIN_PROVIDER, SetLoginProvider,
 };
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{AccessCommand, Command, LoginProvider, NewCredential, ObjectType};
+use holdfast_cluster::{AccessCommand, ClusterMap, Command, LoginProvider, NewCredential, ObjectType};
 use holdfast_control::access::oidc::{Metadata, ProviderError, is_safe_url, redirect_url};
 use holdfast_control::{defaults, unix_seconds, view};
 use holdfast_events::AccessAction;
@@ -21,6 +22,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
     routes
         .on(&LOGIN_OPTIONS, |ask| ask.host.login_options())
         .on(&LOGIN_PROVIDERS, |ask| ask.host.login_providers(ask.query))
+        .on(&LOGIN_PROVIDER, |ask| {
+            single(ObjectType::LoginProvider, "name", ask.path, |query| ask.host.login_providers(query))
+        })
         .on(&ADD_LOGIN_PROVIDER, |ask| ask.host.add_login_provider(ask.body))
         .on(&SET_LOGIN_PROVIDER, |ask| ask.host.set_login_provider(ask.path, ask.body))
         .on(&REMOVE_LOGIN_PROVIDER, |ask| ask.host.remove_login_provider(ask.path))
@@ -36,7 +40,7 @@ impl Context {
 
     async fn login_providers(self, query: ListQuery) -> Result<List<api::LoginProvider>, ApiError> {
         let map = view::observed_map(&self.shared);
-        let all = map.login_providers.values().map(|it| self.shown_provider(it)).collect();
+        let all = map.login_providers.values().map(|it| self.shown_provider(&map, it)).collect();
         query.page(all, map.version, |it: &api::LoginProvider| it.name.clone())
     }
 
@@ -94,14 +98,13 @@ impl Context {
         old: Option<LoginProvider>,
         new: LoginProvider,
     ) -> Result<api::LoginProvider, ApiError> {
-        let shown = self.shown_provider(&new);
         let is_new = old.is_none();
-        let new = new.into();
-        self.issue(match old {
-            None => NewCredential::LoginProvider(new),
-            Some(old) => NewCredential::ProviderSettings { old: old.into(), new },
-        })
-        .await?;
+        let credential = match old {
+            None => NewCredential::LoginProvider(new.clone().into()),
+            Some(old) => NewCredential::ProviderSettings { old: old.into(), new: new.clone().into() },
+        };
+        let map = self.issue(credential).await?;
+        let shown = self.shown_provider(&map, &new);
         self.audit(AccessAction::ProviderSet {
             name: shown.name.clone(),
             issuer: shown.issuer.clone(),
@@ -136,13 +139,13 @@ impl Context {
 
         let metadata = Metadata::discover(provider).await.map_err(refused)?;
         metadata
-            .check_client(provider, &self.shown_provider(provider).redirect_url)
+            .check_client(provider, &self.shown_provider(&self.shared.map(), provider).redirect_url)
             .await
             .map_err(refused)?;
         Ok(metadata)
     }
 
-    fn shown_provider(&self, provider: &LoginProvider) -> api::LoginProvider {
+    fn shown_provider(&self, map: &ClusterMap, provider: &LoginProvider) -> api::LoginProvider {
         let LoginProvider { name, issuer, client_id, ca, groups_claim, name_claim, scopes, .. } =
             provider.clone();
         let console = view::console_url(
@@ -150,6 +153,8 @@ impl Context {
             self.shared.config.api_address(),
         );
         api::LoginProvider {
+            id: map.assigned_id(ObjectType::LoginProvider, &name),
+            revision: view::revision_of(map, ObjectType::LoginProvider, &name),
             redirect_url: redirect_url(&console, &name),
             needs_secret: provider.client_secret.is_none(),
             created_ms: provider.created.as_millis(),

@@ -44,6 +44,8 @@ fn shown(map: &ClusterMap, plan: &Plan, bound: &BoundRule) -> PlacementRule {
     let hosts = bound.hosts().into_iter().flatten().filter(|host| !map.is_former_member(**host));
     PlacementRule {
         name: bound.name.into(),
+        id: map.assigned_id(ObjectType::Rule, bound.name),
+        revision: view::revision_of(map, ObjectType::Rule, bound.name),
         kind: view::rule_kind(&bound.rule.kind),
         vms: BTreeSet::from_iter(bound.vms().map(|vm| vm.name.clone())).into_iter().collect(),
         hosts: hosts.map(|host| map.host_name(*host)).collect(),

@@ -2,9 +2,10 @@
 
 use crate::context::Context;
 use crate::routes::Routes;
+use crate::target::single;
 use holdfast_api::ApiError;
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::pools::{CREATE_POOL, DELETE_POOL, POOLS, Pool, SET_RECLAIM, SetReclaim};
+use holdfast_api::pools::{CREATE_POOL, DELETE_POOL, POOL, POOLS, Pool, SET_RECLAIM, SetReclaim};
 use holdfast_cluster::{Command, ObjectType, PoolCommand};
 use holdfast_control::observe::health;
 use holdfast_control::view;
@@ -13,6 +14,7 @@ use holdfast_events::ClusterAction;
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
         .on(&POOLS, |ask| ask.host.pools(ask.query))
+        .on(&POOL, |ask| single(ObjectType::Pool, "name", ask.path, |query| ask.host.pools(query)))
         .on(&CREATE_POOL, |ask| ask.host.create_pool(ask.body.name))
         .on(&DELETE_POOL, |ask| ask.host.delete_pool(ask.path))
         .on(&SET_RECLAIM, |ask| ask.host.set_reclaim(ask.path, ask.body))

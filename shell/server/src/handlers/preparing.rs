@@ -65,7 +65,7 @@ impl Context {
         loop {
             let is_last_attempt = Instant::now() >= asked + WAIT_FOR_DISKS;
             self.confirm_caller().await?;
-            let answer = self.shared.control.propose(command.clone()).await;
+            let answer = self.submit(command.clone()).await?;
             if !answer.as_ref().is_err_and(lacks_disks) {
                 return answer.map_err(api_error);
             }

@@ -4,10 +4,11 @@ use super::creators::created_by;
 use crate::context::Context;
 use crate::passwords;
 use crate::routes::Routes;
+use crate::target::single;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::users::{
-    ADD_GRANT, ADD_USER, AddGrant, AddUser, CHANGE_USER, ChangeUser, DELETE_GRANT, DELETE_USER, GRANTS,
-    Grant, LOGIN_POLICY, LoginPolicy, SET_LOGIN_POLICY, USER, USERS, User,
+    ADD_GRANT, ADD_USER, AddGrant, AddUser, CHANGE_USER, ChangeUser, DELETE_GRANT, DELETE_USER, GRANT,
+    GRANTS, Grant, LOGIN_POLICY, LoginPolicy, SET_LOGIN_POLICY, USER, USERS, User,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
@@ -29,6 +30,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&CHANGE_USER, |ask| ask.host.change_user(ask.path, ask.body))
         .on(&DELETE_USER, |ask| ask.host.delete_user(ask.path))
         .on(&GRANTS, |ask| ask.host.grants(ask.query))
+        .on(&GRANT, |ask| {
+            single(ObjectType::Grant, "id", ask.path.to_string(), |query| ask.host.grants(query))
+        })
         .on(&ADD_GRANT, |ask| ask.host.add_grant(ask.body))
         .on(&DELETE_GRANT, |ask| ask.host.delete_grant(GrantId(ask.path)))
         .on(&LOGIN_POLICY, |ask| async move {
@@ -162,6 +166,8 @@ pub(super) fn api_user(map: &ClusterMap, user: &cluster::User) -> User {
     let people = &map.people;
     User {
         name: user.name.clone(),
+        id: Some(user.id.0),
+        revision: view::revision_of(map, ObjectType::User, &user.name),
         created_ms: user.created.as_millis(),
         created_by: created_by(map, Credential::User(user.id)),
         has_password: user.password.is_some(),
@@ -180,6 +186,7 @@ fn api_grant(map: &ClusterMap, id: GrantId, grant: &cluster::Grant) -> Grant {
     };
     Grant {
         id: id.0,
+        revision: view::revision_of(map, ObjectType::Grant, &id.0.to_string()),
         provider: grant.grantee.provider().map(String::from),
         user,
         group,

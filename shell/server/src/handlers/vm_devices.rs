@@ -21,7 +21,6 @@ use holdfast_control::backups::losses;
 use holdfast_control::rejection::rejected;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_mac;
-use holdfast_control::vms::view;
 use holdfast_director::backup_losses::by_rename;
 use holdfast_director::vm_requests::{self, Change, Copies, DiskAddition};
 use holdfast_events::{VmEvent, VolumeAction};
@@ -156,7 +155,7 @@ impl Context {
             self.check_remaining_copies(&map, &commands)?;
         }
         let vm = current.id;
-        self.propose_all_if_match(|map| map.vms.get(&vm).map(|vm| view::revision(vm)), commands).await?;
+        self.propose_atomically(commands).await?;
 
         let after = self.newest_map().await;
         let changed = after.vms.get(&vm).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
@@ -332,7 +331,7 @@ impl Context {
         let add = VmCommand::AddDisk { vm: vm.id, disk: disk.into() };
         if self.is_delegate() {
             // The share of the pool is checked against one version of the map, so this cannot wait for new disks.
-            self.propose_if_match(|_| None, SingleCommand::Vm(add)).await?;
+            self.propose_atomically(vec![SingleCommand::Vm(add)]).await?;
         } else {
             self.propose_volume(Command::Vm(add), &pool).await?;
         }
@@ -460,7 +459,7 @@ impl Context {
             }
             Some(volume) if self.is_delegate() => {
                 let deletion = Self::delete_command(Subject::Volume(volume), false);
-                self.propose_all_if_match(|_| None, vec![SingleCommand::Vm(removal), deletion]).await?;
+                self.propose_atomically(vec![SingleCommand::Vm(removal), deletion]).await?;
             }
             _ => {
                 self.propose(Command::Vm(removal)).await?;

@@ -86,7 +86,8 @@ impl Context {
         map: &'a ClusterMap,
         name: &str,
     ) -> Result<&'a Growing<holdfast_cluster::Vm>, ApiError> {
-        let vm = map.vm_named(name).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
+        let vm = map.vm_named(name).filter(|vm| !self.target().excludes(ObjectType::Vm, name, vm.id.0));
+        let vm = vm.ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
         self.require_vm(vm).map(|()| vm)
     }
 
@@ -133,8 +134,7 @@ impl Context {
         } else {
             VmCommand::SetDesiredState { vm: id, wanted: DesiredState::Stopped, now: requested }
         };
-        self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), SingleCommand::Vm(stop))
-            .await?;
+        self.propose_atomically(vec![SingleCommand::Vm(stop)]).await?;
         if vm.run.is_some() {
             self.audit(VmEvent::DeletionRequested { is_permanent: now }.of(name));
         }

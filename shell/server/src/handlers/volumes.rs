@@ -56,6 +56,7 @@ impl Context {
     /// repaired.
     pub(super) fn find_stored_volume(&self, name: &str) -> Result<holdfast_cluster::Volume, ApiError> {
         let found = self.shared.map().volumes.values().find(|volume| volume.name == name).cloned();
+        let found = found.filter(|volume| !self.target().excludes(ObjectType::Volume, name, volume.id.0));
         found.ok_or_else(|| ApiError::not_found(ObjectType::Volume, name))
     }
 
@@ -174,11 +175,10 @@ impl Context {
 
     async fn resize_volume(self, name: String, request: ResizeVolume) -> Result<Volume, ApiError> {
         let volume = self.find_volume(&name)?.id;
-        let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
-        self.propose_if_match(
-            revision,
-            SingleCommand::Volume(VolumeCommand::Resize { volume, size: request.size }),
-        )
+        self.propose_atomically(vec![SingleCommand::Volume(VolumeCommand::Resize {
+            volume,
+            size: request.size,
+        })])
         .await?;
         let vm = self.shared.map().vm_with_disk(volume).map(|vm| vm.name.clone());
         self.audit(VolumeAction::Resized { name, size: request.size, vm });
@@ -289,8 +289,7 @@ impl Context {
         if !request.force {
             self.check_unused(volume, "force").await?;
         }
-        let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
-        self.propose_if_match(revision, Self::delete_command(Subject::Volume(volume), request.now)).await?;
+        self.propose_atomically(vec![Self::delete_command(Subject::Volume(volume), request.now)]).await?;
         let deleted = self.show_deleted(&[volume]).await;
         self.audit(VolumeAction::Deleted { name, held_by: deleted.holders() });
         Ok(deleted)

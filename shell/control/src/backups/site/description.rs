@@ -131,6 +131,7 @@ impl Site {
             next_volume: _,
             last_vm: _,
             last_task: _,
+            assigned_ids: _,
         } = map;
 
         let policies = backup_policies.iter().filter(|(_, policy)| policy.target == target);

@@ -61,6 +61,8 @@ pub fn shown_target(target: &NotificationTarget) -> AlarmTarget {
     let recipients = if let DeliveryMethod::Mail { to, .. } = &target.kind { to.clone() } else { Vec::new() };
     AlarmTarget {
         name: target.name.clone(),
+        id: None,
+        revision: String::new(),
         kind: kind.into(),
         to,
         recipients,

@@ -90,7 +90,8 @@ impl Context {
         } else {
             self.survey_backup_target(&name, &new, is_new_repository, began).await
         };
-        let target = super::target(&name, self.shared.map().backup_targets.get(&name).unwrap_or(old));
+        let after = self.newest_map().await;
+        let target = super::target(&after, &name, after.backup_targets.get(&name).unwrap_or(old));
         Ok(ChangedBackupTarget { target, failed_hosts, losses })
     }
 

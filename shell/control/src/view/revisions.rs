@@ -1,0 +1,63 @@
+//! The revisions of objects, for `ETag` and `If-Match`. A revision is the object's ID and a short hash of its settings.
+//!
+//! It leaves out the state, which changes by itself. It also leaves out secrets, because a viewer could test guesses
+//! against the hash.
+
+use crate::observe::alarms::shown_target;
+use holdfast_checksum::crc32c;
+use holdfast_cluster::{ClusterMap, GrantId, Host, LoginProvider, ObjectType, Selector, Volume};
+use holdfast_types::{HostId, VmId, VolumeId};
+use serde::Serialize;
+
+/// Returns the revision of the object `id` with these settings.
+pub fn revision(id: u64, settings: &impl Serialize) -> String {
+    // Serialising plain fields cannot fail.
+    let bytes = postcard::to_extend(settings, Vec::with_capacity(128)).unwrap_or_default();
+    format!("{id}-{:08x}", crc32c(&bytes))
+}
+
+pub(super) fn volume_revision(volume: &Volume) -> String {
+    revision(volume.id.0, &(&volume.name, volume.size, volume.copies, &volume.pool))
+}
+
+pub(super) fn host_revision(host: &Host) -> String {
+    revision(host.id.0.into(), &(&host.name, &host.failure_domain, host.maintenance_since))
+}
+
+/// Returns the revision of the object that a path names with `key`. It is empty if there is no such object.
+pub fn revision_of(map: &ClusterMap, what: ObjectType, key: &str) -> String {
+    let Some(object) = map.identify(what, Selector::Name(key)) else { return String::new() };
+    let id = object.id.unwrap_or_default();
+
+    let found = match what {
+        ObjectType::Vm => map.vms.get(&VmId(id)).map(|it| crate::vms::view::revision(it)),
+        ObjectType::Volume => map.volumes.get(&VolumeId(id)).map(volume_revision),
+        ObjectType::Host => {
+            u16::try_from(id).ok().and_then(|id| map.hosts.get(&HostId(id))).map(host_revision)
+        }
+        ObjectType::Image => map.images.get(key).map(|it| revision(id, &(key, it.kind))),
+        ObjectType::Network => map.networks.get(key).map(|it| revision(id, it)),
+        ObjectType::Pool => map.pools.get(key).map(|it| revision(id, it)),
+        ObjectType::Rule => map.rules.get(key).map(|it| revision(id, it)),
+        ObjectType::BackupPolicy => map.backup_policies.get(key).map(|it| revision(id, it)),
+        ObjectType::Grant => map.people.grants.get(&GrantId(id)).map(|it| revision(id, it)),
+        ObjectType::BackupTarget => map.backup_targets.get(key).map(|it| {
+            revision(id, &(it.created, &it.location, it.is_append_only, it.bytes_per_second, it.check_bytes))
+        }),
+        ObjectType::User => {
+            map.people.user_named(key).map(|it| revision(id, &(key, it.generation, it.totp.is_some())))
+        }
+        ObjectType::ApiToken => {
+            map.api_tokens.get(key).map(|it| revision(id, &(it.created, it.role, &it.tag, it.expires)))
+        }
+        ObjectType::AlarmTarget => {
+            map.alarms.as_ref().and_then(|it| it.targets.get(key)).map(|it| revision(id, &shown_target(it)))
+        }
+        ObjectType::LoginProvider => map
+            .login_providers
+            .get(key)
+            .map(|it| revision(id, &LoginProvider { client_secret: None, ..LoginProvider::clone(it) })),
+        _ => None,
+    };
+    found.unwrap_or_default()
+}
