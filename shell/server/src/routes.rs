@@ -240,9 +240,9 @@ async fn serve(
                 None if needs_turn => ticket.run(work, Duration::ZERO).await?,
                 None => work.await?,
             };
+            let etag = sends_etag(operation.verb, operation.path).then(|| reply.etag()).flatten();
             // A dry run has created nothing to which a location could point.
             let location = if request.caller.dry_run { None } else { reply.location };
-            let etag = sends_etag(operation.verb, operation.path).then(|| reply.etag()).flatten();
             Ok((etag, Reply { location, ..reply }.into_response(ticket)).into_response())
         }
 

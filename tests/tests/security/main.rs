@@ -4,6 +4,7 @@ mod api;
 mod audit;
 mod expel;
 mod local_accounts;
+mod objects;
 mod paths;
 mod people;
 mod tags;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// A part of the name of everything that the user must not see.
 const FOREIGN: &str = "payroll";
 const PASSWORD: &str = "gravel otter mandolin 47";
-const UPGRADE: &str = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
+pub(crate) const UPGRADE: &str = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
     sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
 
 /// A VM and its belongings, as requests name them.
@@ -22,10 +22,10 @@ struct Objects {
     alarm: String,
 }
 
-struct Operation<'a> {
-    method: String,
-    path: &'a str,
-    about: &'a Value,
+pub(crate) struct Operation<'a> {
+    pub(crate) method: String,
+    pub(crate) path: &'a str,
+    pub(crate) about: &'a Value,
     document: &'a Value,
 }
 
@@ -56,7 +56,7 @@ impl Operation<'_> {
     }
 
     /// Returns a value with the required fields of a schema. Every text in it names the VM.
-    fn example(&self, schema: &Value, vm: &str) -> Value {
+    pub(crate) fn example(&self, schema: &Value, vm: &str) -> Value {
         let linked = schema["$ref"].as_str().and_then(|link| self.document.pointer(&link[1..]));
         if let Some(inner) = linked.or(schema["oneOf"].get(0)) {
             return self.example(inner, vm);
@@ -78,7 +78,7 @@ impl Operation<'_> {
     }
 }
 
-fn operations(document: &Value) -> Vec<Operation<'_>> {
+pub(crate) fn operations(document: &Value) -> Vec<Operation<'_>> {
     let mut all = Vec::new();
     for (path, methods) in document["paths"].as_object().expect("paths") {
         let methods = methods.as_object().expect("methods").iter();
@@ -94,7 +94,7 @@ fn operations(document: &Value) -> Vec<Operation<'_>> {
     all
 }
 
-fn text(value: &Value) -> String {
+pub(crate) fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), Into::into)
 }
 
@@ -109,7 +109,7 @@ fn get(cluster: &Cluster, path: &str) -> Value {
     wait_for(path, LIMIT, || cluster.request(1, "GET", path))
 }
 
-fn finish(cluster: &Cluster, task: &Value) -> Value {
+pub(crate) fn finish(cluster: &Cluster, task: &Value) -> Value {
     let path = format!("/v1/tasks/{}?wait_ms=5000", task["id"]);
     let task =
         wait_for("the task ends", LIMIT, || Some(get(cluster, &path)).filter(|it| it["state"] != "running"));
