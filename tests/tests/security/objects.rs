@@ -145,7 +145,13 @@ fn every_operation_keeps_the_rules_for_identities_revisions_and_absent_objects()
             &if_match(&old),
             &json!({}),
         );
+        let gone = send(&cluster, 2, &format!("GET /v1/{name}/id:{}", old["id"]), "", &json!({}));
+        assert_eq!(gone.status, 404, "another host still has {old}");
 
+        // A repository outlives its target.
+        if let Some(location) = body["location"].as_str() {
+            std::fs::remove_dir_all(location).expect("the repository can be deleted");
+        }
         let new = create(&cluster, name, body);
         assert!(new["id"] != old["id"] && new["revision"] != old["revision"], "{old} became {new}");
         refuse_stale_requests(&cluster, &all, name, &old, Some(&new));
@@ -173,8 +179,9 @@ fn create(cluster: &Cluster, collection: &str, body: &Value) -> Value {
     let read = send(cluster, 2, &format!("GET /v1/{collection}/{name}"), "", &json!({}));
     assert!(read.status == 200 && read.body["id"].is_u64(), "{collection}: {read:?}");
     assert_eq!(read.headers.get("etag"), Some(&read.body["revision"].to_string()), "{collection}");
-    assert_eq!(get(cluster, &format!("/v1/{collection}?id={}", read.body["id"]))["total"], 1);
-    get(cluster, &format!("/v1/{collection}/id:{}", read.body["id"]))
+    let object = get(cluster, &format!("/v1/{collection}/id:{}", read.body["id"]));
+    assert_eq!(get(cluster, &format!("/v1/{collection}?id={}", object["id"]))["total"], 1);
+    object
 }
 
 /// Aims each operation of a collection at the object `old`, which is gone. The object `new` has its name.
