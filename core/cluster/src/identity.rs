@@ -141,7 +141,7 @@ pub(crate) fn assign(map: &mut ClusterMap) {
             ids.insert(name.clone(), id);
         }
 
-        let assigned = map.assigned_ids.make_mut();
+        let assigned = &mut map.assigned_ids;
         assigned.last = last;
         Arc::make_mut(&mut assigned.by_name).insert(what, ids);
     }
@@ -166,7 +166,7 @@ mod tests {
         let first = NewHost { name: "n".into(), address: "a".into(), key: Default::default() };
         run(&mut map, Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first });
         run(&mut map, Command::Batch(vec![create()]));
-        assert_eq!(*map.assigned_ids, AssignedIds::default(), "version 0.1 must compute the same map");
+        assert_eq!(map.assigned_ids, AssignedIds::default(), "version 0.1 must compute the same map");
         assert_eq!(id(&map), None);
 
         run(&mut map, Command::RaiseFormat { to: Format::V0_2 });

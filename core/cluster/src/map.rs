@@ -144,7 +144,7 @@ pub struct ClusterMap {
     pub creators: alloc::sync::Arc<BTreeMap<crate::Credential, Growing<crate::Creator>>>,
     /// The last join tokens that were revoked or dropped after their use, oldest first.
     pub ended_join_tokens: alloc::sync::Arc<alloc::vec::Vec<Growing<crate::EndedJoinToken>>>,
-    pub assigned_ids: Growing<crate::AssignedIds>,
+    pub assigned_ids: crate::AssignedIds,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

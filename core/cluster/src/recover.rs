@@ -57,7 +57,7 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
         // The lost part of the log may have withdrawn a deletion.
         vms::deletion::cancel_all(map);
 
-        map.assigned_ids.make_mut().last += ID_LEAP;
+        map.assigned_ids.last += ID_LEAP;
         map.people.make_mut().last_user += ID_LEAP;
         map.people.make_mut().last_grant.0 += ID_LEAP;
     }

@@ -3,7 +3,7 @@
 mod revisions;
 pub mod schedules;
 
-pub use revisions::{revision, revision_of};
+pub use revisions::{revision_of, vm_revision};
 
 use crate::Shared;
 use crate::config::Ports;

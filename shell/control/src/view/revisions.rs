@@ -3,17 +3,30 @@
 //! It leaves out the state, which changes by itself. It also leaves out secrets, because a viewer could test guesses
 //! against the hash.
 
-use crate::observe::alarms::shown_target;
+use holdfast_alarm::{DeliveryMethod, NotificationTarget};
 use holdfast_checksum::crc32c;
-use holdfast_cluster::{ClusterMap, GrantId, Host, LoginProvider, ObjectType, Selector, Volume};
+use holdfast_cluster::{ClusterMap, GrantId, Host, LoginProvider, ObjectType, Selector, Vm, Volume};
 use holdfast_types::{HostId, VmId, VolumeId};
 use serde::Serialize;
 
 /// Returns the revision of the object `id` with these settings.
-pub fn revision(id: u64, settings: &impl Serialize) -> String {
+fn revision(id: u64, settings: &impl Serialize) -> String {
     // Serialising plain fields cannot fail.
     let bytes = postcard::to_extend(settings, Vec::with_capacity(128)).unwrap_or_default();
     format!("{id}-{:08x}", crc32c(&bytes))
+}
+
+pub fn vm_revision(vm: &Vm) -> String {
+    revision(vm.id.0, &(&vm.name, &*vm.spec, &vm.pending_config, &*vm.labels, &vm.start_order))
+}
+
+/// Leaves out the URLs, which often contain a secret.
+fn alarm_target_revision(id: u64, target: &NotificationTarget) -> String {
+    let mail = match &target.kind {
+        DeliveryMethod::Mail { user, from, to, .. } => Some((user, from, to)),
+        _ => None,
+    };
+    revision(id, &(&target.name, target.min_severity, mail))
 }
 
 pub(super) fn volume_revision(volume: &Volume) -> String {
@@ -30,7 +43,7 @@ pub fn revision_of(map: &ClusterMap, what: ObjectType, key: &str) -> String {
     let id = object.id.unwrap_or_default();
 
     let found = match what {
-        ObjectType::Vm => map.vms.get(&VmId(id)).map(|it| crate::vms::view::revision(it)),
+        ObjectType::Vm => map.vms.get(&VmId(id)).map(|it| vm_revision(it)),
         ObjectType::Volume => map.volumes.get(&VolumeId(id)).map(volume_revision),
         ObjectType::Host => {
             u16::try_from(id).ok().and_then(|id| map.hosts.get(&HostId(id))).map(host_revision)
@@ -51,7 +64,7 @@ pub fn revision_of(map: &ClusterMap, what: ObjectType, key: &str) -> String {
             map.api_tokens.get(key).map(|it| revision(id, &(it.created, it.role, &it.tag, it.expires)))
         }
         ObjectType::AlarmTarget => {
-            map.alarms.as_ref().and_then(|it| it.targets.get(key)).map(|it| revision(id, &shown_target(it)))
+            map.alarms.as_ref().and_then(|it| it.targets.get(key)).map(|it| alarm_target_revision(id, it))
         }
         ObjectType::LoginProvider => map
             .login_providers

@@ -103,7 +103,7 @@ pub fn vm(
         started_ms: vm.run.map(|run| run.since.as_millis()),
         ended: last_exit(map, vm),
         created_ms: vm.created.as_millis(),
-        revision: revision(vm),
+        revision: crate::view::vm_revision(vm),
     }
 }
 
@@ -148,11 +148,6 @@ fn wait_text(map: &ClusterMap, graph: &StartGraph, vm: &holdfast_cluster::Vm) ->
     let awaited = Vec::from_iter(graph.awaited_by(vm).map(describe)).join(", ");
     let left = vm.wait_seconds_left();
     (!awaited.is_empty()).then(|| format!("its start waits for {awaited}, with {left} s of its limit left"))
-}
-
-/// Returns a revision string that changes whenever the VM's settings change.
-pub fn revision(vm: &holdfast_cluster::Vm) -> String {
-    crate::view::revision(vm.id.0, &(&vm.name, &*vm.spec, &vm.pending_config, &*vm.labels, &vm.start_order))
 }
 
 /// Returns the report about the VM's current process.
