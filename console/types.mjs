@@ -50,4 +50,5 @@ export const WINDOWS: { settings: VmSettings; bus: string; model: string } = ${J
 export const DANGERS: Record<string, Danger[]> = {\n${byRoute("x-dangers")}};
 export const TAG_FIELDS = {\n${byRoute("x-limited-fields")}};
 export type TagRoute =${tagRoutes.join("")};
+export type Collection = ${[...new Set(Object.keys(paths).map((path) => `"${path.split("/")[2]}"`))].join(" | ")};
 `);

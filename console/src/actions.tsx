@@ -1,5 +1,5 @@
 // The type of an action, and the buttons and menus that offer actions. The actions themselves are in `actions/`.
-import { callApi } from "./api.js";
+import { type Path, callApi, identity } from "./api.js";
 import { type Question, showError, note, openDialog, warn } from "./dialog.js";
 import { count } from "./format.js";
 import { Icon } from "./icons.js";
@@ -30,7 +30,7 @@ export interface Action<T> extends Needs<T> {
 }
 
 /** An API request, with the notification to show when it succeeds. */
-type Order = [method: "POST" | "PUT" | "PATCH" | "DELETE", path: string, said: string, body?: object];
+type Order = [method: "POST" | "PUT" | "PATCH" | "DELETE", path: Path, said: string, body?: object];
 
 export function startAction<T>({ run, order, warnings }: Action<T>, it: T) {
   if (!order) return run?.(it);
@@ -140,12 +140,14 @@ export const SelectedVms = ({ them }: { them: Vm[] }) => (
     <small>{them.length} selected</small>
     {actionsOn("vm").filter(({ bulk }) => bulk).map((action) => {
       const { label, bulk, isDangerous } = action;
-      const [verb, names] = [label.replace("…", ""), them.filter((vm) => applies(action, vm)).map((vm) => vm.name)];
+      const verb = label.replace("…", "");
+      const fitting = them.filter((vm) => applies(action, vm));
+      const names = fitting.map((vm) => vm.name);
       const vms = count(names.length, "VM");
       const run = () =>
         openDialog({
           title: `${verb} ${vms}?`, about: listed(names), verb,
-          request: () => ["POST", "/vm-actions", { action: bulk, names }],
+          request: () => ["POST", "/vm-actions", { action: bulk, names: fitting.map(identity) }],
           done: ({ items, warnings = [] }: Warned<{ items: Vm[] }>) => {
             const found = [...warnings, ...items.flatMap((vm) => obstacles(vm, bulk))];
             return found.length ? warn(found) : `The cluster will ${verb.toLowerCase()} ${vms}`;

@@ -1,9 +1,36 @@
 // Client for the API of the host that served this page.
 import { signal } from "@preact/signals";
 import { riskOf } from "./danger.js";
+import type { Collection } from "./rules.js";
 
 export type Method = "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
-export type ApiRequest = [method: Method, path: string, body?: object];
+
+/** The collections whose objects have names. A name can pass to another object at any time. */
+type Named = "alarm-targets" | "api-tokens" | "backup-policies" | "backup-targets" | "backups" | "hosts" | "images" | "login-providers" | "networks" | "pools" | "rules" | "users" | "vms" | "volumes";
+export type ObjectPath = `/${Named}/id:${string}`;
+/** The path of a change. It compiles only if `objectPath` has addressed its object (decision 0178). */
+export type Path = ObjectPath | `/${Collection}` | `/${Collection}?${string}` | `/${Exclude<Collection, Named>}/${string}`;
+
+/** A request. With `shown`, the host refuses it if that object has changed since. */
+export type ApiRequest = [method: "GET", path: string] | [method: Method, path: Path, body?: object, shown?: Identified];
+
+/** An object as a page has shown it. Some objects have no `id` until the cluster's upgrade is confirmed. */
+export interface Identified {
+  name: string;
+  id?: number | string | null;
+  revision?: string | null;
+}
+
+/** Returns the text by which the API finds exactly this object. */
+export const identity = ({ id, name }: Identified) => (id ? `id:${id}` : name);
+
+/** Returns the path segment of an object. The name follows a bar for the dialog's warnings, and is not sent. */
+export const objectSegment = (it: Identified) => `${encodeURIComponent(identity(it)).replace("%3A", ":")}|${encodeURIComponent(it.name)}`;
+
+export const objectPath = (collection: Named, it: Identified) => `/${collection}/${objectSegment(it)}` as ObjectPath;
+
+/** Returns a path as the host receives it. */
+export const sentPath = (path: string) => path.replace(/\|[^/?]*/g, "");
 
 /** An error response from the API. */
 export class Refused extends Error {
@@ -44,10 +71,12 @@ export function callApi<T>(...request: ApiRequest): Promise<T> {
 }
 
 /** Sends a request without a question. Only the dialog may use this, after it has shown the risk. */
-export async function sendConfirmed<T>(method: Method, path: string, body?: object): Promise<T> {
+export async function sendConfirmed<T>(...request: ApiRequest): Promise<T> {
+  const [method, path, body, shown] = request;
+  const headers = shown?.revision ? { "If-Match": `"${shown.revision}"` } : undefined;
   let response: Response;
   try {
-    response = await fetch(`/v1${path}`, { method, cache: "no-store", ...(body && { body: JSON.stringify(body) }) });
+    response = await fetch(`/v1${sentPath(path)}`, { method, headers, cache: "no-store", ...(body && { body: JSON.stringify(body) }) });
   } catch {
     const hint = method === "GET" ? "" : "the request may have succeeded; check before you retry";
     throw new Refused(0, "the host does not answer", hint);
@@ -55,7 +84,11 @@ export async function sendConfirmed<T>(method: Method, path: string, body?: obje
   compareClocks(response.headers.get("date"));
   const answer = await response.json().catch(() => ({}));
   if (!response.ok) {
-    if (answer.kind === "unfinished") return sendConfirmed(method, path, body);
+    if (answer.kind === "unfinished") return sendConfirmed(method, path as Path, body);
+    if (response.status === 412 && shown) {
+      changed.value++;
+      throw new Refused(412, `${shown.name} has changed since you opened this form, so nothing was saved`, "close the form, and open it again to see the current settings");
+    }
     throw new Refused(response.status, answer.detail ?? response.statusText, answer.hint, answer.field);
   }
   if (method !== "GET" && !path.includes(DRY_RUN)) changed.value++;
@@ -65,8 +98,8 @@ export async function sendConfirmed<T>(method: Method, path: string, body?: obje
 const DRY_RUN = "dry_run=true";
 
 /** Sends a request as a dry run. */
-export const dryRun = <T,>(method: Method, path: string, body?: object) =>
-  sendConfirmed<T>(method, `${path}${path.includes("?") ? "&" : "?"}${DRY_RUN}`, body);
+export const dryRun = <T,>(...[method, path, body, shown]: ApiRequest) =>
+  sendConfirmed<T>(method, `${path}${path.includes("?") ? "&" : "?"}${DRY_RUN}` as Path, body, shown);
 
 /** Fetches all pages of a list. */
 export async function allPages<T>(path: string): Promise<T[]> {
@@ -78,6 +111,3 @@ export async function allPages<T>(path: string): Promise<T[]> {
     after = `&after=${encodeURIComponent(page.next)}`;
   }
 }
-
-/** Escapes a URL path segment. */
-export const pathSegment = encodeURIComponent;

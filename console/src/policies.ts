@@ -1,21 +1,21 @@
 // The actions and the descriptions of backup policies.
 import type { Action } from "./actions.js";
-import { Refused, allPages, pathSegment } from "./api.js";
+import { Refused, allPages, objectPath } from "./api.js";
 import { type Field, openDialog, showError } from "./dialog.js";
 import { span, splitNames } from "./format.js";
 import { rehearsalFields } from "./rehearsals.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import type { BackupChange, BackupPolicy, BackupStatus, BackupTarget } from "./types.js";
 
-const policyPath = (name: string) => `/backup-policies/${pathSegment(name)}`;
+const policyPath = (policy: BackupPolicy) => objectPath("backup-policies", policy);
 
 const savedText = ({ policy }: BackupChange) => `Backup policy ${policy?.name} is saved`;
 
-const removePolicy = (name: string) =>
+const removePolicy = (policy: BackupPolicy) =>
   openDialog({
-    title: `Remove backup policy ${name}?`, about: "Its backups stay until you delete them.", verb: "Remove",
-    request: () => ["DELETE", policyPath(name)],
-    done: () => `Backup policy ${name} is removed`,
+    title: `Remove backup policy ${policy.name}?`, about: "Its backups stay until you delete them.", verb: "Remove",
+    request: () => ["DELETE", policyPath(policy)],
+    done: () => `Backup policy ${policy.name} is removed`,
   });
 
 export const verifiedText = ({ verified_age_seconds: age }: BackupStatus) => (typeof age === "number" ? `${span(age * 1000)} old` : "none");
@@ -47,11 +47,12 @@ async function edit(old?: BackupPolicy, covered: Partial<BackupPolicy> = old ?? 
     ],
     verb: "Save",
     request: ({ name = old?.name, target, all, except, vms, tags, volumes, exclude_disks, rehearse, wait_seconds, ...schedule }) => [
-      old ? "PUT" : "POST", old ? policyPath(old.name) : "/backup-policies",
+      old ? "PUT" : "POST", old ? policyPath(old) : "/backup-policies",
       {
         name, target, all, except: splitNames(except), vms: splitNames(vms), tags: splitNames(tags), volumes: splitNames(volumes), exclude_disks: splitNames(exclude_disks), schedule: readSchedule(schedule),
         rehearse: rehearse ? { every_seconds: Number(rehearse), wait_seconds } : null,
       },
+      old,
     ],
     done: savedText,
   });
@@ -68,5 +69,5 @@ export const changePolicy = (policy: BackupPolicy): Action<BackupStatus> =>
 
 export const policyActions: Action<BackupPolicy>[] = [
   { label: "Change…", role: "admin", run: (policy) => void edit(policy).catch(showError) },
-  { label: "Remove…", role: "admin", isDangerous: true, run: ({ name }) => removePolicy(name) },
+  { label: "Remove…", role: "admin", isDangerous: true, run: removePolicy },
 ];

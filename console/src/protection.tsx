@@ -1,6 +1,6 @@
 // The actions that volumes and VMs share: snapshots, clones, backups and their schedules.
 import type { Action } from "./actions.js";
-import { Refused, allPages, callApi, pathSegment } from "./api.js";
+import { type Identified, Refused, allPages, callApi, identity, objectPath, objectSegment } from "./api.js";
 import { type Field, openDialog, showError, warn } from "./dialog.js";
 import { count, time } from "./format.js";
 import { go } from "./place.js";
@@ -11,20 +11,19 @@ import { readSchedule, scheduleFields } from "./schedule.js";
 import { may, one } from "./store.js";
 import type { BackupPassword, BackupStatus, BackupTarget, ChangedBackupTarget, ChangedCopies, Deleted, Holder, NewBackupTarget, Snapshot, SnapshotList, SubjectType } from "./types.js";
 
-/** A volume or a VM, by its name. */
-export interface Named {
+/** A volume or a VM, as a page has shown it. */
+export interface Named extends Identified {
   type: SubjectType;
-  name: string;
 }
 
 export const noun = (type: SubjectType) => (type === "vm" ? "VM" : "volume");
-/** Returns the object's path, both in the console and in the API. */
-export const pathOf = ({ type, name }: Named) => `/${type}s/${pathSegment(name)}`;
-export const targetPath = (name: string) => `/backup-targets/${pathSegment(name)}`;
+export const pathOf = (of: Named) => objectPath(`${of.type}s`, of);
+export const pageOf = ({ type, name }: Named) => `/${type}s/${name}`;
+export const targetPath = (target: Identified) => objectPath("backup-targets", target);
 export const backupStatusesOf = (all: BackupStatus[], of: Named) => all.filter(({ type, name }) => type === of.type && name === of.name);
 
-/** Returns the name with its type, because a VM and a volume may have the same name. */
-const fullName = ({ type, name }: Named) => `${type}:${name}`;
+/** Returns the identity with its type, because a VM and a volume may have the same name or ID. */
+const fullName = (of: Named) => `${of.type}:${identity(of)}`;
 
 const takeSnapshot = (of: Named) =>
   openDialog({
@@ -61,7 +60,7 @@ const clone = (of: Named, snapshot?: string, missing: string[] = []) =>
     verb: "Clone",
     act: async ({ name, copies, partial }) => {
       await callApi("POST", `${pathOf(of)}/clone`, { name, snapshot, partial, copies: copies ? Number(copies) : undefined });
-      go(pathOf({ type: of.type, name: String(name) }));
+      go(pageOf({ type: of.type, name: String(name) }));
     },
   });
 
@@ -74,18 +73,18 @@ function rollBack(of: Named, snapshot: Snapshot) {
     title: `Roll ${of.name} back to ${snapshot.name}?`,
     about: `The ${noun(of.type)} returns to its data from ${time(snapshot.created_ms)}. The current data is kept as a new snapshot.${snapshot.doubtful ? " This snapshot may be inconsistent after a salvage or recovery." : ""}`,
     fields: [field, ...leaveOut([...snapshot.detached, ...snapshot.missing])], verb: "Roll back",
-    request: (values) => ["POST", `${pathOf(of)}/snapshots/${pathSegment(snapshot.name)}/rollback`, values],
+    request: (values) => ["POST", `${pathOf(of)}/snapshots/${objectSegment(snapshot)}/rollback`, values],
     done: ({ warnings }: { warnings?: string[] }) => (warnings ? warn(warnings) : `Rolling ${of.name} back to ${snapshot.name}`),
   });
 }
 
-const deleteSnapshot = (of: Named, { name, clones, kind }: Snapshot) =>
+const deleteSnapshot = (of: Named, snapshot: Snapshot) =>
   openDialog({
-    title: `Delete snapshot ${name} of ${of.name}?`,
-    about: `${clones.length ? " Its clones stay, and keep its space in use." : ""}${kind === "backup" ? " The next backup then reads all data again." : ""}`,
+    title: `Delete snapshot ${snapshot.name} of ${of.name}?`,
+    about: `${snapshot.clones.length ? " Its clones stay, and keep its space in use." : ""}${snapshot.kind === "backup" ? " The next backup then reads all data again." : ""}`,
     verb: "Delete",
-    request: () => ["DELETE", `${pathOf(of)}/snapshots/${pathSegment(name)}`],
-    done: (deleted: Deleted) => freedNote(`Snapshot ${name} is deleted`, deleted),
+    request: () => ["DELETE", `${pathOf(of)}/snapshots/${objectSegment(snapshot)}`],
+    done: (deleted: Deleted) => freedNote(`Snapshot ${snapshot.name} is deleted`, deleted),
   });
 
 export const snapshotActions = (of: Named): Action<Snapshot>[] => [
@@ -114,7 +113,7 @@ async function backUp(of: Named) {
   openDialog({
     title: `Back up ${of.name}`, about: "Only the changes since the last backup are read. This backup stays until you delete it.",
     fields: [target], verb: "Back up",
-    act: async ({ target }) => void (await callApi("POST", `${targetPath(String(target))}/backups`, { name: fullName(of) })),
+    act: async ({ target }) => void (await callApi("POST", `${targetPath(targets.find(({ name }) => name === target)!)}/backups`, { name: fullName(of) })),
   });
 }
 
@@ -141,12 +140,12 @@ const setCopies = (of: Named, current?: number) =>
   });
 
 /** Returns the actions that protect the data of a volume or a VM. */
-export const protections = <T extends { name: string }>(type: SubjectType, fits?: (it: T) => boolean): Action<T>[] => [
-  { label: "Take snapshot…", role: "operator", route: "POST /vms/{vm}/snapshots", vm: ({ name }) => nameOfVm({ type, name }), part: "snapshots", fits, run: ({ name }) => takeSnapshot({ type, name }) },
-  { label: "Schedule snapshots…", role: "admin", part: "snapshots", fits, run: ({ name }) => void scheduleSnapshots({ type, name }).catch(showError) },
-  { label: "Clone…", role: "admin", fits, run: ({ name }) => clone({ type, name }) },
-  { label: "Change copies…", role: "admin", fits, run: ({ name }) => setCopies({ type, name }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
-  { label: "Back up now…", role: "operator", route: "POST /backup-targets/{target}/backups", vm: ({ name }) => nameOfVm({ type, name }), part: "backups", fits, run: ({ name }) => void backUp({ type, name }).catch(showError) },
+export const protections = <T extends Identified>(type: SubjectType, fits?: (it: T) => boolean): Action<T>[] => [
+  { label: "Take snapshot…", role: "operator", route: "POST /vms/{vm}/snapshots", vm: ({ name }) => nameOfVm({ type, name }), part: "snapshots", fits, run: ({ name, id }) => takeSnapshot({ type, name, id }) },
+  { label: "Schedule snapshots…", role: "admin", part: "snapshots", fits, run: ({ name, id }) => void scheduleSnapshots({ type, name, id }).catch(showError) },
+  { label: "Clone…", role: "admin", fits, run: ({ name, id }) => clone({ type, name, id }) },
+  { label: "Change copies…", role: "admin", fits, run: ({ name, id }) => setCopies({ type, name, id }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
+  { label: "Back up now…", role: "operator", route: "POST /backup-targets/{target}/backups", vm: ({ name }) => nameOfVm({ type, name }), part: "backups", fits, run: ({ name, id }) => void backUp({ type, name, id }).catch(showError) },
   { label: "Add backup policy…", role: "admin", part: "backups", fits, run: ({ name }) => addPolicyFor(type === "vm" ? { vms: [name] } : { volumes: [name] }) },
 ];
 
@@ -177,31 +176,31 @@ export const changeTarget: Action<BackupTarget> = {
       ],
       verb: "Save",
       request: ({ location, password, append_only, bytes_per_second = 0, check_bytes = 0, ...credentials }) =>
-        ["PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, check_bytes, credentials }],
+        ["PATCH", targetPath(target), { location, password, append_only, bytes_per_second, check_bytes, credentials }, target],
       done: (changed: ChangedBackupTarget) => unlessHostsFailed(`Backup target ${target.name} is saved`, changed.failed_hosts),
     }),
 };
 
 /** Shows the password of a target, and asks to confirm that it is stored. `warning` follows it. */
-const showPassword = (name: string, password: string, warning = "") =>
+const showPassword = (target: Identified, password: string, warning = "") =>
   openDialog({
-    title: `Store the password of backup target ${name}`,
+    title: `Store the password of backup target ${target.name}`,
     about: (
       <>
         <b>Keep the password outside this cluster.</b> Nothing can be restored without it. An alarm stays until you confirm this.
         <code class="secret">{password}</code>
-        <a href={`data:text/plain,${encodeURIComponent(`${password}\n`)}`} download={`holdfast-${name}-password.txt`}>Download it as a file</a>. {warning}
+        <a href={`data:text/plain,${encodeURIComponent(`${password}\n`)}`} download={`holdfast-${target.name}-password.txt`}>Download it as a file</a>. {warning}
       </>
     ),
     fields: [{ name: "stored", label: "The password is stored outside this cluster", kind: "check", required: true }],
     verb: "Confirm", dismiss: "Later",
-    request: () => ["POST", `${targetPath(name)}/confirm-password`],
-    done: () => `The password of backup target ${name} counts as stored`,
+    request: () => ["POST", `${targetPath(target)}/confirm-password`],
+    done: () => `The password of backup target ${target.name} counts as stored`,
   });
 
 export const storePassword: Action<BackupTarget> = {
   label: "Store password…", role: "admin", fits: ({ password_unconfirmed }) => Boolean(password_unconfirmed),
-  run: ({ name }) => void callApi<BackupPassword>("POST", `${targetPath(name)}/show-password`).then(({ password }) => showPassword(name, password), showError),
+  run: (target) => void callApi<BackupPassword>("POST", `${targetPath(target)}/show-password`).then(({ password }) => showPassword(target, password), showError),
 };
 
 /** Builds the action that adds a backup target. The names of `credentials` are the keys that the API expects. */
@@ -221,7 +220,7 @@ const addTarget = (label: string, about: string, hint: string, credentials: Fiel
       act: async ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, ...credentials }) => {
         const added = await callApi<NewBackupTarget>("POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, credentials });
         if (!added.password_unconfirmed) return unlessHostsFailed(`Backup target ${added.name} is added. Its repository was found, with ${count(added.backups, "backup")}`, added.failed_hosts);
-        showPassword(added.name, added.password ?? String(password), failedHosts(added.failed_hosts));
+        showPassword(added, added.password ?? String(password), failedHosts(added.failed_hosts));
       },
     }),
 });

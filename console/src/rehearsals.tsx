@@ -1,17 +1,18 @@
 // The rehearsals of backups: the fields of a policy, the last boot of a VM, and its screen.
 import type { Action } from "./actions.js";
 import { useAnswer } from "./answer.js";
-import { callApi, pathSegment } from "./api.js";
+import { type Path, callApi, objectPath } from "./api.js";
 import { type Field, openDialog } from "./dialog.js";
 import { span, time } from "./format.js";
 import { State, Text } from "./parts.js";
 import { nameOfVm } from "./rights.js";
 import { DEFAULTS } from "./rules.js";
 import { interval } from "./schedule.js";
+import { one } from "./store.js";
 import type { BackupStatus, Rehearsal, RehearsalPlan, RehearsalScreen } from "./types.js";
 
 const INTERVALS = [1, 7, 30].map((days) => days * 86400);
-const path = ({ name, target }: BackupStatus) => `/backups/${pathSegment(name)}/rehearsals/${pathSegment(target!)}`;
+const pathOf = ({ name, target }: BackupStatus): Path => `${objectPath("backups", one("vm", name) ?? { name })}/rehearsals/${encodeURIComponent(target!)}`;
 
 export const rehearsalText = (plan?: RehearsalPlan | null) => (plan ? interval(plan.every_seconds) : "never");
 
@@ -42,8 +43,8 @@ export function LastBoot({ of: { rehearsals } }: { of: BackupStatus }) {
   );
 }
 
-function Screen({ of, last }: { of: BackupStatus; last: Rehearsal }) {
-  const { is, wrong } = useAnswer<RehearsalScreen>(`${path(of)}/screen`);
+function Screen({ path, last }: { path: Path; last: Rehearsal }) {
+  const { is, wrong } = useAnswer<RehearsalScreen>(`${path}/screen`);
   const ran = span(last.boot_seconds * 1000);
   return (
     <>
@@ -59,11 +60,13 @@ const startedText = ({ name }: BackupStatus) => `Rehearsing the backup of ${name
 export const rehearsalActions: Action<BackupStatus>[] = [
   {
     label: "Show screen", role: "operator", route: "GET /backups/{name}/rehearsals/{target}/screen", vm: nameOfVm, fits: ({ rehearsals }) => !!rehearsals?.last?.has_screen,
-    run: (status) =>
+    run: (status) => {
+      const path = pathOf(status);
       openDialog({
-        title: `Last rehearsal of ${status.name}`, about: <Screen of={status} last={status.rehearsals!.last!} />, dismiss: "Close", verb: "Rehearse again",
-        act: () => callApi("POST", path(status), {}).then(() => startedText(status)),
-      }),
+        title: `Last rehearsal of ${status.name}`, about: <Screen path={path} last={status.rehearsals!.last!} />, dismiss: "Close", verb: "Rehearse again",
+        act: () => callApi("POST", path, {}).then(() => startedText(status)),
+      });
+    },
   },
-  { label: "Rehearse", role: "operator", route: "POST /backups/{name}/rehearsals/{target}", vm: nameOfVm, fits: ({ type, last_ms }) => type === "vm" && !!last_ms, order: (status) => ["POST", path(status), startedText(status), {}] },
+  { label: "Rehearse", role: "operator", route: "POST /backups/{name}/rehearsals/{target}", vm: nameOfVm, fits: ({ type, last_ms }) => type === "vm" && !!last_ms, order: (status) => ["POST", pathOf(status), startedText(status), {}] },
 ];

@@ -29,6 +29,8 @@ interface Props<T> {
   rows: T[];
   columns: Column<T>[];
   id: (it: T) => string | number;
+  /** Identifies a ticked row, if `id` is a name that may pass to another object. */
+  identity?: (it: T) => string | number;
   /** Content shown when there are no rows. */
   empty: ComponentChildren;
   /** The page heading, if the table is the whole page. A title also enables the search field. */
@@ -55,7 +57,7 @@ function compare(a: string | number, b: string | number): number {
 }
 
 export function Table<T>(props: Props<T>) {
-  const { rows, id, title, sort = "" } = props;
+  const { rows, id, identity = id, title, sort = "" } = props;
   const columns = props.columns.filter((column) => !column.rare || rows.some((it) => column.by(it)));
   const by = (title && param("sort")) || sort;
   const [words, picked] = title ? [param("q").toLowerCase().split(/\s+/).filter(Boolean), param("is")] : [[], ""];
@@ -73,13 +75,13 @@ export function Table<T>(props: Props<T>) {
   const order = by.startsWith("-") ? -1 : 1;
   if (sorter) shown.sort((a, b) => order * compare(sorter.by(a), sorter.by(b)) || compare(id(a), id(b)));
   const [ticked, setTicked] = useState(new Set<string | number>());
-  const chosen = shown.filter((it) => ticked.has(id(it)));
+  const chosen = shown.filter((it) => ticked.has(identity(it)));
   const toggle = (it: T) =>
     setTicked((old) => {
       const next = new Set(old);
-      return next.delete(id(it)) ? next : next.add(id(it));
+      return next.delete(identity(it)) ? next : next.add(identity(it));
     });
-  const checkbox = (it: T) => <input type="checkbox" aria-label={`Select ${id(it)}`} checked={ticked.has(id(it))} onChange={() => toggle(it)} />;
+  const checkbox = (it: T) => <input type="checkbox" aria-label={`Select ${id(it)}`} checked={ticked.has(identity(it))} onChange={() => toggle(it)} />;
   return (
     <>
       {title && (
@@ -101,7 +103,7 @@ export function Table<T>(props: Props<T>) {
               {props.selected && (
                 <th class="tick">
                   <input type="checkbox" aria-label="Select all listed rows" checked={chosen.length === shown.length} indeterminate={chosen.length > 0 && chosen.length < shown.length}
-                    onChange={() => setTicked(new Set(chosen.length ? [] : shown.map(id)))} />
+                    onChange={() => setTicked(new Set(chosen.length ? [] : shown.map(identity)))} />
                 </th>
               )}
               {columns.map((column) => (

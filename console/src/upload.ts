@@ -18,7 +18,7 @@ export async function beginUpload(file: File, image: Values) {
 }
 
 async function transfer(file: File, what: string, { id, idle_timeout_ms }: Upload) {
-  const [path, started_ms, end] = [`/uploads/${id}`, now.value, new AbortController()];
+  const [path, started_ms, end] = [`/uploads/${id}` as const, now.value, new AbortController()];
   const { signal } = end;
   let [sent, progressedAt] = [0, Date.now()];
   const show = (description: string) => {

@@ -57,7 +57,7 @@ export const clusterCreations: Creation[] = [
       }),
   },
   {
-    type: "host", label: "Update the hosts…", role: "admin",
+    type: "all-hosts", label: "Update the hosts…", role: "admin",
     run: () =>
       openDialog({
         title: "Update the hosts", verb: "Update",
@@ -85,7 +85,7 @@ export const clusterCreations: Creation[] = [
   { type: "stopped-update", label: "Resume without this host", role: "admin", order: () => ["PATCH", "/cluster/update", "The update goes on", { skip_host: true }] },
   { type: "update", label: "Cancel the update", role: "admin", order: () => ["DELETE", "/cluster/update", "No update runs any more"] },
   {
-    type: "host", label: "Shut down the cluster…", role: "admin", isDangerous: true,
+    type: "all-hosts", label: "Shut down the cluster…", role: "admin", isDangerous: true,
     run: () =>
       openDialog({
         title: "Shut down the cluster", verb: "Shut down",

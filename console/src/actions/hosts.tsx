@@ -1,12 +1,14 @@
 // The actions on hosts.
 import type { Action, Creation } from "../actions.js";
-import { callApi, dryRun } from "../api.js";
+import { callApi, dryRun, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { Icon } from "../icons.js";
 import { Text } from "../parts.js";
 import { hostName } from "../store.js";
 import type { Expulsion, Host, Maintenance, Token } from "../types.js";
 import { giveUp, leavePage } from "./shared.js";
+
+const hostPath = (host: Host) => objectPath("hosts", host);
 
 /** Lists the VMs that maintenance evacuates, with their destinations. */
 const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses_majority, warnings }: Maintenance) => (
@@ -43,17 +45,17 @@ export const hostActions: Action<Host>[] = [
     run: (host) =>
       openDialog({
         title: `Evacuate ${host.name} for maintenance?`, about: "Its VMs migrate to other hosts. No VM starts on it until you end maintenance.",
-        plan: async () => evacuationPlan(await dryRun<Maintenance>("PUT", `/hosts/${host.name}/maintenance`, { on: true })),
-        verb: "Begin", act: async () => void (await callApi("PUT", `/hosts/${host.name}/maintenance`, { on: true })),
+        plan: async () => evacuationPlan(await dryRun<Maintenance>("PUT", `${hostPath(host)}/maintenance`, { on: true })),
+        verb: "Begin", act: async () => void (await callApi("PUT", `${hostPath(host)}/maintenance`, { on: true })),
       }),
   },
   {
     label: "End maintenance", role: "operator", fits: (host) => host.maintenance ?? false,
-    order: (host) => ["PUT", `/hosts/${host.name}/maintenance`, `${host.name} can run VMs again`, { on: false }],
+    order: (host) => ["PUT", `${hostPath(host)}/maintenance`, `${host.name} can run VMs again`, { on: false }],
   },
   {
     label: "Return VMs and end maintenance", role: "operator", fits: (host) => host.maintenance ?? false,
-    order: (host) => ["PUT", `/hosts/${host.name}/maintenance`, `The VMs return to ${host.name}, one at a time`, { on: false, return_vms: true }],
+    order: (host) => ["PUT", `${hostPath(host)}/maintenance`, `The VMs return to ${host.name}, one at a time`, { on: false, return_vms: true }],
   },
   {
     label: "Rename…", role: "admin",
@@ -61,7 +63,7 @@ export const hostActions: Action<Host>[] = [
       openDialog({
         title: `Rename ${host.name}`, about: "Nothing restarts. The host keeps its ID.",
         fields: [{ name: "name", label: "Name", value: host.name, required: true }],
-        verb: "Rename", request: (values) => ["PUT", `/hosts/${host.name}/name`, values],
+        verb: "Rename", request: (values) => ["PUT", `${hostPath(host)}/name`, values],
         done: () => void leavePage(`/hosts/${host.name}`, `/hosts/${host.id}`),
       }),
   },
@@ -71,7 +73,7 @@ export const hostActions: Action<Host>[] = [
       openDialog({
         title: `Failure domain of ${host.name}`, about: "The rack or room with which this host may fail. The control plane spreads its voters over them.",
         fields: [{ name: "failure_domain", label: "Name", value: host.failure_domain ?? "" }],
-        verb: "Save", act: async (values) => void (await callApi("PATCH", `/hosts/${host.name}`, { failure_domain: values.failure_domain ?? "" })),
+        verb: "Save", act: async (values) => void (await callApi("PATCH", hostPath(host), { failure_domain: values.failure_domain ?? "" })),
       }),
   },
   {
@@ -80,7 +82,7 @@ export const hostActions: Action<Host>[] = [
       openDialog({
         title: `Stop the daemon of ${host.name}?`,
         about: "The daemon hands over its segments first. Its VMs restart elsewhere unless it returns soon.",
-        verb: "Stop", request: () => ["POST", `/hosts/${host.name}/stop`],
+        verb: "Stop", request: () => ["POST", `${hostPath(host)}/stop`],
       }),
   },
   {
@@ -88,7 +90,7 @@ export const hostActions: Action<Host>[] = [
     run: (host) =>
       openDialog({
         title: `End the quarantine of ${host.name}?`, about: `The host is the last choice for VMs, because ${host.quarantine_reason}.`,
-        verb: "End quarantine", act: async () => void (await callApi("POST", `/hosts/${host.name}/end-quarantine`)),
+        verb: "End quarantine", act: async () => void (await callApi("POST", `${hostPath(host)}/end-quarantine`)),
       }),
   },
   {
@@ -98,12 +100,12 @@ export const hostActions: Action<Host>[] = [
         title: `Is ${host.name} powered off?`,
         about: "Its VMs may then start elsewhere at once. Look at the host or its BMC first.",
         verb: "It is off",
-        request: () => ["POST", `/hosts/${host.name}/confirm-off`],
+        request: () => ["POST", `${hostPath(host)}/confirm-off`],
       }),
   },
   {
     label: "Mark as lost…", role: "admin", isDangerous: true, fits: (host) => ["down", "stopped"].includes(host.state) && !host.tie_breaker,
-    run: (host) => openDialog(giveUp(`${host.name} and its disks`, `/hosts/${host.name}`, host.name)),
+    run: (host) => openDialog(giveUp(`${host.name} and its disks`, hostPath(host), host.name)),
   },
   {
     label: "Expel…", role: "admin", isDangerous: true, fits: (host) => host.state !== "expelled",
@@ -112,9 +114,9 @@ export const hostActions: Action<Host>[] = [
         title: `Expel ${host.name} after a break-in?`,
         about: "The admin token is replaced, and your session ends. Then disconnect the host, and run “holdfast trust reset” on another one.",
         fields: [{ name: "accept_loss", label: "Even if acknowledged writes may be lost", kind: "check" }],
-        plan: async (values) => expulsionPlan(await dryRun<Expulsion>("POST", `/hosts/${host.name}/expel`, values)),
+        plan: async (values) => expulsionPlan(await dryRun<Expulsion>("POST", `${hostPath(host)}/expel`, values)),
         verb: "Expel",
-        request: (values) => ["POST", `/hosts/${host.name}/expel`, values],
+        request: (values) => ["POST", `${hostPath(host)}/expel`, values],
       }),
   },
   {
@@ -122,7 +124,7 @@ export const hostActions: Action<Host>[] = [
     run: (host) =>
       openDialog({
         title: `Remove ${host.name}?`, verb: "Remove",
-        request: () => ["DELETE", `/hosts/${host.name}`],
+        request: () => ["DELETE", hostPath(host)],
         done: () => [host.id, host.name].forEach((key) => leavePage(`/hosts/${key}`, "/hosts")),
       }),
   },

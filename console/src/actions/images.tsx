@@ -1,6 +1,6 @@
 // The actions on images.
 import type { Action, Creation } from "../actions.js";
-import { callApi, pathSegment } from "../api.js";
+import { callApi, objectPath } from "../api.js";
 import { type Field, openDialog } from "../dialog.js";
 import { freedNote } from "../protection.js";
 import { cluster, hostName } from "../store.js";
@@ -34,7 +34,7 @@ export const imageActions: Action<Image>[] = [
       openDialog({
         title: `Change the kind of ${image.name}`, about: "An ISO never becomes the hard disk of a new VM. Existing VMs do not change.",
         fields: [{ name: "kind", label: "Kind", kind: "choice", options: KINDS, value: image.kind }],
-        verb: "Change", request: (values) => ["PATCH", `/images/${pathSegment(image.name)}`, values],
+        verb: "Change", request: (values) => ["PATCH", objectPath("images", image), values, image],
       }),
   },
   {
@@ -42,7 +42,7 @@ export const imageActions: Action<Image>[] = [
     run: (image) =>
       openDialog({
         title: `Delete the image ${image.name}?`, verb: "Delete",
-        request: () => ["DELETE", `/images/${pathSegment(image.name)}`],
+        request: () => ["DELETE", objectPath("images", image)],
         done: (deleted: Deleted) => (leavePage(`/images/${image.name}`, "/images"), freedNote(`Image ${image.name} is deleted`, deleted)),
       }),
   },

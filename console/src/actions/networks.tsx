@@ -1,6 +1,6 @@
 // The actions on networks.
 import type { Action, Creation } from "../actions.js";
-import { callApi, pathSegment } from "../api.js";
+import { callApi, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import type { Network } from "../types.js";
 import { leavePage } from "./shared.js";
@@ -11,7 +11,7 @@ export const networkActions: Action<Network>[] = [
     run: (network) =>
       openDialog({
         title: `Delete the network ${network.name}?`, verb: "Delete",
-        request: () => ["DELETE", `/networks/${pathSegment(network.name)}`],
+        request: () => ["DELETE", objectPath("networks", network)],
         done: () => void leavePage(`/networks/${network.name}`, "/networks"),
       }),
   },

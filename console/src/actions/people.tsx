@@ -1,6 +1,6 @@
 // The actions on users, grants, login providers and tokens.
 import type { Action, Creation } from "../actions.js";
-import { allPages, callApi, pathSegment } from "../api.js";
+import { allPages, callApi, objectPath } from "../api.js";
 import { type Field, type Values, note, openDialog, showError } from "../dialog.js";
 import { count } from "../format.js";
 import { roleText } from "../rights.js";
@@ -23,7 +23,7 @@ const reachText = (it: Pick<Grant, "role" | "tag">) =>
 const granteeText = ({ provider, user, group }: Grant) => `${group ? `group ${group}` : `user ${user}`}${provider ? ` of ${provider}` : ""}`;
 const isOwn = (name?: string | null) => !!name && name === me.value?.user?.name;
 const OWN_ACCOUNT = "This is your own account, so you will be logged out.";
-const userPath = ({ name }: User) => `/users/${pathSegment(name)}`;
+const userPath = (user: User) => objectPath("users", user);
 
 /** Warns of the orphaned credentials. The request fails if the user has just removed their own access. */
 function warnOfOrphans() {
@@ -94,7 +94,7 @@ export const removeGrant: Action<Grant> = {
     }),
 };
 
-const providerPath = ({ name }: LoginProvider) => `/login-providers/${pathSegment(name)}`;
+const providerPath = (provider: LoginProvider) => objectPath("login-providers", provider);
 
 function providerFields(now?: LoginProvider): Field[] {
   const hasSecret = now && !now.needs_secret;
@@ -118,7 +118,7 @@ export const providerActions: Action<LoginProvider>[] = [
     run: (provider) =>
       openDialog({
         title: `Change login provider ${provider.name}`, fields: providerFields(provider), verb: "Save",
-        request: (values) => ["PATCH", providerPath(provider), { scopes: "", ...values, ca: pem(values) }], done: () => `Login provider ${provider.name} is saved`,
+        request: (values) => ["PATCH", providerPath(provider), { scopes: "", ...values, ca: pem(values) }, provider], done: () => `Login provider ${provider.name} is saved`,
       }),
   },
   {
@@ -129,7 +129,7 @@ export const providerActions: Action<LoginProvider>[] = [
 
 export const deleteToken: Action<ApiToken> = {
   label: "Delete…", role: "admin", isDangerous: true,
-  run: ({ name }) => openDialog({ title: `Delete token ${name}?`, verb: "Delete", request: () => ["DELETE", `/api-tokens/${pathSegment(name)}`], done: warnOfOrphans }),
+  run: (token) => openDialog({ title: `Delete token ${token.name}?`, verb: "Delete", request: () => ["DELETE", objectPath("api-tokens", token)], done: warnOfOrphans }),
 };
 
 export const revokeJoinToken: Action<ListedJoinToken> = {

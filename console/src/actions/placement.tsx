@@ -1,6 +1,6 @@
 // The actions on placement rules, and on the balance of the VMs.
 import type { Action, Creation } from "../actions.js";
-import { Refused, callApi, dryRun, pathSegment } from "../api.js";
+import { Refused, callApi, dryRun, objectPath } from "../api.js";
 import { type Field, openDialog, warn } from "../dialog.js";
 import { all, hostName } from "../store.js";
 import type { ClusterSettings, PlacementRule, VmBalance } from "../types.js";
@@ -17,7 +17,7 @@ function vmsField(value: string[] = []): Field {
 
 const hostsField = (value: string[] = []): Field => ({ name: "hosts", label: "Hosts", kind: "several", options: all("host").filter((host) => !host.tie_breaker).map((host) => host.name), value });
 const strictField = (value = false): Field => ({ name: "strict", label: "Strict: keep a VM off rather than start it against the rule", kind: "check", value });
-const path = (rule: PlacementRule) => `/rules/${pathSegment(rule.name)}`;
+const path = (rule: PlacementRule) => objectPath("rules", rule);
 const showWarnings = (saved: PlacementRule) => warn(saved.warnings);
 const ABOUT = "Running VMs migrate to keep the rule. No rule ever stops a running VM.";
 
@@ -34,7 +34,7 @@ export const ruleActions: Action<PlacementRule>[] = [
           const [vms, hosts] = [values.vms as string[], values.hosts as string[] | undefined];
           const without = (these: string[], those: string[]) => these.filter((name) => !those.includes(name));
           const keepsHosts = !hosts || (hosts.length === rule.hosts.length && without(hosts, rule.hosts).length === 0);
-          return ["PATCH", path(rule), { add_vms: without(vms, rule.vms), remove_vms: without(rule.vms, vms), hosts: keepsHosts ? undefined : hosts, strict: values.strict }];
+          return ["PATCH", path(rule), { add_vms: without(vms, rule.vms), remove_vms: without(rule.vms, vms), hosts: keepsHosts ? undefined : hosts, strict: values.strict }, rule];
         },
       }),
   },

@@ -1,13 +1,14 @@
 // The actions on pools.
 import type { Action, Creation } from "../actions.js";
-import { callApi, dryRun, pathSegment } from "../api.js";
+import { type Path, callApi, dryRun, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, span } from "../format.js";
 import { Text } from "../parts.js";
 import { hostName } from "../store.js";
 import type { Pool, Rebalancing } from "../types.js";
 
-const rebalancingPath = (pool: Pool) => `/pools/${pathSegment(pool.name)}/rebalancing`;
+const poolPath = (pool: Pool) => objectPath("pools", pool);
+const rebalancingPath = (pool: Pool): Path => `${poolPath(pool)}/rebalancing`;
 
 /** Says why the pool is in its state, and lists the next moves. */
 function rebalancingPlan({ reason, moves, excess }: Rebalancing) {
@@ -46,7 +47,7 @@ export const poolActions: Action<Pool>[] = [
           options: [["never", "Never; only raise an alarm"], ...reclaimDelays(pool).map((seconds): [string, string] => [String(seconds), `After ${span(seconds * 1000)} of shortage`])],
         }],
         verb: "Save",
-        act: async ({ after }) => void (await callApi("PUT", `/pools/${encodeURIComponent(pool.name)}/reclaim`, { after_seconds: after === "never" ? null : Number(after) })),
+        act: async ({ after }) => void (await callApi("PUT", `${poolPath(pool)}/reclaim`, { after_seconds: after === "never" ? null : Number(after) }, pool)),
       }),
   },
   {
@@ -54,8 +55,8 @@ export const poolActions: Action<Pool>[] = [
     run: (pool) =>
       openDialog({
         title: `Delete the pool ${pool.name}?`, about: "The pool must have no disks and no volumes.",
-        plan: async () => void (await dryRun("DELETE", `/pools/${pathSegment(pool.name)}`)),
-        verb: "Delete", request: () => ["DELETE", `/pools/${pathSegment(pool.name)}`],
+        plan: async () => void (await dryRun("DELETE", poolPath(pool))),
+        verb: "Delete", request: () => ["DELETE", poolPath(pool)],
       }),
   },
 ];

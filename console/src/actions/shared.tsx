@@ -1,5 +1,5 @@
 // Fields and texts that the actions of several kinds of objects use.
-import { dryRun } from "../api.js";
+import { type ObjectPath, dryRun } from "../api.js";
 import type { Field, Question, Values } from "../dialog.js";
 import { go, place } from "../place.js";
 import { freedNote } from "../protection.js";
@@ -34,7 +34,7 @@ export const ownerOf = (volume: Volume): string | undefined =>
   all("vm").find((vm) => vm.disks.some((disk) => disk.volume === volume.name))?.name ??
   all("image").find((image) => image.volume === volume.name)?.name;
 
-export const giveUp = (what: string, path: string, name: string): Question => ({
+export const giveUp = (what: string, path: ObjectPath | `/disks/${string}`, name: string): Question => ({
   title: `Mark ${what} as lost?`,
   fields: [{ name: "accept_loss", label: "Even if acknowledged writes may be lost", kind: "check" }],
   plan: async (values) => void (await dryRun("POST", `${path}/lost`, values)),

@@ -1,6 +1,6 @@
 // The actions on a VM.
 import { type Action, type Warned, obstacles } from "../actions.js";
-import { type ApiRequest, callApi, dryRun, pathSegment } from "../api.js";
+import { type ApiRequest, type Path, callApi, dryRun, objectPath } from "../api.js";
 import { type Field, type Values, openDialog, warn } from "../dialog.js";
 import { splitNames } from "../format.js";
 import { Text } from "../parts.js";
@@ -12,7 +12,8 @@ import type { ChangedVm, Deleted, Task, Vm } from "../types.js";
 import { busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
 import { PERMANENTLY, binNotice, deletedNote, hostChoices, leavePage, ownerOf } from "./shared.js";
 
-const vmPath = (vm: Vm) => `/vms/${pathSegment(vm.name)}`;
+const vmPath = (vm: Vm) => objectPath("vms", vm);
+const pageOf = (vm: Vm) => `/vms/${vm.name}`;
 
 /** Returns a sentence with the volumes that deleting the VM keeps or deletes, or nothing if there are none. */
 function listDisks(vm: Vm, heading: string, kept: boolean) {
@@ -22,18 +23,18 @@ function listDisks(vm: Vm, heading: string, kept: boolean) {
 const nameOf = (vm: Vm) => vm.name;
 const isOff = (vm: Vm) => vm.state === "stopped" || vm.state === "creating";
 const openWindow = (vm: Vm, which: string) =>
-  void window.open(`/vms/${pathSegment(vm.name)}/${which}`, `${vm.name}-${which}`, "popup,width=1040,height=820");
+  void window.open(`${pageOf(vm)}/${which}?id=${vm.id}`, `${vm.id}-${which}`, "popup,width=1040,height=820");
 
-const planOfTask = async (method: "POST", path: string, body: Values) => {
+const planOfTask = async (method: "POST", path: Path, body: Values) => {
   const task = await dryRun<Task>(method, path, body);
   return <>Planned task: <Text of={task.description} />.</>;
 };
 
 /** Returns the parts of a dialog that change a VM. */
 const change = (vm: Vm, body: (values: Values) => Values) => ({
-  request: (values: Values): ApiRequest => ["PATCH", vmPath(vm), body(values)],
+  request: (values: Values): ApiRequest => ["PATCH", vmPath(vm), body(values), vm],
   done: (changed: ChangedVm) => {
-    if (changed.name !== vm.name) leavePage(vmPath(vm), vmPath(changed));
+    if (changed.name !== vm.name) leavePage(pageOf(vm), pageOf(changed));
     warn(changed.warnings);
   },
 });
@@ -193,7 +194,7 @@ export const vmActions: Action<Vm>[] = [
         fields: may("admin") ? [force, PERMANENTLY] : [force], verb: "Delete",
         request: ({ force, now = false }) => ["DELETE", `${vmPath(vm)}?force=${force}&now=${now}`],
         done: (deleted: Deleted) => {
-          leavePage(vmPath(vm), "/vms");
+          leavePage(pageOf(vm), "/vms");
           return deletedNote(vm.name, deleted);
         },
       });

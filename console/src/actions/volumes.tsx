@@ -1,6 +1,6 @@
 // The actions on volumes.
 import type { Action, Creation } from "../actions.js";
-import { callApi, dryRun, pathSegment } from "../api.js";
+import { callApi, dryRun, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, exactBytes } from "../format.js";
 import { go } from "../place.js";
@@ -9,7 +9,7 @@ import { all } from "../store.js";
 import type { Deleted, Salvaged, Volume } from "../types.js";
 import { PERMANENTLY, binNotice, copies, deletedNote, hostChoices, leavePage, ownerOf, poolField, withNumbers } from "./shared.js";
 
-const volumePath = (volume: Volume) => `/volumes/${pathSegment(volume.name)}`;
+const volumePath = (volume: Volume) => objectPath("volumes", volume);
 
 export const volumeActions: Action<Volume>[] = [
   {
@@ -18,7 +18,7 @@ export const volumeActions: Action<Volume>[] = [
       openDialog({
         title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,
         fields: [{ name: "size", label: "New size", kind: "size", value: exactBytes(volume.size), required: true }],
-        verb: "Resize", act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resize`, values)),
+        verb: "Resize", act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resize`, values, volume)),
       }),
   },
   { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `Checking all copies of ${volume.name}`] },
@@ -78,7 +78,7 @@ export const volumeActions: Action<Volume>[] = [
         verb: "Delete",
         request: ({ force, now }) => ["DELETE", `${volumePath(volume)}?force=${force}&now=${now}`],
         done: (deleted: Deleted) => {
-          leavePage(volumePath(volume), "/volumes");
+          leavePage(`/volumes/${volume.name}`, "/volumes");
           return deletedNote(volume.name, deleted);
         },
       }),

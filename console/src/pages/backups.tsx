@@ -3,14 +3,14 @@ import { useEffect, useState } from "preact/hooks";
 import { type Action, ActionButtons, Creations } from "../actions.js";
 import { copies, poolField, withNumbers } from "../actions/shared.js";
 import { useList } from "../answer.js";
-import { type Refused, allPages, callApi, pathSegment } from "../api.js";
+import { type ObjectPath, type Refused, allPages, callApi } from "../api.js";
 import { type Field, openDialog } from "../dialog.js";
 import { bytes, span, time } from "../format.js";
 import { Icon } from "../icons.js";
 import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
 import { go, param } from "../place.js";
 import { coverage, planText, policyActions, verifiedText } from "../policies.js";
-import { changeTarget, noun, pathOf, storePassword, targetPath } from "../protection.js";
+import { changeTarget, noun, pageOf, storePassword, targetPath } from "../protection.js";
 import { LastBoot, rehearsalActions, rehearsalText } from "../rehearsals.js";
 import { nameOfVm, permittedFields } from "../rights.js";
 import { scheduleText } from "../schedule.js";
@@ -33,7 +33,9 @@ export function Backups() {
 }
 
 const shortId = (backup: Backup) => backup.id.slice(0, 8);
-const backupPath = (backup: Backup) => `${targetPath(backup.target)}/backups/${pathSegment(backup.id)}`;
+/** A backup with the target from which it was listed. */
+type Listed = Backup & { listedIn: BackupTarget };
+const backupPath = (backup: Listed): ObjectPath => `${targetPath(backup.listedIn)}/backups/${backup.id}`;
 const describe = (backup: Backup) => `Backup ${shortId(backup)} of ${backup.name_reused ? "an earlier " : ""}${noun(backup.type)} ${backup.name} from ${time(backup.created_ms)}`;
 
 const networkField = (): Field => ({
@@ -47,7 +49,7 @@ const forceField: Field = { name: "force", label: "Even if initiators are connec
 const lossField: Field = { name: "accept_loss", label: "Write zeros for data that cannot be read", kind: "check", isRare: true };
 const retentionField: Field = { name: "force", label: "Even if its policies then delete some of its backups", kind: "check", isRare: true };
 
-const backupActions: Action<Backup>[] = [
+const backupActions: Action<Listed>[] = [
   {
     label: "Restore…", role: "admin",
     run: (backup) =>
@@ -65,7 +67,7 @@ const backupActions: Action<Backup>[] = [
         },
       }),
   },
-  { label: "Verify", role: "operator", order: (backup) => ["POST", `${targetPath(backup.target)}/verify`, `Reading backup ${shortId(backup)} back`, { backup: backup.id }] },
+  { label: "Verify", role: "operator", order: (backup) => ["POST", `${targetPath(backup.listedIn)}/verify`, `Reading backup ${shortId(backup)} back`, { backup: backup.id }] },
   { label: "Browse files", role: "admin", route: "GET /backup-targets/{target}/backups/{backup}/files", vm: nameOfVm, run: (backup) => go(filesLink(backup.target, backup.id)) },
   {
     label: "Restore in place…", role: "admin", route: "POST /backup-targets/{target}/backups/{backup}/restore", vm: nameOfVm, isDangerous: true,
@@ -93,19 +95,23 @@ const backupActions: Action<Backup>[] = [
 /** Lists the backups of each target as soon as it answers, so that a failed or hung one hides only its own. */
 function useStoredBackups() {
   const { is: targets, wrong } = useList<BackupTarget>("/backup-targets", lastTaskEnd.value);
-  const [answers, setAnswers] = useState(new Map<string, Backup[] | string>());
+  const [answers, setAnswers] = useState(new Map<string, Listed[] | string>());
   // A target gets one request at a time. The value is true if another one must follow.
   const [asked] = useState(new Map<string, boolean>());
-  async function read(name: string) {
+  async function read(target: BackupTarget) {
+    const { name } = target;
     if (asked.has(name)) return void asked.set(name, true);
     do {
       asked.set(name, false);
-      const answer = await allPages<Backup>(`${targetPath(name)}/backups`).catch(({ message }: Refused) => `Target ${name} cannot be read: ${message}`);
+      const answer = await allPages<Backup>(`${targetPath(target)}/backups`).then(
+        (backups) => backups.map((backup) => ({ ...backup, listedIn: target })),
+        ({ message }: Refused) => `Target ${name} cannot be read: ${message}`,
+      );
       setAnswers((old) => new Map(old).set(name, answer));
     } while (asked.get(name));
     asked.delete(name);
   }
-  useEffect(() => targets?.forEach(({ name }) => void read(name)), [targets]);
+  useEffect(() => targets?.forEach((target) => void read(target)), [targets]);
   const names = targets?.map(({ name }) => name) ?? [];
   const got = names.map((name) => answers.get(name) ?? []);
   const backups = got.flatMap((answer) => (typeof answer === "string" ? [] : answer));
@@ -161,7 +167,7 @@ function Statuses() {
     <Table title="Backup status" rows={statuses.is ?? []} id={(status) => `${status.type} ${status.name} ${status.target}`} sort="name" texts
       empty={statuses.is ? "Nothing is backed up. Add a policy." : <Text of={statuses.wrong?.message ?? "Loading…"} />}
       columns={[
-        { title: "Name", by: (status) => status.name, show: (status) => <a href={pathOf(status)}>{status.name}</a> },
+        { title: "Name", by: (status) => status.name, show: (status) => <a href={pageOf(status)}>{status.name}</a> },
         { title: "Type", by: (status) => noun(status.type), pick: true, wide: true },
         { title: "Target", by: (status) => status.target ?? "none", pick: true, wide: true },
         { title: "Verified backup", by: (status) => status.verified_age_seconds ?? Number.MAX_SAFE_INTEGER, show: verifiedText },
@@ -182,7 +188,7 @@ function Rehearsals() {
       empty={statuses.is ? "No VM is backed up. A rehearsal boots a temporary copy of a VM from its last backup." : <Text of={statuses.wrong?.message ?? "Loading…"} />}
       act={(status) => <ActionButtons of={rehearsalActions} it={status} name={status.name} />}
       columns={[
-        { title: "Name", by: (status) => status.name, show: (status) => <a href={pathOf(status)}>{status.name}</a> },
+        { title: "Name", by: (status) => status.name, show: (status) => <a href={pageOf(status)}>{status.name}</a> },
         { title: "Target", by: (status) => status.target ?? "", pick: true, wide: true },
         { title: "Last rehearsal", by: ({ rehearsals }) => rehearsals?.last?.ended_ms ?? 0, show: (status) => <LastBoot of={status} /> },
         { title: "Duration", by: seconds, show: (status) => status.rehearsals?.last && span(seconds(status) * 1000), right: true, wide: true },
@@ -192,41 +198,41 @@ function Rehearsals() {
 
 const targetActions: Action<BackupTarget>[] = [
   storePassword,
-  { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Checking the backups in ${name}`, {}] },
-  { label: "Verify all data", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/check`, `Reading all data in ${name}`] },
+  { label: "Verify", role: "operator", order: (target) => ["POST", `${targetPath(target)}/verify`, `Checking the backups in ${target.name}`, {}] },
+  { label: "Verify all data", role: "operator", order: (target) => ["POST", `${targetPath(target)}/check`, `Reading all data in ${target.name}`] },
   changeTarget,
   ...siteActions,
   {
     label: "Prune…", role: "admin", fits: ({ append_only, damage }) => !append_only && !damage,
-    run: ({ name }) =>
+    run: (target) =>
       openDialog({
-        title: `Prune ${name}`, about: "Pruning applies the retention, and frees the space of deleted backups within two days.",
+        title: `Prune ${target.name}`, about: "Pruning applies the retention, and frees the space of deleted backups within two days.",
         fields: [{ name: "now", label: "Free the space at once", kind: "check", hint: "interrupted backups lose their progress" }],
         verb: "Prune",
         act: async (values) => {
-          await callApi("POST", `${targetPath(name)}/prune`, values);
-          return `Pruning ${name}`;
+          await callApi("POST", `${targetPath(target)}/prune`, values);
+          return `Pruning ${target.name}`;
         },
       }),
   },
   {
     label: "Give up vanished backups…", role: "admin", isDangerous: true, fits: ({ damage }) => Boolean(damage),
-    run: ({ name }) =>
+    run: (target) =>
       openDialog({
-        title: `Give up the backups that have vanished from ${name}?`,
+        title: `Give up the backups that have vanished from ${target.name}?`,
         about: "A verification of all data can then pass without them, and pruning deletes their data. If you have a copy of their files, put it back instead.",
         verb: "Give up",
-        request: () => ["DELETE", `${targetPath(name)}/vanished`],
+        request: () => ["DELETE", `${targetPath(target)}/vanished`],
       }),
   },
   {
     label: "Remove…", role: "admin", isDangerous: true,
-    run: ({ name }) =>
+    run: (target) =>
       openDialog({
-        title: `Remove backup target ${name}?`, about: "Its repository stays.",
+        title: `Remove backup target ${target.name}?`, about: "Its repository stays.",
         verb: "Remove",
-        request: () => ["DELETE", targetPath(name)],
-        done: () => `Backup target ${name} is removed`,
+        request: () => ["DELETE", targetPath(target)],
+        done: () => `Backup target ${target.name} is removed`,
       }),
   },
 ];

@@ -26,7 +26,7 @@ export const Hosts = () => <><HostTable summary={useCurrent<Summary>("/summary")
 
 const HostTable = ({ summary }: { summary?: Summary }) => (
   <Table title="Hosts" rows={all("host")} id={(host) => host.id} sort="host" empty="No hosts."
-    tools={<Creations of="host" />}
+    tools={<><Creations of="host" /><Creations of="all-hosts" /></>}
     many={(hosts) => <BulkActions of="host" them={hosts} name={(host) => host.name} />}
     act={(host) => <ActionMenu of="host" it={host} name={host.name} />}
     columns={[

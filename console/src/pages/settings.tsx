@@ -2,7 +2,7 @@
 import type { FunctionComponent } from "preact";
 import { Creations } from "../actions.js";
 import { useAnswer } from "../answer.js";
-import { callApi } from "../api.js";
+import { callApi, objectPath } from "../api.js";
 import { type Field, showError, note, openDialog } from "../dialog.js";
 import { SeverityMark, Tabs } from "../parts.js";
 import { param } from "../place.js";
@@ -41,6 +41,8 @@ const ownFields = ({ kind, recipients }: AlarmTarget): Field[] =>
     { name: "password", label: "Password", kind: "secret", isRare: true },
   ] : kind === "webhook" ? [{ name: "secret", label: "Secret", kind: "secret" }] : [];
 
+const path = (target: AlarmTarget) => objectPath("alarm-targets", target);
+
 const editTarget = (target: AlarmTarget) =>
   openDialog({
     title: `Edit target ${target.name}`, about: "An empty field keeps its present value.",
@@ -50,7 +52,7 @@ const editTarget = (target: AlarmTarget) =>
     ],
     verb: "Save",
     act: async (values) => {
-      const saved = await callApi<AlarmTarget>("PATCH", `/alarm-targets/${encodeURIComponent(target.name)}`, values);
+      const saved = await callApi<AlarmTarget>("PATCH", path(target), values, target);
       const removed = target.recipients?.filter((address) => !saved.recipients?.includes(address)).join(", ");
       return `Target ${target.name} is saved${removed ? `, and no longer sends to ${removed}` : ""}`;
     },
@@ -58,7 +60,6 @@ const editTarget = (target: AlarmTarget) =>
 
 function Targets() {
   const targets = useAnswer<{ items: AlarmTarget[] }>("/alarm-targets").is?.items ?? [];
-  const path = ({ name }: AlarmTarget) => `/alarm-targets/${encodeURIComponent(name)}`;
   const test = (target: AlarmTarget) => void callApi("POST", `${path(target)}/test`).then(() => note(`Sent a test notification to ${target.name}`), showError);
   return (
     <Table title="Notification targets" rows={targets} id={(target) => target.name} sort="name" tools={<Creations of="target" />}

@@ -68,7 +68,7 @@ function useColumns(): Column<Vm>[] {
 const menu = (vm: Vm) => <ActionMenu of="vm" it={vm} name={vm.name} />;
 
 export const Machines = () => (
-  <Table title="VMs" rows={all("vm")} id={(vm) => vm.name} sort="vm" columns={useColumns()} tools={<Creations of="vm" />}
+  <Table title="VMs" rows={all("vm")} id={(vm) => vm.name} identity={(vm) => vm.id} sort="vm" columns={useColumns()} tools={<Creations of="vm" />}
     selected={(vms) => <SelectedVms them={vms} />} act={menu} empty={may("viewer") ? "No VMs yet." : "No VM has a tag on which you have a role."} />
 );
 

@@ -1,7 +1,7 @@
 // The detail page of a VM.
 import { ActionButtons, Buttons } from "../actions.js";
 import { restart } from "../actions/vms.js";
-import { Refused, callApi } from "../api.js";
+import { Refused, callApi, objectPath, objectSegment } from "../api.js";
 import { Charts } from "../charts.js";
 import { openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
@@ -16,6 +16,8 @@ import type { Allowance, Vm, VmDisk, VmInterface } from "../types.js";
 import { startOrderFacts } from "../start-order.js";
 import { busField, modelField, pendingText, settingFacts } from "../vm-settings.js";
 
+const diskPath = ({ volume }: VmDisk) => `disks/${objectSegment(one("volume", volume) ?? { name: volume })}`;
+
 /** Button that detaches a disk or an interface once the guest releases it. */
 const Remove = ({ vm, what, path }: { vm: Vm; what: string; path: string }) =>
   mayOn("admin", vm.name) && (
@@ -23,7 +25,7 @@ const Remove = ({ vm, what, path }: { vm: Vm; what: string; path: string }) =>
       onClick={() =>
         openDialog({
           title: `Detach ${what} from ${vm.name}?`, about: "The device is detached when the guest releases it. No data is deleted.",
-          verb: "Detach", request: () => ["DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`],
+          verb: "Detach", request: () => ["DELETE", `${objectPath("vms", vm)}/${path}`],
         })
       }>
       <Icon of="close" />
@@ -31,7 +33,7 @@ const Remove = ({ vm, what, path }: { vm: Vm; what: string; path: string }) =>
   );
 
 /** Button that changes a disk's bus, or makes it the boot disk. */
-const ChangeDisk = ({ vm, it }: { vm: Vm; it: VmDisk }) =>
+const ChangeDisk = ({ vm, it, path }: { vm: Vm; it: VmDisk; path: string }) =>
   mayOn("admin", vm.name) && (
     <button class="bare" disabled={!!readOnlyReason.value} aria-label={`Change disk ${it.volume}`}
       onClick={() =>
@@ -42,7 +44,7 @@ const ChangeDisk = ({ vm, it }: { vm: Vm; it: VmDisk }) =>
             ...(vm.disks[0]?.volume === it.volume ? [] : [{ name: "boot_first", label: "Boot from this disk before the other disks", kind: "check" } as const]),
           ],
           verb: "Change",
-          act: async (values) => void (await callApi("PATCH", `/vms/${encodeURIComponent(vm.name)}/disks/${encodeURIComponent(it.volume)}`, values)),
+          act: async (values) => void (await callApi("PATCH", `${objectPath("vms", vm)}/${path}`, values, vm)),
         })
       }>
       <Icon of="settings" />
@@ -70,7 +72,7 @@ const ChangeInterface = ({ vm, it }: { vm: Vm; it: VmInterface }) =>
             const rate = Math.round(Number(text ?? 0) * 1e6);
             if (!Number.isSafeInteger(rate) || rate < 0) throw new Refused(0, "Rate limit: enter a number, like 100", "", "rate");
             const deny = ALLOWANCES.map(([name]) => name).filter((name) => !(allow as Allowance[]).includes(name));
-            await callApi("PATCH", `/vms/${encodeURIComponent(vm.name)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, model, rate, allow, deny, down });
+            await callApi("PATCH", `${objectPath("vms", vm)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, model, rate, allow, deny, down }, vm);
           },
         })
       }>
@@ -108,7 +110,7 @@ export function Machine({ name }: { name: string }) {
       <div class="beside">
         <Section title="Disks" tools={<Buttons of="vm" it={vm} part="disks" />}>
           <Table rows={vm.disks} id={(disk) => disk.volume} empty="No disks."
-            act={(disk) => <><ChangeDisk vm={vm} it={disk} /><Remove vm={vm} what={`disk ${disk.volume}`} path={`disks/${encodeURIComponent(disk.volume)}`} /></>}
+            act={(disk) => <><ChangeDisk vm={vm} it={disk} path={diskPath(disk)} /><Remove vm={vm} what={`disk ${disk.volume}`} path={diskPath(disk)} /></>}
             columns={[
               { title: "Volume", by: (disk) => disk.volume, show: (disk) => <a href={`/volumes/${disk.volume}`}>{disk.volume}</a> },
               { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => <State of={disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown")}>{disk.deleting ? "detaching, then deleted" : disk.detaching ? "detaching" : undefined}</State> },
@@ -126,8 +128,8 @@ export function Machine({ name }: { name: string }) {
             ]} />
         </Section>
       </div>
-      <Snapshots of={{ type: "vm", name }} volumes={vm.disks.map((disk) => disk.volume)} tools={<Buttons of="vm" it={vm} part="snapshots" />} />
-      <BackupSummary of={{ type: "vm", name }} tools={<Buttons of="vm" it={vm} part="backups" />} />
+      <Snapshots of={{ type: "vm", name, id: vm.id }} volumes={vm.disks.map((disk) => disk.volume)} tools={<Buttons of="vm" it={vm} part="snapshots" />} />
+      <BackupSummary of={{ type: "vm", name, id: vm.id }} tools={<Buttons of="vm" it={vm} part="backups" />} />
       <Charts of={`vm:${vm.name}`} />
       <History type="vm" id={vm.name} again={`${vm.state} ${vm.host}`} />
     </>

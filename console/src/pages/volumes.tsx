@@ -70,8 +70,8 @@ function Details({ volume }: { volume: Objects["volume"] }) {
             ]} />
         </Section>
       )}
-      <Snapshots of={{ type: "volume", name }} volumes={[name]} tools={<Buttons of="volume" it={volume} part="snapshots" />} />
-      <BackupSummary of={{ type: "volume", name }} tools={<Buttons of="volume" it={volume} part="backups" />} />
+      <Snapshots of={{ type: "volume", name, id: volume.id }} volumes={[name]} tools={<Buttons of="volume" it={volume} part="snapshots" />} />
+      <BackupSummary of={{ type: "volume", name, id: volume.id }} tools={<Buttons of="volume" it={volume} part="backups" />} />
       <Section title="Segments">
         <Table rows={segments} id={(segment) => segment.index} empty="Loading…"
           columns={[
