@@ -22,7 +22,7 @@ export interface Identified {
 }
 
 /** Returns the text by which the API finds exactly this object. */
-export const identity = ({ id, name }: Identified) => (id ? `id:${id}` : name);
+export const identity = ({ id, name }: Identified) => (id == null ? name : `id:${id}`);
 
 /** Returns the path segment of an object. The name follows a bar for the dialog's warnings, and is not sent. */
 export const objectSegment = (it: Identified) => `${encodeURIComponent(identity(it)).replace("%3A", ":")}|${encodeURIComponent(it.name)}`;

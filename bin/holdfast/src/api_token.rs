@@ -67,7 +67,7 @@ Events record the token's name as the user who acted.")]
   holdfast api-token show graphs")]
     Show {
         /// Token name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Revoke a token and its join tokens, and show what else was created with it

@@ -118,7 +118,7 @@ Retention never deletes these backups; `holdfast backup rm` does.")]
 #[derive(Args)]
 pub struct TargetOption {
     /// Backup target, from `holdfast backup target ls`; needed only if there are several
-    #[arg(long, value_parser = value::name)]
+    #[arg(long, value_parser = value::object)]
     target: Option<String>,
 }
 

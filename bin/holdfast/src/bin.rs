@@ -98,8 +98,16 @@ impl Bin {
             }
 
             Bin::Rm { entry } => {
-                let entry = &entry;
-                let done = context.ask(&DELETE_FROM_BIN, entry)?;
+                // Another entry may get the name while the question is open. The host explains any other count.
+                let all = context.all_pages(&BIN, ())?;
+                let chosen = match Vec::from_iter(
+                    all.iter().filter(|it| it.name == entry || it.id.to_string() == entry),
+                )[..]
+                {
+                    [only] => only.id.to_string(),
+                    _ => entry.clone(),
+                };
+                let done = context.about(&entry, "").ask(&DELETE_FROM_BIN, chosen)?;
                 output::done(
                     context.json(),
                     &done,

@@ -8,6 +8,7 @@ use clap::Args;
 use holdfast_api::cluster::ObjectType;
 use holdfast_api::endpoint::{Empty, Endpoint, PathParams};
 use holdfast_api::list::{List, ListQuery};
+use holdfast_api::pins::Pins;
 use holdfast_api::{ApiError, Client, ErrorKind};
 use holdfast_control::config::{Config, DataDir};
 use holdfast_grammar::{DEFAULT_DIR, DIR_VARIABLE};
@@ -53,6 +54,7 @@ pub struct Global {
 pub struct Context {
     pub flags: Flags,
     asker: Asker,
+    pins: Pins,
     global: Rc<Global>,
     is_dry_run: bool,
 }
@@ -60,7 +62,7 @@ pub struct Context {
 impl Context {
     pub fn new(global: Global, flags: Flags) -> Self {
         let asker = Asker { yes: global.yes, json: global.json, ..Asker::default() };
-        Self { flags, asker, global: global.into(), is_dry_run: false }
+        Self { flags, asker, pins: Pins::default(), global: global.into(), is_dry_run: false }
     }
 
     /// Returns a context whose changes are only validated, if `is_dry_run` is true.
@@ -104,6 +106,7 @@ impl Context {
         let show = |text: &str| _ = writeln!(stderr(), "Still working: {}.", crate::output::printable(text));
         let asker = self.asker.clone();
         let client = self.select_host()?.with_questions(Arc::new(move |question| asker.ask(question)));
+        let client = client.with_pins(self.pins.clone());
         let client = if self.json() { client } else { client.with_progress(show) };
         Ok(if self.is_dry_run { client.dry_run() } else { client })
     }
@@ -182,7 +185,7 @@ impl Context {
         self.block_on(async { Ok(self.client()?.query(endpoint, path, query).await?) })
     }
 
-    /// Returns the item of a list whose `key` is `name`.
+    /// Returns the item of a list whose `key` is `name`. Later requests for that name reach the same object.
     pub fn find<A: DeserializeOwned>(
         &self,
         list: &Endpoint<(), ListQuery, Empty, List<A>>,
@@ -190,6 +193,11 @@ impl Context {
         name: &str,
         key: fn(&A) -> String,
     ) -> Result<A, Failure> {
+        if let Some(item) = self.block_on(async { Ok(self.client()?.item(list, name).await?) })? {
+            return Ok(item);
+        }
+
+        // Version 0.1 cannot read every kind of object singly.
         let found = self.all_pages(list, ())?.into_iter().find(|item| key(item) == name);
         found.ok_or_else(|| ApiError::not_found(what, name).into())
     }

@@ -75,7 +75,7 @@ receives the request. A URL can point to an ISO, raw or qcow2 image.")]
   holdfast image show debian-13")]
     Show {
         /// Image name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Overrule the detected kind of an image
@@ -83,7 +83,7 @@ receives the request. A URL can point to an ISO, raw or qcow2 image.")]
   holdfast image set appliance --kind disk")]
     Set {
         /// Image name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// Kind of the image; an ISO never becomes a hard disk
         #[arg(long)]
@@ -95,7 +95,7 @@ receives the request. A URL can point to an ISO, raw or qcow2 image.")]
   holdfast image rm debian --yes")]
     Rm {
         /// Image name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
 }

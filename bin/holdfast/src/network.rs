@@ -47,7 +47,7 @@ yourself and use --bridge, or use a VLAN on it.")]
   holdfast --json network show dmz | jq .missing")]
     Show {
         /// Network name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Delete an unused network and the bridges created for it
@@ -56,7 +56,7 @@ yourself and use --bridge, or use a VLAN on it.")]
   holdfast network rm dmz --yes")]
     Rm {
         /// Network name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
 }

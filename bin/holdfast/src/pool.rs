@@ -25,7 +25,7 @@ pub enum Pool {
   holdfast pool show default")]
     Show {
         /// Pool name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Create a pool, to keep one kind of disks apart
@@ -47,7 +47,7 @@ A volume with three copies needs a disk of its pool on three hosts.")]
 Delete its volumes first, also from the bin. Then evacuate and remove its disks.")]
     Rm {
         /// Pool name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Preview, pause or resume the automatic moves from fuller disks to emptier ones
@@ -83,7 +83,7 @@ refuses writes. When it is on, a guest that rewrites its whole disk, as ransomwa
 the deletion of the snapshots that would undo it.")]
     Set {
         /// Pool name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         pool: String,
         /// Delete when a disk has been short of space for this long, such as 10m
         #[arg(long, group = "action", value_name = "TIME", value_parser = seconds)]

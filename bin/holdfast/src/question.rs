@@ -2,6 +2,7 @@
 
 use crate::output::printable;
 use holdfast_api::danger::{Harm, Question};
+use holdfast_api::pins::ID_PREFIX;
 use holdfast_api::{ApiError, ErrorKind};
 use std::io::{BufRead, IsTerminal, Write, stderr, stdin};
 
@@ -55,7 +56,8 @@ impl Asker {
             };
         };
 
-        let name = self.name.as_deref().or(question.name.as_deref()).unwrap_or("yes");
+        let given = self.name.as_deref().filter(|name| !name.starts_with(ID_PREFIX));
+        let name = given.or(question.name.as_deref()).unwrap_or("yes");
         let (prompt, accepted) = match question.harm {
             Harm::Disruptive => ("Continue? [y/N]".to_owned(), vec!["y", "Y", "yes"]),
             Harm::Irreversible => (format!("Type {} to confirm:", printable(name)), vec![name]),

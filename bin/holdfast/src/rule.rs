@@ -34,7 +34,7 @@ alarm, and a migration mends the rule later. No rule ever stops a running machin
   holdfast rule show dcs")]
     Show {
         /// Rule name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Change a rule's virtual machines, hosts or strictness
@@ -49,7 +49,7 @@ alarm, and a migration mends the rule later. No rule ever stops a running machin
   holdfast rule rm dcs --yes")]
     Rm {
         /// Rule name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
 }
@@ -86,7 +86,7 @@ pub struct Add {
 #[command(group(ArgGroup::new("change").required(true).multiple(true)))]
 pub struct Set {
     /// Rule name
-    #[arg(value_parser = value::name)]
+    #[arg(value_parser = value::object)]
     name: String,
     /// Replace the virtual machines
     #[arg(long, value_name = "VMS", value_delimiter = ',', group = "change")]

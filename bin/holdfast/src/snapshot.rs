@@ -22,7 +22,7 @@ use std::time::Duration;
 #[derive(Args)]
 pub struct Take {
     /// Name of the volume or virtual machine
-    #[arg(value_parser = value::name)]
+    #[arg(value_parser = value::object)]
     name: String,
     /// Snapshot name; a title like "Before update" becomes before-update [default: the current time]
     snapshot: Option<String>,
@@ -50,7 +50,7 @@ impl Take {
 #[derive(Args)]
 pub struct List {
     /// Name of the volume or virtual machine
-    #[arg(value_parser = value::name)]
+    #[arg(value_parser = value::object)]
     name: String,
     /// Do not count the space of each snapshot, which takes a while for large volumes
     #[arg(long)]
@@ -73,7 +73,7 @@ impl List {
 #[derive(Args)]
 pub struct One {
     /// Name of the volume or virtual machine
-    #[arg(value_parser = value::name)]
+    #[arg(value_parser = value::object)]
     name: String,
     /// Snapshot name
     #[arg(value_parser = value::name)]
@@ -139,7 +139,7 @@ fn notes(snapshot: &Snapshot) -> String {
 #[derive(Args)]
 pub struct Rollback {
     /// Name of the volume or virtual machine
-    #[arg(value_parser = value::name)]
+    #[arg(value_parser = value::object)]
     name: String,
     /// The snapshot to return to
     #[arg(value_parser = value::name)]
@@ -230,8 +230,8 @@ pub struct Clone {
 /// Parses NAME or NAME@SNAPSHOT.
 pub fn origin(text: &str) -> Result<(String, Option<String>), String> {
     match text.split_once('@') {
-        Some((name, snapshot)) => Ok((value::name(name)?, Some(value::name(snapshot)?))),
-        None => Ok((value::name(text)?, None)),
+        Some((name, snapshot)) => Ok((value::object(name)?, Some(value::name(snapshot)?))),
+        None => Ok((value::object(text)?, None)),
     }
 }
 
@@ -273,7 +273,7 @@ pub fn flatten(context: &Context, name: &str) -> Result<(), Failure> {
 #[derive(Args)]
 pub struct Owner {
     /// Name of the volume or virtual machine
-    #[arg(value_parser = value::name)]
+    #[arg(value_parser = value::object)]
     name: String,
 }
 

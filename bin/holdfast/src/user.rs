@@ -47,7 +47,7 @@ pub enum User {
     #[command(after_help = "Examples:\n  holdfast user show alice")]
     Show {
         /// User name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Reset a user's password or second factor, and end their sessions
@@ -59,7 +59,7 @@ pub enum User {
 `holdfast grant` changes roles.")]
     Set {
         /// User name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// Ask for a new password
         #[arg(long, group = "change", conflicts_with = "password_file")]
@@ -75,7 +75,7 @@ pub enum User {
     #[command(after_help = "Examples:\n  holdfast user rm bob")]
     Rm {
         /// User name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Change your own password, after `holdfast login`

@@ -1,6 +1,7 @@
 //! Parsers that validate option values before any request is sent.
 
 use crate::failure::Failure;
+use holdfast_api::pins::ID_PREFIX;
 use holdfast_api::{ApiError, ErrorKind, size};
 use holdfast_control::config::{MAX_NAME, is_valid_name};
 use std::collections::BTreeMap;
@@ -27,11 +28,20 @@ pub fn name(text: &str) -> Result<String, String> {
     }
 }
 
+/// Validates the name of an existing object, or its ID in the form `id:17`.
+pub fn object(text: &str) -> Result<String, String> {
+    match text.strip_prefix(ID_PREFIX) {
+        None => name(text),
+        Some(id) if is_valid_name(id) => Ok(text.to_owned()),
+        Some(_) => Err("give the object's ID after the colon, like id:17".to_owned()),
+    }
+}
+
 /// Validates the name of a volume, which is `NAME~ID` for a deleted one whose data is still stored.
 pub fn stored_volume(text: &str) -> Result<String, String> {
     let plain =
         text.split_once('~').filter(|(_, id)| id.parse::<u64>().is_ok()).map_or(text, |(plain, _)| plain);
-    name(plain).map(|_| text.to_owned())
+    object(plain).map(|_| text.to_owned())
 }
 
 /// A name in this cluster, after the old name that it replaces.

@@ -90,7 +90,7 @@ The command fails unless all machines are imported. Repeat it to import the rest
   holdfast --json vm show web | jq -r .host_name")]
     Show {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Start a virtual machine
@@ -127,7 +127,7 @@ restart, and `holdfast vm stop` cuts the power. A machine that is stopped stays 
 The machine keeps its snapshots, backups and policies. The guest keeps its own host name.")]
     Rename {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// New name: 1 to 63 characters from a-z, 0-9 and inner hyphens
         #[arg(value_parser = value::name)]
@@ -152,7 +152,7 @@ The machine keeps its snapshots, backups and policies. The guest keeps its own h
   holdfast vm reset web")]
     Reset {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Live-migrate a running virtual machine to another host; the guest pauses only briefly
@@ -164,7 +164,7 @@ If the migration fails, the machine keeps running on its old host. `holdfast tas
 the migration. Machines that a rule keeps together with this one migrate too.")]
     Migrate {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// Destination host, by ID or name [default: the most suitable host]
         #[arg(long, value_name = "HOST")]
@@ -234,7 +234,7 @@ The clone gets new MAC addresses, a new UUID and a new cloud-init ID. If it has 
 The guest needs qemu-guest-agent. Its file systems thaw automatically when the time is over.")]
     Freeze {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// Thaw automatically after this time, at most 60s [default: $freeze_time]
         #[arg(long = "for", value_name = "TIME", value_parser = value::duration)]
@@ -245,7 +245,7 @@ The guest needs qemu-guest-agent. Its file systems thaw automatically when the t
   holdfast vm thaw db")]
     Thaw {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Make a virtual machine's screen available to a VNC viewer on this computer, until you press Ctrl-C
@@ -254,7 +254,7 @@ The guest needs qemu-guest-agent. Its file systems thaw automatically when the t
   holdfast vm screen web --port 5905")]
     Screen {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// Local port for the viewer [default: 5900, or the next free port]
         #[arg(long)]
@@ -265,7 +265,7 @@ The guest needs qemu-guest-agent. Its file systems thaw automatically when the t
   holdfast vm console web")]
     Console {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Delete a virtual machine and its disks
@@ -276,7 +276,7 @@ The guest needs qemu-guest-agent. Its file systems thaw automatically when the t
 Volumes that existed before they were attached to the virtual machine are kept.")]
     Rm {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// Delete the virtual machine even if it is running, its disks have other clients, or a host does not
         /// answer
@@ -363,8 +363,7 @@ impl Vm {
 
 /// Deletes a VM. Names the volumes that are deleted with it, and those that are kept.
 fn remove(context: &Context, name: &str, request: vms::DeleteVm) -> Result<(), Failure> {
-    let asked = name.to_owned();
-    let disks = context.ask(&VM, &asked)?.disks;
+    let vms::Vm { name, disks, .. } = context.ask(&VM, name)?;
     let volumes = |heading: &str, kept: bool| {
         let names: Vec<&str> =
             disks.iter().filter(|d| d.outlives_vm == kept).map(|d| d.volume.as_str()).collect();
@@ -373,8 +372,7 @@ fn remove(context: &Context, name: &str, request: vms::DeleteVm) -> Result<(), F
     let doomed = volumes("Volumes to delete with all their data", false);
     let kept = volumes("Volumes kept", true);
     let what = format!("This deletes virtual machine {name}.{doomed}{kept}");
-    let asked = name.to_owned();
-    let done = context.about(name, &what).query(&DELETE_VM, &asked, &request)?;
+    let done = context.about(&name, &what).query(&DELETE_VM, &name, &request)?;
     let deleted = volumes("Volumes deleted", false);
     let undo = crate::bin::deleted_text(&done);
     output::done(context.json(), &done, &format!("Virtual machine {name} is deleted.{undo}{deleted}{kept}"))

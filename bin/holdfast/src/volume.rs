@@ -59,7 +59,7 @@ pub enum Volume {
   holdfast volume resize demo --size 8G")]
     Resize {
         /// Volume name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// New size of the volume; a volume can only grow
         #[arg(long, value_parser = value::volume_size)]
@@ -104,7 +104,7 @@ that the clone already has keep reading the origin until they are deleted. While
 is away, the clone keeps its origin, and the command fails.")]
     Flatten {
         /// Name of the clone
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Read all copies of a volume from disk and compare them; the volume may be in use
@@ -187,7 +187,7 @@ Use this when the cluster that shared the volume is stopped or gone. A member th
 can write again afterwards, so turn that member off first. `holdfast volume show` lists the keys.")]
     Unreserve {
         /// Volume name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Delete a volume and its snapshots; its clones stay

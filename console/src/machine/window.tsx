@@ -37,7 +37,7 @@ function Window({ name, which, askForLogin }: { name: string; which: string; ask
       } catch (error) {
         const { status, message } = error as Refused;
         if (status === 401) askForLogin(wasOpen);
-        return status === 404 && vm.current.id ? `${vm.current.name} is deleted` : message;
+        return status === 404 && param("id") ? `${vm.current.name} is deleted` : message;
       }
     };
     const retry = (found: Vm | string) => {

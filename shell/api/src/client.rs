@@ -7,6 +7,7 @@ use crate::danger::{Danger, Question, Risk};
 use crate::endpoint::{Empty, Endpoint, PathParams, Verb};
 use crate::error::{ApiError, ErrorKind};
 use crate::list::{self, List, ListQuery};
+use crate::pins::{Pin, Pins};
 use crate::token::{AdminToken, TokenError, personal_parts};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -21,7 +22,7 @@ use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -51,6 +52,7 @@ pub struct Client {
     is_dry_run: bool,
     show_progress: fn(&str),
     confirm: Option<Confirm>,
+    pub(crate) pins: Option<Pins>,
 }
 
 /// A function that fails unless a dangerous request may be sent.
@@ -71,16 +73,22 @@ struct Encoded {
     body: Vec<u8>,
 }
 
+/// A successful response.
+pub(crate) struct Answer {
+    pub(crate) body: Bytes,
+    pub(crate) has_etag: bool,
+}
+
 impl Encoded {
-    fn new<P: PathParams, Q: Serialize, B: Serialize, A>(
+    fn new<P, Q: Serialize, B: Serialize, A>(
         endpoint: &Endpoint<P, Q, B, A>,
-        path: &P,
+        path: &[Pin],
         query: &Q,
         body: &B,
     ) -> Result<Self, ApiError> {
         Ok(Self {
             verb: endpoint.verb,
-            path: path_text(endpoint.path, path),
+            path: path_text(endpoint.path, path.iter().map(|pin| pin.sent.clone())),
             query: serde_urlencoded::to_string(query).map_err(internal)?,
             body: serde_json::to_vec(body).map_err(internal)?,
         })
@@ -93,7 +101,7 @@ fn internal(error: impl ToString) -> ApiError {
 
 impl Client {
     fn to(to: Target) -> Self {
-        Self { to, is_dry_run: false, show_progress: |_| {}, confirm: None }
+        Self { to, is_dry_run: false, show_progress: |_| {}, confirm: None, pins: None }
     }
     /// Creates a client that connects to the Unix socket at `path`.
     pub fn unix(path: &Path) -> Self {
@@ -129,6 +137,11 @@ impl Client {
     /// Makes the client ask `confirm` before each dangerous request.
     pub fn with_questions(self, confirm: Confirm) -> Self {
         Self { confirm: Some(confirm), ..self }
+    }
+
+    /// Makes the client address each object by its ID, once it has seen the object.
+    pub fn with_pins(self, pins: Pins) -> Self {
+        Self { pins: Some(pins), ..self }
     }
 
     /// Calls an endpoint that takes neither a query nor a body.
@@ -174,14 +187,20 @@ impl Client {
         query: &Q,
         body: &B,
     ) -> Result<A, ApiError> {
-        let (request, risk) = Self::assess(endpoint, &path.into(), query, body)?;
-        let bytes = self.confirm_and_exchange(request, risk).await?;
-        serde_json::from_slice(&bytes).map_err(|e| not_understood(&e))
+        let texts = path.into().parts();
+        let is_plain_read =
+            endpoint.verb == Verb::Get && serde_urlencoded::to_string(query).is_ok_and(|it| it.is_empty());
+        if is_plain_read && let Some(answer) = self.read_own(endpoint.path, &texts).await {
+            return parse(&answer?);
+        }
+
+        let (request, risk) = Self::assess(endpoint, &self.pin(endpoint.path, texts).await?, query, body)?;
+        parse(&self.confirm_and_exchange(request, risk).await?)
     }
 
-    fn assess<P: PathParams, Q: Serialize, B: Serialize, A>(
+    fn assess<P, Q: Serialize, B: Serialize, A>(
         endpoint: &Endpoint<P, Q, B, A>,
-        path: &P,
+        path: &[Pin],
         query: &Q,
         body: &B,
     ) -> Result<(Encoded, Risk), ApiError> {
@@ -189,7 +208,7 @@ impl Client {
         let risk = Risk {
             dangers: endpoint.dangers.unwrap_or_default(),
             template: endpoint.path,
-            names: path.parts(),
+            names: path.iter().map(|pin| pin.shown.clone()).collect(),
             query: request.query.clone(),
             body: serde_json::from_slice(&request.body).map_err(internal)?,
         };
@@ -197,14 +216,15 @@ impl Client {
     }
 
     /// Asks the question of a request that needs a long preparation, and returns a client that asks no more.
-    /// The endpoint must not be one that reports `losses`.
+    /// The endpoint must not be one that reports `losses`. An earlier request must have pinned the object.
     pub fn confirm_ahead<P: PathParams, B: Serialize, A>(
         self,
         endpoint: &Endpoint<P, Empty, B, A>,
         path: impl Into<P>,
         body: &B,
     ) -> Result<Self, ApiError> {
-        let (_, risk) = Self::assess(endpoint, &path.into(), &Empty {}, body)?;
+        let path = self.pinned(endpoint.path, path.into().parts());
+        let (_, risk) = Self::assess(endpoint, &path, &Empty {}, body)?;
         if let Some((confirm, question)) = self.confirm.as_ref().zip(risk.question(&[])) {
             confirm(&question)?;
         }
@@ -214,15 +234,13 @@ impl Client {
     /// Asks the question of a dangerous request, and sends the request. The answer lists the accepted `losses`.
     async fn confirm_and_exchange(&self, request: Encoded, risk: Risk) -> Result<Bytes, ApiError> {
         let Some(confirm) = self.confirm.as_ref().filter(|_| !self.is_dry_run) else {
-            return self.exchange(request).await;
-        };
-        let parse = |bytes: Bytes| {
-            serde_json::from_slice::<serde_json::Map<String, Value>>(&bytes).map_err(|e| not_understood(&e))
+            return Ok(self.exchange(request).await?.body);
         };
 
         let mut losses: Vec<String> = Vec::new();
         if risk.dangers.contains(&Danger::LOSSES) {
-            let mut plan = parse(self.clone().dry_run().exchange(request.clone()).await?)?;
+            let mut plan: Map<String, Value> =
+                parse(&self.clone().dry_run().exchange(request.clone()).await?.body)?;
             losses = serde_json::from_value(plan.remove("losses").unwrap_or_default())
                 .map_err(|e| not_understood(&e))?;
         }
@@ -230,17 +248,21 @@ impl Client {
             confirm(&question)?;
         }
 
-        let answer = self.exchange(request).await?;
+        let answer = self.exchange(request).await?.body;
         if losses.is_empty() {
             return Ok(answer);
         }
 
-        let mut answer = parse(answer)?;
+        let mut answer: Map<String, Value> = parse(&answer)?;
         answer.insert("losses".into(), losses.into());
         Ok(Value::Object(answer).to_string().into())
     }
 
-    async fn exchange(&self, request: Encoded) -> Result<Bytes, ApiError> {
+    pub(crate) async fn get(&self, path: String) -> Result<Answer, ApiError> {
+        self.exchange(Encoded { verb: Verb::Get, path, query: String::new(), body: Vec::new() }).await
+    }
+
+    async fn exchange(&self, request: Encoded) -> Result<Answer, ApiError> {
         loop {
             match self.exchange_once(request.clone()).await {
                 Err(error) if error.kind == ErrorKind::Unfinished => (self.show_progress)(&error.message),
@@ -249,10 +271,11 @@ impl Client {
         }
     }
 
-    async fn exchange_once(&self, request: Encoded) -> Result<Bytes, ApiError> {
+    async fn exchange_once(&self, request: Encoded) -> Result<Answer, ApiError> {
         let answer = async {
             let (response, _connection) = self.request(request, None).await?;
-            collect(response.into_body()).await
+            let has_etag = response.headers().contains_key(header::ETAG);
+            Ok(Answer { body: collect(response.into_body()).await?, has_etag })
         };
         timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| {
             ApiError::new(ErrorKind::Unknown, format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))
@@ -267,8 +290,9 @@ impl Client {
         path: impl Into<P>,
         query: &Q,
     ) -> Result<BoxStream<'static, Result<A, ApiError>>, ApiError> {
+        let path = self.pin(endpoint.path, path.into().parts()).await?;
         let (response, connection) =
-            self.request(Encoded::new(endpoint, &path.into(), query, &Empty {})?, None).await?;
+            self.request(Encoded::new(endpoint, &path, query, &Empty {})?, None).await?;
         let state = (response.into_body(), Vec::new(), connection);
         let stream = stream::unfold(Some(state), |state| async move {
             let (mut body, mut buffer, connection) = state?;
@@ -293,10 +317,11 @@ impl Client {
         content: BoxStream<'static, Vec<u8>>,
     ) -> Result<A, ApiError> {
         let frames = content.map(|piece| Ok(Frame::data(Bytes::from(piece))));
-        let request = Encoded::new(endpoint, &path.into(), query, &Empty {})?;
+        let path = self.pin(endpoint.path, path.into().parts()).await?;
+        let request = Encoded::new(endpoint, &path, query, &Empty {})?;
         let (response, _connection) =
             self.request(request, Some(StreamBody::new(frames).boxed_unsync())).await?;
-        serde_json::from_slice(&collect(response.into_body()).await?).map_err(|e| not_understood(&e))
+        parse(&collect(response.into_body()).await?)
     }
 
     /// Sends a request and returns the response with its body unread. An error response becomes an
@@ -481,14 +506,18 @@ fn lost(error: &dyn std::error::Error) -> ApiError {
         .hint("the request may still take effect: check before you retry")
 }
 
+pub(crate) fn parse<A: DeserializeOwned>(bytes: &[u8]) -> Result<A, ApiError> {
+    serde_json::from_slice(bytes).map_err(|e| not_understood(&e))
+}
+
 fn not_understood(error: &serde_json::Error) -> ApiError {
     ApiError::new(ErrorKind::Internal, format!("cannot parse the host's response: {error}"))
         .hint("check that the command and the daemon have the same version")
 }
 
 /// Substitutes the parameters into an endpoint's path template.
-pub(crate) fn path_text(path: &str, names: &impl PathParams) -> String {
-    let mut names = names.parts().into_iter();
+pub(crate) fn path_text(path: &str, names: impl IntoIterator<Item = String>) -> String {
+    let mut names = names.into_iter();
     let part = |part: &str| match part.starts_with('{') {
         true => escape(&names.next().unwrap_or_default()),
         false => part.to_owned(),

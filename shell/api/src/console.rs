@@ -27,6 +27,7 @@ impl Client {
         endpoint: &Endpoint<P, Empty, Empty, Empty>,
         path: impl Into<P>,
     ) -> Result<Console, ApiError> {
+        let pins = self.pin(endpoint.path, path.into().parts()).await?;
         let stream = self.connect().await?;
         let failed = |e: tungstenite::Error| match e {
             // The server rejected the WebSocket upgrade. Parse the API error from the response body.
@@ -41,9 +42,10 @@ impl Client {
             }
             error => ApiError::new(ErrorKind::Unreachable, format!("cannot open the console: {error}")),
         };
-        let mut request = format!("ws://holdfast{}", path_text(endpoint.path, &path.into()))
-            .into_client_request()
-            .map_err(failed)?;
+        let mut request =
+            format!("ws://holdfast{}", path_text(endpoint.path, pins.into_iter().map(|pin| pin.sent)))
+                .into_client_request()
+                .map_err(failed)?;
         request.headers_mut().extend(self.authorization());
         let (socket, _) = client_async(request, stream).await.map_err(failed)?;
         let (near, far) = tokio::io::duplex(CHUNK_BYTES);

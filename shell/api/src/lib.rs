@@ -42,6 +42,7 @@ pub mod maintenance;
 pub mod network_check;
 pub mod networks;
 pub mod paths;
+pub mod pins;
 pub mod placement;
 pub mod pools;
 pub mod rebalancing;

@@ -3,9 +3,11 @@
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::command::json;
-use holdfast_tests::process::binary;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::process::{ChildGuard, binary};
+use holdfast_tests::wait::{LIMIT, wait_for};
 use holdfast_tests::{output_of, until};
+use std::io::Write;
+use std::process::{Command, Stdio};
 
 /// Runs a command that must fail with a one-line error, and returns that error.
 fn refused(arguments: &[&str]) -> String {
@@ -191,6 +193,52 @@ fn every_command_answers_as_json_and_every_host_answers_for_the_cluster() {
     assert_eq!(cluster.json(follower, &["volume", "show", "second"])["size"], 128 << 20);
     cluster.json(follower, &["volume", "rm", "second", "--yes"]);
     assert!(cluster.try_json(follower, &["volume", "show", "second"]).is_none());
+}
+
+/// Runs a command on a terminal, and types `name` after the commands `meanwhile` have run during its question. Returns true if it succeeds.
+fn confirm_after(cluster: &Cluster, command: &str, name: &str, meanwhile: &[&str]) -> bool {
+    let line = format!("exec {} --dir {} {command}", binary().display(), cluster.dir(1).display());
+    let screen = tempfile::NamedTempFile::new().unwrap();
+    let mut script = Command::new("script");
+    script.args(["-qefc", &line]).arg(screen.path()).stdin(Stdio::piped()).stdout(Stdio::null());
+    let mut terminal = ChildGuard(script.spawn().unwrap());
+
+    let shown = || std::fs::read_to_string(screen.path()).unwrap_or_default();
+    until("the command asks", LIMIT, || shown().contains(&format!("Type {name} to confirm")));
+    meanwhile.iter().for_each(|other| _ = cluster.run(1, other));
+    writeln!(terminal.0.stdin.as_ref().unwrap(), "{name}").unwrap();
+    wait_for("the command ends", LIMIT, || terminal.0.try_wait().unwrap()).success()
+}
+
+#[test]
+fn an_answer_applies_to_the_object_that_had_the_name_when_the_command_asked() {
+    let cluster = Cluster::start(1);
+    for name in ["erp", "restored"] {
+        cluster.run(1, &format!("vm create {name} --disk 1M --memory 128M"));
+    }
+    let restored = cluster.vm("restored")["id"].clone();
+    assert!(confirm_after(
+        &cluster,
+        "vm rm erp --now",
+        "erp",
+        &["vm rename erp old", "vm rename restored erp"]
+    ));
+    let vms = cluster.json(1, &["vm", "ls"]);
+    assert!(vms[0]["id"] == restored && vms[1].is_null(), "{vms}");
+
+    // These commands read nothing by themselves before they ask.
+    let create = "volume create data --size 1M";
+    cluster.run(1, create);
+    assert!(!confirm_after(&cluster, "volume rm data --now", "data", &["volume rm data", create]));
+    assert!(!confirm_after(&cluster, "bin rm data", "data", &["bin rm data --yes", "volume rm data"]));
+    cluster.run(1, "bin restore data");
+
+    // An ID stands for a name, also among several. The question still asks for the name.
+    cluster.run(1, "vm create web --disk 1M --memory 128M");
+    assert_eq!(cluster.json(1, &["vm", "stop", &format!("id:{restored}"), "web"])[0]["name"], "erp");
+    let id = cluster.json(1, &["pool", "show", "default"])["id"].clone();
+    assert_eq!(cluster.json(1, &["pool", "show", &format!("id:{id}")])["name"], "default");
+    assert!(confirm_after(&cluster, &format!("vm rm id:{restored} --now"), "erp", &[]));
 }
 
 #[test]

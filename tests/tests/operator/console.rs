@@ -355,11 +355,82 @@ fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
     browser.wait_text(&["Ask Ada", "www"]);
     assert_eq!(cluster.vm("www")["tags"], serde_json::json!(["prod", "shop"]));
 
+    refuse_outdated_form(&mut browser, &cluster);
+    delete_vm_whose_name_has_moved(&mut browser, &cluster);
+
+    browser.open(&format!("https://{}:7402/settings?tab=joins", cluster.address(1)));
+    browser.wait_text(&["Add host"]);
+    assert_eq!(browser.evaluate("document.querySelectorAll('main .tools button').length"), 1);
+
     browser.open(&format!("https://{}:7402/hosts/1", cluster.address(1)));
     click(&mut browser, "header.page", "Rename…");
     submit(&mut browser, "field('name').value = 'kvm7'", "Rename");
     browser.wait_text(&["kvm7", concat!("Holdfast ", env!("CARGO_PKG_VERSION"))]);
     assert_same_origin(&browser, &cluster, 1);
+}
+
+/// A colleague changes the note of `www` while the form for it is open.
+fn refuse_outdated_form(browser: &mut Browser, cluster: &Cluster) {
+    click(browser, "header.page", "Tags and note…");
+    enter(browser, "dialog [name=note]", "mine");
+    cluster.run(1, "vm set www --note theirs");
+    click(browser, "dialog[open]", "Save");
+    browser.wait_text(&["www has changed since you opened this form"]);
+    assert_eq!(cluster.vm("www")["note"], "theirs");
+    click(browser, "dialog[open]", "Cancel");
+}
+
+/// A colleague gives the name `www` to the VM `erp` while the dialog that deletes `www` permanently is open. The window of
+/// the screen of `erp` must then follow that VM to its new name.
+fn delete_vm_whose_name_has_moved(browser: &mut Browser, cluster: &Cluster) {
+    let kept = cluster.vm("erp")["id"].clone();
+    click(browser, "header.page", "Delete…");
+    browser.wait_text(&["Delete permanently"]);
+    browser.evaluate("document.querySelector('dialog [name=now]').click()");
+    browser.wait_text(&["Type www to confirm"]);
+    enter(browser, "#typed", "www");
+
+    cluster.run(1, "vm rename www old");
+    cluster.run(1, "vm rename erp www");
+    browser.wait_text(&["setup-1"]);
+    click(browser, "dialog[open]", "Delete");
+    browser.wait_text(&["is deleted permanently"]);
+    let vms = cluster.json(1, &["vm", "ls"]);
+    assert!(vms[0]["id"] == kept && vms[1].is_null(), "{vms}");
+
+    browser.open(&format!("https://{}:7402/vms/www/screen", cluster.address(1)));
+    browser.wait_text(&["www is stopped"]);
+    cluster.run(1, "vm rename www erp");
+    browser.wait_text(&["erp is stopped"]);
+    check_keyboard_layouts(browser);
+}
+
+/// Checks the keys for some characters that layouts place differently, and the form of the open screen.
+fn check_keyboard_layouts(browser: &mut Browser) {
+    for (layout, text, keys) in [
+        ("English (US)", "y@", "KeyY ShiftLeft+Digit2"),
+        ("English (UK)", "@#|", "ShiftLeft+Quote Backslash ShiftLeft+IntlBackslash"),
+        ("German", "yZ@^é", "KeyZ ShiftLeft+KeyY AltRight+KeyQ Backquote Space Equal KeyE"),
+        ("French (Linux)", "a1~ê", "KeyQ ShiftLeft+Digit1 ShiftLeft+Backquote BracketLeft KeyE"),
+        ("French (Windows)", "@~", "AltRight+Digit0 AltRight+Digit2 Space"),
+        ("Spanish (Linux)", "ñ[Ü", "Semicolon AltRight+BracketLeft ShiftLeft+Quote ShiftLeft+KeyU"),
+        ("Swiss German", "ü|~", "BracketLeft AltRight+Digit7 AltRight+Equal Space"),
+    ] {
+        let script = format!(
+            "import(new URL('machine/keyboard.js', document.querySelector('script[src]').src)).then((it) =>
+                it.strokesFor({text:?}, {layout:?}).map(({{ key, held }}) => (held ? `${{held[1]}}+` : '') + key[1]).join(' '))"
+        );
+        assert_eq!(browser.evaluate(&script), keys, "{layout}");
+    }
+
+    click(browser, "header", "Type text…");
+    enter(browser, "[name=layout]", "German");
+    browser.evaluate("document.body.replaceChildren(), location.reload()");
+    browser.wait_text(&["erp is stopped"]);
+    click(browser, "header", "Type text…");
+    enter(browser, "[name=text]", "añb");
+    click(browser, "form", "Type it");
+    browser.wait_text(&["The layout German cannot type “ñ”"]);
 }
 
 /// Fills in the open dialog with `script`, in which `field(name)` finds an input, and clicks the button `verb`.
@@ -424,14 +495,16 @@ fn change_hardware(browser: &mut Browser, cluster: &Cluster) {
         "Change",
     );
 
-    for (device, script) in
-        [("disk web", "field('bus').value = 'sata'"), ("interface", "field('model').value = 'e1000e'")]
-    {
+    // The page must show each change before the next form opens, or that form is outdated.
+    browser.wait_text(&["CD-ROM, then disk"]);
+
+    for (device, field, value) in [("disk web", "bus", "sata"), ("interface", "model", "e1000e")] {
         let button = format!("document.querySelector('button[aria-label^=\"Change {device}\"]:enabled')");
         until("the button is clicked", LIMIT, || {
             browser.evaluate(&format!("{button}?.click(), !!{button}")) == true
         });
-        submit(browser, script, "Change");
+        submit(browser, &format!("field('{field}').value = '{value}'"), "Change");
+        browser.wait_text(&[value]);
     }
 
     let vm = cluster.json(1, &["vm", "show", "web"]);

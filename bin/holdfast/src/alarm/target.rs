@@ -38,7 +38,7 @@ command line, and sudo logs it.")]
   holdfast alarm target show night")]
     Show {
         /// Target name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Change a notification target; the settings that are not given stay
@@ -52,7 +52,7 @@ command line, and sudo logs it.")]
   holdfast alarm target rm night")]
     Rm {
         /// Target name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Send a test notification
@@ -69,7 +69,7 @@ command line, and sudo logs it.")]
 #[derive(Args)]
 struct Settings {
     /// Target name: 1 to 63 characters from a-z, 0-9 and inner hyphens
-    #[arg(value_parser = value::name)]
+    #[arg(value_parser = value::object)]
     name: String,
     /// Mail: the sender's address
     #[arg(long, value_name = "ADDRESS")]

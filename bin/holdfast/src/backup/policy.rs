@@ -33,7 +33,7 @@ pub enum Policy {
   holdfast backup policy show nightly")]
     Show {
         /// Policy name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Change a policy; the settings that are not given stay
@@ -56,7 +56,7 @@ A list replaces the old one, and an empty list clears it. The number 0 ends a ru
   holdfast backup policy rm offsite")]
     Rm {
         /// Policy name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         #[command(flatten)]
         consent: Consent,
@@ -67,7 +67,7 @@ A list replaces the old one, and an empty list clears it. The number 0 ends a ru
 #[derive(Args)]
 pub struct Settings {
     /// Policy name
-    #[arg(value_parser = value::name)]
+    #[arg(value_parser = value::object)]
     name: String,
     /// Cover all virtual machines, including future ones
     #[arg(long)]
@@ -232,7 +232,8 @@ impl Policy {
                 let consent = settings.consent;
                 let old = find(context, &settings.name)?;
                 let before = coverage(&old);
-                let new = edits.applied_to(settings.applied_to(old))?;
+                let new =
+                    edits.applied_to(Settings { name: old.name.clone(), ..settings }.applied_to(old))?;
 
                 let earlier = if coverage(&new) == before {
                     String::new()

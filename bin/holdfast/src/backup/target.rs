@@ -48,7 +48,7 @@ Nothing is changed unless the new settings open the same repository. Running job
   holdfast backup target show default")]
     Show {
         /// Target name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Show the password of a new target, or confirm that it is stored outside the cluster
@@ -57,7 +57,7 @@ Nothing is changed unless the new settings open the same repository. Running job
   holdfast backup target password default --stored")]
     Password {
         /// Target name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// Confirm that the password is stored elsewhere; its alarm ends, and it is never shown again
         #[arg(long)]
@@ -68,7 +68,7 @@ Nothing is changed unless the new settings open the same repository. Running job
   holdfast backup target rm old")]
     Rm {
         /// Target name
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         #[command(flatten)]
         consent: Consent,
@@ -103,7 +103,7 @@ pub struct Add {
 #[derive(Args)]
 pub struct Set {
     /// Target name
-    #[arg(value_parser = value::name)]
+    #[arg(value_parser = value::object)]
     name: String,
     /// Another location of the same repository; give its credentials too
     #[arg(long)]

@@ -20,7 +20,7 @@ use holdfast_settings::{Allowance, Rate};
 #[derive(Args)]
 pub struct Set {
     /// Name of the virtual machine
-    #[arg(value_parser = value::name)]
+    #[arg(value_parser = value::object)]
     name: String,
     #[command(flatten)]
     settings: SettingFlags,
@@ -146,7 +146,7 @@ pub enum Disk {
 If the volume does not exist, it is created with the given --size.")]
     Add {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// Volume to attach [default: a new volume named after the virtual machine]
         #[arg(long, value_parser = value::name)]
@@ -173,7 +173,7 @@ If the volume does not exist, it is created with the given --size.")]
   holdfast vm disk ls web")]
     Ls {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Show one disk
@@ -181,7 +181,7 @@ If the volume does not exist, it is created with the given --size.")]
   holdfast vm disk show web web-2")]
     Show {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// Volume that backs the disk
         volume: String,
@@ -192,7 +192,7 @@ If the volume does not exist, it is created with the given --size.")]
   holdfast vm disk set web web-2 --boot-first")]
     Set {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// Volume that backs the disk
         #[arg(value_parser = value::name)]
@@ -213,7 +213,7 @@ Unmount the disk in the guest first. The volume is kept unless you pass --delete
 An admin on a tag must pass it, and cannot restore the volume from the bin.")]
     Rm {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// Volume that backs the disk
         #[arg(value_parser = value::name)]
@@ -268,7 +268,7 @@ pub enum Interface {
   holdfast vm interface add web dmz --mac 52:54:00:12:34:56")]
     Add {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// A network from `holdfast network ls`, or `user` for the built-in NAT network
         #[arg(value_parser = value::name)]
@@ -285,7 +285,7 @@ pub enum Interface {
   holdfast vm interface ls web")]
     Ls {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
     },
     /// Show one network interface
@@ -293,7 +293,7 @@ pub enum Interface {
   holdfast vm interface show web 52:54:00:12:34:56")]
     Show {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// MAC address of the interface
         mac: String,
@@ -308,7 +308,7 @@ pub enum Interface {
 A guest may send VLAN tags only on a network that was added with --trunk.")]
     Set {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// MAC address of the interface, as shown by `holdfast vm show`
         mac: String,
@@ -320,7 +320,7 @@ A guest may send VLAN tags only on a network that was added with --trunk.")]
   holdfast vm interface rm web 52:54:00:12:34:56")]
     Rm {
         /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
+        #[arg(value_parser = value::object)]
         name: String,
         /// MAC address of the interface, as shown by `holdfast vm show`
         mac: String,

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 #[derive(Args)]
 pub struct Selection {
     /// Names of the virtual machines
-    #[arg(value_name = "NAME", value_parser = value::name, required_unless_present = "tags")]
+    #[arg(value_name = "NAME", value_parser = value::object, required_unless_present = "tags")]
     names: Vec<String>,
     /// Select the virtual machines that have one of these tags
     #[arg(long, visible_alias = "tag", value_name = "TAG,...", value_delimiter = ',')]
@@ -29,6 +29,7 @@ impl Selection {
         if let ([name], []) = (&names[..], &tags[..]) {
             return act(context, name, action);
         }
+        let names = context.block_on(pin(context, names.iter()))?;
         let SelectedVms { items: mut all, warnings } =
             context.send(&ACT_ON_VMS, (), &ActOnVms { action, names, tags })?;
         output::warnings(&warnings)?;
@@ -37,6 +38,16 @@ impl Selection {
         }
         if context.json() { output::json(&all) } else { print_states(&all) }
     }
+}
+
+/// Pins VMs, and returns the texts that name them in a request.
+async fn pin(context: &Context, names: impl Iterator<Item = &String>) -> Result<Vec<String>, Failure> {
+    let client = context.client()?;
+    let mut references = Vec::new();
+    for name in names {
+        references.push(client.reference(&VM, name).await?);
+    }
+    Ok(references)
 }
 
 /// Acts on one VM. After a start or a restart, waits a while for it to run.
@@ -66,6 +77,8 @@ fn until_off(context: &Context, all: &mut [Vm]) -> Result<(), Failure> {
         let may_run =
             |vm: &Vm| matches!(vm.state, VmState::ShuttingDown | VmState::Frozen | VmState::Unknown);
 
+        // The VMs of a tag are not pinned yet, and the wait for one of them may be long.
+        pin(context, all.iter().filter(|vm| may_run(vm)).map(|vm| &vm.name)).await?;
         for vm in all.iter_mut().filter(|vm| may_run(vm)) {
             loop {
                 *vm = client.ask(&VM, vm.name.as_str()).await?;

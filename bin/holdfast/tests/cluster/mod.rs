@@ -21,6 +21,10 @@ use tempfile::TempDir;
 /// The real hosts of one process share an address, so only one runs at a time.
 static ADDRESS: Mutex<()> = Mutex::new(());
 
+/// The answer when the command looks up an object that is not recorded. Version 0.1 gives it for most kinds.
+const NO_SUCH_PATH: &str =
+    r#"404 {"type":"","title":"","status":404,"kind":"not-found","detail":"no such path"}"#;
+
 pub struct Cluster {
     folder: TempDir,
     /// The method, path and body of each request to the recording.
@@ -46,10 +50,13 @@ impl Cluster {
                 let mut received = received.lock();
                 let earlier = received.iter().filter(|(other, _)| *other == request).count();
                 let found = responses.iter().filter(|(other, _)| *other == request).take(earlier + 1).last();
-                let (_, response) = found.unwrap_or_else(|| panic!("responses.txt lacks {request}"));
+                let is_lookup =
+                    found.is_none() && request.starts_with("GET") && request.matches('/').count() == 3;
+                let response = found.map(|(_, response)| *response).or(is_lookup.then_some(NO_SUCH_PATH));
+                let response = response.unwrap_or_else(|| panic!("responses.txt lacks {request}"));
                 let (status, json) = response.split_once(' ').unwrap();
                 let json = with_default_settings(serde_json::from_str(json).unwrap()).to_string();
-                received.push((request, body));
+                received.extend((!is_lookup).then_some((request, body)));
                 let text = format!("HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{json}", json.len());
                 stream.write_all(text.as_bytes()).unwrap();
             }
