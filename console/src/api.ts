@@ -84,7 +84,7 @@ export async function sendConfirmed<T>(...request: ApiRequest): Promise<T> {
   compareClocks(response.headers.get("date"));
   const answer = await response.json().catch(() => ({}));
   if (!response.ok) {
-    if (answer.kind === "unfinished") return sendConfirmed(method, path as Path, body);
+    if (answer.kind === "unfinished") return sendConfirmed(...request);
     if (response.status === 412 && shown) {
       changed.value++;
       throw new Refused(412, `${shown.name} has changed since you opened this form, so nothing was saved`, "close the form, and open it again to see the current settings");

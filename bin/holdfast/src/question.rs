@@ -2,7 +2,7 @@
 
 use crate::output::printable;
 use holdfast_api::danger::{Harm, Question};
-use holdfast_api::pins::ID_PREFIX;
+use holdfast_api::paths::ID_PREFIX;
 use holdfast_api::{ApiError, ErrorKind};
 use std::io::{BufRead, IsTerminal, Write, stderr, stdin};
 

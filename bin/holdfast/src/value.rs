@@ -1,7 +1,7 @@
 //! Parsers that validate option values before any request is sent.
 
 use crate::failure::Failure;
-use holdfast_api::pins::ID_PREFIX;
+use holdfast_api::paths::ID_PREFIX;
 use holdfast_api::{ApiError, ErrorKind, size};
 use holdfast_control::config::{MAX_NAME, is_valid_name};
 use std::collections::BTreeMap;

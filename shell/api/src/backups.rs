@@ -235,6 +235,7 @@ pub struct TargetReport {
 #[serde(deny_unknown_fields)]
 pub struct CreateBackup {
     /// Name of a virtual machine or, if there is none, of a volume. `volume:NAME` always means the volume.
+    /// `vm:id:ID` and `volume:id:ID` give an ID.
     pub name: String,
 }
 
@@ -322,7 +323,7 @@ pub struct VerifyBackup {
 pub const BACKUP_TARGETS: Endpoint<(), ListQuery, Empty, List<BackupTarget>> =
     Endpoint::get("/v1/backup-targets", "List backup targets, sorted by name").scoped(Scope::Filtered);
 pub const BACKUP_TARGET: Endpoint<String, Empty, Empty, BackupTarget> =
-    Endpoint::get("/v1/backup-targets/{target}", "Get a backup target");
+    Endpoint::get("/v1/backup-targets/{target}", "Get a backup target").scoped(Scope::Filtered);
 pub const ADD_BACKUP_TARGET: Endpoint<(), Empty, AddBackupTarget, NewBackupTarget> = Endpoint::post(
     "/v1/backup-targets",
     Role::Admin,

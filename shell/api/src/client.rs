@@ -188,9 +188,7 @@ impl Client {
         body: &B,
     ) -> Result<A, ApiError> {
         let texts = path.into().parts();
-        let is_plain_read =
-            endpoint.verb == Verb::Get && serde_urlencoded::to_string(query).is_ok_and(|it| it.is_empty());
-        if is_plain_read && let Some(answer) = self.read_own(endpoint.path, &texts).await {
+        if let Some(answer) = self.read_own(endpoint.verb, endpoint.path, &texts).await {
             return parse(&answer?);
         }
 

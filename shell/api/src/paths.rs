@@ -25,8 +25,13 @@ const WITH_REVISION: [(&str, ObjectType); 14] = [
     ("volumes", ObjectType::Volume),
 ];
 
-fn with_revision(word: &str) -> Option<ObjectType> {
+pub(crate) fn with_revision(word: &str) -> Option<ObjectType> {
     WITH_REVISION.iter().find(|(known, _)| *known == word).map(|(_, what)| *what)
+}
+
+/// Returns the word that follows `/v1/` in the path of an object with a revision.
+pub(crate) fn collection_of(what: ObjectType) -> Option<&'static str> {
+    WITH_REVISION.iter().find(|(_, known)| *known == what).map(|(word, _)| *word)
 }
 
 /// Returns the type of object for each parameter of an endpoint's path. `None` stands for anything else, such as a MAC

@@ -5,34 +5,15 @@
 //! has no `ETag`, because version 0.1 sends none and knows no `id:`. Names in a request's body are not pinned.
 
 use crate::client::{Client, parse, path_text};
-use crate::endpoint::{Empty, Endpoint};
+use crate::endpoint::{Empty, Endpoint, Verb};
 use crate::error::{ApiError, ErrorKind};
 use crate::list::{List, ListQuery};
+use crate::paths::{ID_PREFIX, collection_of, parameter_types, sends_etag, with_revision};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-/// The start of a text that names an object by its ID.
-pub const ID_PREFIX: &str = "id:";
-
-/// The collections whose objects have a name and a GET of their own.
-const COLLECTIONS: [&str; 13] = [
-    "alarm-targets",
-    "api-tokens",
-    "backup-policies",
-    "backup-targets",
-    "hosts",
-    "images",
-    "login-providers",
-    "networks",
-    "pools",
-    "rules",
-    "users",
-    "vms",
-    "volumes",
-];
 
 /// The objects that a command has seen. Clones share them.
 #[derive(Clone, Default)]
@@ -76,12 +57,7 @@ impl Pins {
 
 /// Returns the collection of each parameter of a path, if its objects can be pinned.
 fn collections(template: &'static str) -> impl Iterator<Item = Option<&'static str>> {
-    let parts = template.split('/');
-    let parameters = parts.clone().zip(parts.skip(1)).filter(|(_, part)| part.starts_with('{'));
-    parameters.map(|(before, part)| {
-        let collection = if part == "{volume}" { "volumes" } else { before };
-        COLLECTIONS.contains(&collection).then_some(collection)
-    })
+    parameter_types(template).into_iter().map(|what| collection_of(what?))
 }
 
 impl Client {
@@ -121,7 +97,7 @@ impl Client {
         list: &Endpoint<(), ListQuery, Empty, List<A>>,
         name: &str,
     ) -> Result<Option<A>, ApiError> {
-        let Some(collection) = COLLECTIONS.into_iter().find(|it| list.path == format!("/v1/{it}")) else {
+        let Some(collection) = list.path.strip_prefix("/v1/").filter(|it| with_revision(it).is_some()) else {
             return Ok(None);
         };
         self.try_read(collection, name).await?.map(|bytes| parse(&bytes)).transpose()
@@ -130,12 +106,13 @@ impl Client {
     /// Answers the GET of a single object, which pins it without a further request. Returns `None` for other paths.
     pub(crate) async fn read_own(
         &self,
+        verb: Verb,
         template: &'static str,
         texts: &[String],
     ) -> Option<Result<Bytes, ApiError>> {
         let collection = collections(template).next()??;
-        let is_own = template.strip_prefix(&format!("/v1/{collection}/"))?.split('/').count() == 1;
-        if is_own { Some(self.read(collection, texts.first()?).await) } else { None }
+        let text = texts.first().filter(|_| sends_etag(verb, template))?;
+        Some(self.read(collection, text).await)
     }
 
     /// Reads an object that may be absent or hidden. The request that follows then explains that best.

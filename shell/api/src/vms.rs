@@ -388,7 +388,7 @@ pub struct VmAfterAction {
 pub struct ActOnVms {
     /// The action, which cannot be `reset`. A restart leaves out the virtual machines that are not running.
     pub action: VmAction,
-    /// Names of virtual machines.
+    /// Names of virtual machines, or their IDs as `id:ID`.
     #[serde(default)]
     pub names: Vec<String>,
     /// Tags. The action also applies to each virtual machine that has one of them.

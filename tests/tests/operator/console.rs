@@ -588,6 +588,10 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
     browser.wait_text(&["Change policy extra"]);
 
     assert!(!cluster.run(1, "backup policy ls").contains("all VMs"));
+
+    // This dialog has the volume's ID in its body.
+    click(&mut browser, "main", "Back up now…");
+    submit(&mut browser, "", "Back up");
     assert_same_origin(&browser, &cluster, 1);
 }
 

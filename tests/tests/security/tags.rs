@@ -266,8 +266,14 @@ fn attack(cluster: &Cluster, user: &Client, operation: &Operation, foreign: &Obj
         } else if scope == "cluster" {
             assert!(status == 403 && answer.contains("in the whole cluster"), "{said}");
         } else if names_no_object {
-            let has_no_names =
-                ["/v1/hosts", "/v1/backup-targets", "/v1/held-space", "/v1/summary/vms", "/v1/alarms"];
+            let has_no_names = [
+                "/v1/hosts",
+                "/v1/backup-targets",
+                "/v1/backup-targets/nas",
+                "/v1/held-space",
+                "/v1/summary/vms",
+                "/v1/alarms",
+            ];
             assert!(status == 200 && (answer.contains("mine") || has_no_names.contains(&&*path)), "{said}");
         } else {
             // The answers must be equal, except for the names and IDs that they repeat from the request.

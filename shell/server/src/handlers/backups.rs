@@ -13,11 +13,12 @@ use holdfast_api::backups::{
     NewBackupTarget, REMOVE_BACKUP_TARGET, RESTORE_BACKUP, RestoreBackup, VERIFY_BACKUP, VerifyBackup,
 };
 use holdfast_api::list::{List, ListQuery};
+use holdfast_api::paths::ID_PREFIX;
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     self as cluster, Attempt, BackupCommand, BackupJob, BackupWork, ClusterMap, Command, ObjectType,
-    Restored, SingleCommand, Subject,
+    Restored, Selector, SingleCommand, Subject,
 };
 use holdfast_control::backups::new_object::restored;
 use holdfast_control::backups::{Repository, begin_command, losses};
@@ -26,6 +27,7 @@ use holdfast_control::rejection::{TypedResult, rejected};
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::delegation::check_backup;
 use holdfast_events::{BackupAction, Object};
+use holdfast_types::{VmId, VolumeId};
 use holdfast_worker::Operation;
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -45,12 +47,16 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&ACCEPT_BACKUP_LOSS, |ask| ask.host.accept_backup_loss(ask.path))
 }
 
-/// Resolves the name of a VM, or else of a volume. `vm:` or `volume:` selects the type.
+fn selector(text: &str) -> Selector<'_> {
+    text.strip_prefix(ID_PREFIX).and_then(|id| id.parse().ok()).map_or(Selector::Name(text), Selector::Id)
+}
+
+/// Resolves the name or ID of a VM, or else of a volume. `vm:` or `volume:` selects the type.
 fn find_subject(map: &ClusterMap, text: &str) -> Result<Subject, ApiError> {
     let (noun, name) = text.split_once(':').unwrap_or(("", text));
-    let vm = map.vm_named(name).filter(|_| ["", "vm"].contains(&noun)).map(|vm| Subject::Vm(vm.id));
-    let volume =
-        map.volume_named(name).filter(|_| ["", "volume"].contains(&noun)).map(|v| Subject::Volume(v.id));
+    let find = |word, what| map.identify(what, selector(name)).filter(|_| ["", word].contains(&noun))?.id;
+    let vm = find("vm", ObjectType::Vm).map(|id| Subject::Vm(VmId(id)));
+    let volume = find("volume", ObjectType::Volume).map(|id| Subject::Volume(VolumeId(id)));
     vm.or(volume).ok_or_else(|| {
         ApiError::new(ErrorKind::NotFound, format!("no virtual machine or volume is named {text:?}"))
             .hint("`holdfast vm ls` and `holdfast volume ls` list them")
@@ -254,7 +260,11 @@ impl Context {
         let name = &request.name;
         let subject = match self.limit() {
             // A limited role may back up only VMs, because it could not see the backup of a single volume.
-            Some(_) => Subject::Vm(self.find_vm(&map, name.strip_prefix("vm:").unwrap_or(name))?.id),
+            Some(_) => {
+                let text = name.strip_prefix("vm:").unwrap_or(name);
+                let with_id = self.visible_vms(&map).find(|vm| selector(text) == Selector::Id(vm.id.0));
+                Subject::Vm(self.find_vm(&map, with_id.map_or(text, |vm| &vm.name))?.id)
+            }
             None => find_subject(&map, name)?,
         };
         check_backup(&map, &self.caller().rights, (subject, &target), unix_seconds()).map_err(denied)?;

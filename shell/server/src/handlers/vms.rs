@@ -6,6 +6,7 @@ use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
 use holdfast_api::console::Console;
 use holdfast_api::list::{List, ListQuery};
+use holdfast_api::paths::ID_PREFIX;
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::vms::{
     ACT_ON_VMS, ActOnVms, CREATE_VM, DELETE_VM, DeleteVm, FREEZE_VM, FreezeVm, Frozen, MIGRATE_VM, MigrateVm,
@@ -415,8 +416,11 @@ fn select<'a>(
 ) -> Result<Vec<&'a holdfast_cluster::Vm>, ApiError> {
     let mut names = BTreeSet::from_iter(names);
     let tags = BTreeSet::from_iter(tags.iter().cloned());
-    let selected =
-        Vec::from_iter(all.filter(|vm| names.remove(&vm.name) || !vm.labels.tags.is_disjoint(&tags)));
+    let mut is_named = |vm: &holdfast_cluster::Vm| {
+        let has_id = names.remove(&format!("{ID_PREFIX}{}", vm.id.0));
+        names.remove(&vm.name) || has_id
+    };
+    let selected = Vec::from_iter(all.filter(|vm| is_named(vm) || !vm.labels.tags.is_disjoint(&tags)));
     if let Some(tag) = tags.iter().find(|tag| selected.iter().all(|vm| !vm.labels.tags.contains(*tag))) {
         let error = ApiError::new(ErrorKind::NotFound, format!("no virtual machine has the tag {tag:?}"));
         return Err(error.field("tags").hint("`holdfast vm ls` shows the tags"));
