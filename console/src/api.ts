@@ -57,6 +57,9 @@ function compareClocks(date: string | null) {
 /** Counts the changes made from this page. Each one reloads the data that the watch stream does not contain. */
 export const changed = signal(0);
 
+/** The last object whose settings this page has replaced, with the host's answer. */
+export const saved = signal<{ shown: Identified; answer: Identified } | undefined>(undefined);
+
 /** The dangerous request that waits for the user's answer. The dialog sends it. */
 export const unconfirmed = signal<{ request: ApiRequest; done: (answer: never) => void; cancel: () => void } | undefined>(undefined);
 
@@ -91,7 +94,9 @@ export async function sendConfirmed<T>(...request: ApiRequest): Promise<T> {
     }
     throw new Refused(response.status, answer.detail ?? response.statusText, answer.hint, answer.field);
   }
-  if (method !== "GET" && !path.includes(DRY_RUN)) changed.value++;
+  if (method === "GET" || path.includes(DRY_RUN)) return answer;
+  if (shown) saved.value = { shown, answer };
+  changed.value++;
   return answer;
 }
 

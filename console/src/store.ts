@@ -1,7 +1,7 @@
 // The cluster's state, kept current by the watch stream. Pages read it here instead of calling the API.
 import { batch, computed, signal, type Signal } from "@preact/signals";
 import type * as api from "./types.js";
-import { Refused, callApi } from "./api.js";
+import { type Identified, Refused, callApi, saved } from "./api.js";
 import { now } from "./format.js";
 
 /** An alarm, or a problem that has not become one yet. */
@@ -69,6 +69,18 @@ function applyChanges(said: WatchEvent[], isFirst: boolean) {
   }
   batch(() => fresh.forEach((table, type) => (known[type].value = table)));
 }
+
+// The stream may be a second late, and a form that opens meanwhile would conflict with the user's own change. So the answer
+// is shown at once, but only while the stream has yet to bring that change. It can then replace nothing newer.
+saved.subscribe((last) => {
+  if (!last) return;
+  const { shown, answer } = last;
+  if (answer.id !== shown.id || answer.name !== shown.name || answer.revision === shown.revision) return;
+  for (const type of names) {
+    const held = tables[type].peek().get(shown.name) as Identified | undefined;
+    if (held?.revision && held.revision === shown.revision) applyChanges([{ set: { type, id: shown.name, object: answer } }], false);
+  }
+});
 
 /** Timeout of the watch stream. The host sends a keepalive at least every 15 s. */
 const STREAM_TIMEOUT_MS = 20_000;

@@ -495,16 +495,13 @@ fn change_hardware(browser: &mut Browser, cluster: &Cluster) {
         "Change",
     );
 
-    // The page must show each change before the next form opens, or that form is outdated.
-    browser.wait_text(&["CD-ROM, then disk"]);
-
+    // Each form opens before the watch stream has brought the last change, and must not conflict with it.
     for (device, field, value) in [("disk web", "bus", "sata"), ("interface", "model", "e1000e")] {
         let button = format!("document.querySelector('button[aria-label^=\"Change {device}\"]:enabled')");
         until("the button is clicked", LIMIT, || {
             browser.evaluate(&format!("{button}?.click(), !!{button}")) == true
         });
         submit(browser, &format!("field('{field}').value = '{value}'"), "Change");
-        browser.wait_text(&[value]);
     }
 
     let vm = cluster.json(1, &["vm", "show", "web"]);
