@@ -35,7 +35,7 @@ fn rules(hosts: u16, vms: usize) -> impl Iterator<Item = PlacementCommand> {
             |(kind, members)| {
                 let name = format!("rule-{block}-{}", members.start);
                 let vms = members.map(|n| new_vm(25 * block + n).uuid).collect();
-                PlacementCommand::AddRule { name, rule: Rule { kind, vms, is_strict: false }.into() }
+                PlacementCommand::AddRule { name, rule: Rule { kind, vms, ..Rule::default() }.into() }
             },
         )
     })

@@ -160,6 +160,17 @@ pub fn deleted_text(deleted: &Deleted) -> String {
     text
 }
 
+/// Returns a line for each object that loses a deleted one. Each begins with a line break.
+pub fn losses_text(losses: &[holdfast_api::losses::Loss]) -> String {
+    losses.iter().flat_map(|loss| ["\n", &loss.text]).collect()
+}
+
+/// Reports the dry run of a deletion.
+pub fn print_planned_deletion(context: &Context, what: &str, deleted: &Deleted) -> Result<(), Failure> {
+    let text = format!("{what} would be deleted. Nothing was changed.{}", losses_text(&deleted.losses));
+    output::done(context.json(), deleted, &text)
+}
+
 const COLUMNS: [&str; 7] = ["ID", "TYPE", "NAME", "SIZE", "DELETED", "EXPIRES", "HELD BY"];
 
 fn row(e: &BinEntry) -> [String; 7] {

@@ -275,7 +275,8 @@ impl Host {
                 let said = format!(
                     "Host {name} is removed. Unless it was expelled, it still has the admin token; \
                      `holdfast admin-token rotate` replaces it.\n\
-                     If you did not add this host, run `holdfast trust reset` now, even if you have run it before."
+                     If you did not add this host, run `holdfast trust reset` now, even if you have run it before.{}",
+                    crate::bin::losses_text(&done.losses)
                 );
                 output::done(context.json(), &done, &said)
             }

@@ -6,8 +6,10 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::host_names::HostNames;
 use crate::{output, value};
-use clap::{Args, Subcommand};
-use holdfast_api::networks::{self, ADD_NETWORK, AddNetwork, DELETE_NETWORK, NETWORK, NETWORKS};
+use clap::{ArgGroup, Args, Subcommand};
+use holdfast_api::networks::{
+    self, ADD_NETWORK, AddNetwork, CHANGE_NETWORK, ChangeNetwork, DELETE_NETWORK, NETWORK, NETWORKS,
+};
 use holdfast_settings::VlanSet;
 
 /// Manage networks for virtual machines
@@ -41,6 +43,15 @@ yourself and use --bridge, or use a VLAN on it.")]
   holdfast network ls
   holdfast --json network ls | jq -r '.[].name'")]
     Ls,
+    /// Change a network's bridge, uplink or VLANs
+    #[command(after_help = "Examples:
+  holdfast network set dmz --vlan 21
+  holdfast network set lan --bridge br1 --untagged
+  holdfast network set edge --trunk 10,20-39 --force
+
+The command refuses while virtual machines run on the network. With --force their ports move at
+once, and a guest is cut off if its host lacks the new bridge or device.")]
+    Set(Set),
     /// Show a network, the hosts on which it is available, and why it is unavailable on the others
     #[command(after_help = "Examples:
   holdfast network show dmz
@@ -73,6 +84,54 @@ pub struct BridgeOrUplink {
     uplink: Option<String>,
 }
 
+/// The arguments of `network set`.
+#[derive(Args)]
+#[command(group(ArgGroup::new("change").required(true).multiple(true)))]
+pub struct Set {
+    /// Network name
+    #[arg(value_parser = value::name)]
+    name: String,
+    /// A Linux bridge or Open vSwitch bridge that already exists on each host
+    #[arg(long, value_name = "BRIDGE", group = "change")]
+    bridge: Option<String>,
+    /// Network device, such as eth1, on which Holdfast creates a bridge on each host at every boot
+    #[arg(long, value_name = "DEVICE", group = "change", conflicts_with = "bridge")]
+    uplink: Option<String>,
+    /// VLAN ID, 1 to 4094; the hosts tag the guests' frames
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=4094), group = "change")]
+    vlan: Option<u16>,
+    /// VLANs that the guests may use with their own tags, such as 10,20-29
+    #[arg(long, value_name = "VLANS", group = "change", conflicts_with = "vlan")]
+    trunk: Option<VlanSet>,
+    /// Use neither a VLAN nor a trunk
+    #[arg(long, group = "change", conflicts_with_all = ["vlan", "trunk"])]
+    untagged: bool,
+    /// Change the network even if virtual machines run on it
+    #[arg(long)]
+    force: bool,
+    /// Show what would happen, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Set {
+    fn run(self, context: &Context) -> Result<(), Failure> {
+        let Set { name, bridge, uplink, vlan, trunk, untagged, force, dry_run } = self;
+        let vlan = vlan.or(untagged.then_some(0));
+        let request = ChangeNetwork { bridge, uplink, vlan, trunk: trunk.map(String::from), force };
+        let network = context.dry_run(dry_run).send(&CHANGE_NETWORK, &name, &request)?;
+
+        let device = network.device();
+        let text = match dry_run {
+            true => format!("Network {name} would use {device}. Nothing was changed."),
+            false => format!(
+                "Network {name} uses {device}; `holdfast network show {name}` lists the hosts that have it."
+            ),
+        };
+        output::done(context.json(), &network, &text)
+    }
+}
+
 impl Network {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
@@ -90,6 +149,7 @@ impl Network {
             }
 
             Network::Check(check) => check.run(context),
+            Network::Set(set) => set.run(context),
             Network::Ls => {
                 let all = context.all_pages(&NETWORKS, ())?;
                 if context.json() {
@@ -116,7 +176,8 @@ impl Network {
 
             Network::Rm { name } => {
                 let done = context.ask(&DELETE_NETWORK, &name)?;
-                output::done(context.json(), &done, &format!("Network {name} is deleted."))
+                let losses = crate::bin::losses_text(&done.losses);
+                output::done(context.json(), &done, &format!("Network {name} is deleted.{losses}"))
             }
         }
     }

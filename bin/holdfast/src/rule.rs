@@ -20,6 +20,8 @@ pub enum Rule {
   holdfast rule add dcs --apart dc1,dc2
   holdfast rule add shop --together web,cache
   holdfast rule add licence --vms sql1 --only-on alpha,beta --strict
+  holdfast rule add spread --apart --tags web
+  holdfast rule add oracle --tags oracle --only-on alpha,beta
 
 Without --strict, a machine starts against the rule if no other host can take it. That raises an
 alarm, and a migration mends the rule later. No rule ever stops a running machine.")]
@@ -37,7 +39,7 @@ alarm, and a migration mends the rule later. No rule ever stops a running machin
         #[arg(value_parser = value::object)]
         name: String,
     },
-    /// Change a rule's virtual machines, hosts or strictness
+    /// Change a rule's virtual machines, tags, hosts or strictness
     #[command(after_help = "Examples:
   holdfast rule set dcs --add-vms dc3
   holdfast rule set licence --add-hosts gamma --remove-hosts alpha
@@ -57,22 +59,26 @@ alarm, and a migration mends the rule later. No rule ever stops a running machin
 /// The arguments of `rule add`.
 #[derive(Args)]
 #[command(group(ArgGroup::new("demand").required(true)))]
+#[command(group(ArgGroup::new("selection").multiple(true)))]
 pub struct Add {
     /// Rule name: 1 to 63 characters from a-z, 0-9 and inner hyphens
     #[arg(value_parser = value::name)]
     name: String,
-    /// Run each of these virtual machines on another host
-    #[arg(long, value_name = "VMS", value_delimiter = ',', group = "demand")]
-    apart: Vec<String>,
-    /// Run these virtual machines on the same host
-    #[arg(long, value_name = "VMS", value_delimiter = ',', group = "demand")]
-    together: Vec<String>,
-    /// Run the machines of --vms on these hosts
-    #[arg(long, value_name = "HOSTS", value_delimiter = ',', group = "demand", requires = "vms")]
+    /// Run each of these virtual machines, and of those with --tags, on another host
+    #[arg(long, value_name = "VMS", value_delimiter = ',', num_args = 0..=1, group = "demand")]
+    apart: Option<Vec<String>>,
+    /// Run these virtual machines, and those with --tags, on the same host
+    #[arg(long, value_name = "VMS", value_delimiter = ',', num_args = 0..=1, group = "demand")]
+    together: Option<Vec<String>>,
+    /// Run the machines of --vms and --tags on these hosts
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',', group = "demand", requires = "selection")]
     only_on: Vec<String>,
     /// The virtual machines for --only-on
-    #[arg(long, value_name = "VMS", value_delimiter = ',', conflicts_with_all = ["apart", "together"])]
+    #[arg(long, value_name = "VMS", value_delimiter = ',', conflicts_with_all = ["apart", "together"], group = "selection")]
     vms: Vec<String>,
+    /// Also select each virtual machine while it has one of these tags
+    #[arg(long, value_name = "TAGS", value_delimiter = ',', group = "selection")]
+    tags: Vec<String>,
     /// Keep a machine off rather than start it against the rule, even after a host failure
     #[arg(long)]
     strict: bool,
@@ -97,6 +103,15 @@ pub struct Set {
     /// Remove these virtual machines
     #[arg(long, value_name = "VMS", value_delimiter = ',', group = "change")]
     remove_vms: Vec<String>,
+    /// Replace the tags by which the rule selects virtual machines
+    #[arg(long, value_name = "TAGS", value_delimiter = ',', group = "change")]
+    tags: Option<Vec<String>>,
+    /// Add these tags
+    #[arg(long, value_name = "TAGS", value_delimiter = ',', group = "change")]
+    add_tags: Vec<String>,
+    /// Remove these tags
+    #[arg(long, value_name = "TAGS", value_delimiter = ',', group = "change")]
+    remove_tags: Vec<String>,
     /// Replace the hosts of an only-on rule
     #[arg(long, alias = "only-on", value_name = "HOSTS", value_delimiter = ',', group = "change")]
     hosts: Option<Vec<String>>,
@@ -120,11 +135,11 @@ pub struct Set {
 impl Rule {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Rule::Add(Add { name, apart, together, only_on: hosts, vms, strict, dry_run }) => {
+            Rule::Add(Add { name, apart, together, only_on: hosts, vms, tags, strict, dry_run }) => {
                 // The kind of the rule follows from the option that lists its VMs.
-                let (kind, vms) = if !apart.is_empty() {
+                let (kind, vms) = if let Some(apart) = apart {
                     (RuleKind::Apart, apart)
-                } else if !together.is_empty() {
+                } else if let Some(together) = together {
                     (RuleKind::Together, together)
                 } else {
                     (RuleKind::OnlyOn, vms)
@@ -132,7 +147,7 @@ impl Rule {
                 let rule = context.dry_run(dry_run).send(
                     &ADD_RULE,
                     (),
-                    &AddRule { name, kind, vms, hosts, strict },
+                    &AddRule { name, kind, vms, tags, hosts, strict },
                 )?;
                 print_saved(context, &rule, "added.", dry_run)
             }
@@ -172,11 +187,15 @@ impl Set {
             vms: self.vms,
             add_vms: self.add_vms,
             remove_vms: self.remove_vms,
+            tags: self.tags,
+            add_tags: self.add_tags,
+            remove_tags: self.remove_tags,
             hosts: Some(hosts).filter(|hosts| *hosts != old.hosts),
             strict: (self.strict || self.no_strict).then_some(self.strict),
         };
         let new = context.dry_run(self.dry_run).send(&CHANGE_RULE, &self.name, &change)?;
         let removed = lists::removed_text("VMs", &old.vms, &new.vms)
+            + &lists::removed_text("tags", &old.tags, &new.tags)
             + &lists::removed_text("hosts", &old.hosts, &new.hosts);
         print_saved(context, &new, &format!("changed.{removed}"), self.dry_run)
     }
@@ -197,17 +216,20 @@ fn row(rule: &PlacementRule) -> [String; 6] {
         output::api_name(&rule.kind),
         strict.into(),
         state.into(),
-        names(&rule.vms),
+        names(&Vec::from_iter(
+            rule.tags.iter().map(|tag| format!("tag {tag}")).chain(rule.vms.iter().cloned()),
+        )),
         names(&rule.hosts),
     ]
 }
 
 fn text(rule: &PlacementRule) -> String {
-    let mut rows = vec![
-        ("name", rule.name.clone()),
-        ("kind", output::api_name(&rule.kind)),
-        ("vms", rule.vms.join(", ")),
-    ];
+    let mut rows = vec![("name", rule.name.clone()), ("kind", output::api_name(&rule.kind))];
+    rows.extend((!rule.vms.is_empty() || rule.tags.is_empty()).then(|| ("vms", rule.vms.join(", "))));
+    if !rule.tags.is_empty() {
+        rows.push(("tags", rule.tags.join(", ")));
+        rows.push(("members", output::or_dash((!rule.members.is_empty()).then(|| rule.members.join(", ")))));
+    }
     rows.extend((rule.kind == RuleKind::OnlyOn).then(|| ("hosts", rule.hosts.join(", "))));
     let strict = match rule.strict {
         true => "yes: a VM stays off rather than start against the rule",
@@ -215,6 +237,6 @@ fn text(rule: &PlacementRule) -> String {
     };
     rows.push(("strict", strict.into()));
     rows.push(("state", rule.broken.as_ref().map_or("kept".into(), |how| format!("broken: {how}"))));
-    rows.extend(rule.warnings.iter().map(|warning| ("warning", warning.clone())));
+    rows.extend(rule.conflicts.iter().chain(&rule.warnings).map(|warning| ("warning", warning.clone())));
     output::fields(8, &rows)
 }

@@ -271,6 +271,7 @@ The guest needs qemu-guest-agent. Its file systems thaw automatically when the t
     /// Delete a virtual machine and its disks
     #[command(after_help = "Examples:
   holdfast vm rm web
+  holdfast vm rm web --dry-run
   holdfast vm rm web --force --yes
 
 Volumes that existed before they were attached to the virtual machine are kept.")]
@@ -285,6 +286,9 @@ Volumes that existed before they were attached to the virtual machine are kept."
         /// Delete permanently and free the space, instead of keeping it in the bin for 7 days
         #[arg(long)]
         now: bool,
+        /// Show which policies, rules and start orders would lose it, without changing anything
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -356,7 +360,14 @@ impl Vm {
                 }
                 print_state(&clone, context.json())
             }),
-            Vm::Rm { name, force, now } => remove(context, &name, vms::DeleteVm { force, now }),
+            Vm::Rm { name, force, now, dry_run: true } => {
+                let planned =
+                    context.dry_run(true).query(&DELETE_VM, &name, &vms::DeleteVm { force, now })?;
+                crate::bin::print_planned_deletion(context, &format!("Virtual machine {name}"), &planned)
+            }
+            Vm::Rm { name, force, now, dry_run: false } => {
+                remove(context, &name, vms::DeleteVm { force, now })
+            }
         }
     }
 }
@@ -375,7 +386,12 @@ fn remove(context: &Context, name: &str, request: vms::DeleteVm) -> Result<(), F
     let done = context.about(&name, &what).query(&DELETE_VM, &name, &request)?;
     let deleted = volumes("Volumes deleted", false);
     let undo = crate::bin::deleted_text(&done);
-    output::done(context.json(), &done, &format!("Virtual machine {name} is deleted.{undo}{deleted}{kept}"))
+    let losses = crate::bin::losses_text(&done.losses);
+    output::done(
+        context.json(),
+        &done,
+        &format!("Virtual machine {name} is deleted.{undo}{deleted}{kept}{losses}"),
+    )
 }
 
 /// Polls until the VM runs or the timeout for its state elapses, and returns its latest state. Fails if the hosts

@@ -209,6 +209,9 @@ A volume with SCSI reservations needs `holdfast volume unreserve` first.")]
         /// Delete permanently, instead of keeping it in the bin for 7 days
         #[arg(long)]
         now: bool,
+        /// Show which policies and schedules would lose it, without changing anything
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -294,12 +297,21 @@ impl Volume {
                 )
             }
 
-            Volume::Rm { name, force, now } => {
+            Volume::Rm { name, force, now, dry_run: true } => {
+                let planned =
+                    context.dry_run(true).query(&DELETE_VOLUME, &name, &DeleteVolume { force, now })?;
+                bin::print_planned_deletion(context, &format!("Volume {name}"), &planned)
+            }
+            Volume::Rm { name, force, now, dry_run: false } => {
                 let done = context.query(&DELETE_VOLUME, &name, &DeleteVolume { force, now })?;
                 output::done(
                     context.json(),
                     &done,
-                    &format!("Volume {name} is deleted.{}", bin::deleted_text(&done)),
+                    &format!(
+                        "Volume {name} is deleted.{}{}",
+                        bin::deleted_text(&done),
+                        bin::losses_text(&done.losses)
+                    ),
                 )
             }
         }

@@ -269,6 +269,8 @@ pub enum CommandError {
     NoDiskForLostSegments { pool: String },
     #[error("a clone cannot have more copies than its origin {name}, which has {copies}")]
     OriginHasFewerCopies { name: String, copies: u8 },
+    #[error("virtual machine {vm} runs on network {name}, and the change would interrupt its connections")]
+    NetworkHasGuests { name: String, vm: String },
 }
 
 /// A part of a VM whose amount is limited.

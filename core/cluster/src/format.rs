@@ -44,6 +44,7 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "the alarm for file systems that stay frozen"),
     (Format::V0_2, "the display of encrypted and locked disks"),
     (Format::V0_2, "alarms and refusals before copies fill a journal"),
+    (Format::V0_2, "rules that select by tag, changes of networks, and the error codes of tasks"),
     (Format::V0_2, "failovers that leave added memory pending"),
     (Format::V0_2, "new attempts at a failed evacuation"),
     (Format::V0_2, "failovers to a host whose update was interrupted"),

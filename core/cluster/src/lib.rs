@@ -101,7 +101,7 @@ pub use images::record::*;
 pub use limits::*;
 pub use map::ClusterMap;
 pub use networks::command::*;
-pub use networks::record::{MAX_DEVICE_BYTES, Network, USER_NETWORK};
+pub use networks::record::{MAX_DEVICE_BYTES, Network, NetworkChange, NetworkDevice, USER_NETWORK};
 pub use placement::book::{BoundRule, RuleBook, RuleMember};
 pub use placement::command::PlacementCommand;
 pub use placement::contradictions::RuleFault;

@@ -79,6 +79,8 @@ pub const MAX_RULE_MEMBERS: usize = 16_384;
 pub const MAX_APART_VMS: usize = 64;
 /// Maximum number of VMs that one rule keeps together.
 pub const MAX_GROUP_VMS: usize = 16;
+/// Maximum number of rules that select by the same tag. It bounds the number of rules that bind one VM.
+pub const MAX_RULES_PER_TAG: usize = 8;
 /// Maximum number of images in a cluster.
 pub const MAX_IMAGES: usize = 1024;
 /// Maximum number of VM networks in a cluster.

@@ -33,6 +33,7 @@ pub mod outage;
 pub mod outlook;
 pub mod protection;
 mod reclaim;
+pub mod references;
 pub mod rehearsals;
 mod restarts;
 mod rules;

@@ -49,6 +49,13 @@ pub fn restarts_blocked_under(map: &ClusterMap, rule: &str) -> Vec<String> {
     members.filter_map(|member| blocked.remove(&member.vm.id)).collect()
 }
 
+/// Returns the conflicts of the rules that select a VM by one of its tags.
+pub fn rule_conflicts(map: &ClusterMap, vm: &Vm) -> Vec<String> {
+    let book = RuleBook::new(map);
+    let selecting = book.rules.iter().filter(|bound| !bound.rule.tags.is_disjoint(&vm.labels.tags));
+    selecting.flat_map(|bound| book.conflicts(map, bound)).collect()
+}
+
 /// Returns true if the VM should run, but its present process must end first.
 pub(crate) fn is_asked_to_exit(vm: &Vm) -> bool {
     vm.wanted == DesiredState::Running && vm.wanted_of_process() != DesiredState::Running

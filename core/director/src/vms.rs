@@ -433,7 +433,7 @@ impl VmScheduler {
             }
             let host = map.host_name(task.host);
             let error = format!("{host} stopped while running this task: retry the operation");
-            Some(SingleCommand::Task(TaskCommand::End { task: task.id, error: Some(error), now: clock }))
+            Some(SingleCommand::Task(TaskCommand::failure(map.format, task.id, error, "host-lost", clock)))
         };
         lost.filter_map(end).collect()
     }

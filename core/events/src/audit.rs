@@ -27,6 +27,7 @@ pub enum ClusterAction {
     Rebalancing { pool: String, paused: bool },
     ReclaimSet { pool: String, after_seconds: Option<u32> },
     NetworkAdded { name: String, device: String },
+    NetworkChanged { name: String, from: String, to: String },
     NetworkDeleted { name: String },
     RuleSet { name: String, demand: String, is_strict: bool },
     RuleDeleted { name: String },
@@ -110,6 +111,9 @@ impl ClusterAction {
             }
             Self::NetworkAdded { name, device } => {
                 info("network-added", format!("network {name} added: {device}"))
+            }
+            Self::NetworkChanged { name, from, to } => {
+                info("network-changed", format!("network {name} changed from {from} to {to}"))
             }
             Self::NetworkDeleted { name } => info("network-deleted", format!("network {name} deleted")),
             Self::HaDisarmed { seconds } => match seconds {

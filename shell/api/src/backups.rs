@@ -29,6 +29,12 @@ pub struct BackupTarget {
     pub bytes_per_second: Option<u64>,
     /// Limit for the data that the daily check downloads; null if there is none.
     pub check_bytes: Option<u64>,
+    /// The unit of deduplication that was requested for the new repository; null if none was recorded.
+    #[serde(default)]
+    pub chunk_bytes: Option<u64>,
+    /// The credentials that are set. The value of a secret one is null.
+    #[serde(default)]
+    pub credentials: BTreeMap<String, Option<String>>,
     /// Size of the repository after the last backup or pruning; null if it was never measured.
     pub used_bytes: Option<u64>,
     /// True until somebody confirms that the password of a new repository is stored outside the cluster.

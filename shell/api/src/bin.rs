@@ -103,6 +103,9 @@ pub struct Deleted {
     /// True if the caller cannot restore the entry, because that needs an admin of the whole cluster.
     #[serde(default, skip_serializing_if = "crate::defaults::is_unset")]
     pub restore_needs_admin: bool,
+    /// The policies, schedules, rules and start orders that lose the object.
+    #[serde(default)]
+    pub losses: Vec<crate::losses::Loss>,
 }
 
 /// A request to take an entry out of the bin.

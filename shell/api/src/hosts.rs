@@ -247,7 +247,7 @@ pub const LOSE_HOST: Endpoint<String, Empty, DeclareLost, DeclaredLost> = Endpoi
     Danger::irreversible("Acknowledged writes that have no other copy are lost.").when("accept_loss"),
     Danger::LOSSES,
 ]);
-pub const REMOVE_HOST: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
+pub const REMOVE_HOST: Endpoint<String, Empty, Empty, crate::losses::Removed> = Endpoint::delete(
     "/v1/hosts/{host}",
     Role::Admin,
     "Permanently remove a host that is down and holds no copies",

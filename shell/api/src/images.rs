@@ -25,6 +25,12 @@ pub struct Image {
     pub size: u64,
     /// The volume that stores the image.
     pub volume: String,
+    /// The pool that stores the image.
+    #[serde(default)]
+    pub pool: String,
+    /// Configured number of copies.
+    #[serde(default)]
+    pub copies: u8,
     /// The file or URL that the image was imported from.
     pub source: String,
     /// Verified checksum of the source: `sha256:` or `sha512:` followed by hexadecimal digits. Null if no

@@ -38,6 +38,7 @@ pub mod joining;
 pub mod list;
 pub mod login;
 pub mod login_providers;
+pub mod losses;
 pub mod maintenance;
 pub mod network_check;
 pub mod networks;

@@ -76,13 +76,40 @@ pub struct AddNetwork {
     pub trunk: Option<String>,
 }
 
+/// A change of a network. Omitted fields stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ChangeNetwork {
+    /// A bridge that already exists on each host. It replaces the present bridge or uplink.
+    pub bridge: Option<String>,
+    /// The device on which Holdfast creates a bridge on each host. It replaces the present bridge or uplink.
+    pub uplink: Option<String>,
+    /// The VLAN that replaces the present VLAN or trunk. 0 makes the network untagged.
+    pub vlan: Option<u16>,
+    /// The VLANs of a trunk that replaces the present VLAN or trunk. An empty text makes the network untagged.
+    pub trunk: Option<String>,
+    /// Change the network even if virtual machines run on it. Their ports move at once, and stay without a connection on
+    /// a host that lacks the new bridge or device.
+    pub force: bool,
+}
+
 pub const NETWORKS: Endpoint<(), ListQuery, Empty, List<Network>> =
     Endpoint::get("/v1/networks", "List networks, sorted by name");
 pub const NETWORK: Endpoint<String, Empty, Empty, Network> =
     Endpoint::get("/v1/networks/{network}", "Get a network");
 pub const ADD_NETWORK: Endpoint<(), Empty, AddNetwork, Network> =
     Endpoint::post("/v1/networks", Role::Admin, "Add a network").dry_run().harmless();
-pub const DELETE_NETWORK: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
+pub const CHANGE_NETWORK: Endpoint<String, Empty, ChangeNetwork, Network> = Endpoint::patch(
+    "/v1/networks/{network}",
+    Role::Admin,
+    "Change a network's bridge, uplink or VLANs",
+)
+.dry_run()
+.dangerous(&[Danger::disruptive(
+    "The running guests of network {network} move at once. They are cut off if the new setting is wrong.",
+)
+.when("force")]);
+pub const DELETE_NETWORK: Endpoint<String, Empty, Empty, crate::losses::Removed> = Endpoint::delete(
     "/v1/networks/{network}",
     Role::Admin,
     "Delete an unused network and the bridges created for it",

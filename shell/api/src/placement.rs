@@ -32,8 +32,17 @@ pub struct PlacementRule {
     pub revision: String,
     /// The rule's demand.
     pub kind: RuleKind,
-    /// Names of its virtual machines.
+    /// The virtual machines that the rule names.
     pub vms: Vec<String>,
+    /// Tags. The rule also selects each virtual machine while it has one of them.
+    #[serde(default)]
+    pub tags: Vec<String>,
+    /// All virtual machines that the rule selects now, by name or by tag.
+    #[serde(default)]
+    pub members: Vec<String>,
+    /// Sentences that say why the rule cannot be kept for the virtual machines that have its tags, or leaves some out.
+    #[serde(default)]
+    pub conflicts: Vec<String>,
     /// Names of its hosts. Only the kind `only-on` has any.
     pub hosts: Vec<String>,
     /// True if a virtual machine stays off rather than start against the rule.
@@ -54,7 +63,11 @@ pub struct AddRule {
     /// The rule's demand.
     pub kind: RuleKind,
     /// Names of the virtual machines.
+    #[serde(default)]
     pub vms: Vec<String>,
+    /// Tags. The rule also selects each virtual machine while it has one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<String>,
     /// Names or IDs of the hosts, for the kind `only-on`.
     #[serde(default)]
     pub hosts: Vec<String>,
@@ -73,6 +86,15 @@ pub struct ChangeRule {
     pub add_vms: Vec<String>,
     /// Virtual machines to remove.
     pub remove_vms: Vec<String>,
+    /// Tags that replace the present ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tags: Option<Vec<String>>,
+    /// Tags to add.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub add_tags: Vec<String>,
+    /// Tags to remove.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub remove_tags: Vec<String>,
     /// Hosts that replace the present ones.
     pub hosts: Option<Vec<String>>,
     /// True to keep a virtual machine off rather than start it against the rule.

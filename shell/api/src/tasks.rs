@@ -40,6 +40,10 @@ pub struct Task {
     pub progress: Option<Progress>,
     /// Error message, if the task failed.
     pub error: Option<String>,
+    /// The cause of a failure, in the form of an error's `code`: `cancelled`, `host-lost`, `no-space` and so on. It is
+    /// `task-failed` if the cause has no code of its own.
+    #[serde(default)]
+    pub error_code: Option<String>,
     /// Start time.
     pub started_ms: u64,
     /// End time; null while the task is running.
@@ -55,8 +59,9 @@ pub struct Task {
     pub is_scheduled: bool,
     /// The virtual machine that the task works on; null if there is none, or if the task has ended.
     pub vm: Option<String>,
-    /// The task's result, if it has one. A volume check returns a `CheckReport`, a backup a `BackupReport`, and a
-    /// verification a `VerifyReport`.
+    /// The task's result. After a success, `type`, `id` and `name` name the virtual machine, volume or image that the task
+    /// has made or worked on, if there is one. A volume check adds the fields of a `CheckReport`, a backup those of a
+    /// `BackupReport`, and a verification those of a `VerifyReport`.
     pub result: Option<serde_json::Value>,
     /// Sentences that name the restarts which the request leaves without a host. Only the answer to the creation or the
     /// rollback of a virtual machine has any.

@@ -35,7 +35,7 @@ pub struct ChangeVm {
     /// Tags to add.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub add_tags: Vec<String>,
-    /// Tags to remove. A backup policy that selects by such a tag no longer covers the virtual machine.
+    /// Tags to remove. A backup policy or rule that selects by such a tag no longer covers the virtual machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remove_tags: Vec<String>,
     /// New note; an empty text removes it.
@@ -57,7 +57,8 @@ pub struct ChangedVm {
     /// Sentences that say which backups the new tags delete or end. Only a dry run computes them.
     #[serde(default)]
     pub losses: Vec<String>,
-    /// Sentences that say what a new name does not inherit, which setting has no effect, or that a restart will find no host.
+    /// Sentences that say what a new name does not inherit, which setting has no effect, that a rule cannot be kept, or that
+    /// a restart will find no host.
     #[serde(default)]
     pub warnings: Vec<String>,
     /// The effect of `copies`, if the request has that field.

@@ -49,11 +49,14 @@ pub struct Vm {
     pub name: String,
     /// ID of the virtual machine.
     pub id: u64,
-    /// Hardware UUID seen by the guest.
+    /// Hardware UUID seen by the guest, as 32 hexadecimal digits.
     pub uuid: String,
+    /// The same UUID in its usual form, with hyphens.
+    #[serde(default)]
+    pub canonical_uuid: String,
     /// Generation ID (`vmgenid`) seen by the guest. A rollback changes it; clones and restored backups get their own.
     pub generation_id: String,
-    /// Tags, by which backup policies and power actions select virtual machines. A tag has the form of a name.
+    /// Tags, by which backup policies, rules and power actions select virtual machines. A tag has the form of a name.
     #[serde(default)]
     pub tags: Vec<String>,
     /// Free text for operators; empty if there is none.
@@ -63,6 +66,9 @@ pub struct Vm {
     pub start_order: crate::start_order::StartOrder,
     /// Current state.
     pub state: VmState,
+    /// True if the virtual machine is meant to run, whatever its current state is. A shutdown or a stop ends that.
+    #[serde(default)]
+    pub should_run: bool,
     /// The reason for the current state.
     pub reason: Option<String>,
     /// The host that runs the virtual machine.
@@ -91,6 +97,9 @@ pub struct Vm {
     pub interfaces: Vec<VmInterface>,
     /// Settings that take effect at the next start, if they differ from the current ones.
     pub pending_config: Option<VmSettings>,
+    /// True if a Windows guest gets its host's newest virtual hardware at its next start.
+    #[serde(default)]
+    pub upgrade_hardware: bool,
     /// ID of the task that creates the disks, while it is running.
     pub task: Option<u64>,
     /// The host on which a pending virtual machine is about to start; null if it cannot start yet.
@@ -124,6 +133,15 @@ pub struct VmDisk {
     pub volume: String,
     /// Size in bytes.
     pub size: u64,
+    /// The pool that stores the volume.
+    #[serde(default)]
+    pub pool: String,
+    /// Configured number of copies.
+    #[serde(default)]
+    pub copies: u8,
+    /// True for the small disk from which the guest reads its first-boot configuration. Holdfast has added it.
+    #[serde(default)]
+    pub cloud_init: bool,
     /// The bus through which the guest sees the disk.
     pub bus: DiskBus,
     /// The bus after the next start, if it differs.
@@ -246,7 +264,7 @@ pub struct CreateVm {
     /// First-boot configuration for a guest with cloud-init.
     #[serde(default)]
     pub cloud_init: Option<CloudInit>,
-    /// Tags, by which backup policies and power actions select virtual machines. A tag has the form of a name.
+    /// Tags, by which backup policies, rules and power actions select virtual machines. A tag has the form of a name.
     #[serde(default)]
     pub tags: Vec<String>,
     /// Free text for operators; empty if there is none.
@@ -433,6 +451,7 @@ pub const DELETE_VM: Endpoint<String, DeleteVm, Empty, Deleted> = Endpoint::dele
     Role::Admin,
     "Move a virtual machine and its disks to the bin, or delete them",
 )
+.dry_run()
 .dangerous(&[
     Danger::disruptive("If {vm} runs, it stops as in a power cut.").when("force"),
     Danger::irreversible("Virtual machine {vm} and its own disks are deleted permanently.").when("now"),

@@ -615,7 +615,11 @@ impl Director {
                 }
 
                 for command in &done.commands {
-                    if let SingleCommand::Task(TaskCommand::End { task, error: Some(error), .. }) = command {
+                    if let SingleCommand::Task(
+                        TaskCommand::End { task, error: Some(error), .. }
+                        | TaskCommand::Fail { task, error, .. },
+                    ) = command
+                    {
                         self.emit(DirectorEvent::TaskLost(*task, error.clone()));
                     }
                 }

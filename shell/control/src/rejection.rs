@@ -41,7 +41,7 @@ fn field(error: &CommandError) -> Option<&'static str> {
         E::BadCopies { .. } | E::NotEnoughDisks { .. } | E::OriginHasFewerCopies { .. } => "copies",
         E::WouldLower { .. } => "lower",
         E::WouldLose { .. } => "accept_loss",
-        E::VmRuns { .. } => "force",
+        E::VmRuns { .. } | E::NetworkHasGuests { .. } => "force",
         E::NothingToResolve { .. } => "keep",
         E::BadChapSecret { .. } => "secret",
         E::BadDevice(_) | E::UplinkTaken { .. } => "uplink",
@@ -258,6 +258,10 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         }
         E::BadVlan(_) => (Invalid, "choose another number"),
         E::UplinkTaken { .. } => (Conflict, "use that network, or another device or VLAN"),
+        E::NetworkHasGuests { .. } => (
+            Conflict,
+            "shut the network's virtual machines down first, or move them while they run with `force`",
+        ),
         E::NetworkUsed { vm, .. } => {
             return (
                 Conflict,

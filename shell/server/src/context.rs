@@ -29,6 +29,14 @@ use std::sync::{Arc, OnceLock};
 /// cluster map changes between the check and the proposal.
 const MAX_ATTEMPTS: usize = 50;
 
+/// The map to which planned commands may be applied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Basis {
+    AnyMap,
+    /// The plan has copied or checked something that the commands do not check again. It is repeated if the map changes.
+    SameMap,
+}
+
 /// The caller of a request and, in a dry run, the simulated cluster map.
 #[derive(Default)]
 struct RequestState {
@@ -63,6 +71,8 @@ pub(crate) struct ServerState {
     pub(crate) quotas: Quotas,
     /// The lock of [`Context::admit_effect`].
     pub(crate) delegates_turn: tokio::sync::Mutex<()>,
+    /// The lock with which proposals take turns after a conflict. Otherwise all but one would conflict again.
+    retry_turn: tokio::sync::Mutex<()>,
     pub(crate) unrecorded_steps: crate::handlers::credentials::UnrecordedSteps,
     pub(crate) uploads: Uploads,
 }
@@ -272,17 +282,32 @@ impl Context {
         &self,
         commands: Vec<SingleCommand>,
     ) -> Result<SingleResult, ApiError> {
+        self.propose_planned(Basis::AnyMap, |_| Ok(commands.clone())).await
+    }
+
+    /// Works like [`Self::propose_atomically`] for commands that `plan` derives from the latest map.
+    pub(crate) async fn propose_planned(
+        &self,
+        basis: Basis,
+        plan: impl Fn(&ClusterMap) -> Result<Vec<SingleCommand>, ApiError>,
+    ) -> Result<SingleResult, ApiError> {
         self.confirm_caller().await?;
-        for _ in 0..MAX_ATTEMPTS {
+        let mut _turn = None;
+        for attempt in 0..MAX_ATTEMPTS {
+            if attempt == 1 {
+                _turn = Some(self.server.retry_turn.lock().await);
+            }
             let map = self.newest_map().await;
+            let commands = plan(&map)?;
             let are_several = commands.len() > 1;
             if are_several {
                 map_after(&map, &commands).map_err(rejected)?;
             }
             // The check of a delegate's share holds only for the map that it has seen.
-            let command = match are_several || self.is_delegate() {
-                true => Command::AtVersion { version: map.version, commands: commands.clone() },
-                false => Command::Batch(commands.clone()),
+            let command = match basis == Basis::SameMap || are_several || self.is_delegate()
+            {
+                true => Command::AtVersion { version: map.version, commands },
+                false => Command::Batch(commands),
             };
             self.check_effect(&map, &command)?;
 

@@ -252,6 +252,7 @@ impl Disk {
                 let mut text = super::text(&done.vm);
                 if let Some(deleted) = &done.deleted {
                     text += &format!("\n\nVolume {volume} is deleted.{}", crate::bin::deleted_text(deleted));
+                    text += &crate::bin::losses_text(&deleted.losses);
                 }
                 output::done(context.json(), &done, &text)
             }

@@ -56,6 +56,8 @@ pub struct BackupTarget {
     pub adopted: Growing<crate::AdoptedBackups>,
     /// True from the restore of a site until its adoption. The old site may be alive, so nothing is stored there.
     pub awaits_adoption: bool,
+    /// The chunk size that was requested when this cluster created the repository. Jobs read it from the repository.
+    pub chunk_bytes: Option<u64>,
 }
 
 /// Damage in a repository. It may concern any backup there, because they share their chunks.

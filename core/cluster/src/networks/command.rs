@@ -2,7 +2,7 @@
 
 use crate::apply::Outcome;
 use crate::format::{Format, Handling};
-use crate::{ClusterMap, Network, networks};
+use crate::{ClusterMap, Network, NetworkChange, networks};
 use alloc::string::String;
 use holdfast_types::Growing;
 use serde::{Deserialize, Serialize};
@@ -14,18 +14,22 @@ pub enum NetworkCommand {
     Create(Growing<Network>),
     /// Deletes a network that no VM uses.
     Delete { name: String },
+    /// Changes a network's device or VLANs (docs/decisions/0173).
+    Change { name: String, change: Growing<NetworkChange> },
 }
 
 impl NetworkCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
             Self::Create(..) | Self::Delete { .. } => Handling::once(Format::FIRST),
+            Self::Change { .. } => Handling::idempotent(Format::V0_2),
         }
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Create(new) => networks::create(map, new),
+            Self::Change { name, change } => networks::change(map, name, &change),
             Self::Delete { name } => networks::delete(map, &name),
         }
     }

@@ -25,6 +25,24 @@ pub struct Network {
     pub created: UnixSeconds,
 }
 
+/// A change of a network. Fields that are `None` stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkChange {
+    pub device: Option<NetworkDevice>,
+    pub vlans: Option<Vlans>,
+    /// True if the ports of running guests may move.
+    pub may_move_guests: bool,
+}
+
+/// The device of each host that carries a network.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NetworkDevice {
+    /// A bridge that the host provides.
+    Bridge(String),
+    /// See [`Network::uplink`].
+    Uplink(String),
+}
+
 impl HostCapabilities {
     /// Returns a message that explains why the host lacks this network, or `None` if guests can connect to it.
     pub fn lacks_network(&self, network: &Network) -> Option<String> {

@@ -3,8 +3,8 @@
 use super::contradictions::{self, RuleFault};
 use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::{
-    ClusterMap, CommandError, Home, MAX_RULE_MEMBERS, MAX_RULES, ObjectType, Rule, RuleChange, RuleKind,
-    SingleResult, Vm, hosts,
+    ClusterMap, CommandError, Home, MAX_RULE_MEMBERS, MAX_RULES, MAX_RULES_PER_TAG, MAX_TAGS, ObjectType,
+    Rule, RuleChange, RuleKind, SingleResult, Vm, hosts,
 };
 use alloc::{collections::BTreeSet, string::String, vec::Vec};
 use holdfast_types::{Growing, HostId};
@@ -28,6 +28,7 @@ pub(super) fn change_rule(map: &mut ClusterMap, name: String, change: &RuleChang
     };
     let mut rule = Rule { is_strict: change.is_strict.unwrap_or(old.is_strict), ..Rule::clone(old) };
     rule.vms = &(change.vms.as_ref().unwrap_or(&old.vms) | &change.add_vms) - &change.remove_vms;
+    rule.tags = &(change.tags.as_ref().unwrap_or(&old.tags) | &change.add_tags) - &change.remove_tags;
     if rule.vms != old.vms {
         let kept = map.vms.values().chain(map.bin.values().filter_map(|entry| entry.vm.as_ref()));
         rule.vms = BTreeSet::from_iter(kept.map(|vm| vm.history).filter(|vm| rule.vms.contains(vm)));
@@ -44,6 +45,13 @@ fn store(map: &mut ClusterMap, name: String, rule: Growing<Rule>) -> Outcome {
     if let RuleKind::OnlyOn(hosts) = &rule.kind {
         hosts.iter().try_for_each(|host| map.check_not_tie_breaker(*host))?;
     }
+    check_limit("tags in a rule", rule.tags.len().saturating_sub(1), MAX_TAGS)?;
+    for tag in &rule.tags {
+        check_name("tag", tag)?;
+        let others = map.rules.iter().filter(|(other, rule)| **other != name && rule.tags.contains(tag));
+        check_limit("rules for one tag", others.count(), MAX_RULES_PER_TAG)?;
+    }
+
     // A rule can always be relaxed, even if the removal of a host has made it impossible to keep.
     let relaxes =
         map.rules.get(&name).is_some_and(|old| Rule { is_strict: false, ..Rule::clone(old) } == *rule);

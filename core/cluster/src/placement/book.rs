@@ -2,6 +2,7 @@
 //!
 //! The VMs of a keep-together group share their other rules: if one of them must avoid a host, all of them must.
 
+use super::selection::{self, Selection};
 use crate::{ClusterMap, CommandError, Rule, RuleKind, Vm};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
@@ -22,13 +23,15 @@ pub struct BoundRule<'a> {
     pub name: &'a str,
     pub rule: &'a Rule,
     pub members: BTreeMap<VmId, RuleMember<'a>>,
+    /// The VMs that have one of the rule's tags, but that it cannot take.
+    pub left_out: Vec<&'a Vm>,
 }
 
 /// A VM that a rule binds.
 #[derive(Clone, Copy, Debug)]
 pub struct RuleMember<'a> {
     pub vm: &'a Vm,
-    /// The VM that the rule names: `vm` itself, or another VM of its group.
+    /// The VM that the rule selects: `vm` itself, or another VM of its group.
     pub through: VmId,
     /// True if the rule is strict, and so is the group through which it binds the VM.
     pub is_strict: bool,
@@ -36,40 +39,41 @@ pub struct RuleMember<'a> {
 
 impl<'a> RuleBook<'a> {
     pub fn new(map: &'a ClusterMap) -> Self {
-        Self::with_rules(map, &map.rules)
-    }
-
-    /// Resolves each of the placement `rules` to the VMs that it binds, and indexes the rules by VM. A rule names a VM by
-    /// its `history`, an identity that survives a restore.
-    pub(super) fn with_rules(map: &'a ClusterMap, rules: &'a BTreeMap<String, Growing<Rule>>) -> Self {
-        if rules.is_empty() {
+        if map.rules.is_empty() {
             return Self::default();
         }
+        let mut selections = selection::by_name(map, &map.rules);
+        selection::add_tagged(map, &mut selections);
+        Self::bind(selections)
+    }
 
-        let vms = BTreeMap::from_iter(map.real_vms().map(|vm| (vm.history, &**vm)));
-        let vms_named_by = |rule: &'a Rule| rule.vms.iter().filter_map(|history| vms.get(history).copied());
-        let together = rules.values().filter(|rule| rule.kind == RuleKind::Together);
-        let groups =
-            BTreeMap::from_iter(together.flat_map(|rule| rule.vms.iter().map(move |vm| (*vm, &**rule))));
+    /// Returns the book of `rules` as it would be if no VM had a tag.
+    pub(super) fn without_tags(map: &'a ClusterMap, rules: &'a BTreeMap<String, Growing<Rule>>) -> Self {
+        Self::bind(selection::by_name(map, rules))
+    }
 
+    /// Extends each rule to the groups of its VMs, and indexes the rules by VM.
+    fn bind(selections: Vec<Selection<'a>>) -> Self {
+        let groups = selection::groups(&selections);
         let mut book = Self::default();
-        for (name, rule) in rules {
+        for Selection { name, rule, vms, left_out } in &selections {
             let mut members = BTreeMap::new();
-            for vm in vms_named_by(rule) {
+            for &vm in vms {
                 let member = RuleMember { vm, through: vm.id, is_strict: rule.is_strict };
                 members.insert(vm.id, member);
 
                 // A rule for one VM of a keep-together group also binds the other VMs of that group.
-                if let Some(group) = groups.get(&vm.history).filter(|_| rule.kind != RuleKind::Together) {
-                    let is_strict = rule.is_strict && group.is_strict;
-                    for vm in vms_named_by(group) {
+                if let Some(group) = groups.get(&vm.id).filter(|_| rule.kind != RuleKind::Together) {
+                    let group = &selections[*group];
+                    let is_strict = rule.is_strict && group.rule.is_strict;
+                    for &vm in &group.vms {
                         members.entry(vm.id).or_insert(RuleMember { vm, is_strict, ..member });
                     }
                 }
             }
 
             book.bonds.extend(members.keys().map(|vm| (*vm, book.rules.len())));
-            book.rules.push(BoundRule { name, rule, members });
+            book.rules.push(BoundRule { name, rule, members, left_out: left_out.clone() });
         }
 
         book.bonds.sort_unstable();
@@ -89,9 +93,14 @@ impl<'a> RuleBook<'a> {
 }
 
 impl<'a> BoundRule<'a> {
-    /// Returns the VMs that the rule names.
+    /// Returns the VMs that the rule selects, by name or by tag.
     pub fn vms(&self) -> impl Iterator<Item = &'a Vm> {
         self.members.values().filter(|member| member.through == member.vm.id).map(|member| member.vm)
+    }
+
+    /// Returns the VMs that the rule selects by name.
+    pub fn named_vms(&self) -> impl Iterator<Item = &'a Vm> {
+        self.vms().filter(|vm| self.rule.vms.contains(&vm.history))
     }
 
     /// Returns the hosts to which the rule limits its VMs, if it does.
@@ -152,7 +161,7 @@ impl ClusterMap {
     }
 
     fn has_strict_rule(&self, vm: &Vm) -> bool {
-        self.rules.values().any(|rule| rule.is_strict && rule.vms.contains(&vm.history))
+        self.rules.values().any(|rule| rule.is_strict && rule.selects(vm))
     }
 
     fn check_arrival(
@@ -165,7 +174,7 @@ impl ClusterMap {
             return Ok(());
         }
         let book = RuleBook::new(self);
-        for bound in book.of(vm.id).filter(|it| it.rule.is_strict && it.rule.vms.contains(&vm.history)) {
+        for bound in book.of(vm.id).filter(|it| it.rule.is_strict && it.members[&vm.id].through == vm.id) {
             let offenders = bound.offenders_at(|other| match other.id == vm.id {
                 true => Some(host),
                 false => live_host(self, other).and(host_of(&bound.rule.kind, other)),

@@ -49,6 +49,8 @@ pub enum PlacementCommand {
 impl PlacementCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
+            Self::AddRule { rule, .. } if !rule.tags.is_empty() => Handling::idempotent(Format::V0_2),
+            Self::ChangeRule { change, .. } if change.has_tags() => Handling::idempotent(Format::V0_2),
             Self::AddRule { .. }
             | Self::ChangeRule { .. }
             | Self::SetAutomatic { .. }

@@ -2,6 +2,9 @@
 //! their alarm would never end.
 //!
 //! Each rule that keeps VMs apart is checked by itself. Checking several at once would be graph colouring.
+//!
+//! Only the VMs that rules name can cause a refusal. Those with a rule's tag come and go, so their contradictions are
+//! reported instead (docs/decisions/0172).
 
 use crate::{
     BoundRule, ClusterMap, MAX_APART_VMS, MAX_GROUP_VMS, MAX_RULE_MEMBERS, Rule, RuleBook, RuleKind, Vm,
@@ -47,11 +50,51 @@ pub(super) fn check(
         RuleKind::OnlyOn(_) => (1, MAX_RULE_MEMBERS),
     };
     let given = rules[name].vms.len();
-    if !(min..=max).contains(&given) {
+    if given > max || given < min && rules[name].tags.is_empty() {
         return Err(RuleFault::VmCount { given, min, max });
     }
 
-    let book = RuleBook::with_rules(map, rules);
+    let book = RuleBook::without_tags(map, rules);
+    book.rules
+        .iter()
+        .filter(|bound| bound.name == name)
+        .try_for_each(|bound| check_members(map, &book, bound))
+}
+
+impl RuleBook<'_> {
+    /// Returns sentences that say why a rule cannot be kept for the VMs with its tags, or leaves some of them out.
+    pub fn conflicts(&self, map: &ClusterMap, bound: &BoundRule) -> Vec<String> {
+        let name = bound.name;
+        let mut conflicts = Vec::new();
+        if !bound.rule.tags.is_empty()
+            && let Err(fault) = check_members(map, self, bound)
+        {
+            let effect = if bound.rule.is_strict { "VMs may stay off" } else { "It will stay broken" };
+            conflicts.push(alloc::format!(
+                "Rule {name} cannot be kept: {fault}. {effect} if all of them are to run."
+            ));
+        }
+
+        if !bound.left_out.is_empty() {
+            let vms = name_some(bound.left_out.iter().map(|vm| &vm.name), 8);
+            let why = match bound.rule.kind {
+                RuleKind::Together => alloc::format!(
+                    "A VM can be in one group of at most {MAX_GROUP_VMS}, and in none with a VM from which a rule keeps it apart by name"
+                ),
+                _ => {
+                    alloc::format!("It keeps at most {MAX_APART_VMS} VMs apart, and no two of the same group")
+                }
+            };
+            conflicts.push(alloc::format!("Rule {name} leaves out {vms}. {why}."));
+        }
+        conflicts
+    }
+}
+
+/// Checks that the VMs of a rule can keep it together with their other rules.
+fn check_members(map: &ClusterMap, book: &RuleBook, checked: &BoundRule) -> Result<(), RuleFault> {
+    let name = checked.name;
+    let working = BTreeSet::from_iter(map.working_hosts().map(|host| host.id));
     let allowed_hosts = |vm: &Vm| {
         let may_run_on =
             |host: &HostId| book.of(vm.id).filter_map(BoundRule::hosts).all(|it| it.contains(host));
@@ -60,9 +103,9 @@ pub(super) fn check(
 
     // Each VM of the rule needs an allowed host, and may be in one group only. Collect their keep-apart rules too.
     let mut apart = BTreeMap::new();
-    for vm in book.rules.iter().filter(|bound| bound.name == name).flat_map(BoundRule::vms) {
+    for vm in checked.vms() {
         let rules_of_kind = |kind: RuleKind| book.of(vm.id).filter(move |bound| bound.rule.kind == kind);
-        if rules[name].kind == RuleKind::Together
+        if checked.rule.kind == RuleKind::Together
             && let Some(other) = rules_of_kind(RuleKind::Together).find(|other| other.name != name)
         {
             return Err(RuleFault::SecondGroup { vm: vm.name.clone(), other: other.name.into() });

@@ -6,3 +6,4 @@ pub(crate) mod book;
 pub(crate) mod command;
 pub(crate) mod contradictions;
 pub(crate) mod record;
+mod selection;

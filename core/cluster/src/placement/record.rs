@@ -1,6 +1,6 @@
 //! The records of placement rules, and of the migrations that the cluster starts to improve the placement.
 
-use alloc::collections::BTreeSet;
+use alloc::{collections::BTreeSet, string::String};
 use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +15,15 @@ pub struct Rule {
     pub vms: BTreeSet<u128>,
     /// True if a VM stays off when it could only start in violation of the rule.
     pub is_strict: bool,
+    /// The rule also selects VMs while they have one of these tags. [`crate::RuleBook`] knows which ones it binds.
+    pub tags: BTreeSet<String>,
+}
+
+impl Rule {
+    /// Returns true if the rule names the VM, or one of its tags.
+    pub fn selects(&self, vm: &crate::Vm) -> bool {
+        self.vms.contains(&vm.history) || !self.tags.is_disjoint(&vm.labels.tags)
+    }
 }
 
 /// The demand that a rule makes.
@@ -37,6 +46,15 @@ pub struct RuleChange {
     pub remove_vms: BTreeSet<u128>,
     pub hosts: Option<BTreeSet<HostId>>,
     pub is_strict: Option<bool>,
+    pub tags: Option<BTreeSet<String>>,
+    pub add_tags: BTreeSet<String>,
+    pub remove_tags: BTreeSet<String>,
+}
+
+impl RuleChange {
+    pub(super) fn has_tags(&self) -> bool {
+        self.tags.is_some() || !self.add_tags.is_empty() || !self.remove_tags.is_empty()
+    }
 }
 
 /// The host on which a VM ran when that host entered maintenance.

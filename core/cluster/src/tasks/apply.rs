@@ -48,6 +48,8 @@ pub(crate) fn begin(
         is_by_admin,
         temporary: Vec::new(),
         is_cancelled: false,
+        error_code: None,
+        object: None,
     };
     map.tasks.insert(id, task.into());
     Ok(id)
@@ -71,19 +73,35 @@ pub(crate) fn cancel(map: &mut ClusterMap, id: TaskId, now: UnixSeconds) -> Outc
     end(map, id, Some("cancelled".into()), now)
 }
 
+pub(crate) fn fail(
+    map: &mut ClusterMap,
+    id: TaskId,
+    error: String,
+    code: String,
+    now: UnixSeconds,
+) -> Outcome {
+    check_text("error code", &code, crate::MAX_TEXT_BYTES)?;
+    if let Ok(task) = running(map, id) {
+        task.error_code = Some(code);
+    }
+    end(map, id, Some(error), now)
+}
+
 /// Ends a task, as failed if there is an `error`. The VMs and the image that it was creating become usable, or are deleted
 /// after a failure. Ending a task again changes nothing.
 pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: UnixSeconds) -> Outcome {
-    let task = map.tasks.get_mut(&id).ok_or(CommandError::NoSuchTask(id))?;
+    let task = map.tasks.get(&id).ok_or(CommandError::NoSuchTask(id))?;
     if task.ended.is_some() {
         return Ok((SingleResult::Done, Changed::No));
     }
 
     let has_failed = error.is_some();
+    let object = map.object_of_task(task).filter(|_| !has_failed && map.format >= crate::Format::V0_2);
     // The error may quote a foreign server or program.
     let error = error.map(|text| text.chars().take(crate::MAX_TEXT_BYTES).collect());
-    let task = task.make_mut();
+    let task = running(map, id)?;
     task.ended = Some(now);
+    task.object = object;
     task.error = error;
     task.claim = None;
     let temporary = core::mem::take(&mut task.temporary);

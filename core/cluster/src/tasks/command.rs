@@ -28,9 +28,19 @@ pub enum TaskCommand {
     CreateVolume { task: TaskId, volume: Growing<NewDisk> },
     /// Ends a task on request, with the effects of a failure.
     Cancel { task: TaskId, now: UnixSeconds },
+    /// Works like `End` with an error, and records the error's code.
+    Fail { task: TaskId, error: String, code: String, now: UnixSeconds },
 }
 
 impl TaskCommand {
+    /// Returns the command that fails a task. An earlier format cannot record the code.
+    pub fn failure(format: Format, task: TaskId, error: String, code: &str, now: UnixSeconds) -> Self {
+        match format >= Format::V0_2 {
+            true => Self::Fail { task, error, code: code.into(), now },
+            false => Self::End { task, error: Some(error), now },
+        }
+    }
+
     pub(crate) fn handling(&self) -> Handling {
         match self {
             Self::ClaimSpace { .. }
@@ -39,6 +49,7 @@ impl TaskCommand {
             | Self::Report { .. }
             | Self::CreateVm { .. }
             | Self::Cancel { .. } => Handling::idempotent(Format::FIRST),
+            Self::Fail { .. } => Handling::idempotent(Format::V0_2),
             Self::Begin { work: TaskWork::CheckSegments(..), .. } => Handling::once(Format::V0_2),
             Self::Begin { .. } | Self::CreateVolume { .. } => Handling::once(Format::FIRST),
         }
@@ -55,6 +66,7 @@ impl TaskCommand {
             Self::CreateVolume { task, volume } => tasks::create_volume(map, task, &volume),
             Self::Done { task, result, now } => tasks::done(map, task, result, now),
             Self::End { task, error, now } => tasks::end(map, task, error, now),
+            Self::Fail { task, error, code, now } => tasks::fail(map, task, error, code, now),
             Self::Cancel { task, now } => tasks::cancel(map, task, now),
         }
     }

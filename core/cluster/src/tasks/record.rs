@@ -39,6 +39,25 @@ pub struct Task {
     pub temporary: Vec<Subject>,
     /// True if the task was cancelled. It then has an error too, because its work is not done.
     pub is_cancelled: bool,
+    /// The cause of the failure, if it has a code of its own.
+    pub error_code: Option<String>,
+    /// The object that the task has made or worked on, as it was when the task succeeded.
+    pub object: Option<TaskObject>,
+}
+
+/// A VM, a volume or an image. The ID of an image is that of its volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskObject {
+    pub kind: TaskObjectKind,
+    pub id: u64,
+    pub name: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TaskObjectKind {
+    Vm,
+    Volume,
+    Image,
 }
 
 /// The operation that a task performs.
@@ -123,6 +142,41 @@ impl crate::ClusterMap {
     /// Returns the test of the cluster that is running, if any.
     pub fn cluster_test(&self) -> Option<&Growing<Task>> {
         self.tasks.values().find(|task| task.ended.is_none() && task.work.test_guest().is_some())
+    }
+
+    /// Returns the object that a task makes or works on. A task that has ended in format 54 has no record of it, and
+    /// finds only a VM or volume that still exists.
+    pub fn object_of_task(&self, task: &Task) -> Option<TaskObject> {
+        if task.object.is_some() {
+            return task.object.clone();
+        }
+        let is_restore =
+            matches!(task.work, TaskWork::Backup(BackupJob { work: BackupWork::Restore { .. }, .. }));
+        if is_restore && task.ended.is_some() {
+            // Nothing tells any more whether the task has made a VM or a volume.
+            return None;
+        }
+        if let Some(image) = self.images.values().find(|image| image.creation_task == Some(task.id)) {
+            return Some(TaskObject {
+                kind: TaskObjectKind::Image,
+                id: image.volume.0,
+                name: image.name.clone(),
+            });
+        }
+
+        // The work of a restore lists only volumes, also if they are those of a new VM.
+        let new_vm =
+            self.vms.values().find(|vm| vm.creation_task == Some(task.id)).map(|vm| Subject::Vm(vm.id));
+        let in_place = match &task.work {
+            TaskWork::Backup(BackupJob { work: BackupWork::Restore { state, .. }, .. }) => state.in_place,
+            _ => None,
+        };
+        let subject = new_vm.or(in_place).or(task.work.subject())?;
+        let name = self.name_of(subject)?.into();
+        Some(match subject {
+            Subject::Vm(id) => TaskObject { kind: TaskObjectKind::Vm, id: id.0, name },
+            Subject::Volume(id) => TaskObject { kind: TaskObjectKind::Volume, id: id.0, name },
+        })
     }
 
     /// Returns the volumes that a running task fills or overwrites.

@@ -54,14 +54,36 @@ impl Rig {
 
     /// Adds a rule. The rules are named `r0`, `r1` and so on.
     pub fn try_rule(&mut self, kind: RuleKind, vms: &str, is_strict: bool) -> Result<(), String> {
-        let rule =
-            Rule { kind, vms: vms.chars().map(|name| self.vm(name).history).collect(), is_strict }.into();
+        let rule = Rule {
+            kind,
+            vms: vms.chars().map(|name| self.vm(name).history).collect(),
+            is_strict,
+            ..Rule::default()
+        }
+        .into();
         let add = PlacementCommand::AddRule { name: format!("r{}", self.map.rules.len()), rule };
         apply(&mut self.map, Command::Placement(add)).map(drop).map_err(|error| error.to_string())
     }
 
     pub fn rule(mut self, kind: RuleKind, vms: &str, is_strict: bool) -> Self {
         self.try_rule(kind, vms, is_strict).unwrap();
+        self
+    }
+
+    /// Adds a rule that selects by a tag.
+    pub fn tag_rule(mut self, kind: RuleKind, tag: &str, is_strict: bool) -> Self {
+        let rule = Rule { kind, is_strict, tags: [tag.into()].into(), ..Rule::default() }.into();
+        self.order(PlacementCommand::AddRule { name: format!("r{}", self.map.rules.len()), rule });
+        self
+    }
+
+    pub fn tag(mut self, vms: &str, tag: &str) -> Self {
+        for name in vms.chars() {
+            let labels = LabelChange { add_tags: vec![tag.into()], ..LabelChange::default() }.into();
+            let change = VmChange { labels, ..VmChange::default() }.into();
+            let vm = self.vm(name).id;
+            must_apply(&mut self.map, Command::Vm(VmCommand::Change { vm, change }));
+        }
         self
     }
 
@@ -271,4 +293,77 @@ fn the_later_of_two_simultaneous_placements_cannot_break_a_strict_rule() {
             |host| Command::Vm(VmCommand::Start { vm: rig.vm('c').id, expect: None, host, now: CLOCK });
         assert_eq!(hosts.map(|host| is_refused(&rig, start(host))), starts, "{layout}");
     }
+}
+
+#[test]
+fn starts_moves_predictions_and_failovers_all_obey_a_tag_that_came_after_its_rule() {
+    let mut rig = Rig::new("a||", "b").tag_rule(only_on(&[2]), "licence", true).tag("ab", "licence");
+    assert_eq!(rig.run(120), "|ab|");
+    assert!(matches!(rig.obstacle('a', 3), Some(Obstacle::Rule(_))));
+    let late = command(&rig.map, rig.vm('a'), HostId(3), CLOCK).unwrap();
+    assert!(matches!(apply(&mut rig.map.clone(), late), Err(CommandError::BreaksRule { .. })));
+
+    let predicted = predict_failover(&rig.map, &[1, 2, 3].map(HostId), HostId(2), CLOCK);
+    assert_eq!(Vec::from_iter(predicted.iter().map(|it| it.to.is_err())), [true, true]);
+    rig.dead.push(2);
+    assert_eq!(rig.run(300), "|ab|", "neither starts elsewhere");
+}
+
+#[test]
+fn a_contradiction_through_a_tag_is_reported_and_the_migrations_end() {
+    let rig = || Rig::new("ab|c|d", "").tag("abc", "t").tag("cd", "u");
+    let all = || Rig::new("abcd||", "").tag("abcd", "t");
+    for (mut rig, members, words) in [
+        (all().tag_rule(Apart, "t", false), vec!["abcd"], "suffice for 3"),
+        (
+            rig().tag_rule(Together, "t", false).tag_rule(Together, "u", false),
+            vec!["abc", "d"],
+            "r1 leaves out c",
+        ),
+        (rig().tag_rule(Apart, "t", false).rule(Together, "ab", false), vec!["ac", "ab"], "r0 leaves out b"),
+        (rig().tag_rule(Together, "t", false).rule(Apart, "ab", false), vec!["ac", "ab"], "r0 leaves out b"),
+        (
+            rig().tag_rule(only_on(&[1]), "u", false).rule(only_on(&[2]), "c", false),
+            vec!["cd", "c"],
+            "no host for c",
+        ),
+    ] {
+        let book = RuleBook::new(&rig.map);
+        let names = book.rules.iter().map(|bound| String::from_iter(bound.vms().map(|vm| vm.name.as_str())));
+        assert_eq!(Vec::from_iter(names), members);
+        let conflicts = holdfast_director::outlook::rule_conflicts(&rig.map, rig.vm('c')).join(" ");
+        assert!(conflicts.contains(words), "{conflicts}");
+
+        rig.run(600);
+        let migrations = rig.migrations.0;
+        rig.run(600);
+        assert_eq!(rig.migrations.0, migrations, "{words}");
+    }
+}
+
+#[test]
+fn a_deletion_names_the_rules_that_lose_a_vm_or_a_host() {
+    use holdfast_director::references::{to_host, to_subject};
+    let rig =
+        Rig::new("ab||", "").rule(only_on(&[1, 2]), "a", true).tag_rule(Apart, "t", false).tag("a", "t");
+    let losses = to_subject(&rig.map, Subject::Vm(rig.vm('a').id));
+    let is_inherited = losses.iter().map(|it| (it.name.as_str(), it.text.contains("selects by tag")));
+    assert_eq!(Vec::from_iter(is_inherited), [("r0", false), ("r1", true)]);
+    assert_eq!(to_subject(&rig.map, Subject::Vm(rig.vm('b').id)), []);
+    assert_eq!([2, 3].map(|host| to_host(&rig.map, HostId(host)).len()), [1, 0]);
+}
+
+#[test]
+fn tags_in_rules_and_changes_of_networks_wait_for_the_upgrade() {
+    let rule = Rule { tags: ["t".into()].into(), ..Rule::default() }.into();
+    let change = RuleChange { add_tags: ["t".into()].into(), ..RuleChange::default() }.into();
+    for command in [
+        Command::Placement(PlacementCommand::AddRule { name: "r".into(), rule }),
+        Command::Placement(PlacementCommand::ChangeRule { name: "r".into(), change }),
+        Command::Network(NetworkCommand::Change { name: "n".into(), change: Default::default() }),
+    ] {
+        assert!(!command.is_allowed_in(Format::FIRST), "{command:?}");
+    }
+    let failure = TaskCommand::failure(Format::FIRST, TaskId(1), "no".into(), "no-space", CLOCK);
+    assert!(Command::Task(failure).is_allowed_in(Format::FIRST));
 }

@@ -3,7 +3,7 @@
 use crate::images;
 use crate::services::Services;
 use crate::snapshots::{flatten, rollback};
-use crate::tasks::space;
+use crate::tasks::{TaskFailure, space};
 use crate::vms::migration;
 use crate::volumes::check;
 use crate::{Shared, backups, unix_seconds};
@@ -34,20 +34,23 @@ pub enum FailureLog {
 
 /// Runs the work of a task in `map`, unless it runs already, and records its end. The work yields a result text, which is
 /// empty if there is nothing to report.
-pub fn start<Work>(
+pub fn start<Work, E: Into<TaskFailure>>(
     shared: &Arc<Shared>,
     map: &Arc<ClusterMap>,
     task: TaskId,
     log: FailureLog,
     work: impl FnOnce() -> Work,
 ) where
-    Work: Future<Output = Result<String, String>> + Send + 'static,
+    Work: Future<Output = Result<String, E>> + Send + 'static,
 {
     if shared.tasks.begin(task) {
         let shared = shared.clone();
         let map = map.clone();
         let work = Box::pin(work());
-        tokio::spawn(async move { report_end(&shared, map, task, log, work.await).await });
+        tokio::spawn(async move {
+            let done = work.await.map_err(Into::into);
+            report_end(&shared, map, task, log, done).await;
+        });
     }
 }
 
@@ -56,12 +59,14 @@ async fn execute(
     map: Arc<ClusterMap>,
     task: TaskId,
     work: TaskWork,
-) -> Result<String, String> {
+) -> Result<String, TaskFailure> {
     let shared = &services.shared;
     match work {
         TaskWork::TestCluster(_) | TaskWork::Import { .. } => Err("this task needs the API's server".into()),
-        TaskWork::Check(volume) => check::volume(shared, volume, None, task).await,
-        TaskWork::CheckSegments(volume, ref only) => check::volume(shared, volume, Some(only), task).await,
+        TaskWork::Check(volume) => Ok(check::volume(shared, volume, None, task).await?),
+        TaskWork::CheckSegments(volume, ref only) => {
+            Ok(check::volume(shared, volume, Some(only), task).await?)
+        }
         TaskWork::Rollback(subject) => {
             until_ended(shared, task, rollback::execute(shared, subject, task)).await.map(|()| String::new())
         }
@@ -72,7 +77,9 @@ async fn execute(
             until_ended(shared, task, backups::execute(shared, &services.vms, &map, task)).await
         }
         TaskWork::Migrate(_) => match holdfast_agent::OutgoingMigration::of_task(&map, task) {
-            Some(outgoing) => migration::send(shared, &services.vms, &outgoing).await.map(|()| String::new()),
+            Some(outgoing) => {
+                Ok(migration::send(shared, &services.vms, &outgoing).await.map(|()| String::new())?)
+            }
             None => Err("the virtual machine is no longer migrating".into()),
         },
         TaskWork::CreateVm(_) | TaskWork::CreateImage => {
@@ -87,7 +94,7 @@ async fn report_end(
     map: Arc<ClusterMap>,
     task: TaskId,
     log: FailureLog,
-    done: Result<String, String>,
+    done: Result<String, TaskFailure>,
 ) {
     let work = &map.tasks[&task].work;
     let logs_success = matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_));
@@ -105,13 +112,13 @@ async fn report_end(
     let command = match done {
         Ok(result) if result.is_empty() => Command::Task(TaskCommand::End { task, error: None, now }),
         Ok(result) => Command::Task(TaskCommand::Done { task, result, now }),
-        Err(error) => {
+        Err(TaskFailure { code, message: error }) => {
             // If the cluster has ended the task, the map has the cause and `error` is only its effect.
             let cause = shared.map().tasks.get(&task).and_then(|task| task.error.clone());
             if log == FailureLog::Event {
                 shared.events.task_failed(&map, task, cause.as_ref().unwrap_or(&error));
             }
-            Command::Task(TaskCommand::End { task, error: Some(error), now })
+            Command::Task(TaskCommand::failure(map.format, task, error, &code, now))
         }
     };
 
@@ -135,14 +142,14 @@ async fn until_ended<T>(
     shared: &Shared,
     task: TaskId,
     work: impl Future<Output = Result<T, ApiError>>,
-) -> Result<T, String> {
+) -> Result<T, TaskFailure> {
     let mut maps = shared.control.map();
     let is_over = |map: &Arc<ClusterMap>| {
         map.tasks.get(&task).is_none_or(|task| task.ended.is_some() || task.host != shared.host)
     };
     tokio::select! {
-        done = work => done.map_err(|error| error.to_string()),
-        error = space::exhausted(shared, task) => Err(error.to_string()),
+        done = work => Ok(done?),
+        error = space::exhausted(shared, task) => Err(error.into()),
         _ = maps.wait_for(is_over) => Err("cancelled".into()),
     }
 }

@@ -35,12 +35,16 @@ impl<'a> Import<'a> {
 }
 
 /// Claims the space for all imports at once, so that none begins unless all fit.
-pub(super) async fn claim(shared: &Shared, task: TaskId, imports: &[Import<'_>]) -> Result<(), String> {
+pub(super) async fn claim(
+    shared: &Shared,
+    task: TaskId,
+    imports: &[Import<'_>],
+) -> Result<(), crate::tasks::TaskFailure> {
     if imports.is_empty() {
         return Ok(());
     }
     let need = measure(shared, &*shared.newest_map().await, imports).await?;
-    space::claim(shared, task, need).await.map_err(|e| e.to_string())
+    Ok(space::claim(shared, task, need).await?)
 }
 
 /// Returns the space that the task of a new VM would claim for its files. `map` is the result of a dry run.

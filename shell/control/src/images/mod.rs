@@ -19,6 +19,7 @@ mod vmdk;
 use crate::Shared;
 use crate::system::curl::without_secrets;
 use crate::system::path_job::HeldFile;
+use crate::tasks::TaskFailure;
 use crate::tasks::space;
 use allocation::Import;
 use holdfast_api::tasks::Progress;
@@ -172,7 +173,7 @@ pub(crate) async fn fill(
     offers: &Offers,
     map: &ClusterMap,
     task: TaskId,
-) -> Result<(), String> {
+) -> Result<(), TaskFailure> {
     let mut all = volumes_to_fill(map, task, offers)?;
     divide_progress(&mut all);
 
@@ -206,8 +207,8 @@ pub(crate) async fn fill(
     // If a volume is deleted first, `select!` drops `copy`, which kills its child processes.
     let done = tokio::select! {
         done = copy => done,
-        _ = deleted => Err("cancelled".to_owned()),
-        error = space::exhausted(shared, task) => Err(error.to_string()),
+        _ = deleted => Err("cancelled".into()),
+        error = space::exhausted(shared, task) => Err(error.into()),
     };
 
     // Ignore the error, because the temporary file may never have been created.
@@ -222,27 +223,30 @@ async fn import(
     source: &Source,
     checksum: Option<&str>,
     volume: &Target,
-) -> Result<(), String> {
+) -> Result<(), TaskFailure> {
+    let unverified = |why| TaskFailure::new("checksum-failed", why);
     let (url, may_be_local) = match source {
         Source::File(image) => {
             if checksum.is_some() {
                 let file =
                     image.only_file().ok_or("one checksum cannot cover a disk of several files; omit it")?;
-                fetch::verify(&file.opened.path, checksum).await?;
+                fetch::verify(&file.opened.path, checksum).await.map_err(unverified)?;
             }
-            return copy_image(shared, task, image, volume).await;
+            return Ok(copy_image(shared, task, image, volume).await?);
         }
         Source::Url { url, may_be_local } => (url, *may_be_local),
     };
     let path = temporary_file(shared, task);
-    fetch::fetch(url, may_be_local, &path, |progress| shared.tasks.set_progress(task, progress)).await?;
+    fetch::fetch(url, may_be_local, &path, |progress| shared.tasks.set_progress(task, progress))
+        .await
+        .map_err(|why| TaskFailure::new("download-failed", why))?;
     let file = HeldFile::open(&path.to_string_lossy(), None).await.map_err(|e| e.to_string())?;
-    fetch::verify(&file.opened.path, checksum).await?;
+    fetch::verify(&file.opened.path, checksum).await.map_err(unverified)?;
     // Only the first bytes were probed so far. Validate the complete file.
     let image = ImageFile::probe(shared, &without_secrets(url), file, None, None).await;
-    let image = image.map_err(|e| e.to_string())?;
+    let image = image?;
     allocation::claim(shared, task, &[Import::of_file(&image, volume.id)]).await?;
-    copy_image(shared, task, &image, volume).await
+    Ok(copy_image(shared, task, &image, volume).await?)
 }
 
 /// Writes the cloud-init seed disk.

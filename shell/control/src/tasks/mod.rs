@@ -4,6 +4,7 @@ pub(crate) mod space;
 pub mod worker;
 
 use crate::callers::Caller;
+use holdfast_api::ApiError;
 use holdfast_api::endpoint::Role;
 use holdfast_cluster::{ClusterMap, NewTask};
 use holdfast_types::HostId;
@@ -15,4 +16,38 @@ pub fn local_task(host: HostId, caller: Option<&Caller>, map: &ClusterMap, what:
     let actor = caller.map(|caller| caller.who.clone());
     let is_by_admin = caller.is_some_and(|caller| caller.role() == Role::Admin);
     NewTask { description: what, host, run, actor, is_by_admin }
+}
+
+/// The code of a failure whose cause has no code of its own.
+pub(crate) const TASK_FAILED: &str = "task-failed";
+
+/// The reason why a task has failed.
+#[derive(Debug)]
+pub struct TaskFailure {
+    pub(crate) code: Box<str>,
+    pub(crate) message: String,
+}
+
+impl TaskFailure {
+    pub(crate) fn new(code: &str, message: String) -> Self {
+        Self { code: code.into(), message }
+    }
+}
+
+impl From<ApiError> for TaskFailure {
+    fn from(error: ApiError) -> Self {
+        Self::new(&error.code, error.to_string())
+    }
+}
+
+impl From<String> for TaskFailure {
+    fn from(message: String) -> Self {
+        Self::new(TASK_FAILED, message)
+    }
+}
+
+impl From<&str> for TaskFailure {
+    fn from(message: &str) -> Self {
+        message.to_owned().into()
+    }
 }

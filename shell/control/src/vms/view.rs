@@ -9,8 +9,8 @@ use holdfast_api::start_order::StartOrder;
 use holdfast_api::tasks::{Progress, Task, TaskState};
 use holdfast_api::vms::{Vm, VmDisk, VmEnded, VmInterface, VmState};
 use holdfast_cluster::{
-    ClusterMap, DesiredState, HostState, Interface, Readiness, StartGraph, UnixSeconds, VmExitKind,
-    VmSettings, VmStall,
+    ClusterMap, DesiredState, HostState, Interface, Readiness, StartGraph, TaskObjectKind, UnixSeconds,
+    VmExitKind, VmSettings, VmStall,
 };
 use holdfast_director::HostIndex;
 use holdfast_director::ha::needs_confirmation;
@@ -18,6 +18,7 @@ use holdfast_qemu::GuestInterface;
 use holdfast_settings::{Rate, Vlans};
 use holdfast_types::{HostId, ProcessId};
 use holdfast_vm::{mac_text, uuid_text};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Process reports by host. A host that did not answer is missing, and the state of its VMs is unknown.
@@ -41,6 +42,9 @@ pub fn vm(
         VmDisk {
             volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
             size: volume.map_or(0, |v| v.size),
+            pool: volume.map(|v| v.pool.clone()).unwrap_or_default(),
+            copies: volume.map_or(0, |v| v.copies),
+            cloud_init: disk.role == holdfast_types::DiskRole::Seed,
             bus: disk.bus,
             pending_bus: disk.pending_bus,
             read_only: disk.read_only,
@@ -74,7 +78,9 @@ pub fn vm(
         name: vm.name.clone(),
         id: vm.id.0,
         uuid: format!("{:032x}", vm.uuid),
+        canonical_uuid: uuid_text(vm.uuid),
         state,
+        should_run: vm.wanted == DesiredState::Running,
         reason: with_deletion(vm, reason),
         host: vm.run.map(|run| run.host.0),
         host_name: vm.run.map(|run| map.host_name(run.host)),
@@ -93,6 +99,7 @@ pub fn vm(
             || process.is_some_and(|process| !has_cdroms(map, vm, &process.plugged.cdroms)),
         interfaces: vm.spec.interfaces.iter().map(|it| show_interface(it)).collect(),
         pending_config: vm.pending_config.clone(),
+        upgrade_hardware: vm.upgrades_hardware,
         task: vm.creation_task.map(|task| task.0),
         starts_on: starts_on.map(|host_id| host_id.0),
         start_failed: matches!(state, VmState::Pending | VmState::Starting) && has_failed_to_start(vm),
@@ -363,6 +370,8 @@ fn unused_image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
         revision: crate::view::revision_of(map, holdfast_cluster::ObjectType::Image, &image.name),
         size: volume.map_or(0, |v| v.size),
         volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
+        pool: volume.map(|v| v.pool.clone()).unwrap_or_default(),
+        copies: volume.map_or(0, |v| v.copies),
         source: crate::system::curl::without_secrets(&image.source),
         checksum: image.checksum.clone(),
         task: image.creation_task.map(|task| task.0),
@@ -429,6 +438,7 @@ pub fn task(map: &ClusterMap, task: &holdfast_cluster::Task, progress: Option<Pr
         state,
         progress,
         error: task.error.clone(),
+        error_code: error_code(task),
         cancelled: task.is_cancelled,
         started_ms: task.started.as_millis(),
         ended_ms: task.ended.map(|at| at.as_millis()),
@@ -436,9 +446,33 @@ pub fn task(map: &ClusterMap, task: &holdfast_cluster::Task, progress: Option<Pr
         is_by_admin: task.is_by_admin,
         is_scheduled: holdfast_director::delegation::is_scheduled(task),
         vm: vm.map(|vm| vm.name.clone()),
-        result: task.result.as_ref().and_then(|result| serde_json::from_str(result).ok()),
+        result: task_result(map, task, state),
         warnings: Vec::new(),
     }
+}
+
+fn error_code(task: &holdfast_cluster::Task) -> Option<String> {
+    let general = if task.is_cancelled { "cancelled" } else { crate::tasks::TASK_FAILED };
+    task.error.as_ref().map(|_| task.error_code.as_deref().unwrap_or(general).into())
+}
+
+/// Returns a task's report. After a success, the type, ID and name of its object are added.
+fn task_result(map: &ClusterMap, task: &holdfast_cluster::Task, state: TaskState) -> Option<Value> {
+    let report: Option<Value> = task.result.as_ref().and_then(|result| serde_json::from_str(result).ok());
+    let Some(object) = map.object_of_task(task).filter(|_| state == TaskState::Done) else { return report };
+    let kind = match object.kind {
+        TaskObjectKind::Vm => "vm",
+        TaskObjectKind::Volume => "volume",
+        TaskObjectKind::Image => "image",
+    };
+
+    let mut result = report.unwrap_or_else(|| Value::Object(serde_json::Map::new()));
+    if let Some(fields) = result.as_object_mut() {
+        fields.insert("type".into(), kind.into());
+        fields.insert("id".into(), object.id.to_string().into());
+        fields.insert("name".into(), object.name.into());
+    }
+    Some(result)
 }
 
 /// Returns the name of a process's VM, which may have changed since the launch.

@@ -1,6 +1,6 @@
 //! API handlers for alarms, mutes and notification targets.
 
-use crate::context::Context;
+use crate::context::{Basis, Context};
 use crate::delegation::denied;
 use crate::routes::Routes;
 use crate::target::single;
@@ -265,7 +265,7 @@ impl Context {
         let min_severity = request.min_severity.unwrap_or(holdfast_control::defaults::MIN_SEVERITY);
         let target = NotificationTarget { name: request.name, kind: parse_via(request.via)?, min_severity };
         send::check_installed("curl").await?;
-        self.save_alarm_target(AlarmChange::AddTarget, target).await
+        self.save_alarm_target(target).await
     }
 
     async fn change_alarm_target(
@@ -273,28 +273,29 @@ impl Context {
         name: String,
         request: ChangeAlarmTarget,
     ) -> Result<AlarmTarget, ApiError> {
-        let old = self.alarm_target(&name).await?;
-        let min_severity = request.min_severity.unwrap_or(old.min_severity);
-        let kind = parse_via(changed_via(old.kind, request)?)?;
-        self.save_alarm_target(AlarmChange::SetTarget, NotificationTarget { name, kind, min_severity }).await
+        let plan = |map: &holdfast_cluster::ClusterMap| {
+            let old = find_target(map, &name)?;
+            let min_severity = request.min_severity.unwrap_or(old.min_severity);
+            let kind = parse_via(changed_via(old.kind, request.clone())?)?;
+            let change =
+                AlarmChange::SetTarget(NotificationTarget { name: name.clone(), kind, min_severity });
+            Ok(vec![holdfast_cluster::SingleCommand::Alarm(change.into())])
+        };
+        self.propose_planned(|_| None, Basis::SameMap, plan).await?;
+        self.audit(AlarmEvent::TargetSet { name: name.clone() });
+        let map = self.newest_map().await;
+        Ok(api_target(&map, &find_target(&map, &name)?))
     }
 
-    async fn save_alarm_target(
-        &self,
-        change: fn(NotificationTarget) -> AlarmChange,
-        target: NotificationTarget,
-    ) -> Result<AlarmTarget, ApiError> {
-        self.propose_alarm_change(change(target.clone())).await?;
+    async fn save_alarm_target(&self, target: NotificationTarget) -> Result<AlarmTarget, ApiError> {
+        self.propose_alarm_change(AlarmChange::AddTarget(target.clone())).await?;
         let shown = api_target(&self.shared.map(), &target);
         self.audit(AlarmEvent::TargetSet { name: shown.name.clone() });
         Ok(shown)
     }
 
     async fn alarm_target(&self, name: &str) -> Result<NotificationTarget, ApiError> {
-        let map = self.newest_map().await;
-        let target = map.alarms.as_ref().and_then(|book| book.targets.get(name));
-        let target = target.ok_or_else(|| ApiError::not_found(ObjectType::AlarmTarget, name))?;
-        Ok(NotificationTarget::clone(target))
+        find_target(&*self.newest_map().await, name)
     }
 
     async fn delete_alarm_target(self, name: String) -> Result<(), ApiError> {
@@ -313,4 +314,10 @@ impl Context {
                 .hint("check the target's address, and that every host has curl, reaches the target and trusts its certificate")
         })
     }
+}
+
+fn find_target(map: &holdfast_cluster::ClusterMap, name: &str) -> Result<NotificationTarget, ApiError> {
+    let target = map.alarms.as_ref().and_then(|book| book.targets.get(name));
+    let target = target.ok_or_else(|| ApiError::not_found(ObjectType::AlarmTarget, name))?;
+    Ok(NotificationTarget::clone(target))
 }

@@ -67,6 +67,9 @@ pub(super) fn attempt(attempt: &Attempt) -> BackupAttempt {
     BackupAttempt { ended_ms: attempt.ended.as_millis(), error: attempt.error.clone() }
 }
 
+/// The credentials of a target that are no secrets.
+const PUBLIC_CREDENTIALS: [&str; 4] = ["region", "key-file", "known-hosts-file", "rest-user"];
+
 fn target(map: &ClusterMap, name: &str, target: &cluster::BackupTarget) -> BackupTarget {
     let verified = target.verified.as_deref().map(attempt);
     let pruned = target.pruned.as_deref().map(attempt);
@@ -81,6 +84,14 @@ fn target(map: &ClusterMap, name: &str, target: &cluster::BackupTarget) -> Backu
         append_only: target.is_append_only,
         bytes_per_second: target.bytes_per_second,
         check_bytes: target.check_bytes,
+        chunk_bytes: target.chunk_bytes,
+        credentials: target
+            .credentials
+            .iter()
+            .map(|(name, value)| {
+                (name.clone(), PUBLIC_CREDENTIALS.contains(&name.as_str()).then(|| value.clone()))
+            })
+            .collect(),
         used_bytes: target.used_bytes,
         password_unconfirmed: target.is_password_unconfirmed,
         repository,
@@ -143,6 +154,7 @@ impl Context {
             is_append_only: request.append_only,
             bytes_per_second: request.bytes_per_second.filter(|rate| *rate > 0),
             check_bytes: request.check_bytes.filter(|bytes| *bytes > 0),
+            chunk_bytes: request.chunk_bytes.filter(|_| self.shared.map().format >= cluster::Format::V0_2),
             ..Default::default()
         };
 

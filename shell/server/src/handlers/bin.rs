@@ -85,7 +85,8 @@ impl Context {
         let held_by = api_holders(&map, &Holders::new(&map).of_volumes(volumes));
         let bin_entry = found.map(|(id, _)| *id);
         let may_restore = |id| Reach::new(&map, &self.caller().rights, Role::Admin).has_bin_entry(id);
-        Deleted { bin_entry, held_by, restore_needs_admin: bin_entry.is_some_and(|id| !may_restore(id)) }
+        let restore_needs_admin = bin_entry.is_some_and(|id| !may_restore(id));
+        Deleted { bin_entry, held_by, restore_needs_admin, losses: Vec::new() }
     }
 
     async fn bin(self, query: ListQuery) -> Result<List<BinEntry>, ApiError> {

@@ -7,6 +7,7 @@ use holdfast_api::hosts::{
     HostDetail, LOSE_HOST, REMOVE_HOST, RENAME_HOST, STOP_HOST,
 };
 use holdfast_api::list::{List, ListQuery};
+use holdfast_api::losses::Removed;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, HostCommand, ObjectType};
 use holdfast_control::disks::encryption;
@@ -183,7 +184,10 @@ impl Context {
 
     /// Permanently removes an unreachable host that holds no copies, including its disks and its control
     /// plane vote. `host` is an ID or a name.
-    async fn remove_host(self, host: String) -> Result<(), ApiError> {
-        self.take_host_out(&host).await
+    async fn remove_host(self, host: String) -> Result<Removed, ApiError> {
+        let before = self.newest_map().await;
+        let references = holdfast_director::references::to_host(&before, self.find_host(&host)?);
+        self.take_host_out(&host).await?;
+        Ok(Removed { losses: self.show_losses(&before, references) })
     }
 }

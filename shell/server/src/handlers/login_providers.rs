@@ -70,8 +70,16 @@ impl Context {
         name: String,
         request: SetLoginProvider,
     ) -> Result<api::LoginProvider, ApiError> {
-        let found = self.newest_map().await.login_providers.get(&name).map(|it| LoginProvider::clone(it));
-        let old = found.ok_or_else(|| ApiError::not_found(ObjectType::LoginProvider, &name))?;
+        super::races::Race::ForSettings.run(|| self.replace_provider(&name, request.clone())).await
+    }
+
+    async fn replace_provider(
+        &self,
+        name: &str,
+        request: SetLoginProvider,
+    ) -> Result<api::LoginProvider, ApiError> {
+        let found = self.newest_map().await.login_providers.get(name).map(|it| LoginProvider::clone(it));
+        let old = found.ok_or_else(|| ApiError::not_found(ObjectType::LoginProvider, name))?;
         let kept = old.clone();
         let new = LoginProvider {
             client_id: request.client_id.unwrap_or(kept.client_id),

@@ -4,11 +4,15 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::ApiError;
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::networks::{ADD_NETWORK, AddNetwork, DELETE_NETWORK, NETWORK, NETWORKS, Network};
+use holdfast_api::losses::Removed;
+use holdfast_api::networks::{
+    ADD_NETWORK, AddNetwork, CHANGE_NETWORK, ChangeNetwork, DELETE_NETWORK, NETWORK, NETWORKS, Network,
+};
 use holdfast_cluster::{ClusterMap, Command, NetworkCommand, ObjectType};
 use holdfast_control::view as cluster_view;
-use holdfast_control::vms::network_definitions::create_command;
+use holdfast_control::vms::network_definitions::{change_command, create_command};
 use holdfast_control::vms::view;
+use holdfast_director::references;
 use holdfast_events::ClusterAction;
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -16,6 +20,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&NETWORKS, |ask| ask.host.networks(ask.query))
         .on(&NETWORK, |ask| ask.host.network(ask.path))
         .on(&ADD_NETWORK, |ask| ask.host.add_network(ask.body))
+        .on(&CHANGE_NETWORK, |ask| ask.host.change_network(ask.path, ask.body))
         .on(&DELETE_NETWORK, |ask| ask.host.delete_network(ask.path))
 }
 
@@ -39,12 +44,22 @@ impl Context {
         Ok(network)
     }
 
+    async fn change_network(self, name: String, request: ChangeNetwork) -> Result<Network, ApiError> {
+        let from = find(&*self.newest_map().await, &name)?.device();
+        self.propose(change_command(name.clone(), request)?).await?;
+        let network = find(&*self.newest_map().await, &name)?;
+        if network.device() != from {
+            self.audit(ClusterAction::NetworkChanged { name, from, to: network.device() });
+        }
+        Ok(network)
+    }
+
     /// Deletes a network that no VM uses, and the bridges created for it.
-    async fn delete_network(self, name: String) -> Result<(), ApiError> {
+    async fn delete_network(self, name: String) -> Result<Removed, ApiError> {
         self.propose(Command::Network(NetworkCommand::Delete { name: name.clone() })).await?;
-        self.audit(ClusterAction::NetworkDeleted { name });
-        self.newest_map().await;
-        Ok(())
+        self.audit(ClusterAction::NetworkDeleted { name: name.clone() });
+        let map = self.newest_map().await;
+        Ok(Removed { losses: self.show_losses(&map, references::to_network(&map, &name)) })
     }
 }
 

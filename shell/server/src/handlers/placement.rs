@@ -40,14 +40,17 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&CANCEL_REBALANCE, |ask| ask.host.cancel_rebalance())
 }
 
-fn shown(map: &ClusterMap, plan: &Plan, bound: &BoundRule) -> PlacementRule {
+fn shown(map: &ClusterMap, plan: &Plan, book: &RuleBook, bound: &BoundRule) -> PlacementRule {
     let hosts = bound.hosts().into_iter().flatten().filter(|host| !map.is_former_member(**host));
     PlacementRule {
         name: bound.name.into(),
         id: map.assigned_id(ObjectType::Rule, bound.name),
         revision: view::revision_of(map, ObjectType::Rule, bound.name),
         kind: view::rule_kind(&bound.rule.kind),
-        vms: BTreeSet::from_iter(bound.vms().map(|vm| vm.name.clone())).into_iter().collect(),
+        vms: sorted_names(bound.named_vms()),
+        tags: bound.rule.tags.iter().cloned().collect(),
+        members: sorted_names(bound.vms()),
+        conflicts: book.conflicts(map, bound),
         hosts: hosts.map(|host| map.host_name(*host)).collect(),
         strict: bound.rule.is_strict,
         broken: plan.describe_breach(bound, unix_seconds()),
@@ -55,10 +58,15 @@ fn shown(map: &ClusterMap, plan: &Plan, bound: &BoundRule) -> PlacementRule {
     }
 }
 
+fn sorted_names<'a>(vms: impl Iterator<Item = &'a holdfast_cluster::Vm>) -> Vec<String> {
+    BTreeSet::from_iter(vms.map(|vm| vm.name.clone())).into_iter().collect()
+}
+
 fn find(map: &ClusterMap, name: &str) -> Result<PlacementRule, ApiError> {
-    let bound = RuleBook::new(map).rules.into_iter().find(|bound| bound.name == name);
+    let book = RuleBook::new(map);
+    let bound = book.rules.iter().find(|bound| bound.name == name);
     let bound = bound.ok_or_else(|| ApiError::not_found(ObjectType::Rule, name))?;
-    Ok(shown(map, &Plan::new(map, false), &bound))
+    Ok(shown(map, &Plan::new(map, false), &book, bound))
 }
 
 /// Returns the entries of [`Rule::vms`] for the names in a request's `field`.
@@ -113,7 +121,8 @@ impl Context {
     async fn rules(self, query: ListQuery) -> Result<List<PlacementRule>, ApiError> {
         let map = view::observed_map(&self.shared);
         let plan = Plan::new(&map, false);
-        let all = RuleBook::new(&map).rules.iter().map(|bound| shown(&map, &plan, bound)).collect();
+        let book = RuleBook::new(&map);
+        let all = book.rules.iter().map(|bound| shown(&map, &plan, &book, bound)).collect();
         query.page(all, map.version, |rule: &PlacementRule| rule.name.clone())
     }
 
@@ -123,7 +132,7 @@ impl Context {
 
     async fn add_rule(
         self,
-        AddRule { name, kind, vms, hosts, strict }: AddRule,
+        AddRule { name, kind, vms, tags, hosts, strict }: AddRule,
     ) -> Result<PlacementRule, ApiError> {
         let map = self.newest_map().await;
         let kind = match kind {
@@ -134,15 +143,19 @@ impl Context {
             api::RuleKind::Apart => RuleKind::Apart,
             api::RuleKind::Together => RuleKind::Together,
         };
-        let rule = Rule { kind, vms: members(&map, &vms, "vms")?, is_strict: strict }.into();
+        let tags = tags.into_iter().collect();
+        let rule = Rule { kind, vms: members(&map, &vms, "vms")?, is_strict: strict, tags }.into();
         self.save_rule(&name, PlacementCommand::AddRule { name: name.clone(), rule }).await
     }
 
     async fn change_rule(self, name: String, request: ChangeRule) -> Result<PlacementRule, ApiError> {
         let map = self.newest_map().await;
-        let old = find(&map, &name)?.vms;
+        let PlacementRule { vms: old, tags, .. } = find(&map, &name)?;
         if let Some(absent) = request.remove_vms.iter().find(|vm| old.binary_search(vm).is_err()) {
             return Err(ApiError::not_among(absent, "VMs", &old).field("remove_vms"));
+        }
+        if let Some(absent) = request.remove_tags.iter().find(|tag| !tags.contains(tag)) {
+            return Err(ApiError::not_among(absent, "tags", &tags).field("remove_tags"));
         }
         let change = RuleChange {
             vms: request.vms.map(|vms| members(&map, &vms, "vms")).transpose()?,
@@ -150,6 +163,9 @@ impl Context {
             remove_vms: members(&map, &request.remove_vms, "remove_vms")?,
             hosts: request.hosts.map(|hosts| self.hosts_of_rule(&hosts)).transpose()?,
             is_strict: request.strict,
+            tags: request.tags.map(BTreeSet::from_iter),
+            add_tags: request.add_tags.into_iter().collect(),
+            remove_tags: request.remove_tags.into_iter().collect(),
         };
         self.save_rule(&name, PlacementCommand::ChangeRule { name: name.clone(), change: change.into() })
             .await
@@ -166,7 +182,8 @@ impl Context {
         let blocked = restarts_blocked_under(&map, name);
         rule.warnings.extend(blocked.iter().map(|warning| format!("Virtual machine {warning}.")));
 
-        let vms = name_some(&rule.vms, MAX_SHOWN);
+        let tagged = rule.tags.iter().map(|tag| format!("the VMs with the tag {tag}"));
+        let vms = name_some(tagged.chain(rule.vms.iter().cloned()), MAX_SHOWN);
         let demand = match rule.kind {
             api::RuleKind::Apart => format!("{vms} apart"),
             api::RuleKind::Together => format!("{vms} together"),

@@ -240,9 +240,20 @@ impl Context {
         name: String,
         request: CreateSnapshot,
     ) -> Result<api::Snapshot, ApiError> {
+        let request = request.normalized();
+        let attempt = || self.try_snapshot(of, &name, request.clone());
+        super::races::Race::ForName { is_given: request.name.is_some() }.run(attempt).await
+    }
+
+    async fn try_snapshot(
+        &self,
+        of: SubjectType,
+        name: &str,
+        request: CreateSnapshot,
+    ) -> Result<api::Snapshot, ApiError> {
         let map = self.newest_map().await;
-        let subject = find_subject(&map, of, &name)?;
-        let CreateSnapshot { name, description } = request.normalized();
+        let subject = find_subject(&map, of, name)?;
+        let CreateSnapshot { name, description } = request;
         let name = name.unwrap_or_else(|| timed_name(&map, subject, ""));
         let kind = SnapshotKind::Manual;
         let now = unix_seconds();

@@ -16,6 +16,7 @@ use holdfast_control::imports::Prepared;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_uuid;
 use holdfast_director::new_vm::FirstBoot;
+use holdfast_director::outlook::rule_conflicts;
 use holdfast_director::vm_requests::{self, Creation, ExtraDisk, ImageDisk, NewHardware, SourceFile};
 use holdfast_events::VmEvent;
 use holdfast_types::{Growing, SnapshotId};
@@ -71,7 +72,9 @@ impl Context {
         self.audit(VmEvent::Created { image: request.image.map(|image| image.name) }.of(&request.name));
 
         let after = self.newest_map().await;
-        Ok(Task { warnings: self.restarts_blocked_by(&map, &after, None), ..task? })
+        let mut warnings = self.restarts_blocked_by(&map, &after, None);
+        warnings.extend(after.vm_named(&request.name).into_iter().flat_map(|vm| rule_conflicts(&after, vm)));
+        Ok(Task { warnings, ..task? })
     }
 
     /// Parses a request, draws its random values, and adds its files to `sources`.

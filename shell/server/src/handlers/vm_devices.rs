@@ -1,8 +1,9 @@
 //! API handlers that change a VM's hardware.
 
+use super::races::Race;
 use super::stated::stated;
 use super::vm_refusals::explain;
-use crate::context::Context;
+use crate::context::{Basis, Context};
 use crate::routes::Routes;
 use holdfast_api::start_order::ChangeStartOrder;
 use holdfast_api::vm_devices::{
@@ -22,6 +23,7 @@ use holdfast_control::rejection::rejected;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_mac;
 use holdfast_director::backup_losses::by_rename;
+use holdfast_director::outlook::rule_conflicts;
 use holdfast_director::vm_requests::{self, Change, Copies, DiskAddition};
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_qemu::{UEFI_VARIABLES, UEFI_VOLUME_BYTES};
@@ -150,12 +152,19 @@ impl Context {
             self.check_no_clients(&map, &Vec::from_iter(current.spec.own_volumes()), "force").await?;
         }
 
-        let commands = vm_requests::change(&map, current, change).map_err(|why| explain(&map, why))?;
-        if request.copies.is_some() {
-            self.check_remaining_copies(&map, &commands)?;
-        }
         let vm = current.id;
-        self.propose_atomically(commands).await?;
+        let plan = |map: &ClusterMap| {
+            let latest = map.vms.get(&vm).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
+            let commands =
+                vm_requests::change(map, latest, change.clone()).map_err(|why| explain(map, why))?;
+            if request.copies.is_some() {
+                self.check_remaining_copies(map, &commands)?;
+            }
+            Ok(commands)
+        };
+        // Simultaneous requests must not all count on the same free memory.
+        let basis = if request.settings.memory.is_some() { Basis::SameMap } else { Basis::AnyMap };
+        self.propose_planned(basis, plan).await?;
 
         let after = self.newest_map().await;
         let changed = after.vms.get(&vm).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
@@ -179,6 +188,9 @@ impl Context {
 
         let vm = self.show_vm(&after, name).await?;
         warnings.extend(self.restarts_blocked_by(&map, &after, Some(changed.id)));
+        if !changed.labels.tags.is_subset(&current.labels.tags) && self.limit().is_none() {
+            warnings.extend(rule_conflicts(&after, changed));
+        }
 
         // Readiness matters only to VMs that start after this one. Warn if the caller probably meant a predecessor.
         let sets_readiness = start_order.ready.is_some() || start_order.ready_delay_seconds.is_some();
@@ -315,6 +327,13 @@ impl Context {
 
     /// Attaches an existing volume to a VM, or creates one if the request has a size. Waits briefly for the attachment.
     async fn add_disk_to_vm(&self, name: &str, request: AddVmDisk) -> Result<Vm, ApiError> {
+        let race = Race::ForName { is_given: request.volume.is_some() };
+        let volume = race.run(|| self.propose_disk(name, request.clone())).await?;
+        self.wait_until_attached(self.audit_and_show(name, VmEvent::DiskAdded { volume }).await?).await
+    }
+
+    /// Adds a disk to the VM's record, and returns the name of its volume.
+    async fn propose_disk(&self, name: &str, request: AddVmDisk) -> Result<String, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?;
         let AddVmDisk { volume, size, copies, pool, bus, force } = request;
@@ -335,7 +354,7 @@ impl Context {
         } else {
             self.propose_volume(Command::Vm(add), &pool).await?;
         }
-        self.wait_until_attached(self.audit_and_show(name, VmEvent::DiskAdded { volume }).await?).await
+        Ok(volume)
     }
 
     /// Returns the VM once its process has all its devices, or as it is after a short wait.
@@ -542,7 +561,8 @@ impl Context {
         if !delete || self.newest_map().await.volumes.get(&id).is_some_and(|it| !it.is_hidden()) {
             return Ok(VmAfterDetach { vm, deleted: None });
         }
-        let deleted = self.show_deleted(&[id]).await;
+        let mut deleted = self.show_deleted(&[id]).await;
+        deleted.losses = self.losses_of(&map, Subject::Volume(id));
         // The leader logs a deletion that has waited.
         if !map.vm_named(name).is_some_and(|before| map.defers_deletion(before)) {
             self.audit(VolumeAction::Deleted { name: volume.into(), held_by: deleted.holders() });

@@ -157,7 +157,7 @@ impl Context {
         if !map.defers_deletion(vm) {
             self.audit(VmEvent::Deleted { held_by: deleted.holders() }.of(name));
         }
-        Ok(deleted)
+        Ok(Deleted { losses: self.losses_of(&map, Subject::Vm(id)), ..deleted })
     }
 
     /// Returns the run of a VM that was told to stop, if its host does not report the exit within `limit`.

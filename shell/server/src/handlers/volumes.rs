@@ -289,10 +289,11 @@ impl Context {
         if !request.force {
             self.check_unused(volume, "force").await?;
         }
+        let losses = self.losses_of(&*self.newest_map().await, Subject::Volume(volume));
         self.propose_atomically(vec![Self::delete_command(Subject::Volume(volume), request.now)]).await?;
         let deleted = self.show_deleted(&[volume]).await;
         self.audit(VolumeAction::Deleted { name, held_by: deleted.holders() });
-        Ok(deleted)
+        Ok(Deleted { losses, ..deleted })
     }
 
     /// Compares all copies of a volume. The task's result is a [`crate::checks::CheckReport`].

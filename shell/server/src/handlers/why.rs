@@ -76,7 +76,7 @@ fn concerns(map: &ClusterMap, named: &Named, Problem { code, subject, .. }: &Pro
                 unused.any(|name| is(ObjectType::Network, name) || subject.link_name() == Some(name));
 
             let is_its_rule = subject.object_type == ObjectType::Rule
-                && map.rules.get(&subject.id).is_some_and(|rule| rule.vms.contains(&vm.history));
+                && map.rules.get(&subject.id).is_some_and(|rule| rule.selects(vm));
             is(ObjectType::Vm, &vm.name)
                 || is_its_rule
                 || vm.spec.volumes().any(stalls)

@@ -131,3 +131,35 @@ fn a_change_of_an_interface_keeps_its_other_settings() {
         assert!(said.contains(why), "{said}");
     }
 }
+
+#[test]
+fn a_changed_network_keeps_its_identity_but_never_gives_its_bridge_another_device() {
+    let mut map = cluster(1);
+    ok(&mut map, add_trunk("edge", "10"));
+    ok(&mut map, add("dmz", "", Some(("eth1", Some(20)))));
+    let change = |device, vlans| {
+        let change = NetworkChange { device, vlans, may_move_guests: false }.into();
+        Command::Network(NetworkCommand::Change { name: "edge".into(), change })
+    };
+    let trunk = |set: &str| Some(Vlans::Trunk(set.parse().unwrap()));
+    assert!(refused(&mut map, change(None, trunk("10-20"))).contains("belongs to network dmz"));
+
+    for (device, vlans, keeps_bridge) in [
+        (None, trunk("10-19"), true),
+        (None, Some(Vlans::Untagged), true),
+        (Some(NetworkDevice::Uplink("eth2".into())), None, false),
+        (None, Some(Vlans::Access(5)), false),
+        (None, Some(Vlans::Access(6)), false),
+        (Some(NetworkDevice::Bridge("br0".into())), None, false),
+        (None, Some(Vlans::Untagged), true),
+        (Some(NetworkDevice::Uplink("eth2".into())), None, false),
+    ] {
+        let old = map.networks["edge"].clone();
+        ok(&mut map, change(device, vlans));
+        let new = &map.networks["edge"];
+        assert!(
+            *new != old && new.id == old.id && (new.bridge == old.bridge) == keeps_bridge,
+            "{old:?} {new:?}"
+        );
+    }
+}

@@ -24,18 +24,21 @@ struct StoredRule {
     vms: BTreeMap<String, String>,
     hosts: Vec<String>,
     strict: bool,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    tags: BTreeSet<String>,
 }
 
 impl Placement {
     pub fn of(map: &ClusterMap) -> Self {
         let rules = RuleBook::new(map).rules.into_iter().map(|bound| {
-            let Rule { kind, vms: _, is_strict } = bound.rule;
+            let Rule { kind, vms: _, is_strict, tags } = bound.rule;
             StoredRule {
                 name: bound.name.into(),
                 kind: rule_kind(kind),
-                vms: bound.vms().map(|vm| (vm.name.clone(), format!("{:x}", vm.history))).collect(),
+                vms: bound.named_vms().map(|vm| (vm.name.clone(), format!("{:x}", vm.history))).collect(),
                 hosts: bound.hosts().into_iter().flatten().map(|host| map.host_name(*host)).collect(),
                 strict: *is_strict,
+                tags: tags.clone(),
             }
         });
 
@@ -85,7 +88,7 @@ impl StoredRule {
 
         // A rule identifies its VMs by their history IDs, which the description has in hexadecimal.
         let vms = self.vms.values().filter_map(|history| u128::from_str_radix(history, 16).ok()).collect();
-        let rule = Rule { kind, vms, is_strict: self.strict };
+        let rule = Rule { kind, vms, is_strict: self.strict, tags: self.tags.clone() };
 
         if let Some(here) = map.rules.get(name) {
             if **here != rule {
@@ -96,7 +99,7 @@ impl StoredRule {
 
         // Try the command on a copy of the map first.
         let command = Command::Placement(PlacementCommand::AddRule { name: name.clone(), rule: rule.into() });
-        if fits && apply(&mut map.clone(), command.clone()).is_ok() {
+        if fits && command.is_allowed_in(map.format) && apply(&mut map.clone(), command.clone()).is_ok() {
             if planner.set_once(format!("rule {name}"), command) && !missing.is_empty() {
                 planner.warn(format!(
                     "Rule {name} loses the hosts that this cluster lacks: {}. `holdfast rule set` adds others.",
@@ -106,10 +109,11 @@ impl StoredRule {
             return;
         }
 
+        let tagged = self.tags.iter().map(|tag| format!("the VMs with the tag {tag}"));
         planner.warn(format!(
             "Rule {name} kept {} {demand}. It is not possible in this cluster, so its VMs start without it. \
              `holdfast rule add` adds another.",
-            some_names(&Vec::from_iter(self.vms.keys().cloned()))
+            some_names(&Vec::from_iter(self.vms.keys().cloned().chain(tagged)))
         ));
     }
 }

@@ -1,6 +1,6 @@
 //! API handlers that change and prune backup targets, and hand over their passwords.
 
-use crate::context::Context;
+use crate::context::{Basis, Context};
 use crate::routes::Routes;
 use holdfast_api::backups::{
     BackupPassword, CHANGE_BACKUP_TARGET, CONFIRM_BACKUP_PASSWORD, ChangeBackupTarget, ChangedBackupTarget,
@@ -8,7 +8,9 @@ use holdfast_api::backups::{
 };
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{BackupCommand, BackupJob, BackupTarget, BackupWork, Command, ObjectType};
+use holdfast_cluster::{
+    BackupCommand, BackupJob, BackupTarget, BackupWork, ClusterMap, Command, ObjectType, SingleCommand,
+};
 use holdfast_control::backups::Repository;
 use holdfast_control::backups::targets::open_elsewhere;
 use holdfast_events::BackupAction;
@@ -25,6 +27,31 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&SHOW_BACKUP_PASSWORD, |ask| ask.host.show_backup_password(ask.path))
         .on(&CONFIRM_BACKUP_PASSWORD, |ask| ask.host.confirm_backup_password(ask.path))
         .on(&PRUNE_BACKUP_TARGET, |ask| ask.host.prune_backup_target(ask.path, ask.body))
+}
+
+/// Returns the settings of a target after a request.
+fn changed(old: &BackupTarget, request: &ChangeBackupTarget) -> BackupTarget {
+    let mut new = BackupTarget {
+        location: request.location.as_ref().unwrap_or(&old.location).clone(),
+        password: request.password.as_ref().unwrap_or(&old.password).clone(),
+        is_append_only: request.append_only.unwrap_or(old.is_append_only),
+        bytes_per_second: request.bytes_per_second.or(old.bytes_per_second).filter(|rate| *rate > 0),
+        check_bytes: request.check_bytes.or(old.check_bytes).filter(|bytes| *bytes > 0),
+        repository: old.repository.clone(),
+        ..BackupTarget::default()
+    };
+
+    // A token must not be able to send the stored credentials to its own server.
+    if new.location == old.location {
+        new.credentials.clone_from(&old.credentials);
+    }
+    new.credentials.extend(request.credentials.clone());
+    new.credentials.retain(|_, value| !value.is_empty());
+    new
+}
+
+fn has_same_access(one: &BackupTarget, other: &BackupTarget) -> bool {
+    one.location == other.location && one.password == other.password && one.credentials == other.credentials
 }
 
 impl Context {
@@ -59,28 +86,39 @@ impl Context {
             .get(&name)
             .ok_or_else(|| ApiError::not_found(ObjectType::BackupTarget, &name))?;
 
-        let mut new = BackupTarget {
-            location: request.location.unwrap_or_else(|| old.location.clone()),
-            password: request.password.unwrap_or_else(|| old.password.clone()),
-            is_append_only: request.append_only.unwrap_or(old.is_append_only),
-            bytes_per_second: request.bytes_per_second.or(old.bytes_per_second).filter(|rate| *rate > 0),
-            check_bytes: request.check_bytes.or(old.check_bytes).filter(|bytes| *bytes > 0),
-            repository: old.repository.clone(),
-            ..BackupTarget::default()
-        };
-
-        // A token must not be able to send the stored credentials to its own server.
-        if new.location == old.location {
-            new.credentials.clone_from(&old.credentials);
-        } else if new.location.starts_with('/') {
+        let new = changed(old, &request);
+        if new.location != old.location && new.location.starts_with('/') {
             self.shared.config.paths.check_writable(self.caller(), &new.location).await?;
         }
-        new.credentials.extend(request.credentials);
-        new.credentials.retain(|_, value| !value.is_empty());
-
         Repository::new(&self.shared, &name, &new).check_opens().await?;
-        let command = BackupCommand::SetTarget { name: name.clone(), new: new.clone().into() };
-        let losses = self.change_backups(command).await?;
+
+        // The command replaces all settings, so it must keep those that another request has changed meanwhile.
+        let command = |map: &ClusterMap| {
+            let missing = || ApiError::not_found(ObjectType::BackupTarget, &name);
+            let latest = map
+                .backup_targets
+                .get(&name)
+                .filter(|it| it.repository == old.repository)
+                .ok_or_else(missing)?;
+            let merged = changed(latest, &request);
+            if !has_same_access(&merged, &new) && !has_same_access(&merged, latest) {
+                let what =
+                    format!("another request has changed the access to backup target {name} meanwhile");
+                return Err(ApiError::new(ErrorKind::Conflict, what).hint("review the target, then retry"));
+            }
+            Ok(BackupCommand::SetTarget { name: name.clone(), new: merged.into() })
+        };
+        let losses = if self.caller().dry_run {
+            self.change_backups(command(&map)?).await?
+        } else {
+            self.propose_planned(
+                |_| None,
+                Basis::SameMap,
+                |map| Ok(vec![SingleCommand::Backup(command(map)?)]),
+            )
+            .await?;
+            Vec::new()
+        };
         self.audit(BackupAction::TargetChanged { name: name.clone(), location: new.location.clone() });
 
         // Find the hosts that cannot open the target.
