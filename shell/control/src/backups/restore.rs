@@ -140,7 +140,7 @@ impl Repository<'_> {
             // A VM with a new identity gets a new cloud-init seed.
             images::fill(self.shared, &Offers::default(), &map, task)
                 .await
-                .map_err(|e| ApiError::new(ErrorKind::Refused, e))?;
+                .map_err(|e| ApiError::new(ErrorKind::Refused, e.message).code(&e.code))?;
         }
 
         // Build the report. Its subject is the overwritten object, or else the new VM, or else the new volume.
