@@ -11,14 +11,15 @@ const MAX_BOXES = 40;
 function vmsField(value: string[] = []): Field {
   const options = all("vm").map((vm) => vm.name).sort();
   return options.length > MAX_BOXES
-    ? { name: "vms", label: "VMs", kind: "lines", value: value.join("\n"), required: true, hint: "one name per line" }
+    ? { name: "vms", label: "VMs", kind: "lines", value: value.join("\n"), hint: "one name per line" }
     : { name: "vms", label: "VMs", kind: "several", options, value };
 }
 
 const hostsField = (value: string[] = []): Field => ({ name: "hosts", label: "Hosts", kind: "several", options: all("host").filter((host) => !host.tie_breaker).map((host) => host.name), value });
+const tagsField = (value: string[] = []): Field => ({ name: "tags", label: "Tags", kind: "lines", value: value.join("\n"), hint: "one per line; the rule also selects each VM that has one" });
 const strictField = (value = false): Field => ({ name: "strict", label: "Strict: keep a VM off rather than start it against the rule", kind: "check", value });
 const path = (rule: PlacementRule) => objectPath("rules", rule);
-const showWarnings = (saved: PlacementRule) => warn(saved.warnings);
+const showWarnings = (saved: PlacementRule) => warn([...(saved.conflicts ?? []), ...(saved.warnings ?? [])]);
 const ABOUT = "Running VMs migrate to keep the rule. No rule ever stops a running VM.";
 
 export const ruleActions: Action<PlacementRule>[] = [
@@ -27,14 +28,16 @@ export const ruleActions: Action<PlacementRule>[] = [
     run: (rule) =>
       openDialog({
         title: `Edit rule ${rule.name}`, about: ABOUT,
-        fields: [vmsField(rule.vms), ...(rule.kind === "only-on" ? [hostsField(rule.hosts)] : []), strictField(rule.strict)],
+        fields: [vmsField(rule.vms), tagsField(rule.tags), ...(rule.kind === "only-on" ? [hostsField(rule.hosts)] : []), strictField(rule.strict)],
         verb: "Save", done: showWarnings,
         request: (values) => {
           // The rule may also have VMs in the bin, which a whole list would drop.
-          const [vms, hosts] = [values.vms as string[], values.hosts as string[] | undefined];
+          const [vms, hosts] = [(values.vms ?? []) as string[], values.hosts as string[] | undefined];
           const without = (these: string[], those: string[]) => these.filter((name) => !those.includes(name));
           const keepsHosts = !hosts || (hosts.length === rule.hosts.length && without(hosts, rule.hosts).length === 0);
-          return ["PATCH", path(rule), { add_vms: without(vms, rule.vms), remove_vms: without(rule.vms, vms), hosts: keepsHosts ? undefined : hosts, strict: values.strict }, rule];
+          const tags = (values.tags ?? []) as string[];
+          const tagChange = { add_tags: without(tags, rule.tags ?? []), remove_tags: without(rule.tags ?? [], tags) };
+          return ["PATCH", path(rule), { ...tagChange, add_vms: without(vms, rule.vms), remove_vms: without(rule.vms, vms), hosts: keepsHosts ? undefined : hosts, strict: values.strict }, rule];
         },
       }),
   },
@@ -95,7 +98,7 @@ export const placementCreations: Creation[] = [
         fields: [
           { name: "name", label: "Name", required: true },
           { name: "kind", label: "Keep the VMs", kind: "one", value: "apart", options: [["apart", "apart"], ["together", "together"], ["only-on", "on certain hosts"]] },
-          vmsField(), { ...hostsField(), hint: "only for a rule that keeps the VMs on certain hosts" }, strictField(),
+          vmsField(), tagsField(), { ...hostsField(), hint: "only for a rule that keeps the VMs on certain hosts" }, strictField(),
         ],
         verb: "Create", request: (values) => ["POST", "/rules", values], done: showWarnings,
       }),

@@ -1,6 +1,6 @@
 // Fields and texts that the actions of several kinds of objects use.
 import { type ObjectPath, dryRun } from "../api.js";
-import type { Field, Question, Values } from "../dialog.js";
+import { type Field, type Question, type Values, warn } from "../dialog.js";
 import { go, place } from "../place.js";
 import { freedNote } from "../protection.js";
 import { DEFAULTS } from "../rules.js";
@@ -12,7 +12,11 @@ export const leavePage = (page: string, to: string) => place.value.path === page
 
 export const PERMANENTLY: Field = { name: "now", label: "Delete permanently; this cannot be undone", kind: "check" };
 export const binNotice = (what: string) => `The ${what} goes to the bin with its snapshots. You can restore it for 7 days${all("pool").some((pool) => pool.reclaim_after_seconds != null) ? ", unless its pool deletes it early to free space" : ""}.`;
-export const deletedNote = (name: string, deleted: Deleted) => (deleted.bin_entry ? <>{name} is in the <a href="/bin">bin</a></> : freedNote(`${name} is deleted permanently`, deleted));
+/** Warns of the policies and rules that have lost a deleted object, and returns the note that says where it is. */
+export function deletedNote(name: string, deleted: Deleted) {
+  warn(deleted.losses?.map((loss) => loss.text));
+  return deleted.bin_entry ? <>{name} is in the <a href="/bin">bin</a></> : freedNote(`${name} is deleted permanently`, deleted);
+}
 
 const workingHosts = () => all("host").filter((host) => !host.tie_breaker);
 const upHosts = () => workingHosts().filter((host) => host.state === "up");

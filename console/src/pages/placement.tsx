@@ -34,7 +34,7 @@ export function Placement() {
         act={(rule) => <ActionButtons of={ruleActions} it={rule} name={rule.name} />}
         columns={[
           { title: "Rule", by: (rule) => rule.name },
-          { title: "Keeps", by: (rule) => `${rule.vms.join(", ")} ${demand(rule)}` },
+          { title: "Keeps", by: (rule) => `${[...(rule.tags ?? []).map((tag) => `the VMs with the tag ${tag}`), ...rule.vms].join(", ")} ${demand(rule)}` },
           { title: "Strict", by: (rule) => (rule.strict ? "yes" : "no"), wide: true },
           {
             title: "State", by: (rule) => rule.broken ?? "",
