@@ -1,5 +1,6 @@
 //! Tests of virtual machines, with real daemons and QEMU guests.
 
+mod automation;
 mod cancelled;
 mod cluster_test;
 mod disk_formats;

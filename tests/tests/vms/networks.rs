@@ -102,6 +102,14 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm
             cluster.refused(1, &["network", "rm", "lan", "--yes"]).contains("is used by virtual machine")
         );
 
+        // Move the running guests to a bridge that Holdfast creates on other links.
+        cluster.namespaces().plug(&[1, 2], "eth2");
+        let change = ["network", "set", "lan", "--uplink", "eth2"];
+        assert!(cluster.refused(1, &change).contains("runs on network lan"));
+        cluster.cli(1, &[&change[..], &["--force", "--yes"]].concat());
+        (1..=2).for_each(|host| drop(cluster.namespaces().ip(host, &["link", "set", "eth1", "down"])));
+        wait_reached(&cluster, "web", "db");
+
         // Kill the VM `db` while its host's daemon is down. The restarted daemon must remove the leftover tap
         // device.
         let tap = devices(&cluster, db, "hft");
