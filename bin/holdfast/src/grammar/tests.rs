@@ -12,11 +12,6 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("volume snapshot", "set", "a snapshot never changes"),
     ("vm snapshot-schedule", "create ls", "a VM has at most one"),
     ("volume snapshot-schedule", "create ls", "a volume has at most one"),
-    (
-        "network",
-        "set",
-        "another bridge or VLAN would cut off all guests; `vm interface set` moves them one by one",
-    ),
     ("ha", "create ls rm", "the cluster always has exactly one"),
     ("disk", "set", "its only setting is the pool, which its copies belong to"),
     ("backup", "set", "a backup never changes"),

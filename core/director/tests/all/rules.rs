@@ -300,7 +300,7 @@ fn starts_moves_predictions_and_failovers_all_obey_a_tag_that_came_after_its_rul
     let mut rig = Rig::new("a||", "b").tag_rule(only_on(&[2]), "licence", true).tag("ab", "licence");
     assert_eq!(rig.run(120), "|ab|");
     assert!(matches!(rig.obstacle('a', 3), Some(Obstacle::Rule(_))));
-    let late = command(&rig.map, rig.vm('a'), HostId(3), CLOCK).unwrap();
+    let late: Command = command(&rig.map, rig.vm('a'), HostId(3), CLOCK).unwrap();
     assert!(matches!(apply(&mut rig.map.clone(), late), Err(CommandError::BreaksRule { .. })));
 
     let predicted = predict_failover(&rig.map, &[1, 2, 3].map(HostId), HostId(2), CLOCK);
