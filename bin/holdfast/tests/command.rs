@@ -185,9 +185,12 @@ fn json_output_equals_the_api_response() {
     assert_eq!(value("host ls --json")[1]["state"], "down");
     assert_eq!(value("volume show demo --json")["segments"][0]["copies"][1]["state"], "resyncing");
     assert_eq!(value("volume check demo --json")["findings"], json!([]));
-    assert_eq!(value("volume rm demo --yes --json"), json!({ "bin_entry": 41, "held_by": [] }));
+    assert_eq!(value("volume rm demo --yes --json"), json!({ "bin_entry": 41, "held_by": [], "losses": [] }));
 
-    assert_eq!(value("volume rm busy --yes --force --json"), json!({ "bin_entry": 41, "held_by": [] }));
+    assert_eq!(
+        value("volume rm busy --yes --force --json"),
+        json!({ "bin_entry": 41, "held_by": [], "losses": [] })
+    );
     let output = run(&cluster.dir(), "volume show demo --json");
     let error: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();
     assert_eq!((output.status.code(), &error["kind"]), (Some(1), &"not-found".into()));

@@ -18,6 +18,7 @@ pub enum Holder {
     BinEntry,
 }
 
+/// A reference that ends with a deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reference {
     pub holder: Holder,
@@ -103,7 +104,7 @@ pub fn to_host(map: &ClusterMap, host: HostId) -> Vec<Reference> {
     let lists_host = |kind: &RuleKind| matches!(kind, RuleKind::OnlyOn(hosts) if hosts.contains(&host));
     let rules = map.rules.iter().filter(|(_, rule)| lists_host(&rule.kind));
     let reference = |name: &String| {
-        let text = format!("Rule {name} loses host {}. {BY_IDENTITY}", map.host_name(host));
+        let text = format!("Rule {name} loses {}. {BY_IDENTITY}", map.host_name(host));
         Reference { holder: Holder::Rule, name: name.clone(), text }
     };
     rules.map(|(name, _)| reference(name)).collect()
