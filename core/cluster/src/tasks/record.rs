@@ -53,6 +53,7 @@ pub struct TaskObject {
     pub name: String,
 }
 
+/// The kind of a [`TaskObject`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskObjectKind {
     Vm,
