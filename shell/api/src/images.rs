@@ -6,6 +6,7 @@ use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::tasks::Task;
 pub use holdfast_settings::ImageKind;
+use holdfast_settings::{DiskBus, InterfaceModel, VmSettings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +32,7 @@ pub struct Image {
     /// Configured number of copies.
     #[serde(default)]
     pub copies: u8,
-    /// The file or URL that the image was imported from.
+    /// The file or URL that the image was imported from, or the original of a template.
     pub source: String,
     /// Verified checksum of the source: `sha256:` or `sha512:` followed by hexadecimal digits. Null if no
     /// checksum was given.
@@ -44,6 +45,40 @@ pub struct Image {
     pub vms: Vec<String>,
     /// The virtual machines that have the image in a CD-ROM drive.
     pub inserted_in: Vec<String>,
+    /// The hardware of a template; null for any other image.
+    #[serde(default)]
+    pub template: Option<Template>,
+}
+
+/// The hardware that a virtual machine gets from a template, unless its request states otherwise.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Template {
+    #[serde(flatten)]
+    pub settings: VmSettings,
+    /// All disks, in boot order. The first is the image's own volume.
+    pub disks: Vec<TemplateDisk>,
+    pub interfaces: Vec<TemplateInterface>,
+    /// True if the original had cloud-init data and had never started. A virtual machine whose request has neither `user`
+    /// nor `user_data` then gets those of the original.
+    pub passes_on_login: bool,
+}
+
+/// A disk of a template.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TemplateDisk {
+    /// The volume that stores the disk.
+    pub volume: String,
+    /// Size in bytes.
+    pub size: u64,
+    pub bus: DiskBus,
+    pub read_only: bool,
+}
+
+/// A network interface of a template. It has no MAC address, because each virtual machine gets its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TemplateInterface {
+    pub network: String,
+    pub model: InterfaceModel,
 }
 
 /// A request to import an image.
@@ -55,6 +90,10 @@ pub struct AddImage {
     /// omitted, `name` selects the official image of a Linux distribution to download, such as `debian-13`.
     #[serde(default)]
     pub source: Option<String>,
+    /// A virtual machine to copy, with its hardware and all disks. The image is then a template, and `source`, `kind` and
+    /// the checksums must be omitted. `pool` and `copies` default to those of each disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_vm: Option<String>,
     /// The kind of the image. If omitted, it is detected from the content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<ImageKind>,
@@ -133,7 +172,7 @@ pub const FINISH_UPLOAD: Endpoint<String, Empty, Empty, Task> =
 pub const CANCEL_UPLOAD: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::delete("/v1/uploads/{upload}", Role::Admin, "Discard an unfinished upload").harmless();
 pub const ADD_IMAGE: Endpoint<(), Empty, AddImage, Task> =
-    Endpoint::post("/v1/images", Role::Admin, "Create an image from a file or URL").starts_task().harmless();
+    Endpoint::post("/v1/images", Role::Admin, "Create an image from a file, a URL or a virtual machine").starts_task().harmless();
 pub const DELETE_IMAGE: Endpoint<String, Empty, Empty, Deleted> = Endpoint::delete(
     "/v1/images/{image}",
     Role::Admin,

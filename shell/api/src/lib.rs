@@ -17,6 +17,7 @@ pub mod certificate;
 pub mod chap;
 pub mod checks;
 pub mod client;
+pub mod cloud_init;
 pub mod cluster;
 pub mod cluster_settings;
 pub mod cluster_test;

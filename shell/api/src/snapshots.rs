@@ -189,6 +189,19 @@ pub struct CreateClone {
     pub copies: Option<u8>,
 }
 
+/// A request to clone a virtual machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CloneVm {
+    #[serde(flatten)]
+    pub clone: CreateClone,
+    /// First-boot configuration of the clone. Without `user` and `user_data`, the clone keeps the original's login.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cloud_init: Option<crate::vms::CloudInit>,
+    /// Tags of the clone. It gets none of the original's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<String>,
+}
+
 /// The endpoints that volumes and VMs have in common.
 pub struct Endpoints {
     pub list: Endpoint<String, SnapshotQuery, Empty, SnapshotList>,
@@ -263,7 +276,7 @@ pub const FLATTEN_VOLUME: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
 )
 .starts_task()
 .harmless();
-pub const CLONE_VM: Endpoint<String, Empty, CreateClone, Task> = Endpoint::post(
+pub const CLONE_VM: Endpoint<String, Empty, CloneVm, Task> = Endpoint::post(
     "/v1/vms/{vm}/clone",
     Role::Admin,
     "Clone a virtual machine; the clone is stopped, and has new MAC addresses and a new UUID",

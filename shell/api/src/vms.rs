@@ -222,7 +222,8 @@ pub struct VmEnded {
 pub struct CreateVm {
     /// Name of the virtual machine.
     pub name: String,
-    /// The image to create the first disk from. If omitted, `disks` defines all disks.
+    /// The image to create the first disk from. If omitted, `disks` defines all disks. A template also supplies its
+    /// further disks, and the settings, interfaces, pools and copies that the request omits.
     #[serde(default)]
     pub image: Option<String>,
     #[serde(flatten)]
@@ -326,7 +327,8 @@ pub struct CloudInit {
     /// The user's password hash, as produced by `openssl passwd -6`.
     #[serde(default)]
     pub password_hash: Option<String>,
-    /// Custom cloud-init user-data, used instead of `user`, `ssh_keys` and `password_hash`.
+    /// Custom user-data, used instead of `user`, `ssh_keys` and `password_hash`. It may also be an Ignition
+    /// configuration, a Talos machine configuration or a Windows answer file, which are recognised by their content.
     #[serde(default)]
     pub user_data: Option<String>,
     /// Static address of the first interface with its prefix length, such as `192.0.2.10/24`. If omitted, the guest
