@@ -30,10 +30,11 @@ impl From<Kind> for ImageKind {
 /// Manage disk images and ISOs for virtual machines
 #[derive(Subcommand)]
 pub enum Image {
-    /// Import an image from a file or URL, or download a distribution's official image
+    /// Import an image from a file or URL, download a distribution's official image, or make a template from a VM
     #[command(after_help = "Examples:
   holdfast image add debian-13
   holdfast image add windows server.vhdx
+  holdfast image add gold --from-vm web
   holdfast image add installer debian.iso --upload --connect kvm1 --token-file admin.token
   holdfast image add own https://images.example/own.qcow2 --checksums https://images.example/SHA256SUMS
 
@@ -46,6 +47,9 @@ receives the request. A URL can point to an ISO, raw or qcow2 image.")]
         name: String,
         /// File or URL to import
         source: Option<String>,
+        /// Make a template: copy this virtual machine's hardware and all its disks, by default within their pools
+        #[arg(long, value_name = "VM", value_parser = value::name, conflicts_with_all = ["source", "kind"])]
+        from_vm: Option<String>,
         /// Send the file SOURCE from this computer to the host
         #[arg(long, requires = "source")]
         upload: bool,
@@ -103,12 +107,13 @@ receives the request. A URL can point to an ISO, raw or qcow2 image.")]
 impl Image {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Image::Add { name, source, upload, kind, checksum, checksums, pool, copies } => {
+            Image::Add { name, source, from_vm, upload, kind, checksum, checksums, pool, copies } => {
                 let client = context.client()?;
                 let source = source.map(value::absolute_source).transpose()?;
                 let request = AddImage {
                     name: name.clone(),
                     source,
+                    from_vm,
                     kind: kind.map(Into::into),
                     checksum,
                     checksums,
@@ -140,7 +145,7 @@ impl Image {
                 let row = |image: &images::Image| {
                     [
                         image.name.clone(),
-                        output::api_name(&image.kind),
+                        kind(image),
                         show(image.size),
                         state(image),
                         output::time(image.created_ms),
@@ -177,15 +182,36 @@ impl Image {
     }
 }
 
+fn kind(image: &images::Image) -> String {
+    if image.template.is_some() { "template".into() } else { output::api_name(&image.kind) }
+}
+
+fn hardware(template: &images::Template) -> [(&'static str, String); 6] {
+    let settings = &template.settings;
+    let disks = template.disks.iter().map(|it| format!("{} ({})", show(it.size), output::api_name(&it.bus)));
+    let networks =
+        template.interfaces.iter().map(|it| format!("{} ({})", it.network, output::api_name(&it.model)));
+    let login =
+        if template.passes_on_login { "the original's cloud-init data" } else { "the users on its disks" };
+    [
+        ("CPUs", settings.cpus.to_string()),
+        ("memory", show(settings.memory)),
+        ("firmware", if settings.uefi { "UEFI" } else { "BIOS" }.into()),
+        ("disks", Vec::from_iter(disks).join(", ")),
+        ("networks", Vec::from_iter(networks).join(", ")),
+        ("login", login.into()),
+    ]
+}
+
 fn state(image: &images::Image) -> String {
     image.task.map_or_else(|| "ready".into(), |task| format!("creating (task {task})"))
 }
 
 fn describe(image: &images::Image) -> String {
     let list = |vms: &[String]| output::or_dash((!vms.is_empty()).then(|| vms.join(", ")));
-    let rows = [
+    let mut rows = vec![
         ("image", image.name.clone()),
-        ("kind", output::api_name(&image.kind)),
+        ("kind", kind(image)),
         ("state", state(image)),
         ("size", show(image.size)),
         ("source", image.source.clone()),
@@ -194,5 +220,6 @@ fn describe(image: &images::Image) -> String {
         ("origin of", list(&image.vms)),
         ("inserted in", list(&image.inserted_in)),
     ];
+    rows.extend(image.template.iter().flat_map(hardware));
     output::fields(13, &rows)
 }

@@ -1,5 +1,6 @@
 //! `holdfast vm`.
 
+mod cloud_init;
 mod create;
 mod devices;
 pub mod import;
@@ -7,6 +8,7 @@ mod list;
 mod power;
 pub mod rebalance;
 mod screen;
+mod series;
 mod settings;
 mod start_order;
 
@@ -15,7 +17,7 @@ use crate::global::Context;
 use crate::{output, snapshot, task, terminal, value};
 use clap::Subcommand;
 use holdfast_api::size::show;
-use holdfast_api::snapshots::{CLONE_VM, SubjectType};
+use holdfast_api::snapshots::{CLONE_VM, CloneVm, SubjectType};
 use holdfast_api::vms::{
     self, DELETE_VM, DiskBus, FREEZE_VM, FreezeVm, InterfaceModel, MIGRATE_VM, MigrateVm, THAW_VM, VM,
     VM_CONSOLE, VmAction, VmState,
@@ -41,6 +43,7 @@ pub enum Vm {
     #[command(after_help = "Examples:
   holdfast vm run tiny web --memory 256M --console
   holdfast vm run tiny web --network lan --network dmz
+  holdfast vm run gold web --count 10 --ip 192.0.2.11/24 --tag prod --user-data '{name}.yaml'
   holdfast vm run debian-13 db --cpus 4 --memory 8G --disk 100G --user admin --ssh-key ~/.ssh/id_ed25519.pub")]
     Run(create::Run),
     /// Create a virtual machine without starting it
@@ -196,6 +199,9 @@ machines that were given up after three failed migrations.")]
     /// Attach, change or detach network interfaces, even while the virtual machine is running
     #[command(subcommand)]
     Interface(devices::Interface),
+    /// Show or replace the data that a guest applies at its first boot
+    #[command(subcommand)]
+    CloudInit(cloud_init::Command),
     #[command(subcommand)]
     Snapshot(snapshot::VmSnapshot),
     #[command(subcommand)]
@@ -218,6 +224,7 @@ machines that were given up after three failed migrations.")]
     #[command(after_help = "Examples:
   holdfast vm clone web web2
   holdfast vm clone web@before-update web-test
+  holdfast vm clone web web3 --ip 192.0.2.13/24 --tag test
 
 The clone gets new MAC addresses, a new UUID and a new cloud-init ID. If it has a TPM, that is new too.")]
     Clone {
@@ -226,6 +233,11 @@ The clone gets new MAC addresses, a new UUID and a new cloud-init ID. If it has 
         /// Leave out the disks that were deleted since the snapshot
         #[arg(long)]
         partial: bool,
+        #[command(flatten)]
+        cloud_init: cloud_init::CloudInitOptions,
+        /// Tags of the clone; it gets none of the original's
+        #[arg(long, visible_alias = "tag", value_name = "TAG,...", value_delimiter = ',', value_parser = value::name)]
+        tags: Vec<String>,
     },
     /// Briefly freeze the guest's file systems, so that its disks can be copied consistently
     #[command(after_help = "Examples:
@@ -350,11 +362,14 @@ impl Vm {
             Vm::Rollback { rollback, restart, partial } => {
                 rollback.run(context, SubjectType::Vm, (restart, partial))
             }
-            Vm::Clone { clone, partial } => context.block_on(async {
-                let (name, request) = clone.into_request(partial);
+            Vm::CloudInit(command) => command.run(context),
+            Vm::Clone { clone, partial, cloud_init, tags } => context.block_on(async {
+                let (name, clone) = clone.into_request(partial);
+                let cloud_init = cloud_init.read(&series::Member::only(&clone.name))?;
+                let request = CloneVm { clone, cloud_init, tags };
                 task::follow(&client, client.send(&CLONE_VM, &name, &request).await?.id, context.json())
                     .await?;
-                let clone = client.ask(&VM, &request.name).await?;
+                let clone = client.ask(&VM, &request.clone.name).await?;
                 if clone.settings.tpm && !context.json() {
                     output::line("The clone has a new TPM, so an encrypted disk may need its recovery key.")?;
                 }

@@ -39,6 +39,7 @@ const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "the salvage of segments that have no copy left"),
     (Format::V0_2, "exact warnings before a salvage"),
     (Format::V0_2, "volume clones with fewer copies than their origin"),
+    (Format::V0_2, "templates, answer files for Windows, and changes of cloud-init data"),
     (Format::V0_2, "snapshots that wait for slow disks"),
     (Format::V0_2, "fast checks of empty space"),
     (Format::V0_2, "the alarm for file systems that stay frozen"),

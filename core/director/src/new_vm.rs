@@ -4,21 +4,90 @@
 use crate::fit::NoRoom;
 use crate::{HostIndex, needed_mib, usable_mib};
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
-use holdfast_cluster::{ClusterMap, DEFAULT_POOL, DiskContent, NewDisk, NewVm, Vm};
-use holdfast_types::{DiskRole, HostId};
-use holdfast_vm::{Seed, SeedAddress, SeedError, SeedInterface, SeedUser, uuid_text};
+use holdfast_cluster::{ClusterMap, DEFAULT_POOL, DiskBus, DiskContent, Interface, NewDisk, NewVm, Vm};
+use holdfast_types::{DiskRole, Growing, HostId};
+use holdfast_vm::{Seed, SeedAddress, SeedError, SeedInterface, SeedUser, UserDataKind, uuid_text};
 
 /// Number of expected hosts that are planned for a new VM. VMs that are created from the same map use them in turn.
 const TURNS: usize = 16;
 
+/// The user-data of a copy whose users exist already. The original's scripts must not run again.
+const KEEP_USERS: &str = "#cloud-config\nusers: []\n";
+
 /// The configuration that cloud-init gives a new guest.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FirstBoot {
     pub user: Option<SeedUser>,
     pub user_data: Option<String>,
     /// The address of the first interface. The others use DHCP.
     pub address: SeedAddress,
     pub name_servers: Vec<core::net::IpAddr>,
+    /// True if the disks come from another VM, whose machine ID the guest must replace.
+    pub is_copy: bool,
+}
+
+impl FirstBoot {
+    /// Returns the configuration of a clone, or of a VM from a template.
+    ///
+    /// `unapplied` is the original's configuration, if no guest has run with it. The copy takes its login, unless `given`
+    /// has one. It never takes the address.
+    pub fn of_copy(given: Option<Self>, unapplied: Option<Self>) -> Self {
+        let given = Self { is_copy: true, ..given.unwrap_or_default() };
+        if given.user.is_some() || given.user_data.is_some() {
+            return given;
+        }
+        match unapplied {
+            Some(Self { user, user_data, .. }) => Self { user, user_data, ..given },
+            None => Self { user_data: Some(KEEP_USERS.into()), ..given },
+        }
+    }
+
+    /// Returns the user-data that an operator has given.
+    pub fn custom_user_data(&self) -> Option<&str> {
+        self.user_data.as_deref().filter(|text| *text != KEEP_USERS)
+    }
+
+    /// Returns the value for [`Interface::static_address`].
+    pub fn static_address(&self) -> Option<String> {
+        let SeedAddress::Static { address, prefix, .. } = self.address else { return None };
+        Some(format!("{address}/{prefix}"))
+    }
+
+    /// Returns the seed for a VM. Its instance ID is the VM's UUID.
+    pub(crate) fn seed(&self, name: &str, uuid: u128, interfaces: &[Growing<Interface>]) -> Seed {
+        let Self { user, user_data, address, name_servers, is_copy } = self.clone();
+        let dhcp = |mac| SeedInterface { mac, address: SeedAddress::Dhcp, nameservers: Vec::new() };
+        let mut network = Vec::from_iter(interfaces.iter().map(|interface| dhcp(interface.mac)));
+        if let Some(first) = network.first_mut() {
+            first.address = address;
+            first.nameservers = name_servers;
+        }
+        // Without a configuration, cloud-init uses DHCP on the first interface.
+        if matches!(&network[..], [only] if *only == dhcp(only.mac)) {
+            network.clear();
+        }
+
+        // systemd too takes the UUID, in a guest that has no machine ID yet.
+        let machine_id = is_copy.then_some(uuid);
+        Seed { instance_id: uuid_text(uuid), hostname: name.into(), user, user_data, network, machine_id }
+    }
+}
+
+impl From<Seed> for FirstBoot {
+    fn from(Seed { user, user_data, network, machine_id, .. }: Seed) -> Self {
+        let (address, name_servers) =
+            network.into_iter().next().map(|first| (first.address, first.nameservers)).unwrap_or_default();
+        Self { user, user_data, address, name_servers, is_copy: machine_id.is_some() }
+    }
+}
+
+/// Returns the bus for a seed that is on `bus` so far. A seed on SATA is a CD-ROM, which only an answer file needs.
+pub(crate) fn seed_bus(seed: &Seed, bus: DiskBus) -> DiskBus {
+    match (seed.kind(), bus) {
+        (UserDataKind::AnswerFile, _) => DiskBus::Sata,
+        (_, DiskBus::Sata) => DiskBus::Virtio,
+        (_, other) => other,
+    }
 }
 
 /// Returns the name that a VM's volume should get. `earlier` is the number of ordinary disks before it.
@@ -70,10 +139,12 @@ pub fn build(
         disk.name = volume_name(&new.name, disk.role, earlier_disks);
         earlier_disks += usize::from(disk.role == DiskRole::Disk);
 
-        let seed = first_boot.filter(|_| disk.role == DiskRole::Seed).map(|given| seed(&new, given));
+        let given = first_boot.filter(|_| disk.role == DiskRole::Seed);
+        let seed = given.map(|given| given.seed(&new.name, new.uuid, &new.spec.interfaces));
         if let Some(seed) = &seed {
             disk.size = seed.image()?.len() as u64;
             disk.read_only = true;
+            disk.bus = seed_bus(seed, disk.bus);
             disk.content = Some(DiskContent::Seed(seed.to_json()));
         }
         all.push((disk, rank, seed.is_none().then_some(position)));
@@ -84,10 +155,10 @@ pub fn build(
     let positions = all.iter().map(|(.., position)| *position).collect();
     new.disks = all.into_iter().map(|(disk, ..)| disk.into()).collect();
 
-    if let Some(FirstBoot { address: SeedAddress::Static { address, prefix, .. }, .. }) = first_boot
+    if let Some(address) = first_boot.and_then(FirstBoot::static_address)
         && let Some(first) = new.spec.make_mut().interfaces.first_mut()
     {
-        first.make_mut().static_address = Some(format!("{address}/{prefix}"));
+        first.make_mut().static_address = Some(address);
     }
 
     new.hosts = expected_hosts(map, &new);
@@ -114,21 +185,6 @@ pub fn expected_hosts(map: &ClusterMap, new: &NewVm) -> Vec<HostId> {
     let first = map.last_vm as usize % hosts.len().max(1);
     hosts.rotate_right(first);
     hosts
-}
-
-fn seed(new: &NewVm, given: &FirstBoot) -> Seed {
-    let FirstBoot { user, user_data, address, name_servers } = given.clone();
-    let dhcp = |mac| SeedInterface { mac, address: SeedAddress::Dhcp, nameservers: Vec::new() };
-    let mut network = Vec::from_iter(new.spec.interfaces.iter().map(|interface| dhcp(interface.mac)));
-    if let Some(first) = network.first_mut() {
-        first.address = address;
-        first.nameservers = name_servers;
-    }
-    // Without a configuration, cloud-init uses DHCP on the first interface.
-    if matches!(&network[..], [only] if *only == dhcp(only.mac)) {
-        network.clear();
-    }
-    Seed { instance_id: uuid_text(new.uuid), hostname: new.name.clone(), user, user_data, network }
 }
 
 /// Checks that some host can run a VM with `wanted` bytes of memory. Otherwise the VM would stay pending forever.

@@ -205,6 +205,11 @@ pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
         (DiskBus::LsiSas, _) => ("scsi-hd", format!("sas{}.0", slot / SAS_PORTS)),
     };
 
+    // A SATA disk cannot be read-only. The map allows this only for the CD of an answer file, which never boots.
+    if disk.bus == DiskBus::Sata && disk.read_only {
+        return json!({ "driver": "ide-cd", "id": disk_id(disk), "bus": bus, "drive": node, "serial": disk.serial });
+    }
+
     let mut device = json!({
         "driver": driver,
         "id": disk_id(disk),

@@ -72,6 +72,17 @@ pub(crate) fn disk(label: &[u8; 11], files: &[(&str, &[u8])]) -> Option<Vec<u8>>
     Some(disk)
 }
 
+/// Returns the content of a file in an image that [`disk`] has built. The clusters of its files are in order.
+pub(crate) fn file<'a>(disk: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    let short = format!("{:.6}~", name.to_ascii_uppercase());
+    let folder = disk.get((HEADER_BLOCKS - 1) * BLOCK..HEADER_BLOCKS * BLOCK)?;
+    let entry = folder.chunks(32).find(|entry| entry[11] == 0 && entry.starts_with(short.as_bytes()))?;
+
+    let cluster = usize::from(u16::from_le_bytes([entry[26], entry[27]]));
+    let bytes = u32::from_le_bytes(*entry.last_chunk()?) as usize;
+    disk.get((HEADER_BLOCKS + cluster.saturating_sub(FIRST_CLUSTER)) * BLOCK..)?.get(..bytes)
+}
+
 fn boot_sector(label: &[u8; 11], blocks: usize) -> Vec<u8> {
     let mut sector = vec![0; BLOCK];
     let mut put = |at: usize, bytes: &[u8]| sector[at..at + bytes.len()].copy_from_slice(bytes);

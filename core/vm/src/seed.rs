@@ -4,16 +4,34 @@
 //! yields the same bytes. User input is validated and written as JSON, which is also valid YAML. A value
 //! therefore cannot inject other settings.
 //!
-//! Source: cloud-init's reference, "NoCloud", "Users and groups" and "Networking config version 2".
+//! Talos and Ignition read the same disk. A Windows answer file becomes a CD instead (docs/decisions/0175).
+//!
+//! Source: cloud-init's reference, "NoCloud", "Users and groups", "Vendor-data" and "Networking config version 2".
 
-use crate::{fat, mac_text};
+mod read;
+
+use crate::{UserDataKind, check_user_data, fat, iso, mac_text};
 use alloc::{format, string::String, vec::Vec};
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+/// The script that gives a copy its own machine ID, which cloud-init leaves alone. The variable `id` precedes it.
+///
+/// systemd-networkd derives its DHCP identity from the machine ID, so copies would otherwise get the same address.
+const RENEW_MACHINE_ID: &str = r#"done=/var/lib/cloud/holdfast-machine-id
+[ -f /etc/machine-id ] && [ "$(cat $done 2>/dev/null)" != "$id" ] || exit 0
+if [ "$(cat /etc/machine-id)" != "$id" ]; then
+    echo "$id" >/etc/machine-id || exit
+    [ ! -f /var/lib/dbus/machine-id ] || echo "$id" >/var/lib/dbus/machine-id
+    systemctl --no-block try-restart systemd-journald.service
+    systemctl --no-block try-restart systemd-networkd.service
+fi
+echo "$id" >$done
+"#;
+
 /// The cloud-init configuration of a guest.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seed {
     /// The cloud-init instance ID. If it changes, the guest repeats its first-boot setup.
     pub instance_id: String,
@@ -26,6 +44,9 @@ pub struct Seed {
     /// The network interfaces, named `eth0`, `eth1` and so on. If empty, the guest uses DHCP on its first
     /// interface.
     pub network: Vec<SeedInterface>,
+    /// The value for `/etc/machine-id`, if the disk may have that of another guest.
+    #[serde(default)]
+    pub machine_id: Option<u128>,
 }
 
 /// A user account. It gets the privileges, groups and shell of the image's default user.
@@ -95,6 +116,10 @@ pub enum SeedError {
         prefix: u8,
         gateway: IpAddr,
     },
+    #[error(
+        "Ignition and Windows Setup take no address or name servers from outside: put them into the user-data"
+    )]
+    NetworkIgnored,
     /// The files do not fit on the seed disk.
     #[error("user-data, keys and addresses take more than 10 MiB together")]
     TooLarge,
@@ -104,12 +129,29 @@ impl Seed {
     /// Builds the smallest disk image that holds the seed's cloud-init files. Its size is a multiple of 4096
     /// bytes.
     ///
-    /// Prefer to attach the image as a disk rather than a CD-ROM. Debian's cloud kernel has no driver for the
-    /// CD-ROMs of QEMU's q35 machine.
+    /// Attach the image of an answer file as a CD-ROM, and any other as a disk. Debian's cloud kernel has no driver for
+    /// the CD-ROMs of QEMU's q35 machine.
     pub fn image(&self) -> Result<Vec<u8>, SeedError> {
+        let is_plain = |it: &SeedInterface| it.address == SeedAddress::Dhcp && it.nameservers.is_empty();
+        if !self.configures_network() && !self.network.iter().all(is_plain) {
+            return Err(SeedError::NetworkIgnored);
+        }
+        if self.kind() == UserDataKind::AnswerFile {
+            return Ok(iso::disc(self.user_data()?.as_bytes()));
+        }
+
         let files = self.files()?;
         let files: Vec<(&str, &[u8])> = files.iter().map(|(name, text)| (*name, text.as_bytes())).collect();
         fat::disk(b"cidata     ", &files).ok_or(SeedError::TooLarge)
+    }
+
+    pub fn kind(&self) -> UserDataKind {
+        let recognised = self.user_data.as_deref().and_then(|text| check_user_data(text).ok());
+        recognised.unwrap_or(UserDataKind::CloudInit)
+    }
+
+    fn configures_network(&self) -> bool {
+        matches!(self.kind(), UserDataKind::CloudInit | UserDataKind::Talos)
     }
 
     pub fn to_json(&self) -> String {
@@ -120,8 +162,15 @@ impl Seed {
     /// Returns the name and content of each file.
     pub(crate) fn files(&self) -> Result<Vec<(&'static str, String)>, SeedError> {
         let mut files = Vec::from([("meta-data", self.meta_data()?), ("user-data", self.user_data()?)]);
-        if !self.network.is_empty() {
+        if !self.network.is_empty() && self.configures_network() {
             files.push(("network-config", self.network_config()?));
+        }
+        // Vendor-data leaves the operator's user-data untouched, and no key of that can replace a boot hook.
+        if let Some(id) = self.machine_id.filter(|_| self.kind() == UserDataKind::CloudInit) {
+            files.push((
+                "vendor-data",
+                format!("#cloud-boothook\n#!/bin/sh\nid={id:032x}\n{RENEW_MACHINE_ID}"),
+            ));
         }
         Ok(files)
     }
@@ -158,7 +207,7 @@ impl Seed {
         let mut ethernets = json!({});
         for (number, interface) in self.network.iter().enumerate() {
             let name = format!("eth{number}");
-            let mut config = interface.config(&name)?;
+            let mut config = interface.config(&name, self.kind())?;
             if number > 0 && interface.address == SeedAddress::Dhcp {
                 // The boot must not wait for an additional interface whose network lacks DHCP. The higher route metric
                 // leaves the default route to the first interface.
@@ -198,7 +247,7 @@ impl SeedUser {
 }
 
 impl SeedInterface {
-    fn config(&self, name: &str) -> Result<Value, SeedError> {
+    fn config(&self, name: &str, kind: UserDataKind) -> Result<Value, SeedError> {
         // Rename the interface to `name` with `set-name`. Guests that lack netplan otherwise look for an
         // existing interface of that name.
         let mut config = json!({ "match": { "macaddress": mac_text(self.mac) }, "set-name": name });
@@ -213,10 +262,15 @@ impl SeedInterface {
                     if !is_on_link(gateway, address, prefix) {
                         return Err(SeedError::Gateway { address, prefix, gateway });
                     }
-                    // Write the default route as a `/0` network, because older guests do not support the
-                    // keyword `default`.
-                    let everywhere = if gateway.is_ipv4() { "0.0.0.0/0" } else { "::/0" };
-                    config["routes"] = json!([{ "to": everywhere, "via": gateway }]);
+                    if kind == UserDataKind::Talos {
+                        // Older versions of Talos ignore `routes`.
+                        config[if gateway.is_ipv4() { "gateway4" } else { "gateway6" }] = json!(gateway);
+                    } else {
+                        // Write the default route as a `/0` network, because older guests do not support the
+                        // keyword `default`.
+                        let everywhere = if gateway.is_ipv4() { "0.0.0.0/0" } else { "::/0" };
+                        config["routes"] = json!([{ "to": everywhere, "via": gateway }]);
+                    }
                 }
             }
         }

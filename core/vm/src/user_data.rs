@@ -1,6 +1,7 @@
 //! Checks an operator's user-data. cloud-init ignores what it cannot read, and leaves a guest without a login.
 //!
-//! Source: cloud-init's reference, "User-data formats"; Cloudbase-Init's reference, "Userdata".
+//! Source: cloud-init's reference, "User-data formats"; Cloudbase-Init's reference, "Userdata"; the configuration
+//! specifications of Ignition and Talos; Microsoft's "Unattended Windows Setup Reference".
 
 use alloc::string::{String, ToString};
 use saphyr_parser::{Event, Parser};
@@ -20,38 +21,75 @@ const HEADERS: [&str; 10] = [
     "<script>",
 ];
 
+/// The XML namespace of a Windows answer file.
+const ANSWER_FILE_NAMESPACE: &str = "urn:schemas-microsoft-com:unattend";
+
+/// The program in the guest that reads the user-data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UserDataKind {
+    CloudInit,
+    Ignition,
+    Talos,
+    /// Windows Setup.
+    AnswerFile,
+}
+
 /// The reason why cloud-init would ignore some user-data. No variant shows the content, which may be secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UserDataError {
     #[error("the user-data is empty")]
     Empty,
-    #[error("the user-data has no header: its first line must be #cloud-config, or #! for a script")]
+    #[error(
+        "the user-data has no header: its first line must be #cloud-config, or #! for a script, unless it is \
+         Ignition's JSON, a Talos machine configuration or a Windows answer file"
+    )]
     NoHeader,
     #[error("the user-data is not valid YAML: {reason}, in line {line}")]
     NotYaml { line: usize, reason: String },
     #[error("a #cloud-config must consist of lines such as `key: value`")]
     NotMapping,
+    #[error("the user-data is not valid JSON in line {line}")]
+    NotJson { line: usize },
 }
 
-/// Checks the header, and the syntax of a `#cloud-config`. Does not check its keys.
-pub fn check_user_data(text: &str) -> Result<(), UserDataError> {
+/// Recognises the kind of user-data, and checks the syntax of YAML and JSON. Does not check their keys.
+pub fn check_user_data(text: &str) -> Result<UserDataKind, UserDataError> {
     let lower = text.trim_start().to_ascii_lowercase();
     if lower.is_empty() {
         return Err(UserDataError::Empty);
     }
     if lower.split_whitespace().next() == Some(CLOUD_CONFIG) {
-        return check_cloud_config(text);
+        return check_yaml(text).map(|()| UserDataKind::CloudInit);
     }
     let is_mime =
         lower.lines().take_while(|line| !line.is_empty()).any(|line| line.starts_with("mime-version:"));
     if is_mime || HEADERS.iter().any(|header| lower.starts_with(header)) {
-        Ok(())
-    } else {
-        Err(UserDataError::NoHeader)
+        return Ok(UserDataKind::CloudInit);
     }
+
+    // Windows editors begin a file with a byte order mark.
+    if lower.trim_start_matches('\u{feff}').starts_with('<') && lower.contains(ANSWER_FILE_NAMESPACE) {
+        return Ok(UserDataKind::AnswerFile);
+    }
+    if lower.starts_with('{') {
+        let config: serde_json::Value =
+            serde_json::from_str(text).map_err(|error| UserDataError::NotJson { line: error.line() })?;
+        let is_ignition = config["ignition"]["version"].is_string();
+        return is_ignition.then_some(UserDataKind::Ignition).ok_or(UserDataError::NoHeader);
+    }
+    if is_talos(text) {
+        return check_yaml(text).map(|()| UserDataKind::Talos);
+    }
+    Err(UserDataError::NoHeader)
 }
 
-fn check_cloud_config(text: &str) -> Result<(), UserDataError> {
+/// Returns true if the text has the top-level keys of a Talos machine configuration.
+fn is_talos(text: &str) -> bool {
+    let value_of = |key: &str| text.lines().find_map(|line| line.strip_prefix(key));
+    value_of("machine:").is_some() && value_of("version:").is_some_and(|version| version.contains("v1alpha1"))
+}
+
+fn check_yaml(text: &str) -> Result<(), UserDataError> {
     let mut is_mapping = None;
     for event in Parser::new_from_str(text) {
         let (event, _) = event.map_err(|error| UserDataError::NotYaml {
@@ -81,12 +119,31 @@ mod tests {
             "## template: jinja\n#cloud-config\nhostname: {{ v1.x }}: a",
             "Content-Type: multipart/mixed; boundary=x\nMIME-Version: 1.0\n\n--x",
         ] {
-            assert_eq!(check_user_data(text), Ok(()), "{text}");
+            assert_eq!(check_user_data(text), Ok(UserDataKind::CloudInit), "{text}");
         }
         assert_eq!(check_user_data(" \n"), Err(UserDataError::Empty));
         assert_eq!(check_user_data("users:\n  - name: ada\n"), Err(UserDataError::NoHeader));
         assert_eq!(check_user_data("#cloud-config\n- ada\n"), Err(UserDataError::NotMapping));
         let broken = check_user_data("#cloud-config\nusers:\n\t- name: ada\n  keys: [unclosed\n");
         assert!(matches!(broken, Err(UserDataError::NotYaml { line: 3, .. })), "{broken:?}");
+    }
+
+    #[test]
+    fn the_data_of_other_systems_is_recognised_by_its_content() {
+        for (text, expected) in [
+            (r#"{"ignition": {"version": "3.4.0"}}"#, Ok(UserDataKind::Ignition)),
+            ("{\n\"ignition\": ", Err(UserDataError::NotJson { line: 2 })),
+            (r#"{"users": []}"#, Err(UserDataError::NoHeader)),
+            ("variant: fcos\nversion: 1.5.0\n", Err(UserDataError::NoHeader)),
+            ("# a\nversion: v1alpha1 # b\nmachine:\n  type: worker\n---\nkind: a\n", Ok(UserDataKind::Talos)),
+            ("#!/bin/sh\ncat <<E\nversion: v1alpha1\nmachine:\nE\n", Ok(UserDataKind::CloudInit)),
+            (
+                "\u{feff}<unattend xmlns=\"urn:schemas-microsoft-com:unattend\"/>",
+                Ok(UserDataKind::AnswerFile),
+            ),
+            ("<?xml version=\"1.0\"?><domain/>", Err(UserDataError::NoHeader)),
+        ] {
+            assert_eq!(check_user_data(text), expected, "{text}");
+        }
     }
 }

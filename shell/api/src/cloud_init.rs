@@ -46,9 +46,11 @@ pub struct UserData {
 pub const CLOUD_INIT: Endpoint<String, Empty, Empty, VmCloudInit> =
     Endpoint::get("/v1/vms/{vm}/cloud-init", "Show a virtual machine's cloud-init data without its secrets")
         .require_role(Role::Admin);
-pub const USER_DATA: Endpoint<String, Empty, Empty, UserData> =
-    Endpoint::get("/v1/vms/{vm}/cloud-init/user-data", "Read a virtual machine's user-data, which may hold secrets")
-        .require_role(Role::Admin);
+pub const USER_DATA: Endpoint<String, Empty, Empty, UserData> = Endpoint::get(
+    "/v1/vms/{vm}/cloud-init/user-data",
+    "Read a virtual machine's user-data, which may hold secrets",
+)
+.require_role(Role::Admin);
 pub const SET_CLOUD_INIT: Endpoint<String, Empty, CloudInit, VmCloudInit> = Endpoint::put(
     "/v1/vms/{vm}/cloud-init",
     Role::Admin,

@@ -172,7 +172,9 @@ pub const FINISH_UPLOAD: Endpoint<String, Empty, Empty, Task> =
 pub const CANCEL_UPLOAD: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::delete("/v1/uploads/{upload}", Role::Admin, "Discard an unfinished upload").harmless();
 pub const ADD_IMAGE: Endpoint<(), Empty, AddImage, Task> =
-    Endpoint::post("/v1/images", Role::Admin, "Create an image from a file, a URL or a virtual machine").starts_task().harmless();
+    Endpoint::post("/v1/images", Role::Admin, "Create an image from a file, a URL or a virtual machine")
+        .starts_task()
+        .harmless();
 pub const DELETE_IMAGE: Endpoint<String, Empty, Empty, Deleted> = Endpoint::delete(
     "/v1/images/{image}",
     Role::Admin,

@@ -174,7 +174,6 @@ pub struct Rollback {
 
 /// A request to create a clone, which shares all blocks with its origin until it writes them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct CreateClone {
     /// Name of the clone.
     pub name: String,

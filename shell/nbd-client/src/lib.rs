@@ -52,9 +52,14 @@ impl Nbd {
     }
 
     pub fn connect_to(socket: &str, export: &str) -> io::Result<Nbd> {
+        Self::open(UnixStream::connect(socket)?, export)
+    }
+
+    /// Opens an export over a connection that the caller has made, and may have given timeouts.
+    pub fn open(stream: UnixStream, export: &str) -> io::Result<Nbd> {
         let name =
             export.split('=').next().filter(|name| !name.is_empty()).unwrap_or("the volume").to_owned();
-        let mut nbd = Nbd { stream: UnixStream::connect(socket)?, name, size: 0 };
+        let mut nbd = Nbd { stream, name, size: 0 };
         nbd.take(18)?;
         nbd.stream.write_all(&CLIENT_FLAGS.to_be_bytes())?;
         let text = |text: &str| [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat();

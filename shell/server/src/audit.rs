@@ -39,6 +39,7 @@ const UNLOGGED_QUERIES: &[&str] = &[
     "/v1/uploads/{upload}",
     "/v1/users",
     "/v1/users/{user}",
+    "/v1/vms/{vm}/cloud-init",
 ];
 /// Maximum length of a path parameter that is logged whole. Every name fits, and no token does.
 const MAX_PARAMETER_BYTES: usize = 63;

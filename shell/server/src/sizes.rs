@@ -12,7 +12,7 @@ const MAX_FIELDS_BYTES: usize = 16 << 10;
 /// Maximum size of a field in `DOCUMENTS`.
 const MAX_DOCUMENT_BYTES: usize = 128 << 10;
 /// The fields that hold whole files: a guest's first-boot data, certificates and a key.
-const DOCUMENTS: [&str; 4] = ["cloud_init", "chain", "key", "ca"];
+const DOCUMENTS: [&str; 5] = ["cloud_init", "user_data", "chain", "key", "ca"];
 
 pub(crate) fn check(path: &str, mut body: Value) -> Result<(), ApiError> {
     limit("the path", path.len(), MAX_TEXT_BYTES)?;

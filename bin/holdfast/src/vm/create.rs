@@ -1,16 +1,15 @@
 //! `holdfast vm create`, `vm run` and `vm install`.
 
+use super::cloud_init::CloudInitOptions;
+use super::series::{self, Member};
 use super::{open_console, print_state, settings, until_running};
 use crate::failure::Failure;
 use crate::{output, task, value};
 use clap::Args;
-use holdfast_api::images::{ADD_IMAGE, AddImage, IMAGES};
-use holdfast_api::vms::{
-    CREATE_VM, CloudInit, CreateDisk, CreateInterface, CreateVm, DiskBus, InterfaceModel, VM,
-};
+use holdfast_api::images::{ADD_IMAGE, AddImage, IMAGES, Template};
+use holdfast_api::vms::{CREATE_VM, CreateDisk, CreateInterface, CreateVm, DiskBus, InterfaceModel, VM};
 use holdfast_api::{ApiError, Client};
 use std::io::{self, IsTerminal, Write};
-use std::path::PathBuf;
 
 /// Options shared by the commands that create a virtual machine.
 #[derive(Args)]
@@ -37,7 +36,7 @@ pub struct NewVmOptions {
     #[arg(long)]
     overcommit: bool,
     /// Tags, by which backup policies and power commands select virtual machines
-    #[arg(long, visible_alias = "tag", value_name = "TAG,...", value_delimiter = ',', value_parser = value::name)]
+    #[arg(long, visible_alias = "tag", value_name = "TAG,...", value_delimiter = ',', value_parser = series::tag)]
     tags: Vec<String>,
     /// Free text for operators
     #[arg(long, value_name = "TEXT")]
@@ -51,14 +50,14 @@ pub struct Run {
     #[command(flatten)]
     new: Create,
     /// Open the serial console in this terminal
-    #[arg(long)]
+    #[arg(long, conflicts_with = "count")]
     console: bool,
 }
 
 /// Arguments of `holdfast vm create`.
 #[derive(Args)]
 pub struct Create {
-    /// An image from `holdfast image ls`, or a distribution image to download (debian-13, ubuntu-2404 ...)
+    /// An image or template from `holdfast image ls`, or a distribution image to download (debian-13, ubuntu-2404 ...)
     #[arg(value_parser = value::name)]
     image: Option<String>,
     /// Name of the virtual machine: 1 to 63 characters from a-z, 0-9 and inner hyphens
@@ -70,24 +69,15 @@ pub struct Create {
     /// Copy the image instead of sharing its blocks
     #[arg(long)]
     full_copy: bool,
-    /// Login user to create at first boot; requires cloud-init, which cloud images include
-    #[arg(long, value_name = "NAME")]
-    user: Option<String>,
-    /// File with public SSH keys for the user given with --user; may be repeated
-    #[arg(long, value_name = "FILE", requires = "user")]
-    ssh_key: Vec<PathBuf>,
-    /// File with custom user-data for cloud-init
-    #[arg(long, value_name = "FILE", conflicts_with = "user")]
-    user_data: Option<PathBuf>,
-    /// Static address of the first interface, such as 192.0.2.10/24; requires cloud-init [default: DHCP]
-    #[arg(long, value_name = "ADDRESS/PREFIX")]
-    ip: Option<String>,
-    /// Default gateway for --ip
-    #[arg(long, value_name = "ADDRESS", requires = "ip")]
-    gateway: Option<String>,
-    /// DNS servers; requires cloud-init
-    #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
-    name_servers: Vec<String>,
+    /// Create this many machines: NAME-1, NAME-2 and so on. --ip counts up, and tags and file names may contain {n} or
+    /// {name}
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    count: Option<u16>,
+    /// Number of the first machine of --count; --ip remains the address of number 1
+    #[arg(long, value_name = "NUMBER", requires = "count", value_parser = clap::value_parser!(u16).range(1..=60_000))]
+    first: Option<u16>,
+    #[command(flatten)]
+    cloud_init: CloudInitOptions,
     #[command(flatten)]
     like: NewVmOptions,
 }
@@ -111,63 +101,67 @@ pub struct Install {
 
 impl Run {
     pub(super) async fn run(self, client: Client, json: bool) -> Result<(), Failure> {
-        create(&client, &self.new.request(&client, json).await?, self.console, json).await
+        let stopped = false;
+        self.new.create(&client, stopped, self.console, json).await
     }
 }
 
 impl Create {
     pub(super) async fn run(self, client: Client, json: bool) -> Result<(), Failure> {
-        let request = CreateVm { stopped: true, ..self.request(&client, json).await? };
-        create(&client, &request, false, json).await
+        let stopped = true;
+        self.create(&client, stopped, false, json).await
     }
 
-    /// Builds the cloud-init configuration. Returns `None` if no cloud-init option was given.
-    fn cloud_init(&self) -> Result<Option<CloudInit>, Failure> {
-        let read = |path: &PathBuf| {
-            std::fs::read_to_string(path).map_err(|source| Failure::File { path: path.clone(), source })
+    async fn create(self, client: &Client, stopped: bool, console: bool, json: bool) -> Result<(), Failure> {
+        let first = self.first.unwrap_or(1);
+        let members = match self.count {
+            Some(count) => {
+                (first..first + count).map(|number| Member::numbered(&self.name, number)).collect()
+            }
+            None => vec![Member::only(&self.name)],
         };
 
-        let mut ssh_keys = Vec::new();
-        for file in &self.ssh_key {
-            let text = read(file)?;
-            let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-            ssh_keys.extend(lines.map(str::to_owned));
+        // Read all files first, so that a mistake in one creates no VM.
+        let data: Vec<_> = members.iter().map(|vm| self.cloud_init.read(vm)).collect::<Result<_, _>>()?;
+        let template = self.find_template(client, json).await?;
+        let requests = members.iter().zip(data).map(|(vm, cloud_init)| CreateVm {
+            cloud_init,
+            stopped,
+            ..self.request(vm, template.as_ref())
+        });
+        let requests = Vec::from_iter(requests);
+
+        match self.count {
+            Some(_) => create_series(client, &requests, first, json).await,
+            None => create(client, &requests[0], console, json).await,
         }
-
-        let user_data = self.user_data.as_ref().map(read).transpose()?;
-        let ip = self.ip.clone();
-        let gateway = self.gateway.clone();
-        let name_servers = self.name_servers.clone();
-        let given = CloudInit {
-            user: self.user.clone(),
-            ssh_keys,
-            password_hash: None,
-            user_data,
-            ip,
-            gateway,
-            name_servers,
-        };
-        Ok((given != CloudInit::default()).then_some(given))
     }
 
-    async fn request(self, client: &Client, json: bool) -> Result<CreateVm, Failure> {
-        let cloud_init = self.cloud_init()?;
-        let Self { image, name, disk, full_copy, like, .. } = self;
-        let Some(image) = image else {
-            return Ok(CreateVm { cloud_init, ..like.with_empty_disk(name, disk) });
-        };
-        if !client.all_pages(&IMAGES, ()).await?.iter().any(|known| known.name == image) {
-            // The cluster has no image of this name, so try to download a distribution image with that name.
-            let image = AddImage { name: image.clone(), ..AddImage::default() };
-            task::follow(client, client.send(&ADD_IMAGE, (), &image).await?.id, json).await?;
+    /// Returns the hardware of the image if it is a template. Downloads a distribution image that the cluster lacks.
+    async fn find_template(&self, client: &Client, json: bool) -> Result<Option<Template>, Failure> {
+        let Some(image) = &self.image else { return Ok(None) };
+        if let Some(known) =
+            client.all_pages(&IMAGES, ()).await?.into_iter().find(|known| known.name == *image)
+        {
+            return Ok(known.template);
         }
-        Ok(CreateVm { name, image: Some(image), disk_size: disk, full_copy, cloud_init, ..like.request() })
+        let image = AddImage { name: image.clone(), ..AddImage::default() };
+        task::follow(client, client.send(&ADD_IMAGE, (), &image).await?.id, json).await?;
+        Ok(None)
+    }
+
+    fn request(&self, vm: &Member, template: Option<&Template>) -> CreateVm {
+        if self.image.is_none() {
+            return self.like.with_empty_disk(vm, self.disk);
+        }
+        let request = self.like.request(vm, template);
+        CreateVm { image: self.image.clone(), disk_size: self.disk, full_copy: self.full_copy, ..request }
     }
 }
 
 impl Install {
     pub(super) async fn run(self, client: Client, json: bool) -> Result<(), Failure> {
-        let request = self.like.with_empty_disk(self.name, Some(self.disk));
+        let request = self.like.with_empty_disk(&Member::only(&self.name), Some(self.disk));
         create(&client, &request, self.console, json).await?;
         if !json && io::stderr().is_terminal() {
             let next = format!("To see its screen: holdfast vm screen {}", request.name);
@@ -179,43 +173,81 @@ impl Install {
 
 impl NewVmOptions {
     /// Builds a creation request from these options.
-    fn request(&self) -> CreateVm {
+    fn request(&self, vm: &Member, template: Option<&Template>) -> CreateVm {
         let (disk_bus, model) = match (self.compatible, self.no_compatible) {
             (true, _) => (Some(DiskBus::Sata), Some(InterfaceModel::E1000e)),
             (_, true) => (Some(DiskBus::Virtio), Some(InterfaceModel::Virtio)),
             _ => (None, None),
         };
-        let networks = if self.network.is_empty() { vec![String::new()] } else { self.network.clone() };
+        let networks = match template {
+            _ if !self.network.is_empty() => Some(self.network.clone()),
+            None => Some(vec![String::new()]),
+            // The server takes a template's interfaces with all their settings, unless the request lists some.
+            Some(template) => {
+                model.map(|_| template.interfaces.iter().map(|it| it.network.clone()).collect())
+            }
+        };
         let interface = |network| CreateInterface { network, model, ..CreateInterface::default() };
         CreateVm {
+            name: vm.name.clone(),
             settings: self.settings.patch(),
             disk_bus,
             copies: self.copies,
             pool: self.pool.clone(),
-            interfaces: Some(networks.into_iter().map(interface).collect()),
-            tags: self.tags.clone(),
+            interfaces: networks.map(|all| all.into_iter().map(interface).collect()),
+            tags: self.tags.iter().map(|tag| vm.fill(tag)).collect(),
             note: self.note.clone().unwrap_or_default(),
             overcommit: self.overcommit,
             ..CreateVm::default()
         }
     }
 
-    fn with_empty_disk(&self, name: String, size: Option<u64>) -> CreateVm {
-        let request = self.request();
+    fn with_empty_disk(&self, vm: &Member, size: Option<u64>) -> CreateVm {
+        let request = self.request(vm, None);
         CreateVm {
-            name,
             disks: vec![CreateDisk { size, bus: request.disk_bus, ..CreateDisk::default() }],
             ..request
         }
     }
 }
 
+/// Creates a VM, and waits until its disks are ready.
+async fn submit(client: &Client, request: &CreateVm, json: bool) -> Result<(), Failure> {
+    let making = client.send(&CREATE_VM, (), request).await?;
+    output::warnings(&making.warnings)?;
+    task::follow(client, making.id, json).await.map(drop)
+}
+
+/// Creates the VMs that are numbered from `first` on, and prints their states. Stops at the first failure.
+async fn create_series(
+    client: &Client,
+    requests: &[CreateVm],
+    first: u16,
+    json: bool,
+) -> Result<(), Failure> {
+    for (done, request) in requests.iter().enumerate() {
+        let created = submit(client, request, json).await;
+        if created.is_err() && done > 0 {
+            let rest = format!("--first {} --count {}", usize::from(first) + done, requests.len() - done);
+            output::warnings(&[format!(
+                "The VMs before {} were created. `{rest}` creates the rest.",
+                request.name
+            )])?;
+        }
+        created?;
+    }
+
+    let mut all = Vec::new();
+    for CreateVm { name, stopped, .. } in requests {
+        all.push(if *stopped { client.ask(&VM, name).await? } else { until_running(client, name).await? });
+    }
+    if json { output::json(&all) } else { all.iter().try_for_each(|vm| print_state(vm, false)) }
+}
+
 /// Creates a VM and waits for it to run, unless `stopped` is set. Then prints its state or opens its
 /// console.
 async fn create(client: &Client, request: &CreateVm, console: bool, json: bool) -> Result<(), Failure> {
-    let making = client.send(&CREATE_VM, (), request).await?;
-    output::warnings(&making.warnings)?;
-    task::follow(client, making.id, json).await?;
+    submit(client, request, json).await?;
     if request.stopped {
         return print_state(&client.ask(&VM, &request.name).await?, json);
     }

@@ -2,10 +2,12 @@
 
 use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::{
-    ClusterMap, CommandError, Image, ImageKind, MAX_IMAGES, NewImage, ObjectType, SingleResult, TaskWork, Vm,
-    tasks, vms, volumes,
+    ClusterMap, CommandError, Image, ImageKind, MAX_IMAGES, NewImage, ObjectType, SingleResult, TaskId,
+    TaskWork, Template, Vm, snapshots, tasks, vms, volumes,
 };
 use alloc::string::{String, ToString};
+use alloc::{format, vec::Vec};
+use holdfast_types::{Growing, VolumeId};
 
 pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
     check_name("image", &new.name)?;
@@ -14,10 +16,20 @@ pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
     }
     check_limit("images", map.images.len(), MAX_IMAGES)?;
     tasks::check_task_limit(map)?;
+    if new.template.is_none() {
+        return make(map, new);
+    }
 
+    // A further volume may fail after the first has been created.
+    let before = map.clone();
+    make(map, new).inspect_err(|_| *map = before)
+}
+
+fn make(map: &mut ClusterMap, new: &NewImage) -> Outcome {
     let volume = vms::create_derived_volume(map, &new.disk.name, &new.disk, None, None, new.created)?;
     let task = tasks::begin(map, &new.task, TaskWork::CreateImage, new.created)?;
     vms::reserve_for_task(map, volume);
+    let template = new.template.clone().map(|it| make_parts(map, new, it, volume, task)).transpose()?;
 
     let NewImage { name, source, format, checksum, created, kind, .. } = new.clone();
     let image = Image {
@@ -29,9 +41,51 @@ pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
         checksum,
         created,
         kind,
+        template,
     };
     map.images.insert(name, image.into());
     Ok((SingleResult::Task(task), Changed::Yes))
+}
+
+/// Creates the further volumes of a template, and hands the snapshots to copy over to `task`.
+fn make_parts(
+    map: &mut ClusterMap,
+    new: &NewImage,
+    mut template: Growing<Template>,
+    first: VolumeId,
+    task: TaskId,
+) -> Result<Growing<Template>, CommandError> {
+    let mut volumes = Vec::from([first]);
+    for disk in &new.further_disks {
+        let volume = vms::create_derived_volume(map, &new.disk.name, disk, None, None, new.created)?;
+        vms::reserve_for_task(map, volume);
+        volumes.push(volume);
+    }
+
+    for (part, volume) in template.make_mut().parts.iter_mut().zip(volumes) {
+        part.make_mut().volume = volume;
+        snapshots::name_origin(map, part.source, format!("template-{}", task.0))?;
+    }
+    Ok(template)
+}
+
+/// Makes the image that `task` has filled usable, or removes it after a failure.
+pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, has_failed: bool) {
+    let Some(image) = map.images.values_mut().find(|image| image.creation_task == Some(task)) else { return };
+    image.make_mut().creation_task = None;
+    let image = image.clone();
+
+    if let Some(template) = &image.template {
+        let mut sources = Vec::from_iter(template.parts.iter().map(|part| part.source));
+        sources.retain(|source| !map.rollback_needs(*source));
+        snapshots::delete(map, &sources);
+    }
+    if has_failed {
+        // The removal cannot fail.
+        let _ = remove_image(map, &image.name);
+    } else {
+        image.volumes().for_each(|volume| vms::make_read_only(map, volume));
+    }
 }
 
 pub(crate) fn set_kind(map: &mut ClusterMap, name: String, kind: ImageKind) -> Outcome {
@@ -56,10 +110,12 @@ pub(crate) fn delete_image(map: &mut ClusterMap, name: &str) -> Outcome {
     remove_image(map, name)
 }
 
-pub(crate) fn remove_image(map: &mut ClusterMap, name: &str) -> Outcome {
+fn remove_image(map: &mut ClusterMap, name: &str) -> Outcome {
     if let Some(image) = map.images.remove(name) {
-        // Ignore the error: the image's volume may already be deleted.
-        let _ = volumes::delete_unused(map, image.volume);
+        for volume in image.volumes() {
+            // Ignore the error: the volume may already be deleted.
+            let _ = volumes::delete_unused(map, volume);
+        }
     }
     Ok((SingleResult::Done, Changed::Yes))
 }

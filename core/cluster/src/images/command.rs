@@ -21,6 +21,7 @@ pub enum ImageCommand {
 impl ImageCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
+            Self::Create(new) if new.template.is_some() => Handling::once(Format::V0_2),
             Self::Create(..) | Self::Delete { .. } | Self::SetKind { .. } => Handling::once(Format::FIRST),
         }
     }

@@ -1,8 +1,8 @@
 //! The record of an image.
 
-use crate::{CommandError, ImageKind, NewDisk, NewTask, TaskId};
-use alloc::string::String;
-use holdfast_types::{Growing, UnixSeconds, VolumeId};
+use crate::{CommandError, DiskBus, ImageKind, Interface, NewDisk, NewTask, TaskId, VmSettings};
+use alloc::{string::String, vec::Vec};
+use holdfast_types::{DiskRole, Growing, SnapshotId, UnixSeconds, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// A read-only volume that is a CD-ROM, or from which the disks of new VMs are cloned.
@@ -23,6 +23,47 @@ pub struct Image {
     pub checksum: Option<String>,
     pub created: UnixSeconds,
     pub kind: ImageKind,
+    /// The hardware and further volumes of an image that was made from a VM. Since format 55.
+    pub template: Option<Growing<Template>>,
+}
+
+impl Image {
+    /// Returns the image's volume, and then the further volumes of a template.
+    pub fn volumes(&self) -> impl Iterator<Item = VolumeId> {
+        let further = self.template.iter().flat_map(|template| template.parts.iter().skip(1));
+        core::iter::once(self.volume).chain(further.map(|part| part.volume))
+    }
+}
+
+/// The hardware of a VM without its identity (docs/decisions/0174).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Template {
+    pub settings: Growing<VmSettings>,
+    /// The interfaces, without MAC addresses and static addresses.
+    pub interfaces: Vec<Growing<Interface>>,
+    /// The disks in boot order, then the seed of an original that never started, then the UEFI variables. The first part
+    /// has the image's own volume.
+    pub parts: Vec<Growing<TemplatePart>>,
+    /// The slot of the original's seed, if it had one.
+    pub seed_slot: Option<u8>,
+}
+
+/// A volume of a template.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TemplatePart {
+    pub volume: VolumeId,
+    pub role: DiskRole,
+    pub slot: u8,
+    pub bus: DiskBus,
+    pub read_only: bool,
+    /// The snapshot that the creation task copies. It is deleted when the task ends.
+    pub source: SnapshotId,
+}
+
+impl Template {
+    pub fn parts_with(&self, role: DiskRole) -> impl Iterator<Item = &TemplatePart> {
+        self.parts.iter().map(|part| &**part).filter(move |part| part.role == role)
+    }
 }
 
 /// Fails unless the image or file `name` may become the hard disk of a VM.
@@ -49,4 +90,7 @@ pub struct NewImage {
     pub task: Growing<NewTask>,
     pub created: UnixSeconds,
     pub kind: ImageKind,
+    /// See [`Image::template`]. Its parts get their volumes from `disk` and `further_disks`. Since format 55.
+    pub template: Option<Growing<Template>>,
+    pub further_disks: Vec<Growing<NewDisk>>,
 }

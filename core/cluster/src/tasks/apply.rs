@@ -137,19 +137,7 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
     }
     rollback::task_ended(map, id, has_failed);
     backups::task_ended(map, id, now);
-
-    let image = map.images.values().find(|image| image.creation_task == Some(id));
-    if let Some((name, volume)) = image.map(|image| (image.name.clone(), image.volume)) {
-        if has_failed {
-            // The removal cannot fail.
-            let _ = images::remove_image(map, &name);
-        } else {
-            if let Some(image) = map.images.get_mut(&name) {
-                image.make_mut().creation_task = None;
-            }
-            vms::make_read_only(map, volume);
-        }
-    }
+    images::task_ended(map, id, has_failed);
 
     forget_oldest(map);
     Ok((SingleResult::Done, Changed::Yes))
@@ -216,6 +204,7 @@ fn delete_temporary(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) {
 pub(crate) fn finish_creation(map: &mut ClusterMap, id: VmId) {
     vms::change(map, id, |vm| {
         vm.creation_task = None;
+        vm.uefi_source = None;
         vm.spec.make_mut().disks.iter_mut().for_each(|disk| disk.make_mut().content = None);
     });
     vms::assign_disks(map, id, None);

@@ -186,7 +186,7 @@ impl crate::ClusterMap {
             TaskWork::CreateVm(vm) => self.volumes_of(Subject::Vm(*vm)),
             TaskWork::CreateImage => {
                 let images = self.images.values().filter(|image| image.creation_task == Some(task.id));
-                images.map(|image| image.volume).collect()
+                images.flat_map(|image| image.volumes()).collect()
             }
             TaskWork::Rollback(_) => self.rollbacks_by(task.id).map(|(volume, _)| volume).collect(),
             TaskWork::Backup(BackupJob { work: BackupWork::Restore { volumes, .. }, .. }) => {

@@ -66,6 +66,8 @@ pub enum VmCommand {
     StopAndDelete { vm: VmId, deletion: crate::Deletion },
     /// Works like `RemoveDevice`, and moves the volume to the recycle bin as soon as it is detached.
     DetachAndDelete { vm: VmId, volume: VolumeId, now: UnixSeconds },
+    /// Prepares the VM's seed for another first-boot configuration, which the caller then writes. Returns `Volume`.
+    PrepareSeed { vm: VmId, seed: Growing<crate::NewSeed> },
 }
 
 impl VmCommand {
@@ -75,6 +77,10 @@ impl VmCommand {
             Self::Change { change, .. } if change.settings.cdroms.is_some() => Handling::once(Format::FIRST),
             Self::Stalled { stall: Some(VmStall::ThawOverdue), .. } => Handling::idempotent(Format::V0_2),
             Self::StopAndDelete { .. } | Self::DetachAndDelete { .. } => Handling::once(Format::V0_2),
+            Self::Create(new) if new.disks.iter().any(|disk| disk.is_cdrom()) => {
+                Handling::idempotent(Format::V0_2)
+            }
+            Self::PrepareSeed { .. } => Handling::idempotent(Format::V0_2),
             Self::Create(..)
             | Self::Change { .. }
             | Self::SetDesiredState { .. }
@@ -106,6 +112,7 @@ impl VmCommand {
         | Self::AddDisk { vm, .. }
         | Self::AddInterface { vm, .. }
         | Self::DetachAndDelete { vm, .. }
+        | Self::PrepareSeed { vm, .. }
         | Self::RemoveDevice { vm, .. } = &self
             && let Some(copy) = map.vms.get(vm).filter(|vm| vm.is_rehearsal)
         {
@@ -132,6 +139,7 @@ impl VmCommand {
             Self::Switch { vm, process } => migration::switch(map, vm, process),
             Self::Loaded { vm, process, now } => migration::loaded(map, vm, process, now),
             Self::AddDisk { vm, disk } => devices::add_disk(map, vm, &disk),
+            Self::PrepareSeed { vm, seed } => devices::prepare_seed(map, vm, &seed),
             Self::AddInterface { vm, interface } => devices::add_interface(map, vm, interface),
             Self::ChangeInterface { vm, change } => devices::change_interface(map, vm, &change),
             Self::RemoveDevice { vm, device } => devices::remove(map, vm, device, None),

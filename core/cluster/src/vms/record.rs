@@ -100,6 +100,10 @@ pub struct Vm {
     pub downtime: Downtime,
     /// The mark [`Self::restart`] as it was when the upgrade from format 54 was confirmed. It keeps its time limit.
     pub expiring_restart: Option<UnixSeconds>,
+    /// The VM's first process. `None` if it has never started, or did so in format 54.
+    pub first_process: Option<ProcessId>,
+    /// The volume of a template from which the creation task copies the UEFI variables.
+    pub uefi_source: Option<VolumeId>,
 }
 
 /// The nature of the time between a VM's last exit and its next start.
@@ -207,6 +211,19 @@ impl Vm {
     /// Returns true if the VM still has a disk of its own after its process has ended. The recycle bin keeps no other VM.
     pub fn keeps_own_disk(&self) -> bool {
         self.spec.disks.iter().any(|disk| !disk.outlives_vm && !disk.detaching)
+    }
+    /// Returns true if a guest may have run on the disks before this snapshot of the VM was taken.
+    pub fn ran_before(&self, snapshot: &holdfast_types::Snapshot) -> bool {
+        let is_restored = !self.restored_disks.is_empty();
+        let has_started = match self.first_process {
+            Some(first) => first.0 < snapshot.generation.version(),
+            None => self.run.is_some() || self.ended.is_some(),
+        };
+        is_restored || has_started
+    }
+    /// Returns the disk with the guest's first-boot configuration.
+    pub fn seed(&self) -> Option<&VmDisk> {
+        self.spec.disks.iter().map(|disk| &**disk).find(|disk| disk.role == DiskRole::Seed && !disk.detaching)
     }
     /// Returns true if a restart has an effect. It never starts a VM that an operator has switched off.
     pub fn can_restart(&self) -> bool {
@@ -543,6 +560,23 @@ pub struct NewDisk {
     pub slot: Option<u8>,
     /// The initial content. `None` leaves the volume empty.
     pub content: Option<DiskContent>,
+}
+
+impl NewDisk {
+    /// Returns true for a seed that the guest sees as a CD-ROM. Since format 55.
+    pub(crate) fn is_cdrom(&self) -> bool {
+        self.role == DiskRole::Seed && self.bus == DiskBus::Sata && self.read_only
+    }
+}
+
+/// The changes of the map that another first-boot configuration needs. The configuration itself is only on the volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewSeed {
+    /// The volume to create if the VM has no seed. Otherwise only the bus and the least size apply.
+    pub disk: Growing<NewDisk>,
+    /// See [`Interface::static_address`].
+    pub static_address: Option<String>,
+    pub now: UnixSeconds,
 }
 
 impl ClusterMap {

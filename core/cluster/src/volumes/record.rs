@@ -76,7 +76,7 @@ impl ClusterMap {
     /// volume.
     pub fn used_by(&self, volume: VolumeId) -> Option<String> {
         let vm = self.vm_with_disk(volume).map(|vm| format!("the disk of virtual machine {}", vm.name));
-        let image = self.images.values().find(|image| image.volume == volume);
+        let image = self.images.values().find(|image| image.volumes().any(|its| its == volume));
         let restore = || self.restoring(volume).map(|task| format!("being restored by task {}", task.0));
         vm.or_else(|| image.map(|image| format!("the image {}", image.name))).or_else(restore)
     }

@@ -1,13 +1,13 @@
 //! Plans the creation of a VM.
 
-use super::{Refusal, hardware};
+use super::{Refusal, extra_slots, hardware, template_named};
 use crate::fit::{Demand, check_fit};
 use crate::new_vm::{self, FirstBoot};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, DesiredState, DiskBus, DiskContent, ImageKind, ImportOrigin,
-    Interface, Labels, NewDisk, NewTask, NewVm, TaskCommand, TaskId, UnixSeconds, VmCommand, VmSettings,
-    VmSettingsPatch, VmSpec, check_boots, check_hard_disk,
+    Interface, Labels, NewDisk, NewTask, NewVm, TaskCommand, TaskId, Template, TemplatePart, UnixSeconds,
+    VmCommand, VmSettings, VmSettingsPatch, VmSpec, check_boots, check_hard_disk,
 };
 use holdfast_types::{BLOCK_BYTES, DiskRole, Growing, SnapshotId, VolumeId};
 
@@ -20,7 +20,7 @@ pub struct Creation {
     pub history: u128,
     pub settings: VmSettingsPatch,
     pub image: Option<ImageDisk>,
-    /// The disks in the slots after that of the image.
+    /// The disks besides those of the image, in the slots of [`extra_slots`].
     pub disks: Vec<ExtraDisk>,
     pub pool: String,
     pub copies: Option<u8>,
@@ -39,13 +39,17 @@ pub struct Creation {
     pub now: UnixSeconds,
 }
 
-/// A first disk that starts as an image.
+/// A first disk that starts as an image. A template brings its further disks along.
 #[derive(Clone, Debug, Default)]
 pub struct ImageDisk {
     pub name: String,
     pub size: Option<u64>,
     pub bus: Option<DiskBus>,
     pub full_copy: bool,
+    /// True if the request names no pool, so that a template's disks stay in theirs.
+    pub keeps_pools: bool,
+    /// The configuration on a template's seed, which the caller has read.
+    pub unapplied: Option<FirstBoot>,
 }
 
 /// A disk that starts empty, or as a copy of a file.
@@ -79,25 +83,33 @@ impl Creation {
     }
 }
 
-/// Returns the image's volume if the first disk should be a clone of it. A clone must be as safe as the request demands.
+/// Returns the image's volumes that should be cloned. A clone must be as safe as the request demands.
 ///
-/// The caller then takes a snapshot, so wrong settings and disks are refused here already.
-pub fn image_to_clone(map: &ClusterMap, request: &Creation) -> Result<Option<VolumeId>, Refusal> {
-    Parts::of(map, request, None)?;
+/// The caller then takes their snapshots, so wrong settings and disks are refused here already.
+pub fn volumes_to_clone(map: &ClusterMap, request: &Creation) -> Result<Vec<VolumeId>, Refusal> {
+    let Parts { disks, .. } = Parts::of(map, request, &[])?;
+    if request.image.as_ref().is_none_or(|image| image.full_copy) {
+        return Ok(Vec::new());
+    }
 
-    let image = request.image.as_ref().filter(|image| !image.full_copy);
-    let source = image.and_then(|image| map.volumes.get(&map.images.get(&image.name)?.volume));
-    Ok(source.filter(|it| it.pool == request.pool && it.copies >= request.copies_in(map)).map(|it| it.id))
+    let to_clone = |(disk, _): (NewDisk, Option<u32>)| {
+        let Some(DiskContent::Image(id)) = disk.content else { return None };
+        let source = map.volumes.get(&id)?;
+        (disk.role == DiskRole::Disk && source.pool == disk.pool && source.copies >= disk.copies)
+            .then_some(id)
+    };
+    Ok(disks.into_iter().filter_map(to_clone).collect())
 }
 
-/// Returns the command that creates the VM. `origin` is the snapshot of [`image_to_clone`]; without it, the image is copied.
-pub fn create(map: &ClusterMap, request: &Creation, origin: Option<SnapshotId>) -> Result<Command, Refusal> {
-    let Parts { settings, disks } = Parts::of(map, request, origin)?;
+/// Returns the command that creates the VM. `origins` has the snapshots of [`volumes_to_clone`]. A volume without one is
+/// copied.
+pub fn create(map: &ClusterMap, request: &Creation, origins: &[SnapshotId]) -> Result<Command, Refusal> {
+    let Parts { settings, disks, first_boot } = Parts::of(map, request, origins)?;
     let name = &request.name;
     let image = request.image.as_ref().map(|image| image.name.clone());
     let description = match &image {
         None => format!("create the disks of virtual machine {name}"),
-        Some(image) if origin.is_some() => format!("clone image {image} for virtual machine {name}"),
+        Some(image) if !origins.is_empty() => format!("clone image {image} for virtual machine {name}"),
         Some(image) => format!("copy image {image} to the disk of virtual machine {name}"),
     };
 
@@ -115,7 +127,7 @@ pub fn create(map: &ClusterMap, request: &Creation, origin: Option<SnapshotId>) 
         imported_from: request.imported_from,
         ..NewVm::default()
     };
-    let (mut new, _) = new_vm::build(map, new, disks, request.first_boot.as_ref()).map_err(Refusal::Seed)?;
+    let (mut new, _) = new_vm::build(map, new, disks, first_boot.as_ref()).map_err(Refusal::Seed)?;
 
     // The map does not check that a new VM can boot, because it must not refuse a restore.
     if let Some(first) = new.disks.first() {
@@ -137,48 +149,116 @@ struct Parts {
     settings: VmSettings,
     /// The requested disks with their boot ranks, and then the internal ones for cloud-init and UEFI.
     disks: Vec<(NewDisk, Option<u32>)>,
+    first_boot: Option<FirstBoot>,
 }
 
 impl Parts {
-    fn of(map: &ClusterMap, request: &Creation, origin: Option<SnapshotId>) -> Result<Self, Refusal> {
+    fn of(map: &ClusterMap, request: &Creation, origins: &[SnapshotId]) -> Result<Self, Refusal> {
+        let image_name = request.image.as_ref().map(|image| image.name.as_str());
+        let template = template_named(map, image_name);
         let has_system = request.image.is_some() || request.disks.iter().any(|disk| disk.source.is_some());
-        let hardware = hardware::complete(&request.settings, has_system)?;
+        let hardware = match template {
+            Some(template) => hardware::of_template(template, &request.settings)?,
+            None => hardware::complete(&request.settings, has_system)?,
+        };
         new_vm::check_memory(map, hardware.settings.memory)?;
         hardware::check_cpu(map, &request.settings)?;
         if let Some(other) = map.vms.values().find(|vm| vm.uuid == request.uuid) {
             return Err(Refusal::UuidTaken { by: other.name.clone() });
         }
 
-        let template =
-            NewDisk { copies: request.copies_in(map), pool: request.pool.clone(), ..NewDisk::default() };
         let mut disks = Vec::new();
         if let Some(image) = &request.image {
-            let (size, volume) = size_by_image(map, &image.name, image.size)?;
-            let content = Some(origin.map_or(DiskContent::Image(volume), DiskContent::Clone));
-            let bus = image.bus.unwrap_or(hardware.bus);
-            disks.push((NewDisk { size, slot: Some(0), bus, content, ..template.clone() }, None));
+            let all = disks_of_image(map, request, image, hardware.bus, origins)?;
+            disks.extend(all.into_iter().map(|disk| (disk, None)));
         }
 
-        for disk in &request.disks {
+        // All other volumes are placed like the first.
+        let blank = match disks.first() {
+            Some((first, _)) => {
+                NewDisk { copies: first.copies, pool: first.pool.clone(), ..NewDisk::default() }
+            }
+            None => {
+                NewDisk { copies: request.copies_in(map), pool: request.pool.clone(), ..NewDisk::default() }
+            }
+        };
+        for (disk, slot) in request.disks.iter().zip(extra_slots(map, image_name)) {
             let new = NewDisk {
                 size: size_by_source(disk)?,
-                slot: u8::try_from(disks.len()).ok(),
+                slot: Some(slot),
                 bus: disk.bus.unwrap_or(hardware.bus),
                 read_only: disk.read_only,
                 content: disk.source.clone().map(|it| DiskContent::File { path: it.path, format: it.format }),
-                ..template.clone()
+                ..blank.clone()
             };
             disks.push((new, disk.boot_rank));
         }
 
-        if request.first_boot.is_some() {
-            disks.push((NewDisk { role: DiskRole::Seed, ..template.clone() }, None));
+        let first_boot = first_boot(request, template);
+        if first_boot.is_some() {
+            let slot = template.and_then(|template| template.seed_slot);
+            disks.push((NewDisk { role: DiskRole::Seed, slot, ..blank.clone() }, None));
         }
         if hardware.settings.uefi {
-            disks.push((hardware::uefi_variables(template, request.uefi_bytes)?, None));
+            // A template's variables have the boot entries of its system.
+            let part = template.and_then(|template| template.parts_with(DiskRole::Uefi).next());
+            let source = part.and_then(|part| map.volumes.get(&part.volume));
+            let content = source.map(|volume| DiskContent::Image(volume.id));
+            let bytes = source.map(|volume| volume.size).or(request.uefi_bytes);
+            disks.push((hardware::uefi_variables(NewDisk { content, ..blank }, bytes)?, None));
         }
-        Ok(Self { settings: hardware.settings, disks })
+        Ok(Self { settings: hardware.settings, disks, first_boot })
     }
+}
+
+/// Returns the disks that start as the volumes of an image. `bus` is the default for an image that is no template.
+fn disks_of_image(
+    map: &ClusterMap,
+    request: &Creation,
+    image: &ImageDisk,
+    bus: DiskBus,
+    origins: &[SnapshotId],
+) -> Result<Vec<NewDisk>, Refusal> {
+    let (size, volume) = size_by_image(map, &image.name, image.size)?;
+    let template = template_named(map, Some(&image.name));
+    let parts: Vec<TemplatePart> = match template {
+        Some(template) => template.parts_with(DiskRole::Disk).cloned().collect(),
+        None => Vec::from([TemplatePart { volume, bus, ..TemplatePart::default() }]),
+    };
+
+    let disk = |TemplatePart { volume: id, slot, bus, read_only, .. }| {
+        let source = map.volumes.get(&id).ok_or(Refusal::VolumeMissing)?;
+        let related = template.map(|_| (source.pool.clone(), source.copies));
+        let pool = (related.is_none() || !image.keeps_pools).then(|| request.pool.clone());
+        let (pool, copies) = new_vm::pool_and_copies(map, pool, request.copies, related);
+
+        let origin = origins.iter().find(|origin| origin.volume == id);
+        let content = Some(origin.map_or(DiskContent::Image(id), |origin| DiskContent::Clone(*origin)));
+        let disk = NewDisk {
+            size: source.size,
+            pool,
+            copies,
+            slot: Some(slot),
+            bus,
+            read_only,
+            content,
+            ..NewDisk::default()
+        };
+        Ok(if id == volume { NewDisk { size, bus: image.bus.unwrap_or(bus), ..disk } } else { disk })
+    };
+    parts.into_iter().map(disk).collect()
+}
+
+/// Returns the configuration for the VM's seed, or `None` if it gets none.
+///
+/// A VM from a template gets one unasked, because its guest must give up the original's name, keys and machine ID.
+/// Windows is exempt unless the original had a seed, because it seldom has Cloudbase-Init or a driver for that disk.
+fn first_boot(request: &Creation, template: Option<&Template>) -> Option<FirstBoot> {
+    let given = request.first_boot.clone();
+    let Some(template) = template else { return given };
+    let unapplied = request.image.as_ref().and_then(|image| image.unapplied.clone());
+    let needs_seed = given.is_some() || template.seed_slot.is_some() || !template.settings.windows;
+    needs_seed.then(|| FirstBoot::of_copy(given, unapplied))
 }
 
 /// Returns the size of a disk that starts as an image, and the image's volume. Fails if the image is missing,

@@ -1,7 +1,7 @@
 //! The default hardware of each guest system, and the checks that new and changed settings share.
 
 use super::Refusal;
-use holdfast_cluster::{ClusterMap, DiskBus, InterfaceModel, NewDisk, VmSettings, VmSettingsPatch};
+use holdfast_cluster::{ClusterMap, DiskBus, InterfaceModel, NewDisk, Template, VmSettings, VmSettingsPatch};
 use holdfast_types::DiskRole;
 
 /// The least memory with which the UEFI firmware boots a guest.
@@ -54,6 +54,16 @@ pub(super) fn complete(given: &VmSettingsPatch, has_system: bool) -> Result<NewH
 
     check_firmware(&hardware.settings, given)?;
     Ok(NewHardware { settings: hardware.settings.patched(given), ..hardware })
+}
+
+/// Returns the hardware of a new VM from a template. Further devices resemble its first ones.
+pub(super) fn of_template(template: &Template, given: &VmSettingsPatch) -> Result<NewHardware, Refusal> {
+    check_firmware(&template.settings, given)?;
+    Ok(NewHardware {
+        settings: template.settings.patched(given),
+        bus: template.parts.first().map(|part| part.bus).unwrap_or_default(),
+        model: template.interfaces.first().map(|interface| interface.model).unwrap_or_default(),
+    })
 }
 
 /// Refuses a change that asks for a feature of UEFI, but leaves the VM with BIOS, or UEFI with too little memory.

@@ -7,11 +7,15 @@ mod change;
 mod create;
 mod hardware;
 mod power;
+mod seed;
+mod template;
 
 pub use change::{Change, Copies, DiskAddition, add_disk, change, map_after};
-pub use create::{Creation, ExtraDisk, ImageDisk, SourceFile, create, image_to_clone, size_by_image};
+pub use create::{Creation, ExtraDisk, ImageDisk, SourceFile, create, size_by_image, volumes_to_clone};
 pub use hardware::{NewHardware, UEFI_MEMORY_MIB, asks_for_uefi};
 pub use power::{Power, power};
+pub use seed::{SeedChange, change_seed};
+pub use template::{TemplateRequest, extra_slots, make_template, template_named};
 
 use crate::fit::NoRoom;
 use alloc::string::String;
@@ -60,6 +64,9 @@ pub enum Refusal {
         needs: u64,
     },
     DiskWithoutSize,
+    TemplateWithoutDisk {
+        vm: String,
+    },
     SizeForExistingVolume {
         volume: String,
     },

@@ -52,8 +52,9 @@ fn file(size: u64, kind: ImageKind) -> Option<SourceFile> {
 }
 
 fn create(map: &ClusterMap, request: &Creation) -> Result<String, Refusal> {
-    let origin = vm_requests::image_to_clone(map, request)?.map(SnapshotId::live);
-    let (kind, new) = match vm_requests::create(map, request, origin)? {
+    let origins =
+        Vec::from_iter(vm_requests::volumes_to_clone(map, request)?.into_iter().map(SnapshotId::live));
+    let (kind, new) = match vm_requests::create(map, request, &origins)? {
         Command::Vm(VmCommand::Create(new)) => ("lasting", new),
         Command::Task(TaskCommand::CreateVm { vm, .. }) => ("temporary", vm),
         other => panic!("{other:?}"),

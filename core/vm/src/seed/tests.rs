@@ -14,7 +14,7 @@ fn seed() -> Seed {
         hostname: "web.example.org".into(),
         user: None,
         user_data: None,
-        network: vec![],
+        ..Seed::default()
     }
 }
 
@@ -106,7 +106,55 @@ fn a_gateway_may_be_anywhere_in_the_network() {
     }
 }
 
+const IGNITION: &str = r#"{"ignition": {"version": "3.4.0"}}"#;
+const TALOS: &str = "version: v1alpha1\nmachine:\n  type: worker\n";
+
+#[test]
+fn a_seed_is_read_back_from_its_disk() {
+    let own = |text: &str| Seed { user_data: Some(text.into()), ..seed() };
+    let first = fixed(Ipv4Addr::new(10, 0, 0, 5), 24, Some(Ipv4Addr::new(10, 0, 0, 1).into()));
+    let second = SeedInterface { address: SeedAddress::Dhcp, ..first.clone() };
+    let network = vec![SeedInterface { nameservers: vec![Ipv6Addr::LOCALHOST.into()], ..first }, second];
+    for seed in [
+        seed(),
+        Seed { user: Some(ada()), network: network.clone(), machine_id: Some(u128::MAX - 1), ..seed() },
+        own(&"#!/bin/sh\n".repeat(2000)),
+        own("#cloud-config\n{\"user\": {\"name\": \"ada\", \"ssh_authorized_keys\": []}, \"runcmd\": []}"),
+        own(IGNITION),
+        Seed { network, ..own(TALOS) },
+    ] {
+        let mut disk = seed.image().unwrap();
+        disk.resize(1 << 17, 0);
+        assert_eq!(Seed::read(&disk), Some(seed));
+    }
+    assert_eq!(Seed::read(&vec![0; 1 << 17]), None);
+    assert_eq!(Seed::read(&[]), None);
+}
+
+#[test]
+fn each_system_gets_only_what_it_reads() {
+    let network = vec![fixed(Ipv4Addr::new(10, 0, 0, 5), 24, Some(Ipv4Addr::new(10, 0, 0, 1).into()))];
+    let with = |text: &str| Seed {
+        user_data: Some(text.into()),
+        network: network.clone(),
+        machine_id: Some(1),
+        ..seed()
+    };
+    let talos = shown(&with(TALOS));
+    assert!(talos.contains(r#""gateway4": "10.0.0.1""#) && !talos.contains("vendor-data"), "{talos}");
+    assert_eq!(with(IGNITION).image(), Err(SeedError::NetworkIgnored));
+    assert!(shown(&with("#cloud-config\n")).contains("=== vendor-data\n#cloud-boothook\n"));
+}
+
 proptest! {
+    #[test]
+    fn no_damage_makes_the_reader_panic(at in 0..28_672_usize, byte: u8, length in 0..40_000_usize) {
+        let mut disk = Seed { user: Some(ada()), machine_id: Some(1), ..seed() }.image().unwrap();
+        disk[at] = byte;
+        disk.truncate(length);
+        let _ = Seed::read(&disk);
+    }
+
     #[test]
     fn no_input_makes_it_panic_or_breaks_out_of_its_value(
         texts in proptest::collection::vec(prop_oneof![any::<String>(), "[a-z$:\"'\\\\\n -]{0,9}"], 5),
@@ -120,6 +168,7 @@ proptest! {
             user: Some(SeedUser { name: name.clone(), password_hash: Some(hash.clone()), ssh_keys: vec![key.clone()] }),
             user_data: None,
             network: vec![fixed(address, prefix, gateway)],
+            machine_id: None,
         };
         let _ = all.image();
         let user = SeedUser { ssh_keys: vec![key.clone()], ..ada() };

@@ -12,6 +12,7 @@ pub mod folder;
 pub mod image_file;
 pub mod local_folder;
 mod qemu_img;
+pub mod seeds;
 pub mod sources;
 pub mod uploads;
 mod vmdk;
@@ -21,11 +22,12 @@ use crate::system::curl::without_secrets;
 use crate::system::path_job::HeldFile;
 use crate::tasks::TaskFailure;
 use crate::tasks::space;
+use crate::tasks::worker::snapshot_export;
 use allocation::Import;
 use holdfast_api::tasks::Progress;
 use holdfast_cluster::{ClusterMap, DiskContent, TaskId, Volume};
 use holdfast_qemu::TPM_AREA;
-use holdfast_types::{ProcessId, VolumeId};
+use holdfast_types::{DiskRole, ProcessId, VolumeId};
 use holdfast_vm::Seed;
 use image_file::{ImageFile, Reader};
 use qemu_img::{Medium, RAW};
@@ -60,7 +62,7 @@ enum Content {
     Volume(Medium),
     /// A cloud-init seed, as JSON.
     Seed(String),
-    /// The UEFI volume of a clone's origin, without the keys of its TPM.
+    /// The UEFI variables that a clone or a template has from its original, without the keys of its TPM.
     ClonedUefi,
 }
 
@@ -108,6 +110,19 @@ fn volumes_to_fill(
     };
 
     if let Some(image) = map.images.values().find(|image| image.creation_task == Some(task)) {
+        if let Some(template) = &image.template {
+            let mut all = Vec::new();
+            for part in &template.parts {
+                let volume = map.volumes.get(&part.volume).ok_or(DELETED)?;
+                let source = snapshot_export(map, part.source).map_err(|_| DELETED)?;
+                all.push((target(volume), Content::Volume(Medium::export(source))));
+                if part.role == DiskRole::Uefi && volume.size >= TPM_AREA.end {
+                    all.push((target(volume), Content::ClonedUefi));
+                }
+            }
+            return Ok(all);
+        }
+
         let volume = map.volumes.get(&image.volume).ok_or(DELETED)?;
         let source = offers.take(&volume.name, &image.source)?;
         let checksum = image.checksum.clone();
@@ -116,6 +131,10 @@ fn volumes_to_fill(
 
     // Otherwise the task creates a VM. Its blank and cloned disks need no filling.
     let vm = map.vms.values().find(|vm| vm.creation_task == Some(task)).ok_or(DELETED)?;
+    let copy_of = |id: VolumeId| {
+        let source = map.volumes.get(&id).filter(|volume| !volume.is_hidden());
+        source.map(|volume| Content::Volume(export(volume, None))).ok_or(DELETED)
+    };
     let mut all = Vec::new();
     for disk in &vm.spec.disks {
         let volume = map.volumes.get(&disk.volume).ok_or(DELETED)?;
@@ -126,9 +145,7 @@ fn volumes_to_fill(
                 let key = disk_key(vm.uuid, vm.imported_from, disk.slot.into());
                 Content::Foreign { source: offers.take(&key, &path)?, checksum: None }
             }
-            Some(DiskContent::Image(id)) => {
-                Content::Volume(export(map.volumes.get(&id).filter(|v| !v.is_hidden()).ok_or(DELETED)?, None))
-            }
+            Some(DiskContent::Image(id)) => copy_of(id)?,
         };
         all.push((target(volume), content));
     }
@@ -138,6 +155,9 @@ fn volumes_to_fill(
     let uefi = vm.spec.uefi_variables.and_then(|id| map.volumes.get(&id));
     let cloned = uefi.filter(|volume| is_clone(volume.id) && volume.size >= TPM_AREA.end);
     all.extend(cloned.map(|volume| (target(volume), Content::ClonedUefi)));
+    if let Some((volume, source)) = uefi.zip(vm.uefi_source) {
+        all.push((target(volume), copy_of(source)?));
+    }
     Ok(all)
 }
 

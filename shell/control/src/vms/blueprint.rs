@@ -15,9 +15,6 @@ use holdfast_types::{Attachment, DiskRole, SnapshotId};
 use holdfast_vm::{mac_text, uuid_text};
 use serde::{Deserialize, Serialize};
 
-/// The user-data of a copy's first boot. Its users exist already, and the original's scripts must not run again.
-const USER_DATA: &str = "#cloud-config\nusers: []\n";
-
 /// Returns a random UUID (RFC 9562, version 4).
 pub fn new_uuid() -> u128 {
     let mut random = [0; 16];
@@ -150,6 +147,8 @@ impl Blueprint {
             is_renamed: _,
             home: _,
             first_host: _,
+            first_process: _,
+            uefi_source: _,
             // These record the VM's processes, and the changes that are under way.
             run: _,
             restart: _,
@@ -272,7 +271,39 @@ impl Blueprint {
         sources: &[NewDisk],
         identity: Identity,
     ) -> Result<(NewVm, Vec<Option<u16>>), ApiError> {
-        let is_new = identity == Identity::New;
+        let first_boot = (identity == Identity::New).then(|| FirstBoot::of_copy(None, None));
+        self.build(map, name, sources, first_boot.as_ref())
+    }
+
+    /// Returns a stopped VM with a new identity. It gets a seed if the original has one, or if `given` needs one. See
+    /// [`FirstBoot::of_copy`] for `unapplied`.
+    pub fn new_clone(
+        mut self,
+        map: &ClusterMap,
+        name: &str,
+        mut sources: Vec<NewDisk>,
+        given: Option<FirstBoot>,
+        unapplied: Option<FirstBoot>,
+    ) -> Result<NewVm, ApiError> {
+        if given.is_some() && self.disks.iter().all(|disk| disk.role != DiskRole::Seed) {
+            let is_free =
+                |slot: &u8| self.disks.iter().all(|disk| disk.role == DiskRole::Uefi || disk.slot != *slot);
+            let slot = (0..u8::MAX).find(is_free).unwrap_or(u8::MAX);
+            self.disks.push(Disk { role: DiskRole::Seed, slot, ..Disk::default() });
+            sources.extend(sources.first().cloned());
+        }
+        Ok(self.build(map, name, &sources, Some(&FirstBoot::of_copy(given, unapplied)))?.0)
+    }
+
+    /// Builds the VM. With a `first_boot`, it gets a new identity.
+    fn build(
+        &self,
+        map: &ClusterMap,
+        name: &str,
+        sources: &[NewDisk],
+        first_boot: Option<&FirstBoot>,
+    ) -> Result<(NewVm, Vec<Option<u16>>), ApiError> {
+        let is_new = first_boot.is_some();
 
         // Parses a hexadecimal ID or address of the original. Returns `None` if the VM gets a new identity.
         let kept =
@@ -322,13 +353,11 @@ impl Blueprint {
             ..NewVm::default()
         };
 
-        // A VM with a new identity also gets the cloud-init data for a first boot.
         let disks = self.disks.iter().zip(sources).map(|(&Disk { role, slot, bus, read_only }, source)| {
             let slot = (role != DiskRole::Uefi).then_some(slot);
             (NewDisk { role, slot, bus, read_only, ..source.clone() }, None)
         });
-        let first_boot = FirstBoot { user_data: Some(USER_DATA.into()), ..FirstBoot::default() };
-        new_vm::build(map, new, disks.collect(), is_new.then_some(&first_boot))
+        new_vm::build(map, new, disks.collect(), first_boot)
             .map_err(|error| ApiError::new(ErrorKind::Invalid, error.to_string()))
     }
 }

@@ -3,7 +3,7 @@
 
 use super::{ProcessReport, ProcessState};
 use holdfast_agent::{has_cdroms, has_interface};
-use holdfast_api::images::Image;
+use holdfast_api::images::{Image, Template, TemplateDisk, TemplateInterface};
 use holdfast_api::networks::{MissingBridge, Network};
 use holdfast_api::start_order::StartOrder;
 use holdfast_api::tasks::{Progress, Task, TaskState};
@@ -16,7 +16,7 @@ use holdfast_director::HostIndex;
 use holdfast_director::ha::needs_confirmation;
 use holdfast_qemu::GuestInterface;
 use holdfast_settings::{Rate, Vlans};
-use holdfast_types::{HostId, ProcessId};
+use holdfast_types::{DiskRole, HostId, ProcessId};
 use holdfast_vm::{mac_text, uuid_text};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -379,6 +379,26 @@ fn unused_image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
         kind: image.kind,
         vms: Vec::new(),
         inserted_in: Vec::new(),
+        template: image.template.as_ref().map(|it| template(map, it)),
+    }
+}
+
+fn template(map: &ClusterMap, template: &holdfast_cluster::Template) -> Template {
+    let disk = |part: &holdfast_cluster::TemplatePart| {
+        let volume = map.volumes.get(&part.volume)?;
+        Some(TemplateDisk {
+            volume: volume.name.clone(),
+            size: volume.size,
+            bus: part.bus,
+            read_only: part.read_only,
+        })
+    };
+    let interface = |it: &Interface| TemplateInterface { network: it.network.clone(), model: it.model };
+    Template {
+        settings: VmSettings::clone(&template.settings),
+        disks: template.parts_with(DiskRole::Disk).filter_map(disk).collect(),
+        interfaces: template.interfaces.iter().map(|it| interface(it)).collect(),
+        passes_on_login: template.parts_with(DiskRole::Seed).next().is_some(),
     }
 }
 

@@ -1,19 +1,20 @@
 //! Creates clones of volumes, VMs and images (docs/decisions/0056).
 
+use super::cloud_init::{IN_NEW_VM, first_boot};
 use super::snapshots::{Purpose, find_snapshot, find_subject, find_whole_snapshot};
 use crate::context::Context;
 use holdfast_api::ApiError;
-use holdfast_api::snapshots::{CreateClone, SubjectType};
+use holdfast_api::snapshots::{CloneVm, CreateClone, SubjectType};
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::Volume;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, DiskContent, NewClone, NewDisk, NewVm, ObjectType, SnapshotCommand,
-    Subject, TaskCommand, TaskWork, Vm, VmCommand,
+    ClusterMap, Command, CommandError, DiskContent, Labels, NewClone, NewDisk, NewVm, ObjectType,
+    SnapshotCommand, Subject, TaskCommand, TaskWork, Vm, VmCommand,
 };
 use holdfast_control::rejection::{TypedResult, rejected};
 use holdfast_control::snapshots::take;
 use holdfast_control::tasks::worker::deleted;
-use holdfast_control::vms::blueprint::{Blueprint, Identity};
+use holdfast_control::vms::blueprint::Blueprint;
 use holdfast_control::{unix_seconds, view};
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
@@ -72,13 +73,13 @@ impl Context {
         map.volumes.get(&id).map(|volume| view::volume(&map, volume)).ok_or_else(deleted)
     }
 
-    pub(super) async fn clone_vm(self, name: String, request: CreateClone) -> Result<Task, ApiError> {
+    pub(super) async fn clone_vm(self, name: String, request: CloneVm) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, &name)?;
-        let origins = self.origin(&map, Subject::Vm(vm.id), &request).await?;
+        let origins = self.origin(&map, Subject::Vm(vm.id), &request.clone).await?;
         let created = self.create_vm_from(vm, &origins, &request).await;
         if created.is_err() {
-            self.release_origin(&request, origins).await;
+            self.release_origin(&request.clone, origins).await;
         }
         created
     }
@@ -89,7 +90,7 @@ impl Context {
         &self,
         vm: &Vm,
         origins: &[SnapshotId],
-        request: &CreateClone,
+        CloneVm { clone: request, cloud_init, tags }: &CloneVm,
     ) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let name = &vm.name;
@@ -108,15 +109,20 @@ impl Context {
         };
         let sources: Vec<NewDisk> = origins.iter().map(source).collect::<Result<_, ApiError>>()?;
 
-        let (new, _) = Blueprint::of(&map, vm, origins).ok_or_else(deleted)?.new_vm(
-            &map,
-            &request.name,
-            &sources,
-            Identity::New,
-        )?;
+        let blueprint = Blueprint::of(&map, vm, origins).ok_or_else(deleted)?;
+        let network = blueprint.interfaces.first().map(|first| first.network.as_str());
+        let given = cloud_init.clone().map(|given| first_boot(given, network, IN_NEW_VM)).transpose()?;
+
+        // The VM may have started between the request and its snapshot.
+        let current = map.vms.get(&vm.id).ok_or_else(deleted)?;
+        let has_run =
+            current.ran_before(origins.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?);
+        let unapplied = self.unapplied(current.seed().filter(|_| !has_run).map(|disk| disk.volume)).await?;
+        let new = blueprint.new_clone(&map, &request.name, sources, given, unapplied)?;
 
         let what = format!("clone virtual machine {name} as {}", request.name);
-        let new = NewVm { task: Some(self.new_task(&map, what).into()), ..new };
+        let labels = Labels { tags: tags.iter().cloned().collect(), ..Labels::default() }.into();
+        let new = NewVm { task: Some(self.new_task(&map, what).into()), labels, ..new };
         let created = self.propose(Command::Vm(VmCommand::Create(new.into()))).await?;
         let task = self.show_creation_task(created).await;
         self.audit(VmEvent::Cloned { origin: name.to_owned() }.of(&request.name));

@@ -1,5 +1,6 @@
 //! API handlers for images.
 
+use super::vm_refusals::explain;
 use crate::context::Context;
 use crate::routes::Routes;
 use axum::body::Body;
@@ -12,16 +13,21 @@ use holdfast_api::images::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, DEFAULT_POOL, ImageCommand, NewDisk, NewImage, ObjectType};
+use holdfast_cluster::{
+    Command, CommandError, DEFAULT_POOL, Format, ImageCommand, NewDisk, NewImage, ObjectType,
+    SnapshotCommand, Subject,
+};
 use holdfast_control::images::sources::{RequestSources, SourceInfo};
 use holdfast_control::images::uploads::IDLE_TIMEOUT;
 use holdfast_control::images::{catalogue, fetch};
-use holdfast_control::rejection::TypedResult;
+use holdfast_control::rejection::{TypedResult, rejected};
+use holdfast_control::snapshots::take;
 use holdfast_control::system::curl::without_secrets;
 use holdfast_control::vms::view;
 use holdfast_control::{unix_seconds, view as cluster_view};
+use holdfast_director::vm_requests::{TemplateRequest, make_template};
 use holdfast_events::VolumeAction;
-use holdfast_types::BLOCK_BYTES;
+use holdfast_types::{BLOCK_BYTES, SnapshotKind};
 
 /// Maximum number of a body's pieces that are written at once. The HTTP server limits the size of each.
 const PIECES_PER_WRITE: usize = 64;
@@ -42,6 +48,11 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 impl Context {
     async fn add_image(self, request: AddImage) -> Result<Task, ApiError> {
+        check_one_source(&request)?;
+        if let Some(vm) = request.from_vm.clone() {
+            return self.add_template(&vm, request).await;
+        }
+
         let request = resolve_source(request, self.caller().is_at_socket).await?;
         let volume = volume_name(&request);
         let source = request.source.as_deref().unwrap_or_default();
@@ -53,11 +64,50 @@ impl Context {
         self.create_image(&request, info).await
     }
 
+    /// Takes a snapshot of a VM, and starts the task that copies it to a template.
+    async fn add_template(
+        &self,
+        vm: &str,
+        AddImage { name, pool, copies, .. }: AddImage,
+    ) -> Result<Task, ApiError> {
+        // Check first what needs no snapshot, because a snapshot freezes the guest.
+        let map = self.newest_map().await;
+        let id = self.find_vm(&map, vm)?.id;
+        if map.format < Format::V0_2 {
+            return Err(rejected(CommandError::FormatNotAgreed));
+        }
+        if map.images.contains_key(&name) {
+            return Err(rejected(CommandError::NameTaken { what: ObjectType::Image, name }));
+        }
+        self.confirm_caller().await?;
+
+        // The leader deletes a nameless snapshot if this host fails before the task has taken it over.
+        let snapshots = take(&self.shared, Subject::Vm(id), String::new(), SnapshotKind::Origin).await?;
+        let begun = async {
+            let map = self.newest_map().await;
+            let vm = map.vms.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Vm, vm))?;
+            let task = self.new_task(&map, String::new());
+            let request = TemplateRequest { name, pool, copies, task, now: unix_seconds() };
+            self.propose_image(
+                make_template(&map, vm, &snapshots, &request).map_err(|why| explain(&map, why))?,
+            )
+            .await
+        };
+        let begun = begun.await;
+
+        if begun.as_ref().is_err_and(|error| error.kind != ErrorKind::Unknown) {
+            // Ignore the error, because the leader deletes the snapshot later.
+            let _ = self.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots })).await;
+        }
+        begun
+    }
+
     async fn begin_upload(self, BeginUpload { size, image }: BeginUpload) -> Result<Upload, ApiError> {
         if image.source.is_none() {
             let error = ApiError::new(ErrorKind::Invalid, "the upload has no source");
             return Err(error.field("source").hint("give the name of the file"));
         }
+        check_one_source(&image)?;
         let image = resolve_source(image, self.caller().is_at_socket).await?;
         // Refuse a name that exists, or a wrong pool, before the client sends anything. The virtual size is still unknown.
         let trial = self.new_image(&image, SourceInfo { size: 1, ..SourceInfo::default() }).await;
@@ -118,16 +168,21 @@ impl Context {
             checksum: request.checksum.clone(),
             task: self.new_task(&map, what).into(),
             created: unix_seconds(),
+            ..NewImage::default()
         }
     }
 
     async fn create_image(&self, request: &AddImage, info: SourceInfo) -> Result<Task, ApiError> {
-        let new = self.new_image(request, info).await;
+        self.propose_image(self.new_image(request, info).await).await
+    }
+
+    async fn propose_image(&self, new: NewImage) -> Result<Task, ApiError> {
+        let name = new.name.clone();
         let pool = new.disk.pool.clone();
         let shown = without_secrets(&new.source);
         let command = Command::Image(ImageCommand::Create(new.into()));
         let id = self.propose_volume(command, &pool).await?.into_task()?;
-        self.audit(VolumeAction::ImageAdded { name: request.name.clone(), source: shown });
+        self.audit(VolumeAction::ImageAdded { name, source: shown });
         self.show_new_task(id).await
     }
 
@@ -152,12 +207,24 @@ impl Context {
 
     /// Deletes an image. VMs created from it are not affected.
     async fn delete_image(self, name: String) -> Result<Deleted, ApiError> {
-        let volume = self.newest_map().await.images.get(&name).map(|image| image.volume);
+        let map = self.newest_map().await;
+        let volumes = Vec::from_iter(map.images.get(&name).into_iter().flat_map(|image| image.volumes()));
         self.propose(Command::Image(ImageCommand::Delete { name: name.clone() })).await?;
-        let deleted = self.show_deleted(volume.as_slice()).await;
+        let deleted = self.show_deleted(&volumes).await;
         self.audit(VolumeAction::ImageDeleted { name, held_by: deleted.holders() });
         Ok(deleted)
     }
+}
+
+fn check_one_source(request: &AddImage) -> Result<(), ApiError> {
+    let describes_file =
+        [&request.source, &request.checksum, &request.checksums].iter().any(|it| it.is_some());
+    if request.from_vm.is_some() && (describes_file || request.kind.is_some()) {
+        let error =
+            ApiError::new(ErrorKind::Invalid, "an image comes either from a file or from a virtual machine");
+        return Err(error.field("from_vm").hint("omit `source`, `kind`, `checksum` and `checksums`"));
+    }
+    Ok(())
 }
 
 fn volume_name(request: &AddImage) -> String {

@@ -9,6 +9,7 @@ mod bin;
 pub(crate) mod certificate;
 mod chap;
 mod clones;
+mod cloud_init;
 mod cluster;
 mod cluster_settings;
 pub(crate) mod cluster_test;
@@ -77,6 +78,7 @@ pub(crate) fn routes() -> Routes {
         salvage::routes,
         vms::routes,
         vm_devices::routes,
+        cloud_init::routes,
         snapshots::routes,
         bin::routes,
         backup_files::routes,

@@ -1,27 +1,25 @@
 //! The API handler that creates a VM. It parses the request and opens its files, and `vm_requests` decides the rest.
 
+use super::cloud_init::{IN_NEW_VM, first_boot};
 use super::vm_devices::{self, check_block_size, uefi_bytes};
 use super::vm_refusals::explain;
 use crate::context::Context;
 use holdfast_api::tasks::Task;
-use holdfast_api::vms::{CloudInit, CreateDisk, CreateInterface, CreateVm};
+use holdfast_api::vms::{CreateDisk, CreateInterface, CreateVm};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DEFAULT_POOL, ImportOrigin, Interface, InterfaceModel, Labels,
-    TaskCommand, TaskId, USER_NETWORK,
+    ClusterMap, Command, CommandResult, DEFAULT_POOL, ImportOrigin, Interface, Labels, TaskCommand, TaskId,
+    Template, USER_NETWORK,
 };
 use holdfast_control::images::allocation;
 use holdfast_control::images::sources::{RequestSources, SourceInfo, disk_key};
 use holdfast_control::imports::Prepared;
 use holdfast_control::unix_seconds;
-use holdfast_control::vms::blueprint::new_uuid;
-use holdfast_director::new_vm::FirstBoot;
+use holdfast_control::vms::blueprint::{new_mac, new_uuid};
 use holdfast_director::outlook::rule_conflicts;
 use holdfast_director::vm_requests::{self, Creation, ExtraDisk, ImageDisk, NewHardware, SourceFile};
 use holdfast_events::VmEvent;
-use holdfast_types::{Growing, SnapshotId};
-use holdfast_vm::{SeedAddress, SeedUser, check_user_data};
-use std::net::IpAddr;
+use holdfast_types::{DiskRole, Growing, SnapshotId};
 
 /// Number of times that a creation is checked again, because other hosts have created VMs in the meantime.
 const CREATE_ATTEMPTS: usize = 100;
@@ -51,11 +49,11 @@ impl Context {
         let request =
             self.translate_creation(&map, request, owner, import.map(|it| it.origin), &mut sources).await?;
 
-        let origin = match vm_requests::image_to_clone(&map, &request).map_err(|why| explain(&map, why))? {
-            Some(volume) => self.image_origin(volume).await?,
-            None => None,
-        };
-        let created = self.propose_creation(&request, origin).await?;
+        let mut origins = Vec::new();
+        for volume in vm_requests::volumes_to_clone(&map, &request).map_err(|why| explain(&map, why))? {
+            origins.extend(self.image_origin(volume).await?);
+        }
+        let created = self.propose_creation(&request, &origins).await?;
 
         // A dry run also checks that the data of the source files would fit.
         if self.caller().dry_run {
@@ -88,16 +86,21 @@ impl Context {
     ) -> Result<Creation, ApiError> {
         check_block_size(&request.settings)?;
         let uuid = request.uuid.as_deref().map(parse_uuid).transpose()?.unwrap_or_else(new_uuid);
-        let model = NewHardware::of_guest(request.settings.windows == Some(true)).model;
-        let interfaces = interfaces(&request, model)?;
+        let template = vm_requests::template_named(map, request.image.as_deref());
+        let interfaces = interfaces(&request, template)?;
         let network = interfaces.first().map(|first| first.network.as_str());
-        let first_boot = request.cloud_init.map(|given| first_boot(given, network)).transpose()?;
+        let first_boot = request.cloud_init.map(|given| first_boot(given, network, IN_NEW_VM)).transpose()?;
+        let seed = template.and_then(|it| it.parts_with(DiskRole::Seed).next()).map(|part| part.volume);
+        let unapplied = self.unapplied(seed).await?;
 
         let CreateVm { disk_size: size, disk_bus: bus, full_copy, .. } = request;
-        let image = request.image.map(|name| ImageDisk { name, size, bus, full_copy });
+        let slots = vm_requests::extra_slots(map, request.image.as_deref());
+        let keeps_pools = request.pool.is_none();
+        let image =
+            request.image.map(|name| ImageDisk { name, size, bus, full_copy, keeps_pools, unapplied });
         let mut disks = Vec::new();
-        for (slot, disk) in (usize::from(image.is_some())..).zip(request.disks) {
-            disks.push(open_disk(disk, &disk_key(uuid, imported_from, slot), sources).await?);
+        for (slot, disk) in slots.zip(request.disks) {
+            disks.push(open_disk(disk, &disk_key(uuid, imported_from, slot.into()), sources).await?);
         }
 
         let uefi_bytes = uefi_bytes(&request.settings).await;
@@ -127,13 +130,13 @@ impl Context {
     async fn propose_creation(
         &self,
         request: &Creation,
-        origin: Option<SnapshotId>,
+        origins: &[SnapshotId],
     ) -> Result<CommandResult, ApiError> {
         // Only one of several concurrent proposals could succeed, so take turns.
         let _turn = if request.must_fit() { Some(self.server.creations.0.lock().await) } else { None };
         for _ in 0..CREATE_ATTEMPTS {
             let map = self.newest_map().await;
-            let command = vm_requests::create(&map, request, origin).map_err(|why| explain(&map, why))?;
+            let command = vm_requests::create(&map, request, origins).map_err(|why| explain(&map, why))?;
             match self.propose_volume(command, &request.pool).await {
                 Err(error) if error.kind == ErrorKind::Changed && request.must_fit() => {}
                 result => return result,
@@ -162,78 +165,6 @@ async fn open_disk(
     Ok(ExtraDisk { size, source, bus, read_only, boot_rank: boot_order })
 }
 
-/// Checks the cloud-init settings of a new VM, and converts them. `network` is that of the VM's first interface, and
-/// `USER_NETWORK` is the NAT network.
-fn first_boot(given: CloudInit, network: Option<&str>) -> Result<FirstBoot, ApiError> {
-    check_cloud_init(&given)?;
-    let CloudInit { user, ssh_keys, password_hash, user_data, ip, gateway, name_servers } = given;
-    let invalid = |what: String, field: &str, hint: &str| {
-        ApiError::new(ErrorKind::Invalid, what).field(format!("cloud_init.{field}")).hint(hint)
-    };
-    let parse = |text: &str, field: &str| {
-        text.parse::<IpAddr>()
-            .map_err(|_| invalid(format!("{text:?} is not an IP address"), field, "use the form 192.0.2.1"))
-    };
-
-    let address = match (ip, gateway.map(|text| parse(&text, "gateway")).transpose()?) {
-        (None, None) => SeedAddress::Dhcp,
-        (None, Some(_)) => {
-            return Err(invalid("a gateway needs a static address".into(), "gateway", "add `ip`"));
-        }
-        (Some(_), _) if network.is_none_or(|name| name == USER_NETWORK) => {
-            return Err(invalid(
-                "a static address needs a first interface outside the NAT network".into(),
-                "ip",
-                "choose another network",
-            ));
-        }
-        (Some(text), gateway) => {
-            let parts = text.split_once('/').and_then(|(address, bits)| Some((address, bits.parse().ok()?)));
-            let (address, prefix) = parts.ok_or_else(|| {
-                invalid(
-                    format!("the address {text:?} has no valid prefix length"),
-                    "ip",
-                    "use the form 192.0.2.10/24",
-                )
-            })?;
-            SeedAddress::Static { address: parse(address, "ip")?, prefix, gateway }
-        }
-    };
-
-    let name_servers =
-        name_servers.iter().map(|text| parse(text, "name_servers")).collect::<Result<_, _>>()?;
-    Ok(FirstBoot {
-        user: user.map(|name| SeedUser { name, password_hash, ssh_keys }),
-        user_data,
-        address,
-        name_servers,
-    })
-}
-
-/// Rejects a configuration that would leave the guest without the login that was asked for.
-fn check_cloud_init(given: &CloudInit) -> Result<(), ApiError> {
-    let invalid = |what: String, field: &str| {
-        ApiError::new(ErrorKind::Invalid, what).field(format!("cloud_init.{field}"))
-    };
-    let has_credentials = !given.ssh_keys.is_empty() || given.password_hash.is_some();
-    match (&given.user_data, &given.user) {
-        (Some(text), _) => check_user_data(text).map_err(|error| {
-            invalid(error.to_string(), "user_data")
-                .hint("cloud-init would ignore it; `cloud-init schema -c FILE` checks a file in full")
-        }),
-        (None, Some(user)) if !has_credentials => Err(invalid(
-            format!("user {user} has neither an SSH key nor a password, and could not log in"),
-            "ssh_keys",
-        )
-        .hint("use `ssh_keys`")
-        .field("cloud_init.ssh_keys")),
-        (None, None) if has_credentials => {
-            Err(invalid("an SSH key or a password needs a user".into(), "user").hint("name the user"))
-        }
-        (None, _) => Ok(()),
-    }
-}
-
 /// Parses a hexadecimal UUID, with or without hyphens.
 fn parse_uuid(text: &str) -> Result<u128, ApiError> {
     let digits = text.replace('-', "");
@@ -244,14 +175,24 @@ fn parse_uuid(text: &str) -> Result<u128, ApiError> {
     })
 }
 
-/// Returns one interface per entry of `request.networks`, followed by `request.interfaces`. Defaults to one
-/// interface on the user network.
-fn interfaces(request: &CreateVm, model: InterfaceModel) -> Result<Vec<Growing<Interface>>, ApiError> {
+/// Returns one interface per entry of `request.networks`, followed by `request.interfaces`. Defaults to those of
+/// the template, or to one interface on the user network.
+fn interfaces(request: &CreateVm, template: Option<&Template>) -> Result<Vec<Growing<Interface>>, ApiError> {
     let on = |network: &str| CreateInterface { network: network.into(), ..CreateInterface::default() };
     let mut all: Vec<_> = request.networks.iter().map(|network| on(network)).collect();
     all.extend(request.interfaces.iter().flatten().cloned());
     if all.is_empty() && request.interfaces.is_none() {
+        if let Some(template) = template {
+            let with_mac =
+                |it: &Growing<Interface>| Interface { mac: new_mac(), ..Interface::clone(it) }.into();
+            return Ok(template.interfaces.iter().map(with_mac).collect());
+        }
         all.push(on(USER_NETWORK));
     }
+
+    let model = match template.and_then(|template| template.interfaces.first()) {
+        Some(first) => first.model,
+        None => NewHardware::of_guest(request.settings.windows == Some(true)).model,
+    };
     all.iter().map(|interface| Ok(vm_devices::interface(interface, model)?.into())).collect()
 }

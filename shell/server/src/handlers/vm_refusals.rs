@@ -59,6 +59,9 @@ pub(super) fn explain(map: &ClusterMap, refusal: Refusal) -> ApiError {
         Refusal::DiskWithoutSize => {
             invalid("a disk has neither a size nor a source").hint("specify a size or a source")
         }
+        Refusal::TemplateWithoutDisk { vm } => {
+            conflict(format!("virtual machine {vm} has no disk to copy")).hint("attach a disk first")
+        }
         Refusal::SizeForExistingVolume { volume } => {
             conflict(format!("volume {volume} already exists, so a size cannot be specified"))
                 .hint("omit the size to attach the existing volume, or choose another name")

@@ -147,9 +147,8 @@ fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> R
         return Err(CommandError::VmUnfinished { name });
     }
 
-    if let Some(image) =
-        map.images.values().find(|image| image.volume == volume.id && image.creation_task.is_some())
-    {
+    let mut unfinished = map.images.values().filter(|image| image.creation_task.is_some());
+    if let Some(image) = unfinished.find(|image| image.volumes().any(|id| id == volume.id)) {
         return Err(CommandError::ImageUnfinished { name: image.name.clone() });
     }
 
@@ -226,6 +225,17 @@ fn change(map: &mut ClusterMap, id: SnapshotId, how: impl FnOnce(&mut Snapshot))
     if let Some(snapshot) = all.and_then(|all| all.iter_mut().find(|snapshot| snapshot.number == id.number)) {
         how(snapshot.make_mut());
     }
+}
+
+/// Turns a nameless snapshot into an ordinary one. A task can then read it, and the leader no longer deletes it.
+pub(crate) fn name_origin(map: &mut ClusterMap, id: SnapshotId, name: String) -> Result<(), CommandError> {
+    let is_origin = |snapshot: &&Snapshot| snapshot.kind == SnapshotKind::Origin && !snapshot.is_pending;
+    map.snapshot(id).filter(is_origin).ok_or(CommandError::SnapshotGone)?;
+    change(map, id, |snapshot| {
+        snapshot.kind = SnapshotKind::Manual;
+        snapshot.name = name;
+    });
+    Ok(())
 }
 
 /// Returns the times and the parts of the snapshots that a subject's schedule has taken, oldest first.

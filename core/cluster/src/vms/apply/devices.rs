@@ -198,6 +198,45 @@ pub(crate) fn add_disk(map: &mut ClusterMap, id: VmId, disk: &AddedDisk) -> Outc
     Ok((SingleResult::Volume(volume), Changed::Yes))
 }
 
+/// Gives a VM a seed that is large enough and on the right bus. A running VM changes the bus at its next start.
+pub(crate) fn prepare_seed(map: &mut ClusterMap, id: VmId, new: &crate::NewSeed) -> Outcome {
+    let vm = find_reconfigurable(map, id)?.clone();
+    let bus = new.disk.bus;
+    let mut disks = vm.spec.disks.clone();
+
+    let volume = if let Some(volume) = vm.seed().map(|seed| seed.volume) {
+        if map.volumes.get(&volume).is_some_and(|it| it.size < new.disk.size) {
+            volumes::resize(map, volume, new.disk.size)?;
+        }
+        for disk in disks.iter_mut().filter(|disk| disk.volume == volume).map(Growing::make_mut) {
+            match vm.run {
+                Some(_) => disk.pending_bus = (bus != disk.bus).then_some(bus),
+                None => disk.bus = bus,
+            }
+        }
+        volume
+    } else {
+        check_pluggable(&vm, bus.is_hot_pluggable(), bus.name())?;
+        check(VmResource::Disks, disks.len() as u64 + 1, 1, MAX_VM_DISKS as u64)?;
+        let volume = create_derived_volume(map, &vm.name, &new.disk, None, vm.data_host(), new.now)?;
+        set_writer(map, volume, vm.run.map(|run| run.process));
+        let slot = free_slot(disks.iter().map(|disk| disk.slot));
+        disks.push(
+            VmDisk { volume, role: DiskRole::Seed, read_only: true, slot, bus, ..VmDisk::default() }.into(),
+        );
+        volume
+    };
+
+    change_vm(map, id, |vm| {
+        let spec = vm.spec.make_mut();
+        spec.disks = disks;
+        if let Some(first) = spec.interfaces.first_mut() {
+            first.make_mut().static_address.clone_from(&new.static_address);
+        }
+    });
+    Ok((SingleResult::Volume(volume), Changed::Yes))
+}
+
 fn unused(map: &ClusterMap, volume: VolumeId) -> Result<VolumeId, CommandError> {
     snapshots::check_exists(map, Subject::Volume(volume))?;
     rollback::check_none(map, volume)?;

@@ -58,12 +58,16 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
 
     // Successive VMs take the suggested hosts in turn. The volumes are placed near the chosen one.
     let first_host = new.hosts.get(map.last_vm as usize % new.hosts.len().max(1)).copied();
+    let mut uefi_source = None;
     for disk in &new.disks {
         let NewDisk { role, read_only, bus, slot, content, .. } = NewDisk::clone(disk);
         let origin = if let Some(DiskContent::Clone(origin)) = content { Some(origin) } else { None };
         let volume = create_derived_volume(map, &new.name, disk, origin, first_host, new.created)?;
         if role == DiskRole::Uefi {
             *uefi_variables = Some(volume);
+            if let Some(DiskContent::Image(source)) = content.filter(|_| map.format >= crate::Format::V0_2) {
+                uefi_source = Some(source);
+            }
         } else {
             let taken =
                 disks.iter().map(|disk| disk.slot).chain(new.disks.iter().filter_map(|disk| disk.slot));
@@ -106,6 +110,7 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         start_order: new.start_order.clone(),
         creation_task,
         first_host,
+        uefi_source,
         imported_from: new.imported_from,
         created: new.created,
         ..Vm::default()
@@ -123,7 +128,9 @@ fn check_spec(map: &ClusterMap, new: &NewVm) -> Result<(), CommandError> {
     let new_disks = new.disks.iter().filter(|disk| disk.role != DiskRole::Uefi).count();
     check(VmResource::Disks, (new_disks + disks.len()) as u64, 1, MAX_VM_DISKS as u64)?;
     for disk in &new.disks {
-        devices::check_bus(&disk.name, disk.bus, disk.read_only)?;
+        if !(disk.is_cdrom() && map.format >= crate::Format::V0_2) {
+            devices::check_bus(&disk.name, disk.bus, disk.read_only)?;
+        }
         if let Some(DiskContent::Seed(seed)) = &disk.content {
             check_text("text for the guest's first boot", seed, MAX_SEED_BYTES)?;
         }
@@ -284,6 +291,9 @@ pub(crate) fn start(
         // The new guest knows nothing of a request to the one that a failover replaces.
         vm.restart.take_if(|_| format >= crate::Format::V0_2);
         vm.expiring_restart = None;
+        if format >= crate::Format::V0_2 && vm.run.is_none() && vm.ended.is_none() {
+            vm.first_process = Some(process);
+        }
         vm.cpu = cpu;
         vm.start_progress = progress;
         vm.forget_moves();

@@ -1,0 +1,60 @@
+//! Gives each VM of `--count` its own name, address, tags and files.
+
+use crate::value;
+use holdfast_api::{ApiError, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// A virtual machine that a command creates or changes.
+pub(super) struct Member {
+    pub(super) name: String,
+    /// The position in the series, counted from 1.
+    pub(super) number: u16,
+}
+
+impl Member {
+    pub(super) fn only(name: &str) -> Self {
+        Self { name: name.into(), number: 1 }
+    }
+
+    pub(super) fn numbered(stem: &str, number: u16) -> Self {
+        Self { name: format!("{stem}-{number}"), number }
+    }
+
+    /// Replaces `{name}` and `{n}`.
+    pub(super) fn fill(&self, pattern: &str) -> String {
+        pattern.replace("{name}", &self.name).replace("{n}", &self.number.to_string())
+    }
+
+    /// Returns this VM's address with its prefix length, given that of number 1. Fails if it would leave the network.
+    pub(super) fn address(&self, first: &str) -> Result<String, ApiError> {
+        // The server explains what is wrong with a text that is no address.
+        let parse =
+            |(address, prefix): (&str, &str)| address.parse::<IpAddr>().ok().zip(prefix.parse::<u32>().ok());
+        let Some((address, prefix)) = first.split_once('/').and_then(parse).filter(|_| self.number > 1)
+        else {
+            return Ok(first.into());
+        };
+
+        let (bits, width) = match address {
+            IpAddr::V4(address) => (u128::from(address.to_bits()), Ipv4Addr::BITS),
+            IpAddr::V6(address) => (address.to_bits(), Ipv6Addr::BITS),
+        };
+        // The highest address of a network is reserved.
+        let highest = bits | !u128::MAX.checked_shl(width.saturating_sub(prefix)).unwrap_or(0);
+        let Some(own) = bits.checked_add(u128::from(self.number - 1)).filter(|own| *own < highest) else {
+            let what = format!("the network of {first} has no address left for {}", self.name);
+            return Err(ApiError::new(ErrorKind::Invalid, what)
+                .hint("begin with a lower address, or create fewer VMs"));
+        };
+
+        Ok(match address {
+            IpAddr::V4(_) => format!("{}/{prefix}", Ipv4Addr::from_bits(own as u32)),
+            IpAddr::V6(_) => format!("{}/{prefix}", Ipv6Addr::from_bits(own)),
+        })
+    }
+}
+
+/// Validates a tag that may have placeholders.
+pub(super) fn tag(pattern: &str) -> Result<String, String> {
+    value::name(&Member::only("a").fill(pattern)).map(|_| pattern.into())
+}

@@ -1,0 +1,59 @@
+//! Plans the replacement of a VM's first-boot configuration (docs/decisions/0175).
+
+use super::Refusal;
+use crate::new_vm::{FirstBoot, pool_and_copies, seed_bus, volume_name};
+use alloc::{format, vec::Vec};
+use holdfast_cluster::{
+    ClusterMap, CommandError, MAX_SEED_BYTES, NewDisk, NewSeed, SingleCommand, UnixSeconds, Vm, VmCommand,
+};
+use holdfast_types::DiskRole;
+use holdfast_vm::Seed;
+
+/// The two steps of a replacement. A repeated request completes one that was interrupted between them.
+#[derive(Debug)]
+pub struct SeedChange {
+    pub command: SingleCommand,
+    /// The content to write to the volume that the command returns.
+    pub image: Vec<u8>,
+}
+
+/// Plans the change from the seed `old`, which is `None` if the VM has no readable one.
+///
+/// Other data gets a new instance ID, because cloud-init would ignore it otherwise. The same data keeps its ID.
+pub fn change_seed(
+    map: &ClusterMap,
+    vm: &Vm,
+    old: Option<&Seed>,
+    wanted: FirstBoot,
+    now: UnixSeconds,
+) -> Result<SeedChange, Refusal> {
+    let mut seed = wanted.seed(&vm.name, vm.uuid, &vm.spec.interfaces);
+    seed.machine_id = old.and_then(|old| old.machine_id);
+    let is_same = |old: &&Seed| Seed { instance_id: old.instance_id.clone(), ..seed.clone() } == **old;
+    seed.instance_id = match old.filter(is_same) {
+        Some(old) => old.instance_id.clone(),
+        None => format!("{}-{}", seed.instance_id, map.version),
+    };
+
+    let bytes = seed.to_json().len();
+    if bytes > MAX_SEED_BYTES {
+        let what = "text for the guest's first boot".into();
+        return Err(CommandError::TooLong { what, bytes, max: MAX_SEED_BYTES }.into());
+    }
+    let image = seed.image().map_err(Refusal::Seed)?;
+
+    let first = vm.spec.disks.first().and_then(|disk| map.volumes.get(&disk.volume));
+    let (pool, copies) = pool_and_copies(map, None, None, first.map(|it| (it.pool.clone(), it.copies)));
+    let bus = vm.seed().map(|disk| disk.pending_bus.unwrap_or(disk.bus)).unwrap_or_default();
+    let disk = NewDisk {
+        name: volume_name(&vm.name, DiskRole::Seed, 0),
+        size: image.len() as u64,
+        pool,
+        copies,
+        bus: seed_bus(&seed, bus),
+        ..NewDisk::default()
+    };
+
+    let seed = NewSeed { disk: disk.into(), static_address: wanted.static_address(), now }.into();
+    Ok(SeedChange { command: SingleCommand::Vm(VmCommand::PrepareSeed { vm: vm.id, seed }), image })
+}

@@ -1,0 +1,195 @@
+//! API handlers that read and replace a VM's first-boot data (docs/decisions/0175), and the parser of that data.
+
+use super::vm_refusals::explain;
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::cloud_init::{CLOUD_INIT, SET_CLOUD_INIT, USER_DATA, UserData, UserDataKind, VmCloudInit};
+use holdfast_api::vms::CloudInit;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{ClusterMap, CommandError, SingleResult, USER_NETWORK, Vm};
+use holdfast_control::images::seeds;
+use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::unix_seconds;
+use holdfast_control::vms::view;
+use holdfast_director::new_vm::FirstBoot;
+use holdfast_director::vm_requests::{SeedChange, change_seed};
+use holdfast_events::VmEvent;
+use holdfast_net::pin::sha256;
+use holdfast_types::VolumeId;
+use holdfast_vm::{Seed, SeedAddress, SeedUser, check_user_data};
+use std::net::IpAddr;
+
+/// The prefix of the fields in a request that creates a VM.
+pub(super) const IN_NEW_VM: &str = "cloud_init.";
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&CLOUD_INIT, |ask| ask.host.show_cloud_init(ask.path))
+        .on(&USER_DATA, |ask| ask.host.show_user_data(ask.path))
+        .on(&SET_CLOUD_INIT, |ask| ask.host.set_cloud_init(ask.path, ask.body))
+}
+
+impl Context {
+    async fn show_cloud_init(self, name: String) -> Result<VmCloudInit, ApiError> {
+        let map = self.newest_map().await;
+        let vm = self.find_vm(&map, &name)?;
+        let volume = vm.seed().and_then(|disk| map.volumes.get(&disk.volume));
+        let shown = self.seed_of(vm).await?.map(without_secrets).unwrap_or_default();
+        Ok(VmCloudInit { volume: volume.map(|volume| volume.name.clone()), ..shown })
+    }
+
+    async fn show_user_data(self, name: String) -> Result<UserData, ApiError> {
+        let map = self.newest_map().await;
+        let seed = self.seed_of(self.find_vm(&map, &name)?).await?;
+        let data = seed.map(FirstBoot::from).unwrap_or_default();
+        Ok(UserData { user_data: data.custom_user_data().map(String::from) })
+    }
+
+    async fn set_cloud_init(self, name: String, request: CloudInit) -> Result<VmCloudInit, ApiError> {
+        let map = self.newest_map().await;
+        let vm = self.find_vm(&map, &name)?;
+        let network = vm.spec.interfaces.first().map(|first| first.network.as_str());
+        let wanted = first_boot(request, network, "")?;
+
+        let old = self.seed_of(vm).await?;
+        let SeedChange { command, image } =
+            change_seed(&map, vm, old.as_ref(), wanted, unix_seconds()).map_err(|why| explain(&map, why))?;
+        let revision = |map: &ClusterMap| map.vms.get(&vm.id).map(|vm| view::revision(vm));
+        let SingleResult::Volume(volume) = self.propose_if_match(revision, command).await? else {
+            return Err(unexpected_result());
+        };
+
+        let new = Seed::read(&image);
+        if new != old {
+            seeds::write(&self.shared, volume, image).await?;
+            self.audit(VmEvent::Changed { settings: "new cloud-init data".into() }.of(&vm.name));
+        }
+        let volume = self.newest_map().await.volumes.get(&volume).map(|volume| volume.name.clone());
+        Ok(VmCloudInit { volume, ..new.map(without_secrets).unwrap_or_default() })
+    }
+
+    /// Returns the VM's seed, or `None` if it has none or the volume has other content.
+    async fn seed_of(&self, vm: &Vm) -> Result<Option<Seed>, ApiError> {
+        match vm.seed() {
+            None => Ok(None),
+            Some(_) if vm.creation_task.is_some() => {
+                Err(rejected(CommandError::VmUnfinished { name: vm.name.clone() }))
+            }
+            Some(disk) => seeds::read(&self.shared, disk.volume).await,
+        }
+    }
+
+    /// Returns the configuration on the seed of an original that has never run.
+    pub(super) async fn unapplied(&self, seed: Option<VolumeId>) -> Result<Option<FirstBoot>, ApiError> {
+        let Some(volume) = seed else { return Ok(None) };
+        Ok(seeds::read(&self.shared, volume).await?.map(FirstBoot::from))
+    }
+}
+
+fn without_secrets(seed: Seed) -> VmCloudInit {
+    let kind = match seed.kind() {
+        holdfast_vm::UserDataKind::CloudInit => UserDataKind::CloudInit,
+        holdfast_vm::UserDataKind::Ignition => UserDataKind::Ignition,
+        holdfast_vm::UserDataKind::Talos => UserDataKind::Talos,
+        holdfast_vm::UserDataKind::AnswerFile => UserDataKind::AnswerFile,
+    };
+    let instance_id = Some(seed.instance_id.clone()).filter(|id| !id.is_empty());
+    let all = FirstBoot::from(seed);
+
+    let user = all.user.as_ref();
+    let gateway = if let SeedAddress::Static { gateway, .. } = all.address { gateway } else { None };
+    let data = CloudInit {
+        user: user.map(|user| user.name.clone()),
+        ssh_keys: user.map(|user| user.ssh_keys.clone()).unwrap_or_default(),
+        password_hash: None,
+        user_data: None,
+        ip: all.static_address(),
+        gateway: gateway.map(|address| address.to_string()),
+        name_servers: all.name_servers.iter().map(IpAddr::to_string).collect(),
+    };
+
+    let digest = |text: &str| sha256(text.as_bytes()).map(|byte| format!("{byte:02x}")).concat();
+    VmCloudInit {
+        data,
+        volume: None,
+        instance_id,
+        has_password: user.is_some_and(|user| user.password_hash.is_some()),
+        user_data_kind: all.custom_user_data().map(|_| kind),
+        user_data_sha256: all.custom_user_data().map(digest),
+    }
+}
+
+/// Checks the cloud-init settings of a VM, and converts them. `network` is that of the VM's first interface, and
+/// `USER_NETWORK` is the NAT network. `prefix` precedes the name of a field at fault.
+pub(super) fn first_boot(
+    given: CloudInit,
+    network: Option<&str>,
+    prefix: &str,
+) -> Result<FirstBoot, ApiError> {
+    check_cloud_init(&given, prefix)?;
+    let CloudInit { user, ssh_keys, password_hash, user_data, ip, gateway, name_servers } = given;
+    let invalid = |what: String, field: &str, hint: &str| {
+        ApiError::new(ErrorKind::Invalid, what).field(format!("{prefix}{field}")).hint(hint)
+    };
+    let parse = |text: &str, field: &str| {
+        text.parse::<IpAddr>()
+            .map_err(|_| invalid(format!("{text:?} is not an IP address"), field, "use the form 192.0.2.1"))
+    };
+
+    let address = match (ip, gateway.map(|text| parse(&text, "gateway")).transpose()?) {
+        (None, None) => SeedAddress::Dhcp,
+        (None, Some(_)) => {
+            return Err(invalid("a gateway needs a static address".into(), "gateway", "add `ip`"));
+        }
+        (Some(_), _) if network.is_none_or(|name| name == USER_NETWORK) => {
+            return Err(invalid(
+                "a static address needs a first interface outside the NAT network".into(),
+                "ip",
+                "choose another network",
+            ));
+        }
+        (Some(text), gateway) => {
+            let parts = text.split_once('/').and_then(|(address, bits)| Some((address, bits.parse().ok()?)));
+            let (address, prefix) = parts.ok_or_else(|| {
+                invalid(
+                    format!("the address {text:?} has no valid prefix length"),
+                    "ip",
+                    "use the form 192.0.2.10/24",
+                )
+            })?;
+            SeedAddress::Static { address: parse(address, "ip")?, prefix, gateway }
+        }
+    };
+
+    let name_servers =
+        name_servers.iter().map(|text| parse(text, "name_servers")).collect::<Result<_, _>>()?;
+    Ok(FirstBoot {
+        user: user.map(|name| SeedUser { name, password_hash, ssh_keys }),
+        user_data,
+        address,
+        name_servers,
+        is_copy: false,
+    })
+}
+
+/// Rejects a configuration that would leave the guest without the login that was asked for.
+fn check_cloud_init(given: &CloudInit, prefix: &str) -> Result<(), ApiError> {
+    let invalid =
+        |what: String, field: &str| ApiError::new(ErrorKind::Invalid, what).field(format!("{prefix}{field}"));
+    let has_credentials = !given.ssh_keys.is_empty() || given.password_hash.is_some();
+    match (&given.user_data, &given.user) {
+        (Some(text), _) => check_user_data(text).map(drop).map_err(|error| {
+            invalid(error.to_string(), "user_data")
+                .hint("the guest would ignore it; `cloud-init schema -c FILE` checks a file in full")
+        }),
+        (None, Some(user)) if !has_credentials => Err(invalid(
+            format!("user {user} has neither an SSH key nor a password, and could not log in"),
+            "ssh_keys",
+        )
+        .hint("use `ssh_keys`")),
+        (None, None) if has_credentials => {
+            Err(invalid("an SSH key or a password needs a user".into(), "user").hint("name the user"))
+        }
+        (None, _) => Ok(()),
+    }
+}
