@@ -12,8 +12,8 @@ export interface Field {
   /** The field's name in the API. */
   name: string;
   label: string;
-  /** The input type. `size` takes bytes, such as 40G. `several` is a multiple choice, and `one` a choice with all options in view. A `password` keeps its spaces. */
-  kind?: "text" | "number" | "size" | "check" | "choice" | "one" | "several" | "lines" | "secret" | "password" | "file";
+  /** The input type. `size` takes bytes, such as 40G. `several` is a multiple choice, and `one` a choice with all options in view. A `password` and a `document` keep their spaces. */
+  kind?: "text" | "number" | "size" | "check" | "choice" | "one" | "several" | "lines" | "document" | "secret" | "password" | "file";
   /** The choices, or the suggestions for a text. */
   options?: (string | [value: string, label: string])[];
   value?: string | number | boolean | string[];
@@ -58,7 +58,7 @@ function read(form: HTMLFormElement, fields: Field[]): Values {
   const values: Values = {};
   for (const { name, kind = "text", label } of fields) {
     const typed = String(data.get(name) ?? "");
-    const text = kind === "password" ? typed : typed.trim();
+    const text = kind === "password" || (kind === "document" && typed.trim()) ? typed : typed.trim();
     if (kind === "check") values[name] = data.has(name);
     else if (kind === "several") values[name] = data.getAll(name);
     else if (kind === "lines") values[name] = text.split("\n").map((line) => line.trim()).filter(Boolean);
@@ -255,7 +255,7 @@ function Input({ field, wrong }: { field: Field; wrong?: ComponentChildren }) {
             <option key={option} value={option} selected={option === value}>{text}</option>
           ))}
         </select>
-      ) : kind === "lines" ? (
+      ) : kind === "lines" || kind === "document" ? (
         <textarea {...common} rows={3} spellcheck={false}>{value}</textarea>
       ) : kind === "file" ? (
         <input {...common} type="file" />

@@ -393,7 +393,7 @@ def fence_mpath():
 
 
 def debian_guest():
-    """A Debian guest runs cloud-init under KVM and vhost-net, and its user logs in before and after a migration."""
+    """A Debian guest runs cloud-init under KVM and vhost-net, and its user logs in before and after a migration. Its copies differ."""
     manual(ALPHA, "holdfast image add windows server.vhdx", {"windows server.vhdx": "debian /mnt/lab/debian.img"})
     manual(ALPHA, RUN_VM, {"debian-13 web": "debian mail", "--cpus 2 --memory 4G --disk 40G": "--memory 256M --network lan", "~/.ssh": "/mnt/lab"})
     host_of("mail").run("ps -eLo comm | grep ^vhost-")
@@ -404,8 +404,32 @@ def debian_guest():
     require(re.fullmatch(r"mail\n\S+\n4096\nkvm\n", before), before)
     manual(ALPHA, "holdfast vm migrate web", {"web": "mail"})
     require(run(SSH + [f"admin@{address}", facts]) == before, "the guest has booted again")
+    copies_differ("mail", address)
     # This guest needs minutes for each boot. The other steps use one that boots sooner, and verifies its disk.
-    ALPHA.run("holdfast vm rm mail --force --now --yes; holdfast image rm debian --yes")
+    ALPHA.run("holdfast image rm debian --yes")
+
+
+def copies_differ(original, address):
+    """Replaces a Debian guest with two VMs from its template. All three must differ in host key, machine ID and address."""
+    def identity(at):
+        facts = "cloud-init status --wait >/dev/null; sync; cat /etc/machine-id /etc/ssh/ssh_host_ed25519_key.pub /proc/sys/kernel/hostname"
+        machine_id, key, name = run(SSH + [f"admin@{at}", facts]).splitlines()
+        return {"name": name, "machine ID": machine_id, "host key": key.split()[1], "address": at}
+
+    def identity_of(name):
+        mac = ALPHA.ask(f"vm show {name}")["interfaces"][0]["mac"]
+        return identity(re.search(rf"{mac} (\S+)", Path("leases").read_text())[1]) if mac in Path("leases").read_text() else None
+
+    seen = [identity(address)]
+    manual(ALPHA, "holdfast image add gold --from-vm base", {"base": original})
+    ALPHA.run(f"holdfast vm rm {original} --force --now --yes")
+    manual(ALPHA, "holdfast vm run gold web --count 10", {"web --count 10": "copy --count 2"})
+    for name in ["copy-1", "copy-2"]:
+        seen.append(until(f"the original's user logs in to {name}", lambda: identity_of(name), 900))
+        ALPHA.run(f"holdfast vm rm {name} --force --now --yes")
+    for fact in seen[0]:
+        require(len({guest[fact] for guest in seen}) == len(seen), f"two guests have the same {fact}: {seen}")
+    ALPHA.run("holdfast image rm gold --yes")
 
 
 def console(server, vm, pattern, typed=""):

@@ -139,6 +139,17 @@ export const vmActions: Action<Vm>[] = [
       }),
   },
   {
+    label: "Make template…", role: "admin", fits: (vm) => vm.state !== "creating",
+    run: (vm) =>
+      openDialog({
+        title: `Make a template from ${vm.name}`,
+        about: "The template gets the hardware and a copy of every disk, and appears under Images. The VM stays as it is. Shut it down first for a clean copy.",
+        fields: [{ name: "name", label: "Name of the template", required: true }],
+        verb: "Create", request: ({ name }) => ["POST", "/images", { name, from_vm: vm.name }],
+        done: (_: Task, { name }) => <>The template <a href={`/images/${name}`}>{String(name)}</a> is being created.</>,
+      }),
+  },
+  {
     label: "Add disk…", role: "admin", route: "POST /vms/{vm}/disks", vm: nameOf, part: "disks", fits: (vm) => vm.state !== "creating",
     run: (vm) => {
       const free = all("volume").filter((volume) => !ownerOf(volume)).map((volume) => volume.name);

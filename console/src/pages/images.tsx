@@ -5,9 +5,10 @@ import { Age, Facts, NotFound, State } from "../parts.js";
 import { all, one } from "../store.js";
 import { Table } from "../table.js";
 import type { Image } from "../types.js";
+import { settingFacts } from "../vm-settings.js";
 import { UsedBy } from "./vm-list.js";
 
-const kind = (image: Image) => (image.kind === "iso" ? "ISO" : "disk");
+const kind = (image: Image) => (image.template ? "template" : image.kind === "iso" ? "ISO" : "disk");
 const state = (image: Image) => (image.task ? <State of="creating" /> : <State of="ready" tone="ok" />);
 
 export const Images = () => (
@@ -40,6 +41,13 @@ export function ImagePage({ name }: { name: string }) {
         ["Kind", kind(image)], ["Size", bytes(image.size)], ["Volume", <a href={`/volumes/${image.volume}`}>{image.volume}</a>],
         ["Created", <Age at={image.created_ms} />], ["Source", image.source], ["Checksum", image.checksum ? <span title={image.checksum}>{image.checksum.slice(0, 17)}…</span> : "not verified"],
       ]} />
+      {image.template && (
+        <Facts of={[
+          ["Disks", image.template.disks.map((disk) => `${bytes(disk.size)} (${disk.bus})`).join(", ")],
+          ["Networks", image.template.interfaces.map((it) => `${it.network} (${it.model})`).join(", ")],
+          ...settingFacts(image.template),
+        ]} />
+      )}
       {(image.kind === "iso" || image.inserted_in.length > 0) && <UsedBy title="VMs that have it in a CD-ROM drive" names={image.inserted_in} />}
       {(image.kind === "disk" || image.vms.length > 0) && <UsedBy title="VMs created from it" names={image.vms} />}
     </>

@@ -17,6 +17,7 @@ mod ports;
 mod shared_faults;
 mod shutdown;
 mod start_order;
+mod templates;
 mod tpm;
 mod vm_agent;
 mod vm_devices;

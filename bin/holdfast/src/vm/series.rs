@@ -58,3 +58,21 @@ impl Member {
 pub(super) fn tag(pattern: &str) -> Result<String, String> {
     value::name(&Member::only("a").fill(pattern)).map(|_| pattern.into())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_count_up_within_their_network() {
+        for (first, number, expected) in [
+            ("192.0.2.11/24", 10, Some("192.0.2.20/24")),
+            ("192.0.2.250/24", 6, None),
+            ("192.0.2.250/23", 8, Some("192.0.3.1/23")),
+            ("2001:db8::9/64", 2, Some("2001:db8::a/64")),
+            ("192.0.2.1/32", 1, Some("192.0.2.1/32")),
+        ] {
+            assert_eq!(Member::numbered("web", number).address(first).ok().as_deref(), expected, "{first}");
+        }
+    }
+}

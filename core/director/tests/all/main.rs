@@ -21,6 +21,7 @@ mod rehearsals;
 mod rules;
 mod service;
 mod start_order;
+mod templates;
 mod update;
 mod vm_requests;
 mod vms;
