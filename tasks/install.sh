@@ -5,9 +5,9 @@
 readonly DENY_VERSION=0.20.2 NEXTEST_VERSION=0.9.143
 readonly BUILD_PACKAGES="gcc libc6-dev libcrypt-dev pkg-config ca-certificates curl git"
 readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fio"
-readonly VM_PACKAGES="qemu-system-x86 ovmf swtpm syslinux syslinux-common syslinux-efi mtools dosfstools genisoimage busybox-static cpio kmod"
+readonly VM_PACKAGES="qemu-system-x86 ovmf swtpm syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
-readonly TEST_PACKAGES="libiscsi-dev fuse3 systemd iproute2 nftables openssl ethtool procps libxml2-utils cron python3 faketime"
+readonly TEST_PACKAGES="genisoimage libiscsi-dev fuse3 systemd iproute2 nftables openssl ethtool procps libxml2-utils cron python3 faketime"
 readonly SCENARIO_PACKAGES="cryptsetup-bin fdisk systemd-container openvswitch-switch isolinux python3-aiosmtpd python3-venv prometheus restic rclone openssh-server ansible-core sudo"
 readonly INCIDENT_PACKAGES="qemu-utils libiscsi-dev fuse3 e2fsprogs iproute2 nftables ethtool openvswitch-switch procps cron"
 readonly LAB_PACKAGES="python3 qemu-utils iproute2 openssh-client dnsmasq-base e2fsprogs fdisk faketime"
