@@ -199,7 +199,6 @@ machines that were given up after three failed migrations.")]
     /// Attach, change or detach network interfaces, even while the virtual machine is running
     #[command(subcommand)]
     Interface(devices::Interface),
-    /// Show or replace the data that a guest applies at its first boot
     #[command(subcommand)]
     CloudInit(cloud_init::Command),
     #[command(subcommand)]

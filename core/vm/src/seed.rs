@@ -19,16 +19,7 @@ use serde_json::{Value, json};
 /// The script that gives a copy its own machine ID, which cloud-init leaves alone. The variable `id` precedes it.
 ///
 /// systemd-networkd derives its DHCP identity from the machine ID, so copies would otherwise get the same address.
-const RENEW_MACHINE_ID: &str = r#"done=/var/lib/cloud/holdfast-machine-id
-[ -f /etc/machine-id ] && [ "$(cat $done 2>/dev/null)" != "$id" ] || exit 0
-if [ "$(cat /etc/machine-id)" != "$id" ]; then
-    echo "$id" >/etc/machine-id || exit
-    [ ! -f /var/lib/dbus/machine-id ] || echo "$id" >/var/lib/dbus/machine-id
-    systemctl --no-block try-restart systemd-journald.service
-    systemctl --no-block try-restart systemd-networkd.service
-fi
-echo "$id" >$done
-"#;
+const RENEW_MACHINE_ID: &str = include_str!("seed/renew_machine_id.sh");
 
 /// The cloud-init configuration of a guest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

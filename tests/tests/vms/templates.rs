@@ -58,7 +58,7 @@ fn vms_from_a_template_share_its_hardware_and_nothing_of_its_identity() {
     }
 
     cluster.run(1, "image add gold --from-vm base");
-    assert_eq!(cluster.json(1, &["vm", "snapshot", "ls", "base"]), json!([]));
+    assert_eq!(cluster.json(1, &["vm", "snapshot", "ls", "base"])["items"], json!([]));
     assert_eq!(marks(&cluster, "image-gold-uefi"), [1, 0]);
     assert!(cluster.refused(1, &["volume", "rm", "image-gold-2", "--yes"]).contains("image gold"));
 

@@ -8,6 +8,7 @@ const ALL: &str = "create ls show set rm";
 
 /// The nouns that lack common verbs, with those verbs and the reason.
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
+    ("vm cloud-init", "create ls rm", "a VM has at most one, and `vm disk rm` removes its seed"),
     ("vm snapshot", "set", "a snapshot never changes"),
     ("volume snapshot", "set", "a snapshot never changes"),
     ("vm snapshot-schedule", "create ls", "a VM has at most one"),
@@ -38,12 +39,14 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
 ];
 
 /// The lists of `set` commands that have no `--add-` and `--remove-` options, with the reason.
-const PLAIN_LISTS: [(&str, &str); 5] = [
+const PLAIN_LISTS: [(&str, &str); 7] = [
     ("boot", "it is an order"),
     ("cdrom", "each position is a drive"),
     ("except", "--add-vms and --remove-vms edit it"),
     ("allow", "it adds"),
     ("deny", "it removes"),
+    ("ssh-key", "`vm cloud-init set` replaces all the data"),
+    ("name-servers", "`vm cloud-init set` replaces all the data"),
 ];
 
 /// Returns every noun with its path, in the order of `--help`.

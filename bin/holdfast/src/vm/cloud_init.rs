@@ -60,6 +60,7 @@ impl CloudInitOptions {
     }
 }
 
+/// Show or replace the data that a guest applies at its first boot
 #[derive(Subcommand)]
 pub enum Command {
     /// Show a virtual machine's cloud-init data, without the password and the user-data

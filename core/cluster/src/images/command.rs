@@ -21,7 +21,9 @@ pub enum ImageCommand {
 impl ImageCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
-            Self::Create(new) if new.template.is_some() => Handling::once(Format::V0_2),
+            Self::Create(new) if new.template.is_some() || !new.further_disks.is_empty() => {
+                Handling::once(Format::V0_2)
+            }
             Self::Create(..) | Self::Delete { .. } | Self::SetKind { .. } => Handling::once(Format::FIRST),
         }
     }

@@ -48,8 +48,9 @@ fn create(image: NewImage) -> Command {
 
 #[test]
 fn the_task_of_a_template_leaves_no_snapshot_and_after_a_failure_no_volume() {
-    for (error, images, volumes) in [(None, 1, 4), (Some("its host has failed".to_owned()), 0, 2)] {
+    for (error, images, added) in [(None, 1, 2), (Some("its host has failed".to_owned()), 0, 0)] {
         let (mut map, parts, image) = prepared();
+        let volumes = map.volumes.len() + added;
         let Ok(CommandResult::Task(task)) = apply(&mut map, create(image)) else { panic!("no task") };
         assert!(
             parts.iter().all(|id| map.snapshot(*id).is_some_and(|it| it.is_listed())),
