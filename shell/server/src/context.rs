@@ -304,8 +304,7 @@ impl Context {
                 map_after(&map, &commands).map_err(rejected)?;
             }
             // The check of a delegate's share holds only for the map that it has seen.
-            let command = match basis == Basis::SameMap || are_several || self.is_delegate()
-            {
+            let command = match basis == Basis::SameMap || are_several || self.is_delegate() {
                 true => Command::AtVersion { version: map.version, commands },
                 false => Command::Batch(commands),
             };

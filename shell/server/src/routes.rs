@@ -235,7 +235,12 @@ async fn serve(
             let work = supervise(&host, operation, progress, work, Reply::without_locations);
             let reply = match request.idempotency_key(operation)? {
                 Some(key) => {
-                    return execute_once(operation, &host, key, request.identity(), work, ticket).await;
+                    // The request must end even if its client leaves, or every retry would find it still running.
+                    let once =
+                        execute_once(operation.returns_secret, host, key, request.identity(), work, ticket);
+                    return tokio::spawn(once).await.map_err(|error| {
+                        ApiError::new(ErrorKind::Unknown, format!("the request was interrupted: {error}"))
+                    })?;
                 }
                 None if needs_turn => ticket.run(work, Duration::ZERO).await?,
                 None => work.await?,
@@ -463,8 +468,8 @@ impl Reply {
 /// `key` is the hash of the idempotency key, and `request` identifies the request's content. `work` does not run if
 /// a response is stored for the key.
 async fn execute_once(
-    operation: &Operation,
-    host: &Context,
+    returns_secret: bool,
+    host: Context,
     key: [u8; 32],
     request: Vec<u8>,
     work: Work<Reply>,
@@ -487,7 +492,7 @@ async fn execute_once(
     let stored_error =
         |error: &ApiError| Some((error.kind.status(), serde_json::to_vec(error).unwrap_or_default()));
     let stored = match &reply {
-        Ok(_) if operation.returns_secret => stored_error(&idempotency::secret_not_stored()),
+        Ok(_) if returns_secret => stored_error(&idempotency::secret_not_stored()),
         Ok(reply) => Some((reply.status().as_u16(), reply.json.clone().into())),
         Err(error) if idempotency::is_retryable(error.kind) => None,
         Err(error) => stored_error(error),

@@ -281,7 +281,7 @@ impl Context {
                 AlarmChange::SetTarget(NotificationTarget { name: name.clone(), kind, min_severity });
             Ok(vec![holdfast_cluster::SingleCommand::Alarm(change.into())])
         };
-        self.propose_planned(|_| None, Basis::SameMap, plan).await?;
+        self.propose_planned(Basis::SameMap, plan).await?;
         self.audit(AlarmEvent::TargetSet { name: name.clone() });
         let map = self.newest_map().await;
         Ok(api_target(&map, &find_target(&map, &name)?))

@@ -111,12 +111,8 @@ impl Context {
         let losses = if self.caller().dry_run {
             self.change_backups(command(&map)?).await?
         } else {
-            self.propose_planned(
-                |_| None,
-                Basis::SameMap,
-                |map| Ok(vec![SingleCommand::Backup(command(map)?)]),
-            )
-            .await?;
+            self.propose_planned(Basis::SameMap, |map| Ok(vec![SingleCommand::Backup(command(map)?)]))
+                .await?;
             Vec::new()
         };
         self.audit(BackupAction::TargetChanged { name: name.clone(), location: new.location.clone() });
