@@ -135,6 +135,11 @@ fn every_operation_keeps_the_rules_for_identities_revisions_and_absent_objects()
         assert!(single.about["responses"]["200"]["headers"]["ETag"].is_object(), "{name} has no ETag");
     }
 
+    // The audit trail has names. This comes first, because a flood of failed requests is only counted.
+    let pool = format!("DELETE /v1/pools/id:{}", get(&cluster, "/v1/pools/default")["id"]);
+    expect(&cluster, 412, &pool, "if-match: \"stale\"\r\n", &json!({}));
+    cluster.wait_event("request-failed", "DELETE /v1/pools/default", "");
+
     for (name, body) in &samples {
         let old = create(&cluster, name, body);
         let now = if ["vms", "volumes"].contains(name) { "?now=true" } else { "" };
@@ -244,14 +249,13 @@ fn refuse_unknown_parameters_and_methods(cluster: &Cluster, all: &[Operation]) {
     }
 }
 
-/// An ID survives a rename and the recycle bin. The audit trail and retries work with it.
+/// An ID survives a rename and the recycle bin. Retries work with it.
 fn follow_an_id(cluster: &Cluster) {
     let empty = json!({});
     let before = get(cluster, "/v1/vms/sample");
     let path = format!("/v1/vms/id:{}", before["id"]);
     expect(cluster, 200, &format!("PATCH {path}"), &if_match(&before), &json!({"name": "renamed"}));
     expect(cluster, 412, &format!("DELETE {path}"), &if_match(&before), &empty);
-    cluster.wait_event("request-failed", "DELETE /v1/vms/renamed", "");
 
     expect(cluster, 200, &format!("DELETE {path}"), "", &empty);
     expect(cluster, 404, &format!("GET {path}"), "", &empty);
