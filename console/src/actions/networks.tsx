@@ -16,7 +16,7 @@ export const networkActions: Action<Network>[] = [
           { name: "vlan", label: "VLAN", kind: "number", value: network.vlan ?? undefined }, { name: "trunk", label: "Trunk", value: network.trunk ?? undefined, hint: "instead of one VLAN, like 10,20-29" },
           { name: "force", label: "Move running VMs at once; a wrong setting cuts them off", kind: "check" },
         ],
-        verb: "Save", request: (values) => ["PATCH", `/networks/${pathSegment(network.name)}`, { ...values, vlan: values.vlan ?? 0 }],
+        verb: "Save", request: (values) => ["PATCH", objectPath("networks", network), { ...values, vlan: values.vlan ?? 0 }, network],
       }),
   },
   {

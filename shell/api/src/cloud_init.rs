@@ -56,5 +56,4 @@ pub const SET_CLOUD_INIT: Endpoint<String, Empty, CloudInit, VmCloudInit> = Endp
     Role::Admin,
     "Replace a virtual machine's cloud-init data; the guest applies it at its next boot, and makes new SSH host keys",
 )
-.if_match()
 .harmless();

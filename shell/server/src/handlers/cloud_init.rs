@@ -6,11 +6,10 @@ use crate::routes::Routes;
 use holdfast_api::cloud_init::{CLOUD_INIT, SET_CLOUD_INIT, USER_DATA, UserData, UserDataKind, VmCloudInit};
 use holdfast_api::vms::CloudInit;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, CommandError, SingleResult, USER_NETWORK, Vm};
+use holdfast_cluster::{CommandError, SingleResult, USER_NETWORK, Vm};
 use holdfast_control::images::seeds;
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::unix_seconds;
-use holdfast_control::vms::view;
 use holdfast_director::new_vm::FirstBoot;
 use holdfast_director::vm_requests::{SeedChange, change_seed};
 use holdfast_events::VmEvent;
@@ -54,8 +53,7 @@ impl Context {
         let old = self.seed_of(vm).await?;
         let SeedChange { command, image } =
             change_seed(&map, vm, old.as_ref(), wanted, unix_seconds()).map_err(|why| explain(&map, why))?;
-        let revision = |map: &ClusterMap| map.vms.get(&vm.id).map(|vm| view::revision(vm));
-        let SingleResult::Volume(volume) = self.propose_if_match(revision, command).await? else {
+        let SingleResult::Volume(volume) = self.propose_atomically(vec![command]).await? else {
             return Err(unexpected_result());
         };
 
