@@ -1,6 +1,6 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 // The type of an action, and the buttons and menus that offer actions. The actions themselves are in `actions/`.
-import { callApi } from "./api.js";
+import { callApi, identity } from "./api.js";
 import { showError, note, openDialog, warn } from "./dialog.js";
 import { count } from "./format.js";
 import { Icon } from "./icons.js";
@@ -75,11 +75,13 @@ export const obstacles = ({ name, state, reason, starts_on, warnings = [] }, act
 /** Buttons that apply an action to those of the selected VMs that it fits. The server gets them all in one request. */
 export const SelectedVms = ({ them }) => (_jsxs(_Fragment, { children: [_jsxs("small", { children: [them.length, " selected"] }), actionsOn("vm").filter(({ bulk }) => bulk).map((action) => {
             const { label, bulk, isDangerous } = action;
-            const [verb, names] = [label.replace("…", ""), them.filter((vm) => applies(action, vm)).map((vm) => vm.name)];
+            const verb = label.replace("…", "");
+            const fitting = them.filter((vm) => applies(action, vm));
+            const names = fitting.map((vm) => vm.name);
             const vms = count(names.length, "VM");
             const run = () => openDialog({
                 title: `${verb} ${vms}?`, about: listed(names), verb,
-                request: () => ["POST", "/vm-actions", { action: bulk, names }],
+                request: () => ["POST", "/vm-actions", { action: bulk, names: fitting.map(identity) }],
                 done: ({ items, warnings = [] }) => {
                     const found = [...warnings, ...items.flatMap((vm) => obstacles(vm, bulk))];
                     return found.length ? warn(found) : `The cluster will ${verb.toLowerCase()} ${vms}`;

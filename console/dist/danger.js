@@ -5,7 +5,7 @@ export function riskOf([method, url, body], losses = [], name) {
     const parts = `${method} ${path}`.split("/");
     const fits = (route) => route.length === parts.length && route.every((part, at) => part[0] === "{" || part === parts[at]);
     const [route = "", dangers = []] = Object.entries(DANGERS).find(([route]) => fits(route.split("/"))) ?? [];
-    const names = new Map(route.split("/").flatMap((part, at) => (part[0] === "{" ? [[part, decodeURIComponent(parts[at])]] : [])));
+    const names = new Map(route.split("/").flatMap((part, at) => (part[0] === "{" ? [[part, decodeURIComponent(parts[at].split("|").at(-1))]] : [])));
     const fields = { ...Object.fromEntries(new URLSearchParams(query)), ...body };
     const found = dangers.filter(({ when, field, value }) => (when === "losses" ? losses.length : when === "always" || String(fields[field]) === value));
     return {

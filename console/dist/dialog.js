@@ -15,7 +15,7 @@ function read(form, fields) {
     const values = {};
     for (const { name, kind = "text", label } of fields) {
         const typed = String(data.get(name) ?? "");
-        const text = kind === "password" ? typed : typed.trim();
+        const text = kind === "password" || (kind === "document" && typed.trim()) ? typed : typed.trim();
         if (kind === "check")
             values[name] = data.has(name);
         else if (kind === "several")
@@ -154,7 +154,7 @@ function Input({ field, wrong }) {
         return (_jsxs("fieldset", { class: "field", children: [_jsx("legend", { children: label }), choices.map(([option, text]) => (_jsxs("label", { class: "check", children: [_jsx("input", { type: kind === "one" ? "radio" : "checkbox", name: name, value: option, defaultChecked: [value].flat().includes(option) }), text] }, option))), hint && _jsx("small", { children: hint }), wrong] }));
     }
     const isShort = ["number", "size", "choice"].includes(kind);
-    return (_jsxs("div", { class: isShort ? "field short" : "field", children: [_jsx("label", { for: id, children: label }), kind === "choice" ? (_jsx("select", { ...common, children: choices.map(([option, text]) => (_jsx("option", { value: option, selected: option === value, children: text }, option))) })) : kind === "lines" ? (_jsx("textarea", { ...common, rows: 3, spellcheck: false, children: value })) : kind === "file" ? (_jsx("input", { ...common, type: "file" })) : kind === "secret" || kind === "password" ? (_jsx("input", { ...common, type: "password" })) : (_jsx("input", { ...common, list: list, inputMode: kind === "number" ? "numeric" : undefined, defaultValue: value, spellcheck: false })), list && _jsx("datalist", { id: list, children: choices.map(([option]) => _jsx("option", { value: option }, option)) }), hint && _jsx("small", { children: hint }), wrong] }));
+    return (_jsxs("div", { class: isShort ? "field short" : "field", children: [_jsx("label", { for: id, children: label }), kind === "choice" ? (_jsx("select", { ...common, children: choices.map(([option, text]) => (_jsx("option", { value: option, selected: option === value, children: text }, option))) })) : kind === "lines" || kind === "document" ? (_jsx("textarea", { ...common, rows: 3, spellcheck: false, children: value })) : kind === "file" ? (_jsx("input", { ...common, type: "file" })) : kind === "secret" || kind === "password" ? (_jsx("input", { ...common, type: "password" })) : (_jsx("input", { ...common, list: list, inputMode: kind === "number" ? "numeric" : undefined, defaultValue: value, spellcheck: false })), list && _jsx("datalist", { id: list, children: choices.map(([option]) => _jsx("option", { value: option }, option)) }), hint && _jsx("small", { children: hint }), wrong] }));
 }
 const notes = signal([]);
 let lastNote = 0;

@@ -1,14 +1,14 @@
-import { Refused, allPages, pathSegment } from "./api.js";
+import { Refused, allPages, objectPath } from "./api.js";
 import { openDialog, showError } from "./dialog.js";
 import { span, splitNames } from "./format.js";
 import { rehearsalFields } from "./rehearsals.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
-const policyPath = (name) => `/backup-policies/${pathSegment(name)}`;
+const policyPath = (policy) => objectPath("backup-policies", policy);
 const savedText = ({ policy }) => `Backup policy ${policy?.name} is saved`;
-const removePolicy = (name) => openDialog({
-    title: `Remove backup policy ${name}?`, about: "Its backups stay until you delete them.", verb: "Remove",
-    request: () => ["DELETE", policyPath(name)],
-    done: () => `Backup policy ${name} is removed`,
+const removePolicy = (policy) => openDialog({
+    title: `Remove backup policy ${policy.name}?`, about: "Its backups stay until you delete them.", verb: "Remove",
+    request: () => ["DELETE", policyPath(policy)],
+    done: () => `Backup policy ${policy.name} is removed`,
 });
 export const verifiedText = ({ verified_age_seconds: age }) => (typeof age === "number" ? `${span(age * 1000)} old` : "none");
 export const planText = ({ policies, excepted }) => policies.join(", ") || (excepted ? "excepted" : "none");
@@ -36,11 +36,12 @@ async function edit(old, covered = old ?? { all: true }) {
         ],
         verb: "Save",
         request: ({ name = old?.name, target, all, except, vms, tags, volumes, exclude_disks, rehearse, wait_seconds, ...schedule }) => [
-            old ? "PUT" : "POST", old ? policyPath(old.name) : "/backup-policies",
+            old ? "PUT" : "POST", old ? policyPath(old) : "/backup-policies",
             {
                 name, target, all, except: splitNames(except), vms: splitNames(vms), tags: splitNames(tags), volumes: splitNames(volumes), exclude_disks: splitNames(exclude_disks), schedule: readSchedule(schedule),
                 rehearse: rehearse ? { every_seconds: Number(rehearse), wait_seconds } : null,
             },
+            old,
         ],
         done: savedText,
     });
@@ -52,5 +53,5 @@ export const addPolicyFor = (covered) => void edit(undefined, covered).catch(sho
 export const changePolicy = (policy) => ({ label: `Change policy ${policy.name}…`, role: "admin", run: () => void edit(policy).catch(showError) });
 export const policyActions = [
     { label: "Change…", role: "admin", run: (policy) => void edit(policy).catch(showError) },
-    { label: "Remove…", role: "admin", isDangerous: true, run: ({ name }) => removePolicy(name) },
+    { label: "Remove…", role: "admin", isDangerous: true, run: removePolicy },
 ];

@@ -1,5 +1,5 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-import { Refused, allPages, callApi, pathSegment } from "./api.js";
+import { Refused, allPages, callApi, identity, objectPath, objectSegment } from "./api.js";
 import { openDialog, showError, warn } from "./dialog.js";
 import { count, time } from "./format.js";
 import { go } from "./place.js";
@@ -9,12 +9,12 @@ import { DEFAULTS } from "./rules.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import { may, one } from "./store.js";
 export const noun = (type) => (type === "vm" ? "VM" : "volume");
-/** Returns the object's path, both in the console and in the API. */
-export const pathOf = ({ type, name }) => `/${type}s/${pathSegment(name)}`;
-export const targetPath = (name) => `/backup-targets/${pathSegment(name)}`;
+export const pathOf = (of) => objectPath(`${of.type}s`, of);
+export const pageOf = ({ type, name }) => `/${type}s/${name}`;
+export const targetPath = (target) => objectPath("backup-targets", target);
 export const backupStatusesOf = (all, of) => all.filter(({ type, name }) => type === of.type && name === of.name);
-/** Returns the name with its type, because a VM and a volume may have the same name. */
-const fullName = ({ type, name }) => `${type}:${name}`;
+/** Returns the identity with its type, because a VM and a volume may have the same name or ID. */
+const fullName = (of) => `${of.type}:${identity(of)}`;
 const takeSnapshot = (of) => openDialog({
     title: `Take a snapshot of ${of.name}`,
     about: of.type === "vm" ? "The snapshot holds all disks at one instant, but not the memory." : undefined,
@@ -42,7 +42,7 @@ const clone = (of, snapshot, missing = []) => openDialog({
     verb: "Clone",
     act: async ({ name, copies, partial }) => {
         await callApi("POST", `${pathOf(of)}/clone`, { name, snapshot, partial, copies: copies ? Number(copies) : undefined });
-        go(pathOf({ type: of.type, name: String(name) }));
+        go(pageOf({ type: of.type, name: String(name) }));
     },
 });
 function rollBack(of, snapshot) {
@@ -54,16 +54,16 @@ function rollBack(of, snapshot) {
         title: `Roll ${of.name} back to ${snapshot.name}?`,
         about: `The ${noun(of.type)} returns to its data from ${time(snapshot.created_ms)}. The current data is kept as a new snapshot.${snapshot.doubtful ? " This snapshot may be inconsistent after a salvage or recovery." : ""}`,
         fields: [field, ...leaveOut([...snapshot.detached, ...snapshot.missing])], verb: "Roll back",
-        request: (values) => ["POST", `${pathOf(of)}/snapshots/${pathSegment(snapshot.name)}/rollback`, values],
+        request: (values) => ["POST", `${pathOf(of)}/snapshots/${objectSegment(snapshot)}/rollback`, values],
         done: ({ warnings }) => (warnings ? warn(warnings) : `Rolling ${of.name} back to ${snapshot.name}`),
     });
 }
-const deleteSnapshot = (of, { name, clones, kind }) => openDialog({
-    title: `Delete snapshot ${name} of ${of.name}?`,
-    about: `${clones.length ? " Its clones stay, and keep its space in use." : ""}${kind === "backup" ? " The next backup then reads all data again." : ""}`,
+const deleteSnapshot = (of, snapshot) => openDialog({
+    title: `Delete snapshot ${snapshot.name} of ${of.name}?`,
+    about: `${snapshot.clones.length ? " Its clones stay, and keep its space in use." : ""}${snapshot.kind === "backup" ? " The next backup then reads all data again." : ""}`,
     verb: "Delete",
-    request: () => ["DELETE", `${pathOf(of)}/snapshots/${pathSegment(name)}`],
-    done: (deleted) => freedNote(`Snapshot ${name} is deleted`, deleted),
+    request: () => ["DELETE", `${pathOf(of)}/snapshots/${objectSegment(snapshot)}`],
+    done: (deleted) => freedNote(`Snapshot ${snapshot.name} is deleted`, deleted),
 });
 export const snapshotActions = (of) => [
     { label: "Clone…", role: "admin", run: (snapshot) => clone(of, snapshot.name, snapshot.missing) },
@@ -90,7 +90,7 @@ async function backUp(of) {
     openDialog({
         title: `Back up ${of.name}`, about: "Only the changes since the last backup are read. This backup stays until you delete it.",
         fields: [target], verb: "Back up",
-        act: async ({ target }) => void (await callApi("POST", `${targetPath(String(target))}/backups`, { name: fullName(of) })),
+        act: async ({ target }) => void (await callApi("POST", `${targetPath(targets.find(({ name }) => name === target))}/backups`, { name: fullName(of) })),
     });
 }
 export const unscheduleSnapshots = {
@@ -113,11 +113,11 @@ const setCopies = (of, current) => openDialog({
 });
 /** Returns the actions that protect the data of a volume or a VM. */
 export const protections = (type, fits) => [
-    { label: "Take snapshot…", role: "operator", route: "POST /vms/{vm}/snapshots", vm: ({ name }) => nameOfVm({ type, name }), part: "snapshots", fits, run: ({ name }) => takeSnapshot({ type, name }) },
-    { label: "Schedule snapshots…", role: "admin", part: "snapshots", fits, run: ({ name }) => void scheduleSnapshots({ type, name }).catch(showError) },
-    { label: "Clone…", role: "admin", fits, run: ({ name }) => clone({ type, name }) },
-    { label: "Change copies…", role: "admin", fits, run: ({ name }) => setCopies({ type, name }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
-    { label: "Back up now…", role: "operator", route: "POST /backup-targets/{target}/backups", vm: ({ name }) => nameOfVm({ type, name }), part: "backups", fits, run: ({ name }) => void backUp({ type, name }).catch(showError) },
+    { label: "Take snapshot…", role: "operator", route: "POST /vms/{vm}/snapshots", vm: ({ name }) => nameOfVm({ type, name }), part: "snapshots", fits, run: ({ name, id }) => takeSnapshot({ type, name, id }) },
+    { label: "Schedule snapshots…", role: "admin", part: "snapshots", fits, run: ({ name, id }) => void scheduleSnapshots({ type, name, id }).catch(showError) },
+    { label: "Clone…", role: "admin", fits, run: ({ name, id }) => clone({ type, name, id }) },
+    { label: "Change copies…", role: "admin", fits, run: ({ name, id }) => setCopies({ type, name, id }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
+    { label: "Back up now…", role: "operator", route: "POST /backup-targets/{target}/backups", vm: ({ name }) => nameOfVm({ type, name }), part: "backups", fits, run: ({ name, id }) => void backUp({ type, name, id }).catch(showError) },
     { label: "Add backup policy…", role: "admin", part: "backups", fits, run: ({ name }) => addPolicyFor(type === "vm" ? { vms: [name] } : { volumes: [name] }) },
 ];
 const failedHosts = (failed) => Object.entries(failed).map(([host, reason]) => `Host ${host} could not open the target: ${reason}. `).join("");
@@ -142,22 +142,22 @@ export const changeTarget = {
             { name: "password", label: "Password of the repository", kind: "secret", isRare: true }, ...targetOptions(target),
         ],
         verb: "Save",
-        request: ({ location, password, append_only, bytes_per_second = 0, check_bytes = 0, ...credentials }) => ["PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, check_bytes, credentials }],
+        request: ({ location, password, append_only, bytes_per_second = 0, check_bytes = 0, ...credentials }) => ["PATCH", targetPath(target), { location, password, append_only, bytes_per_second, check_bytes, credentials }, target],
         done: (changed) => unlessHostsFailed(`Backup target ${target.name} is saved`, changed.failed_hosts),
     }),
 };
 /** Shows the password of a target, and asks to confirm that it is stored. `warning` follows it. */
-const showPassword = (name, password, warning = "") => openDialog({
-    title: `Store the password of backup target ${name}`,
-    about: (_jsxs(_Fragment, { children: [_jsx("b", { children: "Keep the password outside this cluster." }), " Nothing can be restored without it. An alarm stays until you confirm this.", _jsx("code", { class: "secret", children: password }), _jsx("a", { href: `data:text/plain,${encodeURIComponent(`${password}\n`)}`, download: `holdfast-${name}-password.txt`, children: "Download it as a file" }), ". ", warning] })),
+const showPassword = (target, password, warning = "") => openDialog({
+    title: `Store the password of backup target ${target.name}`,
+    about: (_jsxs(_Fragment, { children: [_jsx("b", { children: "Keep the password outside this cluster." }), " Nothing can be restored without it. An alarm stays until you confirm this.", _jsx("code", { class: "secret", children: password }), _jsx("a", { href: `data:text/plain,${encodeURIComponent(`${password}\n`)}`, download: `holdfast-${target.name}-password.txt`, children: "Download it as a file" }), ". ", warning] })),
     fields: [{ name: "stored", label: "The password is stored outside this cluster", kind: "check", required: true }],
     verb: "Confirm", dismiss: "Later",
-    request: () => ["POST", `${targetPath(name)}/confirm-password`],
-    done: () => `The password of backup target ${name} counts as stored`,
+    request: () => ["POST", `${targetPath(target)}/confirm-password`],
+    done: () => `The password of backup target ${target.name} counts as stored`,
 });
 export const storePassword = {
     label: "Store password…", role: "admin", fits: ({ password_unconfirmed }) => Boolean(password_unconfirmed),
-    run: ({ name }) => void callApi("POST", `${targetPath(name)}/show-password`).then(({ password }) => showPassword(name, password), showError),
+    run: (target) => void callApi("POST", `${targetPath(target)}/show-password`).then(({ password }) => showPassword(target, password), showError),
 };
 /** Builds the action that adds a backup target. The names of `credentials` are the keys that the API expects. */
 const addTarget = (label, about, hint, credentials = []) => ({
@@ -176,7 +176,7 @@ const addTarget = (label, about, hint, credentials = []) => ({
             const added = await callApi("POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, credentials });
             if (!added.password_unconfirmed)
                 return unlessHostsFailed(`Backup target ${added.name} is added. Its repository was found, with ${count(added.backups, "backup")}`, added.failed_hosts);
-            showPassword(added.name, added.password ?? String(password), failedHosts(added.failed_hosts));
+            showPassword(added, added.password ?? String(password), failedHosts(added.failed_hosts));
         },
     }),
 });

@@ -1,14 +1,15 @@
 import { jsxs as _jsxs, jsx as _jsx, Fragment as _Fragment } from "preact/jsx-runtime";
 import { useAnswer } from "./answer.js";
-import { callApi, pathSegment } from "./api.js";
+import { callApi, objectPath } from "./api.js";
 import { openDialog } from "./dialog.js";
 import { span, time } from "./format.js";
 import { State, Text } from "./parts.js";
 import { nameOfVm } from "./rights.js";
 import { DEFAULTS } from "./rules.js";
 import { interval } from "./schedule.js";
+import { one } from "./store.js";
 const INTERVALS = [1, 7, 30].map((days) => days * 86400);
-const path = ({ name, target }) => `/backups/${pathSegment(name)}/rehearsals/${pathSegment(target)}`;
+const pathOf = ({ name, target }) => `${objectPath("backups", one("vm", name) ?? { name })}/rehearsals/${encodeURIComponent(target)}`;
 export const rehearsalText = (plan) => (plan ? interval(plan.every_seconds) : "never");
 export function rehearsalFields(plan) {
     const intervals = [...new Set([...INTERVALS, ...(plan ? [plan.every_seconds] : [])])].sort((a, b) => a - b);
@@ -26,8 +27,8 @@ export function LastBoot({ of: { rehearsals } }) {
     const { planned, last, passed, postponed } = rehearsals ?? {};
     return (_jsxs("div", { children: [last ? _jsx(Verdict, { of: last }) : _jsx("span", { class: "dim", children: planned ? "none yet" : "not rehearsed" }), last?.error && _jsxs(_Fragment, { children: [_jsx("p", { children: _jsx(Text, { of: last.error }) }), passed && _jsx(Verdict, { of: passed })] }), postponed && _jsxs("p", { class: "dim", children: ["The last attempt did not finish: ", _jsx(Text, { of: postponed })] })] }));
 }
-function Screen({ of, last }) {
-    const { is, wrong } = useAnswer(`${path(of)}/screen`);
+function Screen({ path, last }) {
+    const { is, wrong } = useAnswer(`${path}/screen`);
     const ran = span(last.boot_seconds * 1000);
     return (_jsxs(_Fragment, { children: ["The backup from ", time(last.backup_ms), " was restored in ", span(last.restore_seconds * 1000), ".", " ", last.error ? `The boot failed: ${last.error}.` : last.confirmed ? `Its guest agent answered after ${ran}.` : `It began to load a system and ran for ${ran}, but no guest agent confirms the boot.`, " ", is ? _jsx("img", { class: "picture", src: `data:image/png;base64,${is.base64}`, alt: "The guest's screen at the end of the rehearsal" }) : _jsx(Text, { of: wrong?.message ?? "Loading…" })] }));
 }
@@ -35,10 +36,13 @@ const startedText = ({ name }) => `Rehearsing the backup of ${name}`;
 export const rehearsalActions = [
     {
         label: "Show screen", role: "operator", route: "GET /backups/{name}/rehearsals/{target}/screen", vm: nameOfVm, fits: ({ rehearsals }) => !!rehearsals?.last?.has_screen,
-        run: (status) => openDialog({
-            title: `Last rehearsal of ${status.name}`, about: _jsx(Screen, { of: status, last: status.rehearsals.last }), dismiss: "Close", verb: "Rehearse again",
-            act: () => callApi("POST", path(status), {}).then(() => startedText(status)),
-        }),
+        run: (status) => {
+            const path = pathOf(status);
+            openDialog({
+                title: `Last rehearsal of ${status.name}`, about: _jsx(Screen, { path: path, last: status.rehearsals.last }), dismiss: "Close", verb: "Rehearse again",
+                act: () => callApi("POST", path, {}).then(() => startedText(status)),
+            });
+        },
     },
-    { label: "Rehearse", role: "operator", route: "POST /backups/{name}/rehearsals/{target}", vm: nameOfVm, fits: ({ type, last_ms }) => type === "vm" && !!last_ms, order: (status) => ["POST", path(status), startedText(status), {}] },
+    { label: "Rehearse", role: "operator", route: "POST /backups/{name}/rehearsals/{target}", vm: nameOfVm, fits: ({ type, last_ms }) => type === "vm" && !!last_ms, order: (status) => ["POST", pathOf(status), startedText(status), {}] },
 ];

@@ -36,6 +36,7 @@ export const DANGERS = {
     "PUT /login-policy": [{ "field": "require_totp", "harm": "disruptive", "value": "true", "warning": "Users without a second factor can do nothing else until they have enrolled one.", "when": "field" }],
     "DELETE /login-providers/{provider}": [{ "harm": "disruptive", "warning": "Everybody who logged in at {provider} is logged out, and its groups lose their roles.", "when": "always" }],
     "DELETE /networks/{network}": [{ "harm": "disruptive", "warning": "Network {network} is deleted, with the bridges that Holdfast created for it.", "when": "always" }],
+    "PATCH /networks/{network}": [{ "field": "force", "harm": "disruptive", "value": "true", "warning": "The running guests of network {network} move at once. They are cut off if the new setting is wrong.", "when": "field" }],
     "DELETE /pools/{pool}": [{ "harm": "disruptive", "warning": "Pool {pool} is deleted with its settings.", "when": "always" }],
     "DELETE /rules/{rule}": [{ "harm": "disruptive", "warning": "Rule {rule} is deleted, and no longer limits where its VMs run.", "when": "always" }],
     "POST /salvage": [{ "harm": "irreversible", "warning": "Salvaging volumes may lose acknowledged writes.", "when": "always" }, { "harm": "irreversible", "warning": "", "when": "losses" }],

@@ -36,8 +36,8 @@ function Plan({ of: plan }) {
 export const siteActions = [
     {
         label: "Restore the whole site…", role: "admin",
-        run: ({ name }) => openDialog({
-            title: `Restore a site from ${name}`, about: "Networks, pools, VMs and volumes return by priority. Anything that is here already stays as it is.",
+        run: (target) => openDialog({
+            title: `Restore a site from ${target.name}`, about: "Networks, pools, VMs and volumes return by priority. Anything that is here already stays as it is.",
             fields: [
                 { name: "start", label: "Start the VMs that ran; the old site is off", kind: "check" },
                 ...[
@@ -47,20 +47,20 @@ export const siteActions = [
                 ].map((field) => ({ ...field, isRare: true })),
             ],
             verb: "Restore",
-            plan: async (values) => _jsx(Plan, { of: await callApi("POST", `${targetPath(name)}/plan-restore`, request(values)) }),
+            plan: async (values) => _jsx(Plan, { of: await callApi("POST", `${targetPath(target)}/plan-restore`, request(values)) }),
             act: async (values) => {
-                await callApi("POST", `${targetPath(name)}/restore`, request(values));
+                await callApi("POST", `${targetPath(target)}/restore`, request(values));
                 return "Restoring the site. Adopt its backups afterwards, so that its policies apply again.";
             },
         }),
     },
     {
         label: "Adopt the old site's backups…", role: "admin", isDangerous: true,
-        run: ({ name }) => openDialog({
-            title: `Adopt the backups in ${name}?`, about: "This cluster gets the old site's policies. Backups start at once, and the old ones expire.",
+        run: (target) => openDialog({
+            title: `Adopt the backups in ${target.name}?`, about: "This cluster gets the old site's policies. Backups start at once, and the old ones expire.",
             fields: [clusterField, { name: "force", label: "Even if VMs here came from older backups, or a policy's name is taken", kind: "check", isRare: true }],
             verb: "Adopt",
-            request: (values) => ["POST", `${targetPath(name)}/adopt`, values],
+            request: (values) => ["POST", `${targetPath(target)}/adopt`, values],
             done: ({ cluster }) => `The backups of cluster ${cluster} are adopted`,
         }),
     },

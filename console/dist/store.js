@@ -1,6 +1,6 @@
 // The cluster's state, kept current by the watch stream. Pages read it here instead of calling the API.
 import { batch, computed, signal } from "@preact/signals";
-import { Refused, callApi } from "./api.js";
+import { Refused, callApi, saved } from "./api.js";
 import { now } from "./format.js";
 const names = ["cluster", "host", "disk", "pool", "volume", "vm", "image", "network", "task", "alarm"];
 const tables = Object.fromEntries(names.map((type) => [type, signal(new Map())]));
@@ -43,6 +43,20 @@ function applyChanges(said, isFirst) {
     }
     batch(() => fresh.forEach((table, type) => (known[type].value = table)));
 }
+// The stream may be a second late, and a form that opens meanwhile would conflict with the user's own change. So the answer
+// is shown at once, but only while the stream has yet to bring that change. It can then replace nothing newer.
+saved.subscribe((last) => {
+    if (!last)
+        return;
+    const { shown, answer } = last;
+    if (answer.id !== shown.id || answer.name !== shown.name || answer.revision === shown.revision)
+        return;
+    for (const type of names) {
+        const held = tables[type].peek().get(shown.name);
+        if (held?.revision && held.revision === shown.revision)
+            applyChanges([{ set: { type, id: shown.name, object: answer } }], false);
+    }
+});
 /** Timeout of the watch stream. The host sends a keepalive at least every 15 s. */
 const STREAM_TIMEOUT_MS = 20_000;
 const RECONNECT_MS = 2000;

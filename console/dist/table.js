@@ -10,7 +10,7 @@ function compare(a, b) {
     return collator.compare(String(a), String(b));
 }
 export function Table(props) {
-    const { rows, id, title, sort = "" } = props;
+    const { rows, id, identity = id, title, sort = "" } = props;
     const columns = props.columns.filter((column) => !column.rare || rows.some((it) => column.by(it)));
     const by = (title && param("sort")) || sort;
     const [words, picked] = title ? [param("q").toLowerCase().split(/\s+/).filter(Boolean), param("is")] : [[], ""];
@@ -29,13 +29,13 @@ export function Table(props) {
     if (sorter)
         shown.sort((a, b) => order * compare(sorter.by(a), sorter.by(b)) || compare(id(a), id(b)));
     const [ticked, setTicked] = useState(new Set());
-    const chosen = shown.filter((it) => ticked.has(id(it)));
+    const chosen = shown.filter((it) => ticked.has(identity(it)));
     const toggle = (it) => setTicked((old) => {
         const next = new Set(old);
-        return next.delete(id(it)) ? next : next.add(id(it));
+        return next.delete(identity(it)) ? next : next.add(identity(it));
     });
-    const checkbox = (it) => _jsx("input", { type: "checkbox", "aria-label": `Select ${id(it)}`, checked: ticked.has(id(it)), onChange: () => toggle(it) });
-    return (_jsxs(_Fragment, { children: [title && (_jsxs("header", { class: "page", children: [_jsx("h1", { children: title }), _jsxs("label", { class: "search", children: [_jsx(Icon, { of: "search" }), _jsx("input", { type: "search", placeholder: "Search  /", "aria-label": `Search ${title.toLowerCase()}`, value: param("q"), onInput: (event) => setParam("q", event.currentTarget.value) })] }), facet && _jsx(Picker, { rows: found, facet: facet, picked: picked }), _jsxs("span", { class: "tools", children: [props.many?.(shown), props.tools] })] })), shown.length ? (_jsxs("table", { class: props.texts ? "texts" : "", "aria-rowcount": shown.length + 1, children: [_jsx("thead", { children: _jsxs("tr", { children: [props.selected && (_jsx("th", { class: "tick", children: _jsx("input", { type: "checkbox", "aria-label": "Select all listed rows", checked: chosen.length === shown.length, indeterminate: chosen.length > 0 && chosen.length < shown.length, onChange: () => setTicked(new Set(chosen.length ? [] : shown.map(id))) }) })), columns.map((column) => (_jsx(Head, { column: column, by: by, canSort: !!title }, column.title))), props.act && _jsx("th", { class: "act", children: _jsx("span", { class: "hidden", children: "Actions" }) })] }) }), _jsx(Rows, { ...props, rows: shown, columns: columns, checkbox: props.selected && checkbox })] })) : (_jsx("p", { class: "empty", children: rows.length ? "Nothing matches." : props.empty })), chosen.length > 0 && _jsx("div", { class: "selection", role: "group", "aria-label": "Selected rows", children: props.selected?.(chosen) })] }));
+    const checkbox = (it) => _jsx("input", { type: "checkbox", "aria-label": `Select ${id(it)}`, checked: ticked.has(identity(it)), onChange: () => toggle(it) });
+    return (_jsxs(_Fragment, { children: [title && (_jsxs("header", { class: "page", children: [_jsx("h1", { children: title }), _jsxs("label", { class: "search", children: [_jsx(Icon, { of: "search" }), _jsx("input", { type: "search", placeholder: "Search  /", "aria-label": `Search ${title.toLowerCase()}`, value: param("q"), onInput: (event) => setParam("q", event.currentTarget.value) })] }), facet && _jsx(Picker, { rows: found, facet: facet, picked: picked }), _jsxs("span", { class: "tools", children: [props.many?.(shown), props.tools] })] })), shown.length ? (_jsxs("table", { class: props.texts ? "texts" : "", "aria-rowcount": shown.length + 1, children: [_jsx("thead", { children: _jsxs("tr", { children: [props.selected && (_jsx("th", { class: "tick", children: _jsx("input", { type: "checkbox", "aria-label": "Select all listed rows", checked: chosen.length === shown.length, indeterminate: chosen.length > 0 && chosen.length < shown.length, onChange: () => setTicked(new Set(chosen.length ? [] : shown.map(identity))) }) })), columns.map((column) => (_jsx(Head, { column: column, by: by, canSort: !!title }, column.title))), props.act && _jsx("th", { class: "act", children: _jsx("span", { class: "hidden", children: "Actions" }) })] }) }), _jsx(Rows, { ...props, rows: shown, columns: columns, checkbox: props.selected && checkbox })] })) : (_jsx("p", { class: "empty", children: rows.length ? "Nothing matches." : props.empty })), chosen.length > 0 && _jsx("div", { class: "selection", role: "group", "aria-label": "Selected rows", children: props.selected?.(chosen) })] }));
 }
 function Head({ column, by, canSort }) {
     const name = key(column.title);

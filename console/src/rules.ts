@@ -40,6 +40,7 @@ export const DANGERS: Record<string, Danger[]> = {
   "PUT /login-policy": [{"field":"require_totp","harm":"disruptive","value":"true","warning":"Users without a second factor can do nothing else until they have enrolled one.","when":"field"}],
   "DELETE /login-providers/{provider}": [{"harm":"disruptive","warning":"Everybody who logged in at {provider} is logged out, and its groups lose their roles.","when":"always"}],
   "DELETE /networks/{network}": [{"harm":"disruptive","warning":"Network {network} is deleted, with the bridges that Holdfast created for it.","when":"always"}],
+  "PATCH /networks/{network}": [{"field":"force","harm":"disruptive","value":"true","warning":"The running guests of network {network} move at once. They are cut off if the new setting is wrong.","when":"field"}],
   "DELETE /pools/{pool}": [{"harm":"disruptive","warning":"Pool {pool} is deleted with its settings.","when":"always"}],
   "DELETE /rules/{rule}": [{"harm":"disruptive","warning":"Rule {rule} is deleted, and no longer limits where its VMs run.","when":"always"}],
   "POST /salvage": [{"harm":"irreversible","warning":"Salvaging volumes may lose acknowledged writes.","when":"always"},{"harm":"irreversible","warning":"","when":"losses"}],
@@ -88,6 +89,7 @@ export type TagRoute =
   | "GET /alarms/{alarm}"
   | "POST /alarms/{alarm}/acknowledge"
   | "GET /backup-targets"
+  | "GET /backup-targets/{target}"
   | "GET /backup-targets/{target}/backups"
   | "POST /backup-targets/{target}/backups"
   | "GET /backup-targets/{target}/backups/{backup}/files"
@@ -141,3 +143,4 @@ export type TagRoute =
   | "POST /volumes/{volume}/resize"
   | "GET /watch"
   | "GET /why/{object}";
+export type Collection = "admin-token" | "alarm-targets" | "alarms" | "api-tokens" | "backup-policies" | "backup-targets" | "backups" | "bin" | "certificate" | "chap" | "cluster-test" | "cluster" | "cpus" | "credentials" | "diagnosis" | "disks" | "events" | "grants" | "ha" | "held-space" | "hosts" | "images" | "import-fingerprints" | "import-plans" | "imports" | "join" | "join-tokens" | "login" | "login-links" | "login-options" | "login-policy" | "login-providers" | "logout" | "me" | "mutes" | "network-check" | "networks" | "pools" | "rules" | "salvage" | "stats" | "status" | "summary" | "tasks" | "trust" | "uploads" | "users" | "vm-actions" | "vm-balance" | "vms" | "volumes" | "watch" | "why";

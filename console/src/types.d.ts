@@ -19,7 +19,7 @@ export type AddDisk = { path: string; pool?: string | null; size?: number | null
 export type AddGrant = { group?: string | null; provider?: string | null; role: Role; tag?: string | null; user?: string | null; };
 
 /** A request to import an image. */
-export type AddImage = { checksum?: string | null; checksums?: string | null; copies?: number | null; kind?: ImageKind | null; name: string; pool?: string | null; source?: string | null; };
+export type AddImage = { checksum?: string | null; checksums?: string | null; copies?: number | null; from_vm?: string | null; kind?: ImageKind | null; name: string; pool?: string | null; source?: string | null; };
 
 /** A request to add a login provider. */
 export type AddLoginProvider = { ca?: string | null; client_id: string; client_secret: string; groups_claim?: string | null; issuer: string; name: string; name_claim?: string | null; scopes?: string | null; };
@@ -28,7 +28,7 @@ export type AddLoginProvider = { ca?: string | null; client_id: string; client_s
 export type AddNetwork = { bridge?: string | null; name: string; trunk?: string | null; uplink?: string | null; vlan?: number | null; };
 
 /** A request to add a placement rule. */
-export type AddRule = { hosts?: (string)[]; kind: RuleKind; name: string; strict?: boolean; vms: (string)[]; };
+export type AddRule = { hosts?: (string)[]; kind: RuleKind; name: string; strict?: boolean; tags?: (string)[]; vms?: (string)[]; };
 
 /** A request to add a local user. */
 export type AddUser = { name: string; password: string; role?: Role; tag?: string | null; };
@@ -52,7 +52,7 @@ export type Alarm = { acknowledged?: Acknowledged | null; advice: string; caused
 export type AlarmList = { items: (Alarm)[]; next?: string | null; revision: number; total: number; };
 
 /** A recipient of alarm notifications. */
-export type AlarmTarget = { kind: string; min_severity: Severity; name: string; recipients?: (string)[]; to: string; };
+export type AlarmTarget = { id?: number | null; kind: string; min_severity: Severity; name: string; recipients?: (string)[]; revision?: string; to: string; };
 
 /** A page of a list. */
 export type AlarmTargetList = { items: (AlarmTarget)[]; next?: string | null; revision: number; total: number; };
@@ -64,7 +64,7 @@ export type Allowance = "mac-spoofing" | "dhcp-server" | "spanning-tree";
 export type ApiError = { code?: string | null; detail: string; field?: string | null; hint?: string | null; kind: ErrorKind; see?: string | null; status?: number; title?: string; type?: string; };
 
 /** An API token, without its secret. */
-export type ApiToken = { created_by?: string | null; created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; tag?: string | null; };
+export type ApiToken = { created_by?: string | null; created_ms: number; expires_ms?: number | null; id?: number | null; last_used_ms?: number | null; name: string; revision?: string; role: Role; tag?: string | null; };
 
 /** A page of a list. */
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
@@ -84,8 +84,8 @@ export type BackupList = { items: (Backup)[]; next?: string | null; revision: nu
 /** The password of a backup target. */
 export type BackupPassword = { password: string; };
 
-/** A schedule of backups for many virtual machines and volumes. */
-export type BackupPolicy = { all?: boolean; except?: (string)[]; exclude_disks?: (string)[]; name: string; rehearse?: RehearsalPlan | null; schedule: Schedule; tags?: (string)[]; target: string; vms?: (string)[]; volumes?: (string)[]; };
+/** A schedule of backups for many virtual machines and volumes. A request may repeat `id` and `revision`, which have no effect there. */
+export type BackupPolicy = { all?: boolean; except?: (string)[]; exclude_disks?: (string)[]; id?: number | null; name: string; rehearse?: RehearsalPlan | null; revision?: string; schedule: Schedule; tags?: (string)[]; target: string; vms?: (string)[]; volumes?: (string)[]; };
 
 /** A page of a list. */
 export type BackupPolicyList = { items: (BackupPolicy)[]; next?: string | null; revision: number; total: number; };
@@ -97,7 +97,7 @@ export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | n
 export type BackupStatusList = { items: (BackupStatus)[]; next?: string | null; revision: number; total: number; };
 
 /** A repository in restic's format, outside the cluster. */
-export type BackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; damage?: string | null; described?: BackupAttempt | null; location: string; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
+export type BackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; chunk_bytes?: number | null; credentials?: Record<string, string | null>; damage?: string | null; described?: BackupAttempt | null; id?: number | null; location: string; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; revision?: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** A page of a list. */
 export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; revision: number; total: number; };
@@ -106,7 +106,7 @@ export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; 
 export type BalanceState = "balanced" | "rebalancing" | "waiting" | "uneven" | "paused";
 
 /** A request to begin the upload of an image. Its `source` is required, and is the name of the client's file. */
-export type BeginUpload = { checksum?: string | null; checksums?: string | null; copies?: number | null; kind?: ImageKind | null; name: string; pool?: string | null; size: number; source?: string | null; };
+export type BeginUpload = { checksum?: string | null; checksums?: string | null; copies?: number | null; from_vm?: string | null; kind?: ImageKind | null; name: string; pool?: string | null; size: number; source?: string | null; };
 
 /** A deleted volume or virtual machine that can be restored. */
 export type BinEntry = { deleted_ms: number; expires_ms: number; held_by: (Holder)[]; id: number; name: string; size: number; tags?: (string)[]; type: SubjectType; };
@@ -144,11 +144,14 @@ export type ChangeImage = { kind: ImageKind; };
 /** A request to change a network interface. Omitted fields stay unchanged. */
 export type ChangeInterface = { allow?: (Allowance)[]; deny?: (Allowance)[]; down?: boolean | null; model?: InterfaceModel | null; network?: string | null; rate?: number | null; };
 
+/** A change of a network. Omitted fields stay as they are. */
+export type ChangeNetwork = { bridge?: string | null; force?: boolean; trunk?: string | null; uplink?: string | null; vlan?: number | null; };
+
 /** A user's request to change their own password. It ends all their sessions. */
 export type ChangePassword = { old_password: string; password: string; };
 
 /** A change of a placement rule. Omitted fields stay as they are. */
-export type ChangeRule = { add_vms?: (string)[]; hosts?: (string)[] | null; remove_vms?: (string)[]; strict?: boolean | null; vms?: (string)[] | null; };
+export type ChangeRule = { add_tags?: (string)[]; add_vms?: (string)[]; hosts?: (string)[] | null; remove_tags?: (string)[]; remove_vms?: (string)[]; strict?: boolean | null; tags?: (string)[] | null; vms?: (string)[] | null; };
 
 /** An admin's request to reset a user's password or second factor. It ends the user's sessions. */
 export type ChangeUser = { password?: string | null; remove_totp?: boolean; };
@@ -163,13 +166,13 @@ export type ChangeVmBalance = { automatic: boolean; };
 export type ChangeVmDisk = { boot_first?: boolean; bus?: DiskBus | null; };
 
 /** A changed backup target. */
-export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; damage?: string | null; described?: BackupAttempt | null; failed_hosts: Record<string, string>; location: string; losses: (string)[]; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
+export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; chunk_bytes?: number | null; credentials?: Record<string, string | null>; damage?: string | null; described?: BackupAttempt | null; failed_hosts: Record<string, string>; id?: number | null; location: string; losses: (string)[]; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; revision?: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** The result of [`SetCopies`]. Copies are built and freed in the background. */
 export type ChangedCopies = { volumes: (string)[]; };
 
 /** A virtual machine after a change. */
-export type ChangedVm = { boot: (BootDevice)[]; cdroms: (string)[]; changed_copies?: ChangedCopies | null; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; losses?: (string)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; uuid: string; warnings?: (string)[]; windows: boolean; };
+export type ChangedVm = { boot: (BootDevice)[]; canonical_uuid?: string; cdroms: (string)[]; changed_copies?: ChangedCopies | null; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; losses?: (string)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; should_run?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; upgrade_hardware?: boolean; uuid: string; warnings?: (string)[]; windows: boolean; };
 
 /** The CHAP account, without its secret. */
 export type ChapStatus = { user?: string | null; };
@@ -179,6 +182,9 @@ export type Chart = { lines: (Line)[]; title: string; unit: Unit; };
 
 /** A statement with its supporting evidence. */
 export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
+
+/** A request to clone a virtual machine. */
+export type CloneVm = { cloud_init?: CloudInit | null; copies?: number | null; name: string; partial?: boolean; snapshot?: string | null; tags?: (string)[]; };
 
 /** First-boot configuration for a guest with cloud-init. The guest always receives the virtual machine's name as its host name. */
 export type CloudInit = { gateway?: string | null; ip?: string | null; name_servers?: (string)[]; password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
@@ -247,7 +253,7 @@ export type DeclareLost = { accept_loss?: boolean; };
 export type DeclaredLost = { losses: (string)[]; };
 
 /** The result of deleting a volume, a virtual machine, an image, a snapshot or an entry of the bin. */
-export type Deleted = { bin_entry?: number | null; held_by: (Holder)[]; restore_needs_admin?: boolean; };
+export type Deleted = { bin_entry?: number | null; held_by: (Holder)[]; losses?: (Loss)[]; restore_needs_admin?: boolean; };
 
 /** A cause that a rule has found. */
 export type DiagnosedCause = { confidence: string; is_break_in: boolean; title: string; };
@@ -285,8 +291,8 @@ export type Empty = Record<string, unknown>;
 /** A user's request to turn on the second factor. */
 export type EnableTotp = { code: string; password: string; secret: string; };
 
-/** The category of an API error. - `invalid`: The request is invalid: a bad name, size or field. - `not-found`: The requested object does not exist. - `conflict`: The object already exists or is in use. - `changed`: The object has changed since the client read it: its revision no longer matches `If-Match`. - `refused`: The cluster cannot execute the request in its current state, for example for lack of space or disks. - `unauthorized`: The token is missing or invalid. - `forbidden`: The token's role does not permit this operation. - `token-used`: The join token has already been used. - `token-expired`: The join token has expired. - `unavailable`: The control plane has no quorum. The request was not executed. - `unfinished`: The host is still reading what the request needs, and has made progress. Repeat the request at once. - `unknown`: The request may or may not have been executed. Check before retrying. - `unreachable`: No daemon responds at the socket or address. - `too-many-requests`: The token has too many open requests. The request was not executed. - `internal`: An internal error in Holdfast. */
-export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refused" | "unauthorized" | "forbidden" | "token-used" | "token-expired" | "unavailable" | "unfinished" | "unknown" | "unreachable" | "too-many-requests" | "internal";
+/** The category of an API error. - `invalid`: The request is invalid: a bad name, size or field. - `not-found`: Something does not exist. Only the code `not-found` means that the object in the path is gone. - `conflict`: The object already exists or is in use. - `changed`: The object has changed since the client read it: its revision no longer matches `If-Match`. - `refused`: The cluster cannot execute the request in its current state, for example for lack of space or disks. - `unauthorized`: The token is missing or invalid. - `forbidden`: The token's role does not permit this operation. - `token-used`: The join token has already been used. - `token-expired`: The join token has expired. - `unavailable`: The control plane has no quorum. The request was not executed. - `unfinished`: The host is still reading what the request needs, and has made progress. Repeat the request at once. - `unknown`: The request may or may not have been executed. Check before retrying. - `unreachable`: No daemon responds at the socket or address. - `too-many-requests`: The token has too many open requests. The request was not executed. - `internal`: An internal error in Holdfast. - `wrong-method`: The path exists, but not with this HTTP method. */
+export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refused" | "unauthorized" | "forbidden" | "token-used" | "token-expired" | "unavailable" | "unfinished" | "unknown" | "unreachable" | "too-many-requests" | "internal" | "wrong-method";
 
 /** The state of a disk's evacuation. */
 export type Evacuation = { available_bytes: number; unmovable_bytes: number; unmovable_copies: number; };
@@ -319,7 +325,7 @@ export type FreezeVm = { seconds?: number; };
 export type Frozen = { file_systems: number; };
 
 /** A role for a local user, or for a user or group of a login provider. */
-export type Grant = { created_by?: string | null; created_ms: number; group?: string | null; id: number; provider?: string | null; role: Role; tag?: string | null; user?: string | null; };
+export type Grant = { created_by?: string | null; created_ms: number; group?: string | null; id: number; provider?: string | null; revision?: string; role: Role; tag?: string | null; user?: string | null; };
 
 /** A page of a list. */
 export type GrantList = { items: (Grant)[]; next?: string | null; revision: number; total: number; };
@@ -352,13 +358,13 @@ export type Holder = { name: string; type: HolderType; };
 export type HolderType = "clone" | "snapshot" | "bin-entry";
 
 /** A member of the cluster. */
-export type Host = { address: string; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: HostState; tie_breaker?: boolean; voter: boolean; };
+export type Host = { address: string; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; revision?: string; state: HostState; tie_breaker?: boolean; voter: boolean; };
 
 /** An approval of planned work, from `holdfast guard expect`. */
 export type HostApproval = { id: string; text: string; until_ms: number; };
 
 /** A host with its disks. */
-export type HostDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; encryption?: HostEncryption | null; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; hardware?: HostHardware | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; live?: LiveHost | null; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: HostState; tie_breaker?: boolean; voter: boolean; };
+export type HostDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; encryption?: HostEncryption | null; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; hardware?: HostHardware | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; live?: LiveHost | null; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; revision?: string; sessions: (Session)[]; state: HostState; tie_breaker?: boolean; voter: boolean; };
 
 /** The encryption of the places, besides the disks, in which a host keeps secrets or the memory of guests. */
 export type HostEncryption = { data_directory: boolean; swap?: boolean | null; };
@@ -397,7 +403,7 @@ export type HostTrust = { id: number; key?: string | null; name: string; state: 
 export type HostUpdate = { downtime: (string)[]; installed: number; kept_back: number; name: string; needs_reboot: boolean; rebooted: boolean; state: UpdateState; summary: string; };
 
 /** A disk image or an ISO from which virtual machines can be created. */
-export type Image = { checksum?: string | null; created_ms: number; inserted_in: (string)[]; kind: ImageKind; name: string; size: number; source: string; task?: number | null; vms: (string)[]; volume: string; };
+export type Image = { checksum?: string | null; copies?: number; created_ms: number; id?: number | null; inserted_in: (string)[]; kind: ImageKind; name: string; pool?: string; revision?: string; size: number; source: string; task?: number | null; template?: Template | null; vms: (string)[]; volume: string; };
 
 /** The kind of medium that an image holds. - `disk`: A hard disk with an installed system. - `iso`: A CD or DVD, such as an installer. It never becomes a hard disk. */
 export type ImageKind = "disk" | "iso";
@@ -463,10 +469,16 @@ export type LoginOptions = { has_users: boolean; providers: (string)[]; };
 export type LoginPolicy = { require_totp: boolean; };
 
 /** A login provider, without its client secret. */
-export type LoginProvider = { ca?: string | null; client_id: string; created_ms: number; groups_claim: string; issuer: string; name: string; name_claim: string; needs_secret: boolean; redirect_url: string; scopes: string; };
+export type LoginProvider = { ca?: string | null; client_id: string; created_ms: number; groups_claim: string; id?: number | null; issuer: string; name: string; name_claim: string; needs_secret: boolean; redirect_url: string; revision?: string; scopes: string; };
 
 /** A page of a list. */
 export type LoginProviderList = { items: (LoginProvider)[]; next?: string | null; revision: number; total: number; };
+
+/** An object that loses the deleted one. */
+export type Loss = { name: string; text: string; type: LossType; };
+
+/** The kind of object that has referred to a deleted one. - `backup-policy`: A backup policy. - `snapshot-schedule`: The snapshot schedule of the named virtual machine or volume. - `rule`: A placement rule. - `start-order`: The start order of the named virtual machine. - `bin-entry`: A virtual machine in the bin. - `other`: A kind that only a later release knows. */
+export type LossType = "backup-policy" | "snapshot-schedule" | "rule" | "start-order" | "bin-entry" | "other";
 
 /** The blocks that a salvage has given up, and that have not been written or discarded since. */
 export type Losses = { lost: (LostRange)[]; next?: number | null; };
@@ -499,7 +511,7 @@ export type Mute = { actor: string; code?: Code | null; id: number; reason: stri
 export type MuteList = { items: (Mute)[]; next?: string | null; revision: number; total: number; };
 
 /** A network for virtual machines. */
-export type Network = { bridge: string; created_ms: number; hosts: (number)[]; missing: (MissingBridge)[]; name: string; trunk?: string | null; uplink?: string | null; vlan?: number | null; vms: (string)[]; };
+export type Network = { bridge: string; created_ms: number; hosts: (number)[]; id?: number | null; missing: (MissingBridge)[]; name: string; revision?: string; trunk?: string | null; uplink?: string | null; vlan?: number | null; vms: (string)[]; };
 
 /** The latest results of the network checks, which run all the time. */
 export type NetworkCheck = { faults: (Problem)[]; hosts: (HostNetworks)[]; networks: (string)[]; round: number; };
@@ -514,10 +526,10 @@ export type NetworkResult = { code?: Code | null; state: NetworkState; };
 export type NetworkState = "ok" | "checking" | "untested" | "missing" | "unused" | "faulty";
 
 /** A newly created API token. The secret is returned only once. */
-export type NewApiToken = { created_by?: string | null; created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; tag?: string | null; token: string; };
+export type NewApiToken = { created_by?: string | null; created_ms: number; expires_ms?: number | null; id?: number | null; last_used_ms?: number | null; name: string; revision?: string; role: Role; tag?: string | null; token: string; };
 
 /** A new backup target. */
-export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per_second?: number | null; check_bytes?: number | null; created: boolean; damage?: string | null; described?: BackupAttempt | null; failed_hosts: Record<string, string>; location: string; name: string; password?: string | null; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
+export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per_second?: number | null; check_bytes?: number | null; chunk_bytes?: number | null; created: boolean; credentials?: Record<string, string | null>; damage?: string | null; described?: BackupAttempt | null; failed_hosts: Record<string, string>; id?: number | null; location: string; name: string; password?: string | null; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; revision?: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** The type of an object in the cluster. - `cluster`: The cluster itself. - `host`: A host, identified by its ID. - `disk`: A disk, identified by its ID. - `pool`: A pool, identified by its name. - `volume`: A volume, identified by its name. - `vm`: A virtual machine, identified by its name. - `image`: An image, identified by its name. - `network`: A network, identified by its name. - `task`: A task, identified by its ID. - `path`: The network path between two hosts, identified by both host IDs, such as `1-2`. - `alarm`: An alarm, identified by its ID. - `finding`: A finding of the guard, identified by its ID. - `link`: A host's network device, or its connection to a guest network, such as `2/eth1` or `2/lan`. - `snapshot`: A snapshot. Only errors name this type. - `interface`: An interface. Only errors name this type. - `api-token`: An API token. Only errors name this type. - `user`: A local user. Only errors name this type. - `grant`: A grant. Only errors name this type. - `alarm-target`: An alarm target. Only errors name this type. - `mute`: A mute. Only errors name this type. - `backup`: A backup. Only errors name this type. - `backup-target`: A backup target. Only errors name this type. - `bin-entry`: A bin entry. Only errors name this type. - `backup-policy`: A backup policy. Only errors name this type. - `login-provider`: A login provider, identified by its name. - `rule`: A placement rule, identified by its name. */
 export type ObjectType = "cluster" | "host" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding" | "link" | "snapshot" | "interface" | "api-token" | "user" | "grant" | "alarm-target" | "mute" | "backup" | "backup-target" | "bin-entry" | "backup-policy" | "login-provider" | "rule";
@@ -532,13 +544,13 @@ export type Peer = { address: string; key: string; };
 export type PersonalToken = { expires_ms: number; is_read_only: boolean; token: string; };
 
 /** A rule about the hosts on which some virtual machines run. */
-export type PlacementRule = { broken?: string | null; hosts: (string)[]; kind: RuleKind; name: string; strict: boolean; vms: (string)[]; warnings?: (string)[]; };
+export type PlacementRule = { broken?: string | null; conflicts?: (string)[]; hosts: (string)[]; id?: number | null; kind: RuleKind; members?: (string)[]; name: string; revision?: string; strict: boolean; tags?: (string)[]; vms: (string)[]; warnings?: (string)[]; };
 
 /** A page of a list. */
 export type PlacementRuleList = { items: (PlacementRule)[]; next?: string | null; revision: number; total: number; };
 
 /** A group of disks on which volumes are placed. */
-export type Pool = { balance: BalanceState; disks: number; free: number; full_ms?: number | null; name: string; provisioned: number; reclaim_after_seconds?: number | null; size: number; used: number; volumes: number; };
+export type Pool = { balance: BalanceState; disks: number; free: number; full_ms?: number | null; id?: number | null; name: string; provisioned: number; reclaim_after_seconds?: number | null; revision?: string; size: number; used: number; volumes: number; };
 
 /** A page of a list. */
 export type PoolList = { items: (Pool)[]; next?: string | null; revision: number; total: number; };
@@ -596,6 +608,9 @@ export type Rehearse = { wait_seconds?: number | null; };
 
 /** A host that has missed a trust reset. */
 export type Rejoin = { cluster: string; host: number; past?: HostPast | null; };
+
+/** The result of deleting a network, or of removing a host. */
+export type Removed = { losses?: (Loss)[]; };
 
 /** A request to rename a host. */
 export type RenameHost = { name: string; };
@@ -772,13 +787,22 @@ export type Summary = { backups: (ProtectionCount)[]; ha: HaStatus; hosts: (Host
 export type TableEntry = { check: string; meaning: string; name: string; other_meaning?: string | null; };
 
 /** A long-running operation. */
-export type Task = { actor?: string | null; cancelled?: boolean; description: string; ended_ms?: number | null; error?: string | null; host: number; id: number; is_by_admin?: boolean; is_import?: boolean; is_scheduled?: boolean; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; vm?: string | null; warnings?: (string)[]; };
+export type Task = { actor?: string | null; cancelled?: boolean; description: string; ended_ms?: number | null; error?: string | null; error_code?: string | null; host: number; id: number; is_by_admin?: boolean; is_import?: boolean; is_scheduled?: boolean; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; vm?: string | null; warnings?: (string)[]; };
 
 /** A page of a list. */
 export type TaskList = { items: (Task)[]; next?: string | null; revision: number; total: number; };
 
 /** The state of a task. - `running`: The task is in progress. - `done`: The task completed successfully. - `failed`: The task failed, and any object that it was creating has been removed. */
 export type TaskState = "running" | "done" | "failed";
+
+/** The hardware that a virtual machine gets from a template, unless its request states otherwise. */
+export type Template = { boot: (BootDevice)[]; cdroms: (string)[]; cores_per_socket?: number; cpu?: string; cpus: number; disks: (TemplateDisk)[]; freeze?: boolean; high_availability: boolean; interfaces: (TemplateInterface)[]; memory: number; passes_on_login: boolean; physical_block_size?: number; priority: number; secure_boot?: boolean; tpm?: boolean; uefi: boolean; windows: boolean; };
+
+/** A disk of a template. */
+export type TemplateDisk = { bus: DiskBus; read_only: boolean; size: number; volume: string; };
+
+/** A network interface of a template. It has no MAC address, because each virtual machine gets its own. */
+export type TemplateInterface = { model: InterfaceModel; network: string; };
 
 /** A request to test the cluster. */
 export type TestCluster = { image: string; memory?: number | null; uefi?: boolean; };
@@ -835,7 +859,13 @@ export type UpgradeStatus = { earlier_hosts: (string)[]; format: number; lost_ho
 export type Upload = { id: string; idle_timeout_ms: number; received: number; size: number; };
 
 /** A local user, without secrets. */
-export type User = { created_by?: string | null; created_ms: number; grants: (Grant)[]; has_password: boolean; has_totp: boolean; must_enrol?: boolean; name: string; recovery_codes: number; };
+export type User = { created_by?: string | null; created_ms: number; grants: (Grant)[]; has_password: boolean; has_totp: boolean; id?: number | null; must_enrol?: boolean; name: string; recovery_codes: number; revision?: string; };
+
+/** The custom user-data of a virtual machine. */
+export type UserData = { user_data?: string | null; };
+
+/** The program in the guest that reads the user-data. - `cloud-init`: cloud-init or Cloudbase-Init. - `ignition`: Ignition, in Fedora CoreOS and Flatcar. - `talos`: Talos Linux. - `answer-file`: Windows Setup, for which the user-data is an answer file. */
+export type UserDataKind = "cloud-init" | "ignition" | "talos" | "answer-file";
 
 /** A page of a list. */
 export type UserList = { items: (User)[]; next?: string | null; revision: number; total: number; };
@@ -861,22 +891,25 @@ export type ViaMail = { from: string; password?: string; server: string; to: (st
 export type ViaWebhook = { secret?: string; url: string; };
 
 /** A virtual machine. */
-export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; uuid: string; windows: boolean; };
+export type Vm = { boot: (BootDevice)[]; canonical_uuid?: string; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; should_run?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; upgrade_hardware?: boolean; uuid: string; windows: boolean; };
 
 /** A power action on a virtual machine. - `start`: Start the virtual machine. - `shutdown`: Ask the guest to shut down. - `stop`: Stop immediately, like cutting the power. - `reset`: Restart immediately, like pressing the reset button. - `restart`: Ask the guest to shut down, apply the pending changes, and start again. */
 export type VmAction = "start" | "shutdown" | "stop" | "reset" | "restart";
 
 /** A virtual machine after a power action. */
-export type VmAfterAction = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; uuid: string; warnings?: (string)[]; windows: boolean; };
+export type VmAfterAction = { boot: (BootDevice)[]; canonical_uuid?: string; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; should_run?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; upgrade_hardware?: boolean; uuid: string; warnings?: (string)[]; windows: boolean; };
 
 /** A virtual machine after one of its disks was detached. */
-export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; uuid: string; windows: boolean; };
+export type VmAfterDetach = { boot: (BootDevice)[]; canonical_uuid?: string; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; should_run?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; upgrade_hardware?: boolean; uuid: string; windows: boolean; };
 
 /** The balance of the hosts' memory, and the migrations that would improve the placement. */
 export type VmBalance = { automatic: boolean; has_more: boolean; hosts: (HostMemory)[]; left_out: (string)[]; migrating: (string)[]; moves: (VmMove)[]; requested: boolean; waiting_reason?: string | null; };
 
+/** The first-boot data of a virtual machine. `password_hash` and `user_data` are always null, because they may be secret. */
+export type VmCloudInit = { gateway?: string | null; has_password: boolean; instance_id?: string | null; ip?: string | null; name_servers?: (string)[]; password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; user_data_kind?: UserDataKind | null; user_data_sha256?: string | null; volume?: string | null; };
+
 /** A disk of a virtual machine. */
-export type VmDisk = { attaching: boolean; bus: DiskBus; deleting?: boolean; detaching: boolean; outlives_vm: boolean; pending_bus?: DiskBus | null; read_only: boolean; size: number; volume: string; };
+export type VmDisk = { attaching: boolean; bus: DiskBus; cloud_init?: boolean; copies?: number; deleting?: boolean; detaching: boolean; outlives_vm: boolean; pending_bus?: DiskBus | null; pool?: string; read_only: boolean; size: number; volume: string; };
 
 /** Details of how a virtual machine stopped. */
 export type VmEnded = { at_ms: number; cause: string; host: number; host_name: string; reason: string; };

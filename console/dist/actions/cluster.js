@@ -50,7 +50,7 @@ export const clusterCreations = [
         }),
     },
     {
-        type: "host", label: "Update the hosts…", role: "admin",
+        type: "all-hosts", label: "Update the hosts…", role: "admin",
         run: () => openDialog({
             title: "Update the hosts", verb: "Update",
             about: "The hosts take turns. VMs migrate away before a reboot, and return afterwards. The update stops at the first failure, and before a reboot that would cause downtime.",
@@ -76,7 +76,7 @@ export const clusterCreations = [
     { type: "stopped-update", label: "Resume without this host", role: "admin", order: () => ["PATCH", "/cluster/update", "The update goes on", { skip_host: true }] },
     { type: "update", label: "Cancel the update", role: "admin", order: () => ["DELETE", "/cluster/update", "No update runs any more"] },
     {
-        type: "host", label: "Shut down the cluster…", role: "admin", isDangerous: true,
+        type: "all-hosts", label: "Shut down the cluster…", role: "admin", isDangerous: true,
         run: () => openDialog({
             title: "Shut down the cluster", verb: "Shut down",
             about: "The VMs stop in reverse start order. They start again on their hosts when all daemons are back. The hosts stay on until you power them off.",

@@ -1,10 +1,11 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-import { callApi, dryRun } from "../api.js";
+import { callApi, dryRun, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { Icon } from "../icons.js";
 import { Text } from "../parts.js";
 import { hostName } from "../store.js";
 import { giveUp, leavePage } from "./shared.js";
+const hostPath = (host) => objectPath("hosts", host);
 /** Lists the VMs that maintenance evacuates, with their destinations. */
 const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses_majority, warnings }) => (_jsxs(_Fragment, { children: [vms.length === 0 && _jsx("p", { children: "No VMs run on this host." }), _jsx("ul", { children: vms.map(({ vm, to, reason, breaks_rule }) => (_jsx("li", { children: to ? `${vm} migrates to ${hostName(to)}${breaks_rule ? `, which breaks rule ${breaks_rule}` : ""}` : _jsxs(_Fragment, { children: [vm, " stays: ", _jsx(Text, { of: reason ?? "no other host can run it" })] }) }, vm))) }), warnings?.map((warning) => _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " ", _jsx("span", { children: _jsx(Text, { of: warning }) })] }, warning)), !!degraded_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " Do not stop this host yet. These volumes would wait for it, because too few of their other copies are in sync: ", degraded_volumes.join(", "), "."] }), !!single_copy_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " These volumes have their only copy on this host, and wait while it is stopped: ", single_copy_volumes.join(", "), "."] }), stop_loses_majority && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " The control plane has no majority while this host is stopped."] })] }));
 function expulsionPlan(plan) {
@@ -16,24 +17,24 @@ export const hostActions = [
         label: "Begin maintenance…", role: "operator", fits: (host) => !host.maintenance && host.state === "up",
         run: (host) => openDialog({
             title: `Evacuate ${host.name} for maintenance?`, about: "Its VMs migrate to other hosts. No VM starts on it until you end maintenance.",
-            plan: async () => evacuationPlan(await dryRun("PUT", `/hosts/${host.name}/maintenance`, { on: true })),
-            verb: "Begin", act: async () => void (await callApi("PUT", `/hosts/${host.name}/maintenance`, { on: true })),
+            plan: async () => evacuationPlan(await dryRun("PUT", `${hostPath(host)}/maintenance`, { on: true })),
+            verb: "Begin", act: async () => void (await callApi("PUT", `${hostPath(host)}/maintenance`, { on: true })),
         }),
     },
     {
         label: "End maintenance", role: "operator", fits: (host) => host.maintenance ?? false,
-        order: (host) => ["PUT", `/hosts/${host.name}/maintenance`, `${host.name} can run VMs again`, { on: false }],
+        order: (host) => ["PUT", `${hostPath(host)}/maintenance`, `${host.name} can run VMs again`, { on: false }],
     },
     {
         label: "Return VMs and end maintenance", role: "operator", fits: (host) => host.maintenance ?? false,
-        order: (host) => ["PUT", `/hosts/${host.name}/maintenance`, `The VMs return to ${host.name}, one at a time`, { on: false, return_vms: true }],
+        order: (host) => ["PUT", `${hostPath(host)}/maintenance`, `The VMs return to ${host.name}, one at a time`, { on: false, return_vms: true }],
     },
     {
         label: "Rename…", role: "admin",
         run: (host) => openDialog({
             title: `Rename ${host.name}`, about: "Nothing restarts. The host keeps its ID.",
             fields: [{ name: "name", label: "Name", value: host.name, required: true }],
-            verb: "Rename", request: (values) => ["PUT", `/hosts/${host.name}/name`, values],
+            verb: "Rename", request: (values) => ["PUT", `${hostPath(host)}/name`, values],
             done: () => void leavePage(`/hosts/${host.name}`, `/hosts/${host.id}`),
         }),
     },
@@ -42,7 +43,7 @@ export const hostActions = [
         run: (host) => openDialog({
             title: `Failure domain of ${host.name}`, about: "The rack or room with which this host may fail. The control plane spreads its voters over them.",
             fields: [{ name: "failure_domain", label: "Name", value: host.failure_domain ?? "" }],
-            verb: "Save", act: async (values) => void (await callApi("PATCH", `/hosts/${host.name}`, { failure_domain: values.failure_domain ?? "" })),
+            verb: "Save", act: async (values) => void (await callApi("PATCH", hostPath(host), { failure_domain: values.failure_domain ?? "" })),
         }),
     },
     {
@@ -50,14 +51,14 @@ export const hostActions = [
         run: (host) => openDialog({
             title: `Stop the daemon of ${host.name}?`,
             about: "The daemon hands over its segments first. Its VMs restart elsewhere unless it returns soon.",
-            verb: "Stop", request: () => ["POST", `/hosts/${host.name}/stop`],
+            verb: "Stop", request: () => ["POST", `${hostPath(host)}/stop`],
         }),
     },
     {
         label: "End quarantine…", role: "operator", fits: (host) => Boolean(host.quarantine_reason),
         run: (host) => openDialog({
             title: `End the quarantine of ${host.name}?`, about: `The host is the last choice for VMs, because ${host.quarantine_reason}.`,
-            verb: "End quarantine", act: async () => void (await callApi("POST", `/hosts/${host.name}/end-quarantine`)),
+            verb: "End quarantine", act: async () => void (await callApi("POST", `${hostPath(host)}/end-quarantine`)),
         }),
     },
     {
@@ -66,12 +67,12 @@ export const hostActions = [
             title: `Is ${host.name} powered off?`,
             about: "Its VMs may then start elsewhere at once. Look at the host or its BMC first.",
             verb: "It is off",
-            request: () => ["POST", `/hosts/${host.name}/confirm-off`],
+            request: () => ["POST", `${hostPath(host)}/confirm-off`],
         }),
     },
     {
         label: "Mark as lost…", role: "admin", isDangerous: true, fits: (host) => ["down", "stopped"].includes(host.state) && !host.tie_breaker,
-        run: (host) => openDialog(giveUp(`${host.name} and its disks`, `/hosts/${host.name}`, host.name)),
+        run: (host) => openDialog(giveUp(`${host.name} and its disks`, hostPath(host), host.name)),
     },
     {
         label: "Expel…", role: "admin", isDangerous: true, fits: (host) => host.state !== "expelled",
@@ -79,16 +80,16 @@ export const hostActions = [
             title: `Expel ${host.name} after a break-in?`,
             about: "The admin token is replaced, and your session ends. Then disconnect the host, and run “holdfast trust reset” on another one.",
             fields: [{ name: "accept_loss", label: "Even if acknowledged writes may be lost", kind: "check" }],
-            plan: async (values) => expulsionPlan(await dryRun("POST", `/hosts/${host.name}/expel`, values)),
+            plan: async (values) => expulsionPlan(await dryRun("POST", `${hostPath(host)}/expel`, values)),
             verb: "Expel",
-            request: (values) => ["POST", `/hosts/${host.name}/expel`, values],
+            request: (values) => ["POST", `${hostPath(host)}/expel`, values],
         }),
     },
     {
         label: "Remove…", role: "admin", isDangerous: true, fits: (host) => (host.state === "down" || host.state === "expelled") && host.copies === 0,
         run: (host) => openDialog({
             title: `Remove ${host.name}?`, verb: "Remove",
-            request: () => ["DELETE", `/hosts/${host.name}`],
+            request: () => ["DELETE", hostPath(host)],
             done: () => [host.id, host.name].forEach((key) => leavePage(`/hosts/${key}`, "/hosts")),
         }),
     },

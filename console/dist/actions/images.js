@@ -1,4 +1,4 @@
-import { callApi, pathSegment } from "../api.js";
+import { callApi, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { freedNote } from "../protection.js";
 import { cluster, hostName } from "../store.js";
@@ -24,14 +24,14 @@ export const imageActions = [
         run: (image) => openDialog({
             title: `Change the kind of ${image.name}`, about: "An ISO never becomes the hard disk of a new VM. Existing VMs do not change.",
             fields: [{ name: "kind", label: "Kind", kind: "choice", options: KINDS, value: image.kind }],
-            verb: "Change", request: (values) => ["PATCH", `/images/${pathSegment(image.name)}`, values],
+            verb: "Change", request: (values) => ["PATCH", objectPath("images", image), values, image],
         }),
     },
     {
         label: "Delete…", role: "admin", isDangerous: true,
         run: (image) => openDialog({
             title: `Delete the image ${image.name}?`, verb: "Delete",
-            request: () => ["DELETE", `/images/${pathSegment(image.name)}`],
+            request: () => ["DELETE", objectPath("images", image)],
             done: (deleted) => (leavePage(`/images/${image.name}`, "/images"), freedNote(`Image ${image.name} is deleted`, deleted)),
         }),
     },

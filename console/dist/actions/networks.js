@@ -1,12 +1,24 @@
-import { callApi, pathSegment } from "../api.js";
+import { callApi, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { leavePage } from "./shared.js";
 export const networkActions = [
     {
+        label: "Edit…", role: "admin",
+        run: (network) => openDialog({
+            title: `Edit network ${network.name}`, about: "Enter a bridge that exists on each host, or a device on which Holdfast creates one.",
+            fields: [
+                { name: "bridge", label: "Bridge", value: network.uplink ? undefined : network.bridge }, { name: "uplink", label: "Device", value: network.uplink ?? undefined },
+                { name: "vlan", label: "VLAN", kind: "number", value: network.vlan ?? undefined }, { name: "trunk", label: "Trunk", value: network.trunk ?? undefined, hint: "instead of one VLAN, like 10,20-29" },
+                { name: "force", label: "Move running VMs at once; a wrong setting cuts them off", kind: "check" },
+            ],
+            verb: "Save", request: (values) => ["PATCH", objectPath("networks", network), { ...values, vlan: values.vlan ?? 0 }, network],
+        }),
+    },
+    {
         label: "Delete…", role: "admin", isDangerous: true, fits: (network) => network.vms.length === 0,
         run: (network) => openDialog({
             title: `Delete the network ${network.name}?`, verb: "Delete",
-            request: () => ["DELETE", `/networks/${pathSegment(network.name)}`],
+            request: () => ["DELETE", objectPath("networks", network)],
             done: () => void leavePage(`/networks/${network.name}`, "/networks"),
         }),
     },

@@ -5,9 +5,10 @@ import { all } from "../store.js";
 import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
 import { openUpload } from "./images.js";
 import { copies, poolField, withNumbers } from "./shared.js";
-const WAYS = { iso: "Install from an ISO", disk: "Start from an image", empty: "Begin with an empty disk" };
+const WAYS = { iso: "Install from an ISO", disk: "Start from an image", template: "Start from a template", empty: "Begin with an empty disk" };
 const GUESTS = { linux: "Linux", windows: "Windows", other: "Another system" };
-const imagesOf = (kind) => all("image").filter((image) => image.kind === kind && !image.task).map((image) => image.name);
+const imagesOf = (kind) => all("image").filter((image) => image.kind === kind && !image.task && !image.template).map((image) => image.name);
+const templates = () => all("image").filter((image) => image.template && !image.task).map((image) => image.name);
 const words = (text) => String(text ?? "").match(/[^\s,]+/g) ?? undefined;
 const CLOUD_INIT = [
     { name: "user", label: "Login user", hint: "user, keys and address need an image with cloud-init" },
@@ -15,6 +16,23 @@ const CLOUD_INIT = [
     { name: "ip", label: "Static address", hint: "like 192.0.2.10/24; otherwise the guest uses DHCP" },
     { name: "gateway", label: "Gateway" },
     { name: "name_servers", label: "Name servers", hint: "separated by commas" },
+    { name: "user_data", label: "User-data", kind: "document", hint: "instead of user and keys: #cloud-config, a script, Ignition, Talos or a Windows answer file" },
+];
+const LAST = [
+    { name: "overcommit", label: "Overcommit: create it even if some VMs could not restart after a host failure", kind: "check", isRare: true },
+    { name: "stopped", label: "Do not start it", kind: "check", isRare: true },
+];
+/** Returns the fields for a VM from a template, which supplies whatever stays empty. */
+const templateFields = () => [
+    { name: "name", label: "Name", required: true },
+    { name: "image", label: "Template", kind: "choice", options: templates(), required: true },
+    { name: "cpus", label: "CPUs", kind: "number", hint: "an empty field takes the template's value" },
+    { name: "memory", label: "Memory", kind: "size" },
+    { name: "disk_size", label: "First disk", kind: "size" },
+    { name: "networks", label: "Networks", kind: "several", options: ["user", ...all("network").map((network) => network.name)], hint: "defaults to those of the template" },
+    ...CLOUD_INIT,
+    { name: "tags", label: "Tags", hint: "separated by commas" },
+    ...LAST,
 ];
 const FIRMWARE = {
     name: "firmware", label: "Installed with", kind: "choice", options: [["", "choose…"], ["uefi", "UEFI"], ["bios", "BIOS"]], required: true,
@@ -50,31 +68,36 @@ function fieldsFor(way, guest) {
     const first = candidates.filter((field) => !!field);
     const rare = [
         copies(), ...poolField(), ...settings.filter(({ name }) => !first.some((field) => field.name === name)),
-        { name: "overcommit", label: "Overcommit: create it even if some VMs could not restart after a host failure", kind: "check" },
-        { name: "stopped", label: "Do not start it", kind: "check" },
+        ...LAST,
     ];
     return [...first, ...rare.map((field) => ({ ...field, isRare: true }))];
 }
-function requestOf(guest, { firmware, size, bus, networks = [], model, tags, user, ssh_keys = [], ip, gateway, name_servers, ...rest }) {
+/** Turns the fields for tags and for cloud-init into their form in a request. */
+function withFirstBoot({ tags, user, ssh_keys = [], ip, gateway, name_servers, user_data, ...rest }) {
+    const hasCloudInit = [user, ...ssh_keys, ip, gateway, name_servers, user_data].some(Boolean);
+    const cloud_init = { user, ssh_keys, ip, gateway, name_servers: words(name_servers), user_data };
+    return { ...rest, tags: words(tags), ...(hasCloudInit && { cloud_init }) };
+}
+function requestOf(guest, values) {
+    const { firmware, size, bus, networks = [], model, tags, cloud_init, ...rest } = withFirstBoot(values);
     const chosen = networks;
-    const hasCloudInit = [user, ...ssh_keys, ip, gateway, name_servers].some(Boolean);
     return {
         ...withNumbers(changedSettings(defaultsFor(guest), rest), "copies"),
         windows: guest === "windows",
         uefi: firmware ? firmware === "uefi" : rest.uefi,
-        tags: words(tags),
+        tags, cloud_init,
         interfaces: chosen.length ? chosen.map((network) => ({ network, model })) : [{ model }],
         ...(rest.image ? { disk_bus: bus } : { disks: [{ size, bus }] }),
-        ...(hasCloudInit && { cloud_init: { user, ssh_keys, ip, gateway, name_servers: words(name_servers) } }),
     };
 }
 function openDetails(way, guest) {
-    if (way !== "empty" && !imagesOf(way).length) {
+    if ((way === "iso" || way === "disk") && !imagesOf(way).length) {
         return openUpload(`The cluster has no finished ${way === "iso" ? "ISO" : "disk image"} yet. Upload one, or download one on the page Images. Then create the VM.`);
     }
     return openDialog({
-        title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(way, guest), verb: "Create",
-        request: (values) => ["POST", "/vms", requestOf(guest, values)],
+        ...(way === "template" ? { title: WAYS[way], fields: templateFields() } : { title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(way, guest) }),
+        verb: "Create",
+        request: (values) => ["POST", "/vms", way === "template" ? withFirstBoot(values) : requestOf(guest, values)],
         done: ({ warnings }, { name }) => {
             go(`/vms/${name}`);
             warn(warnings);
@@ -87,7 +110,7 @@ export const vmCreations = [
         run: () => openDialog({
             title: "New virtual machine",
             fields: [
-                { name: "way", label: "Source", kind: "one", options: Object.entries(WAYS), value: imagesOf("disk").length && !imagesOf("iso").length ? "disk" : "iso" },
+                { name: "way", label: "Source", kind: "one", options: Object.entries(WAYS).filter(([way]) => way !== "template" || templates().length), value: imagesOf("disk").length && !imagesOf("iso").length ? "disk" : "iso" },
                 { name: "guest", label: "Guest system", kind: "one", options: Object.entries(GUESTS), value: "linux" },
             ],
             verb: "Next", act: async ({ way, guest }) => void openDetails(way, guest),

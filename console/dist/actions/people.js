@@ -1,5 +1,5 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-import { allPages, callApi, pathSegment } from "../api.js";
+import { allPages, callApi, objectPath } from "../api.js";
 import { note, openDialog, showError } from "../dialog.js";
 import { count } from "../format.js";
 import { roleText } from "../rights.js";
@@ -15,7 +15,7 @@ const reachText = (it) => it.tag ? `${roleText(it)} (${count(all("vm").filter((v
 const granteeText = ({ provider, user, group }) => `${group ? `group ${group}` : `user ${user}`}${provider ? ` of ${provider}` : ""}`;
 const isOwn = (name) => !!name && name === me.value?.user?.name;
 const OWN_ACCOUNT = "This is your own account, so you will be logged out.";
-const userPath = ({ name }) => `/users/${pathSegment(name)}`;
+const userPath = (user) => objectPath("users", user);
 /** Warns of the orphaned credentials. The request fails if the user has just removed their own access. */
 function warnOfOrphans() {
     const warn = ({ length }) => length > 0 && note(_jsxs(_Fragment, { children: ["Nobody answers for ", count(length, "credential"), ". ", _jsx("a", { href: "/settings?tab=credentials", children: "Review them" })] }), "warning");
@@ -73,7 +73,7 @@ export const removeGrant = {
         verb: "Remove", request: () => ["DELETE", `/grants/${grant.id}`], done: warnOfOrphans,
     }),
 };
-const providerPath = ({ name }) => `/login-providers/${pathSegment(name)}`;
+const providerPath = (provider) => objectPath("login-providers", provider);
 function providerFields(now) {
     const hasSecret = now && !now.needs_secret;
     const preset = (value, fallback) => ({ isRare: true, ...(now ? { value } : { fallback }) });
@@ -93,7 +93,7 @@ export const providerActions = [
         label: "Change…", role: "admin",
         run: (provider) => openDialog({
             title: `Change login provider ${provider.name}`, fields: providerFields(provider), verb: "Save",
-            request: (values) => ["PATCH", providerPath(provider), { scopes: "", ...values, ca: pem(values) }], done: () => `Login provider ${provider.name} is saved`,
+            request: (values) => ["PATCH", providerPath(provider), { scopes: "", ...values, ca: pem(values) }, provider], done: () => `Login provider ${provider.name} is saved`,
         }),
     },
     {
@@ -103,7 +103,7 @@ export const providerActions = [
 ];
 export const deleteToken = {
     label: "Delete…", role: "admin", isDangerous: true,
-    run: ({ name }) => openDialog({ title: `Delete token ${name}?`, verb: "Delete", request: () => ["DELETE", `/api-tokens/${pathSegment(name)}`], done: warnOfOrphans }),
+    run: (token) => openDialog({ title: `Delete token ${token.name}?`, verb: "Delete", request: () => ["DELETE", objectPath("api-tokens", token)], done: warnOfOrphans }),
 };
 export const revokeJoinToken = {
     label: "Revoke…", role: "admin", isDangerous: true,

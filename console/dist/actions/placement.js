@@ -1,5 +1,5 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-import { Refused, callApi, dryRun, pathSegment } from "../api.js";
+import { Refused, callApi, dryRun, objectPath } from "../api.js";
 import { openDialog, warn } from "../dialog.js";
 import { all, hostName } from "../store.js";
 /** Number of VMs up to which the form offers a box for each. */
@@ -7,27 +7,30 @@ const MAX_BOXES = 40;
 function vmsField(value = []) {
     const options = all("vm").map((vm) => vm.name).sort();
     return options.length > MAX_BOXES
-        ? { name: "vms", label: "VMs", kind: "lines", value: value.join("\n"), required: true, hint: "one name per line" }
+        ? { name: "vms", label: "VMs", kind: "lines", value: value.join("\n"), hint: "one name per line" }
         : { name: "vms", label: "VMs", kind: "several", options, value };
 }
 const hostsField = (value = []) => ({ name: "hosts", label: "Hosts", kind: "several", options: all("host").filter((host) => !host.tie_breaker).map((host) => host.name), value });
+const tagsField = (value = []) => ({ name: "tags", label: "Tags", kind: "lines", value: value.join("\n"), hint: "one per line; the rule also selects each VM that has one" });
 const strictField = (value = false) => ({ name: "strict", label: "Strict: keep a VM off rather than start it against the rule", kind: "check", value });
-const path = (rule) => `/rules/${pathSegment(rule.name)}`;
-const showWarnings = (saved) => warn(saved.warnings);
+const path = (rule) => objectPath("rules", rule);
+const showWarnings = (saved) => warn([...(saved.conflicts ?? []), ...(saved.warnings ?? [])]);
 const ABOUT = "Running VMs migrate to keep the rule. No rule ever stops a running VM.";
 export const ruleActions = [
     {
         label: "Edit…", role: "admin",
         run: (rule) => openDialog({
             title: `Edit rule ${rule.name}`, about: ABOUT,
-            fields: [vmsField(rule.vms), ...(rule.kind === "only-on" ? [hostsField(rule.hosts)] : []), strictField(rule.strict)],
+            fields: [vmsField(rule.vms), tagsField(rule.tags), ...(rule.kind === "only-on" ? [hostsField(rule.hosts)] : []), strictField(rule.strict)],
             verb: "Save", done: showWarnings,
             request: (values) => {
                 // The rule may also have VMs in the bin, which a whole list would drop.
-                const [vms, hosts] = [values.vms, values.hosts];
+                const [vms, hosts] = [(values.vms ?? []), values.hosts];
                 const without = (these, those) => these.filter((name) => !those.includes(name));
                 const keepsHosts = !hosts || (hosts.length === rule.hosts.length && without(hosts, rule.hosts).length === 0);
-                return ["PATCH", path(rule), { add_vms: without(vms, rule.vms), remove_vms: without(rule.vms, vms), hosts: keepsHosts ? undefined : hosts, strict: values.strict }];
+                const tags = (values.tags ?? []);
+                const tagChange = { add_tags: without(tags, rule.tags ?? []), remove_tags: without(rule.tags ?? [], tags) };
+                return ["PATCH", path(rule), { ...tagChange, add_vms: without(vms, rule.vms), remove_vms: without(rule.vms, vms), hosts: keepsHosts ? undefined : hosts, strict: values.strict }, rule];
             },
         }),
     },
@@ -74,7 +77,7 @@ export const placementCreations = [
             fields: [
                 { name: "name", label: "Name", required: true },
                 { name: "kind", label: "Keep the VMs", kind: "one", value: "apart", options: [["apart", "apart"], ["together", "together"], ["only-on", "on certain hosts"]] },
-                vmsField(), { ...hostsField(), hint: "only for a rule that keeps the VMs on certain hosts" }, strictField(),
+                vmsField(), tagsField(), { ...hostsField(), hint: "only for a rule that keeps the VMs on certain hosts" }, strictField(),
             ],
             verb: "Create", request: (values) => ["POST", "/rules", values], done: showWarnings,
         }),

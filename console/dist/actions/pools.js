@@ -1,10 +1,11 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-import { callApi, dryRun, pathSegment } from "../api.js";
+import { callApi, dryRun, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, span } from "../format.js";
 import { Text } from "../parts.js";
 import { hostName } from "../store.js";
-const rebalancingPath = (pool) => `/pools/${pathSegment(pool.name)}/rebalancing`;
+const poolPath = (pool) => objectPath("pools", pool);
+const rebalancingPath = (pool) => `${poolPath(pool)}/rebalancing`;
 /** Says why the pool is in its state, and lists the next moves. */
 function rebalancingPlan({ reason, moves, excess }) {
     const disk = (d) => `${d.path} of ${hostName(d.host)} (${Math.round((100 * d.used) / d.size)} % used)`;
@@ -32,15 +33,15 @@ export const poolActions = [
                     options: [["never", "Never; only raise an alarm"], ...reclaimDelays(pool).map((seconds) => [String(seconds), `After ${span(seconds * 1000)} of shortage`])],
                 }],
             verb: "Save",
-            act: async ({ after }) => void (await callApi("PUT", `/pools/${encodeURIComponent(pool.name)}/reclaim`, { after_seconds: after === "never" ? null : Number(after) })),
+            act: async ({ after }) => void (await callApi("PUT", `${poolPath(pool)}/reclaim`, { after_seconds: after === "never" ? null : Number(after) }, pool)),
         }),
     },
     {
         label: "Delete…", role: "admin", isDangerous: true, fits: (pool) => pool.name !== "default",
         run: (pool) => openDialog({
             title: `Delete the pool ${pool.name}?`, about: "The pool must have no disks and no volumes.",
-            plan: async () => void (await dryRun("DELETE", `/pools/${pathSegment(pool.name)}`)),
-            verb: "Delete", request: () => ["DELETE", `/pools/${pathSegment(pool.name)}`],
+            plan: async () => void (await dryRun("DELETE", poolPath(pool))),
+            verb: "Delete", request: () => ["DELETE", poolPath(pool)],
         }),
     },
 ];

@@ -1,6 +1,7 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // Fields and texts that the actions of several kinds of objects use.
 import { dryRun } from "../api.js";
+import { warn } from "../dialog.js";
 import { go, place } from "../place.js";
 import { freedNote } from "../protection.js";
 import { DEFAULTS } from "../rules.js";
@@ -9,7 +10,11 @@ import { all } from "../store.js";
 export const leavePage = (page, to) => place.value.path === page && go(to);
 export const PERMANENTLY = { name: "now", label: "Delete permanently; this cannot be undone", kind: "check" };
 export const binNotice = (what) => `The ${what} goes to the bin with its snapshots. You can restore it for 7 days${all("pool").some((pool) => pool.reclaim_after_seconds != null) ? ", unless its pool deletes it early to free space" : ""}.`;
-export const deletedNote = (name, deleted) => (deleted.bin_entry ? _jsxs(_Fragment, { children: [name, " is in the ", _jsx("a", { href: "/bin", children: "bin" })] }) : freedNote(`${name} is deleted permanently`, deleted));
+/** Warns of the policies and rules that have lost a deleted object, and returns the note that says where it is. */
+export function deletedNote(name, deleted) {
+    warn(deleted.losses?.map((loss) => loss.text));
+    return deleted.bin_entry ? _jsxs(_Fragment, { children: [name, " is in the ", _jsx("a", { href: "/bin", children: "bin" })] }) : freedNote(`${name} is deleted permanently`, deleted);
+}
 const workingHosts = () => all("host").filter((host) => !host.tie_breaker);
 const upHosts = () => workingHosts().filter((host) => host.state === "up");
 export const hostChoices = (but) => upHosts().filter((host) => host.id !== but).map((host) => [String(host.id), host.name]);

@@ -1,7 +1,7 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The actions on a VM.
 import { obstacles } from "../actions.js";
-import { callApi, dryRun, pathSegment } from "../api.js";
+import { callApi, dryRun, objectPath } from "../api.js";
 import { openDialog, warn } from "../dialog.js";
 import { splitNames } from "../format.js";
 import { Text } from "../parts.js";
@@ -11,7 +11,8 @@ import { changedStartOrder, startOrderFields } from "../start-order.js";
 import { all, may } from "../store.js";
 import { busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
 import { PERMANENTLY, binNotice, deletedNote, hostChoices, leavePage, ownerOf } from "./shared.js";
-const vmPath = (vm) => `/vms/${pathSegment(vm.name)}`;
+const vmPath = (vm) => objectPath("vms", vm);
+const pageOf = (vm) => `/vms/${vm.name}`;
 /** Returns a sentence with the volumes that deleting the VM keeps or deletes, or nothing if there are none. */
 function listDisks(vm, heading, kept) {
     const names = vm.disks.filter((disk) => !!disk.outlives_vm === kept).map((disk) => disk.volume);
@@ -19,17 +20,17 @@ function listDisks(vm, heading, kept) {
 }
 const nameOf = (vm) => vm.name;
 const isOff = (vm) => vm.state === "stopped" || vm.state === "creating";
-const openWindow = (vm, which) => void window.open(`/vms/${pathSegment(vm.name)}/${which}`, `${vm.name}-${which}`, "popup,width=1040,height=820");
+const openWindow = (vm, which) => void window.open(`${pageOf(vm)}/${which}?id=${vm.id}`, `${vm.id}-${which}`, "popup,width=1040,height=820");
 const planOfTask = async (method, path, body) => {
     const task = await dryRun(method, path, body);
     return _jsxs(_Fragment, { children: ["Planned task: ", _jsx(Text, { of: task.description }), "."] });
 };
 /** Returns the parts of a dialog that change a VM. */
 const change = (vm, body) => ({
-    request: (values) => ["PATCH", vmPath(vm), body(values)],
+    request: (values) => ["PATCH", vmPath(vm), body(values), vm],
     done: (changed) => {
         if (changed.name !== vm.name)
-            leavePage(vmPath(vm), vmPath(changed));
+            leavePage(pageOf(vm), pageOf(changed));
         warn(changed.warnings);
     },
 });
@@ -123,6 +124,16 @@ export const vmActions = [
         }),
     },
     {
+        label: "Make template…", role: "admin", fits: (vm) => vm.state !== "creating",
+        run: (vm) => openDialog({
+            title: `Make a template from ${vm.name}`,
+            about: "The template gets the hardware and a copy of every disk, and appears under Images. The VM stays as it is. Shut it down first for a clean copy.",
+            fields: [{ name: "name", label: "Name of the template", required: true }],
+            verb: "Create", request: ({ name }) => ["POST", "/images", { name, from_vm: vm.name }],
+            done: (_, { name }) => _jsxs(_Fragment, { children: ["The template ", _jsx("a", { href: `/images/${name}`, children: String(name) }), " is being created."] }),
+        }),
+    },
+    {
         label: "Add disk…", role: "admin", route: "POST /vms/{vm}/disks", vm: nameOf, part: "disks", fits: (vm) => vm.state !== "creating",
         run: (vm) => {
             const free = all("volume").filter((volume) => !ownerOf(volume)).map((volume) => volume.name);
@@ -175,7 +186,7 @@ export const vmActions = [
                 fields: may("admin") ? [force, PERMANENTLY] : [force], verb: "Delete",
                 request: ({ force, now = false }) => ["DELETE", `${vmPath(vm)}?force=${force}&now=${now}`],
                 done: (deleted) => {
-                    leavePage(vmPath(vm), "/vms");
+                    leavePage(pageOf(vm), "/vms");
                     return deletedNote(vm.name, deleted);
                 },
             });

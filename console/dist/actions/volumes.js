@@ -1,19 +1,19 @@
 import { jsxs as _jsxs } from "preact/jsx-runtime";
-import { callApi, dryRun, pathSegment } from "../api.js";
+import { callApi, dryRun, objectPath } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, exactBytes } from "../format.js";
 import { go } from "../place.js";
 import { protections } from "../protection.js";
 import { all } from "../store.js";
 import { PERMANENTLY, binNotice, copies, deletedNote, hostChoices, leavePage, ownerOf, poolField, withNumbers } from "./shared.js";
-const volumePath = (volume) => `/volumes/${pathSegment(volume.name)}`;
+const volumePath = (volume) => objectPath("volumes", volume);
 export const volumeActions = [
     {
         label: "Resize…", role: "admin", route: "POST /volumes/{volume}/resize", vm: ownerOf,
         run: (volume) => openDialog({
             title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,
             fields: [{ name: "size", label: "New size", kind: "size", value: exactBytes(volume.size), required: true }],
-            verb: "Resize", act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resize`, values)),
+            verb: "Resize", act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resize`, values, volume)),
         }),
     },
     { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `Checking all copies of ${volume.name}`] },
@@ -68,7 +68,7 @@ export const volumeActions = [
             verb: "Delete",
             request: ({ force, now }) => ["DELETE", `${volumePath(volume)}?force=${force}&now=${now}`],
             done: (deleted) => {
-                leavePage(volumePath(volume), "/volumes");
+                leavePage(`/volumes/${volume.name}`, "/volumes");
                 return deletedNote(volume.name, deleted);
             },
         }),

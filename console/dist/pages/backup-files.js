@@ -2,7 +2,7 @@ import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-ru
 // The files in a backup: browse folders and download files.
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { useFetched } from "../answer.js";
-import { pathSegment } from "../api.js";
+import { sentPath } from "../api.js";
 import { Session } from "../backup-session.js";
 import { bytes, time } from "../format.js";
 import { Icon } from "../icons.js";
@@ -21,7 +21,7 @@ function save(name, data) {
 }
 export function BackupFiles() {
     const [target, id, filesystem, path] = [param("target"), param("files"), param("filesystem"), param("path")];
-    const session = useMemo(() => new Session(`${targetPath(target)}/backups/${pathSegment(id)}`), [target, id]);
+    const session = useMemo(() => new Session(`${sentPath(targetPath({ name: target }))}/backups/${encodeURIComponent(id)}`), [target, id]);
     useEffect(() => () => session.close(), [session]);
     const link = (to) => filesLink(target, id, filesystem, to);
     const mounted = useFetched(link(""), () => session.ask({ request: "mount", filesystem: filesystem || null }), "").is;

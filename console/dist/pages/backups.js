@@ -4,14 +4,14 @@ import { useEffect, useState } from "preact/hooks";
 import { ActionButtons, Creations } from "../actions.js";
 import { copies, poolField, withNumbers } from "../actions/shared.js";
 import { useList } from "../answer.js";
-import { allPages, callApi, pathSegment } from "../api.js";
+import { allPages, callApi } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, span, time } from "../format.js";
 import { Icon } from "../icons.js";
 import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
 import { go, param } from "../place.js";
 import { coverage, planText, policyActions, verifiedText } from "../policies.js";
-import { changeTarget, noun, pathOf, storePassword, targetPath } from "../protection.js";
+import { changeTarget, noun, pageOf, storePassword, targetPath } from "../protection.js";
 import { LastBoot, rehearsalActions, rehearsalText } from "../rehearsals.js";
 import { nameOfVm, permittedFields } from "../rights.js";
 import { scheduleText } from "../schedule.js";
@@ -27,7 +27,7 @@ export function Backups() {
     return (_jsxs(_Fragment, { children: [_jsx(Tabs, { page: "/backups", label: "Backups", tabs: tabs, current: tab }), tab === "backups" ? _jsx(Stored, {}) : tab === "status" ? _jsx(Statuses, {}) : tab === "rehearsals" ? _jsx(Rehearsals, {}) : tab === "policies" ? _jsx(Policies, {}) : _jsx(Targets, {})] }));
 }
 const shortId = (backup) => backup.id.slice(0, 8);
-const backupPath = (backup) => `${targetPath(backup.target)}/backups/${pathSegment(backup.id)}`;
+const backupPath = (backup) => `${targetPath(backup.listedIn)}/backups/${backup.id}`;
 const describe = (backup) => `Backup ${shortId(backup)} of ${backup.name_reused ? "an earlier " : ""}${noun(backup.type)} ${backup.name} from ${time(backup.created_ms)}`;
 const networkField = () => ({
     name: "network", label: "Network", kind: "choice", hint: "For a VM with one network.", options: [["", "as in the backup"], "user", ...all("network").map((network) => network.name)],
@@ -55,7 +55,7 @@ const backupActions = [
             },
         }),
     },
-    { label: "Verify", role: "operator", order: (backup) => ["POST", `${targetPath(backup.target)}/verify`, `Reading backup ${shortId(backup)} back`, { backup: backup.id }] },
+    { label: "Verify", role: "operator", order: (backup) => ["POST", `${targetPath(backup.listedIn)}/verify`, `Reading backup ${shortId(backup)} back`, { backup: backup.id }] },
     { label: "Browse files", role: "admin", route: "GET /backup-targets/{target}/backups/{backup}/files", vm: nameOfVm, run: (backup) => go(filesLink(backup.target, backup.id)) },
     {
         label: "Restore in place…", role: "admin", route: "POST /backup-targets/{target}/backups/{backup}/restore", vm: nameOfVm, isDangerous: true,
@@ -83,17 +83,18 @@ function useStoredBackups() {
     const [answers, setAnswers] = useState(new Map());
     // A target gets one request at a time. The value is true if another one must follow.
     const [asked] = useState(new Map());
-    async function read(name) {
+    async function read(target) {
+        const { name } = target;
         if (asked.has(name))
             return void asked.set(name, true);
         do {
             asked.set(name, false);
-            const answer = await allPages(`${targetPath(name)}/backups`).catch(({ message }) => `Target ${name} cannot be read: ${message}`);
+            const answer = await allPages(`${targetPath(target)}/backups`).then((backups) => backups.map((backup) => ({ ...backup, listedIn: target })), ({ message }) => `Target ${name} cannot be read: ${message}`);
             setAnswers((old) => new Map(old).set(name, answer));
         } while (asked.get(name));
         asked.delete(name);
     }
-    useEffect(() => targets?.forEach(({ name }) => void read(name)), [targets]);
+    useEffect(() => targets?.forEach((target) => void read(target)), [targets]);
     const names = targets?.map(({ name }) => name) ?? [];
     const got = names.map((name) => answers.get(name) ?? []);
     const backups = got.flatMap((answer) => (typeof answer === "string" ? [] : answer));
@@ -130,7 +131,7 @@ function Policies() {
 function Statuses() {
     const statuses = useList("/backups", lastTaskEnd.value);
     return (_jsx(Table, { title: "Backup status", rows: statuses.is ?? [], id: (status) => `${status.type} ${status.name} ${status.target}`, sort: "name", texts: true, empty: statuses.is ? "Nothing is backed up. Add a policy." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }), columns: [
-            { title: "Name", by: (status) => status.name, show: (status) => _jsx("a", { href: pathOf(status), children: status.name }) },
+            { title: "Name", by: (status) => status.name, show: (status) => _jsx("a", { href: pageOf(status), children: status.name }) },
             { title: "Type", by: (status) => noun(status.type), pick: true, wide: true },
             { title: "Target", by: (status) => status.target ?? "none", pick: true, wide: true },
             { title: "Verified backup", by: (status) => status.verified_age_seconds ?? Number.MAX_SAFE_INTEGER, show: verifiedText },
@@ -145,7 +146,7 @@ function Rehearsals() {
     const statuses = useList("/backups", lastTaskEnd.value);
     const seconds = ({ rehearsals }) => (rehearsals?.last ? rehearsals.last.restore_seconds + rehearsals.last.boot_seconds : 0);
     return (_jsx(Table, { title: "Rehearsals", rows: statuses.is?.filter(({ type, target }) => type === "vm" && target) ?? [], id: (status) => `${status.name} ${status.target}`, sort: "name", texts: true, empty: statuses.is ? "No VM is backed up. A rehearsal boots a temporary copy of a VM from its last backup." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }), act: (status) => _jsx(ActionButtons, { of: rehearsalActions, it: status, name: status.name }), columns: [
-            { title: "Name", by: (status) => status.name, show: (status) => _jsx("a", { href: pathOf(status), children: status.name }) },
+            { title: "Name", by: (status) => status.name, show: (status) => _jsx("a", { href: pageOf(status), children: status.name }) },
             { title: "Target", by: (status) => status.target ?? "", pick: true, wide: true },
             { title: "Last rehearsal", by: ({ rehearsals }) => rehearsals?.last?.ended_ms ?? 0, show: (status) => _jsx(LastBoot, { of: status }) },
             { title: "Duration", by: seconds, show: (status) => status.rehearsals?.last && span(seconds(status) * 1000), right: true, wide: true },
@@ -153,38 +154,38 @@ function Rehearsals() {
 }
 const targetActions = [
     storePassword,
-    { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Checking the backups in ${name}`, {}] },
-    { label: "Verify all data", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/check`, `Reading all data in ${name}`] },
+    { label: "Verify", role: "operator", order: (target) => ["POST", `${targetPath(target)}/verify`, `Checking the backups in ${target.name}`, {}] },
+    { label: "Verify all data", role: "operator", order: (target) => ["POST", `${targetPath(target)}/check`, `Reading all data in ${target.name}`] },
     changeTarget,
     ...siteActions,
     {
         label: "Prune…", role: "admin", fits: ({ append_only, damage }) => !append_only && !damage,
-        run: ({ name }) => openDialog({
-            title: `Prune ${name}`, about: "Pruning applies the retention, and frees the space of deleted backups within two days.",
+        run: (target) => openDialog({
+            title: `Prune ${target.name}`, about: "Pruning applies the retention, and frees the space of deleted backups within two days.",
             fields: [{ name: "now", label: "Free the space at once", kind: "check", hint: "interrupted backups lose their progress" }],
             verb: "Prune",
             act: async (values) => {
-                await callApi("POST", `${targetPath(name)}/prune`, values);
-                return `Pruning ${name}`;
+                await callApi("POST", `${targetPath(target)}/prune`, values);
+                return `Pruning ${target.name}`;
             },
         }),
     },
     {
         label: "Give up vanished backups…", role: "admin", isDangerous: true, fits: ({ damage }) => Boolean(damage),
-        run: ({ name }) => openDialog({
-            title: `Give up the backups that have vanished from ${name}?`,
+        run: (target) => openDialog({
+            title: `Give up the backups that have vanished from ${target.name}?`,
             about: "A verification of all data can then pass without them, and pruning deletes their data. If you have a copy of their files, put it back instead.",
             verb: "Give up",
-            request: () => ["DELETE", `${targetPath(name)}/vanished`],
+            request: () => ["DELETE", `${targetPath(target)}/vanished`],
         }),
     },
     {
         label: "Remove…", role: "admin", isDangerous: true,
-        run: ({ name }) => openDialog({
-            title: `Remove backup target ${name}?`, about: "Its repository stays.",
+        run: (target) => openDialog({
+            title: `Remove backup target ${target.name}?`, about: "Its repository stays.",
             verb: "Remove",
-            request: () => ["DELETE", targetPath(name)],
-            done: () => `Backup target ${name} is removed`,
+            request: () => ["DELETE", targetPath(target)],
+            done: () => `Backup target ${target.name} is removed`,
         }),
     },
 ];

@@ -18,7 +18,7 @@ const drive = ({ smart }) => !smart ? "" : [`${smart.model} ${smart.serial}`, sm
 const encryption = (isEncrypted) => (isEncrypted ? "encrypted" : "not encrypted");
 const memory = (host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
 export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, { summary: useCurrent("/summary") }), _jsx(UpgradeReminder, {}), _jsx(UpdateProgress, {}), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
-const HostTable = ({ summary }) => (_jsx(Table, { title: "Hosts", rows: all("host"), id: (host) => host.id, sort: "host", empty: "No hosts.", tools: _jsx(Creations, { of: "host" }), many: (hosts) => _jsx(BulkActions, { of: "host", them: hosts, name: (host) => host.name }), act: (host) => _jsx(ActionMenu, { of: "host", it: host, name: host.name }), columns: [
+const HostTable = ({ summary }) => (_jsx(Table, { title: "Hosts", rows: all("host"), id: (host) => host.id, sort: "host", empty: "No hosts.", tools: _jsxs(_Fragment, { children: [_jsx(Creations, { of: "host" }), _jsx(Creations, { of: "all-hosts" })] }), many: (hosts) => _jsx(BulkActions, { of: "host", them: hosts, name: (host) => host.name }), act: (host) => _jsx(ActionMenu, { of: "host", it: host, name: host.name }), columns: [
         ...hostColumns(summary),
         { title: "Given to VMs", by: memory, show: (host) => bytes(memory(host)), right: true, wide: true },
         { title: "Version", by: (host) => summaryOf(host, summary)?.live?.version ?? "unknown", wide: true },

@@ -5,8 +5,9 @@ import { bytes } from "../format.js";
 import { Age, Facts, NotFound, State } from "../parts.js";
 import { all, one } from "../store.js";
 import { Table } from "../table.js";
+import { settingFacts } from "../vm-settings.js";
 import { UsedBy } from "./vm-list.js";
-const kind = (image) => (image.kind === "iso" ? "ISO" : "disk");
+const kind = (image) => (image.template ? "template" : image.kind === "iso" ? "ISO" : "disk");
 const state = (image) => (image.task ? _jsx(State, { of: "creating" }) : _jsx(State, { of: "ready", tone: "ok" }));
 export const Images = () => (_jsx(Table, { title: "Images", rows: all("image"), id: (image) => image.name, sort: "image", tools: _jsx(Creations, { of: "image" }), empty: "No images yet. Add an installer's ISO or a disk image to create VMs from it.", act: (image) => _jsx(ActionMenu, { of: "image", it: image, name: image.name }), columns: [
         { title: "Image", by: (image) => image.name, show: (image) => _jsx("a", { href: `/images/${image.name}`, children: image.name }) },
@@ -25,5 +26,9 @@ export function ImagePage({ name }) {
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: name }), state(image), _jsx(Buttons, { of: "image", it: image })] }), _jsx(Facts, { of: [
                     ["Kind", kind(image)], ["Size", bytes(image.size)], ["Volume", _jsx("a", { href: `/volumes/${image.volume}`, children: image.volume })],
                     ["Created", _jsx(Age, { at: image.created_ms })], ["Source", image.source], ["Checksum", image.checksum ? _jsxs("span", { title: image.checksum, children: [image.checksum.slice(0, 17), "\u2026"] }) : "not verified"],
-                ] }), (image.kind === "iso" || image.inserted_in.length > 0) && _jsx(UsedBy, { title: "VMs that have it in a CD-ROM drive", names: image.inserted_in }), (image.kind === "disk" || image.vms.length > 0) && _jsx(UsedBy, { title: "VMs created from it", names: image.vms })] }));
+                ] }), image.template && (_jsx(Facts, { of: [
+                    ["Disks", image.template.disks.map((disk) => `${bytes(disk.size)} (${disk.bus})`).join(", ")],
+                    ["Networks", image.template.interfaces.map((it) => `${it.network} (${it.model})`).join(", ")],
+                    ...settingFacts(image.template),
+                ] })), (image.kind === "iso" || image.inserted_in.length > 0) && _jsx(UsedBy, { title: "VMs that have it in a CD-ROM drive", names: image.inserted_in }), (image.kind === "disk" || image.vms.length > 0) && _jsx(UsedBy, { title: "VMs created from it", names: image.vms })] }));
 }

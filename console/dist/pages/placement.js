@@ -26,7 +26,7 @@ export function Placement() {
     const settings = useAnswer("/cluster/settings", round).is;
     return (_jsxs(_Fragment, { children: [_jsx(Table, { title: "Placement rules", rows: rules.is ?? [], id: (rule) => rule.name, sort: "rule", tools: _jsx(Creations, { of: "rule" }), texts: true, empty: rules.is ? "No rules yet. Any VM may run on any host." : (rules.wrong?.message ?? "Loading…"), act: (rule) => _jsx(ActionButtons, { of: ruleActions, it: rule, name: rule.name }), columns: [
                     { title: "Rule", by: (rule) => rule.name },
-                    { title: "Keeps", by: (rule) => `${rule.vms.join(", ")} ${demand(rule)}` },
+                    { title: "Keeps", by: (rule) => `${[...(rule.tags ?? []).map((tag) => `the VMs with the tag ${tag}`), ...rule.vms].join(", ")} ${demand(rule)}` },
                     { title: "Strict", by: (rule) => (rule.strict ? "yes" : "no"), wide: true },
                     {
                         title: "State", by: (rule) => rule.broken ?? "",

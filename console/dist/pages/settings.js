@@ -1,7 +1,7 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 import { Creations } from "../actions.js";
 import { useAnswer } from "../answer.js";
-import { callApi } from "../api.js";
+import { callApi, objectPath } from "../api.js";
 import { showError, note, openDialog } from "../dialog.js";
 import { SeverityMark, Tabs } from "../parts.js";
 import { param } from "../place.js";
@@ -29,6 +29,7 @@ const ownFields = ({ kind, recipients }) => kind === "mail" ? [
     { name: "from", label: "From", isRare: true }, { name: "user", label: "User", isRare: true },
     { name: "password", label: "Password", kind: "secret", isRare: true },
 ] : kind === "webhook" ? [{ name: "secret", label: "Secret", kind: "secret" }] : [];
+const path = (target) => objectPath("alarm-targets", target);
 const editTarget = (target) => openDialog({
     title: `Edit target ${target.name}`, about: "An empty field keeps its present value.",
     fields: [
@@ -37,14 +38,13 @@ const editTarget = (target) => openDialog({
     ],
     verb: "Save",
     act: async (values) => {
-        const saved = await callApi("PATCH", `/alarm-targets/${encodeURIComponent(target.name)}`, values);
+        const saved = await callApi("PATCH", path(target), values, target);
         const removed = target.recipients?.filter((address) => !saved.recipients?.includes(address)).join(", ");
         return `Target ${target.name} is saved${removed ? `, and no longer sends to ${removed}` : ""}`;
     },
 });
 function Targets() {
     const targets = useAnswer("/alarm-targets").is?.items ?? [];
-    const path = ({ name }) => `/alarm-targets/${encodeURIComponent(name)}`;
     const test = (target) => void callApi("POST", `${path(target)}/test`).then(() => note(`Sent a test notification to ${target.name}`), showError);
     return (_jsx(Table, { title: "Notification targets", rows: targets, id: (target) => target.name, sort: "name", tools: _jsx(Creations, { of: "target" }), empty: "No targets yet, so no notifications are sent.", act: (target) => (_jsxs("span", { class: "buttons", children: [may("operator") && _jsx("button", { onClick: () => test(target), children: "Test" }), may("admin") && _jsx("button", { onClick: () => editTarget(target), children: "Edit\u2026" }), may("admin") && _jsx("button", { class: "risky", onClick: () => void callApi("DELETE", path(target)).catch(showError), children: "Delete" })] })), columns: [
             { title: "Name", by: (target) => target.name },

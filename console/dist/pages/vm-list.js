@@ -54,7 +54,7 @@ function useColumns() {
     ];
 }
 const menu = (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name });
-export const Machines = () => (_jsx(Table, { title: "VMs", rows: all("vm"), id: (vm) => vm.name, sort: "vm", columns: useColumns(), tools: _jsx(Creations, { of: "vm" }), selected: (vms) => _jsx(SelectedVms, { them: vms }), act: menu, empty: may("viewer") ? "No VMs yet." : "No VM has a tag on which you have a role." }));
+export const Machines = () => (_jsx(Table, { title: "VMs", rows: all("vm"), id: (vm) => vm.name, identity: (vm) => vm.id, sort: "vm", columns: useColumns(), tools: _jsx(Creations, { of: "vm" }), selected: (vms) => _jsx(SelectedVms, { them: vms }), act: menu, empty: may("viewer") ? "No VMs yet." : "No VM has a tag on which you have a role." }));
 export const HostedVms = ({ host }) => (_jsx(Table, { rows: all("vm").filter((vm) => vm.host === host), id: (vm) => vm.name, empty: "No VMs run on this host.", sort: "vm", columns: useColumns().filter((column) => column.title !== "Host"), act: menu }));
 /** Lists the VMs that use an image or a network. */
 export const UsedBy = ({ title, names }) => (_jsx(Section, { title: title, children: _jsx(Table, { rows: names.flatMap((name) => one("vm", name) ?? []), id: (vm) => vm.name, empty: "There are none.", sort: "vm", columns: useColumns(), act: menu }) }));

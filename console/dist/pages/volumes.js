@@ -48,7 +48,7 @@ function Details({ volume }) {
                             { title: "Key", by: (it) => it.key ?? "" },
                             { title: "Holder", by: (it) => (it.is_holder ? "yes" : "no") },
                             { title: "Initiator port", by: (it) => it.port, grow: true },
-                        ] })] })), _jsx(Snapshots, { of: { type: "volume", name }, volumes: [name], tools: _jsx(Buttons, { of: "volume", it: volume, part: "snapshots" }) }), _jsx(BackupSummary, { of: { type: "volume", name }, tools: _jsx(Buttons, { of: "volume", it: volume, part: "backups" }) }), _jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Loading\u2026", columns: [
+                        ] })] })), _jsx(Snapshots, { of: { type: "volume", name, id: volume.id }, volumes: [name], tools: _jsx(Buttons, { of: "volume", it: volume, part: "snapshots" }) }), _jsx(BackupSummary, { of: { type: "volume", name, id: volume.id }, tools: _jsx(Buttons, { of: "volume", it: volume, part: "backups" }) }), _jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Loading\u2026", columns: [
                         { title: "Segment", by: (segment) => segment.index },
                         { title: "Owner", by: (segment) => hostName(segment.owner) },
                         { title: "Copies", by: () => "", show: (segment) => _jsx("span", { class: "copies", children: segment.copies.map((copy) => _jsx(Copy, { of: copy }, copy.disk)) }), grow: true },
