@@ -134,7 +134,11 @@ pub enum BackupCommand {
 impl BackupCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
-            Self::AddTarget { target, .. } if target.chunk_bytes.is_some() => Handling::once(Format::V0_2),
+            Self::AddTarget { target, .. } | Self::SetTarget { new: target, .. }
+                if target.chunk_bytes.is_some() =>
+            {
+                Handling::once(Format::V0_2)
+            }
             Self::ConfirmPassword { .. }
             | Self::Prepare { .. }
             | Self::Stored { .. }
