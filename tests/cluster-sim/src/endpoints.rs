@@ -33,7 +33,8 @@ const NOT_PLAYED: &[(&str, &[&str])] = &[
         "POST /backup-targets/{target}/adopt", "POST /backup-targets/{target}/restore", "POST /cluster/upgrade/confirm",
     ]),
     ("The simulated hosts have no bridges, no iSCSI initiators and no remote clients.", &[
-        "POST /networks", "DELETE /networks/{network}", "PUT /chap", "DELETE /chap", "DELETE /volumes/{volume}/reservations",
+        "POST /networks", "PATCH /networks/{network}", "DELETE /networks/{network}",
+        "PUT /chap", "DELETE /chap", "DELETE /volumes/{volume}/reservations",
         "POST /uploads", "PUT /uploads/{upload}", "POST /uploads/{upload}/finish", "DELETE /uploads/{upload}",
     ]),
     ("They change nothing, or only a label.", &[

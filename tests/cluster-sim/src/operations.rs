@@ -55,6 +55,7 @@ const BACKUP: &str = "backup create {vm}";
 const VOLUME: &str = "volume create {new} --size 8M";
 const VOLUME_SNAPSHOT: &str = "volume snapshot create {new} {new}";
 const SPARE_VM: &str = "vm run blank {new} --memory 512M --overcommit";
+const STOPPED_VM: &str = "vm create blank {new} --memory 512M --overcommit";
 const END_MAINTENANCE: &str = "host maintenance off {host} --return-vms";
 pub(crate) const MIGRATE: Operation = play("migrate", "vm migrate {vm}").regret(CANCEL);
 const RESTART: Operation = play("restart", "vm restart {vm}").regret(START);
@@ -115,6 +116,8 @@ pub const THEMES: [(Theme, &[Operation]); 7] = [
         play("create", "vm create blank {new} --memory 512M --full-copy --overcommit").regret(CANCEL),
         play("import", "vm import /run/old.xml --name {new} --new-identity --overcommit").regret(CANCEL),
         play("image", "image add {new} /run/blank.raw").regret("image rm {new}"),
+        play("template", "image add {new} --from-vm {new}").before(&[STOPPED_VM]).regret(CANCEL),
+        play("cloud-init", "vm cloud-init set {new} --name-servers 192.0.2.53").before(&[STOPPED_VM]),
         play("rename", "vm rename {vm} {new}"),
         play("rm", "vm rm {new} --force").before(&[SPARE_VM]).regret("bin restore {new}"),
         play("purge", "bin rm {new}").before(&[SPARE_VM, "vm rm {new} --force"]),
