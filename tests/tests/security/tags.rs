@@ -568,6 +568,7 @@ fn work(cluster: &Cluster, user: &Client, operation: &Operation, own: &Objects) 
 
     let query = match (&*operation.method, operation.path) {
         ("DELETE", "/v1/vms/{vm}/disks/{volume}") => "?delete=true",
+        ("DELETE", "/v1/vms/{vm}") => "",
         _ if operation.has_dry_run() => "?dry_run=true",
         _ => "",
     };
