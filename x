@@ -21,6 +21,7 @@ as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi; }
 . "$root/tasks/suites.sh"
 . "$root/tasks/search.sh"
 . "$root/tasks/bench.sh"
+. "$root/tasks/terraform.sh"
 
 usage() {
     cat <<'USAGE'
@@ -85,6 +86,7 @@ Development:
   bench guard      compare the benchmark with and without a guard (about 15 minutes)
   package          build target/package/holdfast_VERSION_ARCHITECTURE.deb
     --quick          pack the tests' build, which is slow and has no address randomisation, into target/package/quick
+  provider         build the provider for Terraform and OpenTofu, and install it for this account
   deny             check the dependencies' licences, and look for security advisories (needs the internet)
   release [CHECK...]    run the checks of a release that have not passed yet, and write to docs/releases/ (many hours)
     --status         only list the checks with their results
@@ -106,6 +108,7 @@ verb=${1:-help}
 case $verb in
 up | down | clean | status | intrude | lint | deny | bench | sim | seeds | histories | scale | fuzz | incident | lab | release) "$verb" "$@" ;;
 package) make_package "$@" ;;
+provider) install_provider "$@" ;;
 dependencies) [ $# = 0 ] || bad "dependencies takes no arguments"; install_all_packages ;;
 backup-worker) run_backup_worker ;;
 holdfast) run_holdfast "$@" ;;

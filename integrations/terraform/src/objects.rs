@@ -1,0 +1,254 @@
+//! Reads, creates, changes and deletes an object of any kind.
+//!
+//! An object is always addressed by its ID, so another one with the same name is safe. It counts as deleted only if
+//! the cluster confirms that. A change compares the plan with the object as it is now, so it can be repeated.
+
+use crate::client::{Session, escaped};
+use crate::error::{Error, ErrorKind, Result};
+use crate::model::{Kind, Special, bytes, entries, items, managed, text};
+use crate::{creation, plan, vm};
+use hyper::Method;
+use serde_json::{Map, Value, json};
+
+/// Number of times that a change is begun, if a host's failure leaves the outcome of a step unknown.
+const ATTEMPTS: usize = 3;
+
+pub fn path_of(kind: &Kind, object: &Value) -> String {
+    let prefix = if kind.special == Special::Grant { "" } else { "id:" };
+    format!("{}/{prefix}{}", kind.path, escaped(&object["id"]))
+}
+
+pub fn too_old() -> Error {
+    Error::new("the cluster does not know objects by their IDs yet")
+        .hint("upgrade all hosts to version 0.2 or later, and run `holdfast cluster confirm-upgrade`")
+}
+
+/// Returns the object with the ID of `known` as the API shows it, or `None` if it is gone.
+pub async fn fetch(session: &Session<'_>, kind: &Kind, known: &Value) -> Result<Option<Value>> {
+    match session.get(&path_of(kind, known)).await {
+        Err(error) if error.is_gone() => {}
+        found => return found.map(Some),
+    }
+
+    // Version 0.1 gives the same answer for every `id:`. Its list still has the object.
+    let filter = if known["name"].is_null() { "id" } else { "name" };
+    let list = session.get(&format!("{}?{filter}={}", kind.path, escaped(&known[filter]))).await?;
+    let is_it = |object: &Value| object["id"].is_null() || text(&object["id"]) == text(&known["id"]);
+    if items(&list["items"]).iter().any(is_it) { Err(too_old()) } else { Ok(None) }
+}
+
+/// Works like [`fetch`] for an object that must exist.
+pub async fn require(session: &Session<'_>, kind: &Kind, known: &Value) -> Result<Value> {
+    let gone = || Error::new(format!("{} was deleted meanwhile", path_of(kind, known))).hint("plan again");
+    fetch(session, kind, known).await?.ok_or_else(gone)
+}
+
+/// Refuses a state of another cluster, whose IDs mean other objects here.
+pub fn check_cluster(session: &Session<'_>, state: &Value) -> Result<()> {
+    let cluster = &session.client.cluster;
+    if state["cluster"] == **cluster {
+        return Ok(());
+    }
+    let recorded = text(&state["cluster"]);
+    Err(Error::new(format!(
+        "the state belongs to cluster {recorded}, but the provider uses cluster {cluster}"
+    ))
+    .hint("correct the provider's settings; after a restore into a new cluster, import into a new state"))
+}
+
+/// Gives the API's object the names and the form of the kind's fields.
+async fn view(session: &Session<'_>, kind: &Kind, prior: &Value, mut object: Value) -> Result<Value> {
+    match kind.special {
+        Special::Vm => {
+            let cloud_init = vm::read_cloud_init(session, prior, &object).await?;
+            object = vm::view(prior, object, cloud_init);
+        }
+        // The API also names the bridge that Holdfast has created on an uplink.
+        Special::Network if !object["uplink"].is_null() => object["bridge"] = Value::Null,
+        // Terraform reserves the name `provider`.
+        Special::Grant => object["login_provider"] = object["provider"].take(),
+        _ => {}
+    }
+    object["cluster"] = session.client.cluster.as_str().into();
+    Ok(object)
+}
+
+pub async fn state_of(session: &Session<'_>, kind: &Kind, prior: &Value, object: Value) -> Result<Value> {
+    let view = view(session, kind, prior, object).await?;
+    let mut state = plan::refreshed(managed(kind.fields), prior, &view);
+    if kind.special == Special::Vm {
+        vm::mark_changed_secrets(&mut state["cloud_init"], &view["cloud_init"]);
+    }
+    Ok(state)
+}
+
+/// Returns the new state, which is null if the object is gone.
+pub async fn read(session: &Session<'_>, kind: &Kind, prior: &Value) -> Result<Value> {
+    check_cluster(session, prior)?;
+    creation::note_recorded(session, kind, prior);
+    match fetch(session, kind, prior).await? {
+        Some(object) => state_of(session, kind, prior, object).await,
+        None => Ok(Value::Null),
+    }
+}
+
+/// Returns the view of the object with this name, or with `id:` and its ID. A grant has only its ID.
+pub async fn look_up(session: &Session<'_>, kind: &Kind, name: &Value) -> Result<Value> {
+    let object = session.get(&format!("{}/{}", kind.path, escaped(name))).await?;
+    if object["id"].is_null() {
+        return Err(too_old());
+    }
+    view(session, kind, &Value::Null, object).await
+}
+
+/// Returns the names in a list, or of its objects with a tag.
+pub async fn names(session: &Session<'_>, path: &str, tag: &Value) -> Result<Vec<Value>> {
+    let filter = if tag.is_null() { String::new() } else { format!("&tags={}", escaped(tag)) };
+    let mut names = Vec::new();
+    let mut after = String::new();
+    loop {
+        let page = session.get(&format!("{path}?limit=1000{filter}{after}")).await?;
+        names.extend(items(&page["items"]).iter().map(|object| object["name"].clone()));
+        if page["next"].is_null() {
+            return Ok(names);
+        }
+        after = format!("&after={}", escaped(&page["next"]));
+    }
+}
+
+/// Creates the object, and returns its ID and its cluster. [`finish_creation`] must follow.
+pub async fn create(session: &Session<'_>, kind: &Kind, planned: &Value) -> Result<Value> {
+    let mut body = plan::request(kind.fields, planned);
+    match kind.special {
+        Special::Vm => vm::adapt_creation(planned, &mut body),
+        Special::Network => body.retain(|_, value| *value != 0 && *value != ""),
+        Special::Grant => {
+            let provider = body.remove("login_provider");
+            body.extend(provider.map(|provider| ("provider".into(), provider)));
+        }
+        _ => {}
+    }
+
+    let mut created = creation::create(session, kind, &body.clone().into()).await;
+    // The API refuses to create a repository where there is one, as after a destroy.
+    if body.get("create") == Some(&true.into())
+        && created.as_ref().is_err_and(|error| error.code == "conflict")
+    {
+        body.retain(|name, _| name != "create" && name != "chunk_bytes");
+        created = creation::create(session, kind, &body.into()).await;
+    }
+    Ok(json!({ "id": text(&created?["id"]), "cluster": session.client.cluster }))
+}
+
+/// Does what the API's request for a creation cannot express, and returns the state.
+pub async fn finish_creation(session: &Session<'_>, kind: &Kind, planned: &Value) -> Result<Value> {
+    let object = require(session, kind, planned).await?;
+    let path = path_of(kind, planned);
+    match kind.special {
+        // The API gives each new user a role. Here, only `holdfast_grant` does.
+        Special::User => {
+            for grant in
+                items(&object["grants"]).iter().filter(|grant| grant["created_ms"] == object["created_ms"])
+            {
+                delete(session, &crate::kinds::GRANT, grant).await?;
+            }
+        }
+        // The password came from outside the cluster.
+        Special::Target if object["password_unconfirmed"] == true => {
+            session.change(Method::POST, &format!("{path}/confirm-password"), Value::Null).await?;
+        }
+        _ => {}
+    }
+    update(session, kind, planned, planned).await
+}
+
+/// Changes the object until it matches the plan, and returns the state.
+pub async fn update(session: &Session<'_>, kind: &Kind, prior: &Value, planned: &Value) -> Result<Value> {
+    check_cluster(session, prior)?;
+    for attempt in 1.. {
+        match converge(session, kind, prior, planned).await {
+            Err(error) if error.kind == ErrorKind::Unknown && attempt < ATTEMPTS => {}
+            outcome => {
+                outcome?;
+                break;
+            }
+        }
+    }
+    let state = state_of(session, kind, planned, require(session, kind, prior).await?).await?;
+    Ok(plan::completed(planned, &state))
+}
+
+async fn converge(session: &Session<'_>, kind: &Kind, prior: &Value, planned: &Value) -> Result<()> {
+    let current = state_of(session, kind, prior, require(session, kind, prior).await?).await?;
+    let mut body = plan::changes(kind.fields, &current, planned);
+    let path = path_of(kind, prior);
+
+    match kind.special {
+        Special::Vm => return vm::converge(session, prior, &current, planned, body).await,
+        Special::Volume => return change_volume(session, &path, &current, body).await,
+        Special::Policy
+            if !body.is_empty() || current["rehearse"].is_null() != planned["rehearse"].is_null() =>
+        {
+            return session.change(Method::PUT, &path, plan::request(kind.fields, planned)).await.map(drop);
+        }
+        _ if body.is_empty() => return Ok(()),
+        Special::Network => {
+            // A VLAN and a trunk replace each other.
+            if planned["vlan"] != 0 && planned["trunk"] == "" {
+                body.remove("trunk");
+            } else if planned["vlan"] == 0 && planned["trunk"] != "" {
+                body.remove("vlan");
+            }
+            // The user has approved a plan that moves the network's guests.
+            body.insert("force".into(), true.into());
+        }
+        // A new location gets none of the old credentials, and an empty value removes one.
+        Special::Target if body.contains_key("location") || body.contains_key("credentials") => {
+            let removed = entries(&prior["credentials"]).map(|(name, _)| (name, json!("")));
+            let given = entries(&planned["credentials"]).map(|(name, value)| (name, value.clone()));
+            body.insert("credentials".into(), removed.chain(given).collect());
+        }
+        _ => {}
+    }
+    session.change(Method::PATCH, &path, body).await.map(drop)
+}
+
+async fn change_volume(
+    session: &Session<'_>,
+    path: &str,
+    current: &Value,
+    body: Map<String, Value>,
+) -> Result<()> {
+    if let Some(size) = body.get("size") {
+        resize(session, path, size).await?;
+    }
+    if let Some(copies) = body.get("copies") {
+        let lower = copies.as_u64() < current["copies"].as_u64();
+        session
+            .change(Method::PUT, &format!("{path}/copies"), json!({ "copies": copies, "lower": lower }))
+            .await?;
+    }
+    Ok(())
+}
+
+pub async fn resize(session: &Session<'_>, volume_path: &str, size: &Value) -> Result<()> {
+    session
+        .change(Method::POST, &format!("{volume_path}/resize"), json!({ "size": bytes(size) }))
+        .await
+        .map(drop)
+}
+
+/// Deletes the object, if it still exists. A VM or a volume goes to the recycle bin.
+pub async fn delete(session: &Session<'_>, kind: &Kind, prior: &Value) -> Result<()> {
+    let Some(object) = fetch(session, kind, prior).await? else { return Ok(()) };
+    let mut path = path_of(kind, prior);
+    if kind.special == Special::Vm && !vm::shut_down(session, prior, &object).await? {
+        path += "?force=true";
+    }
+
+    match session.change(Method::DELETE, &path, Value::Null).await {
+        // An earlier attempt, whose answer was lost, has deleted it.
+        Err(error) if error.is_gone() && fetch(session, kind, prior).await?.is_none() => Ok(()),
+        outcome => outcome.map(drop),
+    }
+}

@@ -1,0 +1,72 @@
+# shellcheck shell=bash
+# The provider for Terraform and OpenTofu: `./x provider`, and its lints and tests. It is a Cargo workspace of its own.
+
+readonly PROVIDER=terraform-provider-holdfast PROVIDER_SOURCE=integrations/terraform
+readonly PROVIDER_PACKAGES="protobuf-compiler libprotobuf-dev"
+readonly OPENTOFU_VERSION=1.11
+
+provider_cargo() { CARGO_TARGET_DIR=$(target_dir)/terraform cargo "$1" --manifest-path $PROVIDER_SOURCE/Cargo.toml "${@:2}"; }
+
+prepare_provider_build() {
+    # shellcheck disable=SC2086 # lists of words
+    install_packages $BUILD_PACKAGES $PROVIDER_PACKAGES
+    install_toolchain
+}
+
+# Copies the build of the profile $1 to where `tofu init` finds it, for the account whose home is $2.
+copy_provider() {
+    local version folder
+    version=$(sed -n 's/^version = "\(.*\)"/\1/p' $PROVIDER_SOURCE/Cargo.toml)
+    folder=$2/.terraform.d/plugins/holdfast.local/holdfast/holdfast/$version/linux_$(dpkg --print-architecture)
+    install -D -t "$folder" "$(target_dir)/terraform/$1/$PROVIDER"
+    say "Installed $folder/$PROVIDER"
+}
+
+install_provider() {
+    [ $# = 0 ] || bad "provider takes no arguments"
+    prepare_provider_build
+    CARGO_TARGET_DIR=$(target_dir)/terraform build $PROVIDER --release --manifest-path $PROVIDER_SOURCE/Cargo.toml
+    copy_provider release "$HOME"
+}
+
+# Builds the provider and its unit tests. clippy runs as part of that (tests/rustc.sh).
+lint_provider() {
+    local warnings
+    prepare_provider_build
+    provider_cargo fmt --check || fail "not formatted; run cargo fmt in $PROVIDER_SOURCE"
+    CARGO_TARGET_DIR=$(target_dir)/terraform build $PROVIDER --all-targets --manifest-path $PROVIDER_SOURCE/Cargo.toml
+    warnings=$(provider_cargo build --all-targets --locked -q --color never 2>&1)
+    ! grep -q '^warning' <<<"$warnings" || fail "clippy found something; see the output above"
+}
+
+check_provider_dependencies() {
+    cargo deny --log-level error --manifest-path $PROVIDER_SOURCE/Cargo.toml check --hide-inclusion-graph "$@" ||
+        fail "a dependency of the provider breaks deny.toml"
+}
+
+# Provides `tofu`. Debian has no package of it.
+install_opentofu() {
+    local at; at=$(target_dir)/opentofu
+    PATH=$PATH:$at/bin
+    if command -v tofu >/dev/null || ! command -v micromamba >/dev/null; then return 0; fi
+    say "Installing OpenTofu"
+    micromamba create -q -y -p "$at" --override-channels -c conda-forge "opentofu=$OPENTOFU_VERSION" >/dev/null ||
+        fail "OpenTofu could not be installed"
+}
+
+# Runs the provider's tests against the programs in HOLDFAST_BIN. The arguments select steps of the story.
+test_provider() {
+    local home; home=$(target_dir)/terraform/home
+    lint_provider
+    provider_cargo test --locked -q || return 1
+
+    install_opentofu
+    if ! command -v tofu >/dev/null; then
+        say "$PROVIDER_SOURCE/tests/story.py: install OpenTofu or micromamba" >>"$HOLDFAST_RECORD/skipped"
+        return 0
+    fi
+    copy_provider debug "$home"
+    # The demo gets a network of its own. All its processes end with the story.
+    as_root env PATH="$PATH:/usr/sbin" HOLDFAST_BIN="$(binary)" CARGO_TARGET_DIR="$(target_dir)" \
+        unshare --net --pid --fork --kill-child --mount-proc python3 $PROVIDER_SOURCE/tests/story.py "$home" "$@"
+}
