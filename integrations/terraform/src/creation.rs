@@ -14,11 +14,14 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
+/// The format of version 0.2, which gives every object an ID.
+const FIRST_FORMAT: u64 = 55;
 /// Number of attempts that may end with a host's failure.
 const MAX_INTERRUPTIONS: usize = 3;
 
 /// Creates an object, and returns it as the API shows it.
 pub async fn create(session: &Session<'_>, kind: &Kind, body: &Value) -> Result<Value> {
+    check_format(session).await?;
     let name = &body["name"];
     let was_free = !name.is_null() && named(session, kind, name).await?.is_none();
     let seed = format!("{}\n{}\n{body}", place(), kind.path);
@@ -70,6 +73,17 @@ pub async fn create(session: &Session<'_>, kind: &Kind, body: &Value) -> Result<
     unreachable!("the cluster stores only a limited number of answers")
 }
 
+/// Refuses a cluster that would create an object without an ID, which no state could record.
+async fn check_format(session: &Session<'_>) -> Result<()> {
+    match session.get("/v1/cluster/upgrade").await {
+        Ok(upgrade) if upgrade["format"].as_u64() >= Some(FIRST_FORMAT) => Ok(()),
+        // A role on a tag may not ask. It can create only VMs, which have always had IDs.
+        Err(error) if error.kind == ErrorKind::Forbidden => Ok(()),
+        Err(error) if error.kind != ErrorKind::NotFound => Err(error),
+        _ => Err(objects::too_old()),
+    }
+}
+
 /// Sends the request with one key. Returns `None` if the key's object has since been deleted or renamed.
 async fn attempt(session: &Session<'_>, kind: &Kind, body: &Value, key: &str) -> Result<Option<Value>> {
     let answer = session.post_with_key(kind.path, body, key).await?;
@@ -84,9 +98,6 @@ async fn attempt(session: &Session<'_>, kind: &Kind, body: &Value, key: &str) ->
         answer.body.get("policy").unwrap_or(&answer.body).clone()
     };
 
-    if made["id"].is_null() {
-        return Err(objects::too_old());
-    }
     match objects::fetch(session, kind, &made).await? {
         Some(object) if object["name"] == body["name"] => Ok(Some(object)),
         _ if answer.is_replayed => Ok(None),

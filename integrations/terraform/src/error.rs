@@ -10,6 +10,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorKind {
     NotFound,
+    Conflict,
     Forbidden,
     Unavailable,
     Unfinished,

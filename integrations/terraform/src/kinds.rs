@@ -163,7 +163,7 @@ pub const TARGET: Kind = Kind {
     fields: &[
         ID, CLUSTER, NAME,
         field("location", Text, Required, "An allowed folder, or an address that begins with `s3:`, `rest:` or `sftp:`."),
-        field("password", Text, Required, "The repository's password. Nothing can be restored without it.").secret(),
+        field("password", Text, Required, "The repository's password. Nothing can be restored without it. A new one must already open the repository.").secret(),
         field("credentials", Map, Default("{}"), "`access-key`, `secret-key` and `region`; `key-file` and `known-hosts-file`; or `rest-user` and `rest-password`.").secret(),
         field("create", Bool, FALSE, "True to create a repository if the location has none.").local(),
         field("chunk_bytes", Size, Null, "The unit of deduplication, if a repository is created.").local(),

@@ -132,7 +132,7 @@ pub async fn create(session: &Session<'_>, kind: &Kind, planned: &Value) -> Resu
     let mut created = creation::create(session, kind, &body.clone().into()).await;
     // The API refuses to create a repository where there is one, as after a destroy.
     if body.get("create") == Some(&true.into())
-        && created.as_ref().is_err_and(|error| error.code == "conflict")
+        && created.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict)
     {
         body.retain(|name, _| name != "create" && name != "chunk_bytes");
         created = creation::create(session, kind, &body.into()).await;

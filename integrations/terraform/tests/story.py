@@ -99,6 +99,8 @@ class Site:
 
     def start(self, *words, **variables):
         environment = os.environ | {"HOME": str(HOME), "TF_CLI_ARGS": "-no-color", "TF_INPUT": "0"} | variables
+        # The library would add a backtrace to each message.
+        environment.pop("RUST_BACKTRACE", None)
         environment.pop("TF_CLI_CONFIG_FILE", None)
         options = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True, "start_new_session": True}
         return subprocess.Popen(["tofu", *words], cwd=self.folder, env=environment, **options)
@@ -247,7 +249,7 @@ def every_resource_changes_in_place_shows_drift_and_can_be_imported():
     blocks = (f'import {{\n  to = holdfast_{to}\n  id = "{name}"\n}}\n' for to, name in objects.items())
     (copy.folder / "import.tf").write_text("".join(blocks))
     copy.apply("9 imported, 0 added")
-    same(get("vms/erp")["revision"] != "" and get("vms/erp")["id"], before["id"])
+    same(get("vms/erp")["id"], before["id"])
     same(json.loads(copy.tofu("output", "-json", "seen")), ["erp", "stopped", "16M", 3, "10,20-29", "operator", 3])
 
     # A replaced VM keeps the volume that it only had attached.
@@ -319,9 +321,9 @@ def strangers_are_refused():
         site.says("the state belongs to cluster", *words, status=1)
     assert get("volumes/v")
 
-    # Another account connects to the provider while it retries an address at which no host answers.
-    plan = site.start("plan", HOLDFAST_ADDRESSES="127.0.0.9", PLUGIN_MIN_PORT="20000", PLUGIN_MAX_PORT="20009")
-    intruder = "while :; do exec 3<>/dev/tcp/127.0.0.1/20000 && cat <&3; sleep 0.05; done"
+    # While the provider retries an address without a host, another account connects to the first port of plugins.
+    plan = site.start("plan", HOLDFAST_ADDRESSES="127.0.0.9")
+    intruder = "while :; do exec 3<>/dev/tcp/127.0.0.1/10000 && cat <&3; sleep 0.05; done"
     quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
     nobody = subprocess.Popen(["bash", "-c", intruder], user=65534, cwd="/", **quiet)
     assert "another account of this computer" in site.finish(plan, 1)
