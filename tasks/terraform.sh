@@ -54,7 +54,8 @@ install_opentofu() {
         fail "OpenTofu could not be installed"
 }
 
-# Runs the provider's tests against the programs in HOLDFAST_BIN. The arguments select steps of the story.
+# Runs the provider's tests against the programs in HOLDFAST_BIN. $1 is the file that lists skipped tests, and
+# further arguments select steps of the story.
 test_provider() {
     local home; home=$(target_dir)/terraform/home
     lint_provider
@@ -62,11 +63,20 @@ test_provider() {
 
     install_opentofu
     if ! command -v tofu >/dev/null; then
-        say "$PROVIDER_SOURCE/tests/story.py: install OpenTofu or micromamba" >>"$HOLDFAST_RECORD/skipped"
+        say "$PROVIDER_SOURCE/tests/story.py: install OpenTofu or micromamba" >>"$1"
         return 0
     fi
     copy_provider debug "$home"
     # The demo gets a network of its own. All its processes end with the story.
-    as_root env PATH="$PATH:/usr/sbin" HOLDFAST_BIN="$(binary)" CARGO_TARGET_DIR="$(target_dir)" \
-        unshare --net --pid --fork --kill-child --mount-proc python3 $PROVIDER_SOURCE/tests/story.py "$home" "$@"
+    as_root env HOME="$HOME" PATH="$PATH:/usr/sbin" HOLDFAST_BIN="$(binary)" CARGO_TARGET_DIR="$(target_dir)" \
+        unshare --net --pid --fork --kill-child --mount-proc python3 $PROVIDER_SOURCE/tests/story.py "$home" "${@:2}"
+}
+
+# Runs `./x test terraform`.
+run_provider_tests() {
+    lock_tests
+    prepare_provider_build
+    prepare_quick_tests
+    build_programs holdfast{,-guard,-diagnose,-backup-worker}
+    test_provider /dev/stderr "$@"
 }

@@ -154,16 +154,19 @@ def created(prefix):
 
 def the_example_applies_and_survives_a_migration_and_a_failover():
     site = Site("example", (ROOT / "examples/site/main.tf").read_text())
-    site.apply("7 added")
+    site.apply("8 added")
     same([get(f"vms/{name}")["state"] for name in ("app-a", "app-b")], ["running"] * 2)
     same(get("rules/app-apart")["members"], ["app-a", "app-b"])
     same(get("backup-targets/folder")["password_unconfirmed"], False)
 
-    # The provider's first address dies, and takes a VM with it.
-    if 1 not in (get("vms/app-a")["host"], get("vms/app-b")["host"]):
-        holdfast("vm", "migrate", "app-a")
-    else:
-        holdfast("vm", "migrate", "app-b" if get("vms/app-a")["host"] == 1 else "app-a")
+    # A running guest gets its devices at once, and is not restarted for its memory.
+    started = get("vms/app-a")["started_ms"]
+    site.edit(('"64M"', '"96M"'), ("  interface {", '  memory = "288M"\n  interface { network = "user" }\n  interface {'))
+    site.apply("gets its new hardware at the next start")
+    same((get("vms/app-a")["started_ms"], len(get("vms/app-a")["interfaces"])), (started, 2))
+
+    # One VM moves to the free host. Then the provider's first address dies, and takes a VM with it.
+    holdfast("vm", "migrate", "app-b" if get("vms/app-a")["host"] == 1 else "app-a")
     site.assert_no_change()
     victim = next(name for name in ("app-a", "app-b") if get(f"vms/{name}")["host"] == 1)
     run(ROOT / "x", "kill", "1")
@@ -181,6 +184,9 @@ def the_example_applies_and_survives_a_migration_and_a_failover():
     run(ROOT / "x", "start", "3")
     site.apply("1 added, 0 changed, 0 destroyed")
 
+    # A guest that is still booting would miss the request to shut down, so the destroy must also cut the power.
+    site.edit(('  memory = "288M"', '  memory = "288M"\n  shutdown_seconds = 5'))
+    site.apply("2 changed")
     site.destroy()
     same(created("app"), [])
     assert {"app-a", "app-b"} <= names("bin")
@@ -305,11 +311,41 @@ def an_apply_goes_on_when_its_host_dies():
     site.destroy()
 
 
+def an_empty_vm_gets_a_start_order_and_more_copies():
+    empty = """
+resource "holdfast_vm" "empty" {
+  name             = "empty"
+  disk_size        = "1M"
+  disk_bus         = "sata"
+  copies           = 2
+  memory           = "128M"
+  after            = [holdfast_vm.many[0].name]
+  running          = false
+  shutdown_seconds = 0
+}
+"""
+    site = Site("empty", HEADER + stopped_vms("e", 1) + empty)
+    site.apply("2 added")
+    same((get("vms/empty")["start_order"]["after"], get("vms/empty")["disks"][0]["bus"]), (["e0"], "sata"))
+
+    site.edit(("= 2", "= 3"), ('"sata"', '"virtio"'), ("running          = false", ""))
+    site.apply("1 changed")
+    same((get("volumes/empty")["copies"], get("vms/empty")["state"]), (3, "running"))
+
+    # The VM has no system that could shut down. Only a destroy cuts its power.
+    site.edit(("shutdown_seconds = 0", "shutdown_seconds = 0\n  running = false"))
+    site.says("has not shut down in time", "apply", "-auto-approve", status=1)
+    assert get("vms/empty")["host"]
+    site.destroy()
+    assert "empty" in names("bin")
+
+
 def strangers_are_refused():
     site = Site("strangers", HEADER + 'resource "holdfast_volume" "v" {\n  name = "v"\n  size = "1M"\n}\n')
     site.apply()
 
-    site.says("must belong to the same cluster", "import", "-state=none", "holdfast_volume.v", "v", status=1, HOLDFAST_CLUSTER="0" * 16)
+    words = ("import", "-state=none", "holdfast_volume.v", "v")
+    site.says("must belong to the same cluster", *words, status=1, HOLDFAST_CLUSTER="0" * 16)
     subject = ["-subj", "/CN=other", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
     run("openssl", "req", "-x509", "-nodes", *subject, "-keyout", WORK / "other.key", "-out", WORK / "other.pem")
     site.says("must belong to the same cluster", "plan", status=1, HOLDFAST_CA_FILE=str(WORK / "other.pem"))
@@ -369,6 +405,7 @@ def the_manuals_site_applies():
 STEPS = [
     every_resource_changes_in_place_shows_drift_and_can_be_imported,
     the_manuals_site_applies,
+    an_empty_vm_gets_a_start_order_and_more_copies,
     strangers_are_refused,
     a_killed_apply_leaves_nothing_that_blocks_the_next,
     an_apply_goes_on_when_its_host_dies,
