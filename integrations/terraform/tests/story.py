@@ -1,4 +1,4 @@
-"""Runs the provider with real OpenTofu against the demo cluster. `./x test --all` starts it (tasks/terraform.sh).
+"""Runs the provider with real OpenTofu against the demo cluster. `./x test --all` and `./x test terraform` start it (tasks/terraform.sh).
 
 Usage: story.py HOME [STEP...], as root, in namespaces of its own for the network and the processes. HOME has the
 installed provider. The steps share one cluster, and each leaves it as it found it. Results are checked with the
