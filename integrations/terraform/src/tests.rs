@@ -31,7 +31,7 @@ fn live() -> Value {
     let interface = |mac: &str, network: &str| json!({ "mac": mac, "network": network, "model": "virtio" });
     json!({
         "id": 7, "name": "web", "image": "debian", "memory": 1 << 30, "tags": ["a", "b"], "cpus": 2,
-        "state": "running", "desired_state": "running", "host_name": "kvm1",
+        "state": "running", "should_run": true, "host_name": "kvm1",
         "disks": [
             disk("web", 10), with(disk("web-seed", 0), json!({ "cloud_init": true })), disk("web-2", 1),
             disk("web-data", 5), with(disk("archive", 9), json!({ "outlives_vm": true })),
@@ -73,7 +73,7 @@ fn what_the_cluster_does_by_itself_is_no_drift() {
 
 #[test]
 fn a_change_by_hand_is_drift_only_in_what_the_file_states() {
-    let edits = json!({ "memory": 1_u64 << 31, "cpus": 8, "tags": [], "desired_state": "stopped" });
+    let edits = json!({ "memory": 1_u64 << 31, "cpus": 8, "tags": [], "should_run": false });
     let current = read(&state(), with(live(), edits));
     let planned = plan(&VM, &current, &config(), false).unwrap().state;
     let mut body = changes(VM.fields, &current, &planned);

@@ -127,7 +127,7 @@ pub fn view(prior: &Value, vm: Value, cloud_init: Value) -> Value {
     }
 
     // A VM that migrates or waits for its failover is still meant to run.
-    view["running"] = (vm["desired_state"] == "running").into();
+    view["running"] = vm["should_run"].clone();
     view["uuid"] = vm["canonical_uuid"].clone();
     view["host"] = vm["host_name"].clone();
     view["addresses"] = attached(&vm["interfaces"]).flat_map(|it| items(&it["addresses"])).cloned().collect();
@@ -376,7 +376,7 @@ async fn remove_device(session: &Session<'_>, path: &str) -> Result<()> {
 
 /// Starts the VM unless it is meant to run already. It never restarts one.
 async fn start(session: &Session<'_>, known: &Value) -> Result<()> {
-    if require(session, &VM, known).await?["desired_state"] != "running" {
+    if require(session, &VM, known).await?["should_run"] != true {
         session.change(Method::POST, &format!("{}/start", path_of(&VM, known)), Value::Null).await?;
     }
 
