@@ -66,6 +66,7 @@ Development:
   test FILTER...   run the tests whose names contain FILTER, such as failover::, or a filterset of nextest, such as
                    'package(holdfast-store)'; further options, such as --no-capture, go to nextest
   test SUITE       run one of the suites below
+  test terraform   lint and test the provider for Terraform and OpenTofu (needs root); further words select steps
   lint             check formatting, shell scripts, clippy, project conventions and dependencies
   sim              run the simulator's tests with all fixed seeds, and then new seeds
     --minutes N      time for the new seeds, which use all cores (default: 2); taskset -c 0 ./x sim uses one

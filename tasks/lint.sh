@@ -11,6 +11,7 @@ lint() {
     check_scripts
     build_and_lint
     check_habits
+    lint_provider
     # Linting skips the advisories, so that it needs no network.
     check_dependencies bans licenses sources
 }
@@ -61,4 +62,5 @@ check_dependencies() {
     say "dependencies ($*)"
     install_deny
     cargo deny --log-level error --all-features check --hide-inclusion-graph "$@" || fail "a dependency breaks deny.toml"
+    check_provider_dependencies "$@"
 }

@@ -178,6 +178,7 @@ run_tests() {
         filter='not binary(suites)'
         use_browser
         build_tests "${packages[@]}" ;;
+    terraform) run_provider_tests "${@:2}"; return ;;
     -h | --help) usage; return ;;
     -*) bad "test has no option $1; ./x help shows what it takes" ;;
     *)
@@ -209,6 +210,7 @@ select a crate with 'package(NAME)', or a test program with 'binary(NAME)'; ./x 
     touch "$HOLDFAST_RECORD/skipped"
     [ "${1:-}" != --all ] || ignored_tests >>"$HOLDFAST_RECORD/skipped" || failed=1
     keep_what_failed
+    [ "${1:-}" != --all ] || (test_provider "$HOLDFAST_RECORD/skipped") || failed=1
 
     read -r passed broken left_out < <(totals_of "$log")
     skipped=$(sort -u "$HOLDFAST_RECORD/skipped")
