@@ -19,6 +19,7 @@ as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi; }
 . "$root/tasks/lint.sh"
 . "$root/tasks/tests.sh"
 . "$root/tasks/suites.sh"
+. "$root/tasks/ansible.sh"
 . "$root/tasks/search.sh"
 . "$root/tasks/bench.sh"
 . "$root/tasks/terraform.sh"
@@ -65,6 +66,7 @@ Development:
     --all            run all other scenarios too, as CI does
   test FILTER...   run the tests whose names contain FILTER, such as failover::, or a filterset of nextest, such as
                    'package(holdfast-store)'; further options, such as --no-capture, go to nextest
+  test ansible     lint and test the Ansible collection (needs root); add lint, modules or role to run only those
   test SUITE       run one of the suites below
   test terraform   lint and test the provider for Terraform and OpenTofu (needs root); further words select steps
   lint             check formatting, shell scripts, clippy, project conventions and dependencies

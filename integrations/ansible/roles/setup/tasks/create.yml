@@ -1,0 +1,21 @@
+# The output has a join token. `no_log` hides errors too, so the next task shows them.
+- name: Run holdfast init
+  ansible.builtin.command:
+    argv: "{{ ['holdfast', 'init', '--name', holdfast_cluster_name] + holdfast_options }}"
+  register: holdfast_init
+  changed_when: holdfast_init.rc == 0
+  failed_when: false
+  no_log: true
+
+- name: Show why the cluster was not created
+  ansible.builtin.fail:
+    msg: "holdfast init failed: {{ holdfast_init.stderr }}"
+  when: holdfast_init.rc != 0
+
+- name: Start the first host
+  ansible.builtin.import_tasks: start.yml
+
+- name: Revoke the join token that init has printed
+  ansible.builtin.command:
+    argv: [holdfast, join-token, rm, "{{ (holdfast_init.stdout | from_json).token.id }}"]
+  changed_when: true

@@ -1,0 +1,48 @@
+# shellcheck shell=bash
+# Lints and tests the Ansible collection in integrations/ansible: `./x test ansible`, and a part of `./x test --all`.
+
+# The packages of the containers on which the role is tested: a minimal server, and what Holdfast's package depends on.
+readonly ANSIBLE_HOST_PACKAGES=systemd,systemd-sysv,dbus,openssh-server,sudo,python3,curl,iproute2,nftables,procps
+
+ansible_debian() { echo "$(target_dir)/ansible-hosts/$(. /etc/os-release && echo "$VERSION_CODENAME")-$(cksum <<<$ANSIBLE_HOST_PACKAGES | cut -d ' ' -f 1).tar"; }
+
+# Provides the pinned Ansible, and a clean Debian of this machine's release, on which this machine's build runs.
+install_ansible() {
+    local at pins=integrations/ansible/tests/requirements.txt; at=$(target_dir)/ansible
+    # shellcheck disable=SC2086 # a list of words
+    install_packages $PACKAGE_TEST_PACKAGES python3-venv openssh-client iproute2 e2fsprogs dpkg-dev
+
+    if ! cmp -s $pins "$at/requirements.txt" || ! "$at/bin/python" -c 'import ansiblelint' 2>/dev/null; then
+        say "Installing ansible-core and ansible-lint"
+        python3 -m venv --clear "$at" && "$at/bin/pip" install -q -r $pins || fail "Ansible could not be installed"
+        cp $pins "$at/"
+    fi
+
+    mkdir -p "$(target_dir)/ansible-hosts"
+    as_root tests/fixtures/debian/bootstrap.sh "$(. /etc/os-release && echo "$VERSION_CODENAME")" apt $ANSIBLE_HOST_PACKAGES "$(ansible_debian)" ||
+        fail "the Debian for the role's test could not be built; see the output above"
+}
+
+# Tests the programs that are built. The arguments go to the script run.sh.
+test_ansible() {
+    local package work; work=$(target_dir)/ansible-work
+    as_root rm -rf --one-file-system "$work"
+    mkdir -p "$work"
+    ln -s "$(dirname "$(binary)")" "$work/debug"
+    package=$(PACKAGE_COMPRESSION=none packaging/build.sh "$work" debug) || fail "the package could not be built; see the output above"
+
+    as_root env PATH="$(target_dir)/ansible/bin:$PATH:/usr/sbin" CARGO_TARGET_DIR="$(target_dir)" HOLDFAST_BIN="$(binary)" \
+        HOLDFAST_ANSIBLE_DEBIAN="$(ansible_debian)" HOLDFAST_ANSIBLE_PACKAGE="$package" integrations/ansible/tests/run.sh "$work" "$@"
+}
+
+# Runs `./x test ansible`. The arguments choose among lint, modules and role.
+run_ansible_tests() {
+    local programs; mapfile -t programs <packaging/programs
+    # shellcheck disable=SC2086 # lists of words
+    install_packages $BUILD_PACKAGES $CLIENT_PACKAGES $VM_PACKAGES
+    install_toolchain
+    build_programs "${programs[@]}"
+    make_image
+    install_ansible
+    test_ansible "$@"
+}
