@@ -1,2 +1,2 @@
-# The VMs of the cluster that HOLDFAST_HOSTS and HOLDFAST_TOKEN_FILE name.
+# The VMs of the cluster that HOLDFAST_ADDRESSES and HOLDFAST_TOKEN_FILE name.
 plugin: holdfast.cluster.vms

@@ -11,7 +11,7 @@ DEMO = WORK / "demo"
 IDENTITY = DEMO / "host1/identity"
 HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
 DEMO_ENV = {"HOLDFAST_DEMO_DIR": str(DEMO)}
-API_ENV = {"HOLDFAST_HOSTS": ",".join(HOSTS), "HOLDFAST_TOKEN_FILE": str(DEMO / "host1/admin.token")}
+API_ENV = {"HOLDFAST_ADDRESSES": ",".join(HOSTS), "HOLDFAST_TOKEN_FILE": str(DEMO / "host1/admin.token")}
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA test"
 MIB = 1 << 20
 
@@ -124,7 +124,8 @@ class Modules(unittest.TestCase):
             "disk_size": "1G",
             "disks": [{"volume": "db-old", "state": "detached"}, {"volume": "db-new", "size": "64M", "bus": "virtio-scsi"}],
             "networks": ["user", "lan"],
-            "cloud_init": {"user": "bob", "ssh_keys": [KEY]},
+            "cloud_init": {"user": "bob", "ssh_keys": [KEY], "password_hash": "$6$salt$first"},
+            "update_cloud_init": True,
         }
         diff = self.converge(task("vm", **second))["diff"]
         self.assertEqual((diff["before"]["cloud_init"]["user"], diff["after"]["memory"]), ("ada", 200 * MIB))
@@ -132,6 +133,11 @@ class Modules(unittest.TestCase):
         self.assertEqual((vm["id"], vm["cpus"], vm["tags"]), (created["id"], 2, ["a", "prod-eu"]))
         self.assertEqual({it["volume"]: it["size"] for it in vm["disks"] if not it["cloud_init"]}, {"db": 1024 * MIB, "db-new": 64 * MIB})
         self.assertEqual(holdfast("volume show db-old")["size"], 64 * MIB)
+
+        other = task("vm", name="db", cloud_init=second["cloud_init"] | {"password_hash": "$6$salt$second"}, update_cloud_init=True)
+        results = play(task("vm", name="db", cloud_init={"user": "eve", "ssh_keys": [KEY]}), other, other)
+        self.assert_changed(results, [False, True, False])
+        self.assertIn("keeps its cloud-init data", results[0]["warnings"][0])
 
         moved = self.converge(task("vm", name="db", networks=["lan"]))["vm"]
         self.assertEqual([it["mac"] for it in moved["interfaces"]], [vm["interfaces"][1]["mac"]])
@@ -153,18 +159,24 @@ class Modules(unittest.TestCase):
 
     def test_a_template_gives_its_hardware_and_each_vm_has_its_own_cloud_init(self):
         holdfast("network add dmz --bridge dmz")
-        holdfast("vm create tiny golden --memory 160M --cpus 2")
+        (WORK / "key.pub").write_text(KEY)
+        holdfast(f"vm create tiny golden --memory 160M --cpus 2 --user ada --ssh-key {WORK}/key.pub")
         holdfast("vm disk add golden --size 64M")
         holdfast("image add golden-1 --from-vm golden")
 
-        cloud_init = {"user_data": "#cloud-config\nruncmd: [echo swordfish]\n", "ip": "192.0.2.7/24", "name_servers": ["192.0.2.53"]}
+        cloud_init = {"ip": "192.0.2.4/24", "name_servers": ["192.0.2.53"]}
         options = {"name": "web", "image": "golden-1", "networks": ["dmz"], "tags": ["web-eu"], "note": "{{ '{{ 6 * 7 }}' }}"}
         result = self.converge(task("vm", **options, disk_size="1G", cloud_init=cloud_init))
         self.assertEqual((result["vm"]["memory"], result["vm"]["cpus"]), (160 * MIB, 2))
         self.assertEqual([it["size"] for it in result["vm"]["disks"] if not it["cloud_init"]], [1024 * MIB, 64 * MIB])
 
-        changed = self.converge(task("vm", name="web", cloud_init=cloud_init | {"user_data": "#cloud-config\nruncmd: [echo tuna]\n"}))
-        self.assertNotRegex(json.dumps([result, changed]), "swordfish|tuna")
+        # The login comes from the template, or from earlier user-data. A new address leaves it alone.
+        def update(**data):
+            return self.converge(task("vm", name="web", cloud_init=data, update_cloud_init=True))["diff"]
+
+        self.assertEqual(update(ip="192.0.2.5/24")["after"]["cloud_init"], {"user": "ada", "ssh_keys": [KEY], "ip": "192.0.2.5/24"})
+        self.assertNotIn("swordfish", json.dumps(update(user_data="#cloud-config\nruncmd: [echo swordfish]\n")))
+        self.assertIn("user_data_sha256", update(ip="192.0.2.7/24")["after"]["cloud_init"])
 
         listed = json.loads(inventory(tags=["web-eu"], groups={"large": "holdfast_vm.cpus > 1"}).stdout)
         groups = {name: group["hosts"] for name, group in listed.items() if "hosts" in group}
@@ -222,7 +234,7 @@ class Modules(unittest.TestCase):
         ]
         for trigger, wanted in cases:
             with relay(trigger=trigger, loses_answer=True) as lossy:
-                [result] = play(task("vm", **wanted, api_hosts=["127.0.0.1:9", lossy.address, "127.0.0.2"]))
+                [result] = play(task("vm", **wanted, api_addresses=["127.0.0.1:9", lossy.address, "127.0.0.2"]))
             self.assert_changed([result], [True])
             self.assertIsNone(lossy.trigger)
             if "networks" in wanted:
@@ -233,7 +245,7 @@ class Modules(unittest.TestCase):
         create("twice")
         holdfast("vm snapshot create twice first")
         with relay(trigger="POST .*/rollback", loses_answer=True) as lossy:
-            results = play(task("vm_snapshot", vm="twice", name="first", state="rolled_back", api_hosts=[lossy.address, "127.0.0.2"]))
+            results = play(task("vm_snapshot", vm="twice", name="first", state="rolled_back", api_addresses=[lossy.address, "127.0.0.2"]))
         self.assert_changed(results, [True])
         self.assertEqual(len(holdfast("vm snapshot ls twice")["items"]), 2)
 
@@ -245,12 +257,12 @@ class Modules(unittest.TestCase):
         create("shop")
         restored = create("shop-restored")
         with relay(trigger="DELETE .*", before=replace) as racing:
-            self.assert_refused((task("vm", name="shop", state="absent", permanent=True, api_hosts=[racing.address]), "replaced"))
+            self.assert_refused((task("vm", name="shop", state="absent", permanent=True, api_addresses=[racing.address]), "replaced"))
         self.assertEqual((vm_names(), holdfast("vm show shop")["id"]), (["shop", "shop-broken"], restored["id"]))
 
         # Another change makes the module read again, and both changes stay.
         with relay(trigger="PATCH [^?]*", before=lambda: holdfast("vm set shop --cpus 2")) as racing:
-            [result] = play(task("vm", name="shop", priority=5, api_hosts=[racing.address]))
+            [result] = play(task("vm", name="shop", priority=5, api_addresses=[racing.address]))
         self.assertEqual((result["vm"]["cpus"], result["vm"]["priority"]), (2, 5))
         self.assertEqual(len([request for request in racing.requests if re.fullmatch("PATCH [^?]*", request)]), 2)
 
@@ -266,8 +278,8 @@ class Modules(unittest.TestCase):
             chain.write_text(chain.read_text() + authority)
             with Relay(chain, key) as impostor:
                 alone, with_host = play(
-                    task("vm", name="none", state="absent", api_hosts=[impostor.address]),
-                    task("vm", name="none", state="absent", api_hosts=[impostor.address, "127.0.0.3"]),
+                    task("vm", name="none", state="absent", api_addresses=[impostor.address]),
+                    task("vm", name="none", state="absent", api_addresses=[impostor.address, "127.0.0.3"]),
                 )
             self.assertIn("its certificate is not", alone["msg"])
             self.assert_changed([with_host], [False])
@@ -276,7 +288,7 @@ class Modules(unittest.TestCase):
     def test_without_a_majority_nothing_counts_as_absent_or_as_unchanged(self):
         create("kept")
         x("kill", "3")
-        self.assert_changed(play(task("vm", name="kept", cpus=2, api_hosts=HOSTS[::-1])), [True])
+        self.assert_changed(play(task("vm", name="kept", cpus=2, api_addresses=HOSTS[::-1])), [True])
 
         until("host 3 is down", lambda: holdfast("host show 3")["state"] == "down")
         results = play(

@@ -8,7 +8,9 @@ import json
 import os
 import re
 import subprocess
+import tempfile
 import unittest
+from pathlib import Path
 
 from support import ROOT, WORK, changes, run, until, write_json
 
@@ -17,6 +19,11 @@ OWN_FILES = ["/srv/deploy/.ssh/authorized_keys", "/etc/sudoers.d/deploy"]
 JOIN_TOKEN = re.compile("hf1[0-9a-f]{40}")
 GUARD_ALARMS = ("host-changed", "host-suspicious", "host-exposed", "host-file-damaged", "guard-silent")
 SUDO_RULE = "deploy ALL=(ALL) NOPASSWD: ALL\n"
+
+
+def own_control_group():
+    mount = run("findmnt", "--types", "cgroup2", "--first-only", "--noheadings", "--output", "TARGET").stdout.strip()
+    return mount + re.search("^0::(.*)", Path("/proc/self/cgroup").read_text(), re.MULTILINE).group(1)
 
 
 class Container:
@@ -42,9 +49,12 @@ class Container:
         # tests/fixtures/debian/container.sh explains these options.
         options = "-q --register=no --keep-unit --timezone=off --console=pipe --network-bridge=lan --boot".split()
         sensors = "--system-call-filter=fanotify_init fanotify_mark perf_event_open"
+        # Containers in one control group would share the groups of their units, and end each other's processes.
+        self.group = Path(tempfile.mkdtemp(prefix="holdfast-test-", dir=own_control_group()))
+        enter = ["sh", "-ec", 'echo $$ >"$0/cgroup.procs"; exec "$@"', self.group]
         with open(WORK / f"{name}.console", "w", encoding="utf-8") as console:
             self.process = subprocess.Popen(
-                ["systemd-nspawn", *options, sensors, f"--machine={name}", "-D", self.root],
+                [*enter, "systemd-nspawn", *options, sensors, f"--machine={name}", "-D", self.root],
                 env=os.environ | {"SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"},
                 stdin=subprocess.DEVNULL,
                 stdout=console,
@@ -76,6 +86,8 @@ class Container:
     def power_off(self):
         self.process.terminate()
         self.process.wait()
+        # On a host that also has the first version of control groups, systemd-nspawn copies the group there.
+        run("find", "/sys/fs/cgroup", "-ignore_readdir_race", "-type", "d", "-path", f"*/{self.group.name}*", "-delete", check=False)
 
 
 class Role(unittest.TestCase):
@@ -125,7 +137,10 @@ class Role(unittest.TestCase):
         self.assertEqual(changes(self.play("--check")), {"alpha": 2, "beta": 2, "gamma": 2})
         self.assertFalse((alpha.root / "usr/bin/holdfast").exists())
 
-        # The first host of the inventory comes last, as it would after a reinstallation.
+        # The first host of the inventory comes last, as it would after a reinstallation. The second cannot create a cluster.
+        self.variables["beta"] |= {"holdfast_tie_breaker": True, "holdfast_disks": []}
+        self.variables["gamma"] |= {"holdfast_host_name": "rack2-a", "holdfast_management_address": "10.78.0.3"}
+        gamma.shell("ip address add 10.78.0.3/24 dev host0")
         self.play("--limit", "beta,gamma")
         self.check_that_a_new_host_creates_no_second_cluster()
         self.check_that_a_suspect_host_gets_no_secrets()
@@ -134,9 +149,11 @@ class Role(unittest.TestCase):
         self.play("--limit", "alpha")
 
         until("all hosts vote", lambda: [host["voter"] for host in alpha.holdfast("host ls")] == [True] * 3)
-        self.assertEqual([host["name"] for host in alpha.holdfast("host ls")], ["beta", "gamma", "alpha"])
-        self.assertEqual([disk["state"] for disk in beta.holdfast("disk ls")], ["ok"] * 3)
-        self.assertEqual([token["used_by"] for token in gamma.holdfast("join-token ls")], ["gamma", "alpha"])
+        self.assertEqual([host["name"] for host in alpha.holdfast("host ls")], ["rack2-a", "beta", "alpha"])
+        self.assertEqual(alpha.holdfast("host show rack2-a")["api"], "10.78.0.3:7402")
+        self.assertTrue(alpha.holdfast("host show beta")["tie_breaker"])
+        self.assertEqual([disk["state"] for disk in beta.holdfast("disk ls")], ["ok"] * 2)
+        self.assertEqual([token["used_by"] for token in gamma.holdfast("join-token ls")], ["beta", "alpha"])
 
         self.assertEqual(changes(self.play()), {"alpha": 0, "beta": 0, "gamma": 0})
         self.check_the_guards()

@@ -4,10 +4,10 @@
 class ModuleDocFragment:
     DOCUMENTATION = r"""
 options:
-  api_hosts:
+  api_addresses:
     description:
       - Addresses of hosts of the cluster, as C(HOST) or C(HOST:PORT). If one does not answer, the next is asked.
-      - Defaults to the environment variable C(HOLDFAST_HOSTS), which separates them with commas.
+      - Defaults to the environment variable C(HOLDFAST_ADDRESSES), which separates them with commas.
     type: list
     elements: str
     required: true

@@ -17,12 +17,12 @@ options:
     description: The name of this plugin.
     required: true
     choices: [holdfast.cluster.vms]
-  api_hosts:
+  api_addresses:
     description: Addresses of hosts of the cluster, as C(HOST) or C(HOST:PORT). If one does not answer, the next is asked.
     type: list
     elements: str
     required: true
-    env: [{name: HOLDFAST_HOSTS}]
+    env: [{name: HOLDFAST_ADDRESSES}]
   api_token:
     description: An API token. It names the cluster's certificate authority, against which each host is verified.
     type: str
@@ -45,7 +45,7 @@ options:
 EXAMPLES = r"""
 # prod.holdfast.yml
 plugin: holdfast.cluster.vms
-api_hosts: [192.0.2.1, 192.0.2.2, 192.0.2.3]
+api_addresses: [192.0.2.1, 192.0.2.2, 192.0.2.3]
 api_token_file: ~/.holdfast-token
 tags: [prod]
 groups:
@@ -107,7 +107,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable):
         self._read_config_data(path)
         try:
             token = read_token(self.get_option("api_token"), self.get_option("api_token_file"))
-            api = Client(self.get_option("api_hosts"), token, self.get_option("api_timeout"))
+            api = Client(self.get_option("api_addresses"), token, self.get_option("api_timeout"))
             api.require_majority()
             vms = api.list("/v1/vms")
         except Failure as failure:

@@ -81,7 +81,7 @@ def split_address(text):
             return parts.hostname, parts.port or DEFAULT_PORT
     except ValueError:
         pass
-    raise Failure(f"api_hosts has {text!r}; give a name or an IP address, with an optional port, such as 192.0.2.1:7402.")
+    raise Failure(f"api_addresses has {text!r}; give a name or an IP address, with an optional port, such as 192.0.2.1:7402.")
 
 
 def presented_chain(connection):
@@ -116,7 +116,7 @@ class Client:
         if not parts:
             raise Failure("The token is not an API token of Holdfast; `holdfast api-token create` prints one.")
         if not hosts:
-            raise Failure("Set api_hosts to the addresses of some hosts of the cluster.")
+            raise Failure("Set api_addresses to the addresses of some hosts of the cluster.")
 
         self.addresses = [split_address(host) for host in hosts]
         self.token = token

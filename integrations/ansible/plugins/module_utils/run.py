@@ -12,7 +12,7 @@ TASK_WAIT_MS = 20000
 MAX_ATTEMPTS = 8
 
 SHARED_OPTIONS = {
-    "api_hosts": {"type": "list", "elements": "str", "required": True, "fallback": (env_fallback, ["HOLDFAST_HOSTS"])},
+    "api_addresses": {"type": "list", "elements": "str", "required": True, "fallback": (env_fallback, ["HOLDFAST_ADDRESSES"])},
     "api_token": {"type": "str", "no_log": True, "fallback": (env_fallback, ["HOLDFAST_TOKEN"])},
     "api_token_file": {"type": "path", "fallback": (env_fallback, ["HOLDFAST_TOKEN_FILE"])},
     "api_timeout": {"type": "int", "default": 60},
@@ -38,7 +38,7 @@ class Run:
         run = cls(AnsibleModule(argument_spec={**SHARED_OPTIONS, **options}, supports_check_mode=True, **rules))
         try:
             token = read_token(run.params["api_token"], run.params["api_token_file"])
-            run.api = Client(run.params["api_hosts"], token, run.params["api_timeout"])
+            run.api = Client(run.params["api_addresses"], token, run.params["api_timeout"])
             run.converge(work)
         except Failure as failure:
             run.module.fail_json(msg=str(failure), code=failure.code, **run.result)

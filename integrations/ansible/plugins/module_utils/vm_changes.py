@@ -5,6 +5,7 @@ A step is a function that takes the VM's revision, and sends one request. All re
 """
 
 from copy import deepcopy
+from hashlib import sha256
 from urllib.parse import quote
 
 from .api import Failure, by_id, by_name
@@ -27,7 +28,9 @@ SETTINGS = {
     "tags": {"type": "list", "elements": "str"},
     "note": {"type": "str"},
 }
-PUBLIC_CLOUD_INIT = ("user", "ssh_keys", "ip", "gateway", "name_servers")
+# The fields of a view of cloud-init data.
+LOGIN = ("user", "ssh_keys", "has_password", "user_data_sha256")
+ADDRESSES = ("ip", "gateway", "name_servers")
 
 
 def given(options, names):
@@ -47,8 +50,14 @@ def interfaces_of(vm):
     return [interface for interface in vm["interfaces"] if not interface["detaching"]]
 
 
-def public_part(cloud_init):
-    return {name: cloud_init[name] for name in PUBLIC_CLOUD_INIT if cloud_init.get(name)}
+def view_of_cloud_init(data):
+    """Returns the data of a task or of the API without its secrets, and without empty fields."""
+    data = {**data, "ssh_keys": [key.strip() for key in data.get("ssh_keys") or []]}
+    if data.get("password_hash"):
+        data["has_password"] = True
+    if data.get("user_data"):
+        data["user_data_sha256"] = sha256(data["user_data"].encode()).hexdigest()
+    return {name: data[name] for name in LOGIN + ADDRESSES if data.get(name)}
 
 
 def view_of(run, vm):
@@ -56,14 +65,14 @@ def view_of(run, vm):
     view["disks"] = {disk["volume"]: {"size": disk["size"], "bus": disk.get("pending_bus") or disk["bus"]} for disk in disks_of(vm)}
     view["networks"] = sorted(interface["network"] for interface in interfaces_of(vm))
     if run.params["cloud_init"] is not None:
-        view["cloud_init"] = public_part(run.api.find(f"{by_id('vms', vm)}/cloud-init") or {})
+        view["cloud_init"] = view_of_cloud_init(run.api.get(f"{by_id('vms', vm)}/cloud-init"))
     return view
 
 
 def view_of_new(wanted):
     view = given(wanted, ["name", "image", "disk_size", "disks", "networks", *SETTINGS])
     if wanted["cloud_init"] is not None:
-        view["cloud_init"] = public_part(wanted["cloud_init"])
+        view["cloud_init"] = view_of_cloud_init(wanted["cloud_init"])
     return view
 
 
@@ -172,8 +181,42 @@ def plan_networks(run, vm, view):
 
 
 def plan_cloud_init(run, vm, view):
-    wanted = run.params["cloud_init"]
-    if wanted is None or public_part(wanted) == view["cloud_init"]:
+    if run.params["cloud_init"] is None:
         return
-    view["cloud_init"] = public_part(wanted)
-    yield step(run, "PUT", f"{by_id('vms', vm)}/cloud-init", given(wanted, wanted))
+    path = f"{by_id('vms', vm)}/cloud-init"
+    body = given(run.params["cloud_init"], run.params["cloud_init"])
+    stored = view["cloud_init"]
+    wanted = view_of_cloud_init(body)
+
+    # A task without a login leaves the login alone, which may come from a template.
+    keeps_login = not any(name in wanted for name in LOGIN)
+    if keeps_login:
+        wanted.update(given(stored, LOGIN))
+
+    if not run.params["update_cloud_init"]:
+        if wanted != stored:
+            run.warn([f"{vm['name']} keeps its cloud-init data, which differs from the task. Set update_cloud_init to replace it."])
+        return
+    # The API does not return a password's hash, so only the request shows whether that differs.
+    if wanted == stored and "password_hash" not in body:
+        return
+
+    if keeps_login:
+        if stored.get("has_password"):
+            raise Failure(f"The new cloud-init data of {vm['name']} would lack its password. Give user and password_hash.", "losses")
+        body.update(given(stored, ["user", "ssh_keys"]))
+        if "user_data_sha256" in stored:
+            body.update(run.api.get(f"{path}/user-data"))
+    view["cloud_init"] = wanted
+
+    def replace(revision):
+        if wanted != stored:
+            return run.change("PUT", path, body, revision=revision, has_dry_run=False)
+        if run.check_mode:
+            return None
+        earlier = run.api.get(path)
+        answer = run.api.request("PUT", path, body, revision=revision)
+        run.result["changed"] |= answer["instance_id"] != earlier["instance_id"]
+        return answer
+
+    yield replace

@@ -113,7 +113,7 @@ options:
     type: list
     elements: str
   cloud_init:
-    description: The whole configuration for the guest's first boot. On an existing VM, it replaces the stored one.
+    description: The configuration for the guest's first boot. If an existing VM has another, the module warns; see I(update_cloud_init).
     type: dict
     suboptions:
       user:
@@ -127,7 +127,7 @@ options:
         description: The user's password, as C(openssl passwd -6) prints it.
         type: str
       user_data:
-        description: Your own user-data, instead of I(user), I(ssh_keys) and I(password_hash).
+        description: Your own user-data, Ignition or Talos configuration, or Windows answer file. It replaces the three options above.
         type: str
       ip:
         description: The static address of the first interface, such as C(192.0.2.10/24).
@@ -139,6 +139,13 @@ options:
         description: The addresses of DNS servers.
         type: list
         elements: str
+  update_cloud_init:
+    description:
+      - Replace the cloud-init data of an existing VM if it differs. Without I(user) and I(user_data), the login stays.
+      - At its next boot, the guest then runs its user-data again, and makes new ssh host keys.
+      - Check mode cannot see that only I(password_hash) differs.
+    type: bool
+    default: false
   overcommit:
     description: Proceed even if the cluster could then not restart all VMs after the loss of a host.
     type: bool
@@ -230,6 +237,7 @@ OPTIONS = {
     "disks": {"type": "list", "elements": "dict", "options": DISK},
     "networks": TEXTS,
     "cloud_init": {"type": "dict", "options": CLOUD_INIT},
+    "update_cloud_init": {"type": "bool", "default": False},
     "overcommit": {"type": "bool", "default": False},
     "accept_losses": {"type": "bool", "default": False},
     "force": {"type": "bool", "default": False},

@@ -15,7 +15,12 @@
 - name: Start the first host
   ansible.builtin.import_tasks: start.yml
 
-- name: Revoke the join token that init has printed
+- name: Find the join token that init has printed
+  ansible.builtin.command: holdfast join-token ls --json
+  register: holdfast_first_tokens
+  changed_when: false
+
+- name: Revoke that token
   ansible.builtin.command:
-    argv: [holdfast, join-token, rm, "{{ (holdfast_init.stdout | from_json).token.id }}"]
+    argv: [holdfast, join-token, rm, "{{ (holdfast_first_tokens.stdout | from_json)[0].id }}"]
   changed_when: true

@@ -13,7 +13,7 @@ holdfast_unreached: "{{ holdfast_hosts | difference(holdfast_reached | map(attri
 
 # The options that `init` and `join` share.
 holdfast_options: >-
-  {{ ['--json', '--addr', holdfast_address]
+  {{ ['--addr', holdfast_address]
      + ['--disk'] | product(holdfast_disks) | flatten
      + (['--management-addr', holdfast_management_address] if holdfast_management_address else [])
      + (['--host-name', holdfast_host_name] if holdfast_host_name else [])
