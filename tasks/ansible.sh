@@ -4,7 +4,8 @@
 # The packages of the containers on which the role is tested: a minimal server, and what Holdfast's package depends on.
 readonly ANSIBLE_HOST_PACKAGES=systemd,systemd-sysv,dbus,openssh-server,sudo,python3,curl,iproute2,nftables,procps
 
-ansible_debian() { echo "$(target_dir)/ansible-hosts/$(. /etc/os-release && echo "$VERSION_CODENAME")-$(cksum <<<$ANSIBLE_HOST_PACKAGES | cut -d ' ' -f 1).tar"; }
+own_release() { sed -n 's/^VERSION_CODENAME=//p' /etc/os-release; }
+ansible_debian() { echo "$(target_dir)/ansible-hosts/$(own_release)-$(cksum <<<$ANSIBLE_HOST_PACKAGES | cut -d ' ' -f 1).tar"; }
 
 # Provides the pinned Ansible, and a clean Debian of this machine's release, on which this machine's build runs.
 install_ansible() {
@@ -19,7 +20,7 @@ install_ansible() {
     fi
 
     mkdir -p "$(target_dir)/ansible-hosts"
-    as_root tests/fixtures/debian/bootstrap.sh "$(. /etc/os-release && echo "$VERSION_CODENAME")" apt $ANSIBLE_HOST_PACKAGES "$(ansible_debian)" ||
+    as_root tests/fixtures/debian/bootstrap.sh "$(own_release)" apt $ANSIBLE_HOST_PACKAGES "$(ansible_debian)" ||
         fail "the Debian for the role's test could not be built; see the output above"
 }
 
@@ -38,6 +39,10 @@ test_ansible() {
 # Runs `./x test ansible`. The arguments choose among lint, modules and role.
 run_ansible_tests() {
     local programs; mapfile -t programs <packaging/programs
+    local check
+    for check; do [[ $check = @(lint|modules|role) ]] || bad "test ansible takes lint, modules or role, and not '$check'"; done
+    lock_tests
+
     # shellcheck disable=SC2086 # lists of words
     install_packages $BUILD_PACKAGES $CLIENT_PACKAGES $VM_PACKAGES
     install_toolchain

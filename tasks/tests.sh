@@ -169,9 +169,9 @@ show_costs() {
 run_tests() {
     local log failed=0 passed broken left_out skipped flaky ignored=() packages=() filter began
     if cut -d '|' -f 1 <(suites) | grep -xF -- "${1:-}" >/dev/null; then run_suite "$@"; return; fi
-    if [ "${1:-}" = ansible ]; then run_ansible_tests "${@:2}"; return; fi
     case ${1:-} in
     "" | --all) [ $# -le 1 ] || bad "test $1 takes no further arguments" ;;&
+    ansible) run_ansible_tests "${@:2}"; return ;;
     "")
         filter=$(quick_tests)
         build_tests_beside prepare_quick_tests ;;
