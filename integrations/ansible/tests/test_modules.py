@@ -18,6 +18,7 @@ MIB = 1 << 20
 
 def setUpModule():
     x("up", "--detach", "--size", "3G")
+    holdfast("network add lan --bridge lan")
 
 
 def x(*words):
@@ -109,8 +110,16 @@ class Modules(unittest.TestCase):
         self.assertNotIn("has not returned", output)
         self.assertLessEqual({"app-1", "app-2"}, {entry["name"] for entry in holdfast("bin ls")})
 
+    def test_the_manuals_playbook_is_valid(self):
+        manual = (ROOT / "docs/manual/ansible.md").read_text()
+        [playbook] = [part for part in manual.split("\n\n") if "holdfast.cluster.vm:" in part]
+        (WORK / "manual.yml").write_text(playbook)
+        (WORK / "admin.pub").write_text(KEY)
+        holdfast("vm create tiny origin")
+        holdfast("image add debian-13 --from-vm origin")
+        self.assertEqual(changes(run("ansible-playbook", "--check", WORK / "manual.yml", env=API_ENV).stdout), {"localhost": 1})
+
     def test_a_vm_changes_in_place_and_loses_no_data(self):
-        holdfast("network add lan --bridge lan")
         first = {"name": "db", "image": "tiny", "memory": "128M", "disks": [{"volume": "db-old", "size": "64M"}]}
         created = self.converge(task("vm", **first, tags=["b", "a"], cloud_init={"user": "ada", "ssh_keys": [KEY]}))["vm"]
         self.assertEqual((created["state"], created["image"]), ("stopped", "tiny"))
@@ -158,14 +167,13 @@ class Modules(unittest.TestCase):
         self.assertIn("db", [entry["name"] for entry in holdfast("bin ls")])
 
     def test_a_template_gives_its_hardware_and_each_vm_has_its_own_cloud_init(self):
-        holdfast("network add dmz --bridge dmz")
         (WORK / "key.pub").write_text(KEY)
         holdfast(f"vm create tiny golden --memory 160M --cpus 2 --user ada --ssh-key {WORK}/key.pub")
         holdfast("vm disk add golden --size 64M")
         holdfast("image add golden-1 --from-vm golden")
 
         cloud_init = {"ip": "192.0.2.4/24", "name_servers": ["192.0.2.53"]}
-        options = {"name": "web", "image": "golden-1", "networks": ["dmz"], "tags": ["web-eu"], "note": "{{ '{{ 6 * 7 }}' }}"}
+        options = {"name": "web", "image": "golden-1", "networks": ["lan"], "tags": ["web-eu"], "note": "{{ '{{ 6 * 7 }}' }}"}
         result = self.converge(task("vm", **options, disk_size="1G", cloud_init=cloud_init))
         self.assertEqual((result["vm"]["memory"], result["vm"]["cpus"]), (160 * MIB, 2))
         self.assertEqual([it["size"] for it in result["vm"]["disks"] if not it["cloud_init"]], [1024 * MIB, 64 * MIB])
