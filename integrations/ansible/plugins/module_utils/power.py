@@ -3,10 +3,6 @@
 from .api import Failure, by_id
 
 
-def is_meant_to_run(vm):
-    return vm["desired_state"] == "running"
-
-
 def wait(run, vm, goal, is_done):
     vm = run.poll(lambda: run.api.get(by_id("vms", vm)), is_done)
     if not is_done(vm):
@@ -28,7 +24,7 @@ def wait_until_running(run, vm, earlier_start=None):
 
 
 def start(run, vm):
-    if not is_meant_to_run(vm):
+    if not vm["should_run"]:
         run.change("POST", f"{by_id('vms', vm)}/start")
     return vm if run.check_mode else wait_until_running(run, vm)
 
@@ -40,7 +36,7 @@ def stop(run, vm, force_after):
     def is_off(it):
         return it["state"] == "stopped"
 
-    if is_meant_to_run(vm) and force_after != 0:
+    if vm["should_run"] and force_after != 0:
         run.change("POST", f"{path}/shutdown")
 
     if force_after is not None:

@@ -72,6 +72,7 @@ def view_of(run, vm):
 def view_of_new(wanted):
     view = given(wanted, ["name", "image", "disk_size", "networks", *SETTINGS])
     view["disks"] = {disk["volume"]: given(disk, ["size", "bus"]) for disk in wanted["disks"] or [] if disk["state"] == "attached"}
+    view["power"] = "running" if wanted["state"] == "running" else "stopped"
     if wanted["cloud_init"] is not None:
         view["cloud_init"] = view_of_cloud_init(wanted["cloud_init"])
     return view

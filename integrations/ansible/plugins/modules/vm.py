@@ -271,7 +271,7 @@ def update(run, vm):
     steps, after = plan(run, vm, before)
 
     if run.params["state"] == "running":
-        before["power"] = vm["desired_state"]
+        before["power"] = "running" if vm["should_run"] else "stopped"
         after["power"] = "running"
     run.show(before, after)
 

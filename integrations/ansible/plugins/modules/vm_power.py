@@ -79,7 +79,7 @@ def work(run):
         vm = power.stop(run, vm, run.params["force_after"])
     elif state == "reset":
         vm = run.change_once(f"{by_id('vms', vm)}/reset", has_dry_run=False) or vm
-    elif state == "restarted" and power.is_meant_to_run(vm):
+    elif state == "restarted" and vm["should_run"]:
         run.change_once(f"{by_id('vms', vm)}/restart")
         if not run.check_mode:
             vm = power.wait_until_running(run, vm, vm.get("started_ms"))
