@@ -19,6 +19,7 @@ prepare_all_tests() {
     install_s3_server "$1"
     install_client_generator
     install_login_provider
+    [ "${command_line[1]:-}" != --all ] || install_ansible
     make_image
     # supermin needs this folder even with another kernel, and a container lacks it.
     [ -d /lib/modules ] || as_root mkdir /lib/modules
@@ -213,6 +214,7 @@ select a crate with 'package(NAME)', or a test program with 'binary(NAME)'; ./x 
     keep_what_failed
     [ "${1:-}" != --all ] || (test_provider "$HOLDFAST_RECORD/skipped") || failed=1
 
+    [ "${1:-}" != --all ] || (test_ansible) || failed=1
     read -r passed broken left_out < <(totals_of "$log")
     skipped=$(sort -u "$HOLDFAST_RECORD/skipped")
     # nextest does not count the tests of a program that its filter leaves out.
