@@ -213,8 +213,8 @@ select a crate with 'package(NAME)', or a test program with 'binary(NAME)'; ./x 
     [ "${1:-}" != --all ] || ignored_tests >>"$HOLDFAST_RECORD/skipped" || failed=1
     keep_what_failed
     [ "${1:-}" != --all ] || (test_provider "$HOLDFAST_RECORD/skipped") || failed=1
-
     [ "${1:-}" != --all ] || (test_ansible) || failed=1
+
     read -r passed broken left_out < <(totals_of "$log")
     skipped=$(sort -u "$HOLDFAST_RECORD/skipped")
     # nextest does not count the tests of a program that its filter leaves out.
