@@ -62,8 +62,8 @@ impl FirstBoot {
             first.address = address;
             first.nameservers = name_servers;
         }
-        // Without a configuration, cloud-init uses DHCP on the first interface.
-        if matches!(&network[..], [only] if *only == dhcp(only.mac)) {
+        // Without a configuration, cloud-init uses DHCP on the first interface. A copy needs its own DHCP identity.
+        if !is_copy && matches!(&network[..], [only] if *only == dhcp(only.mac)) {
             network.clear();
         }
 

@@ -17,8 +17,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// The script that gives a copy its own machine ID, which cloud-init leaves alone. The variable `id` precedes it.
-///
-/// systemd-networkd derives its DHCP identity from the machine ID, so copies would otherwise get the same address.
 const RENEW_MACHINE_ID: &str = include_str!("seed/renew_machine_id.sh");
 
 /// The cloud-init configuration of a guest.
@@ -145,6 +143,10 @@ impl Seed {
         matches!(self.kind(), UserDataKind::CloudInit | UserDataKind::Talos)
     }
 
+    fn renews_machine_id(&self) -> bool {
+        self.machine_id.is_some() && self.kind() == UserDataKind::CloudInit
+    }
+
     pub fn to_json(&self) -> String {
         // Serialising strings and lists cannot fail.
         serde_json::to_string(self).unwrap_or_default()
@@ -157,7 +159,7 @@ impl Seed {
             files.push(("network-config", self.network_config()?));
         }
         // Vendor-data leaves the operator's user-data untouched, and no key of that can replace a boot hook.
-        if let Some(id) = self.machine_id.filter(|_| self.kind() == UserDataKind::CloudInit) {
+        if let Some(id) = self.machine_id.filter(|_| self.renews_machine_id()) {
             files.push((
                 "vendor-data",
                 format!("#cloud-boothook\n#!/bin/sh\nid={id:032x}\n{RENEW_MACHINE_ID}"),
@@ -199,6 +201,10 @@ impl Seed {
         for (number, interface) in self.network.iter().enumerate() {
             let name = format!("eth{number}");
             let mut config = interface.config(&name, self.kind())?;
+            if self.renews_machine_id() && interface.address == SeedAddress::Dhcp {
+                // The guest asks for an address before the script has run, and must not pass for its original then.
+                config["dhcp-identifier"] = json!("mac");
+            }
             if number > 0 && interface.address == SeedAddress::Dhcp {
                 // The boot must not wait for an additional interface whose network lacks DHCP. The higher route metric
                 // leaves the default route to the first interface.

@@ -27,8 +27,9 @@ pub fn change_seed(
     wanted: FirstBoot,
     now: UnixSeconds,
 ) -> Result<SeedChange, Refusal> {
-    let mut seed = wanted.seed(&vm.name, vm.uuid, &vm.spec.interfaces);
-    seed.machine_id = old.and_then(|old| old.machine_id);
+    let machine_id = old.and_then(|old| old.machine_id);
+    let wanted = FirstBoot { is_copy: machine_id.is_some(), ..wanted };
+    let mut seed = Seed { machine_id, ..wanted.seed(&vm.name, vm.uuid, &vm.spec.interfaces) };
     let is_same = |old: &&Seed| Seed { instance_id: old.instance_id.clone(), ..seed.clone() } == **old;
     seed.instance_id = match old.filter(is_same) {
         Some(old) => old.instance_id.clone(),

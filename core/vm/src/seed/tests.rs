@@ -132,6 +132,16 @@ fn a_seed_is_read_back_from_its_disk() {
 }
 
 #[test]
+fn a_copy_asks_for_its_address_by_its_own_mac_address() {
+    let dhcp = SeedInterface { mac: [2; 6], address: SeedAddress::Dhcp, nameservers: Vec::new() };
+    let original = Seed { network: vec![dhcp], ..seed() };
+    let copy = Seed { machine_id: Some(1), ..original.clone() };
+
+    assert!(shown(&copy).contains(r#""dhcp-identifier": "mac""#));
+    assert!(!shown(&original).contains("dhcp-identifier"));
+}
+
+#[test]
 fn each_system_gets_only_what_it_reads() {
     let network = vec![fixed(Ipv4Addr::new(10, 0, 0, 5), 24, Some(Ipv4Addr::new(10, 0, 0, 1).into()))];
     let with = |text: &str| Seed {
