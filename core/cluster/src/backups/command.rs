@@ -139,6 +139,7 @@ impl BackupCommand {
             {
                 Handling::once(Format::V0_2)
             }
+            Self::Restore { new: Restored::Vm(vm, ..), .. } => Handling::once(vm.format()),
             Self::ConfirmPassword { .. }
             | Self::Prepare { .. }
             | Self::Stored { .. }

@@ -73,6 +73,7 @@ impl ClusterMap {
 impl SiteCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
+            Self::Restore { new: Restored::Vm(vm, ..), .. } => Handling::idempotent(vm.format()),
             Self::Described { .. }
             | Self::Restore { .. }
             | Self::Adopt { .. }

@@ -47,8 +47,8 @@ impl TaskCommand {
             | Self::Done { .. }
             | Self::End { .. }
             | Self::Report { .. }
-            | Self::CreateVm { .. }
             | Self::Cancel { .. } => Handling::idempotent(Format::FIRST),
+            Self::CreateVm { vm, .. } => Handling::idempotent(vm.format()),
             Self::Fail { .. } => Handling::idempotent(Format::V0_2),
             Self::Begin { work: TaskWork::CheckSegments(..), .. } => Handling::once(Format::V0_2),
             Self::Begin { .. } | Self::CreateVolume { .. } => Handling::once(Format::FIRST),

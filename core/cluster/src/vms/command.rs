@@ -77,12 +77,9 @@ impl VmCommand {
             Self::Change { change, .. } if change.settings.cdroms.is_some() => Handling::once(Format::FIRST),
             Self::Stalled { stall: Some(VmStall::ThawOverdue), .. } => Handling::idempotent(Format::V0_2),
             Self::StopAndDelete { .. } | Self::DetachAndDelete { .. } => Handling::once(Format::V0_2),
-            Self::Create(new) if new.disks.iter().any(|disk| disk.is_cdrom()) => {
-                Handling::idempotent(Format::V0_2)
-            }
+            Self::Create(new) => Handling::idempotent(new.format()),
             Self::PrepareSeed { .. } => Handling::idempotent(Format::V0_2),
-            Self::Create(..)
-            | Self::Change { .. }
+            Self::Change { .. }
             | Self::SetDesiredState { .. }
             | Self::Stalled { .. }
             | Self::Ended { .. }

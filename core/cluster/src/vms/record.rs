@@ -535,9 +535,25 @@ pub struct NewVm {
     /// The candidates for [`Vm::first_host`]. The map's `last_vm` selects one, modulo their number. VMs that were
     /// planned on the same map thus take turns.
     pub hosts: Vec<HostId>,
+    /// The map's [`crate::ClusterMap::wanted_memory`] when the capacity was checked. The command fails if it has grown.
+    pub checked_memory: Option<u64>,
+}
+
+impl crate::ClusterMap {
+    /// Returns the bytes of memory that the VMs which should run have at their next start.
+    pub fn wanted_memory(&self) -> u64 {
+        let wanted = self.real_vms().filter(|vm| vm.wanted == DesiredState::Running);
+        wanted.map(|vm| vm.settings_at_start().memory).fold(0, u64::saturating_add)
+    }
 }
 
 impl NewVm {
+    /// Returns the first format that can create this VM.
+    pub(crate) fn format(&self) -> crate::Format {
+        let is_new = self.checked_memory.is_some() || self.disks.iter().any(|disk| disk.is_cdrom());
+        if is_new { crate::Format::V0_2 } else { crate::Format::FIRST }
+    }
+
     pub(crate) fn history(&self) -> u128 {
         self.history.unwrap_or(self.uuid)
     }

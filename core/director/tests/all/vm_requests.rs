@@ -67,6 +67,16 @@ fn create(map: &ClusterMap, request: &Creation) -> Result<String, Refusal> {
 }
 
 #[test]
+fn a_creation_is_checked_again_if_another_vm_has_grown_meanwhile() {
+    let mut map = Rig::new("a||", "").map;
+    let creation = vm_requests::create(&map, &creation(), &[]).unwrap();
+
+    map.vms.values_mut().for_each(|vm| vm.make_mut().settings_mut().memory += 1 << 20);
+
+    assert_eq!(holdfast_cluster::apply(&mut map, creation), Err(holdfast_cluster::CommandError::MapChanged));
+}
+
+#[test]
 fn a_new_vm_gets_its_defaults_or_is_refused() {
     let map = Rig::new("a||", "").map;
     let rows: &[Row<Creation>] = &[

@@ -32,11 +32,10 @@ pub enum RehearsalCommand {
 impl RehearsalCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
-            Self::Begin { .. }
-            | Self::Create { .. }
-            | Self::Boot { .. }
-            | Self::Record(..)
-            | Self::Postpone { .. } => Handling::once(Format::FIRST),
+            Self::Create { new, .. } => Handling::once(new.format()),
+            Self::Begin { .. } | Self::Boot { .. } | Self::Record(..) | Self::Postpone { .. } => {
+                Handling::once(Format::FIRST)
+            }
         }
     }
 

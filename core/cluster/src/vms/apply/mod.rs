@@ -30,7 +30,8 @@ pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         return Ok((SingleResult::Vm(vm.id), Changed::No));
     }
 
-    if new.checked_after.is_some_and(|last| last != map.last_vm) {
+    let has_other_vms = new.checked_after.is_some_and(|last| last != map.last_vm);
+    if has_other_vms || new.checked_memory.is_some_and(|checked| map.wanted_memory() > checked) {
         return Err(CommandError::MapChanged);
     }
     if let Some(task) = new.imported_from.and_then(|origin| origin.task) {
