@@ -115,7 +115,7 @@ Retention never deletes these backups; `holdfast backup rm` does.")]
 }
 
 /// The choice of a backup target.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub struct TargetOption {
     /// Backup target, from `holdfast backup target ls`; needed only if there are several
     #[arg(long, value_parser = value::object)]

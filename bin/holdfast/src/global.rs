@@ -28,6 +28,8 @@ use std::time::{Duration, Instant};
 /// Maximum time to wait for a daemon that systemd has started.
 const SERVICE_START_TIMEOUT: Duration = Duration::from_secs(10);
 const SERVICE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum number of attempts at a change that other changes of the same object overtake.
+const EDIT_ATTEMPTS: usize = 20;
 
 /// Options shared by all commands.
 #[derive(Args)]
@@ -57,17 +59,38 @@ pub struct Context {
     pins: Pins,
     global: Rc<Global>,
     is_dry_run: bool,
+    revision: Option<String>,
 }
 
 impl Context {
     pub fn new(global: Global, flags: Flags) -> Self {
         let asker = Asker { yes: global.yes, json: global.json, ..Asker::default() };
-        Self { flags, asker, pins: Pins::default(), global: global.into(), is_dry_run: false }
+        Self { flags, asker, pins: Pins::default(), global: global.into(), is_dry_run: false, revision: None }
     }
 
     /// Returns a context whose changes are only validated, if `is_dry_run` is true.
     pub fn dry_run(&self, is_dry_run: bool) -> Self {
         Self { is_dry_run, ..self.clone() }
+    }
+    /// Reads an object and lets `edit` write it back, again and again until no other change has come between the two.
+    ///
+    /// `revision` returns an empty text for an object of version 0.1, which is written without this check.
+    pub fn edit<O, T>(
+        &self,
+        read: impl Fn() -> Result<O, Failure>,
+        revision: fn(&O) -> &String,
+        edit: impl Fn(&Context, O) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut attempts = 1;
+        loop {
+            let old = read()?;
+            let revision = Some(revision(&old).clone()).filter(|text| !text.is_empty());
+            match edit(&Self { revision, ..self.clone() }, old) {
+                Err(Failure::Api(error)) if error.kind == ErrorKind::Changed && attempts < EDIT_ATTEMPTS => {}
+                result => return result,
+            }
+            attempts += 1;
+        }
     }
     /// Returns a context for a request that may need confirmation. The prompt shows `facts`, and may ask to type `name`.
     pub fn about(&self, name: &str, facts: &str) -> Self {
@@ -106,7 +129,7 @@ impl Context {
         let show = |text: &str| _ = writeln!(stderr(), "Still working: {}.", crate::output::printable(text));
         let asker = self.asker.clone();
         let client = self.select_host()?.with_questions(Arc::new(move |question| asker.ask(question)));
-        let client = client.with_pins(self.pins.clone());
+        let client = client.with_pins(self.pins.clone()).if_match(self.revision.clone());
         let client = if self.json() { client } else { client.with_progress(show) };
         Ok(if self.is_dry_run { client.dry_run() } else { client })
     }

@@ -88,7 +88,7 @@ pub struct Add {
 }
 
 /// The arguments of `rule set`.
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(group(ArgGroup::new("change").required(true).multiple(true)))]
 pub struct Set {
     /// Rule name
@@ -181,7 +181,11 @@ impl Rule {
 
 impl Set {
     fn run(self, context: &Context) -> Result<(), Failure> {
-        let old = context.ask(&RULE, &self.name)?;
+        let read = || context.ask(&RULE, &self.name);
+        context.edit(read, |rule| &rule.revision, |context, old| self.clone().change(context, old))
+    }
+
+    fn change(self, context: &Context, old: PlacementRule) -> Result<(), Failure> {
         let hosts = lists::edited("hosts", &old.hosts, self.hosts, &self.add_hosts, &self.remove_hosts)?;
         let change = ChangeRule {
             vms: self.vms,

@@ -5,7 +5,7 @@ use clap::Args;
 use holdfast_api::snapshots::Schedule;
 
 /// The time of day and the retention of a schedule.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub struct Rules {
     /// Time of day of one of the runs [default: 00:00]
     #[arg(long, value_name = "HH:MM", value_parser = time_of_day)]

@@ -73,7 +73,7 @@ export const hostActions: Action<Host>[] = [
       openDialog({
         title: `Failure domain of ${host.name}`, about: "The rack or room with which this host may fail. The control plane spreads its voters over them.",
         fields: [{ name: "failure_domain", label: "Name", value: host.failure_domain ?? "" }],
-        verb: "Save", act: async (values) => void (await callApi("PATCH", hostPath(host), { failure_domain: values.failure_domain ?? "" })),
+        verb: "Save", act: async (values) => void (await callApi("PATCH", hostPath(host), { failure_domain: values.failure_domain ?? "" }, host)),
       }),
   },
   {

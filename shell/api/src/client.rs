@@ -50,6 +50,7 @@ type Body = UnsyncBoxBody<Bytes, std::convert::Infallible>;
 pub struct Client {
     to: Target,
     is_dry_run: bool,
+    if_match: Option<String>,
     show_progress: fn(&str),
     confirm: Option<Confirm>,
     pub(crate) pins: Option<Pins>,
@@ -101,7 +102,7 @@ fn internal(error: impl ToString) -> ApiError {
 
 impl Client {
     fn to(to: Target) -> Self {
-        Self { to, is_dry_run: false, show_progress: |_| {}, confirm: None, pins: None }
+        Self { to, is_dry_run: false, if_match: None, show_progress: |_| {}, confirm: None, pins: None }
     }
     /// Creates a client that connects to the Unix socket at `path`.
     pub fn unix(path: &Path) -> Self {
@@ -127,6 +128,11 @@ impl Client {
     pub fn dry_run(mut self) -> Self {
         self.is_dry_run = true;
         self
+    }
+
+    /// Makes every modifying request fail if its object no longer has this revision.
+    pub fn if_match(self, revision: Option<String>) -> Self {
+        Self { if_match: revision, ..self }
     }
 
     /// Sets the receiver of the host's message whenever the client repeats an unfinished request.
@@ -352,11 +358,14 @@ impl Client {
         let kind = if content.is_some() { "application/octet-stream" } else { "application/json" };
         let body = content.unwrap_or_else(|| Body::new(Full::new(Bytes::from(bytes))));
 
-        let request = Request::builder()
+        let mut request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::HOST, "holdfast")
             .header(header::CONTENT_TYPE, kind);
+        if let Some(revision) = self.if_match.as_ref().filter(|_| verb != Verb::Get) {
+            request = request.header(header::IF_MATCH, format!("\"{revision}\""));
+        }
         let mut request = request.body(body).map_err(internal)?;
         request.headers_mut().extend(self.authorization());
 

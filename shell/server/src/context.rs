@@ -268,6 +268,9 @@ impl Context {
     /// Simulates `command` for a dry run, by applying it to this request's private copy of the cluster map.
     pub(crate) async fn simulate(&self, command: Command) -> Result<CommandResult, ApiError> {
         let mut map = ClusterMap::clone(&*self.newest_map().await);
+        if self.request.dry_run_map.lock().is_none() {
+            self.target().check(&map)?;
+        }
         if !command.is_allowed_in(map.format) {
             return Err(rejected(CommandError::FormatNotAgreed));
         }

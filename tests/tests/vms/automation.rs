@@ -62,6 +62,16 @@ fn independent_changes_all_succeed(cluster: &Cluster) {
     let target = &get(cluster, "/v1/backup-targets")["items"][0];
     let stored = ["bytes_per_second", "check_bytes", "chunk_bytes"].map(|field| target[field].as_u64());
     assert_eq!(stored, [1 << 30, 1 << 29, 65536].map(Some));
+
+    // The command line reads a policy, and writes all of it back.
+    cluster.cli(1, &["backup", "policy", "add", "edited", "--tag", "a", "--keep", "1"]);
+    std::thread::scope(|scope| {
+        for tag in ["b", "c", "d", "e", "f"] {
+            scope.spawn(move || cluster.cli(1, &["backup", "policy", "set", "edited", "--add-tags", tag]));
+        }
+    });
+    assert_eq!(get(cluster, "/v1/backup-policies/edited")["tags"], json!(["a", "b", "c", "d", "e", "f"]));
+    send(cluster, "DELETE", "/v1/backup-policies/edited", Value::Null);
 }
 
 fn tasks_name_their_results_and_settings_read_back(cluster: &Cluster) {

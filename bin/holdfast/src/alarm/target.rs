@@ -196,18 +196,23 @@ impl Add {
 impl Set {
     fn run(self, context: &Context) -> Result<(), Failure> {
         let Settings { name, from, to, user, password_file, secret_file, min_severity } = self.settings;
-        let old = find(context, &name)?.recipients;
-        let to = lists::edited("recipients", &old, to, &self.add_to, &self.remove_to)?;
         let request = ChangeAlarmTarget {
             url: given_url(self.url, self.url_file)?,
             from,
-            to: (to != old).then_some(to),
+            to: None,
             user,
             password: read_secret(password_file.as_deref())?,
             secret: read_secret(secret_file.as_deref())?,
             min_severity,
         };
-        let new = context.send(&CHANGE_ALARM_TARGET, &name, &request)?;
+
+        let change = |context: &Context, AlarmTarget { recipients: old, .. }| {
+            let to = lists::edited("recipients", &old, to.clone(), &self.add_to, &self.remove_to)?;
+            let request = ChangeAlarmTarget { to: (to != old).then_some(to), ..request.clone() };
+            Ok((old, context.send(&CHANGE_ALARM_TARGET, &name, &request)?))
+        };
+        let (old, new) = context.edit(|| find(context, &name), |it| &it.revision, change)?;
+
         let to = output::printable(&new.to);
         let removed = lists::removed_text("recipients", &old, &new.recipients);
         let text = format!("Target {name} sends alarms from severity {} to {to}.{removed}", new.min_severity);

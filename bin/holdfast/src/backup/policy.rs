@@ -64,7 +64,7 @@ A list replaces the old one, and an empty list clears it. The number 0 ends a ru
 }
 
 /// The settings of a policy.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub struct Settings {
     /// Policy name
     #[arg(value_parser = value::object)]
@@ -229,20 +229,8 @@ impl Policy {
             }
 
             Policy::Set { settings, edits } => {
-                let consent = settings.consent;
-                let old = find(context, &settings.name)?;
-                let before = coverage(&old);
-                let new =
-                    edits.applied_to(Settings { name: old.name.clone(), ..settings }.applied_to(old))?;
-
-                let earlier = if coverage(&new) == before {
-                    String::new()
-                } else {
-                    format!(" Until now, it covered {before}.")
-                };
-
-                let send = |to: &Context| to.send(&SET_BACKUP_POLICY, &new.name, &new);
-                consent.change(context, &new.name, send, |change| Ok(saved_text(context, change)? + &earlier))
+                let read = || find(context, &settings.name);
+                context.edit(read, |it| &it.revision, |context, old| set(context, &settings, &edits, old))
             }
 
             Policy::Show { name } => {
@@ -256,6 +244,16 @@ impl Policy {
             }
         }
     }
+}
+
+fn set(context: &Context, settings: &Settings, edits: &ListEdits, old: BackupPolicy) -> Result<(), Failure> {
+    let before = coverage(&old);
+    let new = edits.applied_to(Settings { name: old.name.clone(), ..settings.clone() }.applied_to(old))?;
+    let earlier =
+        if coverage(&new) == before { String::new() } else { format!(" Until now, it covered {before}.") };
+
+    let send = |to: &Context| to.send(&SET_BACKUP_POLICY, &new.name, &new);
+    settings.consent.change(context, &new.name, send, |change| Ok(saved_text(context, change)? + &earlier))
 }
 
 fn find(context: &Context, name: &str) -> Result<BackupPolicy, Failure> {
