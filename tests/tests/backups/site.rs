@@ -49,6 +49,7 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
 
     run("vm create tiny fw --memory 128M --network office --network dmz");
     run("vm disk add fw --size 8M --volume cache");
+    run("image add gold --from-vm fw");
     run("vm run tiny web --memory 128M --priority 200");
     run("vm create tiny retired --memory 128M");
     run("vm create tiny scratch --memory 128M");
@@ -83,6 +84,7 @@ fn assert_plan_names_all_that_is_missing(new: &Cluster) {
     new.run(1, "volume rm demo --now --yes");
     let plan = new.run(1, "backup restore --all --network dmz=user --dry-run");
     println!("{plan}");
+    assert!(!plan.contains("image-gold"), "the volumes of a template are no lost data");
     let lines = [
         "Pool default needs",
         "bridge absent0",

@@ -186,7 +186,7 @@ fn objects(map: &ClusterMap) -> Vec<Object> {
     let users: BTreeMap<_, _> =
         vms.values().flat_map(|vm| vm.spec.volumes().map(|id| (id, &vm.name))).collect();
     let temporary = tasks.values().flat_map(|task| &task.temporary).flat_map(|it| map.volumes_of(*it));
-    let skipped: BTreeSet<_> = images.values().map(|it| it.volume).chain(temporary).collect();
+    let skipped: BTreeSet<_> = images.values().flat_map(|it| it.volumes()).chain(temporary).collect();
     let volumes = volumes.values().filter(|it| !it.is_hidden() && !skipped.contains(&it.id)).map(|volume| {
         // Each backup of a volume has its size, its pool and its number of copies.
         let Volume {
