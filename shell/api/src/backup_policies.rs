@@ -9,8 +9,8 @@ use crate::snapshots::{Schedule, SubjectType};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A schedule of backups for many virtual machines and volumes. A request may repeat `id` and `revision`, which have no
-/// effect there.
+/// A schedule of backups for many virtual machines and volumes. A change that repeats `id` or `revision` is refused
+/// if the policy has others by now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BackupPolicy {

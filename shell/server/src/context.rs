@@ -216,7 +216,9 @@ impl Context {
         command: Command,
     ) -> Result<Result<CommandResult, ProposeError>, ApiError> {
         let is_batch = matches!(command, Command::Batch(_));
-        for _ in 0..MAX_ATTEMPTS {
+        let mut attempts = Attempts::new(self);
+        loop {
+            attempts.next().await?;
             let map = self.confirmed_map().await?;
             self.target().check(&map)?;
             // The caller has tied this command to a map that is no newer.
@@ -234,7 +236,6 @@ impl Context {
                 answer => answer,
             });
         }
-        Err(too_many_conflicts())
     }
 
     pub(crate) async fn propose_one(&self, command: SingleCommand) -> Result<SingleResult, ApiError> {
@@ -295,11 +296,10 @@ impl Context {
         plan: impl Fn(&ClusterMap) -> Result<Vec<SingleCommand>, ApiError>,
     ) -> Result<SingleResult, ApiError> {
         self.confirm_caller().await?;
-        let mut _turn = None;
-        for attempt in 0..MAX_ATTEMPTS {
-            if attempt == 1 {
-                _turn = Some(self.server.retry_turn.lock().await);
-            }
+        let needs_same_map = basis == Basis::SameMap || self.target().needs_same_map();
+        let mut attempts = Attempts::new(self);
+        loop {
+            attempts.next().await?;
             let map = self.newest_map().await;
             let commands = plan(&map)?;
             let are_several = commands.len() > 1;
@@ -307,7 +307,7 @@ impl Context {
                 map_after(&map, &commands).map_err(rejected)?;
             }
             // The check of a delegate's share holds only for the map that it has seen.
-            let command = match basis == Basis::SameMap || are_several || self.is_delegate() {
+            let command = match needs_same_map || are_several || self.is_delegate() {
                 true => Command::AtVersion { version: map.version, commands },
                 false => Command::Batch(commands),
             };
@@ -325,15 +325,31 @@ impl Context {
 
             return result.into_first_of_batch();
         }
-
-        Err(too_many_conflicts())
     }
 }
 
-fn too_many_conflicts() -> ApiError {
-    ApiError::new(
-        ErrorKind::Unavailable,
-        "the request conflicted repeatedly with other changes to the cluster",
-    )
-    .hint("try again in a moment")
+/// The attempts at a proposal that is tied to one version of the map.
+struct Attempts<'a> {
+    count: usize,
+    turns: &'a tokio::sync::Mutex<()>,
+    _turn: Option<tokio::sync::MutexGuard<'a, ()>>,
+}
+
+impl<'a> Attempts<'a> {
+    fn new(context: &'a Context) -> Self {
+        Self { count: 0, turns: &context.server.retry_turn, _turn: None }
+    }
+
+    /// Waits until the next attempt may begin. Fails if there have been too many.
+    async fn next(&mut self) -> Result<(), ApiError> {
+        self.count += 1;
+        if self.count > MAX_ATTEMPTS {
+            let what = "the request conflicted repeatedly with other changes to the cluster";
+            return Err(ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment"));
+        }
+        if self.count == 2 {
+            self._turn = Some(self.turns.lock().await);
+        }
+        Ok(())
+    }
 }

@@ -488,13 +488,13 @@ async fn execute_once(
     let reply = work.await;
 
     // Store the response for repeated requests, unless it holds a secret. A retryable error stores nothing, so that a
-    // later attempt runs again.
+    // later attempt runs again. Neither does a stale `If-Match`, which the retry may correct.
     let stored_error =
         |error: &ApiError| Some((error.kind.status(), serde_json::to_vec(error).unwrap_or_default()));
     let stored = match &reply {
         Ok(_) if returns_secret => stored_error(&idempotency::secret_not_stored()),
         Ok(reply) => Some((reply.status().as_u16(), reply.json.clone().into())),
-        Err(error) if idempotency::is_retryable(error.kind) => None,
+        Err(error) if idempotency::is_retryable(error.kind) || error.kind == ErrorKind::Changed => None,
         Err(error) => stored_error(error),
     };
     if let Err(error) = host.end_request(key, attempt, stored).await {

@@ -96,9 +96,7 @@ impl Target {
         let now = first.found.as_ref().and_then(|_| first.find(map));
         let (what, now) = first.what.zip(now).ok_or_else(|| first.missing())?;
         if first.found.as_ref() != Some(&now) || revision_of(map, what, &now.key) != *seen {
-            let text =
-                format!("{what} {:?} has changed since you read it; the request was not applied", now.key);
-            return Err(ApiError::new(ErrorKind::Changed, text).hint("review its current state, then retry"));
+            return Err(changed(what, &now.key));
         }
         Ok(())
     }
@@ -212,6 +210,11 @@ impl Context {
             false => doubt,
         })
     }
+}
+
+pub(crate) fn changed(what: ObjectType, name: &str) -> ApiError {
+    let text = format!("{what} {name:?} has changed since you read it; the request was not applied");
+    ApiError::new(ErrorKind::Changed, text).hint("review its current state, then retry")
 }
 
 fn unconfirmed() -> ApiError {

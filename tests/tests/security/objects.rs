@@ -266,6 +266,8 @@ fn follow_an_id(cluster: &Cluster) {
     let volume = get(cluster, "/v1/volumes/data");
     let path = format!("/v1/volumes/id:{}", volume["id"]);
     let headers = if_match(&volume) + "idempotency-key: once\r\n";
+    let stale = "if-match: \"1-0\"\r\nidempotency-key: once\r\n";
+    expect(cluster, 412, &format!("POST {path}/resize"), stale, &json!({"size": 8 << 20}));
     let resize =
         || expect(cluster, 200, &format!("POST {path}/resize"), &headers, &json!({"size": 8 << 20})).body;
     let first = resize();

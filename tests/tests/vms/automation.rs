@@ -39,6 +39,7 @@ fn a_program_learns_what_its_requests_did_and_may_send_them_at_once() {
     let cluster = Cluster::start(2);
     cluster.add_idle_image();
     independent_changes_all_succeed(&cluster);
+    nothing_overwrites_a_change_that_it_has_not_seen(&cluster);
     tasks_name_their_results_and_settings_read_back(&cluster);
     a_deletion_names_its_losses_and_a_tag_passes_them_on(&cluster);
     simultaneous_changes_do_not_share_free_memory(&cluster);
@@ -72,6 +73,29 @@ fn independent_changes_all_succeed(cluster: &Cluster) {
     });
     assert_eq!(get(cluster, "/v1/backup-policies/edited")["tags"], json!(["a", "b", "c", "d", "e", "f"]));
     send(cluster, "DELETE", "/v1/backup-policies/edited", Value::Null);
+
+    // Each of these requests is tied to one version of the map, and there are more of them than attempts.
+    let network = |n| {
+        send(cluster, "POST", "/v1/networks", json!({"name": format!("n{n}"), "bridge": format!("b{n}")}))
+    };
+    let paths = Vec::from_iter((0..120).map(|n| format!("/v1/networks/id:{}", network(n)["id"])));
+    let deletions = Vec::from_iter(paths.iter().map(|path| ("DELETE", path.as_str(), json!({}))));
+    assert_eq!(at_once(cluster, &deletions), paths.len());
+}
+
+fn nothing_overwrites_a_change_that_it_has_not_seen(cluster: &Cluster) {
+    let schedule = |keep: u32| json!({"every_seconds": 86400, "keep": keep});
+    let policy = json!({"name": "stale", "target": "nas", "tags": ["none"], "schedule": schedule(1)});
+    let mut policy = send(cluster, "POST", "/v1/backup-policies", policy)["policy"].take();
+    policy["schedule"] = schedule(2);
+    assert_eq!(at_once(cluster, &[("PUT", "/v1/backup-policies/stale", policy.clone())]), 1);
+    assert_eq!(at_once(cluster, &[("PUT", "/v1/backup-policies/stale", policy)]), 0);
+    send(cluster, "DELETE", "/v1/backup-policies/stale", Value::Null);
+
+    let revision = get(cluster, "/v1/vms/db")["revision"].take();
+    send(cluster, "PUT", "/v1/vms/db/snapshot-schedule", schedule(1));
+    assert_ne!(get(cluster, "/v1/vms/db")["revision"], revision);
+    send(cluster, "DELETE", "/v1/vms/db/snapshot-schedule", Value::Null);
 }
 
 fn tasks_name_their_results_and_settings_read_back(cluster: &Cluster) {

@@ -305,7 +305,7 @@ fn volume_with_health(
         health: api_health(health),
         created_ms: volume.created.as_millis(),
         iqn: [holdfast_iscsi::IQN_PREFIX, &volume.name].concat(),
-        revision: volume_revision(volume),
+        revision: volume_revision(map, volume),
         snapshots: lineage.map_or(0, |lineage| lineage.listed().count() as u32),
         origin: origin.map(|name| name.trim_end_matches('@').into()),
         lost_segments: map.segments_with_losses(holdfast_types::SnapshotId::live(volume.id)).len() as u32,

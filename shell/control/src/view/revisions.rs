@@ -5,7 +5,7 @@
 
 use holdfast_alarm::{DeliveryMethod, NotificationTarget};
 use holdfast_checksum::crc32c;
-use holdfast_cluster::{ClusterMap, GrantId, Host, LoginProvider, ObjectType, Selector, Vm, Volume};
+use holdfast_cluster::{ClusterMap, GrantId, Host, LoginProvider, ObjectType, Selector, Subject, Vm, Volume};
 use holdfast_types::{HostId, VmId, VolumeId};
 use serde::Serialize;
 
@@ -16,8 +16,16 @@ fn revision(id: u64, settings: &impl Serialize) -> String {
     format!("{id}-{:08x}", crc32c(&bytes))
 }
 
-pub fn vm_revision(vm: &Vm) -> String {
-    revision(vm.id.0, &(&vm.name, &*vm.spec, &vm.pending_config, &*vm.labels, &vm.start_order))
+pub fn vm_revision(map: &ClusterMap, vm: &Vm) -> String {
+    let own = (&vm.name, &*vm.spec, &vm.pending_config, &*vm.labels, &vm.start_order);
+    let copies = Vec::from_iter(vm.spec.volumes().map(|id| map.volumes.get(&id).map(|volume| volume.copies)));
+    revision(vm.id.0, &(own, copies, schedule(map, Subject::Vm(vm.id))))
+}
+
+/// Returns the settings of a snapshot schedule, without the times of its runs.
+fn schedule(map: &ClusterMap, subject: Subject) -> impl Serialize {
+    let schedule = map.snapshot_schedules.get(&subject);
+    schedule.map(|it| (it.every_seconds, it.offset_seconds, it.retention, &it.zone))
 }
 
 /// Leaves out the URLs, which often contain a secret.
@@ -29,8 +37,9 @@ fn alarm_target_revision(id: u64, target: &NotificationTarget) -> String {
     revision(id, &(&target.name, target.min_severity, mail))
 }
 
-pub(super) fn volume_revision(volume: &Volume) -> String {
-    revision(volume.id.0, &(&volume.name, volume.size, volume.copies, &volume.pool))
+pub(super) fn volume_revision(map: &ClusterMap, volume: &Volume) -> String {
+    let schedule = schedule(map, Subject::Volume(volume.id));
+    revision(volume.id.0, &(&volume.name, volume.size, volume.copies, &volume.pool, schedule))
 }
 
 pub(super) fn host_revision(host: &Host) -> String {
@@ -43,8 +52,8 @@ pub fn revision_of(map: &ClusterMap, what: ObjectType, key: &str) -> String {
     let id = object.id.unwrap_or_default();
 
     let found = match what {
-        ObjectType::Vm => map.vms.get(&VmId(id)).map(|it| vm_revision(it)),
-        ObjectType::Volume => map.volumes.get(&VolumeId(id)).map(volume_revision),
+        ObjectType::Vm => map.vms.get(&VmId(id)).map(|it| vm_revision(map, it)),
+        ObjectType::Volume => map.volumes.get(&VolumeId(id)).map(|it| volume_revision(map, it)),
         ObjectType::Host => {
             u16::try_from(id).ok().and_then(|id| map.hosts.get(&HostId(id))).map(host_revision)
         }

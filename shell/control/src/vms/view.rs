@@ -110,7 +110,7 @@ pub fn vm(
         started_ms: vm.run.map(|run| run.since.as_millis()),
         ended: last_exit(map, vm),
         created_ms: vm.created.as_millis(),
-        revision: crate::view::vm_revision(vm),
+        revision: crate::view::vm_revision(map, vm),
     }
 }
 

@@ -111,6 +111,14 @@ impl Context {
                 format!("backup policy {existing:?} cannot be renamed, because its backups carry its name");
             return Err(ApiError::new(ErrorKind::Invalid, what).hint("add another policy"));
         }
+
+        let has_other_id = given.id.is_some() && given.id != map.assigned_id(ObjectType::BackupPolicy, &name);
+        let revision = holdfast_control::view::revision_of(&map, ObjectType::BackupPolicy, &name);
+        let is_stale = !given.revision.is_empty() && given.revision != revision;
+        if !is_new && !revision.is_empty() && (has_other_id || is_stale) {
+            return Err(crate::target::changed(ObjectType::BackupPolicy, &name));
+        }
+
         let policy = cluster_policy(&map, given)?;
         let command = BackupCommand::SetPolicy { name: name.clone(), policy: policy.clone().into(), is_new };
         let losses = self.change_backups(command).await?;
