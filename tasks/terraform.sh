@@ -2,14 +2,13 @@
 # The provider for Terraform and OpenTofu: `./x provider`, and its lints and tests. It is a Cargo workspace of its own.
 
 readonly PROVIDER=terraform-provider-holdfast PROVIDER_SOURCE=integrations/terraform
-readonly PROVIDER_PACKAGES="protobuf-compiler libprotobuf-dev"
 readonly OPENTOFU_VERSION=1.11
 
 provider_cargo() { CARGO_TARGET_DIR=$(target_dir)/terraform cargo "$1" --manifest-path $PROVIDER_SOURCE/Cargo.toml "${@:2}"; }
 
 prepare_provider_build() {
-    # shellcheck disable=SC2086 # lists of words
-    install_packages $BUILD_PACKAGES $PROVIDER_PACKAGES
+    # shellcheck disable=SC2086 # a list of words
+    install_packages $BUILD_PACKAGES
     install_toolchain
 }
 

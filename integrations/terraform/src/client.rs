@@ -3,8 +3,8 @@
 //! Each POST has an `Idempotency-Key`, so a retry never executes it twice. The other methods can simply be repeated.
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::kinds;
 use crate::model::{UNKNOWN, entries, items, text};
-use crate::{kinds, port};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, header};
@@ -100,7 +100,6 @@ impl Client {
         let mut failed = 0;
         let mut untrusted = BTreeSet::new();
         loop {
-            port::check_clients()?;
             let index = self.current.load(Ordering::Relaxed);
             let address = &self.addresses[index];
             let error = match self.exchange(address, method.clone(), path, body, key).await {

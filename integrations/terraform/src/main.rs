@@ -1,17 +1,20 @@
 //! The provider for Terraform and OpenTofu. It uses only the public API, and `docs/manual/terraform.md` describes it.
 //!
 //! `kinds` is a table of the resources, and `plan` decides from it what changes. `objects` carries that out for every
-//! kind, with `creation` and `vm` for the hard parts. `protocol` faces Terraform, and `client` faces the cluster.
+//! kind, with `creation` and `vm` for the hard parts. `client` faces the cluster. `server` faces Terraform, and
+//! `protocol` answers its calls with `messages` and `schema`.
 
 mod client;
 mod creation;
 mod error;
 mod kinds;
+mod messages;
 mod model;
 mod objects;
 mod plan;
-mod port;
 mod protocol;
+mod schema;
+mod server;
 #[cfg(test)]
 mod tests;
 mod vm;
@@ -34,21 +37,22 @@ async fn main() -> ExitCode {
     // Ctrl-C reaches the whole process group. Terraform then waits for the running changes, so that it can record them.
     tokio::spawn(async { while tokio::signal::ctrl_c().await.is_ok() {} });
 
+    let parent = std::os::unix::process::parent_id();
     tokio::select! {
-        ended = tf_provider::serve("holdfast", protocol::Holdfast::default()) => match ended {
+        ended = server::serve(parent) => match ended {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
-                eprintln!("The provider cannot serve Terraform: {error}");
+                // Terraform shows the line that it gets in place of the handshake.
+                println!("{}; {}", error.detail, error.hint.unwrap_or_default());
                 ExitCode::FAILURE
             }
         },
-        () = parent_ended() => ExitCode::FAILURE,
+        () = parent_ended(parent) => ExitCode::FAILURE,
     }
 }
 
 /// Returns when Terraform was killed. Nobody would record further changes, and the token should not stay in memory.
-async fn parent_ended() {
-    let parent = std::os::unix::process::parent_id();
+async fn parent_ended(parent: u32) {
     while std::os::unix::process::parent_id() == parent {
         tokio::time::sleep(PARENT_INTERVAL).await;
     }

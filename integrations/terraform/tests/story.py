@@ -13,6 +13,7 @@ import shlex
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import time
@@ -99,8 +100,7 @@ class Site:
 
     def start(self, *words, **variables):
         environment = os.environ | {"HOME": str(HOME), "TF_CLI_ARGS": "-no-color", "TF_INPUT": "0"} | variables
-        # The library would add a backtrace to each message.
-        environment.pop("RUST_BACKTRACE", None)
+        environment["RUST_BACKTRACE"] = "1"
         environment.pop("TF_CLI_CONFIG_FILE", None)
         options = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True, "start_new_session": True}
         return subprocess.Popen(["tofu", *words], cwd=self.folder, env=environment, **options)
@@ -109,6 +109,7 @@ class Site:
         """Returns the output, without its line breaks."""
         output, _ = process.communicate(timeout=PATIENCE_SECONDS)
         assert process.returncode == status, f"{process.args} ended with {process.returncode}:\n{output}"
+        assert "backtrace" not in output.lower() and "tokio::" not in output, output
         return " ".join(output.split())
 
     def tofu(self, *words, status=0, **variables):
@@ -356,15 +357,60 @@ def strangers_are_refused():
         words = ("destroy", "-auto-approve", "-state=other.tfstate", f"-refresh={refresh}")
         site.says("the state belongs to cluster", *words, status=1)
     assert get("volumes/v")
-
-    # While the provider retries an address without a host, another account connects to the first port of plugins.
-    plan = site.start("plan", HOLDFAST_ADDRESSES="127.0.0.9")
-    intruder = "while :; do exec 3<>/dev/tcp/127.0.0.1/10000 && cat <&3; sleep 0.05; done"
-    quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-    nobody = subprocess.Popen(["bash", "-c", intruder], user=65534, cwd="/", **quiet)
-    assert "another account of this computer" in site.finish(plan, 1)
-    nobody.kill()
     site.destroy()
+
+
+def greeting(address, account):
+    """Connects to a socket as an account. Returns the error, or None if the provider answers."""
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.check_hostname = False
+    tls.verify_mode = ssl.CERT_NONE
+    host, _, port = address.partition(":")
+    os.seteuid(account)
+    try:
+        with socket.socket(socket.AF_INET if port else socket.AF_UNIX) as connection:
+            connection.connect((host, int(port)) if port else address)
+            with tls.wrap_socket(connection) as secured:
+                return None if secured.recv(1) else EOFError()
+    except OSError as error:
+        return error
+    finally:
+        os.seteuid(0)
+
+
+def only_its_own_terraform_reaches_the_provider():
+    # The provider waits between the volumes, with its token. The second name is unknown except for its prefix.
+    text = """
+resource "holdfast_volume" "first" {
+  name = "first"
+  size = "1M"
+}
+resource "terraform_data" "pause" {
+  input = holdfast_volume.first.id
+  provisioner "local-exec" { command = "touch paused; cat resume" }
+}
+resource "holdfast_volume" "second" {
+  name = "second-${terraform_data.pause.id}"
+  size = "1M"
+}
+"""
+    site = Site("private", HEADER + text)
+    os.mkfifo(site.folder / "resume")
+    apply = site.start("apply", "-auto-approve")
+    until("the pause", lambda: (site.folder / "paused").exists() or apply.poll() is not None)
+    assert apply.poll() is None, site.finish(apply)
+
+    (address,) = (row.split()[4] for row in run("ss", "-Hlnptx").splitlines() if '"terraform-prov' in row)
+    assert greeting(address, 0), "the provider has answered another process"
+    same(type(greeting(address, 65534)), PermissionError)
+
+    # The attempts have not disturbed the run, and the provider leaves nothing behind.
+    (site.folder / "resume").write_text("")
+    assert "3 added" in site.finish(apply)
+    assert not Path(address).parent.exists()
+
+    # The provider also serves a Terraform that does not use TLS.
+    site.tofu("destroy", "-auto-approve", TF_DISABLE_PLUGIN_TLS="1")
 
 
 def the_manuals_site_applies():
@@ -407,6 +453,7 @@ STEPS = [
     the_manuals_site_applies,
     an_empty_vm_gets_a_start_order_and_more_copies,
     strangers_are_refused,
+    only_its_own_terraform_reaches_the_provider,
     a_killed_apply_leaves_nothing_that_blocks_the_next,
     an_apply_goes_on_when_its_host_dies,
     the_example_applies_and_survives_a_migration_and_a_failover,
