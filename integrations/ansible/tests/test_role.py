@@ -128,7 +128,7 @@ class Role(unittest.TestCase):
     def assert_refused(self, reason):
         """Checks that the playbook fails for the host alpha, which stays outside the cluster."""
         output = self.play("--limit", "alpha", check=False)
-        self.assertTrue(re.search(f"(?s)fatal: .*{reason}.*failed=1", output), output[-3000:])
+        self.assertTrue(re.search(f"(?s)(fatal|failed): .*{reason}.*failed=1", output), output[-3000:])
         self.assertFalse(self.hosts[0].is_member())
 
     def test_fresh_hosts_become_one_cluster_without_upsetting_the_guard(self):
@@ -143,6 +143,7 @@ class Role(unittest.TestCase):
         gamma.shell("ip address add 10.78.0.3/24 dev host0")
         self.play("--limit", "beta,gamma")
         self.check_that_a_new_host_creates_no_second_cluster()
+        self.check_that_apt_removes_nothing()
         self.check_that_a_suspect_host_gets_no_secrets()
         self.check_that_a_disk_with_data_is_refused()
         self.variables["alpha"]["holdfast_wipe_disks"] = True
@@ -158,6 +159,7 @@ class Role(unittest.TestCase):
         self.assertEqual(changes(self.play()), {"alpha": 0, "beta": 0, "gamma": 0})
         self.check_the_guards()
         self.check_that_no_token_was_logged()
+        self.check_that_two_clusters_are_refused()
 
     def check_that_a_new_host_creates_no_second_cluster(self):
         for name in ("beta", "gamma"):
@@ -165,6 +167,22 @@ class Role(unittest.TestCase):
         self.assert_refused("No cluster is created while these hosts do not answer")
         for name in ("beta", "gamma"):
             del self.variables[name]["ansible_port"]
+
+    def check_that_apt_removes_nothing(self):
+        alpha = self.hosts[0]
+        alpha.shell("mkdir -m 755 /srv/rival /srv/rival/DEBIAN")
+        fields = "Package: rival\nVersion: 1\nArchitecture: all\nMaintainer: none\nDescription: none\nConflicts: holdfast\n"
+        alpha.write("/srv/rival/DEBIAN/control", fields)
+        alpha.shell("dpkg-deb --build /srv/rival; dpkg --install /srv/rival.deb")
+        self.assert_refused("remove is disabled")
+        alpha.shell("dpkg --status rival; dpkg --purge rival")
+
+    def check_that_two_clusters_are_refused(self):
+        alpha = self.hosts[0]
+        alpha.shell("systemctl stop holdfast.socket holdfast.service; rm -r /var/lib/holdfast/*")
+        alpha.shell(f"holdfast init --addr {alpha.address} --disk /srv/disk1:1G")
+        output = self.play("--limit", "alpha", check=False)
+        self.assertTrue(re.search("(?s)fatal: .*different clusters: alpha is in .*failed=1", output), output[-3000:])
 
     def check_that_a_suspect_host_gets_no_secrets(self):
         alpha = self.hosts[0]

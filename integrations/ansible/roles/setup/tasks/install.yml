@@ -29,6 +29,7 @@
       when: holdfast_package | length > 0
 
     # The module apt leaves out what a package file recommends, which includes QEMU.
+    # Without --no-remove, apt would settle a conflict by removing the operator's packages.
     - name: Install the package with apt # noqa: command-instead-of-module
       ansible.builtin.command:
         argv: "{{ ['apt-get', '--quiet', '--yes', '--option', 'DPkg::Lock::Timeout=300'] + item }}"
@@ -36,7 +37,7 @@
         DEBIAN_FRONTEND: noninteractive
       loop:
         - [update]
-        - [install, "{{ holdfast_folder.path ~ '/holdfast.deb' if holdfast_package else 'holdfast' }}"]
+        - [install, --no-remove, "{{ holdfast_folder.path ~ '/holdfast.deb' if holdfast_package else 'holdfast' }}"]
       changed_when: true
 
   always:

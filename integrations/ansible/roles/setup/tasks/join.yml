@@ -1,27 +1,16 @@
-- name: Ask the hosts for their cluster # noqa: run-once[task]
-  ansible.builtin.command: holdfast status --json
-  delegate_to: "{{ item }}"
-  loop: "{{ holdfast_members or holdfast_hosts }}"
-  run_once: true
-  register: holdfast_answers
-  changed_when: false
-  failed_when: false
-  ignore_errors: true
-  ignore_unreachable: true
+- name: Find the cluster
+  ansible.builtin.import_tasks: ask.yml
 
 - name: Join through a member
   vars:
-    holdfast_answered: "{{ holdfast_answers.results | selectattr('rc', 'defined') | selectattr('rc', 'eq', 0) }}"
-    holdfast_states: "{{ holdfast_answered | map(attribute='stdout') | map('from_json') }}"
     holdfast_sponsors: "{{ holdfast_answered | zip(holdfast_states) | selectattr('1.control_quorum') | map(attribute='0.item') }}"
   block:
-    - name: Require exactly one cluster, with a majority
+    - name: Require a cluster with a majority
       ansible.builtin.assert:
         that:
-          - holdfast_states | map(attribute='cluster') | unique | length == 1
           - holdfast_sponsors | length > 0
         fail_msg: >-
-          The hosts in holdfast_hosts must have exactly one cluster, and it needs a majority.
+          The hosts in holdfast_hosts have no cluster with a majority.
           Run `holdfast status` on {{ (holdfast_members or holdfast_hosts) | join(', ') }}.
         quiet: true
 

@@ -48,6 +48,11 @@
   ansible.builtin.include_tasks: start.yml
   when: not holdfast_is_new | bool
 
+# Only a daemon tells its cluster. The question may start it through its socket, which check mode must not do.
+- name: Compare the members' clusters
+  ansible.builtin.import_tasks: ask.yml
+  when: not ansible_check_mode
+
 - name: Set up a new host
   when: not ansible_check_mode and holdfast_is_new | bool
   block:

@@ -11,6 +11,9 @@ holdfast_reached: "{{ holdfast_survey.results | selectattr('stat', 'defined') }}
 holdfast_members: "{{ holdfast_reached | selectattr('stat.exists') | map(attribute='item') }}"
 holdfast_unreached: "{{ holdfast_hosts | difference(holdfast_reached | map(attribute='item')) }}"
 
+holdfast_answered: "{{ holdfast_answers.results | selectattr('rc', 'defined') | selectattr('rc', 'eq', 0) }}"
+holdfast_states: "{{ holdfast_answered | map(attribute='stdout') | map('from_json') }}"
+
 # The options that `init` and `join` share.
 holdfast_options: >-
   {{ ['--addr', holdfast_address]
