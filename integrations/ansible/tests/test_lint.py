@@ -5,6 +5,7 @@ import shutil
 import sys
 import unittest
 from importlib import import_module
+from unittest.mock import Mock, patch
 
 from support import ROOT, WORK, run
 
@@ -48,6 +49,50 @@ class Lint(unittest.TestCase):
         self.assertEqual({text: api.split_address(text) for text in cases}, cases)
         for text in ("", "https://kvm1", "kvm1:port"):
             self.assertRaises(api.Failure, api.split_address, text)
+
+    def test_a_pending_change_of_a_device_does_not_count_as_done(self):
+        changes = import_module(f"{PLUGINS}.module_utils.vm_changes")
+        options = dict.fromkeys(import_module(f"{PLUGINS}.modules.vm").OPTIONS)
+        disk = {"volume": "data", "size": 4096, "bus": "virtio", "state": "attached"}
+        cases = [
+            ("detaching", {}, [], []),
+            ("detaching", {"disks": [disk | {"state": "detached"}]}, [("DELETE", "disks/data", None)], []),
+            ("detaching", {"disks": [disk]}, [("POST", "disks", {"volume": "data"})], []),
+            ("detaching", {"networks": []}, [("DELETE", "interfaces/m", None)], []),
+            ("detaching", {"networks": ["dmz"]}, [("POST", "interfaces", {"network": "dmz"}), ("DELETE", "interfaces/m", None)], []),
+            ("attaching", {}, [], []),
+            ("attaching", {"disks": [disk], "networks": ["lan"]}, [], ["disk data", "interface m on lan"]),
+            ("attaching", {"cdroms": []}, [], ["the new content of its CD-ROM drives"]),
+        ]
+        for pending, wanted, requests, lacking in cases:
+            flags = {"attaching": False, "detaching": False, pending: True}
+            devices = {"disks": [disk | flags], "interfaces": [{"mac": "m", "network": "lan"} | flags]}
+            vm = {"id": 1, "name": "db", "cdroms": [], "changing_cdroms": True, **devices}
+            module = Mock(params=options | wanted)
+            for step in changes.plan(module, vm, changes.view_of(module, vm))[0]:
+                step("revision")
+
+            expected = [(method, f"/v1/vms/id:1/{path}", body) for method, path, body in requests]
+            self.assertEqual([call.args for call in module.change.call_args_list], expected)
+            self.assertEqual(changes.unfinished(module.params, vm), lacking)
+
+    def test_a_vm_that_is_still_being_created_is_not_present(self):
+        vm = import_module(f"{PLUGINS}.modules.vm")
+        module = Mock(params={"name": "db", "state": "present"}, check_mode=False)
+        module.read.return_value = {"id": 1, "state": "creating"}
+        self.assertRaisesRegex(vm.Failure, "still being created", vm.work, module)
+
+    def test_the_inventory_lacks_the_copy_of_a_rehearsal(self):
+        vms = import_module(f"{PLUGINS}.inventory.vms")
+        api = Mock()
+        api.list.return_value = [{"id": 1, "name": "no-rehearsal-7"}, {"id": 2, "name": "web-rehearsal-8"}]
+        api.get.return_value = {"vms": [{"id": 1}]}
+
+        plugin = vms.InventoryModule()
+        stubs = {"_read_config_data": Mock(), "get_option": lambda _name: [], "names_of_other_sources": set, "add": Mock()}
+        with patch.multiple(plugin, **stubs), patch.multiple(vms, Client=Mock(return_value=api), read_token=Mock()):
+            plugin.parse(Mock(hosts={}, groups={}), Mock(), "holdfast.yml")
+        stubs["add"].assert_called_once_with(api.list.return_value[0])
 
     def test_a_guest_can_report_only_an_address(self):
         address_of = import_module(f"{PLUGINS}.inventory.vms").address_of

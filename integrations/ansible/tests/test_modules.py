@@ -121,7 +121,7 @@ class Modules(unittest.TestCase):
 
     def test_a_vm_changes_in_place_and_loses_no_data(self):
         first = {"name": "db", "image": "tiny", "memory": "128M", "disks": [{"volume": "db-old", "size": "64M"}]}
-        created = self.converge(task("vm", **first, tags=["b", "a"], cloud_init={"user": "ada", "ssh_keys": [KEY]}))["vm"]
+        created = self.converge(task("vm", **first, tags=["b", "a"], cloud_init={"user": "ada", "ssh_keys": [f"{KEY}\n"]}))["vm"]
         self.assertEqual((created["state"], created["image"]), ("stopped", "tiny"))
 
         second = {
@@ -143,6 +143,12 @@ class Modules(unittest.TestCase):
         self.assertEqual({it["volume"]: it["size"] for it in vm["disks"] if not it["cloud_init"]}, {"db": 1024 * MIB, "db-new": 64 * MIB})
         self.assertEqual(holdfast("volume show db-old")["size"], 64 * MIB)
 
+        # A detached volume comes back with its data, and grows.
+        old = holdfast("volume show db-old")
+        self.converge(task("vm", name="db", disks=[{"volume": "db-old", "size": "128M"}]))
+        self.assertEqual([holdfast("volume show db-old")[name] for name in ("id", "size")], [old["id"], 128 * MIB])
+        create("neighbour")
+
         other = task("vm", name="db", cloud_init=second["cloud_init"] | {"password_hash": "$6$salt$second"}, update_cloud_init=True)
         results = play(task("vm", name="db", cloud_init={"user": "eve", "ssh_keys": [KEY]}), other, other)
         self.assert_changed(results, [False, True, False])
@@ -157,6 +163,7 @@ class Modules(unittest.TestCase):
         self.assert_refused(
             (task("vm", name="db", cpus=3, disk_size="512M"), "shrink"),
             (task("vm", name="db", tags=[]), "losses"),
+            (task("vm", name="db", cpus=3, disks=[{"volume": "neighbour", "size": "2G"}]), "volume-used"),
             (task("vm", name="other", image="missing"), "no-such-reference"),
         )
         self.assertEqual(holdfast("vm show db")["cpus"], 2)
@@ -164,6 +171,9 @@ class Modules(unittest.TestCase):
         holdfast("backup policy rm nightly")
 
         self.converge(task("vm", name="db", state="absent"))
+        self.assert_refused((task("vm", name="db", state="absent", permanent=True), "in-bin"))
+        create("db")
+        self.assertIn("recycle bin keeps", str(play(task("vm", name="db", state="absent", permanent=True))[0]["warnings"]))
         self.assertIn("db", [entry["name"] for entry in holdfast("bin ls")])
 
     def test_a_template_gives_its_hardware_and_each_vm_has_its_own_cloud_init(self):
@@ -183,6 +193,8 @@ class Modules(unittest.TestCase):
             return self.converge(task("vm", name="web", cloud_init=data, update_cloud_init=True))["diff"]
 
         self.assertEqual(update(ip="192.0.2.5/24")["after"]["cloud_init"], {"user": "ada", "ssh_keys": [KEY], "ip": "192.0.2.5/24"})
+        spelled = {"ip": "2001:DB8:0::5/64", "gateway": "2001:db8::0001", "name_servers": ["2001:DB8::53"]}
+        self.assertEqual(update(**spelled, user="ada", ssh_keys=[f"{KEY}\n{KEY}2\n"])["after"]["cloud_init"]["ssh_keys"], [KEY, f"{KEY}2"])
         self.assertNotIn("swordfish", json.dumps(update(user_data="#cloud-config\nruncmd: [echo swordfish]\n")))
         self.assertIn("user_data_sha256", update(ip="192.0.2.7/24")["after"]["cloud_init"])
 
@@ -191,6 +203,33 @@ class Modules(unittest.TestCase):
         self.assertEqual(groups, {name: ["web"] for name in ("holdfast_vms", "tag_web_eu", "state_stopped", "large")})
         shown = run("ansible", "-i", WORK / "test.holdfast.yml", "web", "-m", "debug", "-a", "msg={{ansible_host}}/{{holdfast_vm.note}}", env=API_ENV)
         self.assertIn("192.0.2.7/{{ 6 * 7 }}", shown.stdout)
+
+    def test_the_inventory_alters_no_host_of_another_source(self):
+        namesakes = ["localhost", "node-1", "node-2", "servers"]
+        for name in [*namesakes, "web"]:
+            create(name)
+        static = write_json(WORK / "static.json", {"servers": {"hosts": {"node-1": {"ansible_host": "10.0.0.1"}, "node-2": {}}}})
+        first, second = (write_json(WORK / f"{name}.holdfast.yml", {"plugin": "holdfast.cluster.vms"}) for name in ("first", "second"))
+
+        for sources in ([static, first, second], [first, second, static]):
+            done = run("ansible-inventory", *(f"--inventory={source}" for source in sources), "--list", env=API_ENV)
+            listed = json.loads(done.stdout)
+            variables = listed["_meta"]["hostvars"]
+            self.assertEqual(listed["holdfast_vms"]["hosts"], ["web"])
+            self.assertEqual((variables["node-1"], variables.get("node-2", {})), ({"ansible_host": "10.0.0.1"}, {}))
+            self.assertEqual(sorted(set(re.findall(r"The VM (\S+) is left out", done.stderr))), namesakes)
+
+    def test_a_device_that_the_guest_still_has_fails_every_run(self):
+        # A disk on SATA and an old adapter leave only when the VM stops.
+        create("held")
+        holdfast("vm disk add held --volume held-data --size 64M --bus sata")
+        holdfast("vm interface add held user --model pcnet")
+
+        detach = task("vm", name="held", disks=[{"volume": "held-data", "state": "detached"}])
+        unplug = task("vm", name="held", networks=["user"])
+        start, stop = task("vm_power", name="held", state="running"), task("vm_power", name="held", state="stopped", force_after=0)
+        results = play(start, detach, detach, unplug, unplug, stop, detach, unplug)
+        self.assertEqual([it["failed"] for it in results], [False, True, True, True, True, False, False, False], results)
 
     def test_power_snapshots_and_maintenance_disrupt_only_on_request(self):
         create("app")
@@ -225,11 +264,12 @@ class Modules(unittest.TestCase):
         results = play(
             task("vm", name="deaf", state="running", memory="64M", disk_size="64M"),
             task("vm_power", **deaf, wait_timeout=1),
+            task("vm_power", name="deaf", state="restarted", wait_timeout=1),
             task("vm_power", **deaf, force_after=1),
             task("vm", name="deaf", state="running"),
             task("vm", name="deaf", state="absent", force=True, permanent=True),
         )
-        self.assertEqual([it.get("code") or it["changed"] for it in results], [True, "timeout", True, True, True])
+        self.assertEqual([it.get("code") or it["changed"] for it in results], [True, "timeout", "timeout", True, True, True])
         self.assertNotIn("deaf", vm_names() + [entry["name"] for entry in holdfast("bin ls")])
 
     def test_a_lost_answer_repeats_no_change(self):

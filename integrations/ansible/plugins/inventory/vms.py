@@ -9,6 +9,8 @@ description:
     Hyphens in these names become underscores.
   - The variable C(holdfast_vm) has the VM as the API returns it. C(ansible_host) is its first address outside the network C(user).
     That is its static address from cloud-init, or else one that its guest agent reports.
+  - A VM is left out with a warning if C(localhost), a group, or a host of another source has its name.
+    To find those names, the plugin reads the other sources once more. The copies that rehearsals boot are left out too.
   - The plugin fails if the cluster has no majority. It needs a token with the role C(viewer).
 author: The Holdfast authors
 extends_documentation_fragment: [ansible.builtin.constructed]
@@ -54,7 +56,9 @@ groups:
 
 import ipaddress
 
+from ansible import constants, context
 from ansible.errors import AnsibleParserError
+from ansible.inventory.manager import InventoryManager
 from ansible.plugins.inventory import BaseInventoryPlugin, Constructable
 from ansible.utils.unsafe_proxy import wrap_var
 
@@ -98,26 +102,53 @@ def groups_of(vm):
 
 class InventoryModule(BaseInventoryPlugin, Constructable):
     NAME = "holdfast.cluster.vms"
+    # True while `names_of_other_sources` reads all sources. Those of this plugin then stay empty.
+    is_surveying = False
 
     def verify_file(self, path):
         return super().verify_file(path) and path.endswith(("holdfast.yml", "holdfast.yaml"))
 
     def parse(self, inventory, loader, path, cache=True):
         super().parse(inventory, loader, path, cache)
+        if InventoryModule.is_surveying:
+            return
+
         self._read_config_data(path)
         try:
             token = read_token(self.get_option("api_token"), self.get_option("api_token_file"))
             api = Client(self.get_option("api_addresses"), token, self.get_option("api_timeout"))
             api.require_majority()
             vms = api.list("/v1/vms")
+            # The summary lacks the temporary copies that rehearsals boot.
+            lasting = {summary["id"] for summary in api.get("/v1/summary/vms")["vms"]}
         except Failure as failure:
             raise AnsibleParserError(str(failure)) from None
 
         inventory.add_group(ALL_VMS)
         tags = set(self.get_option("tags"))
-        for vm in vms:
-            if not tags or tags.intersection(vm.get("tags", [])):
+        chosen = [vm for vm in vms if vm["id"] in lasting and (not tags or tags.intersection(vm.get("tags", [])))]
+
+        # Ansible merges hosts of one name, and prefers a host to a group. A guest would get the plays and secrets of its namesake.
+        taken = {*constants.LOCALHOST, *inventory.groups, *self.get_option("groups"), *self.names_of_other_sources()}
+        for vm in chosen:
+            if vm["name"] in taken or self.has_other_host(vm):
+                self.display.warning(f"The VM {vm['name']} is left out, because another host or a group has its name. Rename one of them.")
+            else:
                 self.add(vm)
+
+    def names_of_other_sources(self):
+        """Returns the names of their hosts and groups. Ansible shows a plugin only the sources that come before it."""
+        InventoryModule.is_surveying = True
+        try:
+            others = InventoryManager(self.loader, list(context.CLIARGS.get("inventory") or constants.DEFAULT_HOST_LIST))
+        finally:
+            InventoryModule.is_surveying = False
+        return {*others.hosts, *others.groups}
+
+    def has_other_host(self, vm):
+        """Returns true if the VM's name is in use. Another source of this plugin may have added this very VM, or one of another cluster."""
+        host = self.inventory.hosts.get(vm["name"])
+        return host is not None and host.vars.get("holdfast_vm", {}).get("uuid") != vm["uuid"]
 
     def add(self, vm):
         name = self.inventory.add_host(vm["name"])

@@ -1,9 +1,11 @@
 """Compares a VM with the options of the module `vm`, and plans the requests that make them equal.
 
 A view has what the module manages, as it will be after the VM's next start. The diff shows two views.
+A device whose removal is pending is still in the view, because the guest still has it.
 A step is a function that takes the VM's revision, and sends one request. All refusals come before the first step.
 """
 
+import ipaddress
 from copy import deepcopy
 from hashlib import sha256
 from urllib.parse import quote
@@ -43,16 +45,31 @@ def settings_of(vm):
 
 
 def disks_of(vm):
-    return [disk for disk in vm["disks"] if not disk["detaching"] and not disk.get("cloud_init")]
+    return [disk for disk in vm["disks"] if not disk.get("cloud_init")]
 
 
-def interfaces_of(vm):
-    return [interface for interface in vm["interfaces"] if not interface["detaching"]]
+def canonical(text):
+    """Returns an IP address, with or without a prefix length, in one spelling. Other text is left for the API to refuse."""
+    address, slash, prefix = text.partition("/")
+    try:
+        return f"{ipaddress.ip_address(address)}{slash}{int(prefix) if slash else ''}"
+    except ValueError:
+        return text
+
+
+def cloud_init_request(options):
+    """Returns the cloud-init data of a task for the API, which takes each key as one line without its end."""
+    body = given(options, options)
+    if "ssh_keys" in body:
+        body["ssh_keys"] = [line.strip() for text in body["ssh_keys"] for line in text.splitlines() if line.strip()]
+    return body
 
 
 def view_of_cloud_init(data):
-    """Returns the data of a task or of the API without its secrets, and without empty fields."""
+    """Returns the data of a request or of an answer without its secrets, and without empty fields."""
     data = {**data, "ssh_keys": [key.strip() for key in data.get("ssh_keys") or []]}
+    data["name_servers"] = [canonical(address) for address in data.get("name_servers") or []]
+    data.update({name: canonical(address) for name, address in given(data, ["ip", "gateway"]).items()})
     if data.get("password_hash"):
         data["has_password"] = True
     if data.get("user_data"):
@@ -60,10 +77,15 @@ def view_of_cloud_init(data):
     return {name: data[name] for name in LOGIN + ADDRESSES if data.get(name)}
 
 
+def view_of_disk(disk):
+    view = {"size": disk["size"], "bus": disk.get("pending_bus") or disk["bus"]}
+    return {**view, "detaching": True} if disk["detaching"] else view
+
+
 def view_of(run, vm):
     view = {"name": vm["name"], **settings_of(vm)}
-    view["disks"] = {disk["volume"]: {"size": disk["size"], "bus": disk.get("pending_bus") or disk["bus"]} for disk in disks_of(vm)}
-    view["networks"] = sorted(interface["network"] for interface in interfaces_of(vm))
+    view["disks"] = {disk["volume"]: view_of_disk(disk) for disk in disks_of(vm)}
+    view["networks"] = sorted(interface["network"] for interface in vm["interfaces"])
     if run.params["cloud_init"] is not None:
         view["cloud_init"] = view_of_cloud_init(run.api.get(f"{by_id('vms', vm)}/cloud-init"))
     return view
@@ -74,7 +96,7 @@ def view_of_new(wanted):
     view["disks"] = {disk["volume"]: given(disk, ["size", "bus"]) for disk in wanted["disks"] or [] if disk["state"] == "attached"}
     view["power"] = "running" if wanted["state"] == "running" else "stopped"
     if wanted["cloud_init"] is not None:
-        view["cloud_init"] = view_of_cloud_init(wanted["cloud_init"])
+        view["cloud_init"] = view_of_cloud_init(cloud_init_request(wanted["cloud_init"]))
     return view
 
 
@@ -83,6 +105,17 @@ def plan(run, vm, before):
     after = deepcopy(before)
     parts = (plan_settings, plan_disks, plan_networks, plan_cloud_init)
     return [step for part in parts for step in part(run, vm, after)], after
+
+
+def unfinished(wanted, vm):
+    """Returns the devices of the task that the cluster has stored, and that the running guest does not have yet."""
+    listed = [disk["volume"] for disk in wanted["disks"] or []]
+    devices = [f"disk {disk['volume']}" for disk in vm["disks"] if disk["volume"] in listed and disk["attaching"]]
+    if wanted["networks"] is not None:
+        devices += [f"interface {it['mac']} on {it['network']}" for it in vm["interfaces"] if it["attaching"]]
+    if wanted["cdroms"] is not None and vm["changing_cdroms"]:
+        devices.append("the new content of its CD-ROM drives")
+    return devices
 
 
 def step(run, method, path, body=None, has_dry_run=True):
@@ -111,7 +144,7 @@ def plan_settings(run, vm, view):
 def system_disk(run, vm):
     """Returns the name of the disk that was created with the VM. The boot order may have changed since."""
     listed = [disk["volume"] for disk in run.params["disks"] or []]
-    names = [disk["volume"] for disk in disks_of(vm) if disk["volume"] not in listed]
+    names = [disk["volume"] for disk in disks_of(vm) if disk["volume"] not in listed and not disk["detaching"]]
     if vm["name"] in names:
         return vm["name"]
     if len(names) != 1:
@@ -127,21 +160,42 @@ def plan_disks(run, vm, view):
     for disk in wanted:
         name = disk["volume"]
         path = f"{by_id('vms', vm)}/disks/{quote(name, safe='')}"
-        present = view["disks"].get(name)
 
+        # The request is repeated while the guest holds the disk, and fails again unless the guest releases it.
         if disk["state"] == "detached":
             if view["disks"].pop(name, None):
                 yield step(run, "DELETE", path, has_dry_run=False)
-        elif not present:
-            view["disks"][name] = given(disk, ["size", "bus"])
-            placement = given(run.params, ["pool", "copies"]) if disk["size"] else {}
-            yield step(run, "POST", f"{by_id('vms', vm)}/disks", {**given(disk, ["volume", "size", "bus"]), **placement})
-        else:
-            if disk["bus"] not in (None, present["bus"]):
-                present["bus"] = disk["bus"]
-                yield step(run, "PATCH", path, {"bus": disk["bus"]})
-            if disk["size"] not in (None, present["size"]):
-                yield from plan_growth(run, name, disk["size"], present)
+            continue
+
+        if name not in view["disks"]:
+            yield plan_attachment(run, vm, disk, view)
+        present = view["disks"][name]
+
+        # Attaching the disk again withdraws its pending removal.
+        if present.pop("detaching", False):
+            yield step(run, "POST", f"{by_id('vms', vm)}/disks", {"volume": name})
+        if disk["bus"] not in (None, present.get("bus")):
+            present["bus"] = disk["bus"]
+            yield step(run, "PATCH", path, {"bus": disk["bus"]})
+        if disk["size"] not in (None, present.get("size")):
+            yield from plan_growth(run, name, disk["size"], present)
+
+
+def plan_attachment(run, vm, disk, view):
+    """Returns the step that attaches the disk's volume, which it creates unless that exists."""
+    name = disk["volume"]
+    path = f"{by_id('vms', vm)}/disks"
+    body = given(disk, ["volume", "bus"])
+    view["disks"][name] = given(disk, ["size", "bus"])
+
+    volume = run.api.find(by_name("volumes", name))
+    if volume:
+        # The cluster refuses a volume that another VM has, or that has clients.
+        run.api.request("POST", path, body, {"dry_run": True}, vm["revision"])
+        view["disks"][name]["size"] = volume["size"]
+    elif disk["size"]:
+        body.update(size=disk["size"], **given(run.params, ["pool", "copies"]))
+    return step(run, "POST", path, body)
 
 
 def plan_growth(run, name, size, view):
@@ -167,8 +221,11 @@ def plan_networks(run, vm, view):
     # An interface that is on a wanted network stays. The others move, so that the guest keeps their MAC addresses.
     missing = list(run.params["networks"])
     surplus = []
-    for interface in interfaces_of(vm):
-        if interface["network"] in missing:
+    leaving = []
+    for interface in vm["interfaces"]:
+        if interface["detaching"]:
+            leaving.append(interface["mac"])
+        elif interface["network"] in missing:
             missing.remove(interface["network"])
         else:
             surplus.append(interface["mac"])
@@ -178,7 +235,7 @@ def plan_networks(run, vm, view):
             yield step(run, "PATCH", f"{path}/{surplus.pop(0)}", {"network": network})
         else:
             yield step(run, "POST", path, {"network": network})
-    for mac in surplus:
+    for mac in surplus + leaving:
         yield step(run, "DELETE", f"{path}/{mac}", has_dry_run=False)
 
 
@@ -186,7 +243,7 @@ def plan_cloud_init(run, vm, view):
     if run.params["cloud_init"] is None:
         return
     path = f"{by_id('vms', vm)}/cloud-init"
-    body = given(run.params["cloud_init"], run.params["cloud_init"])
+    body = cloud_init_request(run.params["cloud_init"])
     stored = view["cloud_init"]
     wanted = view_of_cloud_init(body)
 

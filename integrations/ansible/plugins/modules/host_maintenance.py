@@ -116,9 +116,12 @@ def enter(run, host, path, status):
     return status
 
 
-def leave(run, host, path):
-    status = run.change("PUT", path, {"on": False, "return_vms": run.params["return_vms"]})
-    if run.check_mode or not status["returning"]:
+def leave(run, host, path, status):
+    if status.get("since_ms") is not None:
+        status = run.change("PUT", path, {"on": False, "return_vms": run.params["return_vms"]})
+
+    # The VMs may still be on their way after an earlier run.
+    if run.check_mode or not run.params["return_vms"] or not status["returning"]:
         return status
 
     def still_away():
@@ -143,8 +146,8 @@ def work(run):
 
     if run.params["enabled"]:
         status = enter(run, host, path, status)
-    elif is_on:
-        status = leave(run, host, path)
+    else:
+        status = leave(run, host, path, status)
     run.result["maintenance"] = status
 
 

@@ -97,14 +97,14 @@ options:
         type: str
         required: true
       size:
-        description: The size, which can only grow. Without it, an existing volume is attached. With it, a new one is created.
+        description: The size, which can only grow. A missing volume is created with it. An existing one is attached with its data, unless it is in use.
         type: bytes
       bus:
         description: The bus through which the guest sees the disk.
         type: str
         choices: [virtio, virtio-scsi, sata, pvscsi, lsi-sas]
       state:
-        description: C(detached) takes the disk from the VM, and keeps its volume.
+        description: C(detached) takes the disk from the VM, and keeps its volume. The task fails while the guest holds the disk.
         type: str
         choices: [attached, detached]
         default: attached
@@ -159,7 +159,9 @@ options:
     type: bool
     default: false
   permanent:
-    description: With I(state=absent), bypass the recycle bin. This cannot be undone.
+    description:
+      - With I(state=absent), bypass the recycle bin. This cannot be undone.
+      - The module deletes nothing that is already in the bin. It fails if a VM of this name is only there.
     type: bool
     default: false
 """
@@ -207,7 +209,7 @@ code:
 from ..module_utils import power
 from ..module_utils.api import Failure, Outdated, by_id
 from ..module_utils.run import Run
-from ..module_utils.vm_changes import SETTINGS, given, plan, view_of, view_of_new
+from ..module_utils.vm_changes import SETTINGS, cloud_init_request, given, plan, unfinished, view_of, view_of_new
 
 TEXTS = {"type": "list", "elements": "str"}
 DISK = {
@@ -253,7 +255,7 @@ def create(run):
     if wanted["networks"] is not None:
         body["interfaces"] = [{"network": network} for network in wanted["networks"]]
     if wanted["cloud_init"] is not None:
-        body["cloud_init"] = given(wanted["cloud_init"], CLOUD_INIT)
+        body["cloud_init"] = cloud_init_request(wanted["cloud_init"])
     if wanted["disk_size"] is not None:
         body.update({"disk_size": wanted["disk_size"]} if wanted["image"] else {"disks": [{"size": wanted["disk_size"]}]})
 
@@ -271,7 +273,7 @@ def update(run, vm):
     steps, after = plan(run, vm, before)
 
     if run.params["state"] == "running":
-        before["power"] = "running" if vm["should_run"] else "stopped"
+        before["power"] = vm["state"]
         after["power"] = "running"
     run.show(before, after)
 
@@ -280,7 +282,22 @@ def update(run, vm):
         if not run.check_mode:
             vm = answer if "interfaces" in answer else run.api.get(path)
 
-    return power.start(run, vm) if run.params["state"] == "running" else vm
+    if run.params["state"] == "running":
+        vm = power.start(run, vm)
+    return wait_for_devices(run, vm)
+
+
+def wait_for_devices(run, vm):
+    """Returns the VM once its guest has the task's devices. An earlier run may have asked for them."""
+    if not run.check_mode and unfinished(run.params, vm):
+        vm = run.poll(lambda: run.api.get(by_id("vms", vm)), lambda it: not unfinished(run.params, it))
+
+    devices = ", ".join(unfinished(run.params, vm))
+    if devices and run.check_mode:
+        run.warn([f"{vm['name']} still lacks {devices}."])
+    elif devices:
+        raise Failure(f"{vm['name']} still lacks {devices} after wait_timeout. The request stays; see `holdfast vm show`.", "timeout")
+    return vm
 
 
 def delete(run, vm):
@@ -294,6 +311,21 @@ def delete(run, vm):
         raise Failure(f"{vm['name']} has not stopped within wait_timeout. The cluster deletes it when it has.", "timeout")
 
 
+def report_bin(run, name):
+    """Tells of the data that a permanent deletion has left. A name does not identify an entry of the bin, so all stay."""
+    entries = [str(entry["id"]) for entry in run.api.list("/v1/bin") if (entry["type"], entry["name"]) == ("vm", name)]
+    if not entries:
+        return
+
+    text = (
+        f"The recycle bin keeps the data of a VM named {name} (entry {', '.join(entries)}). "
+        "Check it with `holdfast bin ls`, and delete it with `holdfast bin rm`."
+    )
+    if run.identity is None:
+        raise Failure(f"Nothing was deleted. {text}", "in-bin")
+    run.warn([text])
+
+
 def work(run):
     name = run.params["name"]
     vm = run.read("vms", name)
@@ -305,7 +337,12 @@ def work(run):
     if run.params["state"] == "absent":
         if vm:
             delete(run, vm)
+        if run.params["permanent"]:
+            report_bin(run, name)
         return
+
+    if vm and vm["state"] == "creating" and not run.check_mode:
+        raise Failure(f"{name} is still being created after wait_timeout; see `holdfast task ls`.", "timeout")
 
     if not vm and run.identity is not None:
         raise Failure(f"{name} was deleted or renamed while the module worked on it.", "not-found")

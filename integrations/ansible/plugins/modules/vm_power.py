@@ -84,6 +84,9 @@ def work(run):
         if not run.check_mode:
             vm = power.wait_until_running(run, vm, vm.get("started_ms"))
     else:
+        # A start would only withdraw a shutdown that is under way, and the guest would run on without a restart.
+        if state == "restarted":
+            vm = power.stop(run, vm, None)
         vm = power.start(run, vm)
     run.result["vm"] = vm
 
