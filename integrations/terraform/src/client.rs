@@ -9,8 +9,8 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, header};
 use hyper_util::rt::TokioIo;
-use ring::hmac;
-use serde_json::Value;
+use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -87,11 +87,6 @@ impl Client {
             token: setting("token")?,
             patience,
         })
-    }
-
-    /// Returns an `Idempotency-Key` that depends only on `seed` and the token. A password in `seed` cannot be guessed from it.
-    pub fn key_for(&self, seed: &str) -> String {
-        hex(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.token.as_bytes()), seed.as_bytes()).as_ref())
     }
 
     /// Sends a request until some host answers it, or the time for retries is over.
@@ -213,6 +208,19 @@ impl<'a> Session<'a> {
         Ok(answer.body)
     }
 
+    /// Sends a request that can be repeated, and passes none of the cluster's warnings on.
+    pub async fn send_quietly(&self, method: Method, path: &str, body: impl Into<Value>) -> Result<Value> {
+        Ok(self.client.send(method, path, &body.into(), None).await?.body)
+    }
+
+    /// Sends a request as a dry run, and warns of what it would delete or end.
+    pub async fn warn_of_losses(&self, method: Method, path: &str, body: impl Into<Value>) -> Result<()> {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let answer = self.send_quietly(method, &format!("{path}{separator}dry_run=true"), body).await?;
+        self.note(&json!({ "losses": answer["losses"] }));
+        Ok(())
+    }
+
     pub async fn post_with_key(&self, path: &str, body: &Value, key: &str) -> Result<Answer> {
         let answer = self.client.send(Method::POST, path, body, Some(key)).await?;
         if !answer.is_replayed {
@@ -275,11 +283,15 @@ pub fn escaped(value: &Value) -> String {
     text(value).bytes().map(escape).collect()
 }
 
-fn random_key() -> String {
+pub fn random_key() -> String {
     let random = ring::rand::generate::<[u8; 16]>(&ring::rand::SystemRandom::new());
     hex(&random.expect("the system has random numbers").expose())
 }
 
-pub fn hex(bytes: &[u8]) -> String {
+pub fn sha256(text: &str) -> String {
+    hex(digest(&SHA256, text.as_bytes()).as_ref())
+}
+
+fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -1,17 +1,20 @@
 //! Creates an object exactly once, even if Terraform is killed or a host dies.
 //!
-//! The `Idempotency-Key` depends only on the request, the token, the folder and the workspace. After a killed apply,
-//! the next one therefore gets the first answer again, and takes the object over. An object that merely has the same
-//! name is never taken over. If the answer under a key is of no use any more, the next key of the series is tried
+//! A random secret goes into a file before the request, and the file is removed once a state has the object. The
+//! `Idempotency-Key` comes from that secret. Only the apply after a killed one can therefore get the first answer again,
+//! and take the object over. If the answer under a key is of no use any more, the next key of the series is tried
 //! (docs/decisions/0176).
 
-use crate::client::{Session, escaped};
+use crate::client::{Session, escaped, random_key, sha256};
 use crate::error::{Error, ErrorKind, Result};
-use crate::model::{Kind, text};
-use crate::objects;
-use serde_json::Value;
+use crate::model::{Kind, Special, text};
+use crate::{objects, plan};
+use serde_json::{Map, Value};
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 /// The format of version 0.2, which gives every object an ID.
@@ -19,33 +22,93 @@ const FIRST_FORMAT: u64 = 55;
 /// Number of attempts that may end with a host's failure.
 const MAX_INTERRUPTIONS: usize = 3;
 
-/// Creates an object, and returns it as the API shows it.
-pub async fn create(session: &Session<'_>, kind: &Kind, body: &Value) -> Result<Value> {
+/// The records of the creations that this process has begun, and not handed over yet.
+static IN_PROGRESS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+
+/// Creates an object, and returns it as the API shows it. [`forget`] must follow a success.
+pub async fn create(
+    session: &Session<'_>,
+    kind: &Kind,
+    planned: &Value,
+    body: Map<String, Value>,
+) -> Result<Value> {
     check_format(session).await?;
-    let name = &body["name"];
-    let was_free = !name.is_null() && named(session, kind, name).await?.is_none();
-    let seed = format!("{}\n{}\n{body}", place(), kind.path);
+    let record = record_of(session, kind, planned);
+    if !IN_PROGRESS.lock().expect("no holder panics").insert(record.clone()) {
+        return Err(Error::new(format!("another resource creates the same {}", kind.name))
+            .hint("remove one of the two, or make them differ"));
+    }
+
+    let created = create_recorded(session, kind, &record, body).await;
+    match &created {
+        Ok(_) => {}
+        // The object may exist, so the next apply needs the record.
+        Err(error) if error.is_transient() || error.kind == ErrorKind::Unknown => release(&record),
+        Err(_) => forget(session, kind, planned),
+    }
+    created
+}
+
+async fn create_recorded(
+    session: &Session<'_>,
+    kind: &Kind,
+    record: &Path,
+    mut body: Map<String, Value>,
+) -> Result<Value> {
+    let existing = rival(session, kind, &body.clone().into()).await?;
+    let earlier = fs::read_to_string(record).ok().filter(|secret| !secret.is_empty());
+    let secret = match (earlier, &existing) {
+        (Some(secret), _) => secret,
+        (None, Some(object)) => return Err(taken(kind, object)),
+        (None, None) => {
+            let secret = random_key();
+            // Without a record, a killed apply needs an import. That is no reason to fail this one.
+            let _ = write_durably(record, &secret);
+            secret
+        }
+    };
+
+    let created = request(session, kind, &body.clone().into(), &secret, existing.as_ref()).await;
+    // The API refuses to create a repository where there is one, as after a destroy.
+    let is_refused = created.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict);
+    if is_refused && body.get("create") == Some(&true.into()) {
+        body.retain(|name, _| name != "create" && name != "chunk_bytes");
+        return request(session, kind, &body.into(), &secret, existing.as_ref()).await;
+    }
+    created
+}
+
+/// Sends a request with the keys of a secret. `existing` is the object that had the name before.
+async fn request(
+    session: &Session<'_>,
+    kind: &Kind,
+    body: &Value,
+    secret: &str,
+    existing: Option<&Value>,
+) -> Result<Value> {
     let mut interruptions = 0;
     let mut may_have_created = false;
 
     for round in 0_u64.. {
-        let key = session.client.key_for(&format!("{round}\n{seed}"));
-        let error = match attempt(session, kind, body, &key).await {
-            Ok(Some(object)) if claim(session, kind, &object) => {
-                if !was_free && !name.is_null() {
-                    let name = text(name);
-                    session.warn(format!("An interrupted apply has created {name}. It is now in the state."));
+        let key = sha256(&format!("{secret}\n{round}\n{body}"));
+        let error = match (attempt(session, kind, body, &key).await, existing) {
+            // The API answers the request for an existing grant with that grant.
+            (Ok(Some((object, false))), Some(old)) if object["id"] == old["id"] => {
+                return Err(taken(kind, old));
+            }
+            (Ok(Some((object, _))), _) => {
+                if existing.is_some() {
+                    let what = format!("holdfast_{} {}", kind.name, import_id(&object));
+                    session.warn(format!("An interrupted apply has created {what}. It is now in the state."));
                 }
                 return Ok(object);
             }
-            // A grant has no name that could refuse the request, so every further key would return this one too.
-            Ok(Some(object)) if name.is_null() => return Ok(object),
-            Ok(_) => continue,
-            Err(error) => error,
+            (Ok(None), _) => continue,
+            (Err(error), _) => error,
         };
 
         let is_interrupted = error.kind == ErrorKind::Unknown || error.code == "host-lost";
-        may_have_created |= was_free && error.kind == ErrorKind::Unknown;
+        may_have_created |= existing.is_none() && error.kind == ErrorKind::Unknown;
         if error.is_replayed {
             continue;
         }
@@ -58,19 +121,27 @@ pub async fn create(session: &Session<'_>, kind: &Kind, body: &Value) -> Result<
         }
 
         // The name was free just before an attempt whose outcome is unknown, so that attempt has taken it.
-        if may_have_created && let Some(object) = named(session, kind, name).await? {
+        if may_have_created && let Some(object) = rival(session, kind, body).await? {
             match finished(session, kind, object).await? {
-                Some(object) if claim(session, kind, &object) => return Ok(object),
-                Some(_) => {}
+                Some(object) => return Ok(object),
                 None => continue,
             }
         }
-        let import = format!("tofu import holdfast_{}.NAME {}", kind.name, text(name));
-        return Err(
-            error.hint(format!("choose another name, or take the existing object over with `{import}`"))
-        );
+        return Err(Error { kind: error.kind, ..taken(kind, body) });
     }
     unreachable!("the cluster stores only a limited number of answers")
+}
+
+fn import_id(object: &Value) -> String {
+    text(object.get("name").unwrap_or(&object["id"]))
+}
+
+fn taken(kind: &Kind, object: &Value) -> Error {
+    let id = import_id(object);
+    Error::new(format!("holdfast_{} {id} exists already, and this state does not have it", kind.name)).hint(format!(
+        "change the resource; or, if nothing else manages the object, take it over with `tofu import holdfast_{}.NAME {id}`",
+        kind.name
+    ))
 }
 
 /// Refuses a cluster that would create an object without an ID, which no state could record.
@@ -84,8 +155,14 @@ async fn check_format(session: &Session<'_>) -> Result<()> {
     }
 }
 
-/// Sends the request with one key. Returns `None` if the key's object has since been deleted or renamed.
-async fn attempt(session: &Session<'_>, kind: &Kind, body: &Value, key: &str) -> Result<Option<Value>> {
+/// Sends the request with one key. Returns the object, and true if an earlier request has created it. Returns `None`
+/// if the key's object has since been deleted or renamed.
+async fn attempt(
+    session: &Session<'_>,
+    kind: &Kind,
+    body: &Value,
+    key: &str,
+) -> Result<Option<(Value, bool)>> {
     let answer = session.post_with_key(kind.path, body, key).await?;
     let made = if answer.is_task {
         match wait_for_task(session, &answer.body["id"]).await {
@@ -99,7 +176,7 @@ async fn attempt(session: &Session<'_>, kind: &Kind, body: &Value, key: &str) ->
     };
 
     match objects::fetch(session, kind, &made).await? {
-        Some(object) if object["name"] == body["name"] => Ok(Some(object)),
+        Some(object) if object["name"] == body["name"] => Ok(Some((object, answer.is_replayed))),
         _ if answer.is_replayed => Ok(None),
         _ => {
             Err(Error::new(format!("the new {} was deleted or renamed at once", kind.name))
@@ -134,43 +211,53 @@ async fn wait_for_task(session: &Session<'_>, id: &Value) -> Result<Value> {
     }
 }
 
-async fn named(session: &Session<'_>, kind: &Kind, name: &Value) -> Result<Option<Value>> {
-    match session.get(&format!("{}/{}", kind.path, escaped(name))).await {
-        Err(error) if error.is_gone() => Ok(None),
-        found => found.map(Some),
+/// Returns the object that has the name in a request, or the grant with the same content.
+async fn rival(session: &Session<'_>, kind: &Kind, body: &Value) -> Result<Option<Value>> {
+    if kind.special != Special::Grant {
+        return objects::find(session, &format!("{}/{}", kind.path, escaped(&body["name"]))).await;
     }
+    let value = |grant: &Value, field: &str| grant[field].as_str().unwrap_or_default().to_owned();
+    let content =
+        |grant: &Value| ["role", "user", "group", "provider", "tag"].map(|field| value(grant, field));
+    Ok(objects::list(session, kind.path, "").await?.into_iter().find(|grant| content(grant) == content(body)))
 }
 
-// ---- which objects belong to a resource already ------------------------------------------------------------
+// ---- the records of unfinished creations -------------------------------------------------------------------
 
-/// Returns Terraform's own folder in the working directory.
-fn data_folder() -> PathBuf {
-    std::env::var_os("TF_DATA_DIR").map_or_else(|| ".terraform".into(), PathBuf::from)
-}
-
-/// Names the working directory and the workspace. Another state must not get this one's objects.
-fn place() -> String {
-    let selected = || std::fs::read_to_string(data_folder().join("environment")).ok();
+/// Returns the file for the creation of an object, in Terraform's own folder. Each workspace has its own files.
+fn record_of(session: &Session<'_>, kind: &Kind, state: &Value) -> PathBuf {
+    let folder = std::env::var_os("TF_DATA_DIR").map_or_else(|| ".terraform".into(), PathBuf::from);
+    let selected = || fs::read_to_string(folder.join("environment")).ok();
     let workspace = std::env::var("TF_WORKSPACE").ok().or_else(selected).unwrap_or_else(|| "default".into());
-    format!("{}\n{}", std::env::current_dir().unwrap_or_default().display(), workspace.trim())
+
+    let identity = state.get("name").cloned().unwrap_or_else(|| plan::request(kind.fields, state).into());
+    let name =
+        sha256(&format!("{}\n{}\n{}\n{identity}", session.client.cluster, workspace.trim(), kind.name));
+    folder.join("holdfast").join(name)
 }
 
-fn marker(session: &Session<'_>, kind: &Kind, object: &Value) -> PathBuf {
-    let name = format!("{}-{}", kind.name, escaped(&object["id"]));
-    data_folder().join("holdfast").join(&session.client.cluster).join(name)
+fn write_durably(record: &Path, secret: &str) -> io::Result<()> {
+    let folder = record.parent().expect("a record is in a folder");
+    fs::create_dir_all(folder)?;
+    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(record)?;
+    file.write_all(secret.as_bytes())?;
+    file.sync_all()?;
+    File::open(folder)?.sync_all()
 }
 
-/// Notes that a state has this object, so that a copy of its resource cannot take it over. The plan and the apply use
-/// different processes, so the note is an empty file. A folder that cannot be written only loses this safeguard.
-pub fn note_recorded(session: &Session<'_>, kind: &Kind, object: &Value) {
-    let marker = marker(session, kind, object);
-    let _ = marker.parent().map(std::fs::create_dir_all);
-    let _ = std::fs::write(marker, "");
+fn release(record: &Path) {
+    IN_PROGRESS.lock().expect("no holder panics").remove(record);
 }
 
-/// Returns true if no other resource has the object, and reserves it for the caller.
-fn claim(session: &Session<'_>, kind: &Kind, object: &Value) -> bool {
-    static CLAIMED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-    let marker = marker(session, kind, object);
-    !marker.exists() && CLAIMED.lock().expect("no holder panics").insert(marker)
+/// Ends the right to take an object over. A refresh calls this too, because the object may have been imported since.
+pub fn forget(session: &Session<'_>, kind: &Kind, state: &Value) {
+    let record = record_of(session, kind, state);
+    match fs::remove_file(&record) {
+        Err(error) if record.exists() => session.warn(format!(
+            "The provider cannot remove {}: {error}. Remove it, or a later creation may take this object over.",
+            record.display()
+        )),
+        _ => {}
+    }
+    release(&record);
 }

@@ -5,6 +5,7 @@ use crate::model::Nesting::{Labelled, Once, Optional, Repeated};
 use crate::model::Omitted::{Default, Kept, Null, Observed, Output, Required};
 use crate::model::Shape::{Block, Bool, List, Map, Number, Set, Size, Text};
 use crate::model::{Field, Kind, Omitted, Special, field};
+use crate::spelling::{address, trimmed, trunk};
 
 pub const KINDS: [&Kind; 9] = [&VM, &VOLUME, &IMAGE, &NETWORK, &RULE, &TARGET, &POLICY, &USER, &GRANT];
 
@@ -41,7 +42,9 @@ pub const VM: Kind = Kind {
         field("image", Text, Kept, "The image or template from which the disks are made.").replaces(),
         field("disk_size", Size, Kept, "The size of the first disk. Required without `image`.").grows(),
         field("disk_bus", Text, Kept, "The bus of the first disk, such as `virtio` or `sata`."),
-        POOL, COPIES,
+        field("disk_id", Text, Output, "The ID of the first disk's volume."),
+        POOL,
+        field("copies", Number, Kept, "The number of copies of the VM's own volumes, from 1 to 5."),
         field("full_copy", Bool, FALSE, "True to copy the image at the creation, instead of cloning it.").local(),
         field("cpus", Number, Kept, "The number of CPUs."),
         field("cores_per_socket", Number, Kept, "The CPUs in each socket, or 0 for one socket."),
@@ -81,6 +84,10 @@ const DISK: &[Field] = &[
     field("size", Size, Null, "The size of a disk that belongs to the VM. Omit it to attach an existing volume.").grows(),
     field("volume", Text, Null, "The volume's name. Defaults to the VM's name, a hyphen and the block's label."),
     field("bus", Text, Kept, "The bus, such as `virtio` or `sata`."),
+    field("volume_id", Text, Output, "The ID of the volume, by which the block keeps it."),
+    field("name", Text, Output, "The name that the volume has now."),
+    field("outlives_vm", Bool, Output, "True if the volume stays when the VM or the block is removed."),
+    field("status", Text, Output, "`attached`, or until the next apply `detaching`, `detached` or `deleted`."),
 ];
 
 #[rustfmt::skip]
@@ -91,17 +98,18 @@ pub const INTERFACE: &[Field] = &[
     field("down", Bool, FALSE, "True if the link is down."),
     field("rate", Number, ZERO, "The limit for each direction in bits per second, or 0 for none."),
     field("allow", Set, EMPTY, "Frames that the guest may send: `mac-spoofing`, `dhcp-server` and `spanning-tree`."),
+    field("detaching", Bool, Output, "True if the interface was removed, but the guest still holds it."),
 ];
 
 #[rustfmt::skip]
 pub const CLOUD_INIT: &[Field] = &[
     field("user", Text, Null, "The login user to create."),
-    field("ssh_keys", List, EMPTY, "The user's public SSH keys."),
+    field("ssh_keys", List, EMPTY, "The user's public SSH keys.").spelt(trimmed),
     field("password_hash", Text, Null, "The user's password, from `openssl passwd -6`.").secret(),
     field("user_data", Text, Null, "Your own user-data, Ignition or Talos data, or an answer file for Windows.").secret(),
-    field("ip", Text, Null, "The first interface's static address, such as `192.0.2.10/24`."),
-    field("gateway", Text, Null, "The default gateway for that address."),
-    field("name_servers", List, EMPTY, "The addresses of DNS servers."),
+    field("ip", Text, Null, "The first interface's static address, such as `192.0.2.10/24`.").spelt(address),
+    field("gateway", Text, Null, "The default gateway for that address.").spelt(address),
+    field("name_servers", List, EMPTY, "The addresses of DNS servers.").spelt(address),
 ];
 
 #[rustfmt::skip]
@@ -140,7 +148,7 @@ pub const NETWORK: Kind = Kind {
         field("bridge", Text, Null, "A bridge that exists on the hosts. Give this or `uplink`."),
         field("uplink", Text, Null, "The device on which Holdfast creates a bridge."),
         field("vlan", Number, ZERO, "The VLAN, or 0 for none."),
-        field("trunk", Text, Default(r#""""#), "The VLANs of a trunk in ascending order, such as `10,20-29`."),
+        field("trunk", Text, Default(r#""""#), "The VLANs of a trunk, such as `10,20-29`.").spelt(trunk),
     ],
 };
 
@@ -159,7 +167,8 @@ pub const RULE: Kind = Kind {
 
 #[rustfmt::skip]
 pub const TARGET: Kind = Kind {
-    name: "backup_target", path: "/v1/backup-targets", special: Special::Target, deletion: None,
+    name: "backup_target", path: "/v1/backup-targets", special: Special::Target,
+    deletion: Some("The cluster forgets its password, without which nothing can be restored."),
     fields: &[
         ID, CLUSTER, NAME,
         field("location", Text, Required, "An allowed folder, or an address that begins with `s3:`, `rest:` or `sftp:`."),
@@ -176,7 +185,8 @@ pub const TARGET: Kind = Kind {
 
 #[rustfmt::skip]
 pub const POLICY: Kind = Kind {
-    name: "backup_policy", path: "/v1/backup-policies", special: Special::Policy, deletion: None,
+    name: "backup_policy", path: "/v1/backup-policies", special: Special::Policy,
+    deletion: Some("It makes no further backups."),
     fields: &[
         ID, CLUSTER, NAME,
         field("target", Text, Required, "The backup target's name."),

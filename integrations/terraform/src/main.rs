@@ -6,15 +6,19 @@
 
 mod client;
 mod creation;
+mod dangers;
+mod disks;
 mod error;
 mod kinds;
 mod messages;
 mod model;
+mod network;
 mod objects;
 mod plan;
 mod protocol;
 mod schema;
 mod server;
+mod spelling;
 #[cfg(test)]
 mod tests;
 mod vm;

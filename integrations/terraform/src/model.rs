@@ -46,6 +46,8 @@ pub struct Field {
     /// False if a refresh keeps the value of the state, because the cluster hides it or may forget it.
     pub is_refreshed: bool,
     pub is_secret: bool,
+    /// Gives a text, or each text of a list, the form in which it is compared and sent.
+    pub respell: Option<fn(&str) -> String>,
     pub doc: &'static str,
 }
 
@@ -83,7 +85,7 @@ pub enum Omitted {
     Default(&'static str),
     /// The template or the cluster chooses at the creation. Afterwards, the provider leaves the setting alone.
     Kept,
-    /// The cluster sets the field, and it never changes.
+    /// The cluster sets the field. A plan keeps its value.
     Output,
     /// The cluster changes the field by itself. Only the data source has it, because a resource would show drift.
     Observed,
@@ -100,7 +102,16 @@ pub enum Change {
 }
 
 pub const fn field(name: &'static str, shape: Shape, omitted: Omitted, doc: &'static str) -> Field {
-    Field { name, shape, omitted, change: Change::InPlace, is_refreshed: true, is_secret: false, doc }
+    Field {
+        name,
+        shape,
+        omitted,
+        change: Change::InPlace,
+        is_refreshed: true,
+        is_secret: false,
+        respell: None,
+        doc,
+    }
 }
 
 impl Field {
@@ -121,6 +132,18 @@ impl Field {
         Self { is_secret: true, is_refreshed: false, ..self }
     }
 
+    pub const fn spelt(self, respell: fn(&str) -> String) -> Self {
+        Self { respell: Some(respell), ..self }
+    }
+
+    pub fn respelt(&self, value: &Value) -> Value {
+        match (value, self.respell) {
+            (Value::String(text), Some(respell)) => respell(text).into(),
+            (Value::Array(all), Some(_)) => all.iter().map(|item| self.respelt(item)).collect(),
+            _ => value.clone(),
+        }
+    }
+
     pub fn is_input(&self) -> bool {
         !matches!(self.omitted, Omitted::Output | Omitted::Observed)
     }
@@ -136,6 +159,16 @@ impl Field {
 /// Returns the fields that a resource has.
 pub fn managed(fields: &[Field]) -> impl Iterator<Item = &Field> {
     fields.iter().filter(|field| field.omitted != Omitted::Observed)
+}
+
+/// Returns true if a value is neither null nor unknown.
+pub fn is_known(value: &Value) -> bool {
+    !value.is_null() && value != UNKNOWN
+}
+
+/// Returns true if a value, or any part of it, is unknown.
+pub fn has_unknown(value: &Value) -> bool {
+    value == UNKNOWN || items(value).iter().chain(entries(value).map(|(_, part)| part)).any(has_unknown)
 }
 
 /// Returns the elements of an array, and nothing for another value.

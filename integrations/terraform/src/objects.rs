@@ -6,7 +6,7 @@
 use crate::client::{Session, escaped};
 use crate::error::{Error, ErrorKind, Result};
 use crate::model::{Kind, Special, bytes, entries, items, managed, text};
-use crate::{creation, plan, vm};
+use crate::{creation, dangers, disks, network, plan, vm};
 use hyper::Method;
 use serde_json::{Map, Value, json};
 
@@ -23,11 +23,18 @@ pub fn too_old() -> Error {
         .hint("upgrade all hosts to version 0.2 or later, and run `holdfast cluster confirm-upgrade`")
 }
 
+/// Returns the object at a path, or `None` if the token sees none there.
+pub async fn find(session: &Session<'_>, path: &str) -> Result<Option<Value>> {
+    match session.get(path).await {
+        Err(error) if error.is_gone() => Ok(None),
+        found => found.map(Some),
+    }
+}
+
 /// Returns the object with the ID of `known` as the API shows it, or `None` if it is gone.
 pub async fn fetch(session: &Session<'_>, kind: &Kind, known: &Value) -> Result<Option<Value>> {
-    match session.get(&path_of(kind, known)).await {
-        Err(error) if error.is_gone() => {}
-        found => return found.map(Some),
+    if let Some(object) = find(session, &path_of(kind, known)).await? {
+        return Ok(Some(object));
     }
 
     // Version 0.1 gives the same answer for every `id:`. Its list still has the object.
@@ -41,6 +48,16 @@ pub async fn fetch(session: &Session<'_>, kind: &Kind, known: &Value) -> Result<
 pub async fn require(session: &Session<'_>, kind: &Kind, known: &Value) -> Result<Value> {
     let gone = || Error::new(format!("{} was deleted meanwhile", path_of(kind, known))).hint("plan again");
     fetch(session, kind, known).await?.ok_or_else(gone)
+}
+
+/// Refuses to forget a missing object if the token may just not see it. The API gives the same answer for both.
+async fn confirm_gone(session: &Session<'_>, kind: &Kind, prior: &Value) -> Result<()> {
+    if !session.get("/v1/me").await?["cluster_role"].is_null() {
+        return Ok(());
+    }
+    let name = text(&prior["name"]);
+    Err(Error::new(format!("holdfast_{} {name} is deleted, or hidden from a token that is limited to tags", kind.name))
+        .hint("use a token with a role in the whole cluster; if the object is deleted, `tofu state rm` forgets it too"))
 }
 
 /// Refuses a state of another cluster, whose IDs mean other objects here.
@@ -61,7 +78,7 @@ async fn view(session: &Session<'_>, kind: &Kind, prior: &Value, mut object: Val
     match kind.special {
         Special::Vm => {
             let cloud_init = vm::read_cloud_init(session, prior, &object).await?;
-            object = vm::view(prior, object, cloud_init);
+            object = vm::view(prior, disks::identify(session, prior, object).await?, cloud_init);
         }
         // The API also names the bridge that Holdfast has created on an uplink.
         Special::Network if !object["uplink"].is_null() => object["bridge"] = Value::Null,
@@ -73,23 +90,75 @@ async fn view(session: &Session<'_>, kind: &Kind, prior: &Value, mut object: Val
     Ok(object)
 }
 
-pub async fn state_of(session: &Session<'_>, kind: &Kind, prior: &Value, object: Value) -> Result<Value> {
-    let view = view(session, kind, prior, object).await?;
-    let mut state = plan::refreshed(managed(kind.fields), prior, &view);
+fn state_from(kind: &Kind, prior: &Value, view: &Value) -> Value {
+    let mut state = plan::refreshed(managed(kind.fields), prior, view);
     if kind.special == Special::Vm {
-        vm::mark_changed_secrets(&mut state["cloud_init"], &view["cloud_init"]);
+        vm::mark_differences(&mut state, view);
     }
-    Ok(state)
+    state
+}
+
+/// Returns the state of an object that must exist.
+async fn current_state(session: &Session<'_>, kind: &Kind, known: &Value) -> Result<Value> {
+    let view = view(session, kind, known, require(session, kind, known).await?).await?;
+    Ok(state_from(kind, known, &view))
 }
 
 /// Returns the new state, which is null if the object is gone.
 pub async fn read(session: &Session<'_>, kind: &Kind, prior: &Value) -> Result<Value> {
     check_cluster(session, prior)?;
-    creation::note_recorded(session, kind, prior);
-    match fetch(session, kind, prior).await? {
-        Some(object) => state_of(session, kind, prior, object).await,
-        None => Ok(Value::Null),
+    let Some(object) = fetch(session, kind, prior).await? else {
+        return confirm_gone(session, kind, prior).await.map(|()| Value::Null);
+    };
+    creation::forget(session, kind, prior);
+
+    let view = view(session, kind, prior, object).await?;
+    let state = state_from(kind, prior, &view);
+    if kind.special == Special::Vm {
+        vm::power_warning(&view).into_iter().for_each(|warning| session.warn(warning));
+        disks::warn_of_first_disk(session, &state, &view);
     }
+    Ok(state)
+}
+
+/// Plans a resource, and warns through the session of what the cluster would lose. `prior` is null for a new one.
+pub async fn plan(
+    session: &Session<'_>,
+    kind: &'static Kind,
+    prior: &Value,
+    config: &Value,
+    is_imported: bool,
+) -> Result<plan::Plan> {
+    let plan = plan::plan(kind, prior, config, is_imported)?;
+    if prior.is_null() {
+        dangers::of_creation(session, kind, &plan.state).await;
+        return Ok(plan);
+    }
+
+    check_cluster(session, prior)?;
+    if plan.replacing.is_empty() {
+        dangers::of_change(session, kind, prior, &plan.state).await?;
+    } else {
+        dangers::check_replacement(session, kind, prior).await?;
+        dangers::of_deletion(session, kind, prior).await;
+    }
+    Ok(plan)
+}
+
+/// Warns through the session of what the cluster would lose with an object.
+pub async fn plan_deletion(session: &Session<'_>, kind: &'static Kind, prior: &Value) -> Result<()> {
+    check_cluster(session, prior)?;
+    // The cluster refuses the dry run for an object that is in use, but the same plan may delete its users first.
+    if !dangers::of_deletion(session, kind, prior).await
+        && let Some(deletion) = kind.deletion
+    {
+        session.warn(format!(
+            "This plan deletes holdfast_{} {}. {deletion}",
+            kind.name,
+            text(&prior["name"])
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the view of the object with this name, or with `id:` and its ID. A grant has only its ID.
@@ -104,13 +173,18 @@ pub async fn look_up(session: &Session<'_>, kind: &Kind, name: &Value) -> Result
 /// Returns the names in a list, or of its objects with a tag.
 pub async fn names(session: &Session<'_>, path: &str, tag: &Value) -> Result<Vec<Value>> {
     let filter = if tag.is_null() { String::new() } else { format!("&tags={}", escaped(tag)) };
-    let mut names = Vec::new();
+    Ok(list(session, path, &filter).await?.iter().map(|object| object["name"].clone()).collect())
+}
+
+/// Returns all pages of a list. Each parameter in `filter` begins with `&`.
+pub async fn list(session: &Session<'_>, path: &str, filter: &str) -> Result<Vec<Value>> {
+    let mut all = Vec::new();
     let mut after = String::new();
     loop {
         let page = session.get(&format!("{path}?limit=1000{filter}{after}")).await?;
-        names.extend(items(&page["items"]).iter().map(|object| object["name"].clone()));
+        all.extend_from_slice(items(&page["items"]));
         if page["next"].is_null() {
-            return Ok(names);
+            return Ok(all);
         }
         after = format!("&after={}", escaped(&page["next"]));
     }
@@ -145,19 +219,19 @@ pub async fn create(session: &Session<'_>, kind: &Kind, planned: &Value) -> Resu
         _ => {}
     }
 
-    let mut created = creation::create(session, kind, &body.clone().into()).await;
-    // The API refuses to create a repository where there is one, as after a destroy.
-    if body.get("create") == Some(&true.into())
-        && created.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict)
-    {
-        body.retain(|name, _| name != "create" && name != "chunk_bytes");
-        created = creation::create(session, kind, &body.into()).await;
-    }
-    Ok(json!({ "id": text(&created?["id"]), "cluster": session.client.cluster }))
+    let created = creation::create(session, kind, planned, body).await?;
+    Ok(json!({ "id": text(&created["id"]), "cluster": session.client.cluster }))
 }
 
 /// Does what the API's request for a creation cannot express, and returns the state.
 pub async fn finish_creation(session: &Session<'_>, kind: &Kind, planned: &Value) -> Result<Value> {
+    let state = complete(session, kind, planned).await;
+    // Terraform records the object even after an error.
+    creation::forget(session, kind, planned);
+    state
+}
+
+async fn complete(session: &Session<'_>, kind: &Kind, planned: &Value) -> Result<Value> {
     let object = require(session, kind, planned).await?;
     let path = path_of(kind, planned);
     match kind.special {
@@ -190,12 +264,11 @@ pub async fn update(session: &Session<'_>, kind: &Kind, prior: &Value, planned: 
             }
         }
     }
-    let state = state_of(session, kind, planned, require(session, kind, prior).await?).await?;
-    Ok(plan::completed(planned, &state))
+    Ok(plan::completed(planned, &current_state(session, kind, planned).await?))
 }
 
 async fn converge(session: &Session<'_>, kind: &Kind, prior: &Value, planned: &Value) -> Result<()> {
-    let current = state_of(session, kind, prior, require(session, kind, prior).await?).await?;
+    let current = current_state(session, kind, prior).await?;
     let mut body = plan::changes(kind.fields, &current, planned);
     let path = path_of(kind, prior);
 
@@ -208,16 +281,7 @@ async fn converge(session: &Session<'_>, kind: &Kind, prior: &Value, planned: &V
             return session.change(Method::PUT, &path, plan::request(kind.fields, planned)).await.map(drop);
         }
         _ if body.is_empty() => return Ok(()),
-        Special::Network => {
-            // A VLAN and a trunk replace each other.
-            if planned["vlan"] != 0 && planned["trunk"] == "" {
-                body.remove("trunk");
-            } else if planned["vlan"] == 0 && planned["trunk"] != "" {
-                body.remove("vlan");
-            }
-            // The user has approved a plan that moves the network's guests.
-            body.insert("force".into(), true.into());
-        }
+        Special::Network => return network::change(session, &current, planned).await,
         // A new location gets none of the old credentials, and an empty value removes one.
         Special::Target if body.contains_key("location") || body.contains_key("credentials") => {
             let removed = entries(&prior["credentials"]).map(|(name, _)| (name, json!("")));
@@ -239,12 +303,14 @@ async fn change_volume(
         resize(session, path, size).await?;
     }
     if let Some(copies) = body.get("copies") {
-        let lower = copies.as_u64() < current["copies"].as_u64();
-        session
-            .change(Method::PUT, &format!("{path}/copies"), json!({ "copies": copies, "lower": lower }))
-            .await?;
+        set_copies(session, path, copies, copies.as_u64() < current["copies"].as_u64()).await?;
     }
     Ok(())
+}
+
+pub async fn set_copies(session: &Session<'_>, path: &str, copies: &Value, lower: bool) -> Result<()> {
+    let body = json!({ "copies": copies, "lower": lower });
+    session.change(Method::PUT, &format!("{path}/copies"), body).await.map(drop)
 }
 
 pub async fn resize(session: &Session<'_>, volume_path: &str, size: &Value) -> Result<()> {
@@ -256,7 +322,9 @@ pub async fn resize(session: &Session<'_>, volume_path: &str, size: &Value) -> R
 
 /// Deletes the object, if it still exists. A VM or a volume goes to the recycle bin.
 pub async fn delete(session: &Session<'_>, kind: &Kind, prior: &Value) -> Result<()> {
-    let Some(object) = fetch(session, kind, prior).await? else { return Ok(()) };
+    let Some(object) = fetch(session, kind, prior).await? else {
+        return confirm_gone(session, kind, prior).await;
+    };
     let mut path = path_of(kind, prior);
     if kind.special == Special::Vm && !vm::shut_down(session, prior, &object).await? {
         path += "?force=true";
@@ -265,6 +333,9 @@ pub async fn delete(session: &Session<'_>, kind: &Kind, prior: &Value) -> Result
     match session.change(Method::DELETE, &path, Value::Null).await {
         // An earlier attempt, whose answer was lost, has deleted it.
         Err(error) if error.is_gone() && fetch(session, kind, prior).await?.is_none() => Ok(()),
+        Err(error) if error.kind == ErrorKind::Conflict && matches!(kind.special, Special::Network | Special::Target) => {
+            Err(error.hint("change or remove what uses it in one apply, and remove it in the next; a task ends by itself"))
+        }
         outcome => outcome.map(drop),
     }
 }

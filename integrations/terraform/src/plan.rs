@@ -3,10 +3,10 @@
 
 use crate::error::{Error, Result};
 use crate::model::{
-    Change, Field, Kind, Nesting, Omitted, Shape, Special, UNKNOWN, bytes, entries, items, managed,
+    Change, Field, Kind, Nesting, Omitted, Shape, Special, UNKNOWN, bytes, entries, is_known, items, managed,
     size_text, text,
 };
-use crate::vm;
+use crate::{disks, vm};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
@@ -58,16 +58,27 @@ pub fn plan(kind: &Kind, prior: &Value, config: &Value, is_imported: bool) -> Re
     }
 
     if plan.replacing.is_empty() {
-        check_growth(kind.fields, prior, &plan.state)?;
         if kind.special == Special::Vm {
-            plan.warnings = vm::warnings(prior, &plan.state);
+            plan.warnings = disks::plan(prior, &mut plan.state)?;
+            plan.warnings.extend(vm::first_boot_warning(prior, &plan.state));
         }
+        check_growth(kind.fields, prior, &plan.state)?;
+        plan.warnings.extend(copies_warning(kind, prior, &plan.state));
     } else if let Some(deletion) = kind.deletion {
         let name = text(&prior["name"]);
         let causes = plan.replacing.join("`, `");
         plan.warnings.push(format!("The new `{causes}` replaces holdfast_{} {name}. {deletion}", kind.name));
     }
     Ok(plan)
+}
+
+fn copies_warning(kind: &Kind, prior: &Value, planned: &Value) -> Option<String> {
+    let old = prior["copies"].as_u64()?;
+    let new = planned["copies"].as_u64().filter(|new| *new < old)?;
+    let object = format!("holdfast_{} {}", kind.name, text(&prior["name"]));
+    Some(format!(
+        "This plan lowers the copies of {object} from {old} to {new}. Its data survives fewer failures."
+    ))
 }
 
 /// Fills the fields that a configuration omits.
@@ -89,6 +100,7 @@ fn planned(fields: &[Field], prior: &Value, config: &Value) -> Value {
             }
             (Shape::Block(_, inner), _) => planned(inner, before, given),
             _ if !given.is_null() => given.clone(),
+            _ if field.name == "status" => disks::ATTACHED.into(),
             (_, Omitted::Kept | Omitted::Output) if prior.is_null() => UNKNOWN.into(),
             (_, Omitted::Kept | Omitted::Output) => before.clone(),
             _ => field.default(),
@@ -103,10 +115,10 @@ fn check_growth(fields: &[Field], prior: &Value, planned: &Value) -> Result<()> 
         let before = &prior[field.name];
         let after = &planned[field.name];
         if let Shape::Block(Nesting::Labelled, inner) = field.shape {
-            let is_same_volume =
-                |(label, block): &(&String, &Value)| before[*label]["volume"] == block["volume"];
-            for (label, block) in entries(after).filter(is_same_volume) {
-                check_growth(inner, &before[label], block)?;
+            for (_, block) in entries(after).filter(|(_, block)| is_known(&block["volume_id"])) {
+                let mut same_volume =
+                    entries(before).filter(|(_, old)| old["volume_id"] == block["volume_id"]);
+                same_volume.try_for_each(|(_, old)| check_growth(inner, old, block))?;
             }
         }
         if field.change == Change::Grow && bytes(after).zip(bytes(before)).is_some_and(|(new, old)| new < old)
@@ -128,7 +140,7 @@ pub fn same(field: &Field, one: &Value, other: &Value) -> bool {
         Shape::Block(_, inner) if one.is_object() && other.is_object() => {
             inner.iter().all(|field| same(field, &one[field.name], &other[field.name]))
         }
-        _ => one == other,
+        _ => field.respelt(one) == field.respelt(other),
     }
 }
 
@@ -186,7 +198,7 @@ pub fn request(fields: &[Field], planned: &Value) -> Map<String, Value> {
             _ if value.is_null() || value == UNKNOWN || !field.is_input() => return None,
             Shape::Size => bytes(value).into(),
             Shape::Block(Nesting::Once | Nesting::Optional, inner) => request(inner, value).into(),
-            _ => value.clone(),
+            _ => field.respelt(value),
         };
         Some((field.name.to_owned(), value))
     };

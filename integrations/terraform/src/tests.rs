@@ -1,13 +1,13 @@
 //! Tests of the decisions, and of the manual's reference. `tests/story.py` runs the provider with OpenTofu.
 
-use crate::client::with_port;
+use crate::client::{sha256, with_port};
 use crate::error::Error;
-use crate::kinds::{IMAGE, KINDS, PROVIDER, VM, VOLUME};
+use crate::kinds::{IMAGE, KINDS, NETWORK, PROVIDER, VM, VOLUME};
 use crate::model::{
-    Change, Field, Kind, Nesting, Omitted, Shape, UNKNOWN, bytes, entries, managed, size_text,
+    Change, Field, Kind, Nesting, Omitted, Shape, UNKNOWN, bytes, entries, items, managed, size_text,
 };
-use crate::plan::{Plan, changes, completed, plan, refreshed, validate};
-use crate::vm;
+use crate::plan::{Plan, changes, completed, plan, refreshed, request, validate};
+use crate::{disks, vm};
 use serde_json::{Value, json};
 
 /// Returns `base` with the entries of `edits`.
@@ -24,10 +24,9 @@ fn config() -> Value {
     })
 }
 
-/// Returns the API's VM for [`config`].
+/// Returns the API's VM for [`config`]. The ID of each volume is its size.
 fn live() -> Value {
-    let disk =
-        |volume: &str, gib: u64| json!({ "volume": volume, "size": gib << 30, "bus": "virtio", "copies": 3 });
+    let disk = |volume: &str, gib: u64| json!({ "volume": volume, "volume_id": gib.to_string(), "size": gib << 30, "bus": "virtio", "copies": 3 });
     let interface = |mac: &str, network: &str| json!({ "mac": mac, "network": network, "model": "virtio" });
     json!({
         "id": 7, "name": "web", "image": "debian", "memory": 1 << 30, "tags": ["a", "b"], "cpus": 2,
@@ -41,7 +40,21 @@ fn live() -> Value {
 }
 
 fn read(prior: &Value, live: Value) -> Value {
-    refreshed(managed(VM.fields), prior, &vm::view(prior, live, Value::Null))
+    let view = vm::view(prior, live.clone(), live["cloud_init"].clone());
+    let mut state = refreshed(managed(VM.fields), prior, &view);
+    vm::mark_differences(&mut state, &view);
+    state
+}
+
+/// Returns [`live`] with edits to the volume `web-data`, or without it for null.
+fn with_data_disk(edits: Value) -> Value {
+    let mut vm = live();
+    if edits.is_null() {
+        vm["disks"].as_array_mut().unwrap().remove(3);
+    } else {
+        vm["disks"][3] = with(vm["disks"][3].take(), edits);
+    }
+    vm
 }
 
 /// Returns the state after the first apply of [`config`].
@@ -73,7 +86,8 @@ fn what_the_cluster_does_by_itself_is_no_drift() {
 
 #[test]
 fn a_change_by_hand_is_drift_only_in_what_the_file_states() {
-    let edits = json!({ "memory": 1_u64 << 31, "cpus": 8, "tags": [], "should_run": false });
+    let edits =
+        json!({ "memory": 1_u64 << 31, "cpus": 8, "tags": [], "should_run": false, "state": "stopped" });
     let current = read(&state(), with(live(), edits));
     let planned = plan(&VM, &current, &config(), false).unwrap().state;
     let mut body = changes(VM.fields, &current, &planned);
@@ -112,6 +126,129 @@ fn the_plan_names_each_disk_that_it_deletes() {
 }
 
 #[test]
+fn a_block_keeps_its_volume_through_a_rename_whatever_the_volume_is_called() {
+    for (block, disk) in [
+        (json!({ "size": "5G" }), json!({ "volume": "erp-data" })),
+        (json!({ "size": "5G" }), json!({ "volume": "erp-data-alt" })),
+        (json!({ "size": "5G" }), json!({ "volume": "web-data", "outlives_vm": true })),
+        (json!({ "size": "5G", "volume": "web-data" }), json!({ "volume": "erp-data" })),
+        (json!({ "size": "5G", "volume": "erp-data" }), json!({ "volume": "erp-data" })),
+    ] {
+        let config = with(config(), json!({ "name": "erp", "disk": { "data": block } }));
+        let before = read(&state(), with_data_disk(json!({ "outlives_vm": disk["outlives_vm"] })));
+        let renaming = plan(&VM, &before, &config, false).unwrap();
+        assert_eq!(renaming.warnings.concat(), "", "{block}");
+
+        let live = with(with_data_disk(disk.clone()), json!({ "name": "erp" }));
+        let state = completed(&renaming.state, &read(&renaming.state, live.clone()));
+        assert_eq!(state["disk"]["data"]["name"], disk["volume"], "{block}");
+        assert_eq!(plan(&VM, &read(&state, live), &config, false).unwrap().state, state, "{block}");
+    }
+}
+
+#[test]
+fn a_new_block_finds_the_disk_of_a_template_under_its_fallback_name() {
+    let planned = plan(&VM, &Value::Null, &config(), false).unwrap().state;
+    for (disk, id) in [
+        (json!({ "volume": "web-data-alt" }), json!("5")),
+        (json!({ "volume": "web-data-alt2" }), json!("5")),
+        (json!({ "volume": "web-data-alt", "outlives_vm": true }), Value::Null),
+        (json!({ "volume": "web-data-altona" }), Value::Null),
+    ] {
+        assert_eq!(read(&planned, with_data_disk(disk.clone()))["disk"]["data"]["volume_id"], id, "{disk}");
+    }
+}
+
+#[test]
+fn a_disk_that_leaves_its_vm_is_a_change_with_and_without_its_block() {
+    let detached = json!({ "detached": { "5": { "name": "web-data", "size": 5_u64 << 30 } } });
+    for (live, id, warning, is_deleted_without_block) in [
+        (with_data_disk(json!({ "detaching": true })), "5", "", true),
+        (with(with_data_disk(Value::Null), detached), "5", "attaches it again", false),
+        (with_data_disk(Value::Null), UNKNOWN, "`holdfast bin restore web-data`", false),
+    ] {
+        let current = read(&read(&state(), live.clone()), live);
+        let keeping = plan(&VM, &current, &config(), false).unwrap();
+        assert_ne!(keeping.state, current);
+        assert_eq!(keeping.state["disk"]["data"]["volume_id"], id);
+        assert!(keeping.warnings.concat().contains(warning), "{:?}", keeping.warnings);
+
+        let config = with(config(), json!({ "disk": { "old": { "volume": "archive" } } }));
+        let removing = plan(&VM, &current, &config, false).unwrap();
+        assert_ne!(removing.state, current);
+        assert_eq!(!removing.warnings.is_empty(), is_deleted_without_block);
+    }
+}
+
+#[test]
+fn no_other_disk_takes_the_place_of_a_lost_first_one() {
+    let others = Value::from(&items(&live()["disks"])[1..]);
+    assert_eq!(read(&state(), with(live(), json!({ "disks": others }))), state());
+}
+
+#[test]
+fn a_block_cannot_promise_that_an_own_disk_outlives_its_vm() {
+    assert!(plan_edit(json!({ "disk": { "data": { "volume": "web-data" } } })).is_err());
+}
+
+#[test]
+fn copies_apply_to_own_disks_only_and_fewer_cause_a_warning() {
+    let names = Value::from_iter(disks::own_disks(&state(), &live()).iter().map(|it| it["volume"].clone()));
+    assert_eq!(names, json!(["web-seed", "web-2", "web-data", "web"]));
+    assert!(plan_edit(json!({ "copies": 2 })).unwrap().warnings.concat().contains("from 3 to 2"));
+    assert!(plan_edit(json!({ "copies": 4 })).unwrap().warnings.is_empty());
+}
+
+#[test]
+fn a_wish_that_the_guest_has_not_granted_stays_a_change() {
+    let ignoring = read(&state(), with(live(), json!({ "should_run": false, "state": "shutting-down" })));
+    let mut holding = live();
+    holding["interfaces"][1]["detaching"] = true.into();
+    let holding = read(&state(), holding);
+
+    for (current, edits) in
+        [(ignoring, json!({ "running": false })), (holding, json!({ "interface": [{ "network": "lan" }] }))]
+    {
+        for config in [config(), with(config(), edits)] {
+            assert_ne!(plan(&VM, &current, &config, false).unwrap().state, current, "{config}");
+        }
+    }
+    assert!(vm::power_warning(&live()).is_none());
+    assert!(vm::power_warning(&with(live(), json!({ "state": "pending" }))).is_some());
+}
+
+#[test]
+fn only_other_data_for_cloud_init_repeats_the_first_boot() {
+    let data = json!({
+        "has_password": false, "user_data_sha256": sha256("mine"), "ip": "2001:db8::1/64", "ssh_keys": ["key"],
+    });
+    let live = with(live(), json!({ "cloud_init": data }));
+    let imported = read(&read(&Value::Null, live.clone()), live);
+    let block = json!({ "user_data": "mine", "ip": "2001:DB8:0::1/64", "ssh_keys": ["key\n"] });
+
+    for (edits, repeats) in [
+        (json!({}), false),
+        (json!({ "user_data": "other" }), true),
+        (json!({ "user_data": UNKNOWN }), true),
+        (json!({ "user_data": null }), true),
+        (json!({ "ip": "2001:db8::2/64" }), true),
+    ] {
+        let config = with(config(), json!({ "cloud_init": with(block.clone(), edits.clone()) }));
+        let warnings = plan(&VM, &imported, &config, true).unwrap().warnings.concat();
+        assert_eq!(warnings.contains("first boot"), repeats, "{edits}");
+    }
+}
+
+#[test]
+fn a_trunk_has_one_meaning_in_all_its_spellings() {
+    for (given, usual) in [("10,11,12", "10-12"), ("30, 10-20,15", "10-20,30"), ("", ""), ("9-x", "9-x")] {
+        let state = json!({ "trunk": given });
+        assert_eq!(request(NETWORK.fields, &state)["trunk"], usual);
+        assert_eq!(refreshed(NETWORK.fields, &state, &json!({ "trunk": usual }))["trunk"], given);
+    }
+}
+
+#[test]
 fn nothing_shrinks() {
     assert!(plan_edit(json!({ "disk_size": "9G" })).is_err());
     assert!(plan_edit(json!({ "disk": { "data": { "size": "4G" } } })).is_err());
@@ -131,11 +268,14 @@ fn an_interface_with_a_mac_address_keeps_it_when_an_earlier_one_goes() {
 #[test]
 fn an_import_has_a_block_for_each_disk_and_replaces_nothing_that_it_could_not_read() {
     let expected = json!({
-        "2": { "size": "1G", "volume": null, "bus": "virtio" },
-        "data": { "size": "5G", "volume": null, "bus": "virtio" },
-        "archive": { "size": null, "volume": "archive", "bus": "virtio" },
+        "2": { "size": "1G", "volume": null },
+        "data": { "size": "5G", "volume": null },
+        "archive": { "size": null, "volume": "archive" },
     });
-    assert_eq!(read(&Value::Null, live())["disk"], expected);
+    let inputs = |(label, it): (&String, &Value)| {
+        (label.clone(), json!({ "size": it["size"], "volume": it["volume"] }))
+    };
+    assert_eq!(Value::from_iter(entries(&read(&Value::Null, live())["disk"]).map(inputs)), expected);
 
     let replacing = |is_imported| {
         plan(&IMAGE, &json!({ "name": "a" }), &json!({ "name": "a", "from_vm": "b" }), is_imported)

@@ -1,23 +1,19 @@
-//! The parts of a VM that have their own requests: disks, interfaces, cloud-init's data and the power.
-//!
-//! A disk is known by the name of its volume, and never by its position. Only [`removed_disks`] selects disks for
-//! removal, both for the plan's warning and for the apply. A disk that no block has ever named is left alone.
+//! The parts of a VM that have their own requests: interfaces, cloud-init's data and the power. `disks` has the disks.
 
-use crate::client::{Session, escaped, hex};
+use crate::client::{Session, escaped, sha256};
 use crate::error::{Error, ErrorKind, Result};
-use crate::kinds::{INTERFACE, VM};
+use crate::kinds::{CLOUD_INIT, INTERFACE, VM};
 use crate::model::{UNKNOWN, bytes, entries, items, text};
-use crate::objects::{path_of, require, resize};
-use crate::plan;
+use crate::objects::{path_of, require};
+use crate::{disks, plan};
 use hyper::Method;
-use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The fields that only a change of an existing VM can set.
 const START_ORDER: [&str; 4] = ["after", "wait_seconds", "ready", "ready_delay_seconds"];
-/// The state's value for a secret that somebody else has changed.
+/// The state's value for a password that somebody else has set or removed.
 const CHANGED: &str = "(changed outside Terraform)";
 /// Time that an apply waits for a VM to run. A VM that still waits then causes only a warning.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -51,38 +47,24 @@ pub fn validate(config: &Value) -> Result<()> {
     }
 }
 
-/// Returns the name of a block's volume, if the VM is called `vm`.
-fn volume_name(vm: &Value, label: &str, disk: &Value) -> String {
-    disk["volume"].as_str().map_or_else(|| format!("{}-{label}", text(vm)), str::to_owned)
+/// Returns true if the planned data for cloud-init is not that of the state `current`.
+fn changes_first_boot(current: &Value, planned: &Value) -> bool {
+    let old = &current["cloud_init"];
+    let new = &planned["cloud_init"];
+    let has_digest =
+        new["user_data"].as_str().is_some_and(|data| old["user_data"] == stand_in(&sha256(data)));
+    let mut fields = CLOUD_INIT.iter().filter(|field| field.name != "user_data" || !has_digest);
+    !new.is_null() && (old.is_null() || fields.any(|it| !plan::same(it, &old[it.name], &new[it.name])))
 }
 
-/// A disk that a plan takes from its VM.
-struct Removal<'a> {
-    label: &'a str,
-    disk: &'a Value,
-    /// True if the volume goes to the recycle bin, and false if it is only detached.
-    deletes: bool,
-}
-
-/// Returns the disks of `prior` whose volumes no block of the plan names.
-fn removed_disks<'a>(prior: &'a Value, planned: &Value) -> Vec<Removal<'a>> {
-    // Volumes follow a rename, so both sides use the new name.
-    let name = |(label, disk): (&String, &Value)| volume_name(&planned["name"], label, disk);
-    let kept = Vec::from_iter(entries(&planned["disk"]).map(name));
-    let removed = entries(&prior["disk"]).filter(|block| !kept.contains(&name(*block)));
-    removed.map(|(label, disk)| Removal { label, disk, deletes: !disk["size"].is_null() }).collect()
-}
-
-/// Returns a warning for each disk that the plan deletes.
-pub fn warnings(prior: &Value, planned: &Value) -> Vec<String> {
-    let blocks = &planned["disk"];
-    let is_open = blocks == UNKNOWN || entries(blocks).any(|(_, disk)| disk["volume"] == UNKNOWN);
-    let verb = if is_open { "may move" } else { "moves" };
-    let warning = |Removal { label, disk, .. }| {
-        let volume = volume_name(&prior["name"], label, disk);
-        format!("This plan {verb} disk {volume} of VM {} to the recycle bin.", text(&prior["name"]))
-    };
-    removed_disks(prior, planned).into_iter().filter(|removal| removal.deletes).map(warning).collect()
+pub fn first_boot_warning(prior: &Value, planned: &Value) -> Option<String> {
+    changes_first_boot(prior, planned).then(|| {
+        format!(
+            "This plan replaces cloud-init's data of VM {}. The guest then repeats its first boot at its next start, \
+             which may be a failover. It gets new SSH host keys, and runs its user-data again.",
+            text(&prior["name"])
+        )
+    })
 }
 
 /// Pairs each wanted interface with an existing one: by its MAC address, or else with the next that nobody names.
@@ -90,33 +72,20 @@ pub fn pair_interfaces<'a>(
     wanted: &'a [Value],
     existing: &'a [Value],
 ) -> impl Iterator<Item = (&'a Value, Option<&'a Value>)> {
-    let mut unnamed = existing.iter().filter(|it| wanted.iter().all(|block| block["mac"] != it["mac"]));
+    let staying = || existing.iter().filter(|it| it["detaching"] != true);
+    let mut unnamed = staying().filter(|it| wanted.iter().all(|block| block["mac"] != it["mac"]));
     wanted.iter().map(move |block| match block["mac"].as_str().filter(|mac| *mac != UNKNOWN) {
-        Some(mac) => (block, existing.iter().find(|it| it["mac"] == mac)),
+        Some(mac) => (block, staying().find(|it| it["mac"] == mac)),
         None => (block, unnamed.next()),
     })
 }
 
-/// Returns the disks or interfaces that are not on their way out.
-fn attached(devices: &Value) -> impl Iterator<Item = &Value> {
-    items(devices).iter().filter(|device| device["detaching"] != true && device["cloud_init"] != true)
-}
-
-/// Returns the disk that `disk_size` and `disk_bus` describe. The boot order does not affect the choice.
-fn first_disk<'a>(state: &Value, vm: &'a Value) -> Option<&'a Value> {
-    let has_block = |disk: &Value| {
-        entries(&state["disk"]).any(|(label, block)| disk["volume"] == volume_name(&vm["name"], label, block))
-    };
-    let own = attached(&vm["disks"]).filter(|disk| disk["outlives_vm"] != true && !has_block(disk));
-    own.min_by_key(|disk| disk["volume"] != vm["name"])
-}
-
 /// Returns the value that a setting has from the next start on.
-fn next<'a>(device: &'a Value, setting: &str) -> &'a Value {
+pub fn next<'a>(device: &'a Value, setting: &str) -> &'a Value {
     device.get(format!("pending_{setting}")).filter(|value| !value.is_null()).unwrap_or(&device[setting])
 }
 
-/// Gives the API's VM the form of the resource. `prior` is null for an import, which gets a block for every device.
+/// Gives a VM from [`disks::identify`] the form of the resource. `prior` is null for an import, which gets a block for every device.
 pub fn view(prior: &Value, vm: Value, cloud_init: Value) -> Value {
     let mut view = vm.clone();
     for (name, value) in entries(&vm["pending_config"]) {
@@ -130,23 +99,10 @@ pub fn view(prior: &Value, vm: Value, cloud_init: Value) -> Value {
     view["running"] = vm["should_run"].clone();
     view["uuid"] = vm["canonical_uuid"].clone();
     view["host"] = vm["host_name"].clone();
-    view["addresses"] = attached(&vm["interfaces"]).flat_map(|it| items(&it["addresses"])).cloned().collect();
+    view["addresses"] =
+        items(&vm["interfaces"]).iter().flat_map(|it| items(&it["addresses"])).cloned().collect();
     view["cloud_init"] = cloud_init;
-
-    let first = first_disk(prior, &vm).unwrap_or(&Value::Null);
-    view["disk_size"] = first["size"].clone();
-    view["disk_bus"] = next(first, "bus").clone();
-    view["pool"] = first["pool"].clone();
-    view["copies"] = first["copies"].clone();
-
-    let blocks = if prior.is_null() { blocks_for_import(&vm, first) } else { prior["disk"].clone() };
-    let disk = |(label, block): (&String, &Value)| {
-        let disk =
-            attached(&vm["disks"]).find(|disk| disk["volume"] == volume_name(&vm["name"], label, block))?;
-        let size = if block["size"].is_null() { &Value::Null } else { &disk["size"] };
-        Some((label.clone(), json!({ "size": size, "volume": block["volume"], "bus": next(disk, "bus") })))
-    };
-    view["disk"] = entries(&blocks).filter_map(disk).collect();
+    disks::add_to_view(&mut view, prior, &vm);
 
     let existing = interfaces(&vm);
     let mut ordered =
@@ -157,29 +113,38 @@ pub fn view(prior: &Value, vm: Value, cloud_init: Value) -> Value {
     view
 }
 
-/// Makes a secret of cloud-init's data differ from the configuration, if the cluster's `live` data shows a change.
-pub fn mark_changed_secrets(state: &mut Value, live: &Value) {
+/// Makes a refreshed state differ from any configuration that the cluster has not reached. `view` is from [`view`].
+pub fn mark_differences(state: &mut Value, view: &Value) {
+    // A guest that ignores a shutdown fits neither value.
+    if view["should_run"] != true && view["state"] != "stopped" && view["state"] != "creating" {
+        state["running"] = Value::Null;
+    }
+
+    let live = &view["cloud_init"];
+    let state = &mut state["cloud_init"];
     let Some(has_password) = live["has_password"].as_bool().filter(|_| state.is_object()) else { return };
     if has_password == state["password_hash"].is_null() {
         state["password_hash"] = CHANGED.into();
     }
-    let hash = state["user_data"].as_str().map(|data| hex(digest(&SHA256, data.as_bytes()).as_ref()));
-    if hash.as_deref() != live["user_data_sha256"].as_str() {
-        state["user_data"] = CHANGED.into();
+    let digest = live["user_data_sha256"].as_str();
+    if state["user_data"].as_str().map(sha256).as_deref() != digest {
+        state["user_data"] = digest.map(stand_in).into();
     }
 }
 
-fn blocks_for_import(vm: &Value, first: &Value) -> Value {
-    let prefix = format!("{}-", text(&vm["name"]));
-    let block = |disk: &Value| {
-        let volume = text(&disk["volume"]);
-        match volume.strip_prefix(&prefix) {
-            _ if disk["outlives_vm"] == true => (volume.clone(), json!({ "volume": volume })),
-            Some(label) => (label.to_owned(), json!({ "size": disk["size"] })),
-            None => (volume.clone(), json!({ "volume": volume, "size": disk["size"] })),
-        }
-    };
-    attached(&vm["disks"]).filter(|disk| *disk != first).map(block).collect()
+/// Returns the state's value for user-data of which only the digest is known.
+fn stand_in(digest: &str) -> String {
+    format!("(set outside Terraform, with the SHA-256 {digest})")
+}
+
+/// Returns a warning for a VM that is meant to run, but does not.
+pub fn power_warning(vm: &Value) -> Option<String> {
+    let state = text(&vm["state"]);
+    let is_well =
+        ["running", "starting", "restarting"].contains(&state.as_str()) && vm["start_failed"] != true;
+    let reason = vm["reason"].as_str().unwrap_or("see `holdfast vm show`");
+    (vm["should_run"] == true && !is_well)
+        .then(|| format!("VM {} should run, but is {state}: {reason}.", text(&vm["name"])))
 }
 
 /// Returns the VM's interfaces in the form of blocks.
@@ -188,9 +153,10 @@ fn interfaces(vm: &Value) -> Vec<Value> {
         let mut view = interface.clone();
         view["model"] = next(interface, "model").clone();
         view["allow"] = interface["allowed"].clone();
+        view["detaching"] = (interface["detaching"] == true).into();
         plan::refreshed(INTERFACE, &Value::Null, &view)
     };
-    attached(&vm["interfaces"]).map(block).collect()
+    items(&vm["interfaces"]).iter().map(block).collect()
 }
 
 /// Returns the part of an interface that the request for a new one takes.
@@ -247,10 +213,10 @@ pub async fn converge(
     mut body: Map<String, Value>,
 ) -> Result<()> {
     let path = path_of(&VM, prior);
-    let cloud_init = body.remove("cloud_init");
-    body.retain(|name, _| {
-        !["running", "disk", "interface", "disk_size", "disk_bus"].contains(&name.as_str())
-    });
+    let changes_copies = body.contains_key("copies");
+    let name = body.remove("name");
+    let later = ["running", "disk", "interface", "disk_size", "disk_bus", "copies", "cloud_init"];
+    body.retain(|name, _| !later.contains(&name.as_str()));
 
     // Some devices can change only while the VM is off.
     if planned["running"] == false
@@ -262,68 +228,34 @@ pub async fn converge(
     }
 
     if !body.is_empty() {
-        let lower = body.get("copies").is_some_and(|copies| copies.as_u64() < current["copies"].as_u64());
-        body.insert("lower".into(), lower.into());
         body.insert("overcommit".into(), planned["overcommit"].clone());
         session.change(Method::PATCH, &path, body).await?;
     }
+    if let Some(name) = name {
+        // The cluster's warning is meant for a copy that takes the name of its original. This VM keeps all that it has.
+        session.send_quietly(Method::PATCH, &path, json!({ "name": name })).await?;
+    }
 
-    let vm = require(session, &VM, prior).await?;
-    converge_disks(session, prior, planned, &vm).await?;
-    converge_interfaces(session, items(&planned["interface"]), &vm).await?;
-    if let Some(data) = cloud_init {
+    let vm = disks::identify(session, planned, require(session, &VM, prior).await?).await?;
+    if changes_copies {
+        disks::change_copies(session, prior, planned, &vm).await?;
+    }
+    disks::converge(session, planned, &vm).await?;
+    let blocks = items(&planned["interface"]);
+    converge_interfaces(session, blocks, &vm).await?;
+    if changes_first_boot(current, planned) {
+        let data = plan::request(CLOUD_INIT, &planned["cloud_init"]);
         session.change(Method::PUT, &format!("{path}/cloud-init"), data).await?;
+    }
+
+    // These removals come last, so that an apply that fails has deleted nothing, and a guest cannot hold up the rest.
+    disks::remove(session, prior, planned, &vm).await?;
+    for held in interfaces(&vm).iter().filter(|it| it["detaching"] == true && !blocks.is_empty()) {
+        remove_device(session, &format!("{path}/interfaces/{}", escaped(&held["mac"]))).await?;
     }
 
     if planned["running"] == true {
         start(session, prior).await?;
-    }
-    Ok(())
-}
-
-async fn converge_disks(session: &Session<'_>, prior: &Value, planned: &Value, vm: &Value) -> Result<()> {
-    let disks = format!("{}/disks", path_of(&VM, vm));
-    let find = |volume: &Value| attached(&vm["disks"]).find(|disk| disk["volume"] == *volume);
-
-    if let Some(first) = first_disk(prior, vm) {
-        change_disk(session, &disks, first, &planned["disk_size"], &planned["disk_bus"]).await?;
-    }
-
-    for (label, block) in entries(&planned["disk"]) {
-        let volume = volume_name(&vm["name"], label, block).into();
-        if let Some(disk) = find(&volume) {
-            change_disk(session, &disks, disk, &block["size"], &block["bus"]).await?;
-        } else {
-            let bus = Some(&block["bus"]).filter(|bus| *bus != UNKNOWN);
-            let body = json!({ "volume": volume, "size": bytes(&block["size"]), "bus": bus });
-            session.change(Method::POST, &disks, body).await?;
-        }
-    }
-
-    // Removals come last, so that an apply that fails has deleted nothing.
-    for Removal { label, disk, deletes } in removed_disks(prior, planned) {
-        let volume = volume_name(&vm["name"], label, disk).into();
-        if let Some(disk) = find(&volume) {
-            let delete = deletes && disk["outlives_vm"] != true;
-            remove_device(session, &format!("{disks}/{}?delete={delete}", escaped(&volume))).await?;
-        }
-    }
-    Ok(())
-}
-
-async fn change_disk(
-    session: &Session<'_>,
-    disks: &str,
-    disk: &Value,
-    size: &Value,
-    bus: &Value,
-) -> Result<()> {
-    let volume = escaped(&disk["volume"]);
-    if bytes(size) > bytes(&disk["size"]) {
-        resize(session, &format!("/v1/volumes/{volume}"), size).await?;
-    }
-    if bus.is_string() && bus != UNKNOWN && bus != next(disk, "bus") {
-        session.change(Method::PATCH, &format!("{disks}/{volume}"), json!({ "bus": bus })).await?;
     }
     Ok(())
 }
@@ -336,7 +268,8 @@ async fn converge_interfaces(session: &Session<'_>, blocks: &[Value], vm: &Value
     let existing = interfaces(vm);
     let pairs = Vec::from_iter(pair_interfaces(blocks, &existing));
 
-    for surplus in existing.iter().filter(|it| pairs.iter().all(|(_, paired)| *paired != Some(*it))) {
+    let is_surplus = |it: &&Value| pairs.iter().all(|(_, paired)| *paired != Some(*it));
+    for surplus in existing.iter().filter(|it| it["detaching"] != true).filter(is_surplus) {
         remove_device(session, &format!("{path}/{}", escaped(&surplus["mac"]))).await?;
     }
 
@@ -366,7 +299,7 @@ async fn converge_interfaces(session: &Session<'_>, blocks: &[Value], vm: &Value
     Ok(())
 }
 
-async fn remove_device(session: &Session<'_>, path: &str) -> Result<()> {
+pub async fn remove_device(session: &Session<'_>, path: &str) -> Result<()> {
     match session.change(Method::DELETE, path, Value::Null).await {
         // An earlier attempt, whose answer was lost, has removed it.
         Err(error) if error.kind == ErrorKind::NotFound => Ok(()),
@@ -384,9 +317,8 @@ async fn start(session: &Session<'_>, known: &Value) -> Result<()> {
         |vm: &Value| vm["start_failed"] == true || vm["state"] != "pending" && vm["state"] != "starting";
     let vm = wait_for(session, known, START_TIMEOUT, is_settled).await?;
     let name = text(&vm["name"]);
-    if vm["state"] != "running" {
-        let reason = vm["reason"].as_str().unwrap_or("see `holdfast vm show`");
-        session.warn(format!("VM {name} is {}: {reason}.", text(&vm["state"])));
+    if let Some(warning) = power_warning(&vm) {
+        session.warn(warning);
     } else if !vm["pending_config"].is_null() {
         session.warn(format!(
             "VM {name} gets its new hardware at the next start. Run `holdfast vm restart {name}`."

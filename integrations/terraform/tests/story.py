@@ -219,7 +219,9 @@ def every_resource_changes_in_place_shows_drift_and_can_be_imported():
         ("correct horse", "another horse"),
         ("packages: []", "runcmd: []"),
     )
-    site.apply("0 added, 7 changed, 0 destroyed")
+    output = site.apply("0 added, 7 changed, 0 destroyed")
+    assert "0 instead of 7 daily backups" in output and "repeats its first boot" in output, output
+    assert "No policy backs it up" not in output, output
     after = get("vms/erp")
     same((after["id"], after["memory"], get("volumes/erp-data")["id"]), (before["id"], 160 * MIB, data))
     sizes = {disk["volume"]: disk["size"] // MIB for disk in after["disks"] if not disk["cloud_init"]}
@@ -248,6 +250,7 @@ def every_resource_changes_in_place_shows_drift_and_can_be_imported():
     assert "erp-new" in names("bin")
 
     # A second state gets the objects only by an import.
+    first_boot = get("vms/erp/cloud-init")["instance_id"]
     copy = Site("import", site.file.read_text())
     copy.says("tofu import holdfast_volume", "apply", "-auto-approve", "-target=holdfast_volume.archive", status=1)
     objects = {"vm.db": "erp", "volume.archive": "archive", "image.own": "own", "network.vlan": "vlan"}
@@ -255,13 +258,30 @@ def every_resource_changes_in_place_shows_drift_and_can_be_imported():
     objects |= {"backup_policy.hourly": "hourly", "grant.ann": get("users/ann")["grants"][0]["id"]}
     blocks = (f'import {{\n  to = holdfast_{to}\n  id = "{name}"\n}}\n' for to, name in objects.items())
     (copy.folder / "import.tf").write_text("".join(blocks))
-    copy.apply("9 imported, 0 added")
-    same(get("vms/erp")["id"], before["id"])
+    assert "first boot" not in copy.apply("9 imported, 0 added")
+    same((get("vms/erp")["id"], get("vms/erp/cloud-init")["instance_id"]), (before["id"], first_boot))
     same(json.loads(copy.tofu("output", "-json", "seen")), ["erp", "stopped", "16M", 3, "10,20-29", "operator", 3])
+
+    # A disk that was deleted by hand returns from the bin with its data.
+    site.edit(("disk.data.size", "disk_size"))
+    api("DELETE", "vms/erp/disks/erp-data?delete=true")
+    site.says("holdfast bin restore erp-data", "plan")
+    holdfast("bin", "restore", "erp-data")
+    site.apply("attaches it again")
+    same(get("volumes/erp-data")["id"], data)
+    assert "erp-data" in [disk["volume"] for disk in get("vms/erp")["disks"]]
+
+    # The VM's copies are not those of a volume that it only has attached.
+    site.edit(('"160M"', '"160M"\n  copies = 2'))
+    for disk in get("vms/erp")["disks"]:
+        holdfast("volume", "check", disk["volume"])
+    site.apply("lowers the copies")
+    same([get(f"volumes/{name}")["copies"] for name in ("erp", "erp-data", "archive")], [2, 2, 3])
+    site.edit(("\n  copies = 2", ""))
 
     # A replaced VM keeps the volume that it only had attached.
     archive = get("volumes/archive")["id"]
-    site.edit(("image     = holdfast_image.own.name", 'image     = "tiny"'))
+    site.edit(("image     = holdfast_image.own.name", 'image     = "tiny"'), ('disk "data"', 'disk "fresh"'))
     site.apply("The new `image` replaces holdfast_vm erp")
     assert get("vms/erp")["id"] != before["id"] and "erp" in names("bin")
     same(get("volumes/archive")["id"], archive)
@@ -270,7 +290,9 @@ def every_resource_changes_in_place_shows_drift_and_can_be_imported():
     copy.tofu("destroy", "-auto-approve", "-refresh=false", "-target=holdfast_vm.db")
     assert get("vms/erp")
 
-    site.destroy()
+    output = site.destroy()
+    assert "no longer cover virtual machines that get the tag precious" in output, output
+    assert "forgets its password" in output, output
     same((get("vms/erp"), get("users/ann"), get("images/own")), (None, None, None))
     assert "archive" in names("bin")
 
@@ -296,6 +318,9 @@ def a_killed_apply_leaves_nothing_that_blocks_the_next():
     site.file.write_text(original + stopped_vms("k", 1).replace('"many"', '"copy"'))
     site.says("tofu import", "apply", "-auto-approve", status=1)
     site.file.write_text(original)
+
+    # Neither must another state in the same folder.
+    site.says("tofu import", "apply", "-auto-approve", "-state=other.tfstate", status=1)
     site.destroy()
 
 
@@ -337,13 +362,30 @@ resource "holdfast_vm" "empty" {
     site.edit(("shutdown_seconds = 0", "shutdown_seconds = 0\n  running = false"))
     site.says("has not shut down in time", "apply", "-auto-approve", status=1)
     assert get("vms/empty")["host"]
+    site.tofu("plan", "-detailed-exitcode", status=2)
+    site.edit(("\n  running = false", ""))
+    site.apply("1 changed")
     site.destroy()
     assert "empty" in names("bin")
 
 
 def strangers_are_refused():
-    site = Site("strangers", HEADER + 'resource "holdfast_volume" "v" {\n  name = "v"\n  size = "1M"\n}\n')
+    volume = 'resource "holdfast_volume" "v" {\n  name = "v"\n  size = "1M"\n}\n'
+    site = Site("strangers", HEADER + volume + stopped_vms("s", 1))
     site.apply()
+
+    # A token for another tag cannot tell whether the VM exists.
+    created_token = holdfast("api-token", "create", "other", "--role", "admin", "--tag", "other", "--json")
+    for refresh in ("true", "false"):
+        words = ("destroy", "-auto-approve", "-target=holdfast_vm.many", f"-refresh={refresh}")
+        site.says("hidden from a token", *words, status=1, HOLDFAST_TOKEN=json.loads(created_token)["token"])
+
+    # The API would answer with the grant that was made by hand.
+    api("POST", "users", {"name": "bob", "password": "correct horse staples a battery", "role": "admin"})
+    (site.folder / "grant.tf").write_text('resource "holdfast_grant" "g" {\n  user = "bob"\n  role = "admin"\n}\n')
+    site.says("tofu import holdfast_grant", "apply", "-auto-approve", status=1)
+    (site.folder / "grant.tf").unlink()
+    api("DELETE", "users/bob")
 
     words = ("import", "-state=none", "holdfast_volume.v", "v")
     site.says("must belong to the same cluster", *words, status=1, HOLDFAST_CLUSTER="0" * 16)
@@ -420,7 +462,7 @@ def the_manuals_site_applies():
     shutil.copy(os.environ["HOLDFAST_CA_FILE"], site.folder)
     (site.folder / "cluster-id").write_text(os.environ["HOLDFAST_CLUSTER"] + "\n")
     key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl reader"
-    values = {"ssh_key": key, "s3_access_key": "a", "s3_secret_key": "s", "backup_password": "a long password"}
+    values = {"ssh_key": key + "\n", "s3_access_key": "a", "s3_secret_key": "s", "backup_password": "a long password"}
     (site.folder / "terraform.tfvars.json").write_text(json.dumps(values))
 
     # The test has no internet and small disks, and no processors for ten emulated guests.
@@ -434,9 +476,21 @@ def the_manuals_site_applies():
         ("credentials =", "# credentials ="),
     )
     site.apply("17 added")
-    same(len(get("rules/web-apart")["members"]), 10)
+    same(get("rules/front-apart")["members"], ["web01", "web02"])
     same((get("vms/web01")["state"], get("vms/web10")["cpus"]), ("running", 2))
     same(get("vms/web10/cloud-init")["ip"], "198.51.100.20/24")
+
+    # A mistake fails in the plan, or is undone.
+    good = site.file.read_text()
+    site.edit(('name   = "lan"', 'name = "lan2"'), ('name        = "s3"', 'name = "nas"'))
+    same(site.tofu("plan", status=1).count("cannot be renamed while"), 2)
+    site.file.write_text(good.replace('"br0"', '"br00"'))
+    output = site.says("the change was undone", "apply", "-auto-approve", status=1)
+    assert "under its running guests: web01." in output, output
+    same(get("networks/lan")["bridge"], "br0")
+    site.file.write_text(good.replace('["web", "front"]', '["front"]'))
+    site.says("No other policy covers", "plan")
+    site.file.write_text(good)
 
     # A new version of the template leaves the VMs alone.
     site.edit(("web-v1", "web-v2"))
