@@ -27,6 +27,12 @@ fn wanted_name(vm: &Value, label: &str, block: &Value) -> String {
     block["volume"].as_str().map_or_else(|| format!("{}-{label}", text(vm)), str::to_owned)
 }
 
+/// Returns true if `name` is one that the cluster gives a VM's own volume when `wanted` is taken, such as `web-2-alt`.
+fn is_fallback(name: &Value, wanted: &str) -> bool {
+    let rest = name.as_str().and_then(|name| name.strip_prefix(wanted));
+    rest.is_some_and(|rest| rest.trim_end_matches(|c: char| c.is_ascii_digit()) == "-alt")
+}
+
 /// Returns the block of `prior` whose volume a block of the plan means.
 fn predecessor<'a>(prior: &'a Value, planned: &Value, label: &str, block: &Value) -> Option<&'a Value> {
     let namesake = prior["disk"].get(label).filter(|old| old["volume"] == block["volume"]);
@@ -38,7 +44,14 @@ fn predecessor<'a>(prior: &'a Value, planned: &Value, label: &str, block: &Value
         let follower = suffix.map(|suffix| format!("{}{suffix}", text(&planned["name"])));
         is_spelt_alike || old["name"] == names[0] || follower.as_ref() == Some(&names[1])
     };
-    namesake.or_else(|| entries(&prior["disk"]).map(|(_, old)| old).find(is_meant))
+    // An import labels a disk after its volume, with any suffix.
+    let stands_in = |(old_label, old): &(&String, &Value)| {
+        let is_free = planned["disk"].get(old_label).is_none() && old["outlives_vm"] != true;
+        is_free && block["volume"].is_null() && is_fallback(&old["name"], &names[0])
+    };
+    namesake
+        .or_else(|| entries(&prior["disk"]).map(|(_, old)| old).find(is_meant))
+        .or_else(|| entries(&prior["disk"]).find(stands_in).map(|(_, old)| old))
 }
 
 /// Gives each block of a plan its volume, and returns the warnings. `prior` is null for a new VM.
@@ -126,16 +139,13 @@ fn pair<'a>(blocks: &'a Value, vm: &'a Value) -> BTreeMap<&'a str, &'a Value> {
         entries(blocks).filter_map(|(label, it)| Some((label.as_str(), with_id(vm, &it["volume_id"])?)));
     let mut pairs = BTreeMap::from_iter(by_id);
 
-    // The cluster adds `-alt` or `-alt2` to the name of a VM's own volume if that is taken.
+    // Exact names come first.
     for allows_suffix in [false, true] {
         for (label, block) in entries(blocks) {
             let wanted = wanted_name(&vm["name"], label, block);
-            let fits = |disk: &&Value| match text(&disk["volume"]).strip_prefix(&wanted) {
-                Some("") => true,
-                Some(rest) if allows_suffix && block["volume"].is_null() && disk["outlives_vm"] != true => {
-                    rest.trim_end_matches(|c: char| c.is_ascii_digit()) == "-alt"
-                }
-                _ => false,
+            let fits = |disk: &&Value| {
+                let may_differ = allows_suffix && block["volume"].is_null() && disk["outlives_vm"] != true;
+                disk["volume"] == wanted || may_differ && is_fallback(&disk["volume"], &wanted)
             };
             let free = data_disks(vm).filter(fits).find(|disk| !pairs.values().any(|taken| taken == disk));
             if let Some(disk) = free {

@@ -157,6 +157,9 @@ fn a_new_block_finds_the_disk_of_a_template_under_its_fallback_name() {
     ] {
         assert_eq!(read(&planned, with_data_disk(disk.clone()))["disk"]["data"]["volume_id"], id, "{disk}");
     }
+
+    let imported = read(&Value::Null, with_data_disk(json!({ "volume": "web-data-alt" })));
+    assert_eq!(plan(&VM, &imported, &config(), true).unwrap().state["disk"]["data"]["volume_id"], "5");
 }
 
 #[test]
