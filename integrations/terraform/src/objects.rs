@@ -190,22 +190,6 @@ pub async fn list(session: &Session<'_>, path: &str, filter: &str) -> Result<Vec
     }
 }
 
-/// Plans a creation, for which `prior` is null, or a change.
-pub async fn plan(
-    _session: &Session<'_>,
-    kind: &'static Kind,
-    prior: &Value,
-    config: &Value,
-    is_imported: bool,
-) -> Result<plan::Plan> {
-    plan::plan(kind, prior, config, is_imported)
-}
-
-/// Plans a deletion.
-pub async fn plan_deletion(session: &Session<'_>, _kind: &'static Kind, prior: &Value) -> Result<()> {
-    check_cluster(session, prior)
-}
-
 /// Creates the object, and returns its ID and its cluster. [`finish_creation`] must follow.
 pub async fn create(session: &Session<'_>, kind: &Kind, planned: &Value) -> Result<Value> {
     let mut body = plan::request(kind.fields, planned);
