@@ -170,10 +170,12 @@ pub async fn look_up(session: &Session<'_>, kind: &Kind, name: &Value) -> Result
     view(session, kind, &Value::Null, object).await
 }
 
-/// Returns the names in a list, or of its objects with a tag.
+/// Returns the names in a list, or of its objects with a tag. Omits temporary VMs, such as that of a test restore.
 pub async fn names(session: &Session<'_>, path: &str, tag: &Value) -> Result<Vec<Value>> {
     let filter = if tag.is_null() { String::new() } else { format!("&tags={}", escaped(tag)) };
-    Ok(list(session, path, &filter).await?.iter().map(|object| object["name"].clone()).collect())
+    let all = list(session, path, &filter).await?;
+    let lasting = all.iter().filter(|object| object["temporary"] != true);
+    Ok(lasting.map(|object| object["name"].clone()).collect())
 }
 
 /// Returns all pages of a list. Each parameter in `filter` begins with `&`.

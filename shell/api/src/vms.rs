@@ -69,6 +69,9 @@ pub struct Vm {
     /// True if the virtual machine is meant to run, whatever its current state is. A shutdown or a stop ends that.
     #[serde(default)]
     pub should_run: bool,
+    /// True if it belongs to a task, such as a test restore or the cluster's test, and is deleted when that task ends.
+    #[serde(default)]
+    pub temporary: bool,
     /// The reason for the current state.
     pub reason: Option<String>,
     /// The host that runs the virtual machine.

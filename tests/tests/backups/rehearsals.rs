@@ -51,6 +51,7 @@ fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
     until("the copy runs", LIMIT, || {
         cluster.request(1, "GET", &format!("/v1/vms/{copy}")).is_some_and(|vm| vm["state"] == "running")
     });
+    assert!(cluster.vm(&copy)["temporary"] == true && cluster.vm("web")["temporary"] == false);
     for command in [vec!["backup", "create", &copy], vec!["vm", "snapshot", "create", &copy]] {
         assert!(cluster.refused(1, &command).contains("temporary copy"), "{command:?}");
     }

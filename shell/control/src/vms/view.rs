@@ -81,6 +81,7 @@ pub fn vm(
         canonical_uuid: uuid_text(vm.uuid),
         state,
         should_run: vm.wanted == DesiredState::Running,
+        temporary: vm.is_temporary || vm.is_rehearsal,
         reason: with_deletion(vm, reason),
         host: vm.run.map(|run| run.host.0),
         host_name: vm.run.map(|run| map.host_name(run.host)),
