@@ -72,6 +72,21 @@ pub enum SeedAddress {
     },
 }
 
+impl SeedAddress {
+    /// Says why no guest can use this address, if so. Only requests are checked, because existing seeds may have one.
+    pub fn conflict(&self) -> Option<&'static str> {
+        match *self {
+            Self::Static { address, gateway, .. } if gateway == Some(address) => Some("that of the gateway"),
+            // A network with one or two addresses has no broadcast address (RFC 3021).
+            Self::Static { address: IpAddr::V4(address), prefix: prefix @ ..=30, .. } => {
+                let host_bits = address.to_bits().trailing_ones();
+                (host_bits >= 32 - u32::from(prefix)).then_some("the broadcast address of its network")
+            }
+            _ => None,
+        }
+    }
+}
+
 /// Invalid input in a [`Seed`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SeedError {

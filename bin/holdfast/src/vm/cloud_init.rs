@@ -52,7 +52,7 @@ impl CloudInitOptions {
             ssh_keys,
             password_hash: None,
             user_data: self.user_data.as_ref().map(read).transpose()?,
-            ip: self.ip.as_ref().map(|first| vm.address(first)).transpose()?,
+            ip: self.ip.as_ref().map(|first| vm.address(first, self.gateway.as_deref())).transpose()?,
             gateway: self.gateway.clone(),
             name_servers: self.name_servers.clone(),
         };

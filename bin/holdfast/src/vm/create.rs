@@ -69,8 +69,9 @@ pub struct Create {
     /// Copy the image instead of sharing its blocks
     #[arg(long)]
     full_copy: bool,
-    /// Create this many machines: NAME-1, NAME-2 and so on. --ip counts up, and tags and file names may contain {n} or
-    /// {name}
+    /// Create this many machines: NAME-1, NAME-2 and so on. --ip counts up, and tags and file names may contain {name},
+    /// or the letter n in braces for the number
+    // The help would print that placeholder as a line break.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000))]
     count: Option<u16>,
     /// Number of the first machine of --count; --ip remains the address of number 1

@@ -25,8 +25,9 @@ impl Member {
         pattern.replace("{name}", &self.name).replace("{n}", &self.number.to_string())
     }
 
-    /// Returns this VM's address with its prefix length, given that of number 1. Fails if it would leave the network.
-    pub(super) fn address(&self, first: &str) -> Result<String, ApiError> {
+    /// Returns this VM's address with its prefix length, given that of number 1. Fails if it would leave the network,
+    /// or be the gateway's.
+    pub(super) fn address(&self, first: &str, gateway: Option<&str>) -> Result<String, ApiError> {
         // The server explains what is wrong with a text that is no address.
         let parse =
             |(address, prefix): (&str, &str)| address.parse::<IpAddr>().ok().zip(prefix.parse::<u32>().ok());
@@ -47,10 +48,16 @@ impl Member {
                 .hint("begin with a lower address, or create fewer VMs"));
         };
 
-        Ok(match address {
-            IpAddr::V4(_) => format!("{}/{prefix}", Ipv4Addr::from_bits(own as u32)),
-            IpAddr::V6(_) => format!("{}/{prefix}", Ipv6Addr::from_bits(own)),
-        })
+        let own: IpAddr = match address {
+            IpAddr::V4(_) => Ipv4Addr::from_bits(own as u32).into(),
+            IpAddr::V6(_) => Ipv6Addr::from_bits(own).into(),
+        };
+        if gateway.is_some_and(|gateway| gateway.parse() == Ok(own)) {
+            let what = format!("{} would get the address of the gateway, {own}", self.name);
+            return Err(ApiError::new(ErrorKind::Invalid, what)
+                .hint("begin with another address, or create fewer VMs"));
+        }
+        Ok(format!("{own}/{prefix}"))
     }
 }
 
@@ -68,11 +75,13 @@ mod tests {
         for (first, number, expected) in [
             ("192.0.2.11/24", 10, Some("192.0.2.20/24")),
             ("192.0.2.250/24", 6, None),
+            ("192.0.2.7/24", 2, None),
             ("192.0.2.250/23", 8, Some("192.0.3.1/23")),
             ("2001:db8::9/64", 2, Some("2001:db8::a/64")),
             ("192.0.2.1/32", 1, Some("192.0.2.1/32")),
         ] {
-            assert_eq!(Member::numbered("web", number).address(first).ok().as_deref(), expected, "{first}");
+            let address = Member::numbered("web", number).address(first, Some("192.0.2.8"));
+            assert_eq!(address.ok().as_deref(), expected, "{first}");
         }
     }
 }

@@ -106,6 +106,17 @@ fn a_gateway_may_be_anywhere_in_the_network() {
     }
 }
 
+#[test]
+fn a_guest_cannot_have_the_address_of_its_gateway_or_the_broadcast_address() {
+    let gateway = Some(Ipv4Addr::new(10, 0, 0, 8).into());
+    for (last, prefix, conflicts) in
+        [(7, 24, false), (8, 24, true), (255, 24, true), (255, 23, false), (11, 30, true), (9, 31, false)]
+    {
+        let address = fixed(Ipv4Addr::new(10, 0, 0, last), prefix, gateway).address;
+        assert_eq!(address.conflict().is_some(), conflicts, "{address:?}");
+    }
+}
+
 const IGNITION: &str = r#"{"ignition": {"version": "3.4.0"}}"#;
 const TALOS: &str = "version: v1alpha1\nmachine:\n  type: worker\n";
 

@@ -155,7 +155,15 @@ pub(super) fn first_boot(
                     "use the form 192.0.2.10/24",
                 )
             })?;
-            SeedAddress::Static { address: parse(address, "ip")?, prefix, gateway }
+            let address = SeedAddress::Static { address: parse(address, "ip")?, prefix, gateway };
+            if let Some(conflict) = address.conflict() {
+                return Err(invalid(
+                    format!("the address {text} is {conflict}"),
+                    "ip",
+                    "choose another address",
+                ));
+            }
+            address
         }
     };
 
