@@ -29,7 +29,7 @@ export const openUpload = (about?: string) =>
 
 export const imageActions: Action<Image>[] = [
   {
-    label: "Change kind…", role: "admin",
+    label: "Change kind…", role: "admin", fits: (image) => !image.template,
     run: (image) =>
       openDialog({
         title: `Change the kind of ${image.name}`, about: "An ISO never becomes the hard disk of a new VM. Existing VMs do not change.",

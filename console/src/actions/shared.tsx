@@ -36,7 +36,9 @@ export const withNumbers = (values: Values, ...names: string[]): Values =>
 /** Returns the name of the VM or image that the volume belongs to. */
 export const ownerOf = (volume: Volume): string | undefined =>
   all("vm").find((vm) => vm.disks.some((disk) => disk.volume === volume.name))?.name ??
-  all("image").find((image) => image.volume === volume.name)?.name;
+  (templateOf(volume) ?? all("image").find((image) => image.volume === volume.name))?.name;
+
+export const templateOf = (volume: Volume) => all("image").find((image) => image.template?.disks.some((disk) => disk.volume === volume.name));
 
 export const giveUp = (what: string, path: ObjectPath | `/disks/${string}`, name: string): Question => ({
   title: `Mark ${what} as lost?`,

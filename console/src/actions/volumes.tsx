@@ -7,13 +7,13 @@ import { go } from "../place.js";
 import { protections } from "../protection.js";
 import { all } from "../store.js";
 import type { Deleted, Salvaged, Volume } from "../types.js";
-import { PERMANENTLY, binNotice, copies, deletedNote, hostChoices, leavePage, ownerOf, poolField, withNumbers } from "./shared.js";
+import { PERMANENTLY, binNotice, copies, deletedNote, hostChoices, leavePage, ownerOf, poolField, templateOf, withNumbers } from "./shared.js";
 
 const volumePath = (volume: Volume) => objectPath("volumes", volume);
 
 export const volumeActions: Action<Volume>[] = [
   {
-    label: "Resize…", role: "admin", route: "POST /volumes/{volume}/resize", vm: ownerOf,
+    label: "Resize…", role: "admin", route: "POST /volumes/{volume}/resize", vm: ownerOf, fits: (volume) => !templateOf(volume),
     run: (volume) =>
       openDialog({
         title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,

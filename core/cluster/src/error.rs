@@ -271,6 +271,8 @@ pub enum CommandError {
     OriginHasFewerCopies { name: String, copies: u8 },
     #[error("virtual machine {vm} runs on network {name}, and the change would interrupt its connections")]
     NetworkHasGuests { name: String, vm: String },
+    #[error("template {name} and its volumes cannot be changed")]
+    TemplateIsFixed { name: String },
 }
 
 /// A part of a VM whose amount is limited.

@@ -16,6 +16,7 @@ pub enum Holder {
     /// The start order of this VM.
     StartOrder(VmId),
     BinEntry,
+    Template,
 }
 
 /// A reference that ends with a deletion.
@@ -110,7 +111,7 @@ pub fn to_host(map: &ClusterMap, host: HostId) -> Vec<Reference> {
     rules.map(|(name, _)| reference(name)).collect()
 }
 
-/// Returns the VMs in the bin that use a network. A live VM prevents its deletion.
+/// Returns the VMs in the bin and the templates that use a network. A live VM prevents its deletion.
 pub fn to_network(map: &ClusterMap, network: &str) -> Vec<Reference> {
     let binned = map.bin.values().filter_map(|entry| entry.vm.as_ref());
     let attached = binned.filter(|vm| vm.spec.interfaces.iter().any(|it| it.network == network));
@@ -119,5 +120,13 @@ pub fn to_network(map: &ClusterMap, network: &str) -> Vec<Reference> {
             format!("Virtual machine {name} can leave the bin only while a network is named {network}.");
         Reference { holder: Holder::BinEntry, name: name.clone(), text }
     };
-    attached.map(|vm| reference(&vm.name)).collect()
+
+    let templates =
+        map.images.values().filter(|image| image.template.as_ref().is_some_and(|it| it.uses(network)));
+    let of_template = |name: &String| {
+        let text =
+            format!("A VM from template {name} needs another network, unless one is named {network} again.");
+        Reference { holder: Holder::Template, name: name.clone(), text }
+    };
+    attached.map(|vm| reference(&vm.name)).chain(templates.map(|image| of_template(&image.name))).collect()
 }

@@ -17,6 +17,8 @@ pub enum LossType {
     StartOrder,
     /// A virtual machine in the bin.
     BinEntry,
+    /// A template.
+    Template,
     /// A kind that only a later release knows.
     #[serde(other)]
     Other,

@@ -285,6 +285,10 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             "install from it with `holdfast vm install NAME --cdrom IMAGE`; if it really holds a disk, \
              say so with `holdfast image set IMAGE --kind disk`",
         ),
+        E::TemplateIsFixed { .. } => (
+            Conflict,
+            "create a VM from it, change that VM, and make another template with `holdfast image add NAME --from-vm VM`",
+        ),
         E::ImageUsed { vm, .. } => {
             return (Conflict, format!("eject it first: `holdfast vm set {vm} --no-cdrom`"));
         }

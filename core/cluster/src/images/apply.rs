@@ -91,7 +91,19 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, has_failed: bool) {
 pub(crate) fn set_kind(map: &mut ClusterMap, name: String, kind: ImageKind) -> Outcome {
     let image =
         map.images.get_mut(&name).ok_or(CommandError::NoSuchName { what: ObjectType::Image, name })?;
+    if image.template.is_some() && kind != image.kind {
+        return Err(CommandError::TemplateIsFixed { name: image.name.clone() });
+    }
     crate::apply::set(&mut image.make_mut().kind, kind)
+}
+
+/// Fails if the volume belongs to a template.
+pub(crate) fn check_not_of_template(map: &ClusterMap, volume: VolumeId) -> Result<(), CommandError> {
+    let mut templates = map.images.values().filter(|image| image.template.is_some());
+    match templates.find(|image| image.volumes().any(|its| its == volume)) {
+        Some(image) => Err(CommandError::TemplateIsFixed { name: image.name.clone() }),
+        None => Ok(()),
+    }
 }
 
 pub(crate) fn delete_image(map: &mut ClusterMap, name: &str) -> Outcome {

@@ -61,6 +61,10 @@ pub struct TemplatePart {
 }
 
 impl Template {
+    pub fn uses(&self, network: &str) -> bool {
+        self.interfaces.iter().any(|interface| interface.network == network)
+    }
+
     pub fn parts_with(&self, role: DiskRole) -> impl Iterator<Item = &TemplatePart> {
         self.parts.iter().map(|part| &**part).filter(move |part| part.role == role)
     }

@@ -164,6 +164,9 @@ impl Parts {
         };
         new_vm::check_memory(map, hardware.settings.memory)?;
         hardware::check_cpu(map, &request.settings)?;
+        if let Some((name, template)) = image_name.zip(template) {
+            check_inherited_networks(map, request, name, template)?;
+        }
         if let Some(other) = map.vms.values().find(|vm| vm.uuid == request.uuid) {
             return Err(Refusal::UuidTaken { by: other.name.clone() });
         }
@@ -209,6 +212,22 @@ impl Parts {
             disks.push((hardware::uefi_variables(NewDisk { content, ..blank }, bytes)?, None));
         }
         Ok(Self { settings: hardware.settings, disks, first_boot })
+    }
+}
+
+/// Fails if the VM would be on a network of the template `name` that was deleted.
+fn check_inherited_networks(
+    map: &ClusterMap,
+    request: &Creation,
+    name: &str,
+    template: &Template,
+) -> Result<(), Refusal> {
+    let mut inherited = request.interfaces.iter().filter(|it| it.is_bridged() && template.uses(&it.network));
+    match inherited.find(|it| !map.networks.contains_key(&it.network)) {
+        Some(it) => {
+            Err(Refusal::TemplateNetworkMissing { template: name.into(), network: it.network.clone() })
+        }
+        None => Ok(()),
     }
 }
 

@@ -64,6 +64,10 @@ pub enum Refusal {
         needs: u64,
     },
     DiskWithoutSize,
+    TemplateNetworkMissing {
+        template: String,
+        network: String,
+    },
     TemplateWithoutDisk {
         vm: String,
     },

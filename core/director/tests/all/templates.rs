@@ -3,7 +3,10 @@
 use crate::common::*;
 use holdfast_cluster::*;
 use holdfast_director::new_vm::FirstBoot;
-use holdfast_director::vm_requests::{TemplateRequest, make_template};
+use holdfast_director::references::to_network;
+use holdfast_director::vm_requests::{
+    Creation, ImageDisk, Refusal, TemplateRequest, make_template, volumes_to_clone,
+};
 use holdfast_types::{SnapshotId, SnapshotKind, VmId};
 use holdfast_vm::{SeedAddress, SeedUser};
 
@@ -60,6 +63,72 @@ fn the_task_of_a_template_leaves_no_snapshot_and_after_a_failure_no_volume() {
         must_apply(&mut map, Command::Task(TaskCommand::End { task, error, now: CLOCK }));
         assert!(parts.iter().all(|id| map.snapshot(*id).is_none()));
         assert_eq!((map.images.len(), map.volumes.len()), (images, volumes));
+    }
+}
+
+/// Returns a map with the finished template `gold`, whose original was on the deleted network `lan`.
+fn finished() -> ClusterMap {
+    let (mut map, _, mut image) = prepared();
+    let interface = Interface { network: "lan".into(), ..Interface::default() };
+    image.template.as_mut().expect("it is one").make_mut().interfaces = vec![interface.into()];
+    let Ok(CommandResult::Task(task)) = apply(&mut map, create(image)) else { panic!("no task") };
+    must_apply(&mut map, Command::Task(TaskCommand::End { task, error: None, now: CLOCK }));
+    map
+}
+
+#[test]
+fn a_template_never_changes() {
+    let mut map = finished();
+    let set_kind = |kind| Command::Image(ImageCommand::SetKind { name: "gold".into(), kind });
+    must_apply(&mut map, set_kind(ImageKind::Disk));
+    let mut attempts = vec![set_kind(ImageKind::Iso)];
+
+    for volume in Vec::from_iter(map.images["gold"].volumes()) {
+        let subject = Subject::Volume(volume);
+        let kind = SnapshotKind::Manual;
+        let new = NewSnapshot { subject, name: "one".into(), description: None, kind, now: CLOCK };
+        let begun = apply(&mut map, Command::Snapshot(SnapshotCommand::Begin(new.into())));
+        let Ok(CommandResult::Snapshots(snapshots)) = begun else { panic!("no snapshot") };
+        let finish = SnapshotCommand::Finish { subject, snapshots: snapshots.clone(), was_frozen: false };
+        must_apply(&mut map, Command::Snapshot(finish));
+        assert_eq!(
+            map.writers[&volume].process,
+            Some(holdfast_types::ProcessId::NOBODY),
+            "no client may write"
+        );
+
+        let disk = AddedDisk { volume: Some(volume), ..AddedDisk::default() }.into();
+        let task = NewTask::default().into();
+        attempts.extend([
+            Command::Volume(VolumeCommand::Resize { volume, size: map.volumes[&volume].size * 2 }),
+            Command::Volume(VolumeCommand::Delete { volume }),
+            Command::Vm(VmCommand::AddDisk { vm: VmId(1), disk }),
+            Command::Snapshot(SnapshotCommand::Rollback { subject, snapshots, task, now: CLOCK }),
+        ]);
+    }
+
+    for attempt in attempts {
+        let outcome = apply(&mut map, attempt.clone());
+        let is_refused =
+            matches!(outcome, Err(CommandError::TemplateIsFixed { .. } | CommandError::VolumeUsed { .. }));
+        assert!(is_refused, "{attempt:?}: {outcome:?}");
+    }
+}
+
+#[test]
+fn a_template_is_named_when_its_network_is_deleted_and_when_a_new_vm_misses_it() {
+    let map = finished();
+    let holders = |network| Vec::from_iter(to_network(&map, network).into_iter().map(|it| it.name));
+    assert_eq!((holders("lan"), holders("dmz")), (vec!["gold".to_owned()], vec![]));
+
+    for (network, is_refused) in [("lan", true), (USER_NETWORK, false)] {
+        let request = Creation {
+            image: Some(ImageDisk { name: "gold".into(), keeps_pools: true, ..ImageDisk::default() }),
+            interfaces: vec![Interface { network: network.into(), ..Interface::default() }.into()],
+            ..Creation::default()
+        };
+        let outcome = volumes_to_clone(&map, &request);
+        assert_eq!(matches!(outcome, Err(Refusal::TemplateNetworkMissing { .. })), is_refused, "{outcome:?}");
     }
 }
 

@@ -22,6 +22,7 @@ impl Context {
                 Holder::StartOrder(vm) if !visible.has(Subject::Vm(vm)) => return None,
                 Holder::StartOrder(_) => LossType::StartOrder,
                 Holder::BinEntry => LossType::BinEntry,
+                Holder::Template => LossType::Template,
             };
             Some(Loss { loss_type, name, text })
         };

@@ -56,6 +56,12 @@ pub(super) fn explain(map: &ClusterMap, refusal: Refusal) -> ApiError {
         Refusal::SmallerThanFile { path, size, needs } => {
             too_small(&path, size, needs).hint("specify a larger size, or omit it")
         }
+        Refusal::TemplateNetworkMissing { template, network } => {
+            let what = format!("template {template} uses network {network}, which no longer exists");
+            ApiError::new(ErrorKind::NotFound, what)
+                .field("networks")
+                .hint("choose another network with `networks`, or add that network again")
+        }
         Refusal::DiskWithoutSize => {
             invalid("a disk has neither a size nor a source").hint("specify a size or a source")
         }

@@ -89,6 +89,8 @@ pub(crate) fn resize(map: &mut ClusterMap, volume: VolumeId, size: u64) -> Outco
     if size == v.size {
         return Ok((SingleResult::Done, Changed::No));
     }
+    crate::images::check_not_of_template(map, volume)?;
+
     let have = segment_count(v.size);
     let copies = v.copies;
     check_capacity(map, &v.pool, copies, (size, inherited_bytes(map, volume)), Some(volume))?;
