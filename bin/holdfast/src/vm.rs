@@ -496,15 +496,20 @@ fn text(vm: &vms::Vm) -> String {
         (true, _) => ", attaching (once the VM runs, and its QEMU and network answer)",
         _ => "",
     };
+    let way_back = |detaching: bool, command: String| match detaching {
+        true => format!("; `holdfast vm {command}` keeps it"),
+        false => String::new(),
+    };
     rows.extend(vm.disks.iter().map(|disk| {
         let pending = pending_text(disk.pending_bus);
         let deletion = if disk.deleting { ", then deleted" } else { "" };
+        let keep = way_back(disk.detaching, format!("disk add {} --volume {}", vm.name, disk.volume));
         let read_only = if disk.read_only { ", read-only" } else { "" };
         let bus = if disk.bus == DiskBus::Virtio { String::new() } else { format!(", {}", disk.bus.name()) };
         (
             "disk",
             format!(
-                "volume {}, {}{read_only}{bus}{pending}{}{deletion}",
+                "volume {}, {}{read_only}{bus}{pending}{}{deletion}{keep}",
                 disk.volume,
                 show(disk.size),
                 plug_state_text(disk.attaching, disk.detaching)
@@ -530,7 +535,9 @@ fn text(vm: &vms::Vm) -> String {
         );
         let settings = interface.settings_text();
         let plug_state = plug_state_text(interface.attaching, interface.detaching);
-        let details = format!("{model}{pending}{addresses}{settings}{dropped_frames}{plug_state}");
+        let command = format!("interface add {} {} --mac {}", vm.name, interface.network, interface.mac);
+        let keep = way_back(interface.detaching, command);
+        let details = format!("{model}{pending}{addresses}{settings}{dropped_frames}{plug_state}{keep}");
         ("network", format!("{}, {}{details}", interface.network, interface.mac))
     }));
 

@@ -153,10 +153,11 @@ export const vmActions: Action<Vm>[] = [
     label: "Add disk…", role: "admin", route: "POST /vms/{vm}/disks", vm: nameOf, part: "disks", fits: (vm) => vm.state !== "creating",
     run: (vm) => {
       const free = all("volume").filter((volume) => !ownerOf(volume)).map((volume) => volume.name);
+      const leaving = vm.disks.filter((disk) => disk.detaching).map(({ volume }): [string, string] => [volume, `${volume} (keep it attached)`]);
       openDialog({
         title: `Add a disk to ${vm.name}`, about: "The guest needs a driver for the bus. Only a stopped VM can get a disk with sata or lsi-sas.",
         fields: permittedFields("POST /vms/{vm}/disks", [
-          { name: "volume", label: "Volume", kind: "choice", options: [["", "new volume"], ...free.map((name): [string, string] => [name, name])] },
+          { name: "volume", label: "Volume", kind: "choice", options: [["", "new volume"], ...leaving, ...free.map((name): [string, string] => [name, name])] },
           { name: "size", label: "Size of the new volume", kind: "size", hint: "like 40G" },
           busField(),
         ]),

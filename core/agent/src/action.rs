@@ -25,6 +25,9 @@ pub enum Action {
     /// Thaws the guest's file systems. It is done only if the guest confirms that they are not frozen.
     Thaw,
     ChangeDevice(DeviceChange),
+    /// Removes the devices that the guest has released from the process's launch parameters, so that those which the VM
+    /// still has are plugged in again. The number is [`crate::LocalProcess::removals`].
+    FindReleased(u64),
     /// Tells the guest the sizes of all its disks, as `(slot, bytes)`.
     Grow(Vec<(u8, u64)>),
     /// Asks the guest agent for a sign of life. It times out if the guest has no agent yet.

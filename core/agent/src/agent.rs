@@ -38,6 +38,8 @@ pub struct LocalProcess {
     pub is_tpm_stalled: bool,
     /// The number of resets that this daemon has seen, including the guest's own reboots.
     pub resets: u64,
+    /// A number that rises whenever QEMU may have removed a device.
+    pub removals: u64,
 }
 
 /// An action that must not be repeated yet.
@@ -58,6 +60,8 @@ struct History {
     exit: Option<(VmExitKind, String)>,
     /// The disk sizes that the guest was last told.
     sizes: Vec<(u8, u64)>,
+    /// The value of [`LocalProcess::removals`] at the last search for released devices.
+    removals: u64,
     /// True if the guest was told to pause because this host is cut off, and the host is still cut off.
     is_held: bool,
     /// The start of the current pause. It is zero if the pause began before this agent did.
@@ -164,6 +168,10 @@ impl Agent {
                     if history.needs_clock && !process.launch.windows {
                         actions.push(Action::SetClock);
                     }
+                    // A request to unplug cannot be cancelled, so a guest may release a device that is wanted again.
+                    if process.removals != history.removals {
+                        actions.push(Action::FindReleased(process.removals));
+                    }
                     let wanted = launch(map, &self.features, vm, id);
                     actions.extend(device_actions(map, vm, (&process.launch, &wanted), &history.sizes));
                 }
@@ -193,6 +201,7 @@ impl Agent {
                 return history.exit = Some((VmExitKind::Refused, reason));
             }
             (Action::Grow(sizes), Outcome::Done) => return history.sizes = sizes.clone(),
+            (Action::FindReleased(removals), Outcome::Done) => return history.removals = *removals,
             (Action::PingAgent, Outcome::Done) => return history.signs.answered = Some(now),
             (Action::PingAgent, _) => FIRST_DELAY,
             (Action::Thaw, Outcome::Done) => return,

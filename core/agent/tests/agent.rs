@@ -39,6 +39,7 @@ impl Host {
             is_unresponsive: false,
             is_tpm_stalled: false,
             resets: 0,
+            removals: 0,
         }];
         let mut host =
             Self { map, agent: Agent::new(HOST, HostFeatures::default()), processes, hears_others: true };
@@ -100,6 +101,16 @@ fn a_failing_action_is_retried_with_backoff_and_delays_no_other() {
     assert_eq!(times, [10, 11, 13, 17, 25, 41, 71, 101]);
     host.want(DesiredState::ShutDown);
     assert_eq!(host.run(110..125, Outcome::Done), [(110, Action::ShutDown), (120, Action::ShutDown)]);
+}
+
+#[test]
+fn each_removal_of_a_device_is_followed_by_a_search_until_one_succeeds() {
+    let mut host = Host::new();
+    host.processes[0].removals = 1;
+    assert_eq!(host.run(10..11, Outcome::TimedOut), [(10, Action::FindReleased(1))]);
+    assert_eq!(host.run(11..20, Outcome::Done), [(11, Action::FindReleased(1))]);
+    host.processes[0].removals = 2;
+    assert_eq!(host.run(20..30, Outcome::Done), [(20, Action::FindReleased(2))]);
 }
 
 #[test]

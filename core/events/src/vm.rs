@@ -66,6 +66,13 @@ pub enum VmEvent {
     DiskDetaching {
         volume: String,
     },
+    /// The removal of a disk was withdrawn.
+    DiskKept {
+        volume: String,
+    },
+    InterfaceKept {
+        mac: String,
+    },
     InterfaceAdded {
         network: String,
     },
@@ -172,6 +179,15 @@ impl VmEvent {
                 info("vm-changed", format!("virtual machine {vm} was requested to detach disk {volume}"))
                     .about("volume", volume)
             }
+            Self::DiskKept { volume } => info(
+                "vm-changed",
+                format!("virtual machine {vm} keeps disk {volume}, which was being detached"),
+            )
+            .about("volume", volume),
+            Self::InterfaceKept { mac } => info(
+                "vm-changed",
+                format!("virtual machine {vm} keeps interface {mac}, which was being detached"),
+            ),
             Self::InterfaceAdded { network } => {
                 info("vm-changed", format!("virtual machine {vm} has a new interface on network {network}"))
             }

@@ -116,7 +116,7 @@ pub struct LaunchInterface {
     pub settings: PortSettings,
     /// True if the network or the settings may not be in effect yet.
     pub is_pending: bool,
-    /// True if the adapter must be unplugged, even if it is wanted again. QEMU cannot cancel a request to unplug.
+    /// True if the adapter must be unplugged even if it is wanted, because it has lost its backend.
     pub is_unplugging: bool,
 }
 

@@ -171,7 +171,7 @@ fn an_interface_changes_in_place_unless_it_needs_another_backend() {
 }
 
 #[test]
-fn an_adapter_that_is_wanted_again_is_still_unplugged_and_then_returns() {
+fn an_adapter_without_a_backend_is_unplugged_and_then_returns() {
     let mut has = large();
     let wanted = large();
     has.interfaces[1].is_unplugging = true;

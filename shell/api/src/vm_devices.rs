@@ -70,7 +70,8 @@ pub struct ChangedVm {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AddVmDisk {
     /// Name of the volume to attach, which is created if it does not exist. If omitted, a new volume is named
-    /// after the virtual machine, such as `web-2`.
+    /// after the virtual machine, such as `web-2`. A disk that is still being detached from this virtual machine stays
+    /// as it was, and is not deleted.
     #[serde(default)]
     pub volume: Option<String>,
     /// Size of the volume to create, in bytes. Required for a new volume; must be omitted for an existing

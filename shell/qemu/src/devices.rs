@@ -64,9 +64,6 @@ impl Processes {
                 process.remove_nodes(disk).await?;
             }
             DeviceChange::RemoveInterface(interface) => {
-                if !interface.is_unplugging {
-                    process.mark_unplugging(interface).await?;
-                }
                 if !process.try_unplug(&interface_id(interface)).await? {
                     return Ok(false);
                 }
@@ -77,6 +74,22 @@ impl Processes {
 
         process.change_launch(change).await?;
         Ok(true)
+    }
+
+    /// Completes the removal of each disk and interface that QEMU no longer has.
+    pub async fn find_released(&self, process: &Process) -> Result<(), CommandError> {
+        let launch = process.launch();
+        for disk in launch.disks.iter().filter(|disk| disk.bus.is_hot_pluggable()) {
+            if !process.has_device(&disk_id(disk)).await? {
+                self.change_device(process, &DeviceChange::RemoveDisk(disk.clone())).await?;
+            }
+        }
+        for interface in launch.interfaces.iter().filter(|interface| interface.model.is_hot_pluggable()) {
+            if !process.has_device(&interface_id(interface)).await? {
+                self.change_device(process, &DeviceChange::RemoveInterface(interface.clone())).await?;
+            }
+        }
+        Ok(())
     }
 }
 

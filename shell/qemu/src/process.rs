@@ -33,6 +33,7 @@ pub struct Process {
     events: broadcast::Sender<Event>,
     is_unresponsive: watch::Sender<bool>,
     resets: watch::Sender<u64>,
+    removals: watch::Sender<u64>,
     orders: mpsc::Sender<MonitorRequest>,
     stop: Arc<Notify>,
     consoles: Consoles,
@@ -59,6 +60,7 @@ impl Process {
             life,
             is_unresponsive: process.is_unresponsive.clone(),
             resets: process.resets.clone(),
+            removals: process.removals.clone(),
             events: process.events.clone(),
             orders: taken,
             stop: Arc::clone(&process.stop),
@@ -101,6 +103,7 @@ impl Process {
             events,
             is_unresponsive: watch::Sender::new(false),
             resets: watch::Sender::new(0),
+            removals: watch::Sender::new(1),
             orders,
             stop,
             consoles,
@@ -172,6 +175,11 @@ impl Process {
     /// Returns the number of resets that this daemon has seen, including the guest's own reboots.
     pub fn resets(&self) -> u64 {
         *self.resets.borrow()
+    }
+
+    /// Returns a number that rises whenever QEMU removes a device. It begins at 1, because no daemon may have been listening.
+    pub fn removals(&self) -> u64 {
+        *self.removals.borrow()
     }
 
     /// Subscribes to future QEMU events. A slow subscriber loses events and gets a `Lagged` error.

@@ -35,6 +35,7 @@ pub(crate) struct Supervisor {
     pub(crate) life: watch::Sender<Lifecycle>,
     pub(crate) is_unresponsive: watch::Sender<bool>,
     pub(crate) resets: watch::Sender<u64>,
+    pub(crate) removals: watch::Sender<u64>,
     pub(crate) events: broadcast::Sender<Event>,
     pub(crate) orders: mpsc::Receiver<MonitorRequest>,
     pub(crate) stop: Arc<Notify>,
@@ -139,6 +140,9 @@ impl Supervisor {
         if let MonitorEvent::Event(event) = news {
             if matches!(event, Event::Reset { .. }) {
                 self.resets.send_modify(|count| *count += 1);
+            }
+            if matches!(&event, Event::Other { name, .. } if name == "DEVICE_DELETED") {
+                self.removals.send_modify(|count| *count += 1);
             }
             // Ignore the error, which only means that there are no subscribers.
             let _ = self.events.send(event);

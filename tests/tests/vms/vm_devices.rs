@@ -45,6 +45,8 @@ fn disks_and_interfaces_are_hot_plugged() {
     let said = cluster.refused(1, &["volume", "rm", "web-2", "--yes"]);
     assert!(said.contains("the disk of virtual machine web"), "{said}");
 
+    keep_devices_that_the_guest_holds(&cluster, mac);
+
     // Remove the hot-plugged devices. The VM has migrated, so this must work on a daemon that did not add
     // them.
     cluster.cli(1, &["vm", "disk", "rm", "web", "web-2"]);
@@ -106,6 +108,41 @@ fn disks_and_interfaces_are_hot_plugged() {
         let said = cluster.refused(1, &case);
         assert!(said.contains(reason), "{case:?}: {said}");
     }
+}
+
+/// Withdraws the removal of the disk `web-2` and of an interface, which the guest holds because it has masked the ACPI
+/// event for hot-plugging. It then honours the requests after all.
+fn keep_devices_that_the_guest_holds(cluster: &Cluster, mac: &str) {
+    const EVENT: &str = "/sys/firmware/acpi/interrupts/gpe01";
+    let guest = |command: &str| cluster.type_into("web", 1, &format!("{command}\n"));
+    let withdraw = |removal: &str, has_begun: &dyn Fn() -> bool, way_back: &str| {
+        std::thread::scope(|scope| {
+            let waiting = scope.spawn(|| cluster.refused(1, &Vec::from_iter(removal.split(' '))));
+            until("the guest is asked", LIMIT, has_begun);
+            assert!(cluster.run(1, "vm show web").contains(way_back));
+            cluster.run(1, way_back);
+            waiting.join().expect("the removal is refused");
+        });
+    };
+    let has_link = || guest("echo link=$(cat /sys/class/net/eth1/carrier)").contains("link=1");
+    let before = cluster.vm("web")["disks"].clone();
+    guest(&format!("ip link set eth1 up; echo mask >{EVENT}"));
+    until("the interface has a link", LIMIT, has_link);
+
+    let is_asked = || guest(&format!("cat {EVENT}")).contains("STS");
+    withdraw("vm disk rm web web-2 --delete --yes", &is_asked, "vm disk add web --volume web-2");
+    let way_back = format!("vm interface add web user --mac {mac}");
+    withdraw(&format!("vm interface rm web {mac}"), &|| !has_link(), &way_back);
+    until("the link is back", LIMIT, has_link);
+
+    // The kernel reports each disk that it finds.
+    guest(&format!("dmesg -c >/dev/null; echo unmask >{EVENT}"));
+    until("the disk is plugged in again", LIMIT, || guest("dmesg").contains("[vdb]"));
+    until("the guest has both devices", LIMIT, || {
+        let has = guest("head -n 1 /dev/vdb; cat /sys/class/net/eth1/address");
+        has.contains("kept") && has.contains(mac)
+    });
+    until("the disks are as before", LIMIT, || cluster.vm("web")["disks"] == before);
 }
 
 /// The guest must see its second virtio disk, two processors, and two e1000e adapters, whose PCI device ID is 0x10d3. QEMU
@@ -279,6 +316,12 @@ fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
 
     let said = cluster.refused(1, &["vm", "disk", "rm", "new", "new-2", "--delete", "--yes"]);
     assert!(said.contains("uses sata, so it stays") && said.contains("goes to the recycle bin"), "{said}");
+    assert!(said.contains("run `holdfast vm disk add new --volume new-2`"), "{said}");
+    assert!(
+        cluster
+            .refused(1, &["vm", "disk", "add", "new", "--volume", "new-2", "--bus", "virtio"])
+            .contains("omit --bus")
+    );
 
     cluster.cli(1, &["vm", "set", "new", "--boot", "cdrom,disk"]);
     let mac = cluster.vm("new")["interfaces"][0]["mac"].as_str().expect("an address").to_owned();

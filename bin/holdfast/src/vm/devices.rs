@@ -143,7 +143,8 @@ pub enum Disk {
   holdfast vm disk add web --size 100G
   holdfast vm disk add web --volume archive
 
-If the volume does not exist, it is created with the given --size.")]
+If the volume does not exist, it is created with the given --size. A disk that is still being
+detached from this virtual machine stays as it was, and is not deleted.")]
     Add {
         /// Name of the virtual machine
         #[arg(value_parser = value::object)]
@@ -274,7 +275,7 @@ pub enum Interface {
         /// A network from `holdfast network ls`, or `user` for the built-in NAT network
         #[arg(value_parser = value::name)]
         network: String,
-        /// MAC address [default: generated]
+        /// MAC address; that of an interface which is still being detached keeps it [default: generated]
         #[arg(long)]
         mac: Option<String>,
         /// Adapter model: virtio (fast), e1000e (needs no extra driver), vmxnet3, e1000, pcnet or rtl8139 [default: $model]

@@ -68,6 +68,8 @@ pub enum VmCommand {
     DetachAndDelete { vm: VmId, volume: VolumeId, now: UnixSeconds },
     /// Prepares the VM's seed for another first-boot configuration, which the caller then writes. Returns `Volume`.
     PrepareSeed { vm: VmId, seed: Growing<crate::NewSeed> },
+    /// Withdraws the removal of a device that its guest has not released, and the deletion of a disk's volume.
+    KeepDevice { vm: VmId, device: VmDevice },
 }
 
 impl VmCommand {
@@ -76,7 +78,9 @@ impl VmCommand {
             // Each repeat inserts the CD-ROMs again.
             Self::Change { change, .. } if change.settings.cdroms.is_some() => Handling::once(Format::FIRST),
             Self::Stalled { stall: Some(VmStall::ThawOverdue), .. } => Handling::idempotent(Format::V0_2),
-            Self::StopAndDelete { .. } | Self::DetachAndDelete { .. } => Handling::once(Format::V0_2),
+            Self::StopAndDelete { .. } | Self::DetachAndDelete { .. } | Self::KeepDevice { .. } => {
+                Handling::once(Format::V0_2)
+            }
             Self::Create(new) => Handling::idempotent(new.format()),
             Self::PrepareSeed { .. } => Handling::idempotent(Format::V0_2),
             Self::Change { .. }
@@ -140,6 +144,7 @@ impl VmCommand {
             Self::AddInterface { vm, interface } => devices::add_interface(map, vm, interface),
             Self::ChangeInterface { vm, change } => devices::change_interface(map, vm, &change),
             Self::RemoveDevice { vm, device } => devices::remove(map, vm, device, None),
+            Self::KeepDevice { vm, device } => devices::keep(map, vm, device),
             Self::DetachAndDelete { vm, volume, now } => deletion::detach_and_delete(map, vm, volume, now),
             Self::StopAndDelete { vm, deletion } => deletion::stop_and_delete(map, vm, deletion),
             Self::DeviceGone { vm, device, process } => devices::unplugged(map, vm, device, process),

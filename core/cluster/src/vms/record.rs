@@ -269,6 +269,12 @@ impl Vm {
             VmDevice::EjectedCdrom(volume) => self.ejecting.contains(&volume),
         }
     }
+
+    /// Returns true if the VM has this disk or interface, and it is marked for removal.
+    pub fn is_detaching(&self, device: VmDevice) -> bool {
+        self.spec.disks.iter().any(|disk| disk.detaching && VmDevice::Disk(disk.volume) == device)
+            || self.spec.interfaces.iter().any(|its| its.detaching && VmDevice::Interface(its.mac) == device)
+    }
 }
 
 /// The settings and devices of a VM.

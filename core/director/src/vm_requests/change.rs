@@ -5,8 +5,8 @@ use crate::fit::{Demand, check_fit};
 use crate::new_vm::{check_memory, pool_and_copies, volume_name};
 use alloc::{string::String, vec, vec::Vec};
 use holdfast_cluster::{
-    AddedDisk, ClusterMap, CommandError, DiskBus, NewDisk, SingleCommand, Subject, UnixSeconds, Vm, VmChange,
-    VmCommand, VolumeCommand, apply,
+    AddedDisk, ClusterMap, CommandError, DiskBus, Interface, InterfaceModel, NewDisk, SingleCommand, Subject,
+    UnixSeconds, Vm, VmChange, VmCommand, VmDevice, VolumeCommand, apply,
 };
 use holdfast_types::DiskRole;
 
@@ -82,6 +82,43 @@ pub fn map_after(map: &ClusterMap, commands: &[SingleCommand]) -> Result<Cluster
         apply(&mut after, command.clone())?;
     }
     Ok(after)
+}
+
+/// Returns the disk for [`VmCommand::KeepDevice`], if the request names a disk that is being detached from this VM.
+pub fn disk_to_keep(map: &ClusterMap, vm: &Vm, request: &DiskAddition) -> Result<Option<VmDevice>, Refusal> {
+    let Some(volume) = request.volume.as_ref().and_then(|name| map.volume_named(name)) else {
+        return Ok(None);
+    };
+    let Some(disk) = vm.spec.disks.iter().find(|disk| disk.volume == volume.id && disk.detaching) else {
+        return Ok(None);
+    };
+
+    if request.size.is_some() {
+        return Err(Refusal::SizeForExistingVolume { volume: volume.name.clone() });
+    }
+    if request.bus.is_some_and(|bus| bus != disk.bus) {
+        return Err(Refusal::KeptDiskDiffers { volume: volume.name.clone(), bus: disk.bus });
+    }
+    Ok(Some(VmDevice::Disk(volume.id)))
+}
+
+/// Returns the interface for [`VmCommand::KeepDevice`], if one with the MAC address of `new` is being detached from this
+/// VM. `model` is the model that the request states.
+pub fn interface_to_keep(
+    vm: &Vm,
+    new: &Interface,
+    model: Option<InterfaceModel>,
+) -> Result<Option<VmDevice>, Refusal> {
+    let Some(old) = vm.spec.interfaces.iter().find(|old| old.mac == new.mac && old.detaching) else {
+        return Ok(None);
+    };
+
+    let has_other_model = model.is_some_and(|model| model != old.model);
+    let goes_down = new.settings.is_down && !old.settings.is_down;
+    if new.network != old.network || has_other_model || goes_down {
+        return Err(Refusal::KeptInterfaceDiffers { mac: old.mac, network: old.network.clone() });
+    }
+    Ok(Some(VmDevice::Interface(old.mac)))
 }
 
 /// Returns the disk for [`VmCommand::AddDisk`]. A new volume takes its default pool and copies from the VM's first disk.

@@ -10,7 +10,9 @@ mod power;
 mod seed;
 mod template;
 
-pub use change::{Change, Copies, DiskAddition, add_disk, change, map_after};
+pub use change::{
+    Change, Copies, DiskAddition, add_disk, change, disk_to_keep, interface_to_keep, map_after,
+};
 pub use create::{Creation, ExtraDisk, ImageDisk, SourceFile, create, size_by_image, volumes_to_clone};
 pub use hardware::{NewHardware, UEFI_MEMORY_MIB, asks_for_uefi};
 pub use power::{Power, power};
@@ -70,6 +72,16 @@ pub enum Refusal {
     },
     TemplateWithoutDisk {
         vm: String,
+    },
+    /// A disk that is being detached can be kept only with this bus.
+    KeptDiskDiffers {
+        volume: String,
+        bus: holdfast_cluster::DiskBus,
+    },
+    /// An interface that is being detached can be kept only as it is, on this network.
+    KeptInterfaceDiffers {
+        mac: [u8; 6],
+        network: String,
     },
     SizeForExistingVolume {
         volume: String,

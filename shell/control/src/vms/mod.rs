@@ -101,6 +101,7 @@ impl Driver {
             life: process.state().borrow().clone(),
             is_unresponsive: process.is_unresponsive(),
             resets: process.resets(),
+            removals: process.removals(),
         };
 
         // Lock the agent first. The map and the processes then show the effects of all finished steps.

@@ -71,6 +71,9 @@ pub(super) async fn execute(
         (Action::ChangeDevice(change), Some(process)) => {
             within(LIMIT, driver.processes.change_device(&process, change)).await
         }
+        (Action::FindReleased(_), Some(process)) => {
+            within(LIMIT, driver.processes.find_released(&process)).await
+        }
         (Action::Grow(sizes), Some(process)) => within(LIMIT, grow(&process, sizes)).await,
     };
 

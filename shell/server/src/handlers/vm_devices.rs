@@ -328,16 +328,23 @@ impl Context {
     /// Attaches an existing volume to a VM, or creates one if the request has a size. Waits briefly for the attachment.
     async fn add_disk_to_vm(&self, name: &str, request: AddVmDisk) -> Result<Vm, ApiError> {
         let race = Race::ForName { is_given: request.volume.is_some() };
-        let volume = race.run(|| self.propose_disk(name, request.clone())).await?;
-        self.wait_until_attached(self.audit_and_show(name, VmEvent::DiskAdded { volume }).await?).await
+        let event = race.run(|| self.propose_disk(name, request.clone())).await?;
+        self.wait_until_attached(self.audit_and_show(name, event).await?).await
     }
 
-    /// Adds a disk to the VM's record, and returns the name of its volume.
-    async fn propose_disk(&self, name: &str, request: AddVmDisk) -> Result<String, ApiError> {
+    /// Adds a disk to the VM's record, or keeps one that is being detached. Returns the event to log.
+    async fn propose_disk(&self, name: &str, request: AddVmDisk) -> Result<VmEvent, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?;
         let AddVmDisk { volume, size, copies, pool, bus, force } = request;
         let request = DiskAddition { volume, size, pool, copies, bus };
+        if let Some(device) =
+            vm_requests::disk_to_keep(&map, vm, &request).map_err(|why| explain(&map, why))?
+        {
+            self.propose(Command::Vm(VmCommand::KeepDevice { vm: vm.id, device })).await?;
+            return Ok(VmEvent::DiskKept { volume: request.volume.unwrap_or_default() });
+        }
+
         let disk =
             vm_requests::add_disk(&map, vm, request, unix_seconds()).map_err(|why| explain(&map, why))?;
 
@@ -354,7 +361,7 @@ impl Context {
         } else {
             self.propose_volume(Command::Vm(add), &pool).await?;
         }
-        Ok(volume)
+        Ok(VmEvent::DiskAdded { volume })
     }
 
     /// Returns the VM once its process has all its devices, or as it is after a short wait.
@@ -487,18 +494,27 @@ impl Context {
         }
         self.audit(event.of(name));
 
+        // This host's map must have the mark before its absence means anything.
+        self.newest_map().await;
         let mut maps = self.shared.control.map();
-        let has = |map: &ClusterMap| map.vms.get(&vm).is_some_and(|vm| vm.has_device(device));
+        let waits = |map: &ClusterMap| map.vms.get(&vm).is_some_and(|vm| vm.is_detaching(device));
         let limit = if non_removable_model.is_some() { Duration::ZERO } else { DETACH_TIMEOUT };
-        let is_gone = timeout(limit, maps.wait_for(|map| !has(map))).await.is_ok();
+        let _ = timeout(limit, maps.wait_for(|map| !waits(map))).await;
         let map = self.newest_map().await;
         let shown = self.show_vm(&map, name).await?;
 
-        if is_gone {
+        if !map.vms.get(&vm).is_some_and(|vm| vm.has_device(device)) {
             if let Some(volume) = deleted_later {
                 self.propose_one(Self::delete_command(Subject::Volume(volume), false)).await?;
             }
             return Ok(shown);
+        }
+
+        if !waits(&map) {
+            let why = format!("another request has added {what} to {name} again");
+            return Err(
+                ApiError::new(ErrorKind::Conflict, why).hint(format!("see `holdfast vm show {name}`"))
+            );
         }
 
         let (why, when) = match non_removable_model {
@@ -517,8 +533,12 @@ impl Context {
                 format!(", but its volume will not be deleted; run `holdfast volume rm {volume}` then")
             }
         });
-        Err(ApiError::new(ErrorKind::Conflict, why)
-            .hint(format!("it is detached when {when}{}", rest.unwrap_or_default())))
+        let way_back = command_to_keep(&map, current, device).map(|command| {
+            format!("; to keep it attached, {}", self.admins_step(&format!("run `{command}`")))
+        });
+        let hint =
+            format!("it is detached when {when}{}{}", rest.unwrap_or_default(), way_back.unwrap_or_default());
+        Err(ApiError::new(ErrorKind::Conflict, why).hint(hint))
     }
 
     async fn remove_disk_of_vm(
@@ -582,15 +602,39 @@ impl Context {
         .await
     }
 
-    /// Attaches a network interface. The VM may be running.
+    /// Attaches a network interface, or keeps one that is being detached. The VM may be running.
     async fn add_vm_interface(self, name: String, request: CreateInterface) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
-        let vm = self.find_vm(&map, &name)?.id;
+        let current = self.find_vm(&map, &name)?;
+        let vm = current.id;
         let interface = interface(&request, InterfaceModel::default())?;
+
+        let kept = vm_requests::interface_to_keep(current, &interface, request.model);
+        if let Some(device) = kept.map_err(|why| explain(&map, why))? {
+            self.propose(Command::Vm(VmCommand::KeepDevice { vm, device })).await?;
+            let event = VmEvent::InterfaceKept { mac: mac_text(interface.mac) };
+            return self.wait_until_attached(self.audit_and_show(&name, event).await?).await;
+        }
+
         self.check_host_has_network(vm, &interface.network).await?;
         self.propose(Command::Vm(VmCommand::AddInterface { vm, interface: interface.into() })).await?;
         let added = VmEvent::InterfaceAdded { network: request.network };
         self.wait_until_attached(self.audit_and_show(&name, added).await?).await
+    }
+}
+
+/// Returns the command line that withdraws the removal of a device, if the cluster's format allows that.
+fn command_to_keep(map: &ClusterMap, vm: &holdfast_cluster::Vm, device: VmDevice) -> Option<String> {
+    match device {
+        _ if map.format < Format::V0_2 => None,
+        VmDevice::Disk(volume) => {
+            Some(format!("holdfast vm disk add {} --volume {}", vm.name, map.volumes.get(&volume)?.name))
+        }
+        VmDevice::Interface(mac) => {
+            let network = &vm.spec.interfaces.iter().find(|its| its.mac == mac)?.network;
+            Some(format!("holdfast vm interface add {} {network} --mac {}", vm.name, mac_text(mac)))
+        }
+        VmDevice::EjectedCdrom(_) => None,
     }
 }
 

@@ -68,6 +68,17 @@ pub(super) fn explain(map: &ClusterMap, refusal: Refusal) -> ApiError {
         Refusal::TemplateWithoutDisk { vm } => {
             conflict(format!("virtual machine {vm} has no disk to copy")).hint("attach a disk first")
         }
+        Refusal::KeptDiskDiffers { volume, bus } => {
+            conflict(format!("disk {volume} is still being detached, and is on the bus {}", bus.name()))
+                .field("bus")
+                .hint("omit `bus` to keep the disk, then change it with `holdfast vm disk set`")
+        }
+        Refusal::KeptInterfaceDiffers { mac, network } => {
+            let mac = holdfast_settings::mac_text(mac);
+            conflict(format!("interface {mac} is still being detached, and has other settings")).hint(format!(
+                "add it with only its network {network} to keep it, then change it with `holdfast vm interface set`"
+            ))
+        }
         Refusal::SizeForExistingVolume { volume } => {
             conflict(format!("volume {volume} already exists, so a size cannot be specified"))
                 .hint("omit the size to attach the existing volume, or choose another name")

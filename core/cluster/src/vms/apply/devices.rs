@@ -2,7 +2,7 @@
 //! take effect at the next start.
 //!
 //! Unplugging needs the guest's cooperation. A device marked for removal therefore stays attached until the
-//! host reports that the guest released it, or the process exits.
+//! host reports that the guest released it, or the process exits. Until then, the mark can be withdrawn.
 
 use super::{deletion, naming};
 use crate::apply::{Changed, Outcome};
@@ -349,16 +349,7 @@ pub(crate) fn remove(
     deletion_requested: Option<UnixSeconds>,
 ) -> Outcome {
     let vm = find_reconfigurable(map, id)?;
-    if !vm.has_device(device) {
-        let what = match device {
-            VmDevice::Disk(volume) | VmDevice::EjectedCdrom(volume) => match map.volumes.get(&volume) {
-                Some(volume) => format!("disk {}", volume.name),
-                None => return Err(CommandError::NoSuchVolume(volume)),
-            },
-            VmDevice::Interface(mac) => format!("interface {}", mac_text(mac)),
-        };
-        return Err(CommandError::NoSuchDevice { vm: vm.name.clone(), what });
-    }
+    check_has_device(map, vm, device)?;
 
     if let VmDevice::Disk(volume) = device {
         let remaining = vm.spec.disks.iter().filter(|disk| disk.volume != volume && !disk.detaching).count();
@@ -374,10 +365,52 @@ pub(crate) fn remove(
     Ok((SingleResult::Done, Changed::Yes))
 }
 
+/// Withdraws the removal of a device. Unlike other changes it may overlap a migration, whose target has the device too.
+pub(crate) fn keep(map: &mut ClusterMap, id: VmId, device: VmDevice) -> Outcome {
+    let vm = find(map, id)?;
+    check_has_device(map, vm, device)?;
+    if !vm.is_detaching(device) {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+
+    let mut kept = vm.clone();
+    set_detaching(kept.make_mut(), device, false);
+    check_still_boots(vm, vm.settings_at_start(), &kept.spec.disks, None)?;
+
+    // The VM may have got another seed in the meantime, and a guest must not find two.
+    let seeds = kept.spec.disks.iter().filter(|disk| disk.role == DiskRole::Seed && !disk.detaching);
+    if let Some(seed) = vm.seed().filter(|_| seeds.count() > 1) {
+        let name = map.name_of(Subject::Volume(seed.volume)).unwrap_or_default().into();
+        let used_by = format!("the newer cloud-init disk of virtual machine {}", vm.name);
+        return Err(CommandError::VolumeUsed { name, used_by });
+    }
+
+    map.vms.insert(id, kept);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn check_has_device(map: &ClusterMap, vm: &Vm, device: VmDevice) -> Result<(), CommandError> {
+    if vm.has_device(device) {
+        return Ok(());
+    }
+    let what = match device {
+        VmDevice::Disk(volume) | VmDevice::EjectedCdrom(volume) => {
+            format!("disk {}", map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name)
+        }
+        VmDevice::Interface(mac) => format!("interface {}", mac_text(mac)),
+    };
+    Err(CommandError::NoSuchDevice { vm: vm.name.clone(), what })
+}
+
 pub(crate) fn unplugged(map: &mut ClusterMap, id: VmId, device: VmDevice, process: ProcessId) -> Outcome {
     let is_its =
         |vm: &&Growing<Vm>| vm.run.is_some_and(|run| run.process == process) && vm.has_device(device);
-    if map.vms.get(&id).filter(is_its).is_none() {
+    // The report may cross a withdrawal of the removal. The host then plugs the device in again.
+    let is_kept = |vm: &Vm| {
+        let is_medium = matches!(device, VmDevice::EjectedCdrom(_));
+        map.format >= crate::Format::V0_2 && !is_medium && !vm.is_detaching(device)
+    };
+    if map.vms.get(&id).filter(is_its).is_none_or(|vm| is_kept(vm)) {
         return Ok((SingleResult::Done, Changed::No));
     }
     match device {
@@ -413,17 +446,24 @@ fn apply_pending_settings(vm: &mut Vm, keeps_memory: bool) {
 }
 
 fn mark_for_removal(vm: &mut Vm, device: VmDevice, deletion_requested: Option<UnixSeconds>) {
+    set_detaching(vm, device, true);
+    if let (VmDevice::Disk(volume), Some(time)) = (device, deletion_requested) {
+        vm.disk_deletions.insert(volume, time);
+    }
+}
+
+/// Sets or clears a device's mark for removal. Either withdraws an earlier request to delete a disk's volume.
+fn set_detaching(vm: &mut Vm, device: VmDevice, detaching: bool) {
     let VmSpec { disks, interfaces, .. } = vm.spec.make_mut();
     match device {
         VmDevice::Disk(volume) => {
             let disk = disks.iter_mut().find(|disk| disk.volume == volume);
-            disk.into_iter().for_each(|disk| disk.make_mut().detaching = true);
+            disk.into_iter().for_each(|disk| disk.make_mut().detaching = detaching);
             vm.disk_deletions.remove(&volume);
-            vm.disk_deletions.extend(deletion_requested.map(|time| (volume, time)));
         }
         VmDevice::Interface(mac) => {
             let interface = interfaces.iter_mut().find(|interface| interface.mac == mac);
-            interface.into_iter().for_each(|interface| interface.make_mut().detaching = true);
+            interface.into_iter().for_each(|interface| interface.make_mut().detaching = detaching);
         }
         VmDevice::EjectedCdrom(_) => {}
     }

@@ -66,6 +66,35 @@ fn a_deletion_takes_effect_when_the_guest_lets_go_unless_it_was_withdrawn() {
 }
 
 #[test]
+fn a_device_that_is_kept_is_as_before_whatever_the_guest_does_later() {
+    let (mut before, process) = running();
+    let mac = [2; 6];
+    let interface = Interface { mac, network: USER_NETWORK.into(), ..Interface::default() }.into();
+    ok(&mut before, Command::Vm(VmCommand::AddInterface { vm: VM, interface }));
+    let disk = VmDevice::Disk(VolumeId(2));
+    let adapter = VmDevice::Interface(mac);
+    let remove = |device| Command::Vm(VmCommand::RemoveDevice { vm: VM, device });
+
+    for (device, removal) in [(disk, delete_disk(2)), (disk, remove(disk)), (adapter, remove(adapter))] {
+        let keep = Command::Vm(VmCommand::KeepDevice { vm: VM, device });
+        let released = Command::Vm(VmCommand::DeviceGone { vm: VM, device, process });
+        assert!(!keep.is_allowed_in(Format::FIRST));
+        let mut map = before.clone();
+        ok(&mut map, removal);
+
+        let mut too_late = map.clone();
+        ok(&mut too_late, released.clone());
+        assert!(refused(&mut too_late, keep.clone()).contains("virtual machine web has no"));
+
+        ok(&mut map, keep);
+        ok(&mut map, released);
+        assert_eq!((&map.vms, &map.writers), (&before.vms, &before.writers));
+        ok(&mut map, exit(process));
+        assert!(map.vms[&VM].has_device(device) && map.bin.is_empty());
+    }
+}
+
+#[test]
 fn the_maps_show_which_waiting_deletions_have_finished() {
     let (running, process) = running();
     let disk = Subject::Volume(VolumeId(2));
