@@ -100,10 +100,20 @@ pub struct Vm {
     pub downtime: Downtime,
     /// The mark [`Self::restart`] as it was when the upgrade from format 54 was confirmed. It keeps its time limit.
     pub expiring_restart: Option<UnixSeconds>,
-    /// The VM's first process. `None` if it has never started, or did so in format 54.
-    pub first_process: Option<ProcessId>,
+    pub first_start: FirstStart,
     /// The volume of a template from which the creation task copies the UEFI variables.
     pub uefi_source: Option<VolumeId>,
+}
+
+/// The first start of a VM that may have run its guest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FirstStart {
+    /// The VM has never started, or did so in format 54.
+    #[default]
+    Unrecorded,
+    Process(ProcessId),
+    /// Every start so far has failed before the guest ran.
+    Refused,
 }
 
 /// The nature of the time between a VM's last exit and its next start.
@@ -212,12 +222,13 @@ impl Vm {
     pub fn keeps_own_disk(&self) -> bool {
         self.spec.disks.iter().any(|disk| !disk.outlives_vm && !disk.detaching)
     }
-    /// Returns true if a guest may have run on the disks before this snapshot of the VM was taken.
-    pub fn ran_before(&self, snapshot: &holdfast_types::Snapshot) -> bool {
+    /// Returns true if a guest may have run on the disks before this version of the map.
+    pub fn ran_before(&self, version: u64) -> bool {
         let is_restored = !self.restored_disks.is_empty();
-        let has_started = match self.first_process {
-            Some(first) => first.0 < snapshot.generation.version(),
-            None => self.run.is_some() || self.ended.is_some(),
+        let has_started = match self.first_start {
+            FirstStart::Process(first) => first.0 < version,
+            FirstStart::Refused => false,
+            FirstStart::Unrecorded => self.run.is_some() || self.ended.is_some(),
         };
         is_restored || has_started
     }

@@ -36,7 +36,7 @@ pub fn make_template(
         let is_needed = match attachment.role {
             DiskRole::Disk => true,
             // A guest that has run has applied the seed, so the template need not keep its secrets.
-            DiskRole::Seed => !vm.ran_before(snapshot),
+            DiskRole::Seed => !vm.ran_before(snapshot.generation.version()),
             DiskRole::Uefi => attachment.uefi,
         };
         if is_needed && !is_leaving {

@@ -7,7 +7,7 @@ use holdfast_director::references::to_network;
 use holdfast_director::vm_requests::{
     Creation, ImageDisk, Refusal, TemplateRequest, make_template, volumes_to_clone,
 };
-use holdfast_types::{SnapshotId, SnapshotKind, VmId};
+use holdfast_types::{HostId, SnapshotId, SnapshotKind, VmId};
 use holdfast_vm::{SeedAddress, SeedUser};
 
 /// Returns a map with a VM that has two disks and a nameless snapshot, and the command for its template.
@@ -153,4 +153,29 @@ fn a_copy_takes_an_unapplied_login_but_never_an_address() {
     assert_eq!(FirstBoot::of_copy(None, Some(original.clone())), copy(user("ops")));
     assert_eq!(FirstBoot::of_copy(Some(copy(user("ada"))), Some(original)), copy(user("ada")));
     assert_eq!(FirstBoot::of_copy(None, None).custom_user_data(), None);
+}
+
+#[test]
+fn a_guest_has_not_run_while_every_start_was_refused() {
+    use VmExitKind::{Crashed, Refused};
+    let cases: [(&[VmExitKind], bool); 4] = [
+        (&[Refused], false),
+        (&[Refused, Refused], false),
+        (&[Refused, Crashed], true),
+        (&[Crashed, Refused], true),
+    ];
+    for (endings, has_run) in cases {
+        let (mut map, ..) = prepared();
+        let vm = VmId(1);
+        for &ending in endings {
+            must_apply(
+                &mut map,
+                Command::Vm(VmCommand::Start { vm, expect: None, host: HostId(1), now: CLOCK }),
+            );
+            let process = map.vms[&vm].run.expect("it has started").process;
+            let ended = VmExit { ending, ..VmExit::default() }.into();
+            must_apply(&mut map, Command::Vm(VmCommand::Ended { vm, process, ended }));
+        }
+        assert_eq!(map.vms[&vm].ran_before(map.version + 1), has_run, "{endings:?}");
+    }
 }

@@ -147,7 +147,7 @@ impl Blueprint {
             is_renamed: _,
             home: _,
             first_host: _,
-            first_process: _,
+            first_start: _,
             uefi_source: _,
             // These record the VM's processes, and the changes that are under way.
             run: _,

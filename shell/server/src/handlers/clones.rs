@@ -115,8 +115,8 @@ impl Context {
 
         // The VM may have started between the request and its snapshot.
         let current = map.vms.get(&vm.id).ok_or_else(deleted)?;
-        let has_run =
-            current.ran_before(origins.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?);
+        let taken = origins.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?;
+        let has_run = current.ran_before(taken.generation.version());
         let unapplied = self.unapplied(current.seed().filter(|_| !has_run).map(|disk| disk.volume)).await?;
         let new = blueprint.new_clone(&map, &request.name, sources, given, unapplied)?;
 

@@ -17,7 +17,7 @@ use crate::{
     MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VMS, NewDisk, NewVm, SingleResult, Subject, TaskWork, UnixSeconds,
     Vm, VmDisk, VmExit, VmExitKind, VmRun, VmSpec, VmStall, VolumeWriter, networks, tasks,
 };
-use crate::{ObjectType, VmResource};
+use crate::{FirstStart, ObjectType, VmResource};
 use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_types::{DiskRole, Generation, Growing, HostId, ProcessId, SnapshotId, VmId, VolumeId};
@@ -292,8 +292,9 @@ pub(crate) fn start(
         // The new guest knows nothing of a request to the one that a failover replaces.
         vm.restart.take_if(|_| format >= crate::Format::V0_2);
         vm.expiring_restart = None;
-        if format >= crate::Format::V0_2 && vm.run.is_none() && vm.ended.is_none() {
-            vm.first_process = Some(process);
+        let is_first = vm.first_start == FirstStart::Refused || (vm.run.is_none() && vm.ended.is_none());
+        if format >= crate::Format::V0_2 && is_first {
+            vm.first_start = FirstStart::Process(process);
         }
         vm.cpu = cpu;
         vm.start_progress = progress;
@@ -340,6 +341,9 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
     assign_disks(map, id, None);
     change(map, id, |vm| {
         vm.forget_moves();
+        if ended.ending == VmExitKind::Refused && vm.first_start == FirstStart::Process(process) {
+            vm.first_start = FirstStart::Refused;
+        }
 
         let crashes_before = vm.ended.as_ref().map_or(0, |before| before.crashes);
         let has_run_long = ended.at.0.saturating_sub(run.since.0) >= CRASH_RESET_SECONDS;
