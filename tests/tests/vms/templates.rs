@@ -140,6 +140,10 @@ fn a_clone_keeps_its_login_and_the_data_of_a_running_vm_is_replaced() {
     assert!(!seed_text(&cluster, "base").contains("/bin/sh"));
     cluster.run(1, "vm stop base --yes");
 
+    // The clone of a snapshot has the data from that time.
+    cluster.run(1, "vm clone base@pristine earlier");
+    assert_eq!(data(&cluster, "earlier")["user"], "ops");
+
     // An answer file is a CD-ROM, with which QEMU starts.
     let answers = file(&cluster, "answers.xml", ANSWERS);
     cluster.create_vm("bare", &[]);

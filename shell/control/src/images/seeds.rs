@@ -3,7 +3,7 @@
 use super::export;
 use crate::Shared;
 use crate::system::host_paths::descriptor_path;
-use crate::tasks::worker::deleted;
+use crate::tasks::worker::{deleted, volume_export};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::MAX_SEED_BYTES;
 use holdfast_engine::Input;
@@ -25,7 +25,7 @@ enum Access {
     Write,
 }
 
-/// Returns the seed on a volume, or `None` if the volume has other content.
+/// Returns the seed on a volume, or `None` if it has other content. `volume` may be the export ID of a listed snapshot.
 pub async fn read(shared: &Shared, volume: VolumeId) -> Result<Option<Seed>, ApiError> {
     with_volume(shared, volume, Access::Read, |nbd| {
         let mut disk = vec![0; nbd.size.min(MAX_IMAGE_BYTES) as usize];
@@ -52,12 +52,14 @@ async fn with_volume<T: Send + 'static>(
     work: impl FnOnce(&mut Nbd) -> io::Result<T> + Send + 'static,
 ) -> Result<T, ApiError> {
     let map = shared.newest_map().await;
-    let volume = map.volumes.get(&id).ok_or_else(deleted)?;
-    let (verb, writer) = match access {
-        Access::Read => ("read", None),
-        Access::Write => ("write", map.writers.get(&id).and_then(|writer| writer.process)),
+    let name = map.export_name(id).ok_or_else(deleted)?;
+    let (verb, export) = match access {
+        Access::Read => ("read", volume_export(&map, id)?),
+        Access::Write => {
+            let writer = map.writers.get(&id).and_then(|writer| writer.process);
+            ("write", export(map.volumes.get(&id).ok_or_else(deleted)?, writer).name)
+        }
     };
-    let export = export(volume, writer).name;
     // The engine must know the volume and its size.
     shared.data.input(Input::Map(shared.map()));
 
@@ -70,7 +72,7 @@ async fn with_volume<T: Send + 'static>(
         work(&mut Nbd::open(stream, &export)?)
     });
     done.await.map_err(|error| {
-        let what = format!("cannot {verb} the cloud-init data on volume {}: {error}", volume.name);
+        let what = format!("cannot {verb} the cloud-init data on volume {name}: {error}");
         ApiError::new(ErrorKind::Unavailable, what).hint("see `holdfast status`, and repeat the request")
     })
 }

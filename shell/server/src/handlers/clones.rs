@@ -17,10 +17,20 @@ use holdfast_control::tasks::worker::deleted;
 use holdfast_control::vms::blueprint::Blueprint;
 use holdfast_control::{unix_seconds, view};
 use holdfast_events::{VmEvent, VolumeAction};
-use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
+use holdfast_types::{DiskRole, SnapshotId, SnapshotKind, VolumeId};
 
 /// Name of the snapshot from which the disks of an image's VMs are cloned.
 const IMAGE_SNAPSHOT: &str = "image";
+
+/// Returns the export with the seed of a VM's snapshot. A nameless snapshot has no export, but was taken just now, so its
+/// volume stands in for it.
+fn seed_among(map: &ClusterMap, parts: &[SnapshotId]) -> Option<VolumeId> {
+    parts.iter().find_map(|part| {
+        let snapshot = map.snapshot(*part)?;
+        let export = if snapshot.is_listed() { part.export_id() } else { part.volume };
+        (snapshot.attachment?.role == DiskRole::Seed).then_some(export)
+    })
+}
 
 impl Context {
     /// Returns the named snapshot, or takes one of the current state. The latter disappears with its last clone.
@@ -117,7 +127,7 @@ impl Context {
         let current = map.vms.get(&vm.id).ok_or_else(deleted)?;
         let taken = origins.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?;
         let has_run = current.ran_before(taken.generation.version());
-        let unapplied = self.unapplied(current.seed().filter(|_| !has_run).map(|disk| disk.volume)).await?;
+        let unapplied = self.unapplied(seed_among(&map, origins).filter(|_| !has_run)).await?;
         let new = blueprint.new_clone(&map, &request.name, sources, given, unapplied)?;
 
         let what = format!("clone virtual machine {name} as {}", request.name);
