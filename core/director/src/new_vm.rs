@@ -42,6 +42,19 @@ impl FirstBoot {
         }
     }
 
+    /// Returns this configuration as the successor of `old`. Without a login, a copy still gets no default user.
+    pub(crate) fn replacing(self, old: &Self) -> Self {
+        match (self.has_login(), old.has_login()) {
+            (false, false) => Self { user_data: self.user_data.or(old.user_data.clone()), ..self },
+            (false, true) if old.is_copy => Self::of_copy(Some(self), None),
+            _ => self,
+        }
+    }
+
+    fn has_login(&self) -> bool {
+        self.user.is_some() || self.custom_user_data().is_some()
+    }
+
     /// Returns the user-data that an operator has given.
     pub fn custom_user_data(&self) -> Option<&str> {
         self.user_data.as_deref().filter(|text| *text != KEEP_USERS)

@@ -123,6 +123,8 @@ fn a_clone_keeps_its_login_and_the_data_of_a_running_vm_is_replaced() {
         json!(["ops", ["test"]])
     );
     assert!(seed_text(&cluster, "late").contains("users: []"));
+    cluster.run(1, "vm cloud-init set late --name-servers 192.0.2.1");
+    assert!(seed_text(&cluster, "late").contains("users: []"), "the guest gets no default user");
     cluster.run(1, "image add gold --from-vm base");
     assert_eq!(cluster.json(1, &["image", "show", "gold"])["template"]["passes_on_login"], false);
 

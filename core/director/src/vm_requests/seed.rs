@@ -7,7 +7,7 @@ use holdfast_cluster::{
     ClusterMap, CommandError, MAX_SEED_BYTES, NewDisk, NewSeed, SingleCommand, UnixSeconds, Vm, VmCommand,
 };
 use holdfast_types::DiskRole;
-use holdfast_vm::Seed;
+use holdfast_vm::{Seed, UserDataKind};
 
 /// The two steps of a replacement. A repeated request completes one that was interrupted between them.
 #[derive(Debug)]
@@ -28,9 +28,18 @@ pub fn change_seed(
     now: UnixSeconds,
 ) -> Result<SeedChange, Refusal> {
     let machine_id = old.and_then(|old| old.machine_id);
-    let wanted = FirstBoot { is_copy: machine_id.is_some(), ..wanted };
+    // A copy of Talos has no machine ID on its seed, but lists its interfaces like any copy.
+    let lists_interfaces =
+        old.is_some_and(|old| old.kind() == UserDataKind::Talos && !old.network.is_empty());
+    let wanted = FirstBoot { is_copy: machine_id.is_some() || lists_interfaces, ..wanted };
+    let wanted = wanted.replacing(&old.cloned().map(FirstBoot::from).unwrap_or_default());
     let mut seed = Seed { machine_id, ..wanted.seed(&vm.name, vm.uuid, &vm.spec.interfaces) };
-    let is_same = |old: &&Seed| Seed { instance_id: old.instance_id.clone(), ..seed.clone() } == **old;
+
+    // Compare what the disk would hold, because some kinds of data leave fields out.
+    let is_same = |old: &&Seed| {
+        let image = Seed { instance_id: old.instance_id.clone(), ..seed.clone() }.image();
+        image.is_ok_and(|image| Seed::read(&image).as_ref() == Some(*old))
+    };
     seed.instance_id = match old.filter(is_same) {
         Some(old) => old.instance_id.clone(),
         None => format!("{}-{}", seed.instance_id, map.version),
