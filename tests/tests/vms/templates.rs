@@ -133,12 +133,13 @@ fn a_clone_keeps_its_login_and_the_data_of_a_running_vm_is_replaced() {
     let script = file(&cluster, "script", &"#!/bin/sh\n".repeat(2000));
     let set = |option: &str| {
         cluster.run(1, &format!("vm cloud-init set base {option}"));
-        data(&cluster, "base")["instance_id"].clone()
+        [data(&cluster, "base")["instance_id"].clone(), cluster.vm("base")["revision"].clone()]
     };
     let second = set(&format!("--user-data {script}"));
-    assert_ne!(second, first["instance_id"]);
+    assert_ne!(second[0], first["instance_id"]);
     assert_eq!(set(&format!("--user-data {script}")), second);
-    assert_ne!(set(&format!("--user ada --ssh-key {key}")), second);
+    let third = set(&format!("--user ada --ssh-key {key}"));
+    assert!(third[0] != second[0] && third[1] != second[1], "{third:?}");
     assert!(!seed_text(&cluster, "base").contains("/bin/sh"));
     cluster.run(1, "vm stop base --yes");
 

@@ -103,6 +103,8 @@ pub struct Vm {
     pub first_start: FirstStart,
     /// The volume of a template from which the creation task copies the UEFI variables.
     pub uefi_source: Option<VolumeId>,
+    /// A number that rises when the seed gets other data. It stands for that data, which may be secret, in the revision.
+    pub seed_changes: u64,
 }
 
 /// The first start of a VM that may have run its guest.
@@ -610,6 +612,8 @@ pub struct NewSeed {
     /// See [`Interface::static_address`].
     pub static_address: Option<String>,
     pub now: UnixSeconds,
+    /// True if the configuration differs from that on the volume.
+    pub has_other_data: bool,
 }
 
 impl ClusterMap {

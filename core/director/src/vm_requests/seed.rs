@@ -64,6 +64,8 @@ pub fn change_seed(
         ..NewDisk::default()
     };
 
-    let seed = NewSeed { disk: disk.into(), static_address: wanted.static_address(), now }.into();
+    let has_other_data = Seed::read(&image).as_ref() != old;
+    let seed =
+        NewSeed { disk: disk.into(), static_address: wanted.static_address(), now, has_other_data }.into();
     Ok(SeedChange { command: SingleCommand::Vm(VmCommand::PrepareSeed { vm: vm.id, seed }), image })
 }

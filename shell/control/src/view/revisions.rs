@@ -17,7 +17,7 @@ fn revision(id: u64, settings: &impl Serialize) -> String {
 }
 
 pub fn vm_revision(map: &ClusterMap, vm: &Vm) -> String {
-    let own = (&vm.name, &*vm.spec, &vm.pending_config, &*vm.labels, &vm.start_order);
+    let own = (&vm.name, &*vm.spec, &vm.pending_config, &*vm.labels, &vm.start_order, vm.seed_changes);
     let copies = Vec::from_iter(vm.spec.volumes().map(|id| map.volumes.get(&id).map(|volume| volume.copies)));
     revision(vm.id.0, &(own, copies, schedule(map, Subject::Vm(vm.id))))
 }

@@ -149,6 +149,7 @@ impl Blueprint {
             first_host: _,
             first_start: _,
             uefi_source: _,
+            seed_changes: _,
             // These record the VM's processes, and the changes that are under way.
             run: _,
             restart: _,

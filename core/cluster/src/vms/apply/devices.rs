@@ -228,6 +228,7 @@ pub(crate) fn prepare_seed(map: &mut ClusterMap, id: VmId, new: &crate::NewSeed)
     };
 
     change_vm(map, id, |vm| {
+        vm.seed_changes += u64::from(new.has_other_data);
         let spec = vm.spec.make_mut();
         spec.disks = disks;
         if let Some(first) = spec.interfaces.first_mut() {
