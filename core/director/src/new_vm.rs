@@ -62,8 +62,7 @@ impl FirstBoot {
 
     /// Returns the value for [`Interface::static_address`].
     pub fn static_address(&self) -> Option<String> {
-        let SeedAddress::Static { address, prefix, .. } = self.address else { return None };
-        Some(format!("{address}/{prefix}"))
+        self.address.text()
     }
 
     /// Returns the seed for a VM. Its instance ID is the VM's UUID.

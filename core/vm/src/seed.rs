@@ -11,7 +11,7 @@
 mod read;
 
 use crate::{UserDataKind, check_user_data, fat, iso, mac_text};
-use alloc::{format, string::String, vec::Vec};
+use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -84,6 +84,12 @@ impl SeedAddress {
             }
             _ => None,
         }
+    }
+
+    /// Returns a static address with its prefix length.
+    pub fn text(&self) -> Option<String> {
+        let Self::Static { address, prefix, .. } = self else { return None };
+        Some(format!("{address}/{prefix}"))
     }
 }
 
@@ -160,6 +166,11 @@ impl Seed {
 
     fn renews_machine_id(&self) -> bool {
         self.machine_id.is_some() && self.kind() == UserDataKind::CloudInit
+    }
+
+    /// Returns the static addresses with their prefix lengths, by MAC address.
+    pub fn static_addresses(&self) -> BTreeMap<[u8; 6], String> {
+        self.network.iter().filter_map(|interface| Some((interface.mac, interface.address.text()?))).collect()
     }
 
     pub fn to_json(&self) -> String {

@@ -147,6 +147,14 @@ fn a_clone_keeps_its_login_and_the_data_of_a_running_vm_is_replaced() {
     cluster.run(1, "vm clone base@pristine earlier");
     assert_eq!(data(&cluster, "earlier")["user"], "ops");
 
+    // The record of the address follows a rollback.
+    cluster.run(1, "network add lan --bridge absent0");
+    cluster.create_vm("fixed", &["--network", "lan", "--ip", "192.0.2.10/24"]);
+    cluster.run(1, "vm snapshot create fixed first");
+    cluster.run(1, "vm cloud-init set fixed --ip 192.0.2.20/24");
+    cluster.run(1, "vm rollback fixed first");
+    assert_eq!(cluster.vm("fixed")["interfaces"][0]["static_address"], "192.0.2.10/24");
+
     // An answer file is a CD-ROM, with which QEMU starts.
     let answers = file(&cluster, "answers.xml", ANSWERS);
     cluster.create_vm("bare", &[]);

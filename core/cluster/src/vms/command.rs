@@ -10,6 +10,7 @@ use crate::{
     AddedDisk, ClusterMap, DesiredState, Interface, InterfaceChange, NewTask, NewVm, VmChange, VmDevice,
     VmExit, VmStall, vms,
 };
+use alloc::{collections::BTreeMap, string::String};
 use holdfast_types::{Growing, HostId, ProcessId, ProcessIncarnation, UnixSeconds, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
@@ -70,6 +71,8 @@ pub enum VmCommand {
     PrepareSeed { vm: VmId, seed: Growing<crate::NewSeed> },
     /// Withdraws the removal of a device that its guest has not released, and the deletion of a disk's volume.
     KeepDevice { vm: VmId, device: VmDevice },
+    /// Records the static addresses, by MAC address, on the seed that `task` has rolled back or restored. Since format 55.
+    SeedRestored { task: crate::TaskId, addresses: BTreeMap<[u8; 6], String> },
 }
 
 impl VmCommand {
@@ -82,7 +85,7 @@ impl VmCommand {
                 Handling::once(Format::V0_2)
             }
             Self::Create(new) => Handling::idempotent(new.format()),
-            Self::PrepareSeed { .. } => Handling::idempotent(Format::V0_2),
+            Self::PrepareSeed { .. } | Self::SeedRestored { .. } => Handling::idempotent(Format::V0_2),
             Self::Change { .. }
             | Self::SetDesiredState { .. }
             | Self::Stalled { .. }
@@ -141,6 +144,7 @@ impl VmCommand {
             Self::Loaded { vm, process, now } => migration::loaded(map, vm, process, now),
             Self::AddDisk { vm, disk } => devices::add_disk(map, vm, &disk),
             Self::PrepareSeed { vm, seed } => devices::prepare_seed(map, vm, &seed),
+            Self::SeedRestored { task, addresses } => Ok(devices::seed_restored(map, task, &addresses)),
             Self::AddInterface { vm, interface } => devices::add_interface(map, vm, interface),
             Self::ChangeInterface { vm, change } => devices::change_interface(map, vm, &change),
             Self::RemoveDevice { vm, device } => devices::remove(map, vm, device, None),

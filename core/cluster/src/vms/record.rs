@@ -636,6 +636,15 @@ impl ClusterMap {
         self.format >= crate::Format::V0_2 && next.memory > now.memory && next.uefi == now.uefi
     }
 
+    /// Returns the VM whose seed a running task creates, rolls back or restores, and the seed's volume.
+    pub fn seed_written_by(&self, task: TaskId) -> Option<(VmId, VolumeId)> {
+        self.real_vms().find_map(|vm| {
+            let seed = vm.seed()?.volume;
+            let writer = vm.creation_task.or_else(|| self.rollbacks.get(&seed)?.task);
+            (writer == Some(task)).then_some((vm.id, seed))
+        })
+    }
+
     pub fn vm_named(&self, name: &str) -> Option<&Growing<Vm>> {
         self.vms.values().find(|vm| vm.name == name)
     }

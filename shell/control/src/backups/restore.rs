@@ -143,6 +143,8 @@ impl Repository<'_> {
                 .map_err(|e| ApiError::new(ErrorKind::Refused, e.message).code(&e.code))?;
         }
 
+        images::seeds::record_restored(self.shared, task).await;
+
         // Build the report. Its subject is the overwritten object, or else the new VM, or else the new volume.
         let show = |(disk, range): (usize, Range<u64>)| LostRange {
             volume: volumes.get(disk).and_then(|(volume, _)| map.export_name(*volume)).unwrap_or_default(),

@@ -5,7 +5,7 @@ use crate::Shared;
 use crate::system::host_paths::descriptor_path;
 use crate::tasks::worker::{deleted, volume_export};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::MAX_SEED_BYTES;
+use holdfast_cluster::{Command, Format, MAX_SEED_BYTES, TaskId, VmCommand};
 use holdfast_engine::Input;
 use holdfast_nbd_client::{Nbd, TRUSTED_SOCKET};
 use holdfast_types::VolumeId;
@@ -43,6 +43,26 @@ pub async fn write(shared: &Shared, volume: VolumeId, mut image: Vec<u8>) -> Res
         nbd.flush()
     })
     .await
+}
+
+/// Makes a VM's record follow the seed that `task` has rolled back or restored, if it has one. Call this before the task ends.
+pub(crate) async fn record_restored(shared: &Shared, task: TaskId) {
+    // No seed can be replaced in the earlier format, so its record is still right.
+    let map = shared.wait_for_newest_map().await;
+    let Some((_, volume)) = map.seed_written_by(task).filter(|_| map.format >= Format::V0_2) else { return };
+    drop(map);
+
+    // An unreadable seed leaves the VM without an address in its record, and must not fail the task.
+    let seed = read(shared, volume).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, task = task.0, "cannot read the restored seed");
+        None
+    });
+    let addresses = seed.map(|seed| seed.static_addresses()).unwrap_or_default();
+    if let Err(error) =
+        shared.propose_until_done(Command::Vm(VmCommand::SeedRestored { task, addresses })).await
+    {
+        tracing::warn!(%error, task = task.0, "cannot record the addresses of the restored seed");
+    }
 }
 
 async fn with_volume<T: Send + 'static>(

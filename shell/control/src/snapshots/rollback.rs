@@ -101,7 +101,10 @@ pub(crate) async fn execute(shared: &Shared, subject: Subject, task: TaskId) -> 
         RollbackError::Action(error) => error,
         RollbackError::VolumeGone => deleted(),
         RollbackError::Claim(error) => api_error(error),
-    })
+    })?;
+
+    crate::images::seeds::record_restored(shared, task).await;
+    Ok(())
 }
 
 async fn act(shared: &Shared, subject: Subject, task: TaskId, action: RollbackAction<ApiError>) -> Answer {

@@ -14,8 +14,7 @@ use crate::{
     VmDisk, VmDiskChange, VmSettings, VmSpec, networks, snapshots, volumes,
 };
 use crate::{ObjectType, VmResource};
-use alloc::format;
-use alloc::vec::Vec;
+use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use holdfast_settings::CDROM_DRIVES;
 use holdfast_settings::mac_text;
 use holdfast_types::{DiskRole, Growing, ProcessId, UnixSeconds, VmId, VolumeId};
@@ -231,11 +230,27 @@ pub(crate) fn prepare_seed(map: &mut ClusterMap, id: VmId, new: &crate::NewSeed)
         vm.seed_changes += u64::from(new.has_other_data);
         let spec = vm.spec.make_mut();
         spec.disks = disks;
-        if let Some(first) = spec.interfaces.first_mut() {
-            first.make_mut().static_address.clone_from(&new.static_address);
-        }
+        // Only the first interface gets the address.
+        let mut address = new.static_address.clone();
+        spec.interfaces.iter_mut().for_each(|interface| interface.make_mut().static_address = address.take());
     });
     Ok((SingleResult::Volume(volume), Changed::Yes))
+}
+
+/// Does nothing once the task has ended, because the seed may have other data by then.
+pub(crate) fn seed_restored(
+    map: &mut ClusterMap,
+    task: crate::TaskId,
+    addresses: &BTreeMap<[u8; 6], String>,
+) -> (SingleResult, Changed) {
+    let Some((id, _)) = map.seed_written_by(task) else { return (SingleResult::Done, Changed::No) };
+    change_vm(map, id, |vm| {
+        vm.seed_changes += 1;
+        for interface in vm.spec.make_mut().interfaces.iter_mut().map(Growing::make_mut) {
+            interface.static_address = addresses.get(&interface.mac).cloned();
+        }
+    });
+    (SingleResult::Done, Changed::Yes)
 }
 
 fn unused(map: &ClusterMap, volume: VolumeId) -> Result<VolumeId, CommandError> {
