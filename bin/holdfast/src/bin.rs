@@ -90,6 +90,7 @@ impl Bin {
             Bin::Restore { entry, name, new_identity, force } => {
                 let done =
                     context.send(&RESTORE_FROM_BIN, &entry, &RestoreFromBin { name, new_identity, force })?;
+                output::warnings(&done.warnings)?;
                 output::done(
                     context.json(),
                     &done,

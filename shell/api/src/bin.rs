@@ -31,6 +31,9 @@ pub struct BinEntry {
     pub expires_ms: u64,
     /// The objects that would keep the entry's space in use after its permanent deletion.
     pub held_by: Vec<Holder>,
+    /// The consequences of a restore for the guest. Only the answer to a restore has any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The kind of object that holds space. It tells how to release the space.

@@ -155,6 +155,13 @@ fn a_clone_keeps_its_login_and_the_data_of_a_running_vm_is_replaced() {
     cluster.run(1, "vm rollback fixed first");
     assert_eq!(cluster.vm("fixed")["interfaces"][0]["static_address"], "192.0.2.10/24");
 
+    // The data follows a new MAC address.
+    cluster.run(1, "vm rm fixed --yes");
+    cluster.run(1, "bin restore fixed --new-identity");
+    let mac = cluster.vm("fixed")["interfaces"][0]["mac"].to_string();
+    assert!(seed_text(&cluster, "fixed").contains(&mac));
+    assert_eq!(data(&cluster, "fixed")["ip"], "192.0.2.10/24");
+
     // An answer file is a CD-ROM, with which QEMU starts.
     let answers = file(&cluster, "answers.xml", ANSWERS);
     cluster.create_vm("bare", &[]);

@@ -16,7 +16,7 @@ pub use change::{
 pub use create::{Creation, ExtraDisk, ImageDisk, SourceFile, create, size_by_image, volumes_to_clone};
 pub use hardware::{NewHardware, UEFI_MEMORY_MIB, asks_for_uefi};
 pub use power::{Power, power};
-pub use seed::{SeedChange, change_seed};
+pub use seed::{SeedChange, SeedRenewal, change_seed};
 pub use template::{TemplateRequest, extra_slots, make_template, template_named};
 
 use crate::fit::NoRoom;

@@ -35,10 +35,12 @@ pub fn change_seed(
     let wanted = wanted.replacing(&old.cloned().map(FirstBoot::from).unwrap_or_default());
     let mut seed = Seed { machine_id, ..wanted.seed(&vm.name, vm.uuid, &vm.spec.interfaces) };
 
-    // Compare what the disk would hold, because some kinds of data leave fields out.
+    // Compare what the disk would hold, because some kinds of data leave fields out. An ID from an earlier UUID must go,
+    // because the guest has tied its network to the MAC addresses of that time.
     let is_same = |old: &&Seed| {
         let image = Seed { instance_id: old.instance_id.clone(), ..seed.clone() }.image();
-        image.is_ok_and(|image| Seed::read(&image).as_ref() == Some(*old))
+        old.instance_id.starts_with(&seed.instance_id)
+            && image.is_ok_and(|image| Seed::read(&image).as_ref() == Some(*old))
     };
     seed.instance_id = match old.filter(is_same) {
         Some(old) => old.instance_id.clone(),
@@ -68,4 +70,29 @@ pub fn change_seed(
     let seed =
         NewSeed { disk: disk.into(), static_address: wanted.static_address(), now, has_other_data }.into();
     Ok(SeedChange { command: SingleCommand::Vm(VmCommand::PrepareSeed { vm: vm.id, seed }), image })
+}
+
+/// The treatment of a seed whose VM has got new MAC addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SeedRenewal {
+    /// The guest takes no network configuration from the seed.
+    Needless,
+    /// The same data is written again, for the new addresses.
+    Automatic,
+    /// The guest would run the operator's user-data a second time, so the operator must decide.
+    RepeatsUserData,
+}
+
+impl SeedRenewal {
+    pub fn of(map: &ClusterMap, vm: &Vm, seed: &Seed) -> Self {
+        let has_user_data = FirstBoot::from(seed.clone()).custom_user_data().is_some();
+        match seed.kind() {
+            _ if vm.spec.interfaces.is_empty() => Self::Needless,
+            UserDataKind::Ignition | UserDataKind::AnswerFile => Self::Needless,
+            UserDataKind::CloudInit if has_user_data && vm.ran_before(map.version + 1) => {
+                Self::RepeatsUserData
+            }
+            UserDataKind::CloudInit | UserDataKind::Talos => Self::Automatic,
+        }
+    }
 }

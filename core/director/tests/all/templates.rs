@@ -5,10 +5,10 @@ use holdfast_cluster::*;
 use holdfast_director::new_vm::FirstBoot;
 use holdfast_director::references::to_network;
 use holdfast_director::vm_requests::{
-    Creation, ImageDisk, Refusal, TemplateRequest, make_template, volumes_to_clone,
+    Creation, ImageDisk, Refusal, SeedRenewal, TemplateRequest, change_seed, make_template, volumes_to_clone,
 };
 use holdfast_types::{HostId, SnapshotId, SnapshotKind, VmId};
-use holdfast_vm::{SeedAddress, SeedUser};
+use holdfast_vm::{Seed, SeedAddress, SeedUser};
 
 /// Returns a map with a VM that has two disks and a nameless snapshot, and the command for its template.
 fn prepared() -> (ClusterMap, Vec<SnapshotId>, NewImage) {
@@ -177,5 +177,34 @@ fn a_guest_has_not_run_while_every_start_was_refused() {
             must_apply(&mut map, Command::Vm(VmCommand::Ended { vm, process, ended }));
         }
         assert_eq!(map.vms[&vm].ran_before(map.version + 1), has_run, "{endings:?}");
+    }
+}
+
+#[test]
+fn the_same_data_keeps_its_instance_id_until_the_vm_gets_a_new_identity() {
+    let (map, ..) = prepared();
+    let mut vm = Vm::clone(&map.vms[&VmId(1)]);
+    vm.spec.make_mut().interfaces =
+        [1, 2].map(|n| Interface { mac: [n; 6], ..Interface::default() }.into()).into();
+    vm.ended = Some(VmExit::default());
+    let set = |vm: &Vm, old: Option<&Seed>, wanted: FirstBoot| {
+        let later = ClusterMap { version: map.version + u64::from(old.is_some()), ..map.clone() };
+        Seed::read(&change_seed(&later, vm, old, wanted, CLOCK).expect("it is valid").image).expect("a seed")
+    };
+    let with = |text: &str| FirstBoot { user_data: Some(text.into()), ..FirstBoot::default() };
+
+    for (data, renewal) in [
+        (FirstBoot::default(), SeedRenewal::Automatic),
+        (FirstBoot::of_copy(None, None), SeedRenewal::Automatic),
+        (with("#!/bin/sh\n"), SeedRenewal::RepeatsUserData),
+        (with(r#"{"ignition": {"version": "3.4.0"}}"#), SeedRenewal::Needless),
+    ] {
+        let old = set(&vm, None, data.clone());
+        let shown = FirstBoot { user_data: data.custom_user_data().map(String::from), ..data };
+        assert_eq!(set(&vm, Some(&old), shown.clone()), old);
+
+        let renewed = set(&Vm { uuid: !vm.uuid, ..vm.clone() }, Some(&old), shown);
+        assert_ne!(renewed.instance_id, old.instance_id);
+        assert_eq!(SeedRenewal::of(&map, &vm, &old), renewal);
     }
 }

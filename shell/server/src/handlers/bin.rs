@@ -48,6 +48,7 @@ fn entries(host: &Context, map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
         deleted_ms: entry.deleted.as_millis(),
         expires_ms: unix_seconds().as_millis() + entry.seconds_left(map.uptime) * 1000,
         held_by: api_holders(map, &holders.of_volumes(&entry.volumes)),
+        warnings: Vec::new(),
     })
 }
 
@@ -134,7 +135,10 @@ impl Context {
         // Wait until this host's map has the restored object.
         self.newest_map().await;
         self.audit(SnapshotAction::RestoredFromBin { object: entry.subject_type.named(&name) });
-        Ok(BinEntry { name, ..entry })
+
+        let needs_seed = vm.is_some() && request.new_identity && !self.caller().dry_run;
+        let warning = if needs_seed { self.renew_seed(&name).await } else { None };
+        Ok(BinEntry { name, warnings: warning.into_iter().collect(), ..entry })
     }
 
     async fn delete_from_bin(self, entry: String) -> Result<Deleted, ApiError> {

@@ -6,12 +6,12 @@ use crate::routes::Routes;
 use holdfast_api::cloud_init::{CLOUD_INIT, SET_CLOUD_INIT, USER_DATA, UserData, UserDataKind, VmCloudInit};
 use holdfast_api::vms::CloudInit;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{CommandError, SingleResult, USER_NETWORK, Vm};
+use holdfast_cluster::{ClusterMap, CommandError, SingleResult, USER_NETWORK, Vm};
 use holdfast_control::images::seeds;
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::unix_seconds;
 use holdfast_director::new_vm::FirstBoot;
-use holdfast_director::vm_requests::{SeedChange, change_seed};
+use holdfast_director::vm_requests::{SeedChange, SeedRenewal, change_seed};
 use holdfast_events::VmEvent;
 use holdfast_net::pin::sha256;
 use holdfast_types::VolumeId;
@@ -51,8 +51,45 @@ impl Context {
         let wanted = first_boot(request, network, "")?;
 
         let old = self.seed_of(vm).await?;
+        self.replace_seed(&map, vm, old, wanted).await
+    }
+
+    /// Adapts the seed to the new MAC addresses of the VM `name`. Returns a warning that says what the guest will do.
+    pub(super) async fn renew_seed(&self, name: &str) -> Option<String> {
+        let map = self.newest_map().await;
+        let vm = map.vm_named(name)?;
+        let by_hand = |why: &str| {
+            let step = self.admins_step(&format!(
+                "run `holdfast vm cloud-init set {name}` with the options that should stay"
+            ));
+            format!(
+                "The guest may have no network, because its cloud-init data is for the old MAC addresses: {why}; {step}."
+            )
+        };
+
+        let old = match self.seed_of(vm).await {
+            Ok(old) => old?,
+            Err(error) => return Some(by_hand(&error.to_string())),
+        };
+        match SeedRenewal::of(&map, vm, &old) {
+            SeedRenewal::Needless => None,
+            SeedRenewal::RepeatsUserData => Some(by_hand("a renewal runs the user-data again")),
+            SeedRenewal::Automatic => Some(match self.replace_seed(&map, vm, Some(old.clone()), old.into()).await {
+                Ok(_) => "The guest applies its cloud-init data again for the new MAC addresses, and makes new SSH host keys.".into(),
+                Err(error) => by_hand(&error.to_string()),
+            }),
+        }
+    }
+
+    async fn replace_seed(
+        &self,
+        map: &ClusterMap,
+        vm: &Vm,
+        old: Option<Seed>,
+        wanted: FirstBoot,
+    ) -> Result<VmCloudInit, ApiError> {
         let SeedChange { command, image } =
-            change_seed(&map, vm, old.as_ref(), wanted, unix_seconds()).map_err(|why| explain(&map, why))?;
+            change_seed(map, vm, old.as_ref(), wanted, unix_seconds()).map_err(|why| explain(map, why))?;
         let SingleResult::Volume(volume) = self.propose_atomically(vec![command]).await? else {
             return Err(unexpected_result());
         };
