@@ -366,8 +366,9 @@ impl Vm {
                 let (name, clone) = clone.into_request(partial);
                 let cloud_init = cloud_init.read(&series::Member::only(&clone.name))?;
                 let request = CloneVm { clone, cloud_init, tags };
-                task::follow(&client, client.send(&CLONE_VM, &name, &request).await?.id, context.json())
-                    .await?;
+                let begun = client.send(&CLONE_VM, &name, &request).await?;
+                output::warnings(&begun.warnings)?;
+                task::follow(&client, begun.id, context.json()).await?;
                 let clone = client.ask(&VM, &request.clone.name).await?;
                 if clone.settings.tpm && !context.json() {
                     output::line("The clone has a new TPM, so an encrypted disk may need its recovery key.")?;

@@ -1,6 +1,6 @@
 //! Creates clones of volumes, VMs and images (docs/decisions/0056).
 
-use super::cloud_init::{IN_NEW_VM, first_boot};
+use super::cloud_init::{IN_NEW_VM, check_one_login, first_boot};
 use super::snapshots::{Purpose, find_snapshot, find_subject, find_whole_snapshot};
 use crate::context::Context;
 use holdfast_api::ApiError;
@@ -16,6 +16,7 @@ use holdfast_control::snapshots::take;
 use holdfast_control::tasks::worker::deleted;
 use holdfast_control::vms::blueprint::Blueprint;
 use holdfast_control::{unix_seconds, view};
+use holdfast_director::outlook::rule_conflicts;
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_types::{DiskRole, SnapshotId, SnapshotKind, VolumeId};
 
@@ -86,6 +87,7 @@ impl Context {
     pub(super) async fn clone_vm(self, name: String, request: CloneVm) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, &name)?;
+        request.cloud_init.iter().try_for_each(|given| check_one_login(given, IN_NEW_VM))?;
         let origins = self.origin(&map, Subject::Vm(vm.id), &request.clone).await?;
         let created = self.create_vm_from(vm, &origins, &request).await;
         if created.is_err() {
@@ -136,7 +138,10 @@ impl Context {
         let created = self.propose(Command::Vm(VmCommand::Create(new.into()))).await?;
         let task = self.show_creation_task(created).await;
         self.audit(VmEvent::Cloned { origin: name.to_owned() }.of(&request.name));
-        task
+
+        let after = self.newest_map().await;
+        let warnings = after.vm_named(&request.name).map(|vm| rule_conflicts(&after, vm)).unwrap_or_default();
+        Ok(Task { warnings, ..task? })
     }
 
     /// Returns the snapshot from which an image's volume is cloned, and takes it at the first use. A dry run takes none.

@@ -48,6 +48,7 @@ impl Context {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, &name)?;
         let network = vm.spec.interfaces.first().map(|first| first.network.as_str());
+        check_one_login(&request, "")?;
         let wanted = first_boot(request, network, "")?;
 
         let old = self.seed_of(vm).await?;
@@ -213,6 +214,30 @@ pub(super) fn first_boot(
         name_servers,
         is_copy: false,
     })
+}
+
+/// Rejects a login beside custom user-data, which would replace it.
+pub(super) fn check_one_login(given: &CloudInit, prefix: &str) -> Result<(), ApiError> {
+    if !drops_login(given) {
+        return Ok(());
+    }
+    Err(ApiError::new(
+        ErrorKind::Invalid,
+        "`user_data` cannot be combined with `user`, `ssh_keys` or `password_hash`",
+    )
+    .field(format!("{prefix}user_data"))
+    .hint("put the login into the user-data"))
+}
+
+/// Returns a warning where [`check_one_login`] would fail. Version 0.1 created such VMs, so that request stays valid.
+pub(super) fn dropped_login(given: &CloudInit) -> Option<String> {
+    let warning = "The guest gets only `user_data`. Put `user`, `ssh_keys` and `password_hash` into it.";
+    drops_login(given).then(|| warning.into())
+}
+
+fn drops_login(given: &CloudInit) -> bool {
+    let has_login = given.user.is_some() || !given.ssh_keys.is_empty() || given.password_hash.is_some();
+    has_login && given.user_data.is_some()
 }
 
 /// Rejects a configuration that would leave the guest without the login that was asked for.

@@ -1,6 +1,6 @@
 //! The API handler that creates a VM. It parses the request and opens its files, and `vm_requests` decides the rest.
 
-use super::cloud_init::{IN_NEW_VM, first_boot};
+use super::cloud_init::{IN_NEW_VM, dropped_login, first_boot};
 use super::vm_devices::{self, check_block_size, uefi_bytes};
 use super::vm_refusals::explain;
 use crate::context::Context;
@@ -46,6 +46,7 @@ impl Context {
         let map = self.newest_map().await;
         let mut sources = RequestSources::new(&self.shared, &self.services.offers, self.caller());
         sources.opened = import.map(|it| &it.images);
+        let dropped_login = request.cloud_init.as_ref().and_then(dropped_login);
         let request =
             self.translate_creation(&map, request, owner, import.map(|it| it.origin), &mut sources).await?;
 
@@ -72,6 +73,7 @@ impl Context {
         let after = self.newest_map().await;
         let mut warnings = self.restarts_blocked_by(&map, &after, None);
         warnings.extend(after.vm_named(&request.name).into_iter().flat_map(|vm| rule_conflicts(&after, vm)));
+        warnings.extend(dropped_login);
         Ok(Task { warnings, ..task? })
     }
 
