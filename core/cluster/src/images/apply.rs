@@ -62,11 +62,23 @@ fn make_parts(
         volumes.push(volume);
     }
 
+    let name = free_snapshot_name(map, task);
     for (part, volume) in template.make_mut().parts.iter_mut().zip(volumes) {
         part.make_mut().volume = volume;
-        snapshots::name_origin(map, part.source, format!("template-{}", task.0))?;
+        snapshots::name_origin(map, part.source, name.clone())?;
     }
     Ok(template)
+}
+
+/// Returns `template-TASK`, with a further number if an operator has given that name to a snapshot.
+fn free_snapshot_name(map: &ClusterMap, task: TaskId) -> String {
+    let mut name = format!("template-{}", task.0);
+    let mut number = 1;
+    while map.lineages.values().any(|lineage| lineage.named(&name).is_some()) {
+        number += 1;
+        name = format!("template-{}-{number}", task.0);
+    }
+    name
 }
 
 /// Makes the image that `task` has filled usable, or removes it after a failure.

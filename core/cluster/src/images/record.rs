@@ -1,7 +1,10 @@
 //! The record of an image.
 
-use crate::{CommandError, DiskBus, ImageKind, Interface, NewDisk, NewTask, TaskId, VmSettings};
-use alloc::{string::String, vec::Vec};
+use crate::{
+    ClusterMap, CommandError, DiskBus, DiskContent, ImageKind, Interface, NewDisk, NewTask, TaskId,
+    VmSettings,
+};
+use alloc::{format, string::String, vec::Vec};
 use holdfast_types::{DiskRole, Growing, SnapshotId, UnixSeconds, VolumeId};
 use serde::{Deserialize, Serialize};
 
@@ -97,4 +100,38 @@ pub struct NewImage {
     /// See [`Image::template`]. Its parts get their volumes from `disk` and `further_disks`. Since format 55.
     pub template: Option<Growing<Template>>,
     pub further_disks: Vec<Growing<NewDisk>>,
+}
+
+impl ClusterMap {
+    /// Explains why `task` can no longer read the snapshot or the image that it copies, if the map `later` shows a reason.
+    pub fn lost_source(&self, task: TaskId, later: &ClusterMap) -> Option<String> {
+        let is_deleted = |volume: VolumeId| later.volumes.get(&volume).is_none_or(|it| it.is_hidden());
+
+        if let Some(vm) = self.vms.values().find(|vm| vm.creation_task == Some(task)) {
+            let copied = vm.spec.disks.iter().filter_map(|disk| match disk.content {
+                Some(DiskContent::Image(volume)) => Some(volume),
+                _ => None,
+            });
+            let image = vm.image.as_ref()?;
+            let is_lost = copied.chain(vm.uefi_source).any(is_deleted);
+            return is_lost
+                .then(|| format!("image {image} was deleted during the copy; choose another image"));
+        }
+
+        let image = self.images.values().find(|image| image.creation_task == Some(task))?;
+        image.template.as_ref()?.parts.iter().find_map(|part| {
+            let source = part.source;
+            let name = self.export_name(source.export_id())?;
+            let event = if is_deleted(source.volume) {
+                format!("{} or one of its disks was deleted", image.source)
+            } else if !later.snapshot(source).is_some_and(|snapshot| snapshot.is_listed()) {
+                format!("snapshot {name} was deleted")
+            } else if later.export_name(source.export_id())? != name {
+                format!("{} or one of its disks was renamed", image.source)
+            } else {
+                return None;
+            };
+            Some(format!("{event} during the copy; make the template again"))
+        })
+    }
 }

@@ -208,3 +208,42 @@ fn the_same_data_keeps_its_instance_id_until_the_vm_gets_a_new_identity() {
         assert_eq!(SeedRenewal::of(&map, &vm, &old), renewal);
     }
 }
+
+#[test]
+fn the_task_of_a_template_avoids_a_taken_name_and_explains_a_deleted_source() {
+    let (mut map, parts, image) = prepared();
+    let subject = Subject::Vm(VmId(1));
+    let name = format!("template-{}", map.last_task + 1);
+    let new = NewSnapshot {
+        subject,
+        name: name.clone(),
+        description: None,
+        kind: SnapshotKind::Manual,
+        now: CLOCK,
+    };
+    let Ok(CommandResult::Snapshots(snapshots)) =
+        apply(&mut map, Command::Snapshot(SnapshotCommand::Begin(new.into())))
+    else {
+        panic!("no snapshot")
+    };
+    must_apply(
+        &mut map,
+        Command::Snapshot(SnapshotCommand::Finish { subject, snapshots, was_frozen: false }),
+    );
+    let Ok(CommandResult::Task(task)) = apply(&mut map, create(image)) else { panic!("no task") };
+    assert_eq!(map.snapshot(parts[0]).expect("it exists").name, format!("{name}-2"));
+    assert_eq!(map.lost_source(task, &map), None);
+
+    for (command, words) in [
+        (Command::Snapshot(SnapshotCommand::Delete { snapshots: parts }), "-2 was deleted"),
+        (
+            Command::Bin(BinCommand::Add { subject, now: CLOCK }),
+            "machine web or one of its disks was deleted",
+        ),
+        (Command::Vm(VmCommand::Delete { vm: VmId(1) }), "machine web or one of its disks was deleted"),
+    ] {
+        let mut later = map.clone();
+        must_apply(&mut later, command);
+        assert!(map.lost_source(task, &later).is_some_and(|why| why.contains(words)), "{words}");
+    }
+}

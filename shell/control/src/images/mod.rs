@@ -217,7 +217,14 @@ pub(crate) async fn fill(
                 }
             }
         }
-        Ok(())
+        Ok::<_, TaskFailure>(())
+    };
+
+    // The I/O errors from a deleted source would look like a fault of the storage.
+    let copy = async {
+        let Err(error) = copy.await else { return Ok(()) };
+        let later = shared.newest_map().await;
+        Err(map.lost_source(task, &later).map_or(error, |why| TaskFailure::new("source-lost", why)))
     };
 
     // Watch for the deletion of any of the volumes. This also detects cancellation, because cancelling a task
