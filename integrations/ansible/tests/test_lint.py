@@ -85,8 +85,7 @@ class Lint(unittest.TestCase):
     def test_the_inventory_lacks_the_copy_of_a_rehearsal(self):
         vms = import_module(f"{PLUGINS}.inventory.vms")
         api = Mock()
-        api.list.return_value = [{"id": 1, "name": "no-rehearsal-7"}, {"id": 2, "name": "web-rehearsal-8"}]
-        api.get.return_value = {"vms": [{"id": 1}]}
+        api.list.return_value = [{"id": 1, "name": "no-rehearsal-7"}, {"id": 2, "name": "web-rehearsal-8", "temporary": True}]
 
         plugin = vms.InventoryModule()
         stubs = {"_read_config_data": Mock(), "get_option": lambda _name: [], "names_of_other_sources": set, "add": Mock()}

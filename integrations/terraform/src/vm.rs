@@ -27,6 +27,14 @@ pub fn validate(config: &Value) -> Result<()> {
             Error::new("the VM has no first disk").hint("give `image`, or `disk_size` for an empty disk")
         );
     }
+    let is_set =
+        |field: &str| !config["cloud_init"][field].is_null() && config["cloud_init"][field] != UNKNOWN;
+    if is_set("user_data") && is_set("user") {
+        return Err(Error::new(
+            "`cloud_init` has both `user_data` and `user`, which the guest would not get",
+        )
+        .hint("put the user and the keys into the user-data"));
+    }
     // The cluster would round the memory or respell the address, and every plan would then show a change.
     if bytes(&config["memory"]).is_some_and(|memory| memory % (1 << 20) != 0) {
         return Err(Error::new(format!("`memory` is {}, which is not whole MiB", config["memory"]))

@@ -119,14 +119,12 @@ class InventoryModule(BaseInventoryPlugin, Constructable):
             api = Client(self.get_option("api_addresses"), token, self.get_option("api_timeout"))
             api.require_majority()
             vms = api.list("/v1/vms")
-            # The summary lacks the temporary copies that rehearsals boot.
-            lasting = {summary["id"] for summary in api.get("/v1/summary/vms")["vms"]}
         except Failure as failure:
             raise AnsibleParserError(str(failure)) from None
 
         inventory.add_group(ALL_VMS)
         tags = set(self.get_option("tags"))
-        chosen = [vm for vm in vms if vm["id"] in lasting and (not tags or tags.intersection(vm.get("tags", [])))]
+        chosen = [vm for vm in vms if not vm.get("temporary") and (not tags or tags.intersection(vm.get("tags", [])))]
 
         # Ansible merges hosts of one name, and prefers a host to a group. A guest would get the plays and secrets of its namesake.
         taken = {*constants.LOCALHOST, *inventory.groups, *self.get_option("groups"), *self.names_of_other_sources()}

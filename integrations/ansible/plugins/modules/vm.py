@@ -238,7 +238,7 @@ OPTIONS = {
     "disk_size": {"type": "bytes"},
     "disks": {"type": "list", "elements": "dict", "options": DISK},
     "networks": TEXTS,
-    "cloud_init": {"type": "dict", "options": CLOUD_INIT},
+    "cloud_init": {"type": "dict", "options": CLOUD_INIT, "mutually_exclusive": [("user_data", "user"), ("user_data", "ssh_keys")]},
     "update_cloud_init": {"type": "bool", "default": False},
     "overcommit": {"type": "bool", "default": False},
     "accept_losses": {"type": "bool", "default": False},
