@@ -74,11 +74,12 @@ export const snapshotActions = (of) => [
     },
 ];
 async function scheduleSnapshots(of) {
+    const shown = await callApi("GET", pathOf(of));
     const { schedule } = await callApi("GET", `${pathOf(of)}/snapshots`);
     openDialog({
         title: `Schedule snapshots of ${of.name}`, about: "A scheduled snapshot is deleted when no rule keeps it. A lack of space deletes snapshots only in a pool whose early deletion is turned on.",
         fields: scheduleFields(schedule), verb: "Save",
-        request: (values) => ["PUT", `${pathOf(of)}/snapshot-schedule`, readSchedule(values)],
+        request: (values) => ["PUT", `${pathOf(of)}/snapshot-schedule`, readSchedule(values), shown],
     });
 }
 async function backUp(of) {

@@ -20,7 +20,7 @@ export const openUpload = (about) => openDialog({
 });
 export const imageActions = [
     {
-        label: "Change kind…", role: "admin",
+        label: "Change kind…", role: "admin", fits: (image) => !image.template,
         run: (image) => openDialog({
             title: `Change the kind of ${image.name}`, about: "An ISO never becomes the hard disk of a new VM. Existing VMs do not change.",
             fields: [{ name: "kind", label: "Kind", kind: "choice", options: KINDS, value: image.kind }],

@@ -1,7 +1,8 @@
 import { openDialog, warn } from "../dialog.js";
+import { bytes, exactBytes } from "../format.js";
 import { go } from "../place.js";
 import { WINDOWS } from "../rules.js";
-import { all } from "../store.js";
+import { all, one } from "../store.js";
 import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
 import { openUpload } from "./images.js";
 import { copies, poolField, withNumbers } from "./shared.js";
@@ -22,18 +23,31 @@ const LAST = [
     { name: "overcommit", label: "Overcommit: create it even if some VMs could not restart after a host failure", kind: "check", isRare: true },
     { name: "stopped", label: "Do not start it", kind: "check", isRare: true },
 ];
-/** Returns the fields for a VM from a template, which supplies whatever stays empty. */
-const templateFields = () => [
-    { name: "name", label: "Name", required: true },
-    { name: "image", label: "Template", kind: "choice", options: templates(), required: true },
-    { name: "cpus", label: "CPUs", kind: "number", hint: "an empty field takes the template's value" },
-    { name: "memory", label: "Memory", kind: "size" },
-    { name: "disk_size", label: "First disk", kind: "size" },
-    { name: "networks", label: "Networks", kind: "several", options: ["user", ...all("network").map((network) => network.name)], hint: "defaults to those of the template" },
-    ...CLOUD_INIT,
-    { name: "tags", label: "Tags", hint: "separated by commas" },
-    ...LAST,
-];
+/** Returns the fields for a VM from a template. They show the template's values. */
+function templateFields(template) {
+    const networks = template.interfaces.map((it) => it.network).join(", ") || "none";
+    const settings = settingFields(template);
+    const setting = (name) => settings.find((field) => field.name === name);
+    return [
+        { name: "name", label: "Name", required: true },
+        setting("cpus"), setting("memory"),
+        { name: "disk_size", label: "First disk", kind: "size", value: exactBytes(template.disks[0].size) },
+        setting("high_availability"),
+        { name: "networks", label: "Networks", kind: "several", options: ["user", ...all("network").map((network) => network.name)], hint: `defaults to those of the template: ${networks}` },
+        ...CLOUD_INIT,
+        { name: "tags", label: "Tags", hint: "separated by commas" },
+        ...LAST,
+    ];
+}
+/** Describes what a VM gets from a template besides the values in the form. */
+function inheritedText({ disks, uefi, secure_boot, tpm, passes_on_login }) {
+    const firmware = [uefi ? "UEFI" : "BIOS", secure_boot && "Secure Boot", tpm && "a TPM"].filter(Boolean).join(", ");
+    const further = disks.length > 1 ? ` Its further disks have ${disks.slice(1).map((disk) => bytes(disk.size)).join(", ")}.` : "";
+    const login = passes_on_login
+        ? "It gets the cloud-init user or user-data of the template's original, unless you enter your own."
+        : "It has the users that are on the template's disks, and any that you enter.";
+    return `The VM boots with ${firmware}.${further} ${login}`;
+}
 const FIRMWARE = {
     name: "firmware", label: "Installed with", kind: "choice", options: [["", "choose…"], ["uefi", "UEFI"], ["bios", "BIOS"]], required: true,
     hint: "the image boots only with this firmware; UEFI adds Secure Boot and a TPM",
@@ -91,17 +105,34 @@ function requestOf(guest, values) {
     };
 }
 function openDetails(way, guest) {
+    if (way === "template")
+        return templates().length === 1 ? openTemplate(templates()[0]) : chooseTemplate();
     if ((way === "iso" || way === "disk") && !imagesOf(way).length) {
         return openUpload(`The cluster has no finished ${way === "iso" ? "ISO" : "disk image"} yet. Upload one, or download one on the page Images. Then create the VM.`);
     }
     return openDialog({
-        ...(way === "template" ? { title: WAYS[way], fields: templateFields() } : { title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(way, guest) }),
-        verb: "Create",
-        request: (values) => ["POST", "/vms", way === "template" ? withFirstBoot(values) : requestOf(guest, values)],
-        done: ({ warnings }, { name }) => {
-            go(`/vms/${name}`);
-            warn(warnings);
-        },
+        title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(way, guest),
+        verb: "Create", request: (values) => ["POST", "/vms", requestOf(guest, values)], done: showCreated,
+    });
+}
+function showCreated({ warnings }, { name }) {
+    go(`/vms/${name}`);
+    warn(warnings);
+}
+function openTemplate(image) {
+    const template = one("image", image)?.template;
+    if (!template)
+        return chooseTemplate();
+    openDialog({
+        title: `Start from the template ${image}`, about: inheritedText(template), fields: templateFields(template),
+        verb: "Create", request: (values) => ["POST", "/vms", { ...withFirstBoot(values), image }], done: showCreated,
+    });
+}
+function chooseTemplate() {
+    openDialog({
+        title: WAYS.template,
+        fields: [{ name: "image", label: "Template", kind: "choice", options: templates(), required: true }],
+        verb: "Next", act: async ({ image }) => openTemplate(image),
     });
 }
 export const vmCreations = [

@@ -28,7 +28,8 @@ export const copies = () => ({
 export const withNumbers = (values, ...names) => Object.fromEntries(Object.entries(values).map(([name, value]) => [name, names.includes(name) && value !== undefined ? Number(value) : value]));
 /** Returns the name of the VM or image that the volume belongs to. */
 export const ownerOf = (volume) => all("vm").find((vm) => vm.disks.some((disk) => disk.volume === volume.name))?.name ??
-    all("image").find((image) => image.volume === volume.name)?.name;
+    (templateOf(volume) ?? all("image").find((image) => image.volume === volume.name))?.name;
+export const templateOf = (volume) => all("image").find((image) => image.template?.disks.some((disk) => disk.volume === volume.name));
 export const giveUp = (what, path, name) => ({
     title: `Mark ${what} as lost?`,
     fields: [{ name: "accept_loss", label: "Even if acknowledged writes may be lost", kind: "check" }],

@@ -127,7 +127,7 @@ export const vmActions = [
         label: "Make template…", role: "admin", fits: (vm) => vm.state !== "creating",
         run: (vm) => openDialog({
             title: `Make a template from ${vm.name}`,
-            about: "The template gets the hardware and a copy of every disk, and appears under Images. The VM stays as it is. Shut it down first for a clean copy.",
+            about: "The template gets the hardware and a copy of every disk, and appears under Images. The VM stays as it is. Shut it down first for a clean copy. Remove secrets first, such as passwords and private keys: every VM from the template gets the files on the disks. Run sysprep in Windows.",
             fields: [{ name: "name", label: "Name of the template", required: true }],
             verb: "Create", request: ({ name }) => ["POST", "/images", { name, from_vm: vm.name }],
             done: (_, { name }) => _jsxs(_Fragment, { children: ["The template ", _jsx("a", { href: `/images/${name}`, children: String(name) }), " is being created."] }),
@@ -137,10 +137,11 @@ export const vmActions = [
         label: "Add disk…", role: "admin", route: "POST /vms/{vm}/disks", vm: nameOf, part: "disks", fits: (vm) => vm.state !== "creating",
         run: (vm) => {
             const free = all("volume").filter((volume) => !ownerOf(volume)).map((volume) => volume.name);
+            const leaving = vm.disks.filter((disk) => disk.detaching).map(({ volume }) => [volume, `${volume} (keep it attached)`]);
             openDialog({
                 title: `Add a disk to ${vm.name}`, about: "The guest needs a driver for the bus. Only a stopped VM can get a disk with sata or lsi-sas.",
                 fields: permittedFields("POST /vms/{vm}/disks", [
-                    { name: "volume", label: "Volume", kind: "choice", options: [["", "new volume"], ...free.map((name) => [name, name])] },
+                    { name: "volume", label: "Volume", kind: "choice", options: [["", "new volume"], ...leaving, ...free.map((name) => [name, name])] },
                     { name: "size", label: "Size of the new volume", kind: "size", hint: "like 40G" },
                     busField(),
                 ]),

@@ -5,11 +5,11 @@ import { bytes, exactBytes } from "../format.js";
 import { go } from "../place.js";
 import { protections } from "../protection.js";
 import { all } from "../store.js";
-import { PERMANENTLY, binNotice, copies, deletedNote, hostChoices, leavePage, ownerOf, poolField, withNumbers } from "./shared.js";
+import { PERMANENTLY, binNotice, copies, deletedNote, hostChoices, leavePage, ownerOf, poolField, templateOf, withNumbers } from "./shared.js";
 const volumePath = (volume) => objectPath("volumes", volume);
 export const volumeActions = [
     {
-        label: "Resize…", role: "admin", route: "POST /volumes/{volume}/resize", vm: ownerOf,
+        label: "Resize…", role: "admin", route: "POST /volumes/{volume}/resize", vm: ownerOf, fits: (volume) => !templateOf(volume),
         run: (volume) => openDialog({
             title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,
             fields: [{ name: "size", label: "New size", kind: "size", value: exactBytes(volume.size), required: true }],
