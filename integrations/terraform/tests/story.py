@@ -348,6 +348,7 @@ resource "holdfast_vm" "empty" {
   after            = [holdfast_vm.many[0].name]
   running          = false
   shutdown_seconds = 0
+  disk "held" { size = "2M" }
 }
 """
     site = Site("empty", HEADER + stopped_vms("e", 1) + empty)
@@ -357,6 +358,15 @@ resource "holdfast_vm" "empty" {
     site.edit(("= 2", "= 3"), ('"sata"', '"virtio"'), ("running          = false", ""))
     site.apply("1 changed")
     same((get("volumes/empty")["copies"], get("vms/empty")["state"]), (3, "running"))
+
+    # The VM has no system that could release a disk. The disk stays, with its data, once its block is back.
+    held = get("volumes/empty-held")["id"]
+    site.edit(('disk "held"', '# disk "held"'))
+    site.says("has not released", "apply", "-auto-approve", status=1)
+    site.edit(('# disk "held"', 'disk "held"'))
+    site.apply("1 changed")
+    same(get("volumes/empty-held")["id"], held)
+    assert not any(disk.get("detaching") for disk in get("vms/empty")["disks"])
 
     # The VM has no system that could shut down. Only a destroy cuts its power.
     site.edit(("shutdown_seconds = 0", "shutdown_seconds = 0\n  running = false"))
