@@ -82,6 +82,13 @@ class Lint(unittest.TestCase):
         module.read.return_value = {"id": 1, "state": "creating"}
         self.assertRaisesRegex(vm.Failure, "still being created", vm.work, module)
 
+    def test_a_second_start_within_one_second_is_noticed(self):
+        power = import_module(f"{PLUGINS}.module_utils.power")
+        restarted = {"name": "web", "state": "running", "started_ms": 1000, "generation": 2}
+        run = Mock(poll=Mock(return_value=restarted))
+        self.assertEqual(power.wait_until_running(run, restarted, 1), restarted)
+        self.assertRaisesRegex(power.Failure, "has not started", power.wait_until_running, run, restarted, 2)
+
     def test_the_inventory_lacks_the_copy_of_a_rehearsal(self):
         vms = import_module(f"{PLUGINS}.inventory.vms")
         api = Mock()

@@ -11,11 +11,11 @@ def wait(run, vm, goal, is_done):
     return vm
 
 
-def wait_until_running(run, vm, earlier_start=None):
-    """Waits until the VM runs, with another start than the one at the time `earlier_start`."""
+def wait_until_running(run, vm, earlier_generation=None):
+    """Waits until the VM runs, in another generation than the given one. Two starts can share their time in seconds."""
 
     def runs(it):
-        return it["state"] == "running" and (earlier_start is None or it.get("started_ms") != earlier_start)
+        return it["state"] == "running" and it["generation"] != earlier_generation
 
     vm = wait(run, vm, "started", lambda it: runs(it) or it.get("start_failed"))
     if not runs(vm):

@@ -82,7 +82,7 @@ def work(run):
     elif state == "restarted" and vm["should_run"]:
         run.change_once(f"{by_id('vms', vm)}/restart")
         if not run.check_mode:
-            vm = power.wait_until_running(run, vm, vm.get("started_ms"))
+            vm = power.wait_until_running(run, vm, vm["generation"])
     else:
         # A start would only withdraw a shutdown that is under way, and the guest would run on without a restart.
         if state == "restarted":

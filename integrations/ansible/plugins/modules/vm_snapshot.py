@@ -85,7 +85,7 @@ def roll_back(run, vm, path):
     if task:
         run.finish(task["id"])
         if vm["state"] != "stopped":
-            power.wait_until_running(run, vm, vm.get("started_ms"))
+            power.wait_until_running(run, vm, vm["generation"])
 
 
 def work(run):
