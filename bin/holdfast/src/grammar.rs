@@ -9,7 +9,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Virtual machines", &["vm", "image", "network", "ha", "rule"]),
     ("Storage and backups", &["volume", "pool", "disk", "backup", "bin"]),
     ("Monitoring", &["status", "web-console", "alarm", "task", "events", "stats"]),
-    ("Hosts", &["init", "join", "join-token", "host", "cluster", "cpu", "config"]),
+    ("Hosts", &["init", "join", "join-token", "host", "domain", "cluster", "cpu", "config"]),
     ("People", &["user", "grant", "login-provider", "login-policy", "login", "logout"]),
     ("Security", &["credential", "api-token", "admin-token", "certificate", "chap", "trust", "guard"]),
     ("Troubleshooting", &["why", "diagnose", "collect", "recording", "recover"]),

@@ -18,6 +18,7 @@ mod cpu;
 mod credential;
 mod diagnose;
 mod disk;
+mod domain;
 mod events;
 mod failure;
 mod forward;
@@ -127,6 +128,8 @@ enum Command {
     Cpu(cpu::Cpu),
     #[command(subcommand)]
     Host(host::Host),
+    #[command(subcommand)]
+    Domain(domain::Domain),
     #[command(subcommand)]
     Disk(disk::Disk),
     #[command(subcommand)]
@@ -273,6 +276,7 @@ fn run(arguments: Arguments, flags: wording::Flags) -> Result<(), Failure> {
         Command::Ha(subcommand) => subcommand.run(&context),
         Command::Image(subcommand) => subcommand.run(&context),
         Command::Rule(subcommand) => subcommand.run(&context),
+        Command::Domain(subcommand) => subcommand.run(&context),
         Command::Network(subcommand) => subcommand.run(&context),
         Command::Task(subcommand) => subcommand.run(&context),
         Command::Alarm(subcommand) => subcommand.run(&context),

@@ -145,6 +145,8 @@ pub struct ClusterMap {
     /// The last join tokens that were revoked or dropped after their use, oldest first.
     pub ended_join_tokens: alloc::sync::Arc<alloc::vec::Vec<Growing<crate::EndedJoinToken>>>,
     pub assigned_ids: crate::AssignedIds,
+    /// True once an operator has agreed that copies, votes and spare memory follow the failure domains.
+    pub spreads_over_domains: bool,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

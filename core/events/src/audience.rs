@@ -41,7 +41,7 @@ const FOR_VIEWERS: &[&str] = &[
     "default-copies-rose", "directed", "disk-added", "disk-checked", "disk-evacuation", "disk-full",
     "disk-growth-limited", "disk-locked", "disk-lost", "disk-moved", "disk-nearly-full", "disk-opened", "disk-refused",
     "disk-regressed", "disk-removed", "disk-responding", "disk-returned", "disk-silent", "disk-skipped",
-    "disk-slow", "disk-space-recovered", "disk-speed-recovered", "finding-closed", "finding-opened",
+    "disk-slow", "disk-space-recovered", "disk-speed-recovered", "domain-spread", "finding-closed", "finding-opened",
     "format-raised", "guard-witnessed", "ha-changed", "ha-disarmed", "host-changed", "host-confirmed-off",
     "host-expelled", "host-joined", "host-lost", "host-readmitted", "host-rejoined", "host-removed",
     "host-renamed", "host-shut-out", "host-started", "host-stopped", "host-was-removed",

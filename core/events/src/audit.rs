@@ -32,6 +32,7 @@ pub enum ClusterAction {
     RuleSet { name: String, demand: String, is_strict: bool },
     RuleDeleted { name: String },
     VmBalancing { on: bool },
+    DomainSpread { on: bool },
     VmRebalanceRequested,
     VmRebalanceCancelled,
     HaDisarmed { seconds: u64 },
@@ -130,6 +131,10 @@ impl ClusterAction {
             Self::VmBalancing { on } => {
                 let how = if on { "automatically" } else { "only on request" };
                 info("vm-rebalancing", format!("virtual machines are rebalanced {how}"))
+            }
+            Self::DomainSpread { on } => {
+                let state = if on { "on" } else { "off" };
+                info("domain-spread", format!("the spreading over failure domains is {state}"))
             }
             Self::VmRebalanceRequested => {
                 info("vm-rebalancing", "a rebalancing of the virtual machines was requested")

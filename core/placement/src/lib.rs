@@ -15,6 +15,7 @@ mod localize;
 mod mix;
 mod place;
 mod replace;
+mod spread;
 mod takeover;
 
 pub use balance::{
@@ -24,4 +25,5 @@ pub use localize::localize;
 pub use mix::mix;
 pub use place::{Candidate, Capacity, PlaceError, Placement, Shares, place_segments};
 pub use replace::replacement;
+pub use spread::Spread;
 pub use takeover::{CopyAvailability, NextGrant, TakeoverInput, next_grant};

@@ -28,6 +28,7 @@ pub mod danger;
 pub mod defaults;
 pub mod diagnosis;
 pub mod disks;
+pub mod domains;
 pub mod endpoint;
 pub mod error;
 pub mod events;

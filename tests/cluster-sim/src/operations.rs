@@ -108,6 +108,7 @@ pub const THEMES: [(Theme, &[Operation]); 7] = [
         play("disarm", "ha disarm --for 1m").after(&["ha arm"]),
         play("takeover", "ha set --takeover 30s").regret("ha set --takeover 10s"),
         play("domain", "host set {host} --failure-domain {new}"),
+        play("ignore domains", "domain spread off"),
         play("cpus", "cpu update").regret("host end-quarantine {host}"),
         play("trust-reset", "trust reset"),
         play("cluster-test", "cluster test blank").regret(CANCEL),

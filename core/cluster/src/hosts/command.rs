@@ -71,6 +71,8 @@ pub enum HostCommand {
     EndQuarantine { host: HostId },
     /// Sets the CPU baselines to the best that all hosts can run now.
     UpdateCpuBaselines,
+    /// Sets [`ClusterMap::spreads_over_domains`].
+    SpreadOverDomains { on: bool },
 }
 
 impl HostCommand {
@@ -97,6 +99,7 @@ impl HostCommand {
             | Self::ConfirmOff { .. }
             | Self::EndQuarantine { .. }
             | Self::UpdateCpuBaselines => Handling::idempotent(Format::FIRST),
+            Self::SpreadOverDomains { .. } => Handling::idempotent(Format::V0_2),
         }
     }
 
@@ -125,6 +128,7 @@ impl HostCommand {
             }
             Self::Rename { host, name } => hosts::rename(map, host, name),
             Self::SetFailureDomain { host, name } => hosts::set_failure_domain(map, host, name),
+            Self::SpreadOverDomains { on } => set(&mut map.spreads_over_domains, on),
             Self::SetMaintenance { host, on, now } => hosts::maintain(map, host, on, now),
             Self::ReportGuard { host, summary } => set(&mut hosts::find(map, host)?.guard, Some(summary)),
             Self::ReportWitness { host, report } => set(&mut hosts::find(map, host)?.witness, report),

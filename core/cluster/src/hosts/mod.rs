@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod command;
 pub(crate) mod cpu;
+mod domains;
 pub(crate) mod expel;
 pub(crate) mod leases;
 pub(crate) mod record;

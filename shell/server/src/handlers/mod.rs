@@ -18,6 +18,7 @@ mod creators;
 pub(crate) mod credentials;
 mod diagnosis;
 mod disks;
+mod domains;
 mod events;
 mod expel;
 mod ha;
@@ -70,6 +71,7 @@ pub(crate) fn routes() -> Routes {
         cpu::routes,
         hosts::routes,
         expel::routes,
+        domains::routes,
         disks::routes,
         pools::routes,
         rebalancing::routes,

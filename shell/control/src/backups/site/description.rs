@@ -132,6 +132,8 @@ impl Site {
             last_vm: _,
             last_task: _,
             assigned_ids: _,
+            // A new site has hosts and racks of its own.
+            spreads_over_domains: _,
         } = map;
 
         let policies = backup_policies.iter().filter(|(_, policy)| policy.target == target);
