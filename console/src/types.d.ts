@@ -132,6 +132,9 @@ export type ChangeBackupTarget = { append_only?: boolean | null; bytes_per_secon
 /** A request to change the settings of the cluster. */
 export type ChangeClusterSettings = { migration_rate: number; };
 
+/** A request to turn the spreading over failure domains on or off. */
+export type ChangeDomains = { spread: boolean; };
+
 /** A request to change the settings of high availability. */
 export type ChangeHa = { takeover_seconds: number; };
 
