@@ -273,6 +273,23 @@ pub enum CommandError {
     NetworkHasGuests { name: String, vm: String },
     #[error("template {name} and its volumes cannot be changed")]
     TemplateIsFixed { name: String },
+    #[error(
+        "pool '{pool}' has space for only {have} of {} ({up} on hosts that are up), because a failure domain may hold \
+         only {limit}, and a host without a domain holds none",
+        copies_text(*.copies)
+    )]
+    NotEnoughDomains { pool: String, copies: u8, limit: usize, have: usize, up: usize },
+    #[error(
+        "a volume of {} is too large for pool '{pool}': with {} its smaller failure domains set a limit of {}, and {} \
+         is already provisioned",
+        Size(*.asked), copies_text(*.copies), Size(*.limit), Size(*.used)
+    )]
+    DomainTooSmall { pool: String, asked: u64, used: u64, limit: u64, copies: u8 },
+    #[error(
+        "a volume in two rooms cannot have {copies} copies: one room could then acknowledge writes alone, and they \
+         would be lost with it"
+    )]
+    TooManyCopiesForTwoRooms { copies: u8 },
 }
 
 /// A part of a VM whose amount is limited.

@@ -1,16 +1,19 @@
-//! Paces the moves that no fault forces: balancing, and the evacuation of failing disks (docs/decisions/0057).
+//! Paces the moves that no fault forces: misplaced copies, balancing, and the evacuation of failing disks
+//! (docs/decisions/0057 and 0180).
 
 use crate::stays::Stays;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use holdfast_cluster::{
     ClusterMap, CopyKey, Disk, DiskCommand, Replacement, SingleCommand, Slots, start_balancing,
-    start_localizing,
+    start_localizing, start_spreading,
 };
 use holdfast_types::{DiskId, Duration, SegmentKey, Time};
 
 /// Pause between two rounds of balancing. Disks report their new usage in this time.
 pub const BALANCE_PAUSE: Duration = Duration::from_secs(10);
+/// Interval at which misplaced copies take the slots that have become free. A search may read every segment's summary.
+const REFILL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between checks whether a failing disk can be evacuated. A check may read many segments.
 const FAILING_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -23,6 +26,8 @@ pub(crate) struct Balancer {
     overdue: BTreeSet<SegmentKey>,
     /// The time when the last round ended. `None` before the first map.
     idle_since: Option<Time>,
+    /// The time of the next search for misplaced copies, while some are moving.
+    next_refill: Option<Time>,
     turn: u64,
     stays: Stays,
 }
@@ -44,7 +49,7 @@ impl Balancer {
     }
 
     /// Returns the moves of the next round, if it is due. Pools take turns. Copies follow their VMs only in a round
-    /// that balancing does not need.
+    /// that balancing does not need. Misplaced copies go before both, and do not wait for the end of their round.
     pub fn plan(
         &mut self,
         now: Time,
@@ -54,14 +59,25 @@ impl Balancer {
         overdue: &BTreeSet<CopyKey>,
     ) -> Vec<Replacement> {
         self.overdue = overdue.iter().map(|(segment, _)| *segment).collect();
-        if self.is_moving() || self.idle_since.is_none_or(|since| now.since(since) < pause) {
+        let is_due = !self.is_moving() && self.idle_since.is_some_and(|since| now.since(since) >= pause);
+        if !is_due && self.next_refill.is_none_or(|refill| now < refill) {
             return Vec::new();
         }
-        self.idle_since = Some(now);
+        if is_due {
+            self.idle_since = Some(now);
+        }
+
         self.turn += 1;
         let first = self.turn as usize % map.pools.len().max(1);
         let pools = map.pools.keys().cycle().skip(first).take(map.pools.len());
         let mut slots = Slots::new(map, overdue);
+        let mut plans = pools.clone().map(|pool| start_spreading(map, pool, self.turn, &mut slots));
+        let moves = plans.find(|moves| !moves.is_empty()).unwrap_or_default();
+        self.next_refill = (!is_due || !moves.is_empty()).then(|| now + REFILL_INTERVAL);
+        if self.next_refill.is_some() {
+            return moves;
+        }
+
         let mut plans = pools.clone().map(|pool| start_balancing(map, pool, self.turn, &mut slots));
         if let Some(moves) = plans.find(|moves| !moves.is_empty()) {
             return moves;

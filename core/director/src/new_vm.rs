@@ -125,8 +125,8 @@ pub fn pool_and_copies(
         Some((its_pool, its_copies))
             if its_pool != DEFAULT_POOL && pool.as_ref().is_none_or(|pool| *pool == its_pool) =>
         {
-            // A backup from a larger cluster may have more copies than a pair can ever hold.
-            let most = if map.is_pair() { map.default_copies() } else { its_copies };
+            // A backup from a larger cluster may have more copies than a pair or two rooms can hold.
+            let most = if map.has_two_sides() { map.default_copies() } else { its_copies };
             (its_pool, copies.unwrap_or(its_copies.min(most)))
         }
         _ => (pool.unwrap_or_else(|| DEFAULT_POOL.into()), copies.unwrap_or_else(|| map.default_copies())),

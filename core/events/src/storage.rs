@@ -189,6 +189,7 @@ pub enum RebuildCause {
     Evacuation,
     Rebalancing,
     Locality,
+    Spreading,
 }
 
 /// A change to the copies of segments, or a check of them.
@@ -249,6 +250,9 @@ impl CopyEvent {
                     RebuildCause::Evacuation => "its disk is being evacuated",
                     RebuildCause::Rebalancing => "rebalancing moves it to an emptier disk",
                     RebuildCause::Locality => "it moves to the host on which its VM runs",
+                    RebuildCause::Spreading => {
+                        "its failure domain holds too many copies of the segment, or its host has no domain"
+                    }
                 };
 
                 let [from, to] = [from, to].map(|(host, disk)| format!("{}, disk {disk}", hosts.name(host)));
@@ -256,7 +260,10 @@ impl CopyEvent {
 
                 let is_planned = matches!(
                     cause,
-                    RebuildCause::Evacuation | RebuildCause::Rebalancing | RebuildCause::Locality
+                    RebuildCause::Evacuation
+                        | RebuildCause::Rebalancing
+                        | RebuildCause::Locality
+                        | RebuildCause::Spreading
                 );
                 let level = if is_planned { EventLevel::Info } else { EventLevel::Warning };
                 Entry::new(level, "copy-replaced", message).by("control").because(reason)

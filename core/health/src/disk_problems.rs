@@ -291,13 +291,33 @@ pub(crate) fn blocked_evacuations(map: &ClusterMap) -> impl Iterator<Item = Prob
             waiting.copies,
             figures(&waiting)
         );
+        let place = place_in_domains(map, &disk.pool, &waiting).unwrap_or_else(|| {
+            format!("on {} or on a running host without a copy of its segment", map.host_name(disk.host))
+        });
         Some(problem(map, Code::CopiesUnplaceable, disk, what).advice(format!(
-            "a copy needs a disk with enough space in pool '{}', on {} or on a running host without a copy \
-             of its segment; free space on such a disk, or add one with `holdfast disk add`",
-            disk.pool,
-            map.host_name(disk.host)
+            "a copy needs a disk with enough space in pool '{}', {place}; free space on such a disk, or add one with \
+             `holdfast disk add`",
+            disk.pool
         )))
     })
+}
+
+/// Returns the words that say where waiting copies need a disk, or `None` if failure domains do not restrict that.
+fn place_in_domains(map: &ClusterMap, pool: &str, waiting: &Waiting) -> Option<String> {
+    let spread = map.spread(pool);
+    let hosts = map.disks_to_balance(pool).map(|disk| disk.host);
+    let unnamed = BTreeSet::from_iter(hosts.filter(|host| !spread.admits(1, &[], *host)));
+
+    let mut place = String::from("on a running host without another copy of the segment");
+    let domains = Vec::from_iter(waiting.domains.iter().map(|domain| format!("in failure domain {domain}")));
+    if !domains.is_empty() {
+        place = format!("{}, {place}", domains.join(" and "));
+    }
+    if !unnamed.is_empty() {
+        place +=
+            &format!(" (hosts get no copies until they have a failure domain: {})", map.host_names(unnamed));
+    }
+    spread.has_domains().then_some(place)
 }
 
 /// Returns the end of a summary that says how much space the copies need, and how much there is.
@@ -323,10 +343,11 @@ pub fn unplaced_problems(map: &ClusterMap, unplaced: &[Unplaced]) -> Vec<Problem
     let pools = |copies: &[&Unplaced]| {
         let pools: BTreeSet<&str> = copies.iter().map(|u| u.pool.as_str()).collect();
         let add = |pool: &&str| {
-            format!(
-                "add a disk to pool '{pool}', on the same host or on a host that has no copy of these \
-                 segments, or add a host"
-            )
+            let of_pool = || Vec::from_iter(copies.iter().copied().filter(|u| u.pool == *pool));
+            let waiting = map.spreads_over_domains.then(|| Waiting::of_unplaced(map, &of_pool()));
+            let place = waiting.and_then(|waiting| place_in_domains(map, pool, &waiting));
+            let anywhere = "on the same host or on a host that has no copy of these segments, or add a host";
+            format!("add a disk to pool '{pool}', {}", place.as_deref().unwrap_or(anywhere))
         };
         pools.iter().map(add).collect::<Vec<_>>().join("; ")
     };
@@ -380,7 +401,7 @@ mod tests {
         let shortage =
             Some(holdfast_cluster::Shortage { disk, needed, free, reserve: 1 << 30, promised: 2 << 30 });
         assert_eq!(
-            figures(&Waiting { copies: 2, bytes: 10 << 30, shortage, full_journal: None }),
+            figures(&Waiting { copies: 2, bytes: 10 << 30, shortage, ..Waiting::default() }),
             " (about 10 GiB of data); the largest needs up to 9 GiB, but disk /dev/sdb of n2 has 5 GiB free and \
              keeps 1 GiB for other writes and 2 GiB for other jobs"
         );

@@ -5,7 +5,9 @@
 //! the target was. The spread between the fullest and the emptiest disk therefore never grows, and no sequence
 //! of moves returns to its start.
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use crate::Spread;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 use core::cmp::Reverse;
 use holdfast_types::{DiskId, HostId, ReplicaRef, SegmentKey};
 
@@ -32,6 +34,14 @@ pub struct DiskUsage {
     pub used: u64,
     /// Bytes that new copies may use. Zero if the disk may only give copies away.
     pub room: u64,
+    /// The disk's failure domain, if that holds all the copies that it may. It then takes none from other domains.
+    pub saturated_domain: Option<usize>,
+}
+
+impl DiskUsage {
+    fn may_relieve(&self, source: &DiskUsage) -> bool {
+        self.saturated_domain.is_none() || self.saturated_domain == source.saturated_domain
+    }
 }
 
 /// A healthy segment whose copies may move.
@@ -108,11 +118,18 @@ pub(crate) fn fill(bytes: u64, size: u64) -> u64 {
     (u128::from(bytes) * u128::from(100 * PERCENT) / u128::from(size.max(1))) as u64
 }
 
-/// Returns true if the disks differ by more than the tolerance. Otherwise the goal needs no move.
+/// Returns true if the disks differ by more than the tolerance. Otherwise the goal needs no move. A difference
+/// that the failure domains enforce does not count.
 pub fn is_uneven(disks: &[DiskUsage], goal: Goal) -> bool {
     let all = || disks.iter().map(Estimate::new);
-    let ends = all().max_by_key(Estimate::least_fill).zip(all().min_by_key(Estimate::most_fill));
-    ends.is_some_and(|(fullest, emptiest)| fullest.gap_to(&emptiest, goal).is_some())
+    BTreeSet::from_iter(disks.iter().map(|disk| disk.saturated_domain)).into_iter().any(|group| {
+        let emptiest = all().filter(|it| it.disk.saturated_domain == group).min_by_key(Estimate::most_fill);
+        emptiest.is_some_and(|emptiest| {
+            let fullest =
+                all().filter(|it| emptiest.disk.may_relieve(it.disk)).max_by_key(Estimate::least_fill);
+            fullest.is_some_and(|fullest| fullest.gap_to(&emptiest, goal).is_some())
+        })
+    })
 }
 
 /// Plans at most `limit` moves, and at most one per segment. Earlier entries of `segments` are preferred.
@@ -120,6 +137,7 @@ pub fn is_uneven(disks: &[DiskUsage], goal: Goal) -> bool {
 pub fn balance(
     disks: &[DiskUsage],
     segments: &[MovableSegment],
+    spread: &Spread,
     goal: Goal,
     limit: usize,
     mut admit: impl FnMut(&BalanceMove) -> Result<(), Busy>,
@@ -135,7 +153,9 @@ pub fn balance(
     while moves.len() < limit && refusals < MAX_REFUSALS {
         // A refused move only waits for its turn. It is no reason to take a copy away from its VM instead.
         let may_leave_vm = goal == Goal::Balance && refusals == 0;
-        let Some((segment, from, to)) = next_move(&disks, &mut on_disk, goal, may_leave_vm) else { break };
+        let Some((segment, from, to)) = next_move(&disks, &mut on_disk, spread, goal, may_leave_vm) else {
+            break;
+        };
 
         let planned = BalanceMove { segment: segment.key, from, to };
         let verdict = admit(&planned);
@@ -173,6 +193,7 @@ pub fn balance(
 fn next_move<'a>(
     disks: &[Estimate],
     on_disk: &mut BTreeMap<DiskId, Vec<&'a MovableSegment<'a>>>,
+    spread: &Spread,
     goal: Goal,
     may_leave_vm: bool,
 ) -> Option<(&'a MovableSegment<'a>, ReplicaRef, ReplicaRef)> {
@@ -189,17 +210,18 @@ fn next_move<'a>(
         // Find a segment that fits an emptier target. `stays_on` tells which copies must not leave their host. The copy
         // must be smaller than the gap between the two fills, even if both reports err.
         let search = |stays_on: fn(&MovableSegment, HostId) -> bool| {
-            let mut emptier = targets.iter().map_while(|target| Some((target, source.gap_to(target, goal)?)));
+            let open = targets.iter().filter(|target| target.disk.may_relieve(source.disk));
+            let mut emptier = open.map_while(|target| Some((target, source.gap_to(target, goal)?)));
             emptier.find_map(|(target, gap)| {
                 let to = target.disk.replica;
                 let smaller = target.disk.size.min(source.disk.size);
                 let fits = |segment: &&&MovableSegment| {
                     let may_leave = to.host == from.host || !stays_on(segment, from.host);
-                    let is_host_free =
-                        || segment.copies.iter().all(|copy| *copy == from || copy.host != to.host);
+                    let is_admitted =
+                        || spread.admits_move(segment.copies.len(), segment.copies, &from, to.host);
                     let narrows_gap =
                         || fill(segment.max_bytes, smaller) + 2 * USAGE_ERROR_PERCENT * PERCENT < gap;
-                    may_leave && is_host_free() && segment.max_bytes <= target.room() && narrows_gap()
+                    may_leave && is_admitted() && segment.max_bytes <= target.room() && narrows_gap()
                 };
                 Some((*segments.iter().find(fits)?, from, to))
             })

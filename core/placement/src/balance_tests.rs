@@ -13,7 +13,13 @@ fn copy(disk: u16) -> ReplicaRef {
 type Row = (u16, u64, u64);
 
 fn usage(&(disk, size, used): &Row) -> DiskUsage {
-    DiskUsage { replica: copy(disk), size: size << 30, used: used << 30, room: (size - used) << 30 }
+    DiskUsage {
+        replica: copy(disk),
+        size: size << 30,
+        used: used << 30,
+        room: (size - used) << 30,
+        saturated_domain: None,
+    }
 }
 
 /// Draws a plan as "segment:from>to". Each segment lists its disks, with the owner's first.
@@ -27,7 +33,8 @@ fn plan(disks: &[DiskUsage], segments: &[&[u16]]) -> String {
         user: None,
         copies,
     });
-    let moves = balance(disks, &segments.collect::<Vec<_>>(), Goal::Balance, 3, |_| Ok(()));
+    let moves =
+        balance(disks, &segments.collect::<Vec<_>>(), &Spread::default(), Goal::Balance, 3, |_| Ok(()));
     assert!(moves.is_empty() || is_uneven(disks, Goal::Balance));
     let draw = |m: &BalanceMove| format!("{}:{}>{}", m.segment.segment.index, m.from.disk.0, m.to.disk.0);
     moves.iter().map(draw).collect::<Vec<_>>().join(" ")
@@ -56,7 +63,9 @@ fn the_copy_on_the_host_of_a_vm_leaves_last_and_not_because_others_are_busy() {
         let admit =
             |m: &BalanceMove| if m.segment.segment.index == busy { Err(Busy::Source) } else { Ok(()) };
         Vec::from_iter(
-            balance(&disks, &segments, Goal::Balance, 3, admit).iter().map(|m| m.segment.segment.index),
+            balance(&disks, &segments, &Spread::default(), Goal::Balance, 3, admit)
+                .iter()
+                .map(|m| m.segment.segment.index),
         )
     };
     assert_eq!(order(9), [2, 1, 0]);

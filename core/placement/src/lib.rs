@@ -2,7 +2,7 @@
 //! owner.
 //!
 //! Promise: the same input yields the same plan on every host, regardless of input order. A plan never puts
-//! two copies of a segment on one host.
+//! a copy where [`Spread`] does not admit it.
 //!
 //! The planners do not depend on the cluster map; holdfast-cluster passes in the data they need. They change
 //! nothing: the control plane decides whether to execute a plan.

@@ -5,7 +5,7 @@
 //! each other.
 
 use crate::balance::{FILLING_FROM, PERCENT, TOLERANCE, fill};
-use crate::{BalanceMove, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT};
+use crate::{BalanceMove, DiskUsage, MovableSegment, Spread, USAGE_ERROR_PERCENT};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use holdfast_types::HostId;
@@ -20,7 +20,7 @@ const BAND: u64 = TOLERANCE - 2 * NOISE;
 ///
 /// A move brings a copy to `user`, the host of the segment's VM. The owner sends the data. The target must stay within
 /// `BAND` of the emptiest disk, and the source within `BAND` of the fullest, so that balancing does not undo the move.
-pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment]) -> Vec<BalanceMove> {
+pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment], spread: &Spread) -> Vec<BalanceMove> {
     let fills = || disks.iter().map(|disk| fill(disk.used, disk.size));
     let mut lowest = fills().min().unwrap_or(0);
     let mut highest = fills().max().unwrap_or(0);
@@ -51,7 +51,8 @@ pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment]) -> Vec<Balance
         }
 
         // The owner's copy leaves last, because its successor may have to wait for the read leases.
-        let sources = copies.iter().filter_map(|copy| on(copy.host).find(|disk| disk.replica == *copy));
+        let may_leave = copies.iter().filter(|copy| spread.admits_move(copies.len(), copies, copy, user));
+        let sources = may_leave.filter_map(|copy| on(copy.host).find(|disk| disk.replica == *copy));
         let ranked = sources
             .map(|d| (d.replica.host != owner, fill(d.used.saturating_sub(max_bytes), d.size), d.replica));
         let Some((_, source_fill, from)) =

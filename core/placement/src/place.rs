@@ -1,10 +1,10 @@
-//! Places the copies of new segments. Each copy goes to a different host. Among the disks with room for it, it goes
+//! Places the copies of new segments. Each copy goes to a host that [`Spread`] admits. Among the disks with room for it, it goes
 //! to the one with the fewest copies relative to its size. The chosen host that owns the fewest segments becomes the
 //! owner. The host of the segments' VM gets a copy and the ownership, unless its disks are too loaded.
 
-use crate::mix;
+use crate::{Spread, mix};
 use alloc::{collections::BTreeMap, vec::Vec};
-use holdfast_types::{HostId, ReplicaRef, SEGMENT_BYTES, write_quorum};
+use holdfast_types::{HostId, ReplicaRef, SEGMENT_BYTES, seal_quorum, write_quorum};
 use thiserror::Error;
 
 /// A disk may exceed its share of the copies by as many copies as would fill `size / SURPLUS_FRACTION`. Balancing
@@ -78,6 +78,9 @@ pub enum PlaceError {
         /// Number of hosts that must be up to form a write quorum.
         need_up: usize,
     },
+    /// There are enough hosts, but their failure domains have too few places.
+    #[error("the failure domains have places for {have} copies, and {up} of these are up")]
+    TooFewDomains { have: usize, up: usize },
     /// The plan needs this disk, or another one that has reached its [`Capacity::copies`].
     #[error("disk {} can take no more copies", .0.disk)]
     TooManyCopies(ReplicaRef),
@@ -89,6 +92,7 @@ pub enum PlaceError {
 /// The first copy of each placement is the owner's.
 pub fn place_segments(
     candidates: &[Candidate],
+    spread: &Spread,
     capacity: impl Fn(ReplicaRef) -> Capacity,
     owned: &BTreeMap<HostId, u64>,
     copies: usize,
@@ -99,12 +103,7 @@ pub fn place_segments(
     let mut disks = candidates.to_vec();
     disks.sort_by_key(|c| c.replica);
 
-    let hosts: BTreeMap<HostId, bool> = disks.iter().map(|c| (c.replica.host, c.up)).collect();
-    let up = hosts.values().filter(|up| **up).count();
-    let need_up = write_quorum(copies);
-    if hosts.len() < copies || up < need_up {
-        return Err(PlaceError::TooFewHosts { need: copies, have: hosts.len(), up, need_up });
-    }
+    check_hosts(&disks, spread, copies)?;
 
     let mut owned = owned.clone();
     let mut spaces: Vec<Space> =
@@ -113,20 +112,29 @@ pub fn place_segments(
     let mut shares = Shares::new(&disks);
     let is_near = |d: &Candidate| Some(d.replica.host) == near && d.up && !d.slow;
     let nearby: Vec<usize> = (0..disks.len()).filter(|index| is_near(&disks[*index])).collect();
+    let near_domain = near.and_then(|host| spread.domain(host));
+    let is_in_near_domain =
+        |d: &Candidate| near_domain.is_some() && spread.domain(d.replica.host) == near_domain;
+    let mut domain_shares = Shares::new(disks.iter().filter(|d| is_in_near_domain(d)));
 
     for length in lengths {
         let mut chosen: Placement = Vec::with_capacity(copies);
+        let mut hosts = Vec::with_capacity(copies);
         for nth in 1..=copies {
             // A lower rank is better: prefer a disk that may take more copies, and then the least overcommitted one.
             let rank = |index: usize| (spaces[index].left.copies == 0, spaces[index].overcommit(length));
-            let mut best = least_loaded(&disks, rank, &chosen, copies);
+            let mut best = least_loaded(&disks, spread, rank, &hosts, copies);
             if spaces[best].left.copies == 0 {
                 return Err(PlaceError::TooManyCopies(disks[best].replica));
             }
 
-            // The last copy goes to the VM's host if that host has no copy yet. Its disk must rank no worse, and must not
-            // be too far above its share of the copies.
-            if nth == copies && chosen.iter().all(|copy| Some(copy.host) != near) {
+            // The VM's host gets the last copy, or one that goes to its domain anyway. Its disk must rank no worse, and
+            // must not be too far above its share of the copies. A small domain has more copies on each of its disks.
+            let stays_in_domain = is_in_near_domain(&disks[best]);
+            if (nth == copies || stays_in_domain)
+                && near.is_some_and(|host| spread.admits(copies, &hosts, host))
+            {
+                let shares = if stays_in_domain { domain_shares } else { shares };
                 let is_allowed = |i: &usize| rank(*i) <= rank(best) && shares.allow_another_copy(&disks[*i]);
                 let allowed = nearby.iter().copied().filter(is_allowed);
                 best =
@@ -134,10 +142,12 @@ pub fn place_segments(
             }
 
             shares.copies += 1;
+            domain_shares.copies += u64::from(is_in_near_domain(&disks[best]));
             spaces[best].planned += length;
             spaces[best].left.copies -= 1;
             disks[best].copies += 1;
             chosen.push(disks[best].replica);
+            hosts.push(disks[best].replica.host);
         }
 
         // The VM's host owns the segment if it has a copy on a disk that is up and not slow. Otherwise `least_owning`
@@ -150,6 +160,27 @@ pub fn place_segments(
     }
 
     Ok(plan)
+}
+
+/// Fails unless the disks' hosts have a place for each copy, and enough of the places are up.
+fn check_hosts(disks: &[Candidate], spread: &Spread, copies: usize) -> Result<(), PlaceError> {
+    let places = |spread: &Spread| {
+        let up = disks.iter().filter(|d| d.up).map(|d| d.replica.host);
+        (spread.places(copies, disks.iter().map(|d| d.replica.host)), spread.places(copies, up))
+    };
+
+    let (have, up) = places(&Spread::default());
+    let need_up = write_quorum(copies);
+    if have < copies || up < need_up {
+        return Err(PlaceError::TooFewHosts { need: copies, have, up, need_up });
+    }
+
+    // One of two rooms has no write quorum. It can seal, so a takeover drops the other room's copy at once.
+    let (have, up) = places(spread);
+    if have < copies || up < seal_quorum(copies) {
+        return Err(PlaceError::TooFewDomains { have, up });
+    }
+    Ok(())
 }
 
 /// The room of a disk, and the bytes that the plan puts on it if its segments are written in full.
@@ -166,24 +197,25 @@ impl Space {
     }
 }
 
-/// Returns the index of the best disk on a host not yet chosen. `rank` says whether a disk can take no more copies,
+/// Returns the index of the best disk that may join the `chosen` hosts. `rank` says whether a disk can take no more copies,
 /// and gives its overcommit. Prefers disks that can take a copy, then hosts that are up, then disks that are not slow,
 /// then the lowest overcommit, then the fewest copies relative to size.
 fn least_loaded(
     disks: &[Candidate],
+    spread: &Spread,
     rank: impl Fn(usize) -> (bool, u64),
-    chosen: &[ReplicaRef],
+    chosen: &[HostId],
     copies: usize,
 ) -> usize {
     // With a fixed order, equal disks would form groups that share all their segments, and only its own group could
     // rebuild a lost disk. The partners of a segment's first disk therefore change with each copy that they get.
     let first = chosen.first().filter(|_| disks.len() >= 2 * copies);
-    let order = |i: usize| first.map(|first| mix(mix(first.host.0.into(), i as u64), disks[i].copies));
+    let order = |i: usize| first.map(|first| mix(mix(first.0.into(), i as u64), disks[i].copies));
     let precedes = |a: usize, b: usize| {
         lighter(&disks[a], &disks[b])
             || !lighter(&disks[b], &disks[a]) && disks[a].copies > 0 && order(a) < order(b)
     };
-    let free = |d: &Candidate| !chosen.iter().any(|c| c.host == d.replica.host);
+    let free = |d: &Candidate| spread.admits(copies, chosen, d.replica.host);
     // The first copies form the write quorum, so no host that is down may stand in for a full disk there.
     let must_be_up = chosen.len() < write_quorum(copies);
     let ranked = disks.iter().enumerate().filter(|(_, d)| free(d)).map(|(i, d)| {
@@ -194,7 +226,7 @@ fn least_loaded(
         let is_better = other.0 < best.0 || other.0 == best.0 && precedes(other.1, best.1);
         if is_better { other } else { best }
     });
-    // The caller checked that there are at least as many hosts as copies, so an unchosen host remains.
+    // The caller checked that there are at least as many places as copies, so one remains.
     best.expect("a host is left").1
 }
 
@@ -241,15 +273,31 @@ mod tests {
         copies: usize,
         count: usize,
     ) -> Result<Vec<Placement>, PlaceError> {
-        place_segments(disks, |_| with_bytes(u64::MAX), owned, copies, vec![SEGMENT_BYTES; count], None)
+        place_segments(
+            disks,
+            &Spread::default(),
+            |_| with_bytes(u64::MAX),
+            owned,
+            copies,
+            vec![SEGMENT_BYTES; count],
+            None,
+        )
     }
 
     /// Returns the number of segments that each of two equal disks gets. They have `(copies, MiB of room)`.
     fn shares(state: [(u64, u64); 2], mib: u64, count: usize) -> [usize; 2] {
         let disks = [disk(1, 0, 1024, state[0].0), disk(1, 1, 1024, state[1].0)];
         let room = |copy: ReplicaRef| with_bytes(state[copy.disk.0 as usize].1 << 20);
-        let plan =
-            place_segments(&disks, room, &BTreeMap::new(), 1, vec![mib << 20; count], None).expect("a host");
+        let plan = place_segments(
+            &disks,
+            &Spread::default(),
+            room,
+            &BTreeMap::new(),
+            1,
+            vec![mib << 20; count],
+            None,
+        )
+        .expect("a host");
         [0, 1].map(|id| plan.iter().filter(|copies| copies[0].disk == DiskId(id)).count())
     }
 
@@ -290,6 +338,7 @@ mod tests {
             let room = |copy| with_bytes(if copy == own.replica { own_room } else { u64::MAX });
             let plan = place_segments(
                 &disks,
+                &Spread::default(),
                 room,
                 &BTreeMap::new(),
                 3,
@@ -304,6 +353,23 @@ mod tests {
         assert_eq!(local(200, own, 7 << 30), 7);
         assert_eq!(local(200, Candidate { slow: true, ..own }, u64::MAX), 0);
         assert_eq!(local(200, Candidate { up: false, ..own }, u64::MAX), 0);
+    }
+
+    #[test]
+    fn the_host_of_the_vm_gets_the_copy_of_its_domain() {
+        let disks = Vec::from_iter((1..=10).map(|n| disk(n, n.into(), 1000, 0)));
+        let spread = Spread::new([1..=4, 5..=8, 9..=10].map(|hosts| hosts.map(HostId).collect()));
+        for (near, count) in [(1, 100), (8, 100), (10, 190)] {
+            let lengths = vec![SEGMENT_BYTES; count];
+            let room = |_| with_bytes(u64::MAX);
+            let plan =
+                place_segments(&disks, &spread, room, &BTreeMap::new(), 3, lengths, Some(HostId(near)));
+
+            for copies in plan.expect("enough hosts") {
+                assert_eq!(copies[0].host, HostId(near));
+                assert_eq!(spread.misplaced(3, copies.iter().map(|copy| copy.host)), 0);
+            }
+        }
     }
 
     #[test]

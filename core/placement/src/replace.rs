@@ -9,14 +9,14 @@ use alloc::vec::Vec;
 use holdfast_types::{HostId, ReplicaRef};
 
 impl Candidate {
-    /// Returns true if this disk may take the place of `lost`. `others` lists the hosts of the other copies.
-    pub fn may_replace(&self, lost: &ReplicaRef, others: &[HostId]) -> bool {
-        self.up && self.replica.disk != lost.disk && !others.contains(&self.replica.host)
+    /// Returns true if this disk may take the place of `lost`. `admits` says which hosts may hold the copy.
+    pub fn may_replace(&self, lost: &ReplicaRef, admits: impl Fn(HostId) -> bool) -> bool {
+        self.up && self.replica.disk != lost.disk && admits(self.replica.host)
     }
 }
 
-/// Returns the disk that replaces `lost`, or `None` if no eligible host is up and has space. `others` lists
-/// the hosts of the segment's other copies.
+/// Returns the disk that replaces `lost`, or `None` if no eligible host is up and has space. `admits` says
+/// which hosts may hold the copy; see [`crate::Spread`].
 ///
 /// `work` returns the number of copies that a disk has yet to send or receive, or `None` if the disk is too busy for
 /// another.
@@ -25,11 +25,11 @@ impl Candidate {
 pub fn replacement<'a>(
     candidates: impl IntoIterator<Item = &'a Candidate>,
     lost: &ReplicaRef,
-    others: &[HostId],
+    admits: impl Fn(HostId) -> bool,
     is_urgent: bool,
     work: impl Fn(ReplicaRef) -> Option<usize>,
 ) -> Option<ReplicaRef> {
-    let disks = Vec::from_iter(candidates.into_iter().filter(|c| c.may_replace(lost, others)));
+    let disks = Vec::from_iter(candidates.into_iter().filter(|c| c.may_replace(lost, &admits)));
     // A disk is compared only with equally preferred ones, so one of them always remains.
     let class = |c: &Candidate| usize::from(c.slow) * 2 + usize::from(c.replica.host != lost.host);
     let shares = [0, 1, 2, 3].map(|n| Shares::new(disks.iter().copied().filter(|c| class(c) == n)));
@@ -60,7 +60,7 @@ mod tests {
     }
 
     fn replacement(disks: &[Candidate], lost: &ReplicaRef, others: &[HostId]) -> Option<ReplicaRef> {
-        super::replacement(disks, lost, others, true, |_| Some(0))
+        super::replacement(disks, lost, |host| !others.contains(&host), true, |_| Some(0))
     }
 
     #[test]
@@ -69,8 +69,13 @@ mod tests {
             let sized = |n: usize, gib: u64| Candidate { size: gib << 30, ..disk(hosts[n], n as u128, 0) };
             let mut disks = [sized(0, 1000), sized(1, 8000)];
             for _ in 0..4500 {
-                let to =
-                    super::replacement(&disks, &copy(1, 10), &[], true, |to| (to.disk.0 == 0).then_some(0));
+                let to = super::replacement(
+                    &disks,
+                    &copy(1, 10),
+                    |_| true,
+                    true,
+                    |to| (to.disk.0 == 0).then_some(0),
+                );
                 disks[to.expect("a disk").disk.0 as usize].copies += 1;
             }
             assert_eq!(disks[0].copies, 599, "its share of 499, and a tenth of its size");
@@ -83,7 +88,7 @@ mod tests {
             [disk(1, 11, 0), Candidate { slow: true, ..disk(2, 20, 0) }, disk(3, 30, 0), disk(4, 40, 3)];
         let work = |to: ReplicaRef| [None, Some(0), Some(2), Some(1)][usize::from(to.host.0) - 1];
         let choice =
-            |count, is_urgent| super::replacement(&disks[..count], &copy(1, 10), &[], is_urgent, work);
+            |count, is_urgent| super::replacement(&disks[..count], &copy(1, 10), |_| true, is_urgent, work);
         assert_eq!(choice(4, true), Some(copy(4, 40)));
         assert_eq!(choice(4, false), Some(copy(1, 11)));
         assert_eq!(choice(2, true), Some(copy(1, 11)));

@@ -20,9 +20,9 @@ pub struct Pool {
     pub revision: String,
     /// Number of disks.
     pub disks: u32,
-    /// Total size of the disks, in bytes.
+    /// Total size of the disks, in bytes. With failure domains, it is only the part that copies can use.
     pub size: u64,
-    /// Free space on the disks, in bytes.
+    /// Free space on the disks, in bytes. With failure domains, it is only the part that copies can use.
     pub free: u64,
     /// Used bytes over all copies, including snapshots, the bin, journals and metadata.
     pub used: u64,

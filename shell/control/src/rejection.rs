@@ -37,8 +37,11 @@ fn field(error: &CommandError) -> Option<&'static str> {
     use CommandError as E;
     Some(match error {
         E::BadName { .. } | E::NameTaken { .. } => "name",
-        E::BadSize { .. } | E::PoolTooSmall { .. } | E::CannotShrink { .. } => "size",
+        E::BadSize { .. } | E::PoolTooSmall { .. } | E::DomainTooSmall { .. } | E::CannotShrink { .. } => {
+            "size"
+        }
         E::BadCopies { .. } | E::NotEnoughDisks { .. } | E::OriginHasFewerCopies { .. } => "copies",
+        E::NotEnoughDomains { .. } | E::TooManyCopiesForTwoRooms { .. } => "copies",
         E::WouldLower { .. } => "lower",
         E::WouldLose { .. } => "accept_loss",
         E::VmRuns { .. } | E::NetworkHasGuests { .. } => "force",
@@ -93,7 +96,18 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::NotEnoughDisks { have, need, .. } if have < need => {
             (Refused, "ask for fewer copies, or add a disk on another host (`holdfast disk add` there)")
         }
-        E::NotEnoughDisks { .. } => (Refused, "start the hosts that are down; `holdfast host ls` lists them"),
+        E::NotEnoughDomains { have, copies, .. } if *have < usize::from(*copies) => (
+            Refused,
+            "free space or add a disk in each failure domain that is full, and give every host a domain with \
+             `holdfast host set HOST --failure-domain NAME`",
+        ),
+        E::DomainTooSmall { .. } => {
+            (Refused, "choose a smaller size, or add disks in the smallest failure domain")
+        }
+        E::TooManyCopiesForTwoRooms { .. } => (Refused, "ask for 2 copies, which puts one in each room"),
+        E::NotEnoughDisks { .. } | E::NotEnoughDomains { .. } => {
+            (Refused, "start the hosts that are down; `holdfast host ls` lists them")
+        }
         E::UserChanged => (Conflict, "try again"),
         E::CodeUsed => (Invalid, "wait for the app's next code"),
         E::TrustResetRuns => (Refused, "try again when `holdfast trust show` shows that it has finished"),

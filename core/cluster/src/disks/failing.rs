@@ -1,6 +1,7 @@
 //! Recognises disks that are about to fail, and decides whether one may be evacuated automatically
 //! (docs/decisions/0057).
 
+use crate::segments::replace::admits;
 use crate::volumes::space::Room;
 use crate::{ClusterMap, Disk, DiskState, JOURNAL_WARNING_PERCENT, UnixSeconds};
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
@@ -13,7 +14,7 @@ pub const FAILING_EXTENTS: usize = 16;
 pub const DAMAGE_MEMORY_DAYS: u64 = 30;
 /// The smallest change of a temperature that is reported, in kelvins.
 const TEMPERATURE_STEP: u16 = 3;
-/// An automatic evacuation must leave `size / RESERVE_FRACTION` free on its targets.
+/// An automatic evacuation, or the move of a misplaced copy, must leave `size / RESERVE_FRACTION` free on its target.
 const RESERVE_FRACTION: u64 = 10;
 
 /// The evidence that a disk is about to fail. It is kept until the disk is removed.
@@ -111,22 +112,31 @@ impl ClusterMap {
     }
 }
 
+impl Room<'_> {
+    /// Returns the bytes that a disk can give to moves which no operator watches.
+    pub fn spare(&self, disk: &Disk) -> u64 {
+        (self.on(disk.id) + disk.job_reserve()).saturating_sub(disk.size / RESERVE_FRACTION)
+    }
+}
+
 /// Returns true if every copy on `disk` has a target with space to spare.
 fn has_room_elsewhere(map: &ClusterMap, disk: &Disk) -> bool {
     let room = Room::new(map);
-    let spare = |d: &Disk| (room.on(d.id) + d.job_reserve()).saturating_sub(d.size / RESERVE_FRACTION);
+    let spread = map.spread(&disk.pool);
     let others = map.disks_to_balance(&disk.pool).filter(|d| d.id != disk.id && map.is_good_target(d));
-    let mut targets: Vec<(HostId, u64)> = others.map(|d| (d.host, spare(d))).collect();
-    // An evacuation fills the other disks of the same host first, so those must suffice.
-    if targets.iter().any(|(host, _)| *host == disk.host) {
-        targets.retain(|(host, _)| *host == disk.host);
-    }
-    let on_host = map.segments.on_host(disk.host);
-    on_host.filter(|info| info.members.iter().any(|m| m.disk == disk.id)).all(|info| {
-        let is_free = |host: HostId| host == disk.host || info.members.iter().all(|m| m.host != host);
+    let mut targets: Vec<(HostId, u64)> = others.map(|d| (d.host, room.spare(d))).collect();
+    let has_sibling = targets.iter().any(|(host, _)| *host == disk.host);
+
+    map.segments.on_host(disk.host).all(|info| {
+        let Some(from) = info.members.iter().find(|m| m.disk == disk.id) else { return true };
+        let admits = admits(map, &spread, info, from);
+        // An evacuation fills the other disks of the same host first, so those must suffice.
+        let stays = has_sibling && admits(disk.host);
+        let is_open = |host: HostId| if stays { host == disk.host } else { admits(host) };
+
         let bytes = map.copy_bytes(info.key.segment);
         let most = map.max_copy_bytes(info.key.segment);
-        let target = targets.iter_mut().find(|(host, spare)| *spare >= most && is_free(*host));
+        let target = targets.iter_mut().find(|(host, spare)| *spare >= most && is_open(*host));
         target.map(|(_, spare)| *spare -= bytes).is_some()
     })
 }

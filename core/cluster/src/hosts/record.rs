@@ -194,15 +194,21 @@ impl ClusterMap {
             && self.disks_of(host).all(crate::Disk::is_lost)
     }
 
-    /// Returns a volume whose copies cannot leave `host`, because too few other hosts have disks in its pool.
+    /// Returns a volume whose copies cannot leave `host`, because too few other hosts may hold copies in its pool.
     pub fn volume_needing_host(&self, host: HostId) -> Option<&Volume> {
         let usable = self.disks.values().filter(|disk| disk.host != host && disk.state != DiskState::Failed);
         let mut others: BTreeMap<&str, BTreeSet<HostId>> = BTreeMap::new();
         for disk in usable {
             others.entry(&disk.pool).or_default().insert(disk.host);
         }
+
+        let mut places = BTreeMap::new();
         self.volumes.values().find(|volume| {
-            others.get(volume.pool.as_str()).map_or(0, BTreeSet::len) < usize::from(volume.copies)
+            let pool = volume.pool.as_str();
+            let copies = usize::from(volume.copies);
+            let hosts = others.get(pool).into_iter().flatten().copied();
+            let count = || self.spread(pool).without(host).places(copies, hosts);
+            *places.entry((pool, copies)).or_insert_with(count) < copies
                 && self.segments.hosts_of_volume(volume.id).any(|holder| holder == host)
         })
     }

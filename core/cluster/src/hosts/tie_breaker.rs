@@ -33,9 +33,14 @@ impl ClusterMap {
         others <= 2 && others < self.hosts.len()
     }
 
+    /// Returns true for a pair and for two rooms. A new volume has at most one copy on each side.
+    pub fn has_two_sides(&self) -> bool {
+        self.is_pair() || self.has_two_rooms()
+    }
+
     /// Returns the number of copies of a new volume. Hosts count even while they are down or have no disk.
     pub fn default_copies(&self) -> u8 {
-        if self.is_pair() { 2 } else { self.hosts.len().clamp(1, DEFAULT_COPIES.into()) as u8 }
+        if self.has_two_sides() { 2 } else { self.hosts.len().clamp(1, DEFAULT_COPIES.into()) as u8 }
     }
 
     /// Returns the volumes that keep fewer copies than new ones, if the default has risen since the map `before`.

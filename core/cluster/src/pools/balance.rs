@@ -10,10 +10,10 @@ use crate::{
     ClusterMap, CopyCommand, Disk, DiskState, FREE_SPACE_REPORT_FRACTION, HostState, Replacement,
     ReplacementReason, SingleCommand, Volume,
 };
-use alloc::vec::Vec;
+use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_placement::mix;
 use holdfast_placement::{
-    BalanceMove, Busy, DiskUsage, Goal, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven,
+    BalanceMove, Busy, DiskUsage, Goal, MovableSegment, Spread, USAGE_ERROR_PERCENT, balance, is_uneven,
 };
 use holdfast_types::{EXTENT_BYTES, HostId, ReplicaRef, SEGMENT_BYTES, SegmentId, SegmentInfo};
 
@@ -121,7 +121,7 @@ fn plan_moves(
     let settled = segments.take(MAX_SEARCHED_SEGMENTS).filter(|(_, info)| may_balance(map, info));
     let users = map.data_hosts();
     let movable = settled.map(|(volume, info)| movable(map, volume, info, users.get(&volume.id).copied()));
-    balance(&disks, &movable.collect::<Vec<_>>(), goal, limit, admit)
+    balance(&disks, &movable.collect::<Vec<_>>(), &map.spread(pool), goal, limit, admit)
 }
 
 /// Returns the commands that start the moves for which there are slots, unless the pool must wait.
@@ -173,14 +173,44 @@ pub(crate) fn may_balance(map: &ClusterMap, info: &SegmentInfo) -> bool {
         && !map.differences.contains_key(&info.key.segment)
 }
 
+/// Returns the disks to balance, except those of hosts that get no copies because they have no failure domain.
 pub(crate) fn usages(map: &ClusterMap, pool: &str, room: impl Fn(&Disk) -> u64) -> Vec<DiskUsage> {
+    let spread = map.spread(pool);
+    let vacancies = vacancies(map, pool, &spread);
     let usage = |d: &Disk| DiskUsage {
         replica: ReplicaRef { host: d.host, disk: d.id, incarnation: d.incarnation },
         size: d.size,
         used: d.used(),
         room: room(d),
+        saturated_domain: spread.domain(d.host).filter(|domain| !vacancies.contains_key(domain)),
     };
-    map.disks_to_balance(pool).map(usage).collect()
+    map.disks_to_balance(pool).filter(|d| spread.admits(1, &[], d.host)).map(usage).collect()
+}
+
+/// Returns the number of further copies that each failure domain may hold, unless that is zero.
+fn vacancies(map: &ClusterMap, pool: &str, spread: &Spread) -> BTreeMap<usize, u64> {
+    let mut vacancies = BTreeMap::new();
+    if !spread.has_domains() {
+        return vacancies;
+    }
+
+    let mut segments_by_copies = BTreeMap::<u8, u64>::new();
+    for volume in map.volumes.values().filter(|volume| volume.pool == pool) {
+        *segments_by_copies.entry(volume.copies).or_default() += volume.size.div_ceil(SEGMENT_BYTES);
+    }
+    for (copies, segments) in segments_by_copies {
+        for (domain, places) in spread.places_by_domain(copies.into()).enumerate() {
+            *vacancies.entry(domain).or_default() += segments * places as u64;
+        }
+    }
+
+    for disk in map.disks.values().filter(|disk| disk.pool == pool) {
+        if let Some(left) = spread.domain(disk.host).and_then(|domain| vacancies.get_mut(&domain)) {
+            *left = left.saturating_sub(map.copies_on_disk(disk));
+        }
+    }
+    vacancies.retain(|_, left| *left > 0);
+    vacancies
 }
 
 fn is_in_pool(map: &ClusterMap, segment: SegmentId, pool: &str) -> bool {

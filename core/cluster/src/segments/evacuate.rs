@@ -9,8 +9,10 @@
 //! The map records only which disks are evacuating, and which copies move for balance. Every step follows from
 //! the segment's current state, so a move survives faults, a new leader and a cancellation.
 
+use crate::pools::spreading::crowded_out;
 use crate::{ClusterMap, CopyCommand, CopyCondition, DiskState, HostState, SingleCommand};
 use alloc::vec::Vec;
+use holdfast_placement::Spread;
 use holdfast_types::{GrantReason, ReplicaRef, SegmentCommand, SegmentInfo, seal_quorum};
 
 /// Returns the number of copies that the segment's volume should have.
@@ -55,6 +57,7 @@ pub(crate) fn is_dispensable(map: &ClusterMap, info: &SegmentInfo, copy: &Replic
 /// Returns the next command that rids a segment of its extra member, or `None` while the move needs it.
 pub(crate) fn finish_move(
     map: &ClusterMap,
+    spread: &Spread,
     info: &SegmentInfo,
     is_lost: impl Fn(&ReplicaRef) -> bool,
 ) -> Option<SingleCommand> {
@@ -68,27 +71,38 @@ pub(crate) fn finish_move(
         let is_optional = map.balancing.contains_key(&info.key.segment);
         info.active.set.len() >= wanted_copies(map, info) && (is_full || is_optional && !map.reachable(m))
     };
+    // The extra member must not stand in for a lost copy in another failure domain if its own has no place left.
+    let is_needed = |m: &ReplicaRef| {
+        let wanted = wanted_copies(map, info);
+        let others = info.members.iter().filter(|other| *other != m).map(|other| other.host);
+        let all = info.members.iter().map(|member| member.host);
+        info.active.set.len() < wanted
+            && spread.places(wanted, others) < spread.places(wanted, all).min(wanted)
+    };
     // Try the newest member first, because it is likely to hold the least data.
     let mut dispensable = info.members.iter().rev().filter(|m| is_dispensable(map, info, m));
-    match dispensable.find(|m| is_lost(m) || is_abandoned(m) || !may_join(map, info, m)) {
+    match dispensable.find(|m| is_lost(m) && !is_needed(m) || is_abandoned(m) || !may_join(map, info, m)) {
         Some(copy) => Some(SingleCommand::Copy(CopyCommand::Remove {
             segment: info.key,
             expect: info.granted.epoch,
             copy: *copy,
         })),
-        None => drop_extra_copies(map, info),
+        None => drop_extra_copies(map, spread, info),
     }
 }
 
-/// Returns a grant that shrinks an oversized in-sync set. It drops the copies that are leaving, then those that are
-/// not available, those on hosts in maintenance, and then those that were added last.
-fn drop_extra_copies(map: &ClusterMap, info: &SegmentInfo) -> Option<SingleCommand> {
+/// Returns a grant that shrinks an oversized in-sync set. It drops the copies that crowd a failure domain, then those
+/// that are leaving, those that are not available, those on hosts in maintenance, and then those that were added last.
+fn drop_extra_copies(map: &ClusterMap, spread: &Spread, info: &SegmentInfo) -> Option<SingleCommand> {
     let active = &info.active.set;
     let wanted = wanted_copies(map, info);
     let mut ranked = active.clone();
     ranked.sort_by_key(|copy| {
         (is_leaving(map, info, copy), !is_available(map, info, copy), map.is_in_maintenance(copy.host))
     });
+    let surplus = crowded_out(spread, wanted, &ranked);
+    ranked.sort_by_key(|copy| surplus.contains(copy));
+
     let dropped = ranked.get(wanted..).filter(|dropped| !dropped.is_empty())?;
     shrink_set(map, info, active.iter().filter(|copy| !dropped.contains(copy)).copied().collect())
 }

@@ -5,6 +5,7 @@
 
 use crate::segments::departures;
 use crate::segments::loss::{NO_DISKS, remaining};
+use crate::segments::replace::admits;
 use crate::volumes::apply::{plan_segments, space};
 use crate::{ClusterMap, CommandError, Format};
 use alloc::{collections::BTreeSet, sync::Arc, vec, vec::Vec};
@@ -144,11 +145,14 @@ pub(crate) fn recreate(map: &mut ClusterMap, old: &SegmentInfo, first: ReplicaRe
     map.balancing.remove(&segment);
     map.differences.remove(&segment);
 
-    // `first` replaces the member on its disk, or else one on its host, or else preferably a lost one.
+    // `first` replaces the member on its disk, or else one on its host, or else one that makes way in its failure domain,
+    // and preferably a lost one.
+    let spread = map.spread(&map.volumes[&segment.volume].pool);
+    let makes_way = |member: &ReplicaRef| admits(map, &spread, old, member)(first.host);
     let mut members = old.members.clone();
-    let displaced = members
-        .iter_mut()
-        .max_by_key(|member| (member.disk == first.disk, member.host == first.host, !map.intact(member)));
+    let displaced = members.iter_mut().max_by_key(|member| {
+        (member.disk == first.disk, member.host == first.host, makes_way(member), !map.intact(member))
+    });
     *displaced.expect("a segment has members") = first;
 
     let epoch = old.granted.epoch;

@@ -160,6 +160,20 @@ impl Segments {
         self.volumes.get(&volume).into_iter().flat_map(|volume| &volume.summaries).flat_map(Summary::hosts)
     }
 
+    /// Returns the volume's segments whose members' hosts pass `test`, from position `start` modulo their number on.
+    pub(crate) fn with_hosts(
+        &self,
+        volume: VolumeId,
+        start: u64,
+        test: impl Fn(&[HostId]) -> bool,
+    ) -> impl Iterator<Item = &Arc<SegmentInfo>> {
+        let summaries = self.volumes.get(&volume).map_or(&[][..], |volume| &volume.summaries);
+        let infos = self.of_volume(volume);
+        let start = (start % infos.len().max(1) as u64) as usize;
+        let passes = move |at: &usize| test(&summaries[*at].hosts[..summaries[*at].hosts().count()]);
+        (start..infos.len()).chain(0..start).filter(passes).map(move |at| &infos[at])
+    }
+
     /// Returns, for each of the volume's segments in index order, whether `host` has an in-sync copy.
     pub(crate) fn in_sync_on(&self, volume: VolumeId, host: HostId) -> impl Iterator<Item = bool> {
         self.volumes.get(&volume).into_iter().flat_map(|volume| volume.summaries()).map(

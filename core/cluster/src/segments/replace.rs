@@ -16,10 +16,11 @@
 //! Copies on evacuating disks move with the capacity that lost copies leave unused. See [`crate::segments::evacuate`].
 //!
 //! To prevent rebuild storms, drops are limited, and rebuilds need [`Slots`]. Copies on down
-//! hosts are not replaced while more than a third of the hosts are down, which suggests a wider outage.
+//! hosts are not replaced while more than a third of the hosts are down, which suggests a wider outage. Neither are they
+//! replaced while their whole failure domain is down (docs/decisions/0180).
 
 use crate::disks::headroom::{JOURNAL_COPIES_PERCENT, JOURNAL_REBUILD_PERCENT};
-use crate::segments::evacuate::{finish_move, has_extra_member};
+use crate::segments::evacuate::{finish_move, has_extra_member, wanted_copies};
 use crate::segments::schedule::{Wanted, schedule};
 use crate::volumes::space::Room;
 use crate::{
@@ -33,7 +34,7 @@ use alloc::{
     vec::Vec,
 };
 use core::cell::LazyCell;
-use holdfast_placement::Candidate;
+use holdfast_placement::{Candidate, Spread};
 use holdfast_types::{
     DiskId, GrantReason, HostId, ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey, seal_quorum,
     write_quorum,
@@ -87,6 +88,8 @@ pub struct Waiting {
     pub shortage: Option<Shortage>,
     /// The name of a disk that has the space for the largest copy, but no room in its journal.
     pub full_journal: Option<String>,
+    /// The failure domains in which new disks would help. It is empty unless the cluster spreads over domains.
+    pub domains: BTreeSet<String>,
 }
 
 impl Waiting {
@@ -102,8 +105,9 @@ impl Waiting {
             let pool = &map.volumes.get(&segment.volume)?.pool;
             // Nearly full disks are no candidates, but their figures tell the operator where to free space.
             let usable = map.disks_to_balance(pool).filter(|d| map.hosts[&d.host].state == HostState::Up);
-            let is_apart = |host| info.members.iter().all(|m| m == from || m.host != host);
-            let targets: Vec<_> = usable.filter(|d| is_apart(d.host)).collect();
+            let spread = map.spread(pool);
+            let admits = admits(map, &spread, info, from);
+            let targets: Vec<_> = usable.filter(|d| admits(d.host)).collect();
 
             let bytes = map.max_copy_bytes(*segment);
             let snapshots = map.snapshot_count(segment.volume);
@@ -118,13 +122,26 @@ impl Waiting {
 
         let largest = copies.iter().max_by_key(|(segment, _)| map.copy_bytes(*segment));
         let (shortage, full_journal) = largest.and_then(obstacles).unwrap_or_default();
+        let one_per_disk = BTreeMap::from_iter(copies.iter().map(|(segment, from)| (from, *segment)));
+        let domains =
+            one_per_disk.into_iter().filter_map(|(from, segment)| domain_for_copy(map, segment, from));
         Self {
             copies: copies.len() as u64,
             bytes: copies.iter().map(|(segment, _)| map.copy_bytes(*segment)).sum(),
             shortage,
             full_journal,
+            domains: domains.map(String::from).collect(),
         }
     }
+}
+
+/// Returns a failure domain that may take the copy `from`, preferably its own.
+fn domain_for_copy<'a>(map: &'a ClusterMap, segment: SegmentId, from: &ReplicaRef) -> Option<&'a str> {
+    let info = map.segments.get(&segment)?;
+    let spread = map.spread(&map.volumes.get(&segment.volume)?.pool);
+    let admits = admits(map, &spread, info, from);
+    let hosts = core::iter::once(from.host).chain(map.hosts.keys().copied());
+    hosts.filter(|host| admits(*host)).find_map(|host| map.domain_of(host))
 }
 
 /// The reason why a copy must be replaced.
@@ -146,6 +163,8 @@ pub enum ReplacementReason {
     Balancing,
     /// The copy moves to the host of its VM, and serves until its successor is in sync.
     Locality,
+    /// The copy breaks the rule for failure domains, and serves until its successor is in sync.
+    Spreading,
 }
 
 /// Plans drops and replacements of lost copies, for all activated segments whose owner is up.
@@ -169,7 +188,8 @@ pub fn unplaced_copies(map: &ClusterMap, given_up: &ExpiredOutages) -> Vec<Unpla
 fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPlan, Vec<Wanted<'a>>) {
     let mut plan = ReplacementPlan::default();
     let waits_for_hosts = too_many_hosts_down(map);
-    let mut candidates_by_pool: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
+    let in_down_domains = hosts_of_down_domains(map);
+    let mut targets_by_pool: BTreeMap<&str, Targets> = BTreeMap::new();
     let room = LazyCell::new(|| Room::new(map));
     let disks_with_tombstones = LazyCell::new(|| {
         BTreeSet::from_iter(map.tombstones.values().flat_map(|t| &t.copies).map(|c| c.disk))
@@ -188,10 +208,13 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
             continue;
         }
 
+        let pool = map.volumes.get(&info.key.segment.volume).map_or("", |volume| volume.pool.as_str());
+        let targets = &*targets_by_pool.entry(pool).or_insert_with(|| Targets::new(map, pool));
+
         // Finish a move that is under way before planning another one.
         let is_lost = |copy: &ReplicaRef| reason(map, info.key, copy, given_up).is_some();
         if drop.is_none()
-            && let Some(command) = finish_move(map, info, is_lost)
+            && let Some(command) = finish_move(map, &targets.spread, info, is_lost)
         {
             if may_drop {
                 plan.drops.push(command);
@@ -204,25 +227,22 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
         let is_dropping = drop.is_some();
         plan.drops.extend(drop);
 
-        let pool =
-            move || map.volumes.get(&info.key.segment.volume).map_or("", |volume| volume.pool.as_str());
-        let mut has_place = |from: &ReplicaRef, journal_percent: u64| {
-            let disks = candidates_by_pool.entry(pool()).or_insert_with_key(|pool| candidates(map, pool));
-            first_place(map, info, from, disks, &room, journal_percent).is_some()
+        let has_place = |from: &ReplicaRef, journal_percent: u64| {
+            first_place(map, info, from, targets, &room, journal_percent).is_some()
         };
 
         // Plan at most one replacement per segment. The map does not show it yet, so a second one could choose the same host.
         let mut next = None;
         for from in &info.members {
             let Some(reason) = reason(map, info.key, from, given_up) else { continue };
-            if reason == ReplacementReason::Away && waits_for_hosts {
+            if reason == ReplacementReason::Away && (waits_for_hosts || in_down_domains.contains(&from.host))
+            {
                 continue;
             }
             if !has_place(from, JOURNAL_REBUILD_PERCENT) {
                 let segment = info.key;
                 let copy = *from;
-                let pool = pool().into();
-                plan.unplaced.push(Unplaced { segment, copy, pool, reason });
+                plan.unplaced.push(Unplaced { segment, copy, pool: pool.into(), reason });
                 continue;
             }
 
@@ -244,7 +264,7 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
         }
 
         if let Some((from, reason)) = next {
-            wanted.push(Wanted { info, pool: pool(), from, reason });
+            wanted.push(Wanted { info, pool, from, reason });
         }
     }
 
@@ -257,15 +277,15 @@ pub fn unmovable_copies(map: &ClusterMap) -> BTreeMap<DiskId, Waiting> {
         return BTreeMap::new();
     }
     let mut unmovable: BTreeMap<DiskId, Vec<_>> = BTreeMap::new();
-    let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
+    let mut pools: BTreeMap<&str, Targets> = BTreeMap::new();
     // Ignore the copies that are being built. A part of each is already missing from the free space.
     let mut room = Room::beside_tasks(map);
     for info in map.segments_to_repair() {
         let segment = info.key.segment;
         for from in copies_to_move(map, info) {
             let Some(volume) = map.volumes.get(&segment.volume) else { continue };
-            let disks = pools.entry(&volume.pool).or_insert_with(|| candidates(map, &volume.pool));
-            match first_place(map, info, from, disks, &room, JOURNAL_COPIES_PERCENT) {
+            let targets = pools.entry(&volume.pool).or_insert_with(|| Targets::new(map, &volume.pool));
+            match first_place(map, info, from, targets, &room, JOURNAL_COPIES_PERCENT) {
                 Some(to) => room.promise(to.disk, map.copy_bytes(segment)),
                 None => unmovable.entry(from.disk).or_default().push((segment, *from)),
             }
@@ -314,6 +334,13 @@ fn too_many_hosts_down(map: &ClusterMap) -> bool {
     ran().filter(|n| !n.state.is_responsive()).count() * 3 > ran().count()
 }
 
+/// Returns the hosts of the failure domains in which no host responds.
+fn hosts_of_down_domains(map: &ClusterMap) -> BTreeSet<HostId> {
+    let down =
+        map.domains().into_values().filter(|hosts| hosts.iter().all(|host| !host.state.is_responsive()));
+    down.flatten().map(|host| host.id).collect()
+}
+
 /// Returns true if the segment's granted owner is up and has activated the grant.
 fn is_served(map: &ClusterMap, info: &SegmentInfo) -> bool {
     let owner = map.hosts.get(&info.granted.owner);
@@ -322,26 +349,45 @@ fn is_served(map: &ClusterMap, info: &SegmentInfo) -> bool {
         && owner.is_some_and(|n| n.state == HostState::Up)
 }
 
+/// The disks of a pool that may get copies, and the rule that they must obey.
+pub(crate) struct Targets {
+    pub disks: Vec<Candidate>,
+    pub spread: Spread,
+}
+
+impl Targets {
+    pub fn new(map: &ClusterMap, pool: &str) -> Self {
+        Self { disks: candidates(map, pool), spread: map.spread(pool) }
+    }
+}
+
 /// Returns the first disk that may take the copy, however busy it is.
 pub(super) fn first_place(
     map: &ClusterMap,
     info: &SegmentInfo,
     from: &ReplicaRef,
-    disks: &[Candidate],
+    targets: &Targets,
     room: &Room,
     journal_percent: u64,
 ) -> Option<ReplicaRef> {
-    let others = other_hosts(info, from);
+    let admits = admits(map, &targets.spread, info, from);
     let fits = fits(map, info, room, journal_percent);
-    disks.iter().filter(fits).find(|disk| disk.may_replace(from, &others)).map(|disk| disk.replica)
+    targets.disks.iter().filter(|disk| disk.may_replace(from, &admits)).find(fits).map(|disk| disk.replica)
 }
 
-pub(super) fn other_hosts(info: &SegmentInfo, from: &ReplicaRef) -> Vec<HostId> {
-    info.members.iter().filter(|m| *m != from).map(|m| m.host).collect()
+/// Returns a predicate that accepts a host if it may hold the segment's copy instead of `from`.
+pub(crate) fn admits(
+    map: &ClusterMap,
+    spread: &Spread,
+    info: &SegmentInfo,
+    from: &ReplicaRef,
+) -> impl Fn(HostId) -> bool {
+    let copies = wanted_copies(map, info);
+    move |host| spread.admits_move(copies, &info.members, from, host)
 }
 
 /// Returns a predicate that accepts a disk if it has room for a copy of the segment, and holds no unfreed copy of it.
-pub(super) fn fits(
+pub(crate) fn fits(
     map: &ClusterMap,
     info: &SegmentInfo,
     room: &Room,

@@ -4,19 +4,18 @@
 //! least busy source goes next, and sends to the disk with the least work ahead.
 
 use crate::disks::headroom::{JOURNAL_COPIES_PERCENT, JOURNAL_REBUILD_PERCENT};
-use crate::pools::candidates::candidates;
-use crate::segments::replace::{first_place, fits, other_hosts};
+use crate::segments::replace::{Targets, admits, first_place, fits};
 use crate::segments::slots::{MAX_STARTS, Slots, Urgency, source, working_copies};
 use crate::volumes::space::Room;
 use crate::{ClusterMap, CopyCommand, Replacement, ReplacementReason, SingleCommand};
 use alloc::collections::{BTreeMap, BinaryHeap, VecDeque};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use holdfast_placement::{Candidate, replacement};
+use holdfast_placement::replacement;
 use holdfast_types::{DiskId, ReplicaRef, SegmentInfo};
 
 /// Maximum number of disks that one plan examines as targets, summed over its searches.
-const MAX_EXAMINED: usize = 100_000;
+pub(crate) const MAX_EXAMINED: usize = 100_000;
 
 /// A copy that must be replaced, and for which some disk has room.
 pub(crate) struct Wanted<'a> {
@@ -33,7 +32,7 @@ struct Scheduler<'a> {
     map: &'a ClusterMap,
     slots: Slots,
     room: Room<'a>,
-    pools: BTreeMap<&'a str, Vec<Candidate>>,
+    pools: BTreeMap<&'a str, Targets>,
     /// The number of wanted copies that each disk has yet to send.
     backlog: BTreeMap<DiskId, usize>,
     examined: usize,
@@ -94,21 +93,21 @@ impl<'a> Scheduler<'a> {
             return None;
         }
 
-        let disks = self.pools.entry(pool).or_insert_with(|| candidates(map, pool));
-        self.examined += disks.len();
+        let targets = self.pools.entry(pool).or_insert_with(|| Targets::new(map, pool));
+        self.examined += targets.disks.len();
         let workload =
             |to: ReplicaRef| Some(self.slots.load(to, urgency)? + self.backlog.get(&to.disk).unwrap_or(&0));
         // A rebuild uses the journal space reserved for snapshots only if no other disk can take the copy.
         let has_choice = reason == ReplacementReason::Evacuating
-            || first_place(map, info, &from, disks, &self.room, JOURNAL_COPIES_PERCENT).is_some();
+            || first_place(map, info, &from, targets, &self.room, JOURNAL_COPIES_PERCENT).is_some();
         let journal_percent = if has_choice { JOURNAL_COPIES_PERCENT } else { JOURNAL_REBUILD_PERCENT };
-        let roomy = disks.iter().filter(fits(map, info, &self.room, journal_percent));
+        let roomy = targets.disks.iter().filter(fits(map, info, &self.room, journal_percent));
         let is_urgent = urgency != Urgency::Move;
-        let to = replacement(roomy, &from, &other_hosts(info, &from), is_urgent, workload)?;
+        let to = replacement(roomy, &from, admits(map, &targets.spread, info, &from), is_urgent, workload)?;
 
         // Book the resync, so that the later choices of this plan see its slot, its copy and its space.
         self.slots.take(map, info, to).ok()?;
-        disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);
+        targets.disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);
         self.room.promise(to.disk, map.max_copy_bytes(info.key.segment));
         self.backlog.entry(source(info).disk).and_modify(|count| *count -= 1);
 

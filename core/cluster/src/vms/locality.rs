@@ -10,7 +10,7 @@ use crate::volumes::space::Room;
 use crate::{ClusterMap, Replacement, ReplacementReason, Slots, Vm, Volume};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use holdfast_placement::{Goal, Shares, localize, mix};
+use holdfast_placement::{Candidate, DiskUsage, Goal, Shares, localize, mix};
 use holdfast_types::{DiskId, HostId, SnapshotId, VolumeId};
 
 /// Weight of a reported extent. Each segment adds a weight of 1, so that a VM with too little data to report still gets a
@@ -93,16 +93,18 @@ pub fn start_localizing(
         return Vec::new();
     }
 
-    // Only a good target offers its room, and only if it is not too far above its share of the pool's copies.
     let room = Room::new(map);
     let candidates = candidates(map, pool);
-    let shares = Shares::new(&candidates);
-    let open: BTreeSet<DiskId> =
-        candidates.iter().filter(|d| shares.allow_another_copy(d)).map(|d| d.replica.disk).collect();
-    let disk_usages =
-        usages(map, pool, |d| if map.is_good_target(d) && open.contains(&d.id) { room.on(d.id) } else { 0 });
+    let spread = map.spread(pool);
 
-    let mut moves = localize(&disk_usages, &candidate_segments);
+    // A saturated failure domain may stay fuller or emptier than the others, so its disks are compared only with each other.
+    let mut disks = usages(map, pool, |d| if map.is_good_target(d) { room.on(d.id) } else { 0 });
+    disks.sort_by_key(|disk| disk.saturated_domain);
+    let mut moves = Vec::new();
+    for group in disks.chunk_by_mut(|a, b| a.saturated_domain == b.saturated_domain) {
+        close_crowded_disks(group, &candidates);
+        moves.extend(localize(group, &candidate_segments, &spread));
+    }
     if moves.is_empty() {
         let waiting = BTreeSet::from_iter(candidate_segments.iter().map(|segment| segment.user));
         return start_moves(map, pool, turn, Goal::Locality, waiting.len(), slots);
@@ -110,4 +112,14 @@ pub fn start_localizing(
 
     moves.retain(|planned| slots.take(map, &map.segments[&planned.segment.segment], planned.to).is_ok());
     moves.into_iter().map(|planned| start_move(map, planned, ReplacementReason::Locality)).collect()
+}
+
+/// Takes the room from the disks that are too far above their share of the group's copies.
+fn close_crowded_disks(group: &mut [DiskUsage], candidates: &[Candidate]) {
+    let ids = BTreeSet::from_iter(group.iter().map(|disk| disk.replica.disk));
+    let members = || candidates.iter().filter(|d| ids.contains(&d.replica.disk));
+    let shares = Shares::new(members());
+    let open: BTreeSet<DiskId> =
+        members().filter(|d| shares.allow_another_copy(d)).map(|d| d.replica.disk).collect();
+    group.iter_mut().filter(|disk| !open.contains(&disk.replica.disk)).for_each(|disk| disk.room = 0);
 }

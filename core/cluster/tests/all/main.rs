@@ -18,5 +18,6 @@ mod replace;
 mod salvage;
 mod scrub;
 mod space;
+mod spreading;
 mod takeover;
 mod trust;

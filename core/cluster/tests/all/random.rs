@@ -3,7 +3,8 @@
 //! - no map breaks an invariant (`apply` asserts them in debug builds);
 //! - epochs and incarnations never decrease;
 //! - the active in-sync set S is always a set that was granted;
-//! - the planner's grants are always accepted.
+//! - the planner's grants are always accepted;
+//! - no command misplaces a copy.
 
 use holdfast_cluster::*;
 use holdfast_types::*;
@@ -58,6 +59,10 @@ enum Step {
     /// Reports that the copies of a segment differ, and perhaps which one is wrong.
     Differ(u8, Option<u8>),
     Resolve(u8, u16),
+    /// Puts each host into a failure domain, or into none for zero, and turns the switch on.
+    Domains([u8; 5]),
+    /// Starts the planned moves of misplaced copies.
+    Spread(u8),
 }
 
 /// Generates one step of a random history on the hosts 1 to 5. The number before each arrow is the step's weight. Small
@@ -101,6 +106,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..8u8, host.clone()).prop_map(|(v, n)| Step::Resolve(v, n)),
         1 => (host, any::<bool>()).prop_map(|(n, accept)| Step::LostDisk(n, accept)),
         1 => (0..8u8).prop_map(Step::Salvage),
+        1 => prop::array::uniform5(0..5u8).prop_map(Step::Domains),
+        3 => any::<u8>().prop_map(Step::Spread),
     ]
 }
 
@@ -280,6 +287,20 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
                 map_version: map.version,
             })
         }
+        Step::Domains(domains) => {
+            let named = (1..).map(HostId).zip(domains).map(|(host, n)| HostCommand::SetFailureDomain {
+                host,
+                name: (n > 0).then(|| format!("r{n}")),
+            });
+            return named
+                .chain([HostCommand::SpreadOverDomains { on: true }])
+                .map(SingleCommand::Host)
+                .collect();
+        }
+        Step::Spread(turn) => {
+            let moves = start_spreading(map, "default", turn.into(), &mut Slots::default());
+            return moves.into_iter().map(|planned| planned.command).collect();
+        }
         Step::Plan => return plan_grants(map, &BTreeSet::new()).grants,
         // The planned drops and replacements can all be applied in sequence, because each is for a different
         // segment.
@@ -429,6 +450,23 @@ fn compare_after(step: &Step, before: &ClusterMap, after: &ClusterMap) {
     }
 }
 
+/// Asserts that a command has misplaced no copy. A moving segment is judged without the copy that leaves.
+fn check_spread(before: &ClusterMap, after: &ClusterMap) {
+    let spread = before.spread("default");
+    for info in after.segments.values() {
+        let copies = usize::from(after.volumes[&info.key.segment.volume].copies);
+        let misplaced =
+            |members: &[ReplicaRef]| spread.misplaced(copies, members.iter().map(|copy| copy.host));
+        let old = before.segments.get(&info.key.segment).map_or(&[][..], |old| &old.members);
+
+        let has_begun_move = info.members.len() > copies.max(old.len());
+        let leaving = (0..old.len()).filter(|_| has_begun_move);
+        let outcomes = leaving.map(|at| [&info.members[..at], &info.members[at + 1..]].concat());
+        let least = outcomes.map(|members| misplaced(&members)).fold(misplaced(&info.members), usize::min);
+        assert!(least <= misplaced(old), "{old:?} became {info:?}");
+    }
+}
+
 /// Returns true if the copy's disk was neither emptied nor given up.
 fn is_left(map: &ClusterMap, copy: &ReplicaRef) -> bool {
     map.disks.get(&copy.disk).is_some_and(|disk| disk.incarnation == copy.incarnation && !disk.is_lost())
@@ -479,11 +517,12 @@ proptest! {
                 if answer.is_err() {
                     prop_assert_eq!(&before, &map, "a refused command changed the map");
                 }
-                if matches!(step, Step::Plan | Step::Replace(_)) {
+                if matches!(step, Step::Plan | Step::Replace(_) | Step::Spread(_)) {
                     let done = CommandResult::Segment(SegmentCommandResult::Done);
                     prop_assert_eq!(answer, Ok(done), "a planned grant is refused: {:?}", command);
                 }
                 compare_after(step, &before, &map);
+                check_spread(&before, &map);
                 check_index(&map);
             }
             if matches!(step, Step::Plan) {

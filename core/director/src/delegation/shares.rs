@@ -54,8 +54,8 @@ fn exceeded_space(before: &ClusterMap, after: &ClusterMap) -> Option<Resource> {
 
     let earlier = provisioned(before);
     provisioned(after).into_iter().find_map(|(pool, bytes)| {
-        let disks = after.disks.values().filter(|disk| disk.pool == pool);
-        let share = disks.map(|disk| u128::from(disk.size)).sum::<u128>() * u128::from(DELEGATED_OVERCOMMIT);
+        let usable = after.usable_bytes(pool, after.copies_in_pool(pool), |disk| disk.size);
+        let share = u128::from(usable) * u128::from(DELEGATED_OVERCOMMIT);
         outgrows(earlier.get(pool).copied().unwrap_or(0), bytes, share).then(|| Resource::Pool(pool.into()))
     })
 }

@@ -134,3 +134,30 @@ fn no_copy_follows_during_a_pause_maintenance_or_a_fault_or_to_a_slow_or_fuller_
         );
     }
 }
+
+#[test]
+fn misplaced_copies_go_first_and_take_slots_as_these_become_free() {
+    let mut map = displaced();
+    must_apply(&mut map, Command::Volume(VolumeCommand::Resize { volume: VolumeId(1), size: 100 << 30 }));
+    activate(&mut map);
+    for (host, name) in (1..).map(HostId).zip(["a", "a", "a", "b", "c"]) {
+        must_apply(&mut map, Command::Host(HostCommand::SetFailureDomain { host, name: Some(name.into()) }));
+    }
+    must_apply(&mut map, Command::Host(HostCommand::SpreadOverDomains { on: true }));
+
+    let mut leader = leader();
+    leader.observe_map(at(0), &map);
+    for second in 4000..4003 {
+        leader.observe_map(at(second), &map);
+        let decision = leader.decide(at(second), CLOCK, &map, &all_alive(&map));
+        let reasons = Vec::from_iter(decision.replacements.iter().map(|it| it.reason));
+        assert!(
+            reasons.len() > 1 && reasons.iter().all(|it| *it == ReplacementReason::Spreading),
+            "{reasons:?}"
+        );
+
+        apply_decision(&mut map, &decision);
+        leader.observe_map(at(second), &map);
+        finish_moves(&mut map);
+    }
+}

@@ -383,8 +383,12 @@ impl Events {
                     };
 
                     // Planned moves are routine, so their repetitions are summarised.
-                    let is_planned_move =
-                        matches!(copy.reason, ReplacementReason::Balancing | ReplacementReason::Locality);
+                    let is_planned_move = matches!(
+                        copy.reason,
+                        ReplacementReason::Balancing
+                            | ReplacementReason::Locality
+                            | ReplacementReason::Spreading
+                    );
                     if is_planned_move {
                         self.append_unless_repeated(None, Topic::Moves, self.describe(event.into()));
                     } else {
@@ -540,6 +544,7 @@ fn rebuild_cause(reason: ReplacementReason) -> RebuildCause {
         ReplacementReason::Evacuating => RebuildCause::Evacuation,
         ReplacementReason::Balancing => RebuildCause::Rebalancing,
         ReplacementReason::Locality => RebuildCause::Locality,
+        ReplacementReason::Spreading => RebuildCause::Spreading,
     }
 }
 

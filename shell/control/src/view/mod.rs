@@ -46,14 +46,14 @@ pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
         return (BalanceState::Paused, reason);
     }
     if map.running_moves(pool).next().is_some() {
-        return (
-            BalanceState::Rebalancing,
-            "copies move to emptier disks, or to the hosts of their VMs".into(),
-        );
+        let first = if map.spreads_over_domains { "to other failure domains, " } else { "" };
+        let reason = format!("copies move {first}to emptier disks, or to the hosts of their VMs");
+        return (BalanceState::Rebalancing, reason);
     }
 
     if !map.is_uneven(pool) {
-        return (BalanceState::Balanced, "the disks are about equally full".into());
+        let limit = if map.spreads_over_domains { ", as far as the failure domains allow" } else { "" };
+        return (BalanceState::Balanced, format!("the disks are about equally full{limit}"));
     }
     // Try to plan a single move.
     let turn = 0;
@@ -224,15 +224,16 @@ fn disk_with(
 pub fn pools(map: &ClusterMap) -> Vec<api_pools::Pool> {
     let pool = |name: &String| {
         let disks = || map.disks.values().filter(|d| d.pool == *name);
-        let present = || disks().filter(|d| !matches!(d.state, DiskState::Failed | DiskState::Missing));
+        let present = || disks().filter(|d| d.is_present());
+        let copies = map.copies_in_pool(name);
         let volumes = || map.volumes.values().filter(|v| v.pool == *name && !v.is_hidden());
         api_pools::Pool {
             name: name.clone(),
             id: map.assigned_id(ObjectType::Pool, name),
             revision: revision_of(map, ObjectType::Pool, name),
             disks: disks().count() as u32,
-            size: present().map(|d| d.size).sum(),
-            free: present().map(|d| d.free).sum(),
+            size: map.usable_bytes(name, copies, |d| if d.is_present() { d.size } else { 0 }),
+            free: map.usable_bytes(name, copies, |d| if d.is_present() { d.free } else { 0 }),
             used: present().map(|d| d.used()).sum(),
             full_ms: None,
             provisioned: volumes().map(|v| v.size * u64::from(v.copies)).sum(),

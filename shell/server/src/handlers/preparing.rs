@@ -156,8 +156,13 @@ fn to_api_disk(disk: &PreparingDisk) -> Disk {
 
 /// Returns true if an additional disk could make the rejected command succeed.
 fn lacks_disks(error: &ProposeError) -> bool {
-    use CommandError::{NotEnoughDisks, PoolTooSmall};
-    matches!(error, ProposeError::Rejected(NotEnoughDisks { .. } | PoolTooSmall { .. }))
+    use CommandError::{DomainTooSmall, NotEnoughDisks, NotEnoughDomains, PoolTooSmall};
+    matches!(
+        error,
+        ProposeError::Rejected(
+            NotEnoughDisks { .. } | NotEnoughDomains { .. } | PoolTooSmall { .. } | DomainTooSmall { .. }
+        )
+    )
 }
 
 fn still_preparing_hint(listed: &[PreparingDisk], name_of: impl Fn(HostId) -> String) -> String {

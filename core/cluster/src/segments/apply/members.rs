@@ -144,7 +144,7 @@ fn may_leave(info: &SegmentInfo, from: &ReplicaRef) -> bool {
 /// Returns true if the copy `to` may replace `from` as a member of the segment.
 ///
 /// The disk of `to` must be healthy, in the volume's pool, and neither full nor evacuating. It must hold no
-/// unfreed copy of this segment. Its host must be up and have no copy of the segment other than `from`. The
+/// unfreed copy of this segment. Its host must be up, and the pool's `Spread` must admit it instead of `from`. The
 /// segment's copies must not differ.
 fn may_enter(map: &ClusterMap, info: &SegmentInfo, from: &ReplicaRef, to: &ReplicaRef) -> bool {
     let Some(volume) = map.volumes.get(&info.key.segment.volume) else { return false };
@@ -158,7 +158,7 @@ fn may_enter(map: &ClusterMap, info: &SegmentInfo, from: &ReplicaRef, to: &Repli
     });
     let up = map.hosts.get(&to.host).is_some_and(|n| n.incarnation.0 > 0 && n.state == HostState::Up);
     // The in-sync sets need no check, because they list only disks of members.
-    let apart = info.members.iter().all(|m| m == from || m.host != to.host);
+    let apart = map.spread(&volume.pool).admits_move(volume.copies.into(), &info.members, from, to.host);
     let unfreed = map.tombstones.get(&info.key).is_some_and(|t| t.copies.iter().any(|c| c.disk == to.disk));
     serves
         && up

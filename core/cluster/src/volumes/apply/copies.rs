@@ -3,15 +3,15 @@
 //! New copies are placed at once, as learners that the owners resync. Surplus copies leave like the old copy of a move
 //! ([`crate::segments::evacuate`]).
 
-use super::{check_capacity, check_copies, inherited_bytes, space};
+use super::{check_capacity, check_copies, check_rooms, inherited_bytes, space};
 use crate::apply::{Changed, Outcome};
 use crate::disks::headroom::Headroom;
-use crate::pools::candidates::candidates;
 use crate::segments::evacuate::is_available;
+use crate::segments::replace::Targets;
 use crate::volumes::space::Room;
 use crate::{ClusterMap, CommandError, SingleResult, Subject, Volume, snapshots};
 use alloc::{collections::BTreeSet, vec, vec::Vec};
-use holdfast_placement::{Candidate, replacement};
+use holdfast_placement::replacement;
 use holdfast_types::{DiskId, HostId, ReplicaRef, SegmentInfo, VolumeId, seal_quorum};
 
 /// Sets the number of copies for a volume, or for all volumes of a VM. Origins with fewer copies are raised too, because
@@ -37,6 +37,7 @@ pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may
             return Err(CommandError::CopiesDiffer { name: volume.name.clone() });
         }
         if copies > volume.copies {
+            check_rooms(map, copies)?;
             add_members(&mut next, &mut room, volume, copies)?;
         } else {
             check_lowering(map, volume, copies, &changing)?;
@@ -113,7 +114,7 @@ fn add_members(
 ) -> Result<(), CommandError> {
     // A disk's headroom is the number of new copies that its journal and its host's memory allow. It depends on `awaited`,
     // the snapshots that the disk's new copies have yet to receive.
-    let mut disks = candidates(map, &volume.pool);
+    let mut targets = Targets::new(map, &volume.pool);
     let mut awaited = map.awaited_snapshots();
     let snapshots = map.snapshot_count(volume.id);
 
@@ -123,10 +124,10 @@ fn add_members(
             BTreeSet::from_iter(info.members.iter().map(|m| m.host)).into_iter().collect();
         while hosts.len() < copies.into() {
             let headroom = |disk: DiskId| map.headroom(disk, 1, awaited.get(&disk).unwrap_or(&0) + snapshots);
-            let to = place(map, (room, headroom), volume, &info, &disks, &hosts, copies)?;
+            let to = place(map, (room, headroom), volume, &info, &targets, &hosts, copies)?;
 
             *awaited.entry(to.disk).or_default() += snapshots;
-            disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);
+            targets.disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);
             room.promise(to.disk, map.max_copy_bytes(segment));
             map.segments.update(segment, |info| info.members.push(to));
             space::copy_begun(map, segment, to.disk);
@@ -152,17 +153,18 @@ fn place(
     (room, headroom): (&Room, impl Fn(DiskId) -> Headroom),
     volume: &Volume,
     info: &SegmentInfo,
-    disks: &[Candidate],
+    Targets { disks, spread }: &Targets,
     hosts: &[HostId],
     copies: u8,
 ) -> Result<ReplicaRef, CommandError> {
     let bytes = map.max_copy_bytes(info.key.segment);
-    let on_other_hosts = || disks.iter().filter(|disk| !hosts.contains(&disk.replica.host));
+    let admits = |host| spread.admits(copies.into(), hosts, host);
+    let on_other_hosts = || disks.iter().filter(|disk| admits(disk.replica.host));
     let usable = || on_other_hosts().filter(|disk| disk.up && !map.has_tombstone(info.key, &disk.replica));
     let roomy = || usable().filter(|disk| room.on(disk.replica.disk) >= bytes);
     let eligible = roomy().filter(|disk| headroom(disk.replica.disk).copies > 0);
 
-    replacement(eligible, &info.members[0], hosts, false, |_| Some(0)).ok_or_else(|| {
+    replacement(eligible, &info.members[0], admits, false, |_| Some(0)).ok_or_else(|| {
         if let Some(full) = roomy().map(|disk| headroom(disk.replica.disk)).find(|spare| spare.copies == 0) {
             return full.refusal(map);
         }
@@ -178,8 +180,12 @@ fn place(
 
         let down = BTreeSet::from_iter(on_other_hosts().map(|disk| disk.replica.host)).len();
         let pool = volume.pool.clone();
-        let need = copies.into();
+        let need = usize::from(copies);
         let up = hosts.len();
+        if disks.iter().any(|disk| !hosts.contains(&disk.replica.host) && !admits(disk.replica.host)) {
+            let have = need.min(up + down);
+            return CommandError::NotEnoughDomains { pool, copies, limit: spread.limit(need), have, up };
+        }
         CommandError::NotEnoughDisks { pool, copies, need, have: up + down, up, need_up: need }
     })
 }

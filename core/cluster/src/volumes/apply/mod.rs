@@ -37,6 +37,7 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
     check_blocks(new.size)?;
     crate::apply::check_limit("volumes", map.volumes.len(), crate::MAX_VOLUME_COUNT)?;
     check_copies(new.copies)?;
+    check_rooms(map, new.copies)?;
     if map.volume_named(&new.name).is_some() {
         return Err(CommandError::NameTaken { what: ObjectType::Volume, name: new.name });
     }
@@ -217,6 +218,14 @@ fn check_copies(copies: u8) -> Result<(), CommandError> {
     }
 }
 
+/// Refuses a third copy in two rooms. One room would have a write quorum, and could acknowledge a write alone.
+fn check_rooms(map: &ClusterMap, copies: u8) -> Result<(), CommandError> {
+    match map.has_two_rooms() && copies > map.default_copies() {
+        true => Err(CommandError::TooManyCopiesForTwoRooms { copies }),
+        false => Ok(()),
+    }
+}
+
 fn check_blocks(size: u64) -> Result<(), CommandError> {
     match size != 0 && size.is_multiple_of(BLOCK_BYTES as u64) {
         true => Ok(()),
@@ -235,7 +244,7 @@ fn segment_count(size: u64) -> u32 {
 
 /// Checks a volume size against the pool's overcommit limit and against `MAX_VOLUME_BYTES`. Volumes are
 /// thin-provisioned, so a pool may be overcommitted. Deleted volumes, and the bytes that clones inherit, do not
-/// count.
+/// count. Neither does the space that a large failure domain cannot use.
 ///
 /// If both limits are exceeded, the error reports the pool's limit. Otherwise a user could reduce the size to
 /// `MAX_VOLUME_BYTES` and be rejected again.
@@ -247,31 +256,31 @@ fn check_capacity(
     instead_of: Option<VolumeId>,
 ) -> Result<(), CommandError> {
     let raw: u64 = map.disks.values().filter(|d| d.pool == pool).map(|d| d.size).fold(0, u64::saturating_add);
+    let usable = map.usable_bytes(pool, copies, |disk| disk.size);
     let others =
         map.volumes.values().filter(|v| v.pool == pool && Some(v.id) != instead_of && !v.is_hidden());
     // Compute in raw bytes over all copies, because volumes in a pool may have different numbers of copies.
     let used_raw: u128 =
         others.map(|v| u128::from(v.size - inherited_bytes(map, v.id)) * u128::from(v.copies)).sum();
     let asked_raw = u128::from(size - inherited) * u128::from(copies);
-    let limit_raw = u128::from(raw) * u128::from(OVERCOMMIT);
+    let limit_raw = u128::from(usable) * u128::from(OVERCOMMIT);
     let fits_pool = used_raw + asked_raw <= limit_raw;
 
     // Skip the overcommit check for a pool without disks. Placement then fails with a clearer error about the missing
     // disks.
-    let has_no_disks = raw == 0;
+    let has_no_disks = usable == 0;
     if fits_pool || has_no_disks {
         return if size <= MAX_VOLUME_BYTES { Ok(()) } else { Err(bad_size(size)) };
     }
 
     let per_copy = |raw: u128| u64::try_from(raw / u128::from(copies)).unwrap_or(u64::MAX);
-    Err(CommandError::PoolTooSmall {
-        pool: pool.into(),
-        asked: size,
-        used: per_copy(used_raw),
-        limit: per_copy(limit_raw),
-        raw,
-        copies,
-        overcommit: OVERCOMMIT,
+    let pool = pool.into();
+    let [used, limit] = [used_raw, limit_raw].map(per_copy);
+    Err(match per_copy(usable.into()) < per_copy(raw.into()) {
+        true => CommandError::DomainTooSmall { pool, asked: size, used, limit, copies },
+        false => {
+            CommandError::PoolTooSmall { pool, asked: size, used, limit, raw, copies, overcommit: OVERCOMMIT }
+        }
     })
 }
 
@@ -299,14 +308,19 @@ pub(crate) fn plan_segments(
     };
     let capacity = |copy: ReplicaRef| Capacity { bytes: room.on(copy.disk), copies: headroom(copy).copies };
 
-    place_segments(&candidates, capacity, &owned, usize::from(copies), lengths, near).map_err(|error| {
-        match error {
+    let spread = map.spread(pool);
+    place_segments(&candidates, &spread, capacity, &owned, usize::from(copies), lengths, near).map_err(
+        |error| match error {
             PlaceError::TooFewHosts { need, have, up, need_up } => {
                 CommandError::NotEnoughDisks { pool: pool.into(), copies, need, have, up, need_up }
             }
+            PlaceError::TooFewDomains { have, up } => {
+                let limit = spread.limit(copies.into());
+                CommandError::NotEnoughDomains { pool: pool.into(), copies, limit, have, up }
+            }
             PlaceError::TooManyCopies(copy) => headroom(copy).refusal(map),
-        }
-    })
+        },
+    )
 }
 
 fn add_segments(map: &mut ClusterMap, volume: VolumeId, copies: u8, first: u32, plan: Vec<Placement>) {

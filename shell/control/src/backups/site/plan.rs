@@ -354,8 +354,10 @@ impl Planner<'_> {
 
         for (pool, (one_copy, needed_bytes)) in bytes {
             let room = self.map.room_by_host(&pool);
-            // A host holds at most one copy of anything.
-            let usable: u64 = room.values().map(|free| one_copy.min(*free)).sum();
+            // A host holds at most one copy of anything, and a failure domain only its limit.
+            let by_host = room.iter().map(|(host, free)| (*host, one_copy.min(*free)));
+            let copies = needed_bytes.div_ceil(one_copy.max(1)).max(1) as usize;
+            let usable = self.map.spread(&pool).usable(copies, by_host);
             if room.is_empty() {
                 self.refuse(format!(
                     "Pool {pool} needs {}, and has no disks. Create it and add disks, or choose another with `pool`.",

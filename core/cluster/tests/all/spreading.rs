@@ -1,0 +1,254 @@
+//! Tests for the place of copies in failure domains.
+
+use crate::common::*;
+use holdfast_cluster::*;
+use holdfast_types::*;
+use proptest::prelude::*;
+
+const POOL: &str = "default";
+
+fn must(map: &mut ClusterMap, command: Command) {
+    apply(map, command).expect("it is allowed");
+}
+
+/// Puts each host into the domain that its letter names, and turns the switch on. A dash stands for no domain.
+fn name_domains(map: &mut ClusterMap, layout: &str) {
+    for (host, letter) in (1..).map(HostId).zip(layout.chars()) {
+        let name = (letter != '-').then(|| letter.into());
+        must(map, Command::Host(HostCommand::SetFailureDomain { host, name }));
+    }
+    must(map, Command::Host(HostCommand::SpreadOverDomains { on: true }));
+}
+
+/// Returns a cluster whose volume was placed before the domains were named, and has been spread since.
+fn racks(layout: &str, copies: u8, segments: u64) -> ClusterMap {
+    let mut map = cluster(layout.len() as u16, copies, segments);
+    name_domains(&mut map, layout);
+    spread_out(&mut map);
+    map
+}
+
+/// Returns the rooms `a` and `b` with two hosts each, and a tie-breaker.
+fn rooms(copies: u8) -> ClusterMap {
+    let mut map = racks("aabb", copies, 8);
+    must(&mut map, Command::Host(HostCommand::Add(new_host(5))));
+    map.hosts.get_mut(&HostId(5)).expect("it was added").is_tie_breaker = true;
+    map
+}
+
+fn misplaced(map: &ClusterMap) -> usize {
+    let of = |info: &SegmentInfo| {
+        let copies = map.volumes[&info.key.segment.volume].copies.into();
+        map.spread(POOL).misplaced(copies, info.members.iter().map(|copy| copy.host))
+    };
+    map.segments.values().map(|info| of(info)).sum()
+}
+
+/// Moves misplaced copies until none can move. Asserts that every move mends one.
+fn spread_out(map: &mut ClusterMap) {
+    for turn in 0.. {
+        let before = misplaced(map);
+        let moves = start_spreading(map, POOL, turn, &mut Slots::default());
+        if moves.is_empty() {
+            return;
+        }
+
+        moves.iter().for_each(|it| assert_eq!(propose(map, it.command.clone()), DONE));
+        finish_moves(map);
+        free_tombstones(map);
+        assert_eq!(misplaced(map), before - moves.len());
+    }
+}
+
+fn create(map: &mut ClusterMap, gib: u64, copies: u8) -> Result<CommandResult, CommandError> {
+    let name = format!("v{}", map.next_volume);
+    let created = UnixSeconds(1);
+    apply(
+        map,
+        Command::Volume(VolumeCommand::Create { name, size: gib << 30, copies, pool: POOL.into(), created }),
+    )
+}
+
+fn set_copies(map: &mut ClusterMap, copies: u8) -> Result<CommandResult, CommandError> {
+    let subject = Subject::Volume(VolumeId(1));
+    apply(map, Command::Volume(VolumeCommand::SetCopies { subject, copies, may_lower: true }))
+}
+
+/// Stops hosts, and lets the others take over their segments.
+fn stop(map: &mut ClusterMap, hosts: &[u16]) {
+    hosts.iter().for_each(|host| down(map, *host));
+    for grant in plan_grants(map, &Default::default()).grants {
+        assert_eq!(propose(map, grant), DONE);
+    }
+    activate(map);
+}
+
+/// Drops the unreachable copies from all in-sync sets, as their owners would.
+fn drop_absent(map: &mut ClusterMap) {
+    for info in map.segments.clone().values() {
+        let holdfast_types::Grant { epoch: expect, owner, owner_incarnation, mut set } = info.granted.clone();
+        set.retain(|copy| map.reachable(copy));
+        let reason = GrantReason::Drop;
+        segment(
+            map,
+            SegmentCommand::Grant { segment: info.key, expect, owner, owner_incarnation, set, reason },
+        );
+    }
+    activate(map);
+}
+
+fn plan_after_grace(map: &ClusterMap, hosts: &[u16]) -> ReplacementPlan {
+    let hosts = hosts.iter().copied().map(HostId).collect();
+    plan_replacements(map, &ExpiredOutages::without_grace_period(map, hosts))
+}
+
+#[test]
+fn new_segments_obey_the_domains_also_while_one_is_down() {
+    for (layout, copies, stopped, is_created) in [
+        ("aabbcc", 3, &[][..], true),
+        ("aabbcc", 5, &[1, 2], true),
+        ("aabbcc", 3, &[1, 2], true),
+        ("aabbcc", 3, &[1, 2, 3, 4], false),
+        ("aabb", 2, &[1, 2], true),
+        ("abc--", 3, &[], true),
+        ("abc--", 3, &[1, 2], false),
+        ("ab---", 3, &[], false),
+    ] {
+        let mut map = racks(layout, 1, 1);
+        stop(&mut map, stopped);
+        match create(&mut map, 12, copies) {
+            Ok(_) => assert!(is_created, "{layout}"),
+            Err(error) => {
+                assert!(!is_created && matches!(error, CommandError::NotEnoughDomains { .. }), "{error}")
+            }
+        }
+
+        stop(&mut map, &[]);
+        assert_eq!(misplaced(&map), 0, "{layout}");
+        for info in map.segments_of(VolumeId(2)) {
+            let reachable = info.active.set.iter().filter(|copy| map.reachable(copy)).count();
+            assert!(reachable >= write_quorum(info.active.set.len()), "{layout}: {info:?}");
+        }
+    }
+}
+
+#[test]
+fn a_rack_that_is_down_is_rebuilt_only_when_it_is_declared_lost() {
+    for layout in ["aabbcc", "aabbccdd"] {
+        let mut map = racks(layout, 3, 8);
+        stop(&mut map, &[1]);
+        drop_absent(&mut map);
+        assert!(!plan_after_grace(&map, &[1]).replacements.is_empty(), "one host is no rack");
+
+        stop(&mut map, &[2]);
+        drop_absent(&mut map);
+        assert_eq!(plan_after_grace(&map, &[1, 2]), ReplacementPlan::default());
+
+        for host in [1, 2].map(HostId) {
+            assert!(map.volume_needing_host(host).is_none());
+            must(&mut map, Command::Host(HostCommand::Lost { host, accept_loss: false }));
+        }
+        settle(&mut map, 2);
+        assert_eq!((map.segments_to_check().count(), misplaced(&map)), (0, 0));
+    }
+}
+
+#[test]
+fn the_copies_of_the_only_disk_of_a_rack_wait_for_a_disk_in_that_rack() {
+    let mut map = racks("aabbc", 3, 4);
+    let disk = disk_of(5, 0);
+    assert!(!map.may_evacuate_failing(&map.disks[&disk]));
+    must(&mut map, Command::Disk(DiskCommand::Failed { disk, incarnation: DiskIncarnation(1) }));
+    stop(&mut map, &[]);
+    settle(&mut map, 2);
+
+    let unplaced = plan(&map).unplaced;
+    let waiting = Waiting::of_unplaced(&map, &Vec::from_iter(&unplaced));
+    assert_eq!((waiting.copies, waiting.shortage, waiting.domains), (4, None, ["c".into()].into()));
+
+    add_disk(&mut map, 5, 1);
+    settle(&mut map, 2);
+    assert_eq!((map.segments_to_check().count(), misplaced(&map)), (0, 0));
+}
+
+#[test]
+fn a_move_does_not_stand_in_for_the_copy_of_a_rack_that_is_down() {
+    let mut map = racks("abcc", 3, 1);
+    let from = info(&map, 0).members.into_iter().find(|copy| copy.host.0 > 2).expect("one is in c");
+    must(&mut map, Command::Disk(DiskCommand::Evacuate { disk: from.disk, on: true }));
+    assert!(lead(&mut map));
+
+    stop(&mut map, &[1]);
+    drop_absent(&mut map);
+    assert_eq!(plan_after_grace(&map, &[1]), ReplacementPlan::default());
+}
+
+#[test]
+fn a_change_of_the_number_of_copies_keeps_the_spread() {
+    for (layout, numbers) in [("aabbcc", [5, 3, 2]), ("aaaabc", [2, 3, 2]), ("aaabbb", [3, 2, 1])] {
+        let mut map = racks(layout, numbers[0], 12);
+        for copies in numbers {
+            set_copies(&mut map, copies).expect("there are enough hosts");
+            settle(&mut map, 1);
+            free_tombstones(&mut map);
+            assert_eq!((map.unsettled_segments().count(), misplaced(&map)), (0, 0), "{copies} in {layout}");
+        }
+    }
+}
+
+#[test]
+fn two_rooms_get_two_copies_and_refuse_a_third() {
+    let mut map = rooms(3);
+    let refused = Err(CommandError::TooManyCopiesForTwoRooms { copies: 3 });
+    assert_eq!((map.default_copies(), map.copies_of_clone(VolumeId(1), None)), (2, Ok(2)));
+    assert_eq!(create(&mut map, 1, 3), refused);
+    must(&mut map, Command::Volume(VolumeCommand::Resize { volume: VolumeId(1), size: 9 << 30 }));
+    activate(&mut map);
+
+    set_copies(&mut map, 2).expect("lowering is allowed");
+    settle(&mut map, 2);
+    assert_eq!((misplaced(&map), set_copies(&mut map, 3)), (0, refused));
+}
+
+#[test]
+fn the_smallest_rack_limits_the_pool() {
+    let mut map = racks("aabbc", 3, 1);
+    assert_eq!(map.usable_bytes(POOL, map.copies_in_pool(POOL), |disk| disk.size), 30 << 30);
+    assert!(
+        matches!(create(&mut map, 100, 3), Err(CommandError::DomainTooSmall { limit, .. }) if limit == 100 << 30)
+    );
+    create(&mut map, 99, 3).expect("it fits");
+}
+
+#[test]
+fn disks_count_as_even_if_only_the_domains_keep_them_apart() {
+    for (layout, used_gib, moves) in [
+        ("aabbc-", [3, 3, 3, 3, 6, 0], &[][..]),
+        ("aabbc-", [5, 1, 3, 3, 6, 0], &[(1, 2)]),
+        ("aabbcc", [6, 6, 6, 6, 1, 1], &[]),
+    ] {
+        let mut map = racks(layout, 3, 12);
+        (1..).zip(used_gib).for_each(|(host, gib)| set_used(&mut map, disk_of(host, 0), gib << 30));
+
+        let planned = plan_balance(&map, POOL, 0, 1);
+        assert_eq!(Vec::from_iter(planned.iter().map(|it| (it.from.host.0, it.to.host.0))), moves);
+        assert_eq!(map.is_uneven(POOL), !moves.is_empty(), "{used_gib:?}");
+    }
+}
+
+#[test]
+fn a_misplaced_copy_waits_rather_than_fill_a_disk() {
+    let mut map = cluster(5, 3, 10);
+    name_domains(&mut map, "aaabc");
+    [4, 5].into_iter().for_each(|host| set_used(&mut map, disk_of(host, 0), 9 << 30));
+    assert!(misplaced(&map) > 0 && start_spreading(&map, POOL, 0, &mut Slots::default()).is_empty());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 50, ..ProptestConfig::default() })]
+
+    #[test]
+    fn the_moves_end_with_no_copy_misplaced(layout in "[a-d]{5}[a-d-]{0,3}", copies in 1..=5u8) {
+        prop_assert_eq!(misplaced(&racks(&layout, copies, 12)), 0);
+    }
+}
