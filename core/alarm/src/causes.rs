@@ -27,9 +27,13 @@ pub(crate) fn stands_for<'a>(cause: impl Into<Fault<'a>>, effect: impl Into<Faul
     let is_on_other_host = matches!(effect, Code::VmDown | Code::VmFrozen)
         && cause_subject.object_type == subject.object_type
         && cause_subject != subject;
+    let is_in_other_domain = cause == Code::DomainDown
+        && matches!(effect, Code::HostDown | Code::VmDown | Code::VmFrozen)
+        && subject.hosts().any(|host| cause_subject.hosts().all(|own| own != host));
     (cause_severity == Severity::Critical || severity < Severity::Critical)
         && cause.explains(effect)
         && !is_on_other_host
+        && !is_in_other_domain
 }
 
 /// Returns the start of the chain of causes that leads to `effect`.

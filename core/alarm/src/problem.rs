@@ -2,6 +2,7 @@
 
 use crate::Code;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 use core::fmt;
 use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
@@ -155,7 +156,8 @@ pub struct Subject {
     /// The type of the object.
     #[serde(rename = "type")]
     pub object_type: ObjectType,
-    /// The name or ID of the object. Empty for the cluster itself.
+    /// The name or ID of the object. Empty for the cluster itself. A failure domain has the type `cluster`, and its name
+    /// with the IDs of its hosts, such as `room-a/1-2`.
     pub id: String,
 }
 
@@ -173,14 +175,25 @@ impl Subject {
     pub fn path(from: HostId, to: HostId) -> Self {
         Self::new(ObjectType::Path, format_args!("{from}-{to}"))
     }
-    /// Returns the host itself, the host of a link, or both ends of a path.
+    /// Returns the subject for a failure domain. It has no type of its own, because version 0.1 could not read one.
+    pub fn domain(name: &str, hosts: impl Iterator<Item = HostId>) -> Self {
+        let hosts = Vec::from_iter(hosts.map(|host| host.to_string())).join("-");
+        Self::new(ObjectType::Cluster, format_args!("{name}/{hosts}"))
+    }
+    /// Returns the name of a failure domain, and the IDs of its hosts as text.
+    pub(crate) fn as_domain(&self) -> Option<(&str, &str)> {
+        self.id.rsplit_once('/').filter(|_| self.object_type == ObjectType::Cluster)
+    }
+    /// Returns the host itself, the host of a link, both ends of a path, or the hosts of a failure domain.
     pub fn hosts(&self) -> impl Iterator<Item = HostId> {
+        let domain = self.as_domain().map(|(_, hosts)| hosts);
         let count = match self.object_type {
+            _ if domain.is_some() => usize::MAX,
             ObjectType::Host | ObjectType::Link => 1,
             ObjectType::Path => 2,
             _ => 0,
         };
-        self.id.split(['/', '-']).take(count).filter_map(|id| id.parse().ok().map(HostId))
+        domain.unwrap_or(&self.id).split(['/', '-']).take(count).filter_map(|id| id.parse().ok().map(HostId))
     }
     /// Returns the name of a link's device or network.
     pub fn link_name(&self) -> Option<&str> {
@@ -190,6 +203,9 @@ impl Subject {
 
 impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some((name, _)) = self.as_domain() {
+            return write!(f, "domain {name}");
+        }
         let object_type = self.object_type.word();
         match self.id.as_str() {
             "" => f.write_str(object_type),

@@ -33,7 +33,7 @@ codes! {
         advice: "I/O continues where enough copies are reachable, but changes are blocked; bring back the \
             hosts or repair the network; if a majority is permanently lost, see `holdfast recover`",
         family: Presence,
-        explains: [&[HostDown], HOST_EFFECTS],
+        explains: [&[DomainDown, HostDown], HOST_EFFECTS],
     }
     ControlSlow = "control-slow", Warning after 60 s, Degraded {
         title: "The control plane did not answer in time",
@@ -88,6 +88,16 @@ codes! {
             copies immediately",
         family: Presence,
         explains: [HOST_EFFECTS],
+    }
+    // It waits as long as `host-down`, so that both begin within one message.
+    DomainDown = "domain-down", Critical after 20 s, Degraded {
+        title: "A failure domain does not answer",
+        impact: "Its segments and VMs fail over to the other domains. Its copies are unavailable and are not rebuilt, \
+            so another fault may block writes. The alarm lasts until all its hosts are back.",
+        advice: "check the power and the network of DOMAIN; its copies are not rebuilt elsewhere until you run \
+            `holdfast domain lost DOMAIN`, which is only for a domain that will not return",
+        family: Presence,
+        explains: [&[HostDown]],
     }
     HostStopping = "host-stopping", Info after 0 s, Degraded {
         title: "A host is stopping",

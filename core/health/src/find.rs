@@ -182,6 +182,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
         }
     }
 
+    crate::domain_outage::add(facts, &mut found);
     crate::update::excuse(map, &mut found);
     found.extend(crate::update::stopped(map));
     found.extend(crate::update::unconfirmed(map, &facts.format_support));
@@ -393,14 +394,14 @@ fn unwritable_majority(facts: &HealthFacts<'_>) -> Option<Problem> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use holdfast_cluster::HostCommand;
     use holdfast_cluster::{Command, Disk, DiskState, Host, HostCapabilities, apply};
     use holdfast_types::{DiskId, DiskIncarnation, KeyHash, ProcessIncarnation, ReplicaRef, SegmentInfo};
     use std::string::ToString;
 
-    fn map(states: &[HostState]) -> ClusterMap {
+    pub(crate) fn map(states: &[HostState]) -> ClusterMap {
         let mut map = ClusterMap::default();
         for (i, state) in states.iter().enumerate() {
             let id = HostId(i as u16 + 1);

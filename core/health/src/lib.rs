@@ -12,6 +12,7 @@ mod backup_problems;
 mod clients;
 mod coverage_problems;
 mod disk_problems;
+mod domain_outage;
 mod find;
 mod first_seen;
 mod guard_problems;
