@@ -3,6 +3,7 @@
 //! Outages, events and problems all become faults with a problem code. The table of codes says which fault follows from
 //! which. The remaining faults are ranked without the flight recorders, because the leading fault selects their data.
 
+mod domain;
 mod network;
 
 use crate::alarms::KnownProblem;
@@ -130,13 +131,15 @@ pub(crate) fn rank(facts: &AccountFacts, scope: Scope) -> Option<Ranked<'_>> {
 
     // The most important fault leads the explanation, and the others are listed after it.
     let leader = *roots.first()?;
-    let next_account = |roots: &mut Vec<&Fault>| {
+    let mut told = BTreeSet::new();
+    let mut next_account = |roots: &mut Vec<&Fault>| {
         let root = roots.remove(0);
         let mut account = root.account(facts, &all);
         root.absorb_repetitions(roots, &mut account);
         root.absorb_alike(facts, roots, &mut account);
         root.add_planned_stops(facts, &all, &mut account);
         root.add_effects(facts, &all, &mut account);
+        domain::introduce(facts, &outages, &root.with_outages(facts, &all), &mut told, &mut account);
         account
     };
     let mut account = next_account(&mut roots);
@@ -152,6 +155,7 @@ pub(crate) fn rank(facts: &AccountFacts, scope: Scope) -> Option<Ranked<'_>> {
     let is_covered = |known: &&KnownProblem| {
         let fault = Fault::of_problem(facts, known);
         named == Some(known)
+            || fault.code == Code::DomainDown && !told.is_empty()
             || causes.iter().any(|cause| cause.explains(facts, &fault) || cause.replaces(&fault))
     };
     Some(Ranked { account, covered: facts.problems.iter().filter(is_covered).collect() })
@@ -181,6 +185,8 @@ fn faults<'a>(facts: &'a AccountFacts, outages: &'a [Outage<'a>], scope: Scope) 
         }
     };
 
+    // The outages of its hosts are the better evidence for a domain that is down.
+    let problems = facts.problems.iter().filter(|known| known.problem.code != Code::DomainDown);
     let all = (outages::failures(outages).into_iter().map(Fault::of_outage))
         .chain(
             outages::without_majority(facts, outages)
@@ -188,7 +194,7 @@ fn faults<'a>(facts: &'a AccountFacts, outages: &'a [Outage<'a>], scope: Scope) 
                 .map(|time| Fault::of_lost_majority(outages, time)),
         )
         .chain(facts.events().filter_map(|event| Fault::of_event(facts, event)))
-        .chain(facts.problems.iter().map(|known| Fault::of_problem(facts, known)));
+        .chain(problems.map(|known| Fault::of_problem(facts, known)));
     let mut all =
         Vec::from_iter(all.filter(is_in_scope).filter(|fault| fault.since_ms < to && fault.end_ms() >= from));
     all.sort_by_key(|fault| fault.rank(facts, fault.severity));

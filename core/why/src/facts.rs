@@ -94,6 +94,9 @@ pub struct HostRecords {
     pub guests: BTreeMap<String, u64>,
     /// The network device that has the host's address, if it is known.
     pub storage_device: Option<String>,
+    /// The host's failure domain, if the cluster spreads over domains.
+    pub domain: Option<String>,
+    pub is_tie_breaker: bool,
     /// The orderly stops that the host has announced to the cluster.
     pub stops: Vec<crate::KnownProblem>,
 }

@@ -452,3 +452,53 @@ fn a_critical_problem_names_the_orderly_stop_during_which_it_began() {
         assert_eq!(account.headline.contains("kvm3 was stopped on request"), is_named, "{account:#?}");
     }
 }
+
+/// Returns two rooms with the hosts 1 and 2, and 3 and 4. Host 5 is their tie-breaker.
+fn two_rooms() -> History {
+    let mut history = History::new();
+    let host = |(host, domain): (u16, Option<&str>)| HostRecords {
+        host,
+        name: format!("kvm{host}"),
+        events: Some(Vec::new()),
+        domain: domain.map(String::from),
+        is_tie_breaker: domain.is_none(),
+        ..HostRecords::default()
+    };
+    history.0.hosts = (1..).zip([Some("a"), Some("a"), Some("b"), Some("b"), None]).map(host).collect();
+    history
+}
+
+#[test]
+fn a_lost_domain_is_named_first_and_the_link_is_blamed_only_if_the_tie_breaker_hears_both_rooms() {
+    let lost = |by: &[u16], [third, fourth]: [Option<u64>; 2]| {
+        two_rooms().unheard(3, by, 100, third).unheard(4, by, 104, fourth)
+    };
+    let dark = || lost(&[1, 2, 5], [None, None]).silent(3).silent(4);
+    let alarm = Subject::domain("b", [3, 4].map(HostId).into_iter());
+    let paths = [(1, 3), (1, 4), (2, 3), (2, 4)].map(|(a, b)| Subject::path(HostId(a), HostId(b)));
+    let relayed = |paths: &[Subject]| {
+        paths
+            .iter()
+            .fold(two_rooms(), |it, path| it.alarm_about(Code::PathBroken, path.clone(), 100, Some(300)))
+    };
+
+    let down = "Failure domain b (kvm3, kvm4) has been unreachable since 01:44.";
+    let over = "Failure domain b (kvm3, kvm4) was unreachable from 01:44 until 05:00.";
+    for (history, words) in [
+        (dark(), down),
+        (dark().alarm_about(Code::DomainDown, alarm, 104, None), down),
+        (lost(&[1, 2, 5], [Some(300), None]).log(3, 300, START).silent(4), over),
+        (lost(&[1, 2, 5], [Some(300), Some(400)]).log(3, 300, START).log(4, 400, START), over),
+        (
+            lost(&[1, 2], [None, None]).silent(3).silent(4),
+            "The link between the failure domains a and b is broken",
+        ),
+        (relayed(&paths), "The link between the failure domains a and b was broken"),
+        (relayed(&paths[..3]), "Alarm from"),
+        (two_rooms().unheard(3, &[1, 2, 4, 5], 100, None).silent(3), "Host kvm3"),
+    ] {
+        let headline = history.says(cluster(), None, words).headline;
+        assert!(headline.starts_with(&words[..9]), "{headline}");
+    }
+    dark().says(host(3, false), None, down);
+}

@@ -156,6 +156,8 @@ impl Context {
             disks: map.disks_of(*host_id).map(|disk| disk.id.to_string()).collect(),
             guests: guests.remove(host_id).unwrap_or_default(),
             storage_device: devices.remove(host_id),
+            domain: map.domain_of(*host_id).filter(|_| !map.is_former_member(*host_id)).map(String::from),
+            is_tie_breaker: map.hosts[host_id].is_tie_breaker,
             stops: stops.clone().filter(|it| it.problem.subject.hosts().eq([*host_id])).cloned().collect(),
         };
 
